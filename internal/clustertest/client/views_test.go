@@ -72,7 +72,12 @@ func TestMovesOfAClient(t *testing.T) {
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	db := clustertest.Dial(c)
 	random := rand.New(rand.NewPCG(clustertest.Seed(t), 0))
-	key := func() []byte { return fmt.Appendf(nil, "%02d", random.IntN(100)) }
+	key := func() []byte {
+		if random.IntN(20) == 0 {
+			return []byte{}
+		}
+		return fmt.Appendf(nil, "%02d", random.IntN(100))
+	}
 	for range 60 {
 		clustertest.MustPut(t, db, string(key()), strings.Repeat("v", random.IntN(4000)))
 	}
