@@ -58,9 +58,9 @@ func (db *DB) NewLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 // AppendLeased is [DB.Append] under a lease of its own, as by [DB.NewLease]. That takes one write, or two if access control is on and the
 // caller is no administrator.
 func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value []byte) (l *Lease, key []byte, err error) {
-	sent, id := time.Now(), lease.NewID()
-	q := lease.Request{TTL: ttl, ID: id}
 	ops := []command.Op{{Kind: command.OpAppend, Key: db.space.Name(prefix), Value: value}}
+	sent, id := time.Now(), lease.NewID(ops[0].Key, value)
+	q := lease.Request{TTL: ttl, ID: id}
 	if db.while == nil && db.commit == nil {
 		if err := db.limits.Check(command.Write{Ops: ops}); err != nil {
 			return nil, nil, db.tooLarge("append", err)

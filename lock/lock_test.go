@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/cryptotest"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -303,4 +304,45 @@ func TestQueuesAreSeparate(t *testing.T) {
 		leave(t, again)
 		leave(t, other)
 	})
+}
+
+// Copies of a process that were resumed from one memory can draw the same random numbers. The lock that one of them takes stays its own,
+// if another one asks later, or for another lock.
+func TestCopiesOfAProcess(t *testing.T) {
+	for name, second := range map[string]struct {
+		lock  string
+		after time.Duration
+		want  error
+	}{
+		"the same lock, later":           {"a", time.Nanosecond, context.DeadlineExceeded},
+		"another lock, at the same time": {"b", 0, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c := skifftest.New(t, 1)
+				c.WaitReady()
+				takeInCopy := func(name string) (*lock.Lock, error) {
+					cryptotest.SetGlobalRandom(t, 1)
+					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					defer cancel()
+					return lock.Take(ctx, c.DB(0), name, lock.Options{})
+				}
+				first, err := takeInCopy("a")
+				clustertest.NoErr(t, err)
+				time.Sleep(second.after)
+				l, err := takeInCopy(second.lock)
+				if !errors.Is(err, second.want) {
+					t.Errorf("the second copy gets %v, want %v", err, second.want)
+				}
+				if err == nil {
+					clustertest.NoErr(t, l.Close(t.Context()))
+				}
+				time.Sleep(time.Minute)
+				if first.Context().Err() != nil {
+					t.Error("the first copy has lost its lock")
+				}
+				clustertest.NoErr(t, first.Close(t.Context()))
+			})
+		})
+	}
 }

@@ -514,6 +514,15 @@ var bugs = []bug{
 		says: `token \d+ comes after`, of: "lock", test: "TestTokensOfManyCallers", alone: true,
 	},
 	{
+		name: "copies of a process choose the same lease for their locks",
+		edits: []edit{{
+			file: "internal/lease/requests.go",
+			old:  "rand.Text(), time.Now().UnixNano())",
+			new:  "rand.Text())",
+		}},
+		says: `the second copy gets <nil>`, of: "lock", test: "TestCopiesOfAProcess", alone: true,
+	},
+	{
 		name: "a lock has one place more",
 		edits: []edit{{
 			file: "lock/queue.go",

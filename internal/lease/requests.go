@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -110,11 +111,17 @@ func (t *term) explain(err error) error {
 }
 
 // NewID returns an id that cannot be guessed, since a caller that knows it may use the lease. It fits into a number of JavaScript.
-func NewID() uint64 {
-	var b [8]byte
+//
+// Requests with the same id get the same lease, and copies of a process that were resumed from one memory may draw the same random
+// numbers. So the id also depends on the time, and on what is written with the lease.
+func NewID(written ...[]byte) uint64 {
 	for {
-		_, _ = rand.Read(b[:]) // it never fails
-		if id := binary.BigEndian.Uint64(b[:]) >> (64 - idBits); id != 0 {
+		h := sha256.New()
+		fmt.Fprintln(h, rand.Text(), time.Now().UnixNano())
+		for _, b := range written {
+			h.Write(b)
+		}
+		if id := binary.BigEndian.Uint64(h.Sum(nil)) >> (64 - idBits); id != 0 {
 			return id
 		}
 	}
