@@ -2,6 +2,7 @@ package storage
 
 import (
 	"errors"
+	"runtime"
 	"strings"
 	"sync"
 
@@ -106,6 +107,9 @@ func (s *prefixSafe) Create(fd storage.FileDesc) (w storage.Writer, err error) {
 	created := &safeWriter{Writer: w, state: s, fd: fd}
 	if fd.Type == storage.TypeJournal {
 		s.journals.begin(created)
+		// goleveldb has just woken the goroutine that flushes, and is about to ask it again, without waiting (rotateMem). If that is not
+		// back at its channel by then, the full write buffer stays in memory, where compactions miss it, until the next one is full.
+		runtime.Gosched()
 	}
 	return created, nil
 }
