@@ -111,7 +111,11 @@ func (f dirFiles) Create(fd storage.FileDesc) (storage.Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return writeBack(w, fd), nil
+	w = writeBack(w, fd)
+	if fd.Type == storage.TypeTable {
+		w = newTableWriter(w)
+	}
+	return w, nil
 }
 
 // Open implements storage.Storage.

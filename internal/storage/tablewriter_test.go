@@ -1,0 +1,78 @@
+package storage
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"syscall"
+	"testing"
+)
+
+// limitedFile is a file on a disk that has room for some bytes.
+type limitedFile struct {
+	room   int
+	data   []byte
+	writes []int // sizes
+	synced int
+	closed bool
+}
+
+func (f *limitedFile) Write(b []byte) (int, error) {
+	if len(f.data)+len(b) > f.room {
+		return 0, syscall.ENOSPC
+	}
+	f.data, f.writes = append(f.data, b...), append(f.writes, len(b))
+	return len(b), nil
+}
+
+func (f *limitedFile) Sync() error  { f.synced = len(f.data); return nil }
+func (f *limitedFile) Close() error { f.closed = true; return nil }
+
+// A table goes to its file in large parts, and all of it before the sync. The first call that meets a full disk reports it, and only that.
+func TestTableWriter(t *testing.T) {
+	const rest = 1000
+	content := bytes.Repeat([]byte("0123456789"), tablePart)[:2*tablePart+rest]
+	for name, c := range map[string]struct {
+		room   int
+		noSync bool
+		fails  string
+	}{
+		"enough room":                 {room: len(content)},
+		"enough room, without sync":   {room: len(content), noSync: true},
+		"no room for a part":          {room: tablePart, fails: "Write"},
+		"no room for the rest":        {room: 2 * tablePart, fails: "Sync"},
+		"no room for it without sync": {room: 2 * tablePart, noSync: true, fails: "Close"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			file := &limitedFile{room: c.room}
+			w, failed := newTableWriter(file), ""
+			note := func(call string, err error) {
+				if errors.Is(err, syscall.ENOSPC) {
+					failed += call
+				}
+			}
+			for block := range slices.Chunk(content, 16_500) {
+				if failed == "" {
+					_, err := w.Write(block)
+					note("Write", err)
+				}
+			}
+			if failed == "" && !c.noSync {
+				note("Sync", w.Sync())
+			}
+			note("Close", w.Close())
+			if failed != c.fails || !file.closed {
+				t.Fatalf("%q failed, want %q; closed: %v", failed, c.fails, file.closed)
+			}
+			if failed != "" {
+				return
+			}
+			if !bytes.Equal(file.data, content) || !slices.Equal(file.writes, []int{tablePart, tablePart, rest}) {
+				t.Errorf("the file differs, or was written in parts of %v", file.writes)
+			}
+			if !c.noSync && file.synced != len(content) {
+				t.Errorf("%d bytes were synced, of %d", file.synced, len(content))
+			}
+		})
+	}
+}
