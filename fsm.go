@@ -22,6 +22,7 @@ type fsm struct {
 	ctx       context.Context // ends all waiting
 	snapshots *snapshotStore
 	lately    *slow.History // nil without a node
+	leads     func() bool   // nil without a node
 
 	longestPause time.Duration // between writes, while compactions fall behind
 
@@ -69,7 +70,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 	}
 	results, err := f.Machine.Apply(f.entries)
 	clear(f.entries) // releases the data
-	f.Store().Pace(f.ctx, f.longestPause)
+	f.Store().Pace(f.ctx, f.leads != nil && f.leads(), f.longestPause)
 	if f.lately != nil && len(logs) > 0 {
 		f.lately.Applied(logs[0].Index, logs[len(logs)-1].Index, logs[0].AppendedAt, begun)
 	}

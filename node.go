@@ -283,6 +283,7 @@ func (n *Node) openState(context.Context) error {
 	}, n.emit)
 	n.fsm = &fsm{
 		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, lately: &n.lately,
+		leads:        n.raft.IsLeader,
 		longestPause: min(2*n.options.HeartbeatTimeout, time.Second), // a leader that applies nothing for twice as long counts as hanging
 	}
 	if err := disk.CheckContinuity(store, n.log); err != nil {

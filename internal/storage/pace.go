@@ -13,6 +13,9 @@ import (
 // level has ended, which can take seconds. Replicas write the same, so all of them stop at about the
 // same time, and then none can lead. [Store.Pace] slows the writer down before that, by more with each
 // table, so that compactions keep up.
+//
+// Only the leader's pace reaches the callers. A follower that is slower than that falls behind, and its reads wait until it has caught
+// up. It has a few tables more or less than its leader, so it slows down only half-way to the stop.
 
 const (
 	// leastRate is the lowest rate that Pace slows the writer down to, in bytes per second. The rate falls to it with
@@ -48,28 +51,31 @@ func newPace(o *opt.Options) pace {
 }
 
 // delay returns how long to wait after the bytes that were written, if level 0 has some tables, and begins the next interval.
-func (p *pace) delay(tables int, longest time.Duration) time.Duration {
-	written := p.written
+func (p *pace) delay(tables int, leads bool, longest time.Duration) time.Duration {
+	written, slow := p.written, p.slow
 	p.written, p.interval = 0, p.buffer/looks
-	if tables < p.slow {
+	if !leads {
+		slow = max(slow, (slow+p.stop)/2)
+	}
+	if tables < slow {
 		return 0
 	}
-	part := min(float64(tables-p.slow+1)/float64(max(p.stop-p.slow, 1)), 1)
+	part := min(float64(tables-slow+1)/float64(max(p.stop-slow, 1)), 1)
 	rate := leastRate * math.Pow(rates, 1-part)
 	p.interval = min(p.interval, int(rate*pause.Seconds()))
 	return min(time.Duration(float64(written)/rate*float64(time.Second)), longest)
 }
 
 // Pace waits while compactions fall behind the writes, but not longer than longest. The writer calls it
-// after its writes, when their effects are visible. ctx ends the waiting.
-func (s *Store) Pace(ctx context.Context, longest time.Duration) {
+// after its writes, when their effects are visible. leads is whether its member is the leader. ctx ends the waiting.
+func (s *Store) Pace(ctx context.Context, leads bool, longest time.Duration) {
 	if s.pace.written < s.pace.interval {
 		return
 	}
 	// An error means that the store is closed, and then there are 0 tables.
 	count, _ := s.GetProperty("leveldb.num-files-at-level0")
 	tables, _ := strconv.Atoi(count)
-	delay := s.pace.delay(tables, longest)
+	delay := s.pace.delay(tables, leads, longest)
 	if delay == 0 {
 		return
 	}

@@ -17,22 +17,26 @@ func TestPaceOfWrites(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		tables  int
+		leads   bool
 		fastest time.Duration // for a MiB
 		slowest time.Duration
 	}{
-		{"few tables", slowFlushes - 1, 0, 0},
-		{"the first table too many", slowFlushes, time.Second / 32, time.Second / 16},
-		{"half of them", (slowFlushes+stopFlushes)/2 - 1, time.Second / 4, time.Second / 2},
-		{"just before goleveldb stops writes", stopFlushes - 1, 4 * time.Second, 4 * time.Second},
-		{"more tables", 100, 4 * time.Second, 4 * time.Second},
+		{"few tables", slowFlushes - 1, true, 0, 0},
+		{"the first table too many", slowFlushes, true, time.Second / 32, time.Second / 16},
+		{"half of them", (slowFlushes+stopFlushes)/2 - 1, true, time.Second / 4, time.Second / 2},
+		{"just before goleveldb stops writes", stopFlushes - 1, true, 4 * time.Second, 4 * time.Second},
+		{"more tables", 100, true, 4 * time.Second, 4 * time.Second},
+		{"a follower with half of them", (slowFlushes+stopFlushes)/2 - 1, false, 0, 0},
+		{"a follower with one more", (slowFlushes + stopFlushes) / 2, false, time.Second / 32, time.Second / 16},
+		{"a follower just before the stop", stopFlushes - 1, false, 4 * time.Second, 4 * time.Second},
 	} {
 		p := newPace(options(nil))
 		p.written = written
-		if got := p.delay(test.tables, time.Minute); got < test.fastest || got > test.slowest {
+		if got := p.delay(test.tables, test.leads, time.Minute); got < test.fastest || got > test.slowest {
 			t.Errorf("%s: %v for a MiB with %d tables, want %v to %v", test.name, got, test.tables, test.fastest, test.slowest)
 		}
 		p.written = written
-		if got, longest := p.delay(test.tables, time.Millisecond), min(test.slowest, time.Millisecond); got != longest {
+		if got, longest := p.delay(test.tables, test.leads, time.Millisecond), min(test.slowest, time.Millisecond); got != longest {
 			t.Errorf("%s: %v with %d tables, and at most %v are allowed", test.name, got, test.tables, longest)
 		}
 	}
@@ -45,11 +49,11 @@ func TestPaceWithOptionsOfUsers(t *testing.T) {
 	} {
 		p := newPace(options(o))
 		p.written = 1 << 20
-		if got := p.delay(o.GetCompactionL0Trigger()-1, time.Second); got != 0 {
+		if got := p.delay(o.GetCompactionL0Trigger()-1, true, time.Second); got != 0 {
 			t.Errorf("%+v: %v while no compaction is due", *o, got)
 		}
 		p.written = 1 << 20
-		if got := p.delay(1000, time.Minute); got != 4*time.Second {
+		if got := p.delay(1000, false, time.Minute); got != 4*time.Second {
 			t.Errorf("%+v: %v with a thousand tables", *o, got)
 		}
 	}
@@ -96,7 +100,11 @@ func (w slowTable) Sync() error {
 // A writer that calls Pace is delayed a little and often, instead of waiting for a whole compaction
 // of level 0, also if that takes much longer than it takes to fill the level.
 func TestPacedWriterIsNeverStopped(t *testing.T) {
-	for _, table := range []time.Duration{1600 * time.Microsecond, 20 * time.Millisecond} {
+	for _, test := range []struct {
+		table time.Duration
+		leads bool
+	}{{1600 * time.Microsecond, true}, {20 * time.Millisecond, true}, {1600 * time.Microsecond, false}} {
+		table := test.table
 		synctest.Test(t, func(t *testing.T) {
 			files, err := NewMemoryRoot().Open("")
 			must(t, err)
@@ -110,7 +118,7 @@ func TestPacedWriterIsNeverStopped(t *testing.T) {
 			for i := range uint64(2560) {
 				begun := time.Now()
 				write(t, s, func(b *Batch) { b.Put(binary.BigEndian.AppendUint64([]byte("k"), i*0x9e3779b97f4a7c15), value, i) })
-				s.Pace(context.Background(), time.Second)
+				s.Pace(context.Background(), test.leads, time.Second)
 				longest = max(longest, time.Since(begun))
 			}
 			if longest > 3*max(pause, table) { // a flush writes two tables
