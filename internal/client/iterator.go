@@ -32,7 +32,21 @@ type iterator struct {
 	at          int
 	where       iteratorPlace
 	pieceBytes  int
+	ahead       *prefetch // of the pairs after the piece; nil if they were not requested
 	err         error
+}
+
+// scanned is the result of one request for a piece.
+type scanned struct {
+	pairs []protocol.Pair
+	more  bool // the range can have further pairs
+	err   error
+}
+
+// prefetch is a request that is under way while the caller uses the piece before it.
+type prefetch struct {
+	cancel context.CancelFunc
+	result chan scanned // has room for it
 }
 
 type iteratorPlace uint8
@@ -53,19 +67,70 @@ func (it *iterator) usable() bool {
 // fetch loads a piece from the start of r, or from its end if backward is set, and moves to the
 // first pair in that direction.
 func (it *iterator) fetch(r util.Range, backward bool) bool {
-	piece, more, err := it.scan(r, backward)
-	if err != nil {
-		it.err = err
+	it.cancelPrefetch()
+	return it.enter(it.scan(it.context(), r, backward, it.pieceBytes), r, backward)
+}
+
+// fetchNext moves to the first pair after the piece. Once pieces have their full size, the node reads the following one while the
+// caller works. Before that, callers often stop early, and the node would read in vain.
+func (it *iterator) fetchNext() bool {
+	r, long := it.rest(), it.pieceBytes == protocol.MaxScanBytes
+	s, ok := it.prefetched()
+	if !ok {
+		s = it.scan(it.context(), r, false, it.pieceBytes)
+	}
+	ok = it.enter(s, r, false)
+	if ok && long && !it.last {
+		it.beginPrefetch()
+	}
+	return ok
+}
+
+// rest returns the range after the piece, which begins with the smallest key after its last one.
+func (it *iterator) rest() util.Range {
+	return util.Range{Start: append(slices.Clone(it.piece[len(it.piece)-1].Key), 0), Limit: it.slice.Limit}
+}
+
+func (it *iterator) beginPrefetch() {
+	ctx, cancel := context.WithCancel(it.context())
+	r, result := it.rest(), make(chan scanned, 1)
+	it.ahead = &prefetch{cancel, result}
+	if !it.view.client.start(func() { result <- it.scan(ctx, r, false, protocol.MaxScanBytes) }) {
+		it.cancelPrefetch()
+	}
+}
+
+// prefetched waits for the piece after this one, if it was requested. If that has failed, the caller repeats it and gets a current error.
+func (it *iterator) prefetched() (s scanned, ok bool) {
+	if it.ahead == nil {
+		return s, false
+	}
+	defer it.cancelPrefetch()
+	s = <-it.ahead.result
+	return s, s.err == nil && it.context().Err() == nil
+}
+
+func (it *iterator) cancelPrefetch() {
+	if it.ahead != nil {
+		it.ahead.cancel()
+		it.ahead = nil
+	}
+}
+
+// enter moves to the first pair, in the direction of the scan, of a piece of r.
+func (it *iterator) enter(s scanned, r util.Range, backward bool) bool {
+	if s.err != nil {
+		it.err = s.err
 		return it.leave(afterLast)
 	}
-	it.piece, it.where, it.at = piece, onPair, 0
+	it.piece, it.where, it.at = s.pairs, onPair, 0
 	it.pieceBytes = min(2*it.pieceBytes, protocol.MaxScanBytes)
-	it.first, it.last = bytes.Equal(r.Start, it.slice.Start), !more
+	it.first, it.last = bytes.Equal(r.Start, it.slice.Start), !s.more
 	end := afterLast
 	if backward {
 		slices.Reverse(it.piece)
 		it.at = len(it.piece) - 1
-		it.first, it.last = !more, bytes.Equal(r.Limit, it.slice.Limit)
+		it.first, it.last = !s.more, bytes.Equal(r.Limit, it.slice.Limit)
 		end = beforeFirst
 	}
 	return len(it.piece) > 0 || it.leave(end)
@@ -80,31 +145,32 @@ func (it *iterator) take(at int) bool {
 
 // leave moves beyond the first or last pair.
 func (it *iterator) leave(to iteratorPlace) bool {
+	it.cancelPrefetch()
 	it.piece, it.where = nil, to
 	return false
 }
 
-// scan returns the pairs of a piece, and whether the range can have more.
-func (it *iterator) scan(r util.Range, backward bool) (pairs []protocol.Pair, more bool, err error) {
-	payload, err := msgpack.Marshal(&protocol.ScanRequest{View: it.view.id, Range: r, Backward: backward, MaxBytes: it.pieceBytes, KeysOnly: it.keys})
+// scan requests a piece of about size bytes. It uses no field that changes, so it can run beside moves.
+func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size int) scanned {
+	payload, err := msgpack.Marshal(&protocol.ScanRequest{View: it.view.id, Range: r, Backward: backward, MaxBytes: size, KeysOnly: it.keys})
 	if err != nil {
-		return nil, false, err
+		return scanned{err: err}
 	}
-	reply, err := it.view.call(it.context(), protocol.MethodScan, payload)
+	reply, err := it.view.call(ctx, protocol.MethodScan, payload)
 	if err != nil {
-		return nil, false, err
+		return scanned{err: err}
 	}
-	if pairs, err = protocol.DecodeScan(reply); err != nil {
-		return nil, false, err
+	pairs, err := protocol.DecodeScan(reply)
+	if err != nil {
+		return scanned{err: err}
 	}
-	left := it.pieceBytes
 	for _, p := range pairs { // keyspace.Space.Key depends on it
 		if bytes.Compare(p.Key, r.Start) < 0 || r.Limit != nil && bytes.Compare(p.Key, r.Limit) >= 0 {
-			return nil, false, fmt.Errorf("%w: a reply has key %.100q, which is outside of the range", protocol.ErrMalformed, p.Key)
+			return scanned{err: fmt.Errorf("%w: a reply has key %.100q, which is outside of the range", protocol.ErrMalformed, p.Key)}
 		}
-		left -= protocol.ScanSize(p.Key, p.Value)
+		size -= protocol.ScanSize(p.Key, p.Value)
 	}
-	return pairs, left <= 0 || it.keys, nil // of keys alone, the client does not know what the values have counted
+	return scanned{pairs: pairs, more: size <= 0 || it.keys} // of keys alone, the client does not know what the values have counted
 }
 
 func (it *iterator) First() bool {
@@ -156,9 +222,7 @@ func (it *iterator) Next() bool {
 	case it.last:
 		return it.leave(afterLast)
 	}
-	// The smallest key after this one.
-	r := util.Range{Start: append(slices.Clone(it.piece[it.at].Key), 0), Limit: it.slice.Limit}
-	return it.fetch(r, false)
+	return it.fetchNext()
 }
 
 func (it *iterator) Prev() bool {
@@ -196,6 +260,7 @@ func (it *iterator) Error() error { return it.err }
 
 func (it *iterator) Release() {
 	if !it.Released() {
+		it.cancelPrefetch()
 		it.view.Release()
 	}
 	it.BasicReleaser.Release()

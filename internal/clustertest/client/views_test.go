@@ -2,12 +2,14 @@ package client_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -167,6 +169,65 @@ func TestSeeksOfAClient(t *testing.T) {
 			seek("1004", "1004")
 		}
 		seek("7000", "7000") // this needs the view
+	})
+}
+
+// TestPrefetchOfAClient checks that a node sends the next pairs of a long scan while the caller works, and nothing in advance for a short
+// one. Pairs that came in advance are not used after a move to another place, or after the end of the context.
+func TestPrefetchOfAClient(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		const keys, valueSize = 400, 16 << 10 // 64 values fill the largest piece
+		c := clustertest.New(t, 1, clustertest.InMemory)
+		db := clustertest.DialFrom(t, c, c.Addrs...)
+		var batch leveldb.Batch
+		for i := range keys {
+			batch.Put(fmt.Appendf(nil, "%03d", i), make([]byte, valueSize))
+		}
+		clustertest.NoErr(t, db.Write(&batch, nil))
+		var received atomic.Int64
+		c.Net.OnWrite(func(from, _ string, bytes int) {
+			if from == c.Addrs[0] {
+				received.Add(int64(bytes))
+			}
+		})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		it := db.WithContext(ctx).NewIterator(nil, nil)
+		defer it.Release()
+		at := -1
+		walk := func(move func() bool, step, to int) {
+			t.Helper()
+			for at != to {
+				if at += step; !move() || string(it.Key()) != fmt.Sprintf("%03d", at) {
+					t.Fatalf("at %q, want %03d; %v", it.Key(), at, it.Error())
+				}
+			}
+			synctest.Wait()
+		}
+
+		walk(it.Next, 1, 62) // the last pair of six pieces, each twice as large as the one before
+		if values := received.Load() / valueSize; values != 63 {
+			t.Errorf("%d values were sent for a scan of 63", values)
+		}
+		walk(it.Next, 1, 63)
+		if values := received.Load() / valueSize; values != 63+2*64 {
+			t.Errorf("%d values were sent for a scan of 64, want two more pieces", values)
+		}
+		walk(it.Next, 1, 200)
+		walk(it.Prev, -1, 100)
+		walk(it.Next, 1, 200)
+		if at = 10; !it.Seek([]byte("010")) {
+			t.Fatal(it.Error())
+		}
+		walk(it.Next, 1, 100)
+		cancel()
+		for it.Next() {
+			at++
+		}
+		if at >= 100+64 || !errors.Is(it.Error(), context.Canceled) {
+			t.Errorf("after the end of its context at pair 100, the iterator went on to %d: %v", at, it.Error())
+		}
 	})
 }
 
