@@ -40,6 +40,11 @@ func compareLocks(ctx context.Context, c config) (all []lockResult, err error) {
 
 // locks measures the locks of one system, through its leader.
 func locks(c config, cluster *cluster) (any, error) {
+	stop, err := startProfile(c.profile)
+	if err != nil {
+		return nil, err
+	}
+	defer stop()
 	var results []lockResult
 	for _, n := range []int{1, 64} {
 		rate, err := measureLock(cluster.leader.(locker), fmt.Sprint("lock-", n), n, c.time)

@@ -87,7 +87,7 @@ func parse(args []string) (c config, err error) {
 	sizes := flags.String("sizes", "10000,1000000", "`numbers` of keys for the part sizes, with commas between")
 	flags.IntVar(&c.failovers, "failovers", 11, "how many leaders each system loses")
 	flags.IntVar(&c.growth, "growth", 3_000_000, "how many keys the part growth writes")
-	flags.StringVar(&c.profile, "cpuprofile", "", "`file` for a CPU profile of a single system, in the part throughput or growth")
+	flags.StringVar(&c.profile, "cpuprofile", "", "`file` for a CPU profile of a single system, in the part throughput, locks or growth")
 	if err := flags.Parse(args); err != nil {
 		return c, err
 	}

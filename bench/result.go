@@ -151,7 +151,7 @@ func printTables(w io.Writer, r results) error {
 	fmt.Fprintf(w, "%s, %d cores, %s, %s\n", r.Machine.CPU, r.Machine.Cores, r.Machine.Go, r.When.Format(time.DateOnly))
 	printPauses(w, r.Pauses)
 	fmt.Fprintln(w)
-	for _, print := range []func(io.Writer, results){printCells, printTargets, printWatches, printLocks, printLinks, printSizes, printFailovers, printIdle, printGrowth} {
+	for _, print := range []func(io.Writer, results){printCells, printRatios, printWatches, printLocks, printLinks, printSizes, printFailovers, printIdle, printGrowth} {
 		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 		print(t, r)
 		if err := t.Flush(); err != nil {

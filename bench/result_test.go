@@ -20,20 +20,23 @@ func TestMedians(t *testing.T) {
 	}
 }
 
-// printTargets marks missed targets, and omits those that were not measured.
-func TestTargets(t *testing.T) {
+// Each cell of Skiff is compared with the fastest peer that is called in the same way and promises the same, if one was measured.
+func TestRatios(t *testing.T) {
+	var cells []cell
+	for _, row := range []string{"get, leader", "put, leader"} {
+		for system, ops := range map[string]float64{"skiff": 600, "dragonboat": 200, "raft-wal": 400, "etcd": 100, "nats": 250, "goleveldb": 900} {
+			cells = append(cells, cell{System: system, Row: row, Clients: 1, OpsPerSecond: ops})
+		}
+		cells = append(cells, cell{System: "skiff-dial", Row: row, Clients: 1, OpsPerSecond: 500}, cell{System: "skiff", Row: row, Clients: 16, OpsPerSecond: 1})
+	}
 	var out strings.Builder
-	printTargets(&out, results{Cells: []cell{
-		{System: "skiff", Row: "put, leader", Clients: 1, OpsPerSecond: 114},
-		{System: "etcd", Row: "put, leader", Clients: 1, OpsPerSecond: 100},
-		{System: "skiff-dial", Row: "put, leader", Clients: 1, OpsPerSecond: 110},
-		{System: "raft-wal", Row: "put, leader", Clients: 1, OpsPerSecond: 120},
-	}})
+	printRatios(&out, results{Cells: cells})
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 	want := []string{
-		"skiff\tetcd\tput, leader\t1\t1.14\t1.15\tmissed",
-		"skiff\traft-wal\tput, leader\t1\t0.95\t0.90",
-		"skiff-dial\tetcd\tput, leader\t1\t1.10\t1.20\tmissed",
+		"skiff\tdragonboat\tget, leader\t1\t3.00",
+		"skiff-dial\tetcd\tget, leader\t1\t5.00",
+		"skiff\traft-wal\tput, leader\t1\t1.50\tbelow 2",
+		"skiff-dial\tnats\tput, leader\t1\t2.00",
 	}
 	if len(lines) != 1+len(want) {
 		t.Fatalf("%q", lines)
