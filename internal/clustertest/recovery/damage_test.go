@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -435,6 +436,7 @@ func TestDamagedTableOfRunningNode(t *testing.T) {
 		s := newSpecimen(t, skiff.LogStoreBolt, false).copyOf(t)
 		s.c.Start(0)
 		s.c.WaitReady()
+		synctest.Wait() // the compaction after the start replaces tables
 		tables := s.files()["table"]
 		var file string
 		for _, table := range tables {
