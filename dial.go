@@ -61,7 +61,8 @@ type DialOptions struct {
 //
 // Snapshots, iterators and transactions live on one node. If that node is lost or stops, they fail
 // with [ErrViewLost]; open new ones, as [DB.Update] and [DB.View] do by themselves. They also fail
-// after they have been idle for the node's [Timing.ViewTimeout], 5 minutes by default.
+// after they have been idle for the node's [Timing.ViewTimeout], 5 minutes by default. An iterator fetches up to 1 MiB
+// of pairs at a time, and in a long scan the next ones while the caller works.
 //
 // While nobody listens at an address, its name is unknown, or the node starts or is silent, Dial tries again, so that a program can be
 // started before its database. It does so until ctx ends, but makes no attempt after

@@ -95,7 +95,12 @@ func (it *iterator) beginPrefetch() {
 	ctx, cancel := context.WithCancel(it.context())
 	r, result := it.rest(), make(chan scanned, 1)
 	it.ahead = &prefetch{cancel, result}
-	if !it.view.client.start(func() { result <- it.scan(ctx, r, false, protocol.MaxScanBytes) }) {
+	client := it.view.client
+	started := client.start(func() {
+		defer context.AfterFunc(client.ctx, cancel)() // Close waits for this goroutine before it closes the connection
+		result <- it.scan(ctx, r, false, protocol.MaxScanBytes)
+	})
+	if !started {
 		it.cancelPrefetch()
 	}
 }

@@ -231,6 +231,43 @@ func TestPrefetchOfAClient(t *testing.T) {
 	})
 }
 
+// Close does not wait for the pairs that an iterator has requested in advance from a node that stands still.
+func TestCloseDuringPrefetch(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 1, clustertest.InMemory)
+		var batch leveldb.Batch
+		for i := range 200 {
+			batch.Put(fmt.Appendf(nil, "%03d", i), make([]byte, 16<<10))
+		}
+		clustertest.NoErr(t, c.Node(0).DB().Write(&batch, nil))
+		db, err := skiff.Dial(t.Context(), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client")})
+		clustertest.NoErr(t, err)
+		it := db.NewIterator(nil, nil)
+		defer it.Release()
+		for range 127 { // the last pair of the first piece of full size
+			it.Next()
+		}
+		synctest.Wait()
+		c.Net.Freeze(c.Addrs[0])
+		defer c.Net.Thaw(c.Addrs[0])
+		if !it.Next() {
+			t.Fatal(it.Error())
+		}
+		synctest.Wait()
+		begun := time.Now()
+		clustertest.NoErr(t, db.Close())
+		if waited := time.Since(begun); waited > 0 {
+			t.Errorf("Close has waited for %v", waited)
+		}
+		for it.Next() {
+		}
+		if it.Error() == nil {
+			t.Error("the scan ends early without an error")
+		}
+	})
+}
+
 func wantViews(t *testing.T, c *clustertest.Cluster, open int, oldest time.Duration) {
 	t.Helper()
 	views := c.Node(0).Stats().Views
