@@ -275,10 +275,11 @@ type Storage struct {
 	// 16, 32 and 48 tables for CompactionL0Trigger, WriteL0SlowdownTrigger and WriteL0PauseTrigger,
 	// DisableBufferPool, and goleveldb's defaults for the rest. Otherwise goleveldb's defaults apply
 	// to all fields that are not set. From WriteL0SlowdownTrigger tables on, a leader delays writes by
-	// more with each table, so that they need not stop; followers begin half-way to WriteL0PauseTrigger. A node with a Network instead has a
-	// WriteBuffer of 1 MiB, a BlockCacheCapacity of 8 MiB, and 8 MiB for level 1 in tables of 1 MiB. If
-	// it gets many writes, set the values above. OpenFilesCacheCapacity is 16 to 500, by the process's limit
-	// of open files; the node does not start if all nodes of the Network together may need too many.
+	// more with each table, so that they need not stop; followers begin half-way to WriteL0PauseTrigger. A
+	// node with a Network instead has a WriteBuffer of 1 MiB, a BlockCacheCapacity of 8 MiB, and 8 MiB for
+	// level 1 in tables of 1 MiB. If it gets many writes, set the values above. OpenFilesCacheCapacity is
+	// 16 to 500, by the process's limit of open files; the node does not start if all nodes of the Network
+	// together may need too many.
 	StateOptions *opt.Options
 
 	// A snapshot syncs the state and truncates the log. It copies no data. SnapshotThreshold is the

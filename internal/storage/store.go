@@ -203,6 +203,7 @@ func options(user *opt.Options) *opt.Options {
 	// A table can get the number of one that was removed. Then the cache must not have the old
 	// table's blocks any more (TestReusedFileNumberReturnsOldBlocks).
 	o.BlockCacheEvictRemoved = true
+	o.NoSync = false                // a table is complete only after its sync (tablewriter.go)
 	o.DisableSeeksCompaction = true // the store merges level 0 itself (merge.go)
 	// If no compaction is due when writes stop, goleveldb never continues them.
 	o.CompactionL0Trigger = max(o.GetCompactionL0Trigger(), 1)

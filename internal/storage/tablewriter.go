@@ -2,7 +2,6 @@ package storage
 
 import (
 	"bufio"
-	"errors"
 	"runtime"
 	"time"
 
@@ -15,10 +14,8 @@ const tablePart = 256 << 10
 // tableWriter is the file of a table that a flush or compaction writes, block by block. It passes the blocks on in large, aligned parts,
 // which cost the kernel less. goleveldb reads no table before it is closed.
 type tableWriter struct {
-	file   storage.Writer
-	buffer *bufio.Writer
-	failed bool // Write or Sync has returned the buffer's error
-
+	file      storage.Writer
+	buffer    *bufio.Writer
 	nextYield time.Time
 }
 
@@ -29,9 +26,7 @@ func newTableWriter(file storage.Writer) storage.Writer {
 // Write implements storage.Writer.
 func (w *tableWriter) Write(b []byte) (int, error) {
 	w.yield()
-	n, err := w.buffer.Write(b)
-	w.failed = err != nil
-	return n, err
+	return w.buffer.Write(b)
 }
 
 // yield lets other goroutines run. Otherwise a compaction keeps its processor for 10 ms, and on a machine with few of them each step of a
@@ -46,17 +41,11 @@ func (w *tableWriter) yield() {
 // Sync implements storage.Writer.
 func (w *tableWriter) Sync() error {
 	if err := w.buffer.Flush(); err != nil {
-		w.failed = true
 		return err
 	}
 	return w.file.Sync()
 }
 
-// Close implements storage.Writer. It does not repeat an error: goleveldb only removes an unfinished table that it could close, and
-// on a full disk that frees space.
-func (w *tableWriter) Close() error {
-	if w.failed {
-		return w.file.Close()
-	}
-	return errors.Join(w.buffer.Flush(), w.file.Close())
-}
+// Close implements storage.Writer. It drops what was not synced. goleveldb syncs each table that it keeps (see options), and removes an
+// unfinished one only if it could close it, which has to work on a full disk.
+func (w *tableWriter) Close() error { return w.file.Close() }

@@ -28,20 +28,19 @@ func (f *limitedFile) Write(b []byte) (int, error) {
 func (f *limitedFile) Sync() error  { f.synced = len(f.data); return nil }
 func (f *limitedFile) Close() error { f.closed = true; return nil }
 
-// A table goes to its file in large parts, and all of it before the sync. The first call that meets a full disk reports it, and only that.
+// A table goes to its file in large parts, and all of it before the sync. A full disk is reported, but never by Close.
 func TestTableWriter(t *testing.T) {
 	const rest = 1000
 	content := bytes.Repeat([]byte("0123456789"), tablePart)[:2*tablePart+rest]
 	for name, c := range map[string]struct {
-		room   int
-		noSync bool
-		fails  string
+		room    int
+		dropped bool // closed without a sync
+		fails   string
 	}{
-		"enough room":                 {room: len(content)},
-		"enough room, without sync":   {room: len(content), noSync: true},
-		"no room for a part":          {room: tablePart, fails: "Write"},
-		"no room for the rest":        {room: 2 * tablePart, fails: "Sync"},
-		"no room for it without sync": {room: 2 * tablePart, noSync: true, fails: "Close"},
+		"enough room":                    {room: len(content)},
+		"no room for a part":             {room: tablePart, fails: "Write"},
+		"no room for the rest":           {room: 2 * tablePart, fails: "Sync"},
+		"dropped, with no room for more": {room: 2 * tablePart, dropped: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			file := &limitedFile{room: c.room}
@@ -57,20 +56,20 @@ func TestTableWriter(t *testing.T) {
 					note("Write", err)
 				}
 			}
-			if failed == "" && !c.noSync {
+			if failed == "" && !c.dropped {
 				note("Sync", w.Sync())
 			}
 			note("Close", w.Close())
 			if failed != c.fails || !file.closed {
 				t.Fatalf("%q failed, want %q; closed: %v", failed, c.fails, file.closed)
 			}
-			if failed != "" {
+			if failed != "" || c.dropped {
 				return
 			}
 			if !bytes.Equal(file.data, content) || !slices.Equal(file.writes, []int{tablePart, tablePart, rest}) {
 				t.Errorf("the file differs, or was written in parts of %v", file.writes)
 			}
-			if !c.noSync && file.synced != len(content) {
+			if file.synced != len(content) {
 				t.Errorf("%d bytes were synced, of %d", file.synced, len(content))
 			}
 		})
