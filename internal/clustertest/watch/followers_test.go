@@ -2,6 +2,8 @@ package watch_test
 
 import (
 	"context"
+	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -9,6 +11,9 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/clustertest"
+	"github.com/skiffdb/skiff/internal/memnet"
+	"github.com/skiffdb/skiff/internal/protocol"
+	"github.com/skiffdb/skiff/internal/wire"
 )
 
 // A follower with watches has a change as soon as it is committed, also after a time without changes.
@@ -57,6 +62,50 @@ func TestStaleReadsSeeRecentWrites(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 			if got, err := stale.Get([]byte("k"), nil); err != nil || string(got) != string(want) {
 				t.Errorf("10 ms after the write: %s, %v, want %s", got, err, want)
+			}
+		}
+	})
+}
+
+// Many read replicas together ask for commits no more often than a few, and each is behind by at most 3 ms for each member.
+func TestManyReadReplicas(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		const voters, members = 3, 20
+		var asked atomic.Int64
+		counting := clustertest.WithNodeHandler(t.Context(), func(serve wire.Handler) wire.Handler {
+			return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+				if method == protocol.MethodCommitted {
+					asked.Add(1)
+				}
+				return serve(ctx, method, payload)
+			}
+		})
+		c := clustertest.Prepare(t, voters, func(o *skiff.Options) { o.Timing = skiff.Timing{} })
+		for i := range voters {
+			c.Nodes[i] = c.NewNode(i)
+			clustertest.NoErr(t, c.Node(i).Start(counting))
+		}
+		leader := c.Leader()
+		for range members - voters {
+			c.Add(func(o *skiff.Options) { o.Join, o.Nonvoter = c.Among(leader), true })
+		}
+		c.WaitReady()
+		c.Net.SetLinks(memnet.Link{Delay: time.Microsecond}) // so that no entry is committed before it is sent
+
+		asked.Store(0)
+		for range 100 { // for a second
+			clustertest.MustPut(t, c.Node(leader).DB(), "k", "")
+			time.Sleep(10 * time.Millisecond)
+		}
+		if n := asked.Load(); n > 350 {
+			t.Errorf("%d requests for commits in a second", n)
+		}
+		for round := range 5 {
+			clustertest.MustPut(t, c.Node(leader).DB(), "k", fmt.Sprint(round))
+			time.Sleep(members*3*time.Millisecond + time.Millisecond)
+			for i := range members {
+				clustertest.WantValue(t, c.Node(i).DB().WithConsistency(skiff.StaleReads), "k", fmt.Sprint(round))
 			}
 		}
 	})
