@@ -11,9 +11,8 @@ import (
 	"time"
 )
 
-// growthResult is what puts and gets took while a cluster grew to a number of keys, for the last
-// growthMeasured of them. Those before come in batches, which takes half the time. Batches are written faster than
-// compactions follow, so these get growthRest to catch up: otherwise the puts would be charged with them.
+// growthResult is what puts and gets took while a cluster grew by growthStep, to a number of keys. The puts never pause, so each step is
+// charged with the compactions that the one before has left, and leaves about as many.
 type growthResult struct {
 	System string    `json:"system,omitempty"` // empty in older results: skiff
 	Keys   int       `json:"keys"`
@@ -30,11 +29,9 @@ type latencies struct {
 }
 
 const (
-	growthStep     = 1_000_000 // keys for each result
-	growthMeasured = 500_000   // several times what starts a compaction of level 0, so that all compactions take part
-	growthRest     = 15 * time.Second
-	growthWriters  = 256
-	growthReaders  = 16
+	growthStep    = 1_000_000 // keys for each result; twice what starts a compaction of level 0
+	growthWriters = 256
+	growthReaders = 16
 )
 
 func compareGrowth(ctx context.Context, c config) (all []growthResult, err error) {
@@ -65,7 +62,7 @@ type growing struct {
 
 	mu         sync.Mutex // guards all below
 	present    int        // keys of all writers
-	begun      time.Time  // the measurement of the current step; zero before
+	begun      time.Time  // the current step
 	puts, gets histogram
 	results    []growthResult
 }
@@ -81,6 +78,7 @@ func grow(c config, cluster *cluster) (any, error) {
 		return nil, err
 	}
 	defer stop()
+	g.begun = time.Now()
 	members := cluster.members()
 	errs := make([]error, growthWriters+growthReaders)
 	var running sync.WaitGroup
@@ -120,9 +118,6 @@ func (g *growing) writeFirst(c client) error {
 }
 
 func (g *growing) write(c client, w *worker, writer int) error {
-	if !g.measures() {
-		return g.load(c, w, writer)
-	}
 	begun := time.Now()
 	if err := c.put(growthKey(writer, g.written[writer].Load()), w.value()); err != nil {
 		return fmt.Errorf("put a new key: %w", err)
@@ -131,46 +126,14 @@ func (g *growing) write(c client, w *worker, writer int) error {
 	g.written[writer].Add(1)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.present >= g.keys || g.begun.IsZero() {
-		g.present++
-		return nil // this put ended after its step
+	if g.present >= g.keys {
+		return nil // this put ended after the last step
 	}
 	g.present++
 	g.puts.add(took)
 	if g.present%growthStep == 0 || g.present == g.keys {
 		g.endStep()
 	}
-	return nil
-}
-
-// measures reports whether the next keys are to be measured, and begins that.
-func (g *growing) measures() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	end := min(g.keys, (g.present/growthStep+1)*growthStep)
-	if end-g.present > growthMeasured {
-		return false
-	}
-	if g.begun.IsZero() {
-		time.Sleep(growthRest) // with mu, for which all callers wait
-		g.begun = time.Now()
-	}
-	return true
-}
-
-// load writes a batch of new keys.
-func (g *growing) load(c client, w *worker, writer int) error {
-	var keys, values [][]byte
-	for n := range batched {
-		keys, values = append(keys, growthKey(writer, g.written[writer].Load()+int64(n))), append(values, w.value())
-	}
-	if err := c.batch(keys, values); err != nil {
-		return fmt.Errorf("write new keys: %w", err)
-	}
-	g.written[writer].Add(batched)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.present += batched
 	return nil
 }
 
@@ -184,9 +147,7 @@ func (g *growing) read(c client, w *worker, _ int) error {
 	took := time.Since(begun)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.begun.IsZero() {
-		g.gets.add(took)
-	}
+	g.gets.add(took)
 	return nil
 }
 
@@ -195,7 +156,7 @@ func (g *growing) endStep() {
 	elapsed := time.Since(g.begun)
 	r := growthResult{Keys: g.present, Puts: g.puts.latencies(elapsed), Gets: g.gets.latencies(elapsed)}
 	g.results = append(g.results, r)
-	g.begun, g.puts, g.gets = time.Time{}, histogram{}, histogram{}
+	g.begun, g.puts, g.gets = time.Now(), histogram{}, histogram{}
 	g.over.Store(g.present >= g.keys)
 	progress("growth: %d keys, %.0f puts/s with p99 %.0f ms, %.0f gets/s with p99 %.0f ms",
 		r.Keys, r.Puts.OpsPerSecond, r.Puts.P99Micros/1e3, r.Gets.OpsPerSecond, r.Gets.P99Micros/1e3)

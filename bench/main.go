@@ -80,13 +80,13 @@ func parse(args []string) (c config, err error) {
 	names := flags.String("systems", "", "`names` of systems, with commas between; none: all")
 	rowsLike := flags.String("rows", "", "`expression` that the names of rows match; none: those that say something about each system")
 	clients := flags.String("clients", "", "`numbers` of clients, with commas between; none: as each row says")
-	flags.DurationVar(&c.time, "time", 5*time.Second, "how long each cell is measured, in each round")
+	flags.DurationVar(&c.time, "time", 2*time.Second, "how long each cell is measured, in each round")
 	flags.IntVar(&keys, "keys", keys, "how many keys the part throughput uses")
-	flags.IntVar(&c.rounds, "rounds", 1, "how often each system is measured, in turn; medians count")
+	flags.IntVar(&c.rounds, "rounds", 3, "how often each system is measured, in turn; medians count")
 	these := flags.String("parts", strings.Join(parts, ","), "what to measure, with commas between")
 	sizes := flags.String("sizes", "10000,1000000", "`numbers` of keys for the part sizes, with commas between")
 	flags.IntVar(&c.failovers, "failovers", 11, "how many leaders each system loses")
-	flags.IntVar(&c.growth, "growth", 3_000_000, "how many keys the part growth writes")
+	flags.IntVar(&c.growth, "growth", 10_000_000, "how many keys the part growth writes")
 	flags.StringVar(&c.profile, "cpuprofile", "", "`file` for a CPU profile of a single system, in the part throughput, locks or growth")
 	if err := flags.Parse(args); err != nil {
 		return c, err
