@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"sync"
@@ -18,6 +17,7 @@ type growthResult struct {
 	Keys   int       `json:"keys"`
 	Puts   latencies `json:"puts"`
 	Gets   latencies `json:"gets"`
+	Errors int       `json:"errors,omitempty"` // failed calls, not included in other fields
 }
 
 type latencies struct {
@@ -32,6 +32,7 @@ const (
 	growthStep    = 1_000_000 // keys for each result; twice what starts a compaction of level 0
 	growthWriters = 256
 	growthReaders = 16
+	growthTries   = 5 // failed calls in a row, of one caller, that end the measurement
 )
 
 func compareGrowth(ctx context.Context, c config) (all []growthResult, err error) {
@@ -64,6 +65,7 @@ type growing struct {
 	present    int        // keys of all writers
 	begun      time.Time  // the current step
 	puts, gets histogram
+	failed     int
 	results    []growthResult
 }
 
@@ -89,14 +91,33 @@ func grow(c config, cluster *cluster) (any, error) {
 		}
 		running.Go(func() {
 			w := newWorker(uint64(i))
-			for errs[i] == nil && !g.over.Load() {
-				errs[i] = do(members[i%len(members)], w, i)
-			}
-			g.over.Store(true) // an error ends the measurement
+			errs[i] = g.repeat(func() error { return do(members[i%len(members)], w, i) })
 		})
 	}
 	running.Wait()
-	return g.results, errors.Join(errs...)
+	return g.results, cmp.Or(errs...)
+}
+
+// repeat calls until the measurement is over. A call that fails is counted: a system that stands still for some time, or elects
+// another leader, is still measured. One that does not recover ends the measurement.
+func (g *growing) repeat(call func() error) error {
+	for inARow := 0; !g.over.Load(); {
+		err := call()
+		if err == nil {
+			inARow = 0
+			continue
+		}
+		if inARow++; inARow == growthTries {
+			g.over.Store(true)
+			return err
+		}
+		g.mu.Lock()
+		if g.failed++; g.failed == 1 {
+			progress("growth: %d keys: %v", g.present, err)
+		}
+		g.mu.Unlock()
+	}
+	return nil
 }
 
 // writeFirst writes the first key of each writer, so that readers always find one.
@@ -154,10 +175,12 @@ func (g *growing) read(c client, w *worker, _ int) error {
 // endStep stores the result of a step, and begins the next one. The caller holds mu.
 func (g *growing) endStep() {
 	elapsed := time.Since(g.begun)
-	r := growthResult{Keys: g.present, Puts: g.puts.latencies(elapsed), Gets: g.gets.latencies(elapsed)}
+	r := growthResult{Keys: g.present, Puts: g.puts.latencies(elapsed), Gets: g.gets.latencies(elapsed), Errors: g.failed}
 	g.results = append(g.results, r)
-	g.begun, g.puts, g.gets = time.Now(), histogram{}, histogram{}
-	g.over.Store(g.present >= g.keys)
+	g.begun, g.puts, g.gets, g.failed = time.Now(), histogram{}, histogram{}, 0
+	if g.present >= g.keys {
+		g.over.Store(true)
+	}
 	progress("growth: %d keys, %.0f puts/s with p99 %.0f ms, %.0f gets/s with p99 %.0f ms",
 		r.Keys, r.Puts.OpsPerSecond, r.Puts.P99Micros/1e3, r.Gets.OpsPerSecond, r.Gets.P99Micros/1e3)
 }
@@ -182,12 +205,12 @@ func printGrowth(t io.Writer, r results) {
 	if len(r.Growth) == 0 {
 		return
 	}
-	fmt.Fprintln(t, "\ngrowth\tkeys\tputs/s\tp50 ms\tp99 ms\tp99.9 ms\tlongest\tgets/s\tp50 ms\tp99 ms\tp99.9 ms\tlongest\t")
+	fmt.Fprintln(t, "\ngrowth\tkeys\tputs/s\tp50 ms\tp99 ms\tp99.9 ms\tlongest\tgets/s\tp50 ms\tp99 ms\tp99.9 ms\tlongest\terrors\t")
 	for _, g := range r.Growth {
 		fmt.Fprintf(t, "%s\t%d\t", cmp.Or(g.System, "skiff"), g.Keys)
 		for _, l := range []latencies{g.Puts, g.Gets} {
 			fmt.Fprintf(t, "%.0f\t%.1f\t%.1f\t%.1f\t%.1f\t", l.OpsPerSecond, l.P50Micros/1e3, l.P99Micros/1e3, l.P999Micros/1e3, l.MaxMicros/1e3)
 		}
-		fmt.Fprintln(t)
+		fmt.Fprintf(t, "%d\t\n", g.Errors)
 	}
 }

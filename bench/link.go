@@ -54,7 +54,7 @@ func measureLinks(ctx context.Context, c config, dir string) (all []linkResult, 
 		}
 		l.dbs[i] = cluster.leader.(skiffClient).db
 	}
-	most, err := l.write(ctx, c.time, 0)
+	most, err := l.write(ctx, c.once(), 0)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func measureLinks(ctx context.Context, c config, dir string) (all []linkResult, 
 	}
 	l.result(0, 0) // the delays of the first copy
 	for _, load := range []float64{0.1, 0.25, 0.5} {
-		rate, err := l.write(ctx, 2*c.time, most*load)
+		rate, err := l.write(ctx, 2*c.once(), most*load)
 		if err == nil {
 			err = l.settle(ctx)
 		}

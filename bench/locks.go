@@ -47,7 +47,7 @@ func locks(c config, cluster *cluster) (any, error) {
 	defer stop()
 	var results []lockResult
 	for _, n := range []int{1, 64} {
-		rate, err := measureLock(cluster.leader.(locker), fmt.Sprint("lock-", n), n, c.time)
+		rate, err := measureLock(cluster.leader.(locker), fmt.Sprint("lock-", n), n, c.once())
 		if err != nil {
 			return nil, err
 		}

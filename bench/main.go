@@ -82,7 +82,7 @@ func parse(args []string) (c config, err error) {
 	clients := flags.String("clients", "", "`numbers` of clients, with commas between; none: as each row says")
 	flags.DurationVar(&c.time, "time", 2*time.Second, "how long each cell is measured, in each round")
 	flags.IntVar(&keys, "keys", keys, "how many keys the part throughput uses")
-	flags.IntVar(&c.rounds, "rounds", 3, "how often each system is measured, in turn; medians count")
+	flags.IntVar(&c.rounds, "rounds", 3, "how often the part throughput measures each system, in turn; medians count. Other parts measure once, for as long")
 	these := flags.String("parts", strings.Join(parts, ","), "what to measure, with commas between")
 	sizes := flags.String("sizes", "10000,1000000", "`numbers` of keys for the part sizes, with commas between")
 	flags.IntVar(&c.failovers, "failovers", 11, "how many leaders each system loses")
@@ -110,6 +110,9 @@ func parse(args []string) (c config, err error) {
 		if !slices.Contains(parts, p) {
 			return c, fmt.Errorf("there is no part %q", p)
 		}
+	}
+	if c.rounds < 1 {
+		return c, fmt.Errorf("-rounds %d: choose at least 1", c.rounds)
 	}
 	if keys < scanned || keys%batched != 0 {
 		return c, fmt.Errorf("-keys %d: choose a multiple of %d, and at least %d", keys, batched, scanned)
@@ -153,6 +156,9 @@ func (c config) rowsOf(name string) ([]row, error) {
 	return slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return !expression.MatchString(r.name) }), nil
 }
 
+// once returns how long a cell is measured in the parts that have no rounds.
+func (c config) once() time.Duration { return time.Duration(c.rounds) * c.time }
+
 // clientsOf returns the selected numbers of clients for a row.
 func (c config) clientsOf(r row) []int {
 	return slices.DeleteFunc(slices.Clone(r.clients), func(n int) bool { return c.clients != nil && !slices.Contains(c.clients, n) })
@@ -161,7 +167,8 @@ func (c config) clientsOf(r row) []int {
 // compare runs the selected measurements, and reports the results.
 func compare(ctx context.Context, c config) error {
 	progress("pauses of the machine")
-	r := results{Machine: describeMachine(), Pauses: findPauses(c.time)}
+	r := results{Machine: describeMachine(), Pauses: findPauses(c.once())}
+	begun := readTicks()
 	dir, err := os.MkdirTemp(c.dir, "bench-")
 	if err != nil {
 		return err
@@ -186,6 +193,7 @@ func compare(ctx context.Context, c config) error {
 		case "growth":
 			r.Growth, err = compareGrowth(ctx, c)
 		}
+		r.Pauses.Stolen = readTicks().stolenSince(begun)
 		if err != nil {
 			return errors.Join(err, report(c, r)) // with what the parts before have measured
 		}
@@ -259,8 +267,8 @@ func measureInProcess(ctx context.Context, c config, what, name string, results 
 	if err != nil {
 		return err
 	}
-	args := []string{what, "-systems", name, "-rows", c.rows.String(), "-time", c.time.String(), "-dir", c.dir,
-		"-keys", strconv.Itoa(keys), "-growth", strconv.Itoa(c.growth), "-cpuprofile", c.profile}
+	args := []string{what, "-systems", name, "-rows", c.rows.String(), "-time", c.time.String(), "-rounds", strconv.Itoa(c.rounds),
+		"-dir", c.dir, "-keys", strconv.Itoa(keys), "-growth", strconv.Itoa(c.growth), "-cpuprofile", c.profile}
 	if c.clients != nil {
 		args = append(args, "-clients", strings.Trim(strings.Join(strings.Fields(fmt.Sprint(c.clients)), ","), "[]"))
 	}

@@ -85,3 +85,26 @@ func cpuOf(pid int) (time.Duration, error) {
 	}
 	return time.Duration(user+system) * clockTick, nil
 }
+
+// ticks are the processor time of the whole machine since it started.
+type ticks struct{ used, stolen float64 }
+
+// readTicks returns zeros where there is no /proc/stat.
+func readTicks() ticks {
+	content, _ := os.ReadFile("/proc/stat")
+	return parseTicks(string(content))
+}
+
+func parseTicks(stat string) ticks {
+	var user, nice, system, idle, iowait, irq, softirq, steal float64
+	if _, err := fmt.Sscan(strings.TrimPrefix(stat, "cpu"), &user, &nice, &system, &idle, &iowait, &irq, &softirq, &steal); err != nil {
+		return ticks{}
+	}
+	return ticks{used: user + nice + system + irq + softirq, stolen: steal}
+}
+
+// stolenSince returns the part of the wanted time that the machine did not get.
+func (t ticks) stolenSince(before ticks) float64 {
+	stolen := t.stolen - before.stolen
+	return stolen / max(1, stolen+t.used-before.used)
+}

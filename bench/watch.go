@@ -65,7 +65,7 @@ func watches(c config, cluster *cluster) (any, error) {
 		}
 		for _, n := range watcherCounts {
 			r := watchResult{System: c.systems[0], Leader: leader, Watchers: n}
-			if err := errors.Join(r.measureDelivery(cluster.leader, at.(watchable)), r.measureCost(cluster.leader, at.(watchable), c.time)); err != nil {
+			if err := errors.Join(r.measureDelivery(cluster.leader, at.(watchable)), r.measureCost(cluster.leader, at.(watchable), c.once())); err != nil {
 				return nil, err
 			}
 			results = append(results, r)

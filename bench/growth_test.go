@@ -1,0 +1,26 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"testing"
+)
+
+// Failed calls are counted, and only a system that does not recover ends the measurement.
+func TestGrowthOutlastsFailures(t *testing.T) {
+	var g growing
+	const recovers = 3 * growthTries // calls, of which every other one fails
+	calls := 0
+	err := g.repeat(func() error {
+		if calls++; calls <= recovers && calls%2 == 1 {
+			return nil
+		}
+		return context.DeadlineExceeded
+	})
+	if !errors.Is(err, context.DeadlineExceeded) || !g.over.Load() || calls != recovers+growthTries {
+		t.Errorf("after %d calls: %v, over: %v", calls, err, g.over.Load())
+	}
+	if want := recovers/2 + growthTries - 1; g.failed != want {
+		t.Errorf("%d failures are counted, want %d", g.failed, want)
+	}
+}
