@@ -24,12 +24,11 @@ type row struct {
 }
 
 // rows are listed in the order of the tables. Those that write come last, because the compactions
-// that they cause would slow down the others.
+// that they cause would slow down the others. The last row shows by how much.
 var rows = []row{
 	{"stale get", aFollower, getStale, []int{1, 16, 64, 256}},
 	{"get, leader", theLeader, getOne, []int{1, 16, 64, 256}},
 	{"get, follower", aFollower, getOne, []int{1, 16, 64, 256}},
-	{"get, 10,000 clients", allMembers, getOne, []int{10_000}},
 	{"scan 10k, follower", aFollower, scan10k, []int{1, 16, 64}},
 	{"mixed 95/5", allMembers, mixed(5), []int{1, 16, 64, 256}},
 	{"mixed 95/5, leader", theLeader, mixed(5), []int{1, 16, 64, 256}},
@@ -38,6 +37,7 @@ var rows = []row{
 	{"batch of 100, leader", theLeader, write100, []int{1, 16, 64}},
 	{"put 1 MiB, leader", theLeader, putLarge, []int{1, 16}},
 	{"put, 10,000 clients", allMembers, putOne, []int{10_000}},
+	{"get, 10,000 clients", allMembers, getOne, []int{10_000}},
 }
 
 func theLeader(c *cluster) []client  { return []client{c.leader} }
