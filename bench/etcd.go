@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
@@ -112,7 +113,7 @@ func (c *etcdClient) get(key []byte, f freshness) error {
 	}
 	r, err := c.kv().Get(context.Background(), string(key), opts...)
 	if err == nil && len(r.Kvs) != 1 {
-		err = fmt.Errorf("key %q: %d results", key, len(r.Kvs))
+		err = fmt.Errorf("key %q: %w", key, leveldb.ErrNotFound)
 	}
 	return err
 }

@@ -3,11 +3,14 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
 )
 
 // growthResult is what puts and gets took while a cluster grew by growthStep, to a number of keys. The puts never pause, so each step is
@@ -99,7 +102,7 @@ func grow(c config, cluster *cluster) (any, error) {
 }
 
 // repeat calls until the measurement is over. A call that fails is counted: a system that stands still for some time, or elects
-// another leader, is still measured. One that does not recover ends the measurement.
+// another leader, is still measured. One that does not recover, or has lost a key, ends the measurement.
 func (g *growing) repeat(call func() error) error {
 	for inARow := 0; !g.over.Load(); {
 		err := call()
@@ -107,7 +110,7 @@ func (g *growing) repeat(call func() error) error {
 			inARow = 0
 			continue
 		}
-		if inARow++; inARow == growthTries {
+		if inARow++; inARow == growthTries || errors.Is(err, leveldb.ErrNotFound) {
 			g.over.Store(true)
 			return err
 		}

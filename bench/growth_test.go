@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"testing"
+
+	"github.com/syndtr/goleveldb/leveldb"
 )
 
 // Failed calls are counted, and only a system that does not recover ends the measurement.
@@ -22,5 +24,12 @@ func TestGrowthOutlastsFailures(t *testing.T) {
 	}
 	if want := recovers/2 + growthTries - 1; g.failed != want {
 		t.Errorf("%d failures are counted, want %d", g.failed, want)
+	}
+}
+
+func TestGrowthEndsAtALostKey(t *testing.T) {
+	var g growing
+	if err := g.repeat(func() error { return leveldb.ErrNotFound }); !errors.Is(err, leveldb.ErrNotFound) || g.failed > 0 {
+		t.Errorf("%v, after %d failures that were only counted", err, g.failed)
 	}
 }
