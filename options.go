@@ -272,7 +272,7 @@ type Storage struct {
 	// If StateOptions is nil, Skiff uses a bloom filter of 10 bits per key, a
 	// WriteBuffer of 8 MiB, a BlockCacheCapacity of 32 MiB, a BlockSize of 16 KiB, a
 	// CompactionTableSize of 8 MiB, a CompactionTotalSize of 6.4 MiB, which is 64 MiB for level 1,
-	// 16, 32 and 48 tables for CompactionL0Trigger, WriteL0SlowdownTrigger and WriteL0PauseTrigger,
+	// 8, 32 and 48 tables for CompactionL0Trigger, WriteL0SlowdownTrigger and WriteL0PauseTrigger,
 	// DisableBufferPool, and goleveldb's defaults for the rest. Otherwise goleveldb's defaults apply
 	// to all fields that are not set. From WriteL0SlowdownTrigger tables on, a leader delays writes by
 	// more with each table, so that they need not stop; followers begin half-way to WriteL0PauseTrigger. A

@@ -32,7 +32,7 @@ type latencies struct {
 }
 
 const (
-	growthStep    = 1_000_000 // keys for each result; twice what starts a compaction of level 0
+	growthStep    = 1_000_000 // keys for each result; four times what starts a compaction of level 0
 	growthWriters = 256
 	growthReaders = 16
 	growthTries   = 5 // failed calls in a row, of one caller, that end the measurement

@@ -159,14 +159,14 @@ const (
 	// tableSize is four times goleveldb's default: compactions sync each table.
 	tableSize = 8 << 20
 	// flushes is how many tables of level 0, each from one flush, start a compaction into level 1.
-	// It is four times goleveldb's default, since each such compaction rewrites most of level 1. In
-	// return, reads check the filters of more tables.
-	flushes = 16
+	// It is twice goleveldb's default, since each such compaction rewrites most of level 1. In
+	// return, reads check the filters of more tables. With more of them, gets right after many writes are slow.
+	flushes = 8
 	// slowFlushes is how many of them slow writes down (pace.go), and stopFlushes how many make goleveldb
 	// stop them. It compacts the level that is furthest above its limit first, and after a merge level 1
 	// can have twice its size. Until then level 0 has to wait, and so should not the writes.
-	slowFlushes = flushes * 2
-	stopFlushes = flushes * 3
+	slowFlushes = flushes * 4
+	stopFlushes = flushes * 6
 )
 
 // Defaults returns the options for a state whose user sets none.
