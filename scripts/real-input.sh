@@ -53,15 +53,18 @@ echo "$total stanzas, $(wc -c <"$work/packages.jsonl") bytes as JSONL"
 base=$((6000 + RANDOM % 5000)) # tests look for ports above (internal/freeport), and could take one while its node is down
 addrs=()
 for i in 0 1 2; do addrs+=("/ip4/127.0.0.1/tcp/$((base + i))"); done
+starts=(0 0 0)
 serve() { # number
   local peers=() j
   for j in 0 1 2; do [ "$j" = "$1" ] || peers+=(--peer "${addrs[$j]}"); done
+  touch "$work/n$1.log" # ready may read it before the process below has opened it
+  starts[$1]=$((starts[$1] + 1))
   "$work/skiff" serve "${addrs[$1]}" --dir "$work/n$1" "${peers[@]}" >>"$work/n$1.log" 2>&1 &
   pids[$1]=$!
 }
-ready() { # number, how many times it has been started
+ready() { # number
   # Through cat: to /dev/null, grep ends at the first match, whatever -m says.
-  timeout 60 grep -m "$2" '^ready' <(tail -n +1 -f "$work/n$1.log" --pid=$$) | cat >/dev/null || fail "node $1 did not get ready"
+  timeout 60 grep -m "${starts[$1]}" '^ready' <(tail -n +1 -f "$work/n$1.log" --pid=$$) | cat >/dev/null || fail "node $1 did not get ready"
 }
 leader() { # the leader's number, asked of the nodes named
   local a
@@ -71,7 +74,7 @@ leader() { # the leader's number, asked of the nodes named
 all=$(IFS=,; echo "${addrs[*]}")
 
 for i in 0 1 2; do serve "$i"; done
-for i in 0 1 2; do ready "$i" 1; done
+for i in 0 1 2; do ready "$i"; done
 l=$(leader "$all")
 f=$(((l + 1) % 3))
 echo "leader is node $l, loading through node $f"
@@ -92,7 +95,7 @@ echo "killed the leader after $n of $total"
 wait "$load" || fail "load failed: $(cat "$work/load.log")"
 echo "loaded in $((($(date +%s%N) - start) / 1000000)) ms: $(tail -n 1 "$work/load.log")"
 serve "$l"
-ready "$l" 2
+ready "$l"
 "$work/debindex" verify "${addrs[@]}" <"$work/Packages" || fail "not all is there"
 "$work/skiff" checksum --node "$all" --timeout 30s || fail "the states differ"
 
@@ -110,7 +113,7 @@ for i in 0 1 2; do
   kill "${pids[$i]}"
   wait "${pids[$i]}" || fail "node $i did not stop cleanly"
   serve "$i"
-  ready "$i" "$(($(grep -c '^ready' "$work/n$i.log") + 1))"
+  ready "$i"
 done
 rm "$work/restarting"
 wait "$load" || fail "a load failed during the restarts: $(cat "$work/load.log")"
