@@ -8,16 +8,18 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
+
+	"github.com/skiffdb/skiff/internal/goleveldb"
 )
 
 // Open opens or creates a database in a storage. It always stays on this machine.
 func Open(stor storage.Storage, o *opt.Options) (db *DB, err error) {
-	return wrap(leveldb.Open(stor, o))
+	return wrap(goleveldb.Open(stor, o))
 }
 
 // Recover opens a damaged database in a storage, as far as its tables are readable. It always stays on this machine.
 func Recover(stor storage.Storage, o *opt.Options) (db *DB, err error) {
-	return wrap(leveldb.Recover(stor, o))
+	return wrap(goleveldb.Recover(stor, o))
 }
 
 // OpenFile opens or creates the database at path. Without [Replicate] that is a goleveldb, and OpenFile fails with
@@ -31,7 +33,7 @@ func OpenFile(path string, o *opt.Options) (db *DB, err error) {
 	if m := configured.Load(); m != nil && !m.staysLocal(path) {
 		return m.openFile(path, o)
 	}
-	return openLocal(path, o, leveldb.OpenFile)
+	return openLocal(path, o, goleveldb.OpenFile)
 }
 
 // RecoverFile opens a damaged database at path, as far as its tables are readable. If the database is in a cluster, or
@@ -39,10 +41,10 @@ func OpenFile(path string, o *opt.Options) (db *DB, err error) {
 func RecoverFile(path string, o *opt.Options) (db *DB, err error) {
 	m := configured.Load()
 	if m == nil || m.staysLocal(path) {
-		return openLocal(path, o, leveldb.RecoverFile)
+		return openLocal(path, o, goleveldb.RecoverFile)
 	}
 	if isDir(path) {
-		damaged, err := leveldb.RecoverFile(path, o)
+		damaged, err := goleveldb.RecoverFile(path, o)
 		if err == nil {
 			err = damaged.Close()
 		}

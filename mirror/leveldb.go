@@ -22,6 +22,9 @@ const recordPrefix = "\x00skiff/mirror/"
 // LevelDB returns a plain goleveldb as the target of a mirror. Any program can read it. Nothing keeps others
 // from writing to it; [Verify] shows what they have written. Its records of mirrors are under keys that begin
 // with "\x00skiff/mirror/", until [Promote] removes them. Use one Target for a database.
+//
+// Open the database with MaxManifestFileSize set to math.MaxInt64: goleveldb can lose committed
+// keys when it rotates its manifest.
 func LevelDB(db *leveldb.DB) Target { return &level{db: db, lives: map[string]life{}} }
 
 type level struct {

@@ -10,6 +10,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -17,10 +18,14 @@ import (
 	"syscall"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/mirror"
 )
+
+// options turn off the rotation of the manifest, at which goleveldb can lose committed keys.
+var options = &opt.Options{MaxManifestFileSize: math.MaxInt64}
 
 func main() {
 	places := flag.Int("places", 3, "number of places")
@@ -81,7 +86,7 @@ func distribute(ctx context.Context, centre *skiff.DB, dir string, places int) e
 }
 
 func update(ctx context.Context, centre *skiff.DB, path string) error {
-	db, err := leveldb.OpenFile(path, nil)
+	db, err := leveldb.OpenFile(path, options)
 	if err != nil {
 		return err
 	}
@@ -91,7 +96,7 @@ func update(ctx context.Context, centre *skiff.DB, path string) error {
 
 // printPrice reads the copy. The centre is not needed.
 func printPrice(out io.Writer, path string) error {
-	db, err := leveldb.OpenFile(path, nil)
+	db, err := leveldb.OpenFile(path, options)
 	if err != nil {
 		return err
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/descriptors"
+	"github.com/skiffdb/skiff/internal/goleveldb"
 	"github.com/skiffdb/skiff/internal/keyspace"
 )
 
@@ -102,7 +103,7 @@ func openDB(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
 	if err := removeUnborn(stor); err != nil {
 		return nil, err
 	}
-	return leveldb.Open(stor, options(o))
+	return goleveldb.Open(stor, options(o))
 }
 
 func wrap(db *leveldb.DB, files io.Closer) *Store {

@@ -14,12 +14,12 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/internal/datadir"
+	"github.com/skiffdb/skiff/internal/goleveldb"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skiffprom"
 )
@@ -95,7 +95,7 @@ func (m *mirrorEnds) target(ctx context.Context, create bool, do func(mirror.Tar
 	if err := checkDir(m.dir, create); err != nil {
 		return err
 	}
-	db, err := leveldb.OpenFile(m.dir, nil)
+	db, err := goleveldb.OpenFile(m.dir, nil)
 	if err != nil {
 		return fmt.Errorf("open %s: %w", m.dir, err)
 	}

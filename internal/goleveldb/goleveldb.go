@@ -1,0 +1,51 @@
+// Package goleveldb opens a goleveldb with options that avoid two upstream bugs, see
+// docs/internals/upstream.md. It is the only place in this module that opens one.
+//
+// The functions have the arguments and results of goleveldb's. They do not change the caller's
+// options, which may be nil.
+package goleveldb
+
+import (
+	"math"
+
+	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/opt"
+	"github.com/syndtr/goleveldb/leveldb/storage"
+)
+
+// Open opens or creates a database in a storage.
+func Open(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
+	return leveldb.Open(stor, safe(o))
+}
+
+// OpenFile opens or creates a database in a directory.
+func OpenFile(path string, o *opt.Options) (*leveldb.DB, error) {
+	return leveldb.OpenFile(path, safe(o))
+}
+
+// Recover rebuilds the manifest of a database in a storage, and opens it.
+func Recover(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
+	return leveldb.Recover(stor, safe(o))
+}
+
+// RecoverFile rebuilds the manifest of a database in a directory, and opens it.
+func RecoverFile(path string, o *opt.Options) (*leveldb.DB, error) {
+	return leveldb.RecoverFile(path, safe(o))
+}
+
+// safe returns a copy of the options with the workarounds.
+func safe(user *opt.Options) *opt.Options {
+	var o opt.Options
+	if user != nil {
+		o = *user
+	}
+	// A rotated manifest can lose the sequence number, and with it committed keys
+	// (TestManifestRotationLosesKeys). Each Open writes a new manifest anyway.
+	if o.MaxManifestFileSize <= 0 {
+		o.MaxManifestFileSize = math.MaxInt64
+	}
+	// A table can get the number of a removed one, whose blocks must not stay in the cache
+	// (TestReusedFileNumberReturnsOldBlocks).
+	o.BlockCacheEvictRemoved = true
+	return &o
+}
