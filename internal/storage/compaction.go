@@ -3,6 +3,7 @@ package storage
 import (
 	"bytes"
 	"math/big"
+	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -16,12 +17,35 @@ func (s *Store) compactInParts(r util.Range, most int64) error {
 	for rest, more := *withoutSystem(&r), true; more; {
 		part := rest
 		part.Limit, more = s.endOfPart(rest, most)
-		if err := s.compact(part); err != nil {
+		if err := s.compactKeys(part); err != nil {
 			return damaged(s.place, err)
 		}
 		rest.Start = part.Limit
 	}
 	return nil
+}
+
+// compactKeys compacts a range of users' keys. Each flush overlaps such a range, so goleveldb
+// repeats the compaction until one pass ends without a flush. [Store.Pace] ensures that one does.
+func (s *Store) compactKeys(r util.Range) error {
+	s.manual.running.Add(1)
+	defer s.manual.written.Store(0)
+	defer s.manual.running.Add(-1)
+	return s.compact(r)
+}
+
+// manualCompactions tracks the calls of compactKeys. goleveldb runs them one at a time.
+type manualCompactions struct {
+	running atomic.Int32
+	written atomic.Int64 // bytes, since the current one began
+}
+
+// wrote counts a write, and returns how many bytes were written during the current compaction.
+func (m *manualCompactions) wrote(bytes int) int {
+	if m.running.Load() == 0 {
+		return 0
+	}
+	return int(m.written.Add(int64(bytes)))
 }
 
 // compact compacts a range that is not large. Close waits for it: if goleveldb closes during a

@@ -116,7 +116,7 @@ func (s *Store) sweep() {
 		ranges := s.sweepable()
 		for _, r := range ranges {
 			// An error has ended the store's compactions, and OnFailure reports it.
-			if s.compact(r) != nil || !s.rest(sweepRest*time.Since(begun)) {
+			if s.compactKeys(r) != nil || !s.rest(sweepRest*time.Since(begun)) {
 				return
 			}
 			begun = time.Now()

@@ -47,7 +47,28 @@ func (s *Store) mergeIfReadsPay() {
 	if readsPerFlush*float64(stats.LevelTablesCounts[0])*readPays < float64(price) {
 		return
 	}
-	// Each table of level 0 has the applied position. An error has ended the store's compactions, and OnFailure
-	// reports it.
-	_ = s.compact(util.Range{Start: keyApplied, Limit: keyApplied})
+	_ = s.mergeLevel0() // OnFailure reports an error
 }
+
+// mergeLevel0 compacts level 0 into level 1, in one pass.
+//
+// goleveldb repeats a manual compaction until no table of level 0 overlaps its range. So the range
+// is a key that sorts before all others, and that only the next flush has. The second deletion
+// makes that table span keyApplied, so that it overlaps all other tables of level 0.
+func (s *Store) mergeLevel0() error {
+	var b Batch
+	b.b.Delete(keyFirst)
+	b.b.Delete(keyLast)
+	if err := s.enter(); err != nil {
+		return err
+	}
+	err := s.write(&b, nil)
+	s.mu.RUnlock()
+	if err != nil {
+		return err
+	}
+	return s.compact(util.Range{Start: keyFirst, Limit: keyFirst})
+}
+
+// keyFirst and keyLast enclose the system keys. They never have a value.
+var keyFirst, keyLast = systemKey(""), systemKey("\xff")

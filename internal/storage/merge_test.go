@@ -59,3 +59,53 @@ func TestReadsPayForMerges(t *testing.T) {
 		}
 	})
 }
+
+// goleveldb repeats a manual compaction while level 0 overlaps its range, and compacts nothing else
+// meanwhile. Here each pass takes longer than the writer needs to fill a write buffer.
+func TestCompactionsEndDuringALoad(t *testing.T) {
+	for _, test := range []struct {
+		name    string
+		compact func(*Store) error
+		paced   bool
+	}{
+		{"merge of level 0", (*Store).mergeLevel0, false},
+		{"CompactRange", func(s *Store) error { return s.CompactRange(util.Range{}) }, true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				files, err := NewMemoryRoot().Open("")
+				must(t, err)
+				s, err := openFiles(slowDisk{files, 5 * time.Millisecond}, "memory", &opt.Options{
+					WriteBuffer: 256 << 10, CompactionTableSize: 128 << 10, Compression: opt.NoCompression,
+					CompactionL0Trigger: flushes, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 2000,
+				})
+				must(t, err)
+				defer time.Sleep(time.Minute) // goleveldb has a goroutine that stays for a moment
+				defer s.Close()
+
+				const before, most = 256, 4096 // writes of 4 KiB, at 16 MiB/s
+				ended := make(chan error, 1)
+				for i := range uint64(most) {
+					if i == before {
+						go func() { ended <- test.compact(s) }()
+					}
+					write(t, s, func(b *Batch) {
+						must(t, b.SetApplied(Position{Index: i, Term: 1}))
+						b.Put(fmt.Appendf(nil, "k/%016x", i*0x9e3779b97f4a7c15), make([]byte, 4<<10), i)
+					})
+					if test.paced {
+						s.Pace(t.Context(), true, time.Second)
+					}
+					select {
+					case err := <-ended:
+						must(t, err)
+						return
+					case <-time.After(250 * time.Microsecond):
+					}
+				}
+				t.Error("the compaction has not ended while the load went on")
+				<-ended
+			})
+		})
+	}
+}

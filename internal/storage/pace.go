@@ -27,6 +27,8 @@ const (
 	rates = 128
 	// looks is how often Pace counts the tables while one write buffer fills.
 	looks = 16
+	// overtakes is after how many flushes during one manual compaction the rate is leastRate.
+	overtakes = 8
 	// pause is how long the writer waits each time while it is slowed down. Reads wait as long for the next writes.
 	pause = 20 * time.Millisecond
 )
@@ -50,17 +52,18 @@ func newPace(o *opt.Options) pace {
 	}
 }
 
-// delay returns how long to wait after the bytes that were written, if level 0 has some tables, and begins the next interval.
-func (p *pace) delay(tables int, leads bool, longest time.Duration) time.Duration {
+// delay returns how long to wait after the bytes that were written, and begins the next interval.
+// tables are those of level 0, flushes those since a manual compaction began that is still running.
+func (p *pace) delay(tables, flushes int, leads bool, longest time.Duration) time.Duration {
 	written, slow := p.written, p.slow
 	p.written, p.interval = 0, p.buffer/looks
 	if !leads {
 		slow = max(slow, (slow+p.stop)/2)
 	}
-	if tables < slow {
+	if tables < slow && flushes == 0 {
 		return 0
 	}
-	part := min(float64(tables-slow+1)/float64(max(p.stop-slow, 1)), 1)
+	part := min(max(float64(tables-slow+1)/float64(max(p.stop-slow, 1)), float64(flushes)/overtakes), 1)
 	rate := leastRate * math.Pow(rates, 1-part)
 	p.interval = min(p.interval, int(rate*pause.Seconds()))
 	return min(time.Duration(float64(written)/rate*float64(time.Second)), longest)
@@ -75,7 +78,7 @@ func (s *Store) Pace(ctx context.Context, leads bool, longest time.Duration) {
 	// An error means that the store is closed, and then there are 0 tables.
 	count, _ := s.GetProperty("leveldb.num-files-at-level0")
 	tables, _ := strconv.Atoi(count)
-	delay := s.pace.delay(tables, leads, longest)
+	delay := s.pace.delay(tables, s.manual.wrote(s.pace.written)/max(s.pace.buffer, 1), leads, longest)
 	if delay == 0 {
 		return
 	}

@@ -32,11 +32,11 @@ func TestPaceOfWrites(t *testing.T) {
 	} {
 		p := newPace(options(nil))
 		p.written = written
-		if got := p.delay(test.tables, test.leads, time.Minute); got < test.fastest || got > test.slowest {
+		if got := p.delay(test.tables, 0, test.leads, time.Minute); got < test.fastest || got > test.slowest {
 			t.Errorf("%s: %v for a MiB with %d tables, want %v to %v", test.name, got, test.tables, test.fastest, test.slowest)
 		}
 		p.written = written
-		if got, longest := p.delay(test.tables, test.leads, time.Millisecond), min(test.slowest, time.Millisecond); got != longest {
+		if got, longest := p.delay(test.tables, 0, test.leads, time.Millisecond), min(test.slowest, time.Millisecond); got != longest {
 			t.Errorf("%s: %v with %d tables, and at most %v are allowed", test.name, got, test.tables, longest)
 		}
 	}
@@ -49,11 +49,11 @@ func TestPaceWithOptionsOfUsers(t *testing.T) {
 	} {
 		p := newPace(options(o))
 		p.written = 1 << 20
-		if got := p.delay(o.GetCompactionL0Trigger()-1, true, time.Second); got != 0 {
+		if got := p.delay(o.GetCompactionL0Trigger()-1, 0, true, time.Second); got != 0 {
 			t.Errorf("%+v: %v while no compaction is due", *o, got)
 		}
 		p.written = 1 << 20
-		if got := p.delay(1000, false, time.Minute); got != 4*time.Second {
+		if got := p.delay(1000, 0, false, time.Minute); got != 4*time.Second {
 			t.Errorf("%+v: %v with a thousand tables", *o, got)
 		}
 	}

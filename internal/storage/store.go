@@ -48,6 +48,7 @@ type Store struct {
 	pace    pace
 
 	compacting sync.RWMutex // held for reading during a compaction that was asked for, for writing to close db
+	manual     manualCompactions
 	deletions  deletions
 	merging    merging
 	background sync.WaitGroup // the store's own goroutines, which end with ctx
