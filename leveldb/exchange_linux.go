@@ -1,9 +1,9 @@
 package leveldb
 
 import (
-	"errors"
-
 	"golang.org/x/sys/unix"
+
+	"github.com/skiffdb/skiff/internal/datadir"
 )
 
 // isMount reports whether a directory is on another file system than its parent.
@@ -15,7 +15,7 @@ func isMount(dir, parent string) bool {
 // exchange exchanges a notice and a directory, at once if the file system can do that.
 func exchange(notice, dir string) error {
 	err := unix.Renameat2(unix.AT_FDCWD, notice, unix.AT_FDCWD, dir, unix.RENAME_EXCHANGE)
-	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.ENOTSUP) {
+	if datadir.Unsupported(err) {
 		return exchangeByRenaming(notice, dir)
 	}
 	return err

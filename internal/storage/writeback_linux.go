@@ -1,12 +1,12 @@
 package storage
 
 import (
-	"errors"
-	"slices"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"golang.org/x/sys/unix"
+
+	"github.com/skiffdb/skiff/internal/datadir"
 )
 
 const (
@@ -25,16 +25,18 @@ func writeBack(w storage.Writer, fd storage.FileDesc) storage.Writer {
 	file, ok := w.(interface{ Fd() uintptr })
 	switch {
 	case ok && fd.Type == storage.TypeJournal: // writers of the state must not wait
-		return &writtenBack{Writer: w, file: file, early: true, from: time.Now().Add(journalRest)}
+		return &writtenBack{Writer: w, file: file, syncFileRange: unix.SyncFileRange, early: true, from: time.Now().Add(journalRest)}
 	case ok && fd.Type == storage.TypeTable:
-		return &writtenBack{Writer: w, file: file, early: true, waits: true}
+		return &writtenBack{Writer: w, file: file, syncFileRange: unix.SyncFileRange, early: true, waits: true}
 	}
 	return w
 }
 
 type writtenBack struct {
 	storage.Writer
-	file  interface{ Fd() uintptr }
+	file          interface{ Fd() uintptr }
+	syncFileRange func(fd int, offset, size int64, flags int) error
+
 	early bool // false: the file system cannot do it
 	waits bool // for each part, once the next one is on its way
 	from  time.Time
@@ -49,15 +51,23 @@ func (w *writtenBack) Write(b []byte) (int, error) {
 	if err != nil || !w.early || w.size-w.done < writeBackSize || time.Now().Before(w.from) {
 		return n, err
 	}
-	fd := int(w.file.Fd())
-	err = unix.SyncFileRange(fd, w.done, w.size-w.done, unix.SYNC_FILE_RANGE_WRITE)
-	if w.done == 0 && slices.ContainsFunc([]error{unix.ENOSYS, unix.ESPIPE, unix.EINVAL, unix.EPERM}, func(e error) bool { return errors.Is(err, e) }) {
-		w.early = false
-		return n, nil
-	}
-	if err == nil && w.waits && w.done > 0 {
-		err = unix.SyncFileRange(fd, w.before, w.done-w.before, unix.SYNC_FILE_RANGE_WAIT_BEFORE)
+	err = w.syncRange(w.done, w.size, unix.SYNC_FILE_RANGE_WRITE)
+	if err == nil && w.early && w.waits && w.done > 0 {
+		// gVisor refuses WAIT_BEFORE without WAIT_AFTER.
+		err = w.syncRange(w.before, w.done, unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WAIT_AFTER)
 	}
 	w.before, w.done = w.done, w.size
 	return n, err // a failed write to the disk: waiting for it has taken the error away from the file's sync
+}
+
+// syncRange calls sync_file_range. If the call is not supported, it turns early write-back off.
+func (w *writtenBack) syncRange(from, to int64, flags int) error {
+	call := func() error { return w.syncFileRange(int(w.file.Fd()), from, to-from, flags) }
+	err := call()
+	// The kernel reports a failed write-back once. A refusal of the call itself repeats.
+	if datadir.Unsupported(err) && datadir.Unsupported(call()) {
+		w.early = false
+		return nil
+	}
+	return err
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
+	"golang.org/x/sys/unix"
 )
 
 // A file has what was written, also where the kernel cannot write it back early, as in a pipe.
@@ -40,4 +41,38 @@ func TestWriteBack(t *testing.T) {
 			t.Errorf("%v: %d bytes, want %d", kind, len(got), len(content))
 		}
 	}
+}
+
+// Any call of sync_file_range can be unsupported, but a failed write-back must not pass for that.
+func TestWriteBackErrors(t *testing.T) {
+	for _, test := range []struct {
+		name   string
+		result func(call, flags int) error
+		want   error
+	}{
+		{"gVisor", func(_, flags int) error { return when(flags == unix.SYNC_FILE_RANGE_WAIT_BEFORE, unix.EIO) }, nil},
+		{"no waiting", func(_, flags int) error { return when(flags != unix.SYNC_FILE_RANGE_WRITE, unix.ENOSYS) }, nil},
+		{"refused from the fourth call on", func(call, _ int) error { return when(call >= 4, unix.EOPNOTSUPP) }, nil},
+		{"a disk error", func(call, _ int) error { return when(call == 3, unix.EIO) }, unix.EIO},
+		{"a write-back that is denied", func(call, _ int) error { return when(call == 3, unix.EPERM) }, unix.EPERM},
+	} {
+		f, err := os.Create(filepath.Join(t.TempDir(), "file"))
+		must(t, err)
+		w, calls := writeBack(f, storage.FileDesc{Type: storage.TypeTable}), 0
+		w.(*writtenBack).syncFileRange = func(_ int, _, _ int64, flags int) error { calls++; return test.result(calls, flags) }
+		for i := 0; i < 5 && err == nil; i++ {
+			_, err = w.Write(make([]byte, writeBackSize))
+		}
+		if !errors.Is(err, test.want) {
+			t.Errorf("%s: %v, want %v", test.name, err, test.want)
+		}
+		must(t, w.Close())
+	}
+}
+
+func when(fails bool, err error) error {
+	if fails {
+		return err
+	}
+	return nil
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"os"
 	"syscall"
+
+	"github.com/skiffdb/skiff/internal/datadir"
 )
 
 // preallocate gives a new file its size and, where the file system can, its blocks.
@@ -12,7 +14,7 @@ func preallocate(f *os.File, size int64) error {
 		return nil
 	}
 	err := syscall.Fallocate(int(f.Fd()), 0, 0, size)
-	if errors.Is(err, syscall.ENOTSUP) || errors.Is(err, syscall.EINTR) {
+	if datadir.Unsupported(err) || errors.Is(err, syscall.EINTR) {
 		return f.Truncate(size)
 	}
 	return err
