@@ -80,7 +80,7 @@ func (c Cluster) Roles(ctx context.Context) ([]Role, error) {
 	}
 	table, err := requestRights.at(ctx, c.db.backend, nil)
 	if err != nil {
-		return nil, c.db.wrap("list roles", err)
+		return nil, c.db.wrap(ctx, "list roles", err)
 	}
 	roles := make([]Role, len(table.Roles))
 	for i, r := range table.Roles {
@@ -111,11 +111,11 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 	}
 	if slices.ContainsFunc(changes, func(c access.Change) bool { return c.Right == access.Create }) {
 		if err := c.db.require(ctx, command.LevelCreate); err != nil {
-			return c.db.wrap(op, err)
+			return c.db.wrap(ctx, op, err)
 		}
 	}
 	_, err := requestChangeRights.at(ctx, c.db.backend, changes)
-	return c.db.wrap(op, err)
+	return c.db.wrap(ctx, op, err)
 }
 
 // As returns a handle that may do only what this handle and a role may both do, for code that serves
@@ -143,7 +143,7 @@ func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 	}
 	hash := access.HashToken(token)
 	if err := db.backend.CheckToken(ctx, hash); err != nil {
-		return nil, db.wrap("check access token", err)
+		return nil, db.wrap(ctx, "check access token", err)
 	}
 	return db.As(access.RoleOfToken(hash)), nil
 }

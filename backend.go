@@ -26,6 +26,8 @@ type backend interface {
 	Get(ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions) (value []byte, version uint64, err error)
 	Has(ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions) (bool, error)
 	View(ctx context.Context, consistency byte) (database.View, error)
+	// AwaitView is View for transactions, which wait if a client has too many views open.
+	AwaitView(ctx context.Context, consistency byte) (database.View, error)
 	ClusterID(ctx context.Context) (wire.ClusterID, error)
 	// TimeOf returns when a version was written, in microseconds since 1970.
 	TimeOf(ctx context.Context, consistency byte, version uint64) (int64, error)
@@ -99,6 +101,10 @@ type local struct {
 
 func (l *local) watch(r protocol.WatchRequest) watch { return l.Watch(r) }
 
+func (l *local) AwaitView(ctx context.Context, consistency byte) (database.View, error) {
+	return l.View(ctx, consistency)
+}
+
 func (l *local) nodeStats(ctx context.Context) (Stats, error) {
 	if err := l.May(ctx, access.Any); err != nil {
 		return Stats{}, err
@@ -139,11 +145,11 @@ func (l *local) close() error { return nil } // the node keeps running
 type remote struct{ *client.Client }
 
 func (r *remote) View(ctx context.Context, consistency byte) (database.View, error) {
-	v, err := r.Client.View(ctx, consistency)
-	if err != nil {
-		return nil, err
-	}
-	return v, nil
+	return r.Client.View(ctx, consistency)
+}
+
+func (r *remote) AwaitView(ctx context.Context, consistency byte) (database.View, error) {
+	return r.Client.AwaitView(ctx, consistency)
 }
 
 func (r *remote) watch(q protocol.WatchRequest) watch { return r.Watch(q) }
@@ -178,7 +184,14 @@ func (r *remote) close() error {
 type view struct{ database.View }
 
 func openView(ctx context.Context, b backend, c Consistency) (database.View, error) {
-	v, err := b.View(ctx, byte(c))
+	return publicView(b.View(ctx, byte(c)))
+}
+
+func awaitView(ctx context.Context, b backend, c Consistency) (database.View, error) {
+	return publicView(b.AwaitView(ctx, byte(c)))
+}
+
+func publicView(v database.View, err error) (database.View, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -186,18 +199,22 @@ func openView(ctx context.Context, b backend, c Consistency) (database.View, err
 }
 
 func (v view) Iterator(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
-	return viewIterator{v.View.Iterator(ctx, slice, ro), v.Node()}
+	return viewIterator{v.View.Iterator(ctx, slice, ro), ctx, v.Node()}
 }
 
 func (v view) Keys(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
-	return viewIterator{v.View.Keys(ctx, slice, ro), v.Node()}
+	return viewIterator{v.View.Keys(ctx, slice, ro), ctx, v.Node()}
 }
 
 type viewIterator struct {
 	txn.VersionedIterator
+	ctx  func() context.Context
 	node string
 }
 
 func (it viewIterator) Error() error {
-	return wrapError("iterate", it.node, it.VersionedIterator.Error())
+	if err := it.VersionedIterator.Error(); err != nil {
+		return wrapError(it.ctx(), "iterate", it.node, err)
+	}
+	return nil
 }

@@ -39,7 +39,7 @@ func (c Cluster) Backup(ctx context.Context, w io.Writer) (BackupReport, error) 
 		return BackupReport{}, err
 	}
 	r, err := c.backup(ctx, w)
-	return r, c.db.wrap("back up", err)
+	return r, c.db.wrap(ctx, "back up", err)
 }
 
 func (c Cluster) backup(ctx context.Context, w io.Writer) (r BackupReport, err error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"encoding/json"
+	"runtime"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/iterator"
@@ -50,9 +51,10 @@ func (s *Snapshot) HashRange(ctx context.Context, keys util.Range, trim int, siz
 	if err := s.ok(); err != nil {
 		return RangeHash{}, err
 	}
+	defer runtime.KeepAlive(s)
 	h, err := s.view.Hash(ctx, *s.db.space.Range(&keys), len(s.db.space)+trim, size)
 	if err != nil {
-		return RangeHash{}, s.db.wrap("hash", err)
+		return RangeHash{}, s.db.wrap(ctx, "hash", err)
 	}
 	if h.Next != nil {
 		h.Next = s.db.space.Key(h.Next)
@@ -70,7 +72,7 @@ func HashPairs(it iterator.Iterator, trim int, size int64) (RangeHash, error) {
 // call. It reads the whole database without blocking writes.
 func (n *Node) Checksum(ctx context.Context) (Checksum, error) {
 	c, err := n.checksum(ctx, 0)
-	return c, n.wrapNil("checksum", err)
+	return c, n.wrapNil(ctx, "checksum", err)
 }
 
 // checksum hashes the state at a log index, see viewAt, or the current one if index is 0.

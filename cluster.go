@@ -35,7 +35,7 @@ func (c Cluster) Limits(ctx context.Context) (Limits, error) {
 	return Limits{
 		MaxKeySize: min(l.Key, own.Key), MaxValueSize: min(l.Value, own.Value),
 		MaxBatchSize: min(l.Batch, own.Batch), MaxReadSet: min(l.Reads, own.Reads),
-	}, c.db.wrap("get limits", err)
+	}, c.db.wrap(ctx, "get limits", err)
 }
 
 // Join is [Node.Join].
@@ -72,7 +72,7 @@ func (c Cluster) Peers(ctx context.Context) ([]MemberStatus, error) {
 		return nil, err
 	}
 	peers, err := requestPeers.at(ctx, c.db.backend, nil)
-	return peers, c.db.wrap("list peers", err)
+	return peers, c.db.wrap(ctx, "list peers", err)
 }
 
 func (c Cluster) do(ctx context.Context, op string, ch membership.Change) error {
@@ -86,7 +86,7 @@ func (c Cluster) do(ctx context.Context, op string, ch membership.Change) error 
 		}
 		ch.Address = canonical
 	}
-	return c.db.wrap(op, c.db.backend.admin(ctx, ch))
+	return c.db.wrap(ctx, op, c.db.backend.admin(ctx, ch))
 }
 
 // MemberStatus is the health of one member, as seen from the node that was asked. Durations are in
@@ -166,7 +166,7 @@ type statusAnswer struct {
 // log, so Peers works without a leader. It is empty on a node that is not a member yet.
 func (n *Node) Peers(ctx context.Context) ([]MemberStatus, error) {
 	peers, err := n.memberPeers(ctx)
-	return peers, n.wrapNil("list peers", err)
+	return peers, n.wrapNil(ctx, "list peers", err)
 }
 
 func (n *Node) memberPeers(ctx context.Context) ([]MemberStatus, error) {

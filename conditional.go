@@ -51,7 +51,7 @@ func (db *DB) GetVersioned(ctx context.Context, key []byte) (value []byte, versi
 	if err == leveldb.ErrNotFound {
 		return nil, 0, leveldb.ErrNotFound
 	}
-	return value, version, db.wrap("get", err)
+	return value, version, db.wrap(ctx, "get", err)
 }
 
 // TimeOf returns when a version was written, see [DB.GetVersioned], by the clocks of a majority of
@@ -64,7 +64,7 @@ func (db *DB) TimeOf(ctx context.Context, version uint64) (time.Time, error) {
 	}
 	written, err := db.backend.TimeOf(ctx, byte(db.consistency), version)
 	if err != nil {
-		return time.Time{}, db.wrap("get the time of a version", err)
+		return time.Time{}, db.wrap(ctx, "get the time of a version", err)
 	}
 	return time.UnixMicro(written), nil
 }
@@ -78,7 +78,7 @@ func (db *DB) TimeOf(ctx context.Context, version uint64) (time.Time, error) {
 func (db *DB) WriteIf(ctx context.Context, batch *leveldb.Batch, conditions ...Condition) (version uint64, err error) {
 	ops, err := opsOf(batch, db.space)
 	if err != nil {
-		return 0, db.wrap("write", withCause(ErrNotApplied, err))
+		return 0, db.wrap(ctx, "write", withCause(ErrNotApplied, err))
 	}
 	return db.writeIf(ctx, "write", ops, conditions...)
 }
@@ -103,7 +103,7 @@ func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (se
 		err = withCause(ErrRejected, errors.New("the condition of While has a token or a batch"))
 	}
 	if err != nil {
-		return session.Receipt{}, db.wrap(op, err)
+		return session.Receipt{}, db.wrap(ctx, op, err)
 	}
 	// The first condition that does not hold is reported. So a conflict of a transaction cannot hide that one of these has ended.
 	write := session.NewWrite(command.Write{Conditions: slices.Concat(own.Conditions, w.Conditions), Ops: w.Ops})
@@ -112,8 +112,7 @@ func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (se
 	plain.while = nil
 	r, err := plain.propose(ctx, op, write)
 	conflict := new(session.Conflict)
-	if errors.Is(err, ErrConflict) && errors.As(err, &conflict) &&
-		slices.ContainsFunc(own.Conditions, func(c command.Condition) bool { return string(c.Key) == conflict.Key }) {
+	if errors.Is(err, ErrConflict) && errors.As(err, &conflict) && conflict.Condition < len(own.Conditions) {
 		err = &Error{Op: op, Node: db.backend.Node(), Kind: ErrConditionEnded, Err: conflict}
 	}
 	return r, err
@@ -151,7 +150,7 @@ func (db *DB) Append(ctx context.Context, prefix, value []byte) (key []byte, err
 func (db *DB) writeIf(ctx context.Context, op string, ops []command.Op, conditions ...Condition) (uint64, error) {
 	w := conditionalWrite{Write: command.Write{Ops: ops}}
 	if err := w.add(db.space, conditions); err != nil {
-		return 0, db.wrap(op, err)
+		return 0, db.wrap(ctx, op, err)
 	}
 	p := session.NewWrite(w.Write)
 	p.Versioned, p.Token = true, w.token
@@ -235,5 +234,5 @@ func (db *DB) Resolve(ctx context.Context, token Token) (version uint64, err err
 		return 0, err
 	}
 	r, err := db.backend.Resolve(ctx, session.Token(token))
-	return r.Version, db.wrap("resolve", err)
+	return r.Version, db.wrap(ctx, "resolve", err)
 }

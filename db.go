@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"runtime"
 	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -34,6 +35,8 @@ import (
 //   - Methods without a context time out after [Options.RequestTimeout], or when the context given
 //     to [DB.WithContext] ends. Methods with a context use only that one: without a deadline they
 //     wait until there is a leader.
+//   - An iterator, snapshot or transaction that the caller forgets to release is released after it
+//     has been garbage collected, with one warning per node or client.
 //
 // A DB is safe for concurrent use. [DB.WithContext] and [DB.WithConsistency] return handles that
 // share its connection: closing one of them closes all.
@@ -56,23 +59,38 @@ type DB struct {
 
 // handle is shared by a DB and the handles derived from it.
 type handle struct {
+	*source
+	open      context.Context // canceled by Close
+	close     context.CancelFunc
 	closed    atomic.Bool
 	readOnly  atomic.Bool
 	deadlines *deadline.Shared
 	crowds    txn.Crowds
 	own       txn.OwnWrites
-	warn      func(err error, msg string, args ...any)
 	level     atomic.Uint64 // a feature level that the cluster has reached
-	expiring  ends          // see WithTTL
 }
 
-func newDB(b backend, o Options) *DB {
-	return &DB{
-		backend: b, owner: b, space: keyspace.Users, handle: &handle{deadlines: deadline.New(o.RequestTimeout), expiring: ends{using: make(chan struct{}, 1)}, warn: func(err error, msg string, args ...any) {
-			o.Logger.Warn(msg, append(args, "err", err)...)
-		}},
-		limits: o.limits(), levels: o.levels,
+// source is shared by all handles of one node, or of one client.
+type source struct {
+	warn     func(err error, msg string, args ...any)
+	expiring ends // see WithTTL
+	leaks    leaks
+}
+
+// newSource returns the source of a node or client. background runs a function in a goroutine that
+// ends with the node or client, and for which it waits.
+func newSource(warn func(error, string, ...any), background func(func(context.Context))) *source {
+	return &source{
+		warn:     warn,
+		expiring: ends{using: make(chan struct{}, 1)},
+		leaks:    leaks{warn: warn, background: background},
 	}
+}
+
+func newDB(b backend, s *source, o Options) *DB {
+	h := &handle{source: s, deadlines: deadline.New(o.RequestTimeout)}
+	h.open, h.close = context.WithCancel(context.Background())
+	return &DB{backend: b, owner: b, space: keyspace.Users, handle: h, limits: o.limits(), levels: o.levels}
 }
 
 // WithContext returns a handle whose calls end with ctx instead of after
@@ -131,12 +149,13 @@ func (db *DB) writable() error {
 	return nil
 }
 
-// wrap adds the operation and the node to an error. Errors of goleveldb stay as they are.
-func (db *DB) wrap(op string, err error) error {
-	return wrapError(op, db.backend.Node(), err)
+// wrap adds the operation and the node to an error. Errors of goleveldb stay as they are. ctx is the
+// caller's context, nil if there is none.
+func (db *DB) wrap(ctx context.Context, op string, err error) error {
+	return wrapError(ctx, op, db.backend.Node(), err)
 }
 
-func wrapError(op, node string, err error) error {
+func wrapError(ctx context.Context, op, node string, err error) error {
 	if err == nil || protocol.IsLevelDB(err) {
 		return err
 	}
@@ -146,7 +165,7 @@ func wrapError(op, node string, err error) error {
 	if innerError(err) != nil {
 		err = session.Foreign(err) // the context has ended with the error of another operation
 	}
-	return &Error{Op: op, Node: node, Err: err, Token: Token(session.TokenOf(err))}
+	return &Error{Op: op, Node: node, Err: session.MatchContext(ctx, err), Token: Token(session.TokenOf(err))}
 }
 
 // innerError returns the first *Error in a tree of errors, nil if there is none. Unlike errors.As, it
@@ -175,7 +194,7 @@ func (db *DB) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
 	}
 	ctx := db.callContext()
 	value, _, err = db.backend.Get(ctx, byte(db.consistency), db.space.Name(key), ro)
-	return value, db.wrap("get", err)
+	return value, db.wrap(ctx, "get", err)
 }
 
 // Has reports whether key exists.
@@ -185,7 +204,7 @@ func (db *DB) Has(key []byte, ro *opt.ReadOptions) (ret bool, err error) {
 	}
 	ctx := db.callContext()
 	ret, err = db.backend.Has(ctx, byte(db.consistency), db.space.Name(key), ro)
-	return ret, db.wrap("has", err)
+	return ret, db.wrap(ctx, "has", err)
 }
 
 // Put sets the value of key.
@@ -205,7 +224,7 @@ func (db *DB) Write(batch *leveldb.Batch, wo *opt.WriteOptions) error {
 	}
 	ops, err := opsOf(batch, db.space)
 	if err != nil {
-		return db.wrap("write", withCause(ErrNotApplied, err))
+		return db.wrap(db.ctx, "write", withCause(ErrNotApplied, err))
 	}
 	return db.write("write", command.Write{Ops: ops})
 }
@@ -263,7 +282,7 @@ func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session
 	}
 	if level := db.levels.Needed(command.KindWrite, w.Write); level > 1 {
 		if err := db.require(ctx, level); err != nil {
-			return session.Receipt{}, db.wrap(op, err)
+			return session.Receipt{}, db.wrap(ctx, op, err)
 		}
 	}
 	w.Background = db.background
@@ -275,7 +294,7 @@ func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session
 	if err == nil {
 		db.handle.own.Wrote(op == commitOp, w.Ops)
 	}
-	return r, db.wrap(op, err)
+	return r, db.wrap(ctx, op, err)
 }
 
 func (db *DB) tooLarge(op string, err error) error {
@@ -288,10 +307,10 @@ func (db *DB) tooLarge(op string, err error) error {
 func (db *DB) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	v, err := db.openView()
 	if err != nil {
-		return iterator.NewEmptyIterator(db.wrap("iterate", err))
+		return iterator.NewEmptyIterator(db.wrap(db.ctx, "iterate", err))
 	}
 	defer v.Release() // the iterator keeps it open
-	return db.space.Iterator(v.Iterator(db.callContext, db.space.Range(slice), ro))
+	return db.newIterator(db.space, v.Iterator(db.callContext, db.space.Range(slice), ro), true)
 }
 
 // NewKeyIterator is [DB.NewIterator] without values: its Value method returns nil. A client does not receive them, so it
@@ -299,16 +318,11 @@ func (db *DB) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Itera
 func (db *DB) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	v, err := db.openView()
 	if err != nil {
-		return iterator.NewEmptyIterator(db.wrap("iterate", err))
+		return iterator.NewEmptyIterator(db.wrap(db.ctx, "iterate", err))
 	}
 	defer v.Release() // the iterator keeps it open
-	return keyIterator{db.space.Iterator(v.Keys(db.callContext, db.space.Range(slice), ro))}
+	return db.newIterator(db.space, v.Keys(db.callContext, db.space.Range(slice), ro), true).withoutValues()
 }
-
-// keyIterator hides values, which local iterators and those of older nodes have.
-type keyIterator struct{ iterator.Iterator }
-
-func (keyIterator) Value() []byte { return nil }
 
 func (db *DB) openView() (database.View, error) {
 	if err := db.ok(); err != nil {
@@ -322,9 +336,11 @@ func (db *DB) openView() (database.View, error) {
 func (db *DB) GetSnapshot() (*Snapshot, error) {
 	v, err := db.openView()
 	if err != nil {
-		return nil, db.wrap("open snapshot", err)
+		return nil, db.wrap(db.ctx, "open snapshot", err)
 	}
-	return &Snapshot{db, v, new(atomic.Bool)}, nil
+	life := new(snapshotLife)
+	life.guard = guardAgainstLeak(&db.handle.leaks, life, "a snapshot", v.Release)
+	return &Snapshot{db, v, life}, nil
 }
 
 // GetProperty returns a property of the goleveldb of the node that serves this handle, such as
@@ -335,7 +351,7 @@ func (db *DB) GetProperty(name string) (value string, err error) {
 	}
 	ctx := db.callContext()
 	value, err = db.backend.Property(ctx, name)
-	return value, db.wrap("get property", err)
+	return value, db.wrap(ctx, "get property", err)
 }
 
 // Stats fills s with statistics of the goleveldb of the node that serves this handle.
@@ -348,7 +364,7 @@ func (db *DB) Stats(s *leveldb.DBStats) error {
 	if err == nil {
 		*s = stats
 	}
-	return db.wrap("get statistics", err)
+	return db.wrap(ctx, "get statistics", err)
 }
 
 // SizeOf estimates the size of ranges of keys, in bytes on the disk of the node that serves this
@@ -363,7 +379,7 @@ func (db *DB) SizeOf(ranges []util.Range) (leveldb.Sizes, error) {
 		names[i] = *db.space.Range(&ranges[i])
 	}
 	sizes, err := requestSizeOf.at(ctx, db.backend, names)
-	return sizes, db.wrap("size", err)
+	return sizes, db.wrap(ctx, "size", err)
 }
 
 // CompactRange compacts a range of keys on the node that serves this handle. The zero range
@@ -374,7 +390,7 @@ func (db *DB) CompactRange(r util.Range) error {
 	}
 	ctx := db.callContext()
 	_, err := requestCompact.at(ctx, db.backend, *db.space.Range(&r))
-	return db.wrap("compact", err)
+	return db.wrap(ctx, "compact", err)
 }
 
 // SetReadOnly makes writes and compactions through this handle, and through those that share its
@@ -384,25 +400,27 @@ func (db *DB) SetReadOnly() error {
 		return err
 	}
 	if err := db.mayAffectOthers(); err != nil {
-		return db.wrap("set read-only", err)
+		return db.wrap(db.ctx, "set read-only", err)
 	}
 	db.handle.readOnly.Store(true)
 	return nil
 }
 
-// Close closes this handle and those that share its connection. It does not stop the node. A
-// second Close returns leveldb.ErrClosed.
+// Close closes this handle and those that share its connection. Their watches end with
+// leveldb.ErrClosed. Their leases and locks are no longer renewed, and expire. Close does not stop
+// the node. A second Close returns leveldb.ErrClosed.
 func (db *DB) Close() error {
 	if err := db.ok(); err != nil {
 		return err
 	}
 	if err := db.mayAffectOthers(); err != nil {
-		return db.wrap("close", err)
+		return db.wrap(db.ctx, "close", err)
 	}
 	if !db.handle.closed.CompareAndSwap(false, true) {
 		return leveldb.ErrClosed
 	}
-	return db.wrap("close", db.owner.close())
+	db.handle.close()
+	return db.wrap(db.ctx, "close", db.owner.close())
 }
 
 // NodeStats returns [Node.Stats] of the node that serves this handle.
@@ -411,7 +429,7 @@ func (db *DB) NodeStats(ctx context.Context) (Stats, error) {
 		return Stats{}, err
 	}
 	s, err := requestStats.at(ctx, db.backend, nil)
-	return s, db.wrap("get node statistics", err)
+	return s, db.wrap(ctx, "get node statistics", err)
 }
 
 // Checksum is [Node.Checksum] of the node that serves this handle.
@@ -428,22 +446,29 @@ func (db *DB) ChecksumAt(ctx context.Context, index uint64) (Checksum, error) {
 		return Checksum{}, err
 	}
 	c, err := db.backend.checksum(ctx, index)
-	return c, db.wrap("checksum", err)
+	return c, db.wrap(ctx, "checksum", err)
 }
 
 // Snapshot is the database at one log index, with the methods of *leveldb.Snapshot. It is safe for
 // concurrent use.
 type Snapshot struct {
-	db       *DB
-	view     database.View
-	released *atomic.Bool // shared with the handles for extensions
+	db   *DB
+	view database.View
+	life *snapshotLife
+}
+
+// snapshotLife is shared by the handles of a snapshot. The view is released when it becomes
+// unreachable, so methods keep their receiver alive while they use the view.
+type snapshotLife struct {
+	released atomic.Bool
+	guard    guard
 }
 
 // String returns a description for logs.
 func (s *Snapshot) String() string { return "skiff.Snapshot on " + s.db.backend.Node() }
 
 func (s *Snapshot) ok() error {
-	if s.released.Load() {
+	if s.life.released.Load() {
 		return leveldb.ErrSnapshotReleased
 	}
 	return s.db.ok()
@@ -455,9 +480,10 @@ func (s *Snapshot) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error
 	if err := s.ok(); err != nil {
 		return nil, err
 	}
+	defer runtime.KeepAlive(s)
 	ctx := s.db.callContext()
 	value, _, err = s.view.Get(ctx, s.db.space.Name(key), ro)
-	return value, s.db.wrap("get from snapshot", err)
+	return value, s.db.wrap(ctx, "get from snapshot", err)
 }
 
 // Has reports whether key exists.
@@ -465,9 +491,10 @@ func (s *Snapshot) Has(key []byte, ro *opt.ReadOptions) (ret bool, err error) {
 	if err := s.ok(); err != nil {
 		return false, err
 	}
+	defer runtime.KeepAlive(s)
 	ctx := s.db.callContext()
 	ret, err = s.view.Has(ctx, s.db.space.Name(key), ro)
-	return ret, s.db.wrap("has in snapshot", err)
+	return ret, s.db.wrap(ctx, "has in snapshot", err)
 }
 
 // NewIterator returns an iterator over the keys in slice, or over all keys if it is nil. The
@@ -476,7 +503,8 @@ func (s *Snapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.
 	if err := s.ok(); err != nil {
 		return iterator.NewEmptyIterator(err)
 	}
-	return s.db.space.Iterator(s.view.Iterator(s.db.callContext, s.db.space.Range(slice), ro))
+	defer runtime.KeepAlive(s)
+	return s.db.newIterator(s.db.space, s.view.Iterator(s.db.callContext, s.db.space.Range(slice), ro), true)
 }
 
 // NewKeyIterator is [Snapshot.NewIterator] without values, see [DB.NewKeyIterator].
@@ -484,7 +512,8 @@ func (s *Snapshot) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterat
 	if err := s.ok(); err != nil {
 		return iterator.NewEmptyIterator(err)
 	}
-	return keyIterator{s.db.space.Iterator(s.view.Keys(s.db.callContext, s.db.space.Range(slice), ro))}
+	defer runtime.KeepAlive(s)
+	return s.db.newIterator(s.db.space, s.view.Keys(s.db.callContext, s.db.space.Range(slice), ro), true).withoutValues()
 }
 
 // Cursor returns the place of the snapshot in the cluster's history. A [DB.Watch] after it returns what has
@@ -494,13 +523,14 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 	if err := s.ok(); err != nil {
 		return "", err
 	}
+	defer runtime.KeepAlive(s)
 	version, err := s.view.Version()
 	if err != nil {
-		return "", s.db.wrap("get cursor", err)
+		return "", s.db.wrap(ctx, "get cursor", err)
 	}
 	cluster, err := s.db.backend.ClusterID(ctx)
 	if err != nil {
-		return "", s.db.wrap("get cursor", err)
+		return "", s.db.wrap(ctx, "get cursor", err)
 	}
 	at := feed.Place{Index: version}
 	changes := s.db.backend.watch(protocol.WatchRequest{Ranges: []util.Range{*s.db.space.Range(nil)}})
@@ -508,7 +538,7 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 	if begun, err := changes.Begin(ctx, at, false); err == nil {
 		at = begun
 	} else if ctx.Err() != nil {
-		return "", s.db.wrap("get cursor", contextError(ctx))
+		return "", s.db.wrap(ctx, "get cursor", contextError(ctx))
 	}
 	return cursorAt(hex.EncodeToString(cluster[:])+":", at), nil
 }
@@ -516,9 +546,11 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 // Release closes the snapshot, whose other methods return leveldb.ErrSnapshotReleased from then on.
 // It may be called more than once.
 func (s *Snapshot) Release() {
-	if s.released.CompareAndSwap(false, true) {
+	if s.life.released.CompareAndSwap(false, true) {
+		s.life.guard.stop()
 		s.view.Release()
 	}
+	runtime.KeepAlive(s)
 }
 
 // Consistency is the guarantee of a read, see [DB.WithConsistency].
@@ -565,5 +597,5 @@ func (c Consistency) String() string {
 // cluster before the call. Later [StaleReads] on this node see all of it.
 func (n *Node) ReadConsensus(ctx context.Context) error {
 	err := n.database.Await(ctx, protocol.LinearizableReads)
-	return n.wrapNil("read consensus", err)
+	return n.wrapNil(ctx, "read consensus", err)
 }

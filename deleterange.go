@@ -6,6 +6,9 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/command"
+	"github.com/skiffdb/skiff/internal/session"
 )
 
 // deletedAtOnce is the size in bytes of the batches for many keys. Smaller ones hold up others for less time.
@@ -25,7 +28,10 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 	if err != nil {
 		return 0, err
 	}
-	most := min(db.limits.Batch, limits.MaxBatchSize)
+	if _, ttl := db.lease.(expiring); ttl {
+		db.lease = nil // a deletion has nothing to expire
+	}
+	most := min(db.limits.Batch, limits.MaxBatchSize) - db.overhead()
 	batch, next, err := db.deletions(rest, most)
 	if next != nil {
 		db, most = db.InBackground(), min(deletedAtOnce, most)
@@ -41,6 +47,17 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 		}
 	}
 	return deleted, err
+}
+
+// overhead returns how many bytes of [Limits.MaxBatchSize] the handle itself adds to each write.
+func (db *DB) overhead() int {
+	var w conditionalWrite
+	_ = w.add(db.space, db.while) // the write returns the error
+	if db.lease != nil {
+		w.Ops = []command.Op{{Key: db.space.Name(nil)}}
+		return session.Size(attach(session.NewWrite(w.Write), 0).Write)
+	}
+	return session.Size(w.Write)
 }
 
 // deletions returns a batch that deletes the first keys in a range: one, and as many more as fit into a size. next is the
@@ -60,6 +77,9 @@ func lostNode(err error) bool { return errors.Is(err, ErrViewLost) && !errors.Is
 
 func (db *DB) readDeletions(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
 	perKey := 16 + len(db.space.Name(nil)) // see Limits.MaxBatchSize
+	if db.lease != nil {
+		size /= 2 // see Lease.DB
+	}
 	it := db.NewKeyIterator(&keys, nil)
 	defer it.Release()
 	batch = new(leveldb.Batch)

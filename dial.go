@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/address"
 	"github.com/skiffdb/skiff/internal/client"
+	"github.com/skiffdb/skiff/internal/session"
 )
 
 // DialOptions configures a client. Fields without a comment are as in [Options], and the zero value
@@ -90,9 +91,10 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 	})
 	if err := c.Connect(ctx); err != nil {
 		c.Close()
-		return nil, &Error{Op: "dial", Err: err}
+		return nil, &Error{Op: "dial", Err: session.MatchContext(ctx, err)}
 	}
-	return newDB(&remote{c}, opts), nil
+	warn := func(err error, msg string, args ...any) { opts.Logger.Warn(msg, append(args, "err", err)...) }
+	return newDB(&remote{c}, newSource(warn, c.Go), opts), nil
 }
 
 // complete checks the options by the rules for a node's Options, and adds the defaults.

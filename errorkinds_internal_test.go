@@ -38,7 +38,7 @@ func TestErrorKindOfAttemptIsNotThatOfWrite(t *testing.T) {
 			ErrUnknownOutcome: session.UnknownOutcome("token", cause),
 			ErrNotApplied:     withCause(ErrNotApplied, cause),
 		} {
-			err = wrapError("put", "node", err)
+			err = wrapError(t.Context(), "put", "node", err)
 			for _, kind := range kinds {
 				if errors.Is(err, kind) != (kind == want) {
 					t.Errorf("%v: is it %v: %v", err, kind, kind != want)
@@ -86,7 +86,7 @@ func TestUpdateErrorHasOneKind(t *testing.T) {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			end := func() { cancel(cause) }
 			b := &losing{unreadable{err: ErrViewLost}, end}
-			err := newDB(b, o).Update(ctx, func(tx *Tx) error { return fn(tx, end) })
+			err := newDB(b, newSource(nil, nil), o).Update(ctx, func(tx *Tx) error { return fn(tx, end) })
 			for _, kind := range []error{ErrNotApplied, ErrUnknownOutcome, ErrRejected} {
 				if errors.Is(err, kind) != (kind == want) {
 					t.Errorf("because %v: %v; is it %v: %v", cause, err, kind, kind != want)
@@ -103,7 +103,7 @@ func TestUpdateErrorHasOneKind(t *testing.T) {
 // write.
 func TestReadErrorHidesKindsOfItsContext(t *testing.T) {
 	cause := &Error{Op: "put", Node: "another", Kind: ErrUnknownOutcome, Token: "its token", Err: ErrNoLeader}
-	err := wrapError("get", "node", gaveUp(cause, ErrUnreachable))
+	err := wrapError(t.Context(), "get", "node", gaveUp(cause, ErrUnreachable))
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.Op != "get" || e.Node != "node" || e.Token != "" {
 		t.Errorf("%#v", err)
@@ -123,7 +123,7 @@ func TestContextErrorIsNotAReply(t *testing.T) {
 		"after an attempt":  gaveUp(ErrNoLeader, fmt.Errorf("%w: %w", ErrUnreachable, context.Cause(ctx))),
 		"without an answer": protocol.NoAnswer("node", fmt.Errorf("%w: %w", wire.ErrNotSent, contextError(ctx))),
 	} {
-		err = wrapError("get", "node", err)
+		err = wrapError(t.Context(), "get", "node", err)
 		if err == nil || errors.Is(err, leveldb.ErrNotFound) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -195,7 +195,7 @@ func TestFailedNodeGivesErrFailedToClients(t *testing.T) {
 // as errgroup does. The other write's token must not be found in the error.
 func TestErrorHasNoTokenOfItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
-	cancel(wrapError("put", "another", session.UnknownOutcome("its token", &net.OpError{Op: "read", Err: syscall.ECONNRESET})))
+	cancel(wrapError(t.Context(), "put", "another", session.UnknownOutcome("its token", &net.OpError{Op: "read", Err: syscall.ECONNRESET})))
 	err := withCause(ErrNotApplied, gaveUp(contextError(ctx), nil))
 	if e, ok := errors.AsType[*Error](err); ok {
 		t.Errorf("the cause is found, with token %q", e.Token)
@@ -215,6 +215,10 @@ type unreadable struct {
 func (b *unreadable) Node() string { return "node" }
 func (b *unreadable) View(context.Context, byte) (database.View, error) {
 	return unreadableView{err: b.err}, nil
+}
+
+func (b *unreadable) AwaitView(ctx context.Context, c byte) (database.View, error) {
+	return b.View(ctx, c)
 }
 
 func (b *unreadable) Write(context.Context, *session.Write) (session.Receipt, error) {
@@ -275,7 +279,7 @@ func TestFailedReadDuringIteration(t *testing.T) {
 		"an iterator that has ended": {nil, func(tx *Tx) { it := tx.NewIterator(nil); it.Release(); it.Next() }, true},
 	} {
 		b := &unreadable{err: test.fails}
-		err := newDB(b, o).Update(t.Context(), func(tx *Tx) error {
+		err := newDB(b, newSource(nil, nil), o).Update(t.Context(), func(tx *Tx) error {
 			test.read(tx)
 			return tx.Put([]byte("count"), nil)
 		})

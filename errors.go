@@ -40,6 +40,9 @@ import (
 //   - [ErrSessionExpired], of a write with unknown outcome or of [DB.Resolve]: the cluster does
 //     not remember the write. Read what it would have written.
 //
+// If the caller's context ends a call, the error matches both context.Cause(ctx) and ctx.Err(). If it
+// had ended before the call, the error is not ErrNoLeader.
+//
 // Errors of goleveldb (leveldb.ErrNotFound, ErrClosed, ErrReadOnly, ErrSnapshotReleased,
 // ErrIterReleased, …) are returned unwrapped, so that code written for goleveldb can compare them
 // with ==. A write that returned one of them was not applied. All other errors are wrapped in an
@@ -289,3 +292,13 @@ func withCause(kind, cause error) error { return session.WithCause(kind, cause) 
 func gaveUp(reason, last error) error { return session.GaveUp(reason, last) }
 
 func contextError(ctx context.Context) error { return session.ContextError(ctx) }
+
+// matchContext makes the *Error in err match both the cause and the Err of the caller's context.
+// Functions that derive another context from it defer this first.
+func matchContext(ctx context.Context, err *error) {
+	if e, ok := (*err).(*Error); ok && ctx.Err() != nil { //nolint:errorlint // a nested one belongs to another operation
+		matching := *e
+		matching.Err = session.MatchContext(ctx, e.Err)
+		*err = &matching
+	}
+}

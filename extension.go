@@ -49,13 +49,13 @@ func (tx *Tx) Extension(name string) *Tx { return &Tx{tx.tr.Extension(name), tx.
 // Extension returns a handle of the same transaction for the keys of an extension, see
 // [DB.Extension]. Commit and Discard end the transaction for all its handles.
 func (tr *Transaction) Extension(name string) *Transaction {
-	return &Transaction{tr.db, keyspace.Extension(name), tr.txn}
+	return &Transaction{tr.db, keyspace.Extension(name), tr.sharedTxn}
 }
 
 // Extension returns a handle of the same snapshot for the keys of an extension, see [DB.Extension]. Release
 // closes the snapshot for all its handles.
 func (s *Snapshot) Extension(name string) *Snapshot {
-	return &Snapshot{s.db.Extension(name), s.view, s.released}
+	return &Snapshot{s.db.Extension(name), s.view, s.life}
 }
 
 // Also adds a batch in the key space of db to a [DB.WriteIf] of another handle, see

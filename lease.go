@@ -95,7 +95,10 @@ func (db *DB) keep(id uint64, ttl time.Duration, sent time.Time) *Lease {
 	l.expiry = time.AfterFunc(time.Until(l.validUntil(sent)), func() { l.end(ErrLeaseEnded) })
 	renewing, stop := context.WithCancel(l.ctx)
 	l.stop = stop
-	l.renewal.Go(func() { l.keepAlive(renewing) })
+	l.renewal.Go(func() {
+		defer context.AfterFunc(db.handle.open, stop)()
+		l.keepAlive(renewing)
+	})
 	return l
 }
 
@@ -114,11 +117,11 @@ func (db *DB) grant(ctx context.Context, q lease.Request) (lease.Lease, error) {
 		return lease.Lease{}, err
 	}
 	if err := db.require(ctx, command.LevelLeases); err != nil {
-		return lease.Lease{}, db.wrap("begin lease", err)
+		return lease.Lease{}, db.wrap(ctx, "begin lease", err)
 	}
 	q.Op = lease.Grant
 	reply, err := requestLease.at(ctx, db.backend, q)
-	return reply.Lease, db.wrap("begin lease", err)
+	return reply.Lease, db.wrap(ctx, "begin lease", err)
 }
 
 // validUntil returns until when the holder may rely on the lease if it was confirmed by the reply to a request sent then. The
@@ -210,7 +213,7 @@ func (db *DB) proposeLeased(ctx context.Context, op string, w *session.Write) (s
 			err = withCause(ErrNotApplied, err)
 		}
 		if err != nil {
-			return session.Receipt{}, db.wrap(op, err)
+			return session.Receipt{}, db.wrap(ctx, op, err)
 		}
 		r, err := plain.propose(ctx, op, attach(w, id))
 		conflict := new(session.Conflict)
@@ -288,10 +291,10 @@ func (l Leases) ask(ctx context.Context, op string, q lease.Request) (LeaseStatu
 		return LeaseStatus{}, err
 	}
 	if err := l.db.require(ctx, command.LevelLeases); err != nil {
-		return LeaseStatus{}, l.db.wrap(op, err)
+		return LeaseStatus{}, l.db.wrap(ctx, op, err)
 	}
 	reply, err := requestLease.at(ctx, l.db.backend, q)
-	return statusOf(reply.Lease), l.db.wrap(op, err)
+	return statusOf(reply.Lease), l.db.wrap(ctx, op, err)
 }
 
 func statusOf(l lease.Lease) LeaseStatus {
@@ -317,7 +320,7 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 				page, err = requestLease.at(ctx, l.db.backend, lease.Request{Op: lease.List, ID: after})
 			}
 			if err != nil {
-				yield(LeaseStatus{}, l.db.wrap("list leases", err))
+				yield(LeaseStatus{}, l.db.wrap(ctx, "list leases", err))
 				return
 			}
 			if len(page.Leases) == 0 {

@@ -93,7 +93,7 @@ func (n *Node) leave(ctx context.Context, c membership.Change) error {
 // acknowledged anywhere in the cluster before the call.
 func (n *Node) WaitFor(ctx context.Context, address string) error {
 	err := n.waitFor(ctx, address)
-	return n.wrapNil("wait for "+address, err)
+	return n.wrapNil(ctx, "wait for "+address, err)
 }
 
 func (n *Node) waitFor(ctx context.Context, addr string) error {
@@ -119,6 +119,7 @@ func (n *Node) members() []string { return consensus.Addresses(n.servers()) }
 
 // changeMembership has the leader make a change, and retries until one has answered or ctx ends.
 func (n *Node) changeMembership(ctx context.Context, op string, c membership.Change) (err error) {
+	defer matchContext(ctx, &err)
 	if c.Address != "" || c.Op != membership.OpTransfer {
 		op += " " + c.Address
 		if c.Address, err = address.Canonical(c.Address); err != nil {

@@ -69,6 +69,7 @@ type Node struct {
 	admin     *admin.Leader
 
 	database *database.Database // gets its parts by Start
+	handles  *source
 
 	cluster    membership.ClusterID
 	weakness   membership.Weakness
@@ -121,6 +122,7 @@ func New(addr string, o Options) (*Node, error) {
 	}
 	n.life = lifecycle.New(n.reportFailure, kindOf)
 	n.database = n.newDatabase()
+	n.handles = newSource(n.warn, func(run func(context.Context)) { n.life.Tasks.Go(func() { run(n.life.Context) }) })
 	n.clients = n.newServer()
 	n.services = rpc.Services{
 		Node: n.serveNode, Client: n.clients.Accept, Snapshot: n.receiveSnapshot,
@@ -166,7 +168,8 @@ func (n *Node) Address() string { return n.address }
 // Start opens the data directory, loads the state, listens, and starts raft. It does not wait for a
 // leader; [Node.WaitReady] does. If it fails, it closes everything that it has opened. ctx applies
 // to the start only.
-func (n *Node) Start(ctx context.Context) error {
+func (n *Node) Start(ctx context.Context) (err error) {
+	defer matchContext(ctx, &err)
 	if !n.life.Change(lifecycle.Created, lifecycle.Starting) {
 		return n.wrap("start", nil, errors.New("a node is started once; make a new one"))
 	}
@@ -329,18 +332,16 @@ func (n *Node) watch() {
 // DB returns a new handle for the replicated database, which uses this node. Closing it affects
 // neither other handles nor the node.
 func (n *Node) DB() *DB {
-	db := newDB(&local{n.database.As("", &n.database.ProcessViews), n}, n.options)
-	db.handle.warn = n.warn
-	return db
+	return newDB(&local{n.database.As("", &n.database.ProcessViews), n}, n.handles, n.options)
 }
 
 func (n *Node) wrap(op string, kind, err error) error {
 	return &Error{Op: op, Node: n.address, Kind: kind, Err: err}
 }
 
-func (n *Node) wrapNil(op string, err error) error {
+func (n *Node) wrapNil(ctx context.Context, op string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return n.wrap(op, nil, stateError(err))
+	return n.wrap(op, nil, session.MatchContext(ctx, stateError(err)))
 }

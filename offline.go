@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/damage"
 	"github.com/skiffdb/skiff/internal/datadir"
 	"github.com/skiffdb/skiff/internal/offline"
+	"github.com/skiffdb/skiff/internal/session"
 	"github.com/skiffdb/skiff/internal/statemachine"
 	"github.com/skiffdb/skiff/internal/storage"
 )
@@ -70,7 +71,8 @@ func (p Problem) String() string {
 // Damage is reported in Problems, not as an error. Errors are [ErrInUse], [ErrMismatch] if dir is
 // not a data directory or has another format, [ErrOutdated] if this version does not support its
 // feature level, and the error of ctx.
-func Check(ctx context.Context, dir string) (CheckReport, error) {
+func Check(ctx context.Context, dir string) (_ CheckReport, err error) {
+	defer matchContext(ctx, &err)
 	r, err := offline.Check(ctx, dir)
 	report := CheckReport{
 		Dir: dir, Format: r.Format, Address: r.Address, ClusterID: r.ClusterID, Incarnation: r.Incarnation, LogStore: LogStore(r.LogStore),
@@ -136,7 +138,7 @@ type RecoverReport struct {
 func Recover(ctx context.Context, dir string) (RecoverReport, error) {
 	address, done, err := offline.Recover(ctx, dir, newRaftFSM)
 	if err != nil {
-		return RecoverReport{}, offlineError("recover "+dir, err)
+		return RecoverReport{}, offlineError(ctx, "recover "+dir, err)
 	}
 	return recoverReport(dir, address, done), nil
 }
@@ -187,13 +189,13 @@ func Relocate(ctx context.Context, dir string, moves map[string]string) (Relocat
 		done, err = offline.Relocate(ctx, dir, m)
 	}
 	if err != nil {
-		return RelocateReport{}, offlineError("relocate "+dir, err)
+		return RelocateReport{}, offlineError(ctx, "relocate "+dir, err)
 	}
 	return RelocateReport{Dir: dir, Address: done.Address, Members: done.Members, ClusterID: done.ClusterID}, nil
 }
 
 // offlineError adds the kind that callers check.
-func offlineError(op string, err error) error {
+func offlineError(ctx context.Context, op string, err error) error {
 	var notMember *offline.NotMemberError
 	var moves *offline.MovesError
 	switch {
@@ -202,5 +204,5 @@ func offlineError(op string, err error) error {
 	case errors.As(err, &moves):
 		err = &OptionError{"moves", moves.Reason}
 	}
-	return &Error{Op: op, Err: machineError(err)}
+	return &Error{Op: op, Err: session.MatchContext(ctx, machineError(err))}
 }

@@ -101,7 +101,7 @@ func (c Cluster) SetPlacement(ctx context.Context, p Placement) error {
 		}
 		encoded, err := json.Marshal(p)
 		if err != nil {
-			return c.db.wrap("set placement", err)
+			return c.db.wrap(ctx, "set placement", err)
 		}
 		batch.Put([]byte(placementKey), encoded)
 	}
@@ -119,7 +119,7 @@ func (c Cluster) Placement(ctx context.Context) (Placement, error) {
 		return Placement{}, err
 	}
 	p, err := decodePlacement(encoded)
-	return p, c.db.wrap("get placement", err)
+	return p, c.db.wrap(ctx, "get placement", err)
 }
 
 func decodePlacement(encoded []byte) (p Placement, err error) {
@@ -149,7 +149,7 @@ func (c Cluster) PlacementPlan(ctx context.Context) (PlacementPlan, error) {
 			return *plan, nil
 		}
 		if stop := (session.RetryPolicy{Wait: 20 * time.Millisecond}).Pause(ctx, try, nil); stop != nil {
-			return PlacementPlan{}, c.db.wrap("plan placement", gaveUp(stop, ErrNoLeader))
+			return PlacementPlan{}, c.db.wrap(ctx, "plan placement", gaveUp(stop, ErrNoLeader))
 		}
 	}
 }

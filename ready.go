@@ -112,13 +112,15 @@ func (r *readiness) reported() bool {
 // second after the start, and again when the reason changes. If ctx ends while the cluster has quorum,
 // and the node only has to catch up, WaitReady emits a Warning and returns nil: the database works, and
 // a program that gave up would begin again at its next start.
-func (n *Node) WaitReady(ctx context.Context) error {
+func (n *Node) WaitReady(ctx context.Context) (err error) {
+	defer matchContext(ctx, &err)
 	ctx, done, err := n.life.Enter(ctx)
 	if err != nil {
 		return n.wrap("wait until ready", nil, err)
 	}
 	defer done()
 	var incomplete *incompleteError // the latest reason
+	late := ctx.Err() != nil
 	for try := 0; ; try++ {
 		changed := n.replica.LeaderChanged()
 		if err := n.member.Joining.Problem(); err != nil {
@@ -138,6 +140,9 @@ func (n *Node) WaitReady(ctx context.Context) error {
 			if incomplete != nil && n.life.Context.Err() == nil {
 				n.warn(n.waitingFor(), "WaitReady timed out, and the node is still catching up")
 				return nil
+			}
+			if late && n.leader() != "" {
+				return n.wrap("wait until ready", nil, stop)
 			}
 			if errors.Is(err, ErrNoLeader) {
 				err = n.waitingFor()

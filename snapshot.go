@@ -22,13 +22,14 @@ import (
 
 // Snapshot syncs the state to disk and truncates the log, except for the last
 // [Storage.TrailingLogs] entries. It copies no data. The node also takes snapshots by itself.
-func (n *Node) Snapshot(ctx context.Context) error {
+func (n *Node) Snapshot(ctx context.Context) (err error) {
+	defer matchContext(ctx, &err)
 	ctx, done, err := n.life.Enter(ctx)
 	if err != nil {
 		return n.wrap("snapshot", nil, err)
 	}
 	defer done()
-	return n.wrapNil("snapshot", n.raft.Snapshot(ctx))
+	return n.wrapNil(context.Background(), "snapshot", n.raft.Snapshot(ctx))
 }
 
 // SnapshotTransfer is a running transfer of a snapshot from the leader to a follower that needs

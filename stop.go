@@ -54,7 +54,7 @@ func (n *Node) stop(ctx context.Context) {
 	n.prepareToStop(ctx)
 	n.life.Change(lifecycle.HandingOver, lifecycle.Stopping)
 	n.life.Drain(ctx, n.options.RPCTimeout)
-	err := n.wrapNil("stop", n.close())
+	err := n.wrapNil(ctx, "stop", n.close())
 	n.logger.Info("stopped")
 	n.lines.Flush(time.Second)
 	n.life.Close(err)

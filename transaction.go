@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
+	"sync"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -29,7 +31,51 @@ import (
 type Transaction struct {
 	db    *DB
 	space keyspace.Space
-	txn   *txn.Transaction // shared by the handles of a transaction
+	*sharedTxn
+}
+
+// sharedTxn is shared by the handles of a transaction. That of OpenTransaction is discarded when
+// it becomes unreachable, so methods keep their receiver alive while they use txn.
+type sharedTxn struct {
+	txn      *txn.Transaction
+	managed  bool // by Update or View, which also release its iterators
+	guard    guard
+	failures uncheckedErrors
+}
+
+// uncheckedErrors has the errors of a transaction's iterators whose Error method was not called
+// after they failed. The caller has taken such a failure for the end of the range.
+type uncheckedErrors struct {
+	mu     sync.Mutex
+	failed map[*keyspace.Iterator]error
+}
+
+func (u *uncheckedErrors) add(it *keyspace.Iterator, err error) {
+	if err == nil || err == leveldb.ErrIterReleased {
+		return
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.failed == nil {
+		u.failed = map[*keyspace.Iterator]error{}
+	}
+	u.failed[it] = err
+}
+
+func (u *uncheckedErrors) checked(it *keyspace.Iterator) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	delete(u.failed, it)
+}
+
+// err returns one of the errors, nil if there is none.
+func (u *uncheckedErrors) err() error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, err := range u.failed {
+		return err
+	}
+	return nil
 }
 
 // OpenTransaction opens a transaction. The caller must commit or discard it.
@@ -37,32 +83,35 @@ func (db *DB) OpenTransaction() (*Transaction, error) {
 	if err := db.writable(); err != nil {
 		return nil, err
 	}
-	tr, err := db.begin(db.limits.Reads)
-	return tr, db.wrap("open transaction", err)
-}
-
-func (db *DB) begin(maxReadSet int) (*Transaction, error) {
 	v, err := db.openView()
 	if err != nil {
-		return nil, err
+		return nil, db.wrap(db.ctx, "open transaction", err)
 	}
-	return &Transaction{db, db.space, txn.New(transactor{db}, v, maxReadSet)}, nil
+	tr := db.newTransaction(v, db.limits.Reads)
+	tr.guard = guardAgainstLeak(&db.handle.leaks, tr.sharedTxn, "a transaction", tr.txn.Discard)
+	return tr, nil
+}
+
+func (db *DB) newTransaction(v txn.View, maxReadSet int) *Transaction {
+	return &Transaction{db, db.space, &sharedTxn{txn: txn.New(transactor{db}, v, maxReadSet)}}
 }
 
 // Get returns the value of key as the transaction sees it, or
 // leveldb.ErrNotFound. The caller owns the value.
 func (tr *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
+	defer runtime.KeepAlive(tr)
 	value, err := tr.txn.Get(tr.space.Name(key), ro)
-	return value, tr.db.wrap("get in transaction", err)
+	return value, tr.db.wrap(tr.db.ctx, "get in transaction", err)
 }
 
 // Has reports whether key exists in the transaction.
 func (tr *Transaction) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
+	defer runtime.KeepAlive(tr)
 	_, err := tr.txn.Get(tr.space.Name(key), ro)
 	if err == leveldb.ErrNotFound {
 		return false, nil
 	}
-	return err == nil, tr.db.wrap("has in transaction", err)
+	return err == nil, tr.db.wrap(tr.db.ctx, "has in transaction", err)
 }
 
 // NewIterator returns an iterator over the keys in slice, or over all keys if it is nil, as the
@@ -70,7 +119,9 @@ func (tr *Transaction) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 // range that it has covered becomes a part of the read set. The caller must release it. It stays
 // valid after the end of the transaction, as in goleveldb.
 func (tr *Transaction) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
-	return tr.space.Iterator(tr.txn.NewIterator(tr.space.Range(slice), ro))
+	it := tr.db.newIterator(tr.space, tr.txn.NewIterator(tr.space.Range(slice), ro), !tr.managed)
+	it.failures = &tr.failures
+	return it
 }
 
 // Put sets the value of key. Only the transaction sees it before the commit.
@@ -90,36 +141,47 @@ func (tr *Transaction) Write(b *leveldb.Batch, wo *opt.WriteOptions) error {
 	}
 	ops, err := opsOf(b, tr.space)
 	if err != nil {
-		return tr.db.wrap("write in transaction", withCause(ErrNotApplied, err))
+		return tr.db.wrap(tr.db.ctx, "write in transaction", withCause(ErrNotApplied, err))
 	}
 	return tr.write(ops...)
 }
 
 func (tr *Transaction) write(ops ...command.Op) error {
+	defer runtime.KeepAlive(tr)
 	if err := tr.db.limits.Check(command.Write{Ops: ops}); err != nil && !tr.txn.Done() {
 		return tr.db.tooLarge("write in transaction", err)
 	}
-	return tr.db.wrap("write in transaction", tr.txn.Write(ops...))
+	return tr.db.wrap(tr.db.ctx, "write in transaction", tr.txn.Write(ops...))
 }
 
 // Commit applies the transaction's writes atomically and ends it, whatever the result. It returns
 // [ErrConflict] if something that the transaction has read was changed since, [ErrTooLarge] if the
-// read set is larger than [Limits.MaxReadSet], and [ErrNotApplied] if a read has failed. Other
-// errors are those of [DB.Write].
+// read set is larger than [Limits.MaxReadSet], and [ErrNotApplied] if a read has failed; without
+// writes, only if that was an iterator whose Error was not called afterwards. Other errors are those of [DB.Write].
 func (tr *Transaction) Commit() error {
 	if err := tr.db.ok(); err != nil {
 		return err
+	}
+	defer runtime.KeepAlive(tr)
+	tr.guard.stop()
+	if failed := tr.failures.err(); failed != nil && !tr.txn.Done() {
+		tr.txn.Discard()
+		return tr.db.wrap(tr.db.ctx, "commit", withCause(ErrNotApplied, failed))
 	}
 	err := tr.txn.Commit()
 	if err == txn.ErrReadSetTooLarge {
 		return tr.db.tooLarge("commit", tr.db.limits.ReadTooMuch())
 	}
-	return tr.db.wrap("commit", err)
+	return tr.db.wrap(tr.db.ctx, "commit", err)
 }
 
 // Discard ends the transaction without applying anything. It may be called more than once, and
 // after Commit.
-func (tr *Transaction) Discard() { tr.txn.Discard() }
+func (tr *Transaction) Discard() {
+	tr.guard.stop()
+	tr.txn.Discard()
+	runtime.KeepAlive(tr)
+}
 
 // transactor gives transactions what they need of a DB.
 type transactor struct{ db *DB }
@@ -128,7 +190,7 @@ func (t transactor) Context() context.Context { return t.db.callContext() }
 func (t transactor) Writable() error          { return t.db.writable() }
 
 func (t transactor) View(ctx context.Context) (txn.View, error) {
-	return openView(ctx, t.db.backend, LinearizableReads)
+	return awaitView(ctx, t.db.backend, LinearizableReads)
 }
 
 func (t transactor) Propose(ctx context.Context, w command.Write) error {
@@ -139,7 +201,7 @@ func (t transactor) Propose(ctx context.Context, w command.Write) error {
 // commitOp is the operation of a transaction's write, in errors.
 const commitOp = "commit"
 
-func (t transactor) Wrap(op string, err error) error { return t.db.wrap(op, err) }
+func (t transactor) Wrap(op string, err error) error { return t.db.wrap(t.db.ctx, op, err) }
 
 func (t transactor) TakeTurn(ctx context.Context, name []byte) (id uint64, err error) {
 	return t.db.backend.TakeTurn(ctx, name)
@@ -194,13 +256,21 @@ func (tx *Tx) Delete(key []byte) error {
 // entry. When a node applies it, it checks that nothing in the read set has changed. On a conflict
 // nothing is applied, and Update retries fn in a new transaction until ctx ends. It also retries
 // when a client has lost the node that served it. So fn must have no side effects but through tx. If it
-// writes through db what it has read, it conflicts with itself each time. A warning and the error at the end of ctx say so.
+// writes through db what it has read, it conflicts with itself each time. A slow fn can also starve
+// while faster writers keep changing what it reads. A warning and the error at the end of ctx name
+// both causes.
 //
 // Transactions that conflict on the same key, or on the first key of the same range, are retried
 // one after the other, in the order of their arrival. Each takes as long as a read and a commit, so
 // a key allows a few hundred of them per second on a fast network. For counters with more
 // increments, use one key per process and sum them up when reading, or write events with
 // [DB.Append] and let one process count them.
+//
+// If fn returns nil although an iterator has failed, and has not called its Error method
+// afterwards, the error is [ErrNotApplied] with the iterator's.
+//
+// A client can have 1,024 snapshots, iterators and transactions open. Beyond that, Update waits
+// while others keep closing. If none closes for [DialOptions.RequestTimeout], it fails.
 //
 // If fn returns an error, nothing is applied, and Update returns that error unchanged. If fn
 // panics, nothing is applied, and the panic continues. If ctx ends after a conflict, the error is
@@ -216,7 +286,8 @@ func (db *DB) Update(ctx context.Context, fn func(tx *Tx) error) error {
 
 // View runs fn in a read-only transaction, which reads one snapshot of the database. It retries fn,
 // until ctx ends, when a client has lost the node that served it. It returns an error of fn
-// unchanged.
+// unchanged. If fn returns nil without having called Error on an iterator that has failed, View
+// returns the iterator's error. A client with too many open transactions waits as in [DB.Update].
 func (db *DB) View(ctx context.Context, fn func(tx *Tx) error) error {
 	return db.run(ctx, attempts{op: "view", readOnly: true, fn: fn})
 }
@@ -276,8 +347,10 @@ func (a *attempts) attempt() (again bool, err error) {
 		return true, lost
 	case err != nil && a.own.Err() != nil:
 		return false, a.unlessGivenUp(err) // most of the time passes in such a function, and it ends with ctx
-	case err != nil || a.readOnly:
+	case err != nil:
 		return false, err
+	case a.readOnly:
+		return false, tx.tr.failures.err()
 	}
 	if err := a.turn.Needed(tx.tr.txn); err != nil {
 		return true, err
@@ -285,7 +358,7 @@ func (a *attempts) attempt() (again bool, err error) {
 	err = tx.tr.Commit()
 	if errors.Is(err, ErrConflict) {
 		if a.own.Conflicted(tx.tr.txn, written) {
-			a.db.handle.warn(a.own.Err(), "an Update conflicts with its own writes")
+			a.db.handle.warn(a.own.Err(), "an Update keeps conflicting")
 		}
 		return true, err
 	}
@@ -308,14 +381,19 @@ func (a *attempts) begin() (*Tx, error) {
 	if a.readOnly {
 		maxReadSet = 0 // nothing will be checked
 	}
-	tr, err := a.db.begin(maxReadSet)
+	if err := a.db.ok(); err != nil {
+		return nil, err
+	}
+	v, err := awaitView(a.db.ctx, a.db.backend, a.db.consistency)
 	if err == nil {
+		tr := a.db.newTransaction(v, maxReadSet)
+		tr.managed = true
 		return &Tx{tr, a.readOnly}, nil
 	}
 	if !a.readOnly && !protocol.IsLevelDB(err) {
 		err = withCause(ErrNotApplied, err)
 	}
-	return nil, a.db.wrap(a.op, err)
+	return nil, a.db.wrap(a.db.ctx, a.op, err)
 }
 
 // unlessGivenUp returns err. If err only says that ctx has ended, and an earlier attempt failed, it
@@ -341,5 +419,6 @@ func (a *attempts) gaveUp() error {
 	default:
 		e.Kind, e.Err = ErrNotApplied, withCause(ErrViewLost, cause)
 	}
+	e.Err = session.MatchContext(a.db.ctx, e.Err)
 	return e
 }

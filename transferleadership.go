@@ -75,7 +75,7 @@ const weakenedPatience = 4
 // the only voter, [ErrNotMember], [ErrNoLeader] if the node could not find out whether it is a
 // member before ctx ended, [*OptionError] for a negative d, or that of [Node.TransferLeadership].
 func (n *Node) Weaken(ctx context.Context, d time.Duration) error {
-	return n.wrapNil("weaken", n.weaken(ctx, d))
+	return n.wrapNil(ctx, "weaken", n.weaken(ctx, d))
 }
 
 func (n *Node) weaken(ctx context.Context, d time.Duration) error {
@@ -153,7 +153,8 @@ func (n *Node) watchWeakness(leader string, until time.Time, ended <-chan struct
 }
 
 // weakenAt weakens the node at address, this one or another.
-func (n *Node) weakenAt(ctx context.Context, addr string, d time.Duration) error {
+func (n *Node) weakenAt(ctx context.Context, addr string, d time.Duration) (err error) {
+	defer matchContext(ctx, &err)
 	peer, err := address.Canonical(addr)
 	if err != nil {
 		return &OptionError{"address", err.Error()}
@@ -167,7 +168,7 @@ func (n *Node) weakenAt(ctx context.Context, addr string, d time.Duration) error
 	}
 	defer done()
 	ms := uint64((max(d, 0) + time.Millisecond - 1).Milliseconds()) // 0 would end it
-	return n.wrapNil("weaken "+peer, n.replica.Tell(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms)))
+	return n.wrapNil(context.Background(), "weaken "+peer, n.replica.Tell(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms)))
 }
 
 func (n *Node) serveWeaken(ctx context.Context, payload []byte) ([]byte, error) {

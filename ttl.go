@@ -12,7 +12,8 @@ import (
 // written again meanwhile. The time counts from the call, and is at most a tenth longer, or what a new leader adds, see [Lease].
 // Another write of a key starts its time again.
 //
-// Writes that end at about the same time share a lease, as long as they are made through handles of one connection.
+// Writes that end at about the same time share a lease, if they go through one node's handles or one
+// client. Each key counts twice towards [Limits.MaxBatchSize].
 func (db *DB) WithTTL(ttl time.Duration) *DB {
 	view := *db
 	view.lease = expiring{db, ttl}
@@ -33,7 +34,7 @@ func (e expiring) another(ctx context.Context, ended uint64) error {
 	return e.db.handle.expiring.forget(ctx, ended)
 }
 
-// ends has the leases of the writes with a TTL that were made through one connection, by their ends.
+// ends has the leases of the writes with a TTL that were made through one node or client, by their ends.
 type ends struct {
 	using  chan struct{} // has an element while somebody uses the leases
 	leases []ending
@@ -45,7 +46,7 @@ type ending struct {
 	at time.Time
 }
 
-// maxEnds bounds the leases that a connection remembers. A few hundred are enough for all times up to a century.
+// maxEnds bounds the leases that a node or client remembers. A few hundred are enough for all times up to a century.
 const maxEnds = 1 << 10
 
 // lease returns one that lasts for a time that begins now, and at most a tenth longer. Where there is none, it begins one that

@@ -150,7 +150,7 @@ func (c Cluster) KeepPrevious(ctx context.Context, prefixes ...[]byte) error {
 		names[i] = c.db.space.Name(p)
 	}
 	_, err := requestKeepPrevious.at(ctx, c.db.backend, names)
-	return c.db.wrap("keep previous values", err)
+	return c.db.wrap(ctx, "keep previous values", err)
 }
 
 const (
@@ -193,11 +193,15 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 		for _, r := range o.ranges {
 			w.ranges = append(w.ranges, *db.space.Range(r))
 		}
-		if err := w.run(ctx); err != nil && !errors.Is(err, errLeft) {
-			if ctx.Err() != nil {
-				err = contextError(ctx) // whatever was tried meanwhile
-			}
-			yield(Commit{}, db.wrap("watch", err))
+		running, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(db.handle.open, cancel)()
+		switch err := w.run(running); {
+		case err == nil, errors.Is(err, errLeft):
+		case ctx.Err() != nil:
+			yield(Commit{}, db.wrap(ctx, "watch", contextError(ctx))) // whatever was tried meanwhile
+		default:
+			yield(Commit{}, db.wrap(ctx, "watch", cmp.Or(db.ok(), err)))
 		}
 	}
 }
@@ -338,19 +342,19 @@ func (w *watching) runWithState(ctx context.Context) error {
 // the changes from there on. If the node that has the state is lost, it begins again.
 func (w *watching) copyState(ctx context.Context) (*gathering, error) {
 	for again := false; ; again = true {
-		v, err := openView(ctx, w.db.backend, LinearizableReads)
-		if err != nil {
-			return nil, err
-		}
-		g, err := w.copyView(ctx, v, again)
-		v.Release()
+		g, err := w.copyView(ctx, again)
 		if !lostNode(err) {
 			return g, err
 		}
 	}
 }
 
-func (w *watching) copyView(ctx context.Context, v database.View, again bool) (*gathering, error) {
+func (w *watching) copyView(ctx context.Context, again bool) (copied *gathering, err error) {
+	v, err := openView(ctx, w.db.backend, LinearizableReads)
+	if err != nil {
+		return nil, err
+	}
+	defer v.Release()
 	version, err := v.Version()
 	if err != nil {
 		return nil, err
@@ -360,6 +364,7 @@ func (w *watching) copyView(ctx context.Context, v database.View, again bool) (*
 		return nil, err
 	}
 	g := w.gather(ctx, changes, at)
+	defer g.endUnless(&copied)
 	if again { // there may be no keys any more
 		err = w.pass(Commit{Version: version, Copy: true})
 	}
@@ -370,7 +375,6 @@ func (w *watching) copyView(ctx context.Context, v database.View, again bool) (*
 		err = w.pass(w.commit(feed.Commit{Index: at.Index, Hash: at.Hash}, false))
 	}
 	if err != nil {
-		g.end()
 		return nil, err
 	}
 	return g, nil
@@ -453,6 +457,14 @@ func (g *gathering) explain(err error) error {
 func (g *gathering) end() {
 	g.cancel()
 	<-g.ended
+}
+
+// endUnless ends the gathering unless the function that defers this returns it. That covers a panic
+// in the caller's loop.
+func (g *gathering) endUnless(returned **gathering) {
+	if *returned == nil {
+		g.end()
+	}
 }
 
 func sizeOfCommit(c Commit) (n int) {

@@ -135,7 +135,7 @@ func (r *resync) copyMore(ctx context.Context) error {
 
 // copyParts brings the earlier parts to the version of a view, and passes more parts from there. It returns what gathers
 // the changes after that version.
-func (r *resync) copyParts(ctx context.Context) (*gathering, error) {
+func (r *resync) copyParts(ctx context.Context) (copied *gathering, err error) {
 	v, err := openView(ctx, r.db.backend, LinearizableReads)
 	if err != nil {
 		return nil, err
@@ -154,9 +154,9 @@ func (r *resync) copyParts(ctx context.Context) (*gathering, error) {
 	}
 	r.at = at
 	g := r.gather(ctx, changes, at)
+	defer g.endUnless(&copied)
 	r.gathered = g
 	if err := r.passParts(ctx, v); err != nil && !lostNode(err) { // the next view goes on
-		g.end()
 		return nil, err
 	}
 	return g, nil

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/backup"
 	"github.com/skiffdb/skiff/internal/keyspace"
+	"github.com/skiffdb/skiff/internal/session"
 )
 
 // ErrNotBackup means that a file is something else than a backup.
@@ -51,7 +52,7 @@ type reader struct {
 // Read implements io.Reader.
 func (r reader) Read(b []byte) (int, error) {
 	if r.ctx.Err() != nil {
-		return 0, context.Cause(r.ctx)
+		return 0, session.Ended(r.ctx)
 	}
 	return r.r.Read(b)
 }

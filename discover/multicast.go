@@ -22,6 +22,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/address"
+	"github.com/skiffdb/skiff/internal/session"
 )
 
 const (
@@ -232,7 +233,7 @@ func Announce(ctx context.Context, name, addr string) error {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return session.Ended(ctx)
 		}
 	}
 }

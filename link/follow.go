@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/backlog"
+	"github.com/skiffdb/skiff/internal/session"
 )
 
 // side is one cluster of a link.
@@ -121,7 +122,7 @@ func (s *side) present(ctx context.Context, prefix []byte) (skiff.Commit, error)
 			return commit, err
 		}
 	}
-	return skiff.Commit{}, context.Cause(ctx)
+	return skiff.Commit{}, session.Ended(ctx)
 }
 
 // compareKeys compares the keys of a cluster with those of the other one: those of b all, and those of a that b lacks, so that each is
@@ -145,7 +146,7 @@ func (l *link) compareKeys(ctx context.Context, s *side) error {
 			return err
 		}
 	}
-	return context.Cause(ctx)
+	return session.Ended(ctx)
 }
 
 // dropThoseOfB removes the units of which b has keys from a part of the copy of a.
@@ -216,7 +217,7 @@ func (l *link) watch(ctx context.Context, s *side, q *backlog.Queue[skiff.Commit
 			return err
 		}
 	}
-	return context.Cause(ctx)
+	return session.Ended(ctx)
 }
 
 // changesOf returns the latest change of each unit.

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/session"
 	"github.com/skiffdb/skiff/internal/ticks"
 )
 
@@ -157,7 +158,7 @@ func every(ctx context.Context, interval time.Duration, do func() error) error {
 			return err
 		}
 	}
-	return context.Cause(ctx)
+	return session.Ended(ctx)
 }
 
 func (l *link) sync(ctx context.Context) error {

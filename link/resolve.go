@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/session"
 )
 
 // Version is what one cluster has under a key.
@@ -89,6 +91,6 @@ func resolve(ctx context.Context, r Resolver, c Conflict) (Version, error) {
 		}
 		return a.Version, a.error
 	case <-ctx.Done():
-		return Version{}, fmt.Errorf("the resolver has not decided about key %.100q: %w", c.Key, context.Cause(ctx))
+		return Version{}, fmt.Errorf("the resolver has not decided about key %.100q: %w", c.Key, session.Ended(ctx))
 	}
 }

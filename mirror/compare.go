@@ -8,6 +8,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/session"
 )
 
 // comparison finds what a target lacks, at one moment of both sides.
@@ -146,7 +147,7 @@ func eachPair(ctx context.Context, v view, r util.Range, do func(key, value []by
 	it := v.Iterator(r)
 	defer it.Release()
 	for ok := it.First(); ok; ok = it.Next() {
-		if err := context.Cause(ctx); err != nil {
+		if err := session.Ended(ctx); err != nil {
 			return err
 		}
 		if err := do(bytes.Clone(it.Key()), append([]byte{}, it.Value()...)); err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/backlog"
+	"github.com/skiffdb/skiff/internal/session"
 )
 
 func splitCursor(c skiff.Cursor) (cluster string, version uint64, err error) {
@@ -69,7 +70,7 @@ func (m *running) withHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor, e
 	for commit, err := range m.source.Watch(ctx, &m.names.copiedSections()[0].keys, skiff.After(c)) {
 		return commit.Cursor, err
 	}
-	return "", context.Cause(ctx)
+	return "", session.Ended(ctx)
 }
 
 // gathering receives the changes of the source.
@@ -97,7 +98,7 @@ func (g *gathering) wait(ctx context.Context) error {
 	case <-g.ended:
 		return g.err
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return session.Ended(ctx)
 	}
 }
 
@@ -133,7 +134,7 @@ func (m *running) watch(ctx context.Context, after skiff.Cursor, q *backlog.Queu
 			return err
 		}
 	}
-	return context.Cause(ctx)
+	return session.Ended(ctx)
 }
 
 // watchOrigins ends the mirror if its source has become a copy of its target, through mirrors that were
@@ -145,7 +146,7 @@ func (m *running) watchOrigins(ctx context.Context) error {
 		case <-timer.C:
 		case <-ctx.Done():
 			timer.Stop()
-			return context.Cause(ctx)
+			return session.Ended(ctx)
 		}
 		asked, cancel := context.WithTimeout(ctx, startTimeout)
 		o, err := m.origins(asked)

@@ -11,6 +11,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/session"
 )
 
 // life is a sign of life of a run. Each stores one every ten seconds, also while it copies or waits, and one when
@@ -80,7 +81,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 	case <-timer.C:
 		return nil
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return session.Ended(ctx)
 	}
 }
 

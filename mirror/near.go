@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/session"
 )
 
 // Near reads in a copy and writes to its source, with the methods of *leveldb.DB. Keys are those of the
@@ -219,7 +220,7 @@ func (n *Near) wait(ctx context.Context) error {
 			return err
 		}
 	}
-	return context.Cause(ctx)
+	return session.Ended(ctx)
 }
 
 // renamed returns keys with another prefix.

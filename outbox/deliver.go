@@ -263,7 +263,7 @@ func (d *delivery) idle(ctx context.Context, now time.Time) error {
 	case <-d.spool.await():
 	case <-timer.C:
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return session.Ended(ctx)
 	}
 	return nil
 }

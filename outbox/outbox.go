@@ -33,6 +33,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/backlog"
+	"github.com/skiffdb/skiff/internal/session"
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
@@ -174,7 +175,7 @@ func (b *Outbox) Flush(ctx context.Context) error {
 		case <-b.spool.closed:
 			return ErrClosed
 		case <-ctx.Done():
-			return errors.Join(context.Cause(ctx), b.whyNot())
+			return errors.Join(session.Ended(ctx), b.whyNot())
 		}
 	}
 }

@@ -81,6 +81,9 @@ func New(c Config) *Leader {
 
 // Do sends a change to the leader, and retries until a leader has answered or ctx ends.
 func (l *Leader) Do(ctx context.Context, c membership.Change) error {
+	if ctx.Err() != nil {
+		return session.ContextError(ctx)
+	}
 	for try := 0; ; try++ {
 		changed := l.config.Replica.LeaderChanged()
 		if c.Op == membership.OpTransfer && c.Address == "" && c.From == "" {

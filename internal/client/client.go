@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/skiffdb/skiff/internal/access"
 	"github.com/skiffdb/skiff/internal/command"
@@ -37,7 +38,7 @@ type Config struct {
 	Token, As string        // see wire.Preface; may be empty
 	Timeout   time.Duration // of connecting, and of a request without data
 	Idle      time.Duration // after which a connection is closed
-	Patience  time.Duration // how long Connect tries again while nobody listens at the addresses
+	Patience  time.Duration // how long Connect retries while nobody listens, and AwaitView while no view closes
 	RetryWait time.Duration // see session.RetryPolicy
 	// RetryCount is the maximum number of retries, 0 for no limit.
 	RetryCount int
@@ -62,6 +63,7 @@ type Client struct {
 	wg        sync.WaitGroup // background goroutines; grows under mu
 	cluster   *cluster       // shared with the children
 	marks     *marks
+	slots     viewSlots
 
 	mu        sync.Mutex
 	nodes     []string        // known addresses; reads go to the first
@@ -85,6 +87,7 @@ func New(o Config) *Client {
 		timeout: o.Timeout, cluster: &cluster{}, strangers: map[string]bool{},
 	}
 	c.marks = newMarks(c)
+	c.slots.free = semaphore.NewWeighted(protocol.MaxViews)
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.peers = rpc.NewClientPool(rpc.ClientConfig{
 		Transport: o.Transport, Security: o.Security, Timeout: o.Timeout, Idle: o.Idle,
@@ -178,9 +181,13 @@ func (c *Client) start(fn func()) bool {
 	return true
 }
 
-// background runs a short request in a goroutine. Only Close waits for it.
-func (c *Client) background(fn func(context.Context)) {
-	c.start(func() {
+// Go runs fn in a goroutine, with a context that ends when the client closes. Close waits for it.
+func (c *Client) Go(fn func(context.Context)) { c.start(func() { fn(c.ctx) }) }
+
+// background runs a short request in a goroutine. Only Close waits for it. It returns false if
+// the client is closed.
+func (c *Client) background(fn func(context.Context)) bool {
+	return c.start(func() {
 		ctx, cancel := context.WithTimeout(c.ctx, c.timeout)
 		defer cancel()
 		fn(ctx)

@@ -33,6 +33,7 @@ type View struct {
 	id     uint64
 	index  uint64       // of the last log entry in the view
 	users  atomic.Int64 // iterators, and the snapshot or transaction itself
+	slot   bool         // it holds one of client.slots
 
 	reminder *time.Timer // sets due, after RenewView
 	due      atomic.Bool // the next call of renew sends a request
@@ -189,8 +190,12 @@ func (v *View) Release() {
 		return
 	}
 	v.reminder.Stop()
-	v.client.background(func(ctx context.Context) {
+	started := v.client.background(func(ctx context.Context) {
+		defer v.client.slots.closed(v)
 		defer v.conn.Release()
 		_, _ = v.conn.Call(ctx, protocol.MethodCloseView, protocol.WithDeadline(ctx, v.withID(nil)))
 	})
+	if !started {
+		v.client.slots.closed(v) // the next in the queue finds the client closed
+	}
 }

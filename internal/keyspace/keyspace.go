@@ -107,22 +107,25 @@ func (s Space) Range(r *util.Range) *util.Range {
 
 // Iterator shows keys where names, which must be an iterator over a range of the space and is
 // released with it, shows their names.
-func (s Space) Iterator(names iterator.Iterator) iterator.Iterator {
-	return &keys{Iterator: names, space: s}
+func (s Space) Iterator(names iterator.Iterator) *Iterator {
+	return &Iterator{Iterator: names, space: s}
 }
 
-type keys struct {
+// Iterator iterates over the keys of a space.
+type Iterator struct {
 	iterator.Iterator
 	space  Space
 	sought []byte // kept for its memory
 }
 
-func (k *keys) Seek(key []byte) bool {
+// Seek moves to the first key at or after key.
+func (k *Iterator) Seek(key []byte) bool {
 	k.sought = k.space.AppendName(k.sought[:0], key)
 	return k.Iterator.Seek(k.sought)
 }
 
-func (k *keys) Key() []byte {
+// Key returns the current key, without the prefix of its space.
+func (k *Iterator) Key() []byte {
 	name := k.Iterator.Key()
 	if name == nil {
 		return nil

@@ -159,3 +159,6 @@ func (r *WatchReply) Place() feed.Place {
 	}
 	return p
 }
+
+// MaxViews is the maximum number of open views per connection.
+const MaxViews = 1024

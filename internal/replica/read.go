@@ -35,10 +35,13 @@ func (r *Replica) AwaitReadable(ctx context.Context, by Proof) error {
 // answered, ctx ends or the node stops. Nearly always the first attempt succeeds, so that one allocates as little as
 // possible.
 func (r *Replica) ReadIndex(ctx context.Context, by Proof) (uint64, error) {
-	changed := r.LeaderChanged()
+	changed, late := r.LeaderChanged(), ctx.Err() != nil
 	index, err := r.TryReadIndex(ctx, by)
-	if err == nil {
+	switch {
+	case err == nil:
 		return index, nil
+	case late: // no leader had a chance to answer
+		return 0, session.ContextError(ctx)
 	}
 	ctx, cancel := r.config.UntilStopped(ctx)
 	defer cancel()

@@ -58,7 +58,7 @@ func (s *Server) Accept(g rpc.Guest) (wire.Config, rpc.Session) {
 	c := &conn{
 		Server: s, secured: g.Secured, caller: caller, db: s.node.Database(caller),
 		quota:     quota,
-		views:     newHeld(maxViews, s.node.ViewTimeout, database.View.Release),
+		views:     newHeld(protocol.MaxViews, s.node.ViewTimeout, database.View.Release),
 		watches:   newHeld(maxWatches, s.node.ViewTimeout, func(w *heldWatch) { w.Close(); quota.watches.Release(w.room) }),
 		turnCalls: make(protocol.TurnCalls, protocol.MaxTurnCallsEach),
 		used:      time.Now(),

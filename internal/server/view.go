@@ -15,9 +15,6 @@ import (
 	"github.com/skiffdb/skiff/internal/session"
 )
 
-// maxViews is the maximum number of open views per connection.
-const maxViews = 1024
-
 // openView opens a view under an id that the client has chosen, and returns its version.
 func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
 	id, rest, err := cutID(payload)

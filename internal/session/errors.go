@@ -150,3 +150,33 @@ func (e *contextCause) Is(target error) bool {
 	}
 	return e.foreign.Is(target)
 }
+
+// MatchContext is for the error of a public call, with the caller's own context, which may be nil.
+// If the error matches either the cause of the context's end or ctx.Err(), the result matches both.
+// The text stays the same.
+//
+// [ContextError] cannot do that: it also sees derived contexts, whose end says nothing about the
+// caller's.
+func MatchContext(ctx context.Context, err error) error {
+	if err == nil || ctx == nil || ctx.Err() == nil || context.Cause(ctx) == ctx.Err() {
+		return err
+	}
+	cause := ContextError(ctx)
+	hasCause, hasErr := errors.Is(err, cause) || errors.Is(err, context.Cause(ctx)), errors.Is(err, ctx.Err())
+	switch {
+	case hasCause && !hasErr:
+		return &alsoMatches{err, ctx.Err()}
+	case hasErr && !hasCause:
+		return &alsoMatches{err, cause}
+	}
+	return err
+}
+
+type alsoMatches struct{ err, also error }
+
+func (e *alsoMatches) Error() string   { return e.err.Error() }
+func (e *alsoMatches) Unwrap() []error { return []error{e.err, e.also} }
+
+// Ended returns the cause of the end of a caller's context, so that it also matches ctx.Err(). It
+// is nil while the context has not ended.
+func Ended(ctx context.Context) error { return MatchContext(ctx, context.Cause(ctx)) }

@@ -43,30 +43,16 @@ func ownedPrefix(conditions []command.Condition) (free int, owner bool) {
 
 // Check returns an error if a write exceeds the limits.
 func (l Limits) Check(w command.Write) error {
-	free, owner := ownedPrefix(w.Conditions)
-	if owner {
+	if _, owner := ownedPrefix(w.Conditions); owner {
 		l = l.ForOwner()
 	}
-	total := 0
 	for _, op := range w.Ops {
-		name := op.Key
-		if attached, ok := keyspace.Attached(name); ok {
-			name = attached
-		}
-		key := len(name) - len(keyspace.Users) // of an extension's key, the rest of its space's prefix counts
-		if op.Kind == command.OpAppend {
-			key += command.SuffixLen
-		}
-		total += max(key-free, 0) + len(op.Value) + opOverhead
-		switch {
+		switch key := keySize(op); {
 		case key > l.Key:
 			return fmt.Errorf("key of %d bytes, the limit is %d (MaxKeySize)", key, l.Key)
 		case len(op.Value) > l.Value:
 			return fmt.Errorf("value of %d bytes, the limit is %d (MaxValueSize)", len(op.Value), l.Value)
 		}
-	}
-	for _, c := range w.Conditions {
-		total += len(c.Key) + len(c.Value) + len(c.Limit) + 2*opOverhead
 	}
 	if ReadCost(w.Conditions) > l.Reads {
 		return l.ReadTooMuch()
@@ -74,10 +60,35 @@ func (l Limits) Check(w command.Write) error {
 	if err := checkOnce(w.Conditions); err != nil {
 		return err
 	}
-	if total > l.Batch {
+	if total := Size(w); total > l.Batch {
 		return fmt.Errorf("batch of %d bytes, the limit is %d (MaxBatchSize)", total, l.Batch)
 	}
 	return nil
+}
+
+// Size returns how many bytes of a write count towards Limits.Batch.
+func Size(w command.Write) (total int) {
+	free, _ := ownedPrefix(w.Conditions)
+	for _, op := range w.Ops {
+		total += max(keySize(op)-free, 0) + len(op.Value) + opOverhead
+	}
+	for _, c := range w.Conditions {
+		total += len(c.Key) + len(c.Value) + len(c.Limit) + 2*opOverhead
+	}
+	return total
+}
+
+// keySize returns how many bytes of an operation count towards Limits.Key.
+func keySize(op command.Op) int {
+	name := op.Key
+	if attached, ok := keyspace.Attached(name); ok {
+		name = attached
+	}
+	size := len(name) - len(keyspace.Users) // of an extension's key, the rest of its space's prefix counts
+	if op.Kind == command.OpAppend {
+		size += command.SuffixLen
+	}
+	return size
 }
 
 // checkOnce returns an error if there are two conditions on the value of one key, which the state

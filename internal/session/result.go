@@ -58,10 +58,11 @@ func resultOf(o command.Outcome, seq uint64, encoded []byte) (Receipt, error) {
 	return Receipt{Version: o.Index, Seq: seq}, nil
 }
 
-// Conflict is the cause of an ErrConflict: its key, or the first key of a range.
+// Conflict is the cause of an ErrConflict.
 type Conflict struct {
-	Key    string
-	Reason error
+	Condition int    // position of the first condition that did not hold
+	Key       string // its key, or the first key of a range
+	Reason    error
 }
 
 func (c *Conflict) Error() string { return c.Reason.Error() }
@@ -78,7 +79,7 @@ func conflictOf(encoded []byte, r command.Rejection) error {
 	case int(r.Condition) >= len(w.Conditions):
 		return errors.New("the generated key already exists")
 	}
-	return &Conflict{conflictKey(w.Conditions, int(r.Condition)), describe(w.Conditions[r.Condition])}
+	return &Conflict{int(r.Condition), conflictKey(w.Conditions, int(r.Condition)), describe(w.Conditions[r.Condition])}
 }
 
 // deniedOf returns which right was missing for a write, nil if the write is not known.

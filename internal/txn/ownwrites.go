@@ -88,10 +88,13 @@ func (c *OwnConflicts) Conflicted(tx *Transaction, written *OwnWatch) (warn bool
 	return c.count == manyOwnConflicts
 }
 
-// Err returns what to change in the function, nil if there was no sign of that.
+// Err names the possible causes of repeated conflicts with writes through the DB. It is nil if
+// there were none.
 func (c *OwnConflicts) Err() error {
 	if c.count < fewOwnConflicts {
 		return nil
 	}
-	return fmt.Errorf("the function seems to conflict with itself: key %s, which it has read, was written through the DB while it ran; write it through tx", keyspace.Describe(c.name))
+	return fmt.Errorf("key %s, which the function reads, was written through the same DB during each attempt. "+
+		"If the function writes it, that is a conflict with itself: write it through tx. "+
+		"If other goroutines do, they starve it: make the function shorter, or guard the key with a lock", keyspace.Describe(c.name))
 }

@@ -3,13 +3,18 @@ package data_test
 import (
 	"context"
 	"errors"
+	"io"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/clustertest"
+	"github.com/skiffdb/skiff/lock"
 )
 
 // A context may end with the error of another write as its cause, as with errgroup. That error must
@@ -111,5 +116,120 @@ func TestContextCauseIsNotAReply(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+// callsWithContext returns a call of each kind that needs the leader.
+func callsWithContext(db *skiff.DB, n *skiff.Node, peer string) map[string]func(context.Context) error {
+	k := []byte("k")
+	calls := map[string]func(context.Context) error{
+		"get": func(ctx context.Context) error { _, err := db.WithContext(ctx).Get(k, nil); return err },
+		"lease read": func(ctx context.Context) error {
+			_, err := db.WithConsistency(skiff.LeaseReads).WithContext(ctx).Has(k, nil)
+			return err
+		},
+		"put": func(ctx context.Context) error { return db.WithContext(ctx).Put(k, nil, nil) },
+		"ttl": func(ctx context.Context) error { return db.WithContext(ctx).WithTTL(time.Hour).Put(k, nil, nil) },
+		"iterate": func(ctx context.Context) error {
+			it := db.WithContext(ctx).NewIterator(nil, nil)
+			defer it.Release()
+			it.Next()
+			return it.Error()
+		},
+		"update": func(ctx context.Context) error {
+			return db.Update(ctx, func(tx *skiff.Tx) error { return tx.Put(k, nil) })
+		},
+		"view":         func(ctx context.Context) error { return db.View(ctx, func(*skiff.Tx) error { return nil }) },
+		"delete range": func(ctx context.Context) error { _, err := db.DeleteRange(ctx, nil); return err },
+		"grant":        func(ctx context.Context) error { _, err := db.Leases().Grant(ctx, time.Hour); return err },
+		"checksum":     func(ctx context.Context) error { _, err := db.Checksum(ctx); return err },
+		"backup":       func(ctx context.Context) error { _, err := db.Cluster().Backup(ctx, io.Discard); return err },
+		"wait for":     func(ctx context.Context) error { return db.Cluster().WaitFor(ctx, peer) },
+		"join":         func(ctx context.Context) error { return db.Cluster().Join(ctx, peer) },
+		"lock": func(ctx context.Context) error {
+			l, err := lock.Take(ctx, db, "l", lock.Options{})
+			if err != nil {
+				return err
+			}
+			return l.Close(ctx)
+		},
+		"watch": func(ctx context.Context) error {
+			for _, err := range db.Watch(ctx, nil, skiff.WithState()) {
+				if err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
+	if n != nil {
+		calls["read consensus"], calls["wait ready"] = n.ReadConsensus, n.WaitReady
+	}
+	return calls
+}
+
+// The error of a call that its context ends matches the context's cause and its Err. It blames the
+// leader only if the call had time to wait for one.
+func TestErrorsMatchTheirContext(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, clustertest.InMemory)
+		leader, follower := c.Node(c.Leader()), c.Node(c.Follower())
+		clustertest.MustPut(t, leader.DB(), "k", "v")
+		client := clustertest.Dial(c)
+		cause := errors.New("another goroutine of the group has failed")
+		check := func(after time.Duration) {
+			for where, calls := range map[string]map[string]func(context.Context) error{
+				"leader":   callsWithContext(leader.DB(), leader, c.Addrs[0]),
+				"follower": callsWithContext(follower.DB(), follower, c.Addrs[0]),
+				"client":   callsWithContext(client, nil, c.Addrs[0]),
+			} {
+				for what, call := range calls {
+					expired, stop := context.WithTimeoutCause(t.Context(), after, cause)
+					errExpired := call(expired)
+					stop()
+					canceled, cancel := context.WithCancelCause(t.Context())
+					if time.AfterFunc(after, func() { cancel(cause) }); after == 0 {
+						cancel(cause)
+					}
+					for want, err := range map[error]error{context.DeadlineExceeded: errExpired, context.Canceled: call(canceled)} {
+						switch {
+						case err == nil && after == 0: // it needed no time
+						case !errors.Is(err, want) || !errors.Is(err, cause) || after == 0 && errors.Is(err, skiff.ErrNoLeader):
+							t.Errorf("%s at the %s, %v after %v: %v", what, where, want, after, err)
+						}
+					}
+				}
+			}
+		}
+		check(0)
+		for i := range c.Addrs {
+			c.Isolate(i)
+		}
+		time.Sleep(time.Minute)
+		check(100 * time.Millisecond)
+	})
+}
+
+// A node that stops cancels its own contexts. The caller's context has not been canceled by that.
+func TestStoppedNodeIsNoCanceledContext(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, clustertest.InMemory)
+		node := c.Node(0)
+		c.Kill(1)
+		c.Kill(2)
+		time.Sleep(time.Minute) // the leader's lease expires
+		var calling sync.WaitGroup
+		for what, call := range callsWithContext(node.DB(), node, c.Addrs[0]) {
+			calling.Go(func() {
+				if err := call(t.Context()); err == nil || errors.Is(err, context.Canceled) {
+					t.Errorf("%s: %v", what, err)
+				}
+			})
+		}
+		synctest.Wait()
+		c.Kill(0)
+		calling.Wait()
 	})
 }

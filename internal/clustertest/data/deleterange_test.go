@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -141,6 +142,30 @@ func TestDeleteRangeLimitOfNode(t *testing.T) {
 		fillWith(t, db, 100)
 		if n, err := db.DeleteRange(t.Context(), nil); n != 100 || err != nil {
 			t.Errorf("%d of 100: %v", n, err)
+		}
+	})
+}
+
+// DeleteRange leaves room in its batches for what the handle adds to each write.
+func TestDeleteRangeThroughHandles(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 1, func(o *skiff.Options) { o.InMemory, o.MaxBatchSize = true, 1<<10 })
+		db := c.Node(0).DB()
+		lease, err := db.NewLease(t.Context(), time.Hour)
+		clustertest.NoErr(t, err)
+		defer lease.Close(t.Context())
+		absent := skiff.IfAbsent([]byte("closed"))
+		for name, handle := range map[string]*skiff.DB{
+			"ttl": db.WithTTL(time.Hour), "lease": lease.DB(), "while": db.While(absent), "lease and while": lease.DB().While(absent),
+		} {
+			const keys = 200
+			for i := range keys {
+				clustertest.MustPut(t, db, fmt.Sprintf("k/%03d", i), "")
+			}
+			if n, err := handle.DeleteRange(t.Context(), nil); err != nil || n != keys {
+				t.Errorf("%s: %d keys are deleted: %v", name, n, err)
+			}
 		}
 	})
 }

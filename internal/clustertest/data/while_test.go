@@ -113,3 +113,26 @@ func TestWhileEndsBeforeConflict(t *testing.T) {
 		}
 	})
 }
+
+// A conflict on the key of the handle's condition is an ordinary one while that condition holds.
+func TestWhileAndConflictOnOneKey(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, k := clustertest.Context(t), []byte("k")
+		clustertest.MustPut(t, db, "k", "1")
+		present := db.While(skiff.IfPresent(k))
+		if _, err := present.PutIfAbsent(ctx, k, nil); !errors.Is(err, skiff.ErrConflict) || errors.Is(err, skiff.ErrConditionEnded) {
+			t.Errorf("PutIfAbsent: %v", err)
+		}
+		attempts := 0
+		err := present.Update(ctx, func(tx *skiff.Tx) error {
+			_, err := tx.Get(k)
+			if attempts++; attempts == 1 {
+				clustertest.MustPut(t, db, "k", "2")
+			}
+			return errors.Join(err, tx.Put(k, []byte("3")))
+		})
+		if err != nil || attempts != 2 {
+			t.Errorf("Update: %v after %d attempts", err, attempts)
+		}
+	})
+}

@@ -54,7 +54,8 @@ func TestFunctionConflictsWithItself(t *testing.T) {
 					return errors.Join(slip(ctx, db, tx), tx.Put([]byte("other"), nil))
 				})
 				cancel()
-				if !errors.Is(err, skiff.ErrConflict) || !strings.Contains(err.Error(), `key "count`) || !strings.Contains(err.Error(), "write it through tx") {
+				if !errors.Is(err, skiff.ErrConflict) || !strings.Contains(err.Error(), `key "count`) || !strings.Contains(err.Error(), "write it through tx") ||
+					!strings.Contains(err.Error(), "starve") {
 					t.Errorf("%s: %v", name, err)
 				}
 			}

@@ -1,0 +1,88 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/skiffdb/skiff/internal/openviews"
+	"github.com/skiffdb/skiff/internal/protocol"
+	"github.com/skiffdb/skiff/internal/session"
+)
+
+// viewSlots queues the transactions of a client that exceed the node's limit of open views.
+// Snapshots and iterators take no slot, so the node can still refuse a transaction that has one.
+type viewSlots struct {
+	free       *semaphore.Weighted
+	lastClosed atomic.Pointer[time.Time] // when the client last closed a view of any kind
+}
+
+var errNoSlot = fmt.Errorf("waiting for one of this client's %d open snapshots, iterators and transactions to close", protocol.MaxViews)
+
+// AwaitView is View, but waits if the client has too many views open. It waits as long as views
+// keep closing. After Config.Patience without that it returns the node's refusal, because the
+// holders may be waiting for this caller.
+func (c *Client) AwaitView(ctx context.Context, cons byte) (*View, error) {
+	begun := time.Now()
+	left := func() time.Duration {
+		if closed := c.slots.lastClosed.Load(); closed != nil && closed.After(begun) {
+			return c.config.Patience - time.Since(*closed)
+		}
+		return c.config.Patience - time.Since(begun)
+	}
+	slot := c.slots.free.TryAcquire(1) || c.slots.await(ctx, left)
+	v, err := c.viewUnlessFull(ctx, cons, left)
+	switch {
+	case err == nil:
+		v.slot = slot
+	case slot:
+		c.slots.free.Release(1)
+	case ctx.Err() != nil:
+		err = session.GaveUp(session.ContextError(ctx), errNoSlot)
+	}
+	return v, err
+}
+
+// await takes a slot, in the order of arrival. It returns false when ctx ends or no time is left.
+func (s *viewSlots) await(ctx context.Context, left func() time.Duration) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	taken := make(chan bool)
+	go func() { taken <- s.free.Acquire(ctx, 1) == nil }()
+	for wait := left(); wait > 0; wait = left() {
+		select {
+		case ok := <-taken:
+			return ok
+		case <-time.After(wait):
+		}
+	}
+	cancel()
+	return <-taken
+}
+
+// viewUnlessFull opens a view, and retries while the node refuses it and time is left.
+func (c *Client) viewUnlessFull(ctx context.Context, cons byte, left func() time.Duration) (*View, error) {
+	retry := session.RetryPolicy{Wait: c.config.RetryWait, Polling: true}
+	for try := 0; ; try++ {
+		v, err := c.View(ctx, cons)
+		if full := errors.Is(err, openviews.ErrLost) && errors.Is(err, session.ErrRejected); !full || left() <= 0 {
+			return v, err
+		}
+		if stop := retry.Pause(ctx, try, c.ctx.Done()); stop != nil {
+			return nil, session.GaveUp(stop, errNoSlot)
+		}
+	}
+}
+
+// closed records that the node has closed a view, or that it never will.
+func (s *viewSlots) closed(v *View) {
+	now := time.Now()
+	s.lastClosed.Store(&now)
+	if v.slot {
+		s.free.Release(1)
+	}
+}
