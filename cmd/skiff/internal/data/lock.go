@@ -30,7 +30,7 @@ wait get the lock in the order of arrival.
 
 Each machine that waits runs the command, one after the other. For a job that one machine has to do, as from cron on all of them, use
 --once: when a command has ended with exit code 0, the others say so, and exit with 0. If it fails, the next machine runs its own. The
-time has to be shorter than that from one job to the next.
+time has to be shorter than that from one job to the next. A success while this machine waited for the lock always counts.
 
 With --try, or when --wait is over, the exit code is 4 if others have the lock, and 5 if the cluster has no quorum, so that nobody knows.
 
@@ -89,13 +89,14 @@ but not what it has started; elsewhere the command goes on without the lock.`,
 		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGQUIT) // the lock would stay taken if that ended this process at once
 		defer stop()
 		return c.Session(ctx, func(db *skiff.DB) error {
+			record := newOnceRecord(db, args[0])
 			held, err := locker{o, *wait, *try, c.Timeout}.take(ctx, db, args[0])
 			if err != nil {
 				return fmt.Errorf("lock %q: %w", args[0], err)
 			}
 			run := func() error { return runLocked(ctx, e, held, o.TTL/20, args[1:]) }
 			if *once > 0 {
-				err = newOnceRecord(db, args[0]).once(ctx, e, held, *once, c.Timeout, run)
+				err = record.once(ctx, e, held, *once, c.Timeout, run)
 			} else {
 				err = run()
 			}

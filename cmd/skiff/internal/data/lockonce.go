@@ -17,24 +17,41 @@ import (
 // onceRecord is the record of "skiff lock --once": a key beside the lock whose value is the time at which a command has ended with exit
 // code 0. All times are those of the cluster, since the clocks of machines differ.
 type onceRecord struct {
-	db   *skiff.DB
-	name string // of the lock
+	db     *skiff.DB
+	name   string    // of the lock
+	queued time.Time // when this process began to wait for the lock, by its monotonic clock
 }
 
+// newOnceRecord must be called before the caller waits for the lock.
 func newOnceRecord(db *skiff.DB, name string) onceRecord {
-	return onceRecord{db.Extension("user/once"), name}
+	return onceRecord{db.Extension("user/once"), name, time.Now()}
 }
 
-// last returns when a command has ended with exit code 0, and a zero time if none has.
-func (r onceRecord) last(ctx context.Context) (time.Time, error) {
-	value, err := r.db.WithContext(ctx).Get([]byte(r.name), nil)
+// last returns the time and the version of the last success, both zero if there was none.
+func (r onceRecord) last(ctx context.Context) (ended time.Time, version uint64, err error) {
+	value, version, err := r.db.GetVersioned(ctx, []byte(r.name))
 	if errors.Is(err, leveldb.ErrNotFound) {
-		return time.Time{}, nil
+		return time.Time{}, 0, nil
+	}
+	if err != nil {
+		return time.Time{}, 0, err
+	}
+	ended, err = time.Parse(time.RFC3339Nano, string(value))
+	return ended, version, err
+}
+
+// now returns the cluster's time. That clock only advances with the log, so it takes an empty
+// write. The fencing token does not help: it dates from when the caller entered the queue.
+func (r onceRecord) now(ctx context.Context) (time.Time, error) {
+	version, err := r.db.WriteIf(ctx, nil)
+	if errors.Is(err, skiff.ErrUnknownOutcome) {
+		//nolint:errorlint // the write is not the user's, so there is no outcome to resolve
+		err = fmt.Errorf("%w: the command is not run, since the cluster's time is unknown: %v", skiff.ErrNoLeader, err)
 	}
 	if err != nil {
 		return time.Time{}, err
 	}
-	return time.Parse(time.RFC3339Nano, string(value))
+	return r.db.TimeOf(ctx, version)
 }
 
 // set stores when a command has ended, unless the lock is lost.
@@ -49,15 +66,18 @@ func (r onceRecord) set(ctx context.Context, held *lock.Lock, ended time.Time) e
 func (r onceRecord) once(ctx context.Context, e *cli.Env, held *lock.Lock, within, timeout time.Duration, run func() error) error {
 	asking, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	now, err := r.db.TimeOf(asking, held.Token())
+	now, err := r.now(asking)
 	if err != nil {
 		return err
 	}
-	last, err := r.last(asking)
+	last, version, err := r.last(asking)
 	if err != nil {
 		return err
 	}
-	if ago := now.Sub(last); ago < within && ago > -within { // much later than now is no time at which something has ended
+	// A success during the wait always counts. The version proves that without clocks, unless the
+	// caller has lost its queue entry and has a later token. A record far in the future is ignored.
+	ago := now.Sub(last)
+	if version > held.Token() || ago > -within && ago < max(within, time.Since(r.queued)) {
 		fmt.Fprintf(e.Stderr, "skiff: the command is not run: one with the lock %q has ended successfully %v ago\n", r.name, max(ago, 0).Round(time.Second))
 		return nil
 	}

@@ -1,0 +1,80 @@
+package data
+
+import (
+	"errors"
+	"io"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/clustertest"
+	"github.com/skiffdb/skiff/lock"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// onceCaller is a machine that runs "skiff lock job --once". Times are those of a synctest bubble.
+type onceCaller struct {
+	start    time.Duration
+	requeued time.Duration // after the start, if the caller has lost its first queue entry
+	job      time.Duration
+	fails    bool
+}
+
+func (c onceCaller) run(t *testing.T, db *skiff.DB, within time.Duration, runs *atomic.Int32) {
+	errJob := errors.New("the job has failed")
+	time.Sleep(c.start)
+	record := newOnceRecord(db, "job")
+	time.Sleep(c.requeued)
+	held, err := lock.Take(t.Context(), db, "job", lock.Options{})
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	err = record.once(t.Context(), &cli.Env{Stderr: io.Discard}, held, within, time.Minute, func() error {
+		runs.Add(1)
+		if time.Sleep(c.job); c.fails {
+			return errJob
+		}
+		return nil
+	})
+	if err != nil && !errors.Is(err, errJob) {
+		t.Error(err)
+	}
+	if err := held.Close(t.Context()); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestOnceAfterWaiting(t *testing.T) {
+	const s = time.Second
+	for _, test := range []struct {
+		name    string
+		within  time.Duration
+		callers []onceCaller
+		runs    int32
+	}{
+		{"job longer than the interval", 4 * s, []onceCaller{{job: 8 * s}, {job: 8 * s}, {job: 8 * s}}, 1},
+		{"interval below the clock's resolution", time.Nanosecond, []onceCaller{{job: s / 2}, {job: s / 2}, {job: s / 2}}, 1},
+		{"success of a caller that waited", 4 * s, []onceCaller{{job: 20 * s, fails: true}, {start: s}, {start: 22 * s}}, 2},
+		{"success before a second queue entry", 4 * s, []onceCaller{{job: 2 * s}, {start: s, requeued: 20 * s}}, 1},
+		{"interval is over", 4 * s, []onceCaller{{job: 8 * s}, {start: 14 * s}}, 2},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c := skifftest.New(t, 1)
+				c.WaitReady()
+				var runs atomic.Int32
+				var callers sync.WaitGroup
+				for _, caller := range test.callers {
+					callers.Go(func() { caller.run(t, c.Client(), test.within, &runs) })
+				}
+				if callers.Wait(); runs.Load() != test.runs {
+					t.Errorf("the job ran %d times, want %d", runs.Load(), test.runs)
+				}
+			})
+		})
+	}
+}
