@@ -254,6 +254,10 @@ type LeaseStatus struct {
 	TTL  time.Duration `json:"ttl"`           // in nanoseconds in JSON, as is Left
 	Left time.Duration `json:"left"`          // until its end, if nobody renews it
 	Key  string        `json:"key,omitempty"` // a description of its first key; only from [Leases.All]
+
+	// MoreKeys means that Key is not the only key that was written under the lease. It is set only
+	// by [Leases.All], and not by nodes of version 0.7.0 or earlier.
+	MoreKeys bool `json:"more_keys,omitempty"`
 }
 
 // DB returns a handle whose writes live as long as a lease, see [Lease.DB].
@@ -281,6 +285,9 @@ func (l Leases) Status(ctx context.Context, id uint64) (LeaseStatus, error) {
 
 // End ends a lease and deletes its keys, see [Lease.Close]. Its holder notices that when it renews the lease the next time, after a
 // third of its time at the latest. The error is [ErrLeaseEnded] if it has ended already.
+//
+// Keys of [DB.WithTTL] share leases, so End can delete keys of other writers. To remove one key,
+// use [DB.Delete].
 func (l Leases) End(ctx context.Context, id uint64) error {
 	_, err := l.ask(ctx, "end lease", lease.Request{Op: lease.End, ID: id})
 	return err
@@ -298,7 +305,7 @@ func (l Leases) ask(ctx context.Context, op string, q lease.Request) (LeaseStatu
 }
 
 func statusOf(l lease.Lease) LeaseStatus {
-	s := LeaseStatus{ID: l.ID, TTL: l.TTL, Left: l.Left}
+	s := LeaseStatus{ID: l.ID, TTL: l.TTL, Left: l.Left, MoreKeys: l.MoreKeys}
 	if l.Key != nil {
 		s.Key = keyspace.Describe(l.Key)
 	}

@@ -74,6 +74,7 @@ type Lease struct {
 	ID        uint64
 	TTL, Left time.Duration
 	Key       []byte // the name of its first key; only in a list, and from a Grant with a Name
+	MoreKeys  bool   `msgpack:",omitempty"` // Key is not the only one; only in a list
 }
 
 // pageSize is how many leases a list has at most.

@@ -76,7 +76,7 @@ func (t *term) grantWithKey(ctx context.Context, q Request) (status Lease, err e
 	if err != nil {
 		return Lease{}, err
 	}
-	err = t.Read(func(s *storage.Store) error { status.Key = firstKey(s, q.ID); return nil })
+	err = t.Read(func(s *storage.Store) error { status.Key, _ = firstKey(s, q.ID); return nil })
 	if err == nil && status.Key == nil {
 		err = ErrEnded
 	}
@@ -223,7 +223,8 @@ func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error)
 	err = t.Read(func(s *storage.Store) error {
 		list = nil
 		err := each(s, keyspace.AllLeases(after), func(id uint64, r record) bool {
-			list = append(list, Lease{ID: id, TTL: r.ttl, Left: r.left, Key: firstKey(s, id)})
+			key, more := firstKey(s, id)
+			list = append(list, Lease{ID: id, TTL: r.ttl, Left: r.left, Key: key, MoreKeys: more})
 			return len(list) < pageSize
 		})
 		return err
@@ -238,12 +239,14 @@ func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error)
 	return list, err
 }
 
-func firstKey(s *storage.Store, id uint64) []byte {
+// firstKey returns the first name that is attached to a lease, and whether there are more.
+func firstKey(s *storage.Store, id uint64) (name []byte, more bool) {
 	it := s.NewIterator(keyspace.Attachments(id), nil)
 	defer it.Release()
 	if !it.First() {
-		return nil
+		return nil, false
 	}
-	name, _ := keyspace.Attached(it.Key())
-	return append([]byte{}, name...)
+	name, _ = keyspace.Attached(it.Key())
+	name = append([]byte{}, name...) // Next reuses the buffer
+	return name, it.Next()
 }

@@ -12,12 +12,17 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
+const sharedLeasesHelp = `Keys with a TTL share leases: one lease can hold unrelated keys of several writers, and revoking it
+deletes all of them. To remove one key, use 'skiff del KEY'.`
+
 func NewLeaseCmd(e *cli.Env) *cobra.Command {
 	cmd := cli.AsGroup(&cobra.Command{
 		Use:   "lease",
 		Short: "List leases, and end them",
 		Long: `Keys can live as long as a lease: those of 'skiff put --ttl', and those of programs that keep a lease alive. A
-lock is one of them, see 'skiff lock'.`,
+lock is one of them, see 'skiff lock'.
+
+` + sharedLeasesHelp,
 		Example: `  skiff lease list`,
 	})
 	cmd.AddCommand(newLeaseListCmd(e), newLeaseRevokeCmd(e))
@@ -28,7 +33,11 @@ func newLeaseListCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List all leases, with what is left of them and their first key",
-		Long:  "List all leases, with what is left of them and their first key. It needs the right to administer.",
+		Long: `List all leases, with what is left of them and their first key. It needs the right to administer.
+"(and more)", or "more_keys" in JSON, marks a lease with further keys. Nodes of version 0.7.0 or
+earlier do not report that.
+
+` + sharedLeasesHelp,
 		Example: `  skiff lease list
   skiff lease list -o jsonl`,
 		Args: cobra.NoArgs,
@@ -53,6 +62,9 @@ func newLeaseListCmd(e *cli.Env) *cobra.Command {
 			return err
 		}
 		return cli.PrintRows(e.Stdout, format, leases, "LEASE\tTTL\tLEFT\tFIRST KEY", func(l skiff.LeaseStatus) string {
+			if l.MoreKeys {
+				l.Key += " (and more)"
+			}
 			return fmt.Sprintf("%d\t%v\t%v\t%s", l.ID, l.TTL, l.Left.Round(time.Second), l.Key)
 		})
 	}
@@ -62,10 +74,12 @@ func newLeaseListCmd(e *cli.Env) *cobra.Command {
 func newLeaseRevokeCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "revoke LEASE...",
-		Short: "End leases, and delete their keys",
-		Long: `End leases by their numbers, and delete their keys. If a process keeps a lease alive, it notices that after a third of
-the lease's time at the latest. Until then it may act as if it had the lock or the role that the keys stood for.`,
-		Example: `  skiff lease list | awk '/"old\// {print $1}' | xargs -r skiff lease revoke`,
+		Short: "End leases, and delete all their keys",
+		Long: `End leases by their numbers, and delete all their keys. If a process keeps a lease alive, it notices that after a third of
+the lease's time at the latest. Until then it may act as if it had the lock or the role that the keys stood for.
+
+` + sharedLeasesHelp,
+		Example: `  skiff lease revoke 4817263549102837`,
 		Args:    cobra.MinimumNArgs(1),
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
