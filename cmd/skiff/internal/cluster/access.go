@@ -114,16 +114,46 @@ func newRightsCmd(e *cli.Env, name, short string, change func(skiff.Cluster, con
 			if err == nil {
 				err = change(cluster, ctx, args[0], rights)
 			}
-			if err == nil && name == "grant" {
-				flags.reportAll(e, args[0])
-				if rights.Administer && !slices.ContainsFunc(roles, func(r skiff.Role) bool { return r.Administer }) {
-					fmt.Fprintln(e.Stderr, "warning: the cluster checks rights from now on, and refuses clients without a role that has them; `skiff access list` shows the roles")
-				}
+			if err != nil {
+				return err
 			}
-			return err
+			if name == "grant" {
+				flags.reportAll(e, args[0])
+			}
+			if name == "grant" && rights.Administer && !enforced(roles) {
+				fmt.Fprintln(e.Stderr, "warning: the cluster checks rights from now on, and refuses clients without a role that has them; `skiff access list` shows the roles")
+				return nil
+			}
+			warnUnlessEnforced(e, roles)
+			return nil
 		})
 	}
 	return cmd
+}
+
+// enforced reports whether a cluster with these roles checks permissions.
+func enforced(roles []skiff.Role) bool {
+	return slices.ContainsFunc(roles, func(r skiff.Role) bool { return r.Administer })
+}
+
+func warnUnlessEnforced(e *cli.Env, roles []skiff.Role) {
+	if !enforced(roles) {
+		fmt.Fprintln(e.Stderr, "warning: permissions are not enforced until a role has --administer; until then, every client may do everything")
+	}
+}
+
+// changeRoles runs change, and warns if the cluster does not enforce the result.
+func changeRoles(ctx context.Context, e *cli.Env, c *cli.Client, change func(context.Context, skiff.Cluster) error) error {
+	return c.Cluster(ctx, func(ctx context.Context, cluster skiff.Cluster) error {
+		roles, err := cluster.Roles(ctx) // first, since the caller may remove its own role
+		if err == nil {
+			err = change(ctx, cluster)
+		}
+		if err == nil {
+			warnUnlessEnforced(e, roles)
+		}
+		return err
+	})
 }
 
 // revoke takes rights from a role, all of which it must have: a misspelt one would stay in force.
@@ -168,7 +198,7 @@ func newRemoveRoleCmd(e *cli.Env) *cobra.Command {
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
+		return changeRoles(cmd.Context(), e, c, func(ctx context.Context, cluster skiff.Cluster) error {
 			if _, err := roleNamed(ctx, cluster, args[0]); err != nil {
 				return err
 			}
@@ -203,6 +233,9 @@ func newAccessListCmd(e *cli.Env) *cobra.Command {
 		roles, err := listRoles(cmd.Context(), c)
 		if err != nil {
 			return err
+		}
+		if len(roles) > 0 {
+			warnUnlessEnforced(e, roles)
 		}
 		rows := make([]RoleRow, len(roles))
 		for i, r := range roles {
@@ -258,6 +291,7 @@ func newAccessCheckCmd(e *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		warnUnlessEnforced(e, roles)
 		table := &access.Table{}
 		for _, r := range roles {
 			table.Roles = append(table.Roles, access.Role{Name: r.Name, Read: r.Read, Write: r.Write, Create: r.Create, Administer: r.Administer})
@@ -294,7 +328,7 @@ file, only its owner can read it from then on. With --revoke, all tokens of the 
 	revoke := cmd.Flags().Bool("revoke", false, "make all access tokens of the role invalid")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
+		return changeRoles(cmd.Context(), e, c, func(ctx context.Context, cluster skiff.Cluster) error {
 			if *revoke {
 				if _, err := roleNamed(ctx, cluster, args[0]); err != nil {
 					return err
