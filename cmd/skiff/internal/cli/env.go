@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
 
@@ -53,6 +54,22 @@ func fileOf(stream any) *os.File {
 	}
 	f, _ := stream.(*os.File)
 	return f
+}
+
+// NoInput is the standard input of commands while the shell reads a script from the real one.
+type NoInput struct{}
+
+func (NoInput) Read([]byte) (int, error) {
+	return 0, errors.New("standard input has the commands of the shell: name a file, or skip a question with --yes")
+}
+
+// StdinOfCommands is the standard input of a child process. It is nil, the null device, in a
+// script: os/exec would report the read error of [NoInput] after the child has run.
+func (e *Env) StdinOfCommands() io.Reader {
+	if _, script := e.Stdin.(NoInput); script {
+		return nil
+	}
+	return e.Stdin
 }
 
 // StderrOfCommands is for what the user's commands write. The log may omit lines, and would last as long as what a command leaves in

@@ -121,7 +121,7 @@ var errLockLost = errors.New("the lock was lost before the command ended")
 // runLocked runs a command until it ends, which it has to do soon when the lock is lost. What ends this process ends the command.
 func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Duration, args []string) error {
 	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx // it is ended below
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.Stdin, e.Stdout, e.StderrOfCommands()
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.StdinOfCommands(), e.Stdout, e.StderrOfCommands()
 	cmd.Env = append(cmd.Environ(), fmt.Sprintf("SKIFF_LOCK_TOKEN=%d", held.Token()))
 	grouped := inOwnGroup(e, cmd)
 	signals := make(chan os.Signal, 10)

@@ -24,7 +24,8 @@ func newShellCmd(e *cli.Env) *cobra.Command {
 completes, and Ctrl-C ends a command. The flags of the shell are for all of them.
 
 The history of commands is only in memory, since it has values. If standard input is not a
-terminal, the shell reads commands from there, one per line, and ends with the first that fails.`,
+terminal, the shell reads commands from there, one per line, and ends with the first that fails.
+A program that 'lock' runs then gets an empty standard input.`,
 		Example: `  skiff shell --node 10.0.0.1:9490
   printf 'put k v\nget k\n' | skiff shell`,
 		Args: cobra.NoArgs,
@@ -36,7 +37,7 @@ terminal, the shell reads commands from there, one per line, and ends with the f
 			return err
 		}
 		if !cli.IsTerminal(e.Stdin) || !cli.IsTerminal(e.Stdout) {
-			s.stdin = noInput{}
+			s.stdin = cli.NoInput{}
 			return runScript(cmd.Context(), e, s, cli.NewLines("standard input", io.NopCloser(e.Stdin), maxScriptLine), false)
 		}
 		return s.converse(cmd.Context())
@@ -51,13 +52,6 @@ type clusterShell struct {
 	client   *cli.Client
 	stdin    io.Reader         // of the commands
 	terminal liner.ModeApplier // how the commands expect it; nil for a script
-}
-
-// noInput is the standard input of commands while the shell reads its own from there.
-type noInput struct{}
-
-func (noInput) Read([]byte) (int, error) {
-	return 0, errors.New("standard input has the commands of the shell: name a file, or skip a question with --yes")
 }
 
 // converse prompts for commands.

@@ -64,3 +64,12 @@ func TestShellOfFailures(t *testing.T) {
 		t.Errorf("without a cluster: %+v", r)
 	}
 }
+
+// A child process neither fails on its standard input, nor consumes the script.
+func TestLockInShellScript(t *testing.T) {
+	t.Parallel()
+	const script = "lock job --once 1h -- echo hi\nlock job --once 1h -- echo again\nlock other -- cat\nlock other -- echo end\n"
+	if got := clitest.Single(t).With(script).OK(t, "shell"); got != "hi\nend\n" {
+		t.Errorf("got %q", got)
+	}
+}
