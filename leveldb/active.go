@@ -70,6 +70,10 @@ func (m *member) openAlone(ctx context.Context, locks *skiff.DB, holder string) 
 	if holder != "" {
 		tell(holder + " has its lock") // or had, if it is this machine
 	}
+	// Only one process can listen at this address, so entries with it are of earlier processes.
+	if err := lock.RemoveWaiters(ctx, locks, lockName, []byte(self)); err != nil {
+		m.log().Warn("could not remove this machine's old entries from the lock's queue; the next failover may take 20 s", "reason", err)
+	}
 	waiting, stop := context.WithCancel(ctx)
 	var telling sync.WaitGroup
 	telling.Go(func() {

@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
+	"github.com/skiffdb/skiff/internal/address"
 	"github.com/skiffdb/skiff/internal/clustertest"
 	"github.com/skiffdb/skiff/internal/memnet"
 )
@@ -291,6 +292,41 @@ func TestSameMachineAfterCrash(t *testing.T) {
 		if !strings.Contains(log.String(), "has its lock") {
 			t.Errorf("the log says: %s", log.String())
 		}
+	})
+}
+
+// Standbys that were killed while they waited do not delay the failover after their restart.
+func TestFailoverAfterRestartOfStandbys(t *testing.T) {
+	onMachines(t, 3, func(t *testing.T, m *machines, _ *memnet.Network) {
+		readers := make(chan *DB)
+		for i := 1; i < 3; i++ {
+			go func() { readers <- m.openOne(i, &opt.Options{ReadOnly: true}) }()
+		}
+		first := m.openOne(0, nil)
+		standbys := []*DB{<-readers, <-readers}
+		next := make(chan int)
+		for i := 1; i < 3; i++ {
+			// A killed process leaves an entry whose lease nobody renews: 1 place, and its address.
+			entry := "\x01" + address.Short(m.replicas[i].address)
+			queue := first.opened.(*active).node.DB().Extension("user/lock").WithTTL(lockTTL)
+			_, err := queue.Append(t.Context(), []byte(lockName+"\x00"), []byte(entry))
+			clustertest.NoErr(t, err)
+		}
+		closeAll(t, standbys)
+		dbs := make([]*DB, 3)
+		for i := 1; i < 3; i++ {
+			go func() { dbs[i] = m.openOne(i, nil); next <- i }()
+		}
+		time.Sleep(lockTTL / 3) // the standbys elect a leader, and queue
+		closing := time.Now()
+		dbs[0] = m.closeOne(0, first)
+		i := <-next
+		if took := time.Since(closing); took > lockTTL/3 {
+			t.Errorf("the failover took %v", took)
+		}
+		dbs[i] = m.closeOne(i, dbs[i])
+		<-next
+		closeAll(t, dbs)
 	})
 }
 

@@ -1,0 +1,79 @@
+package lock
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/iterator"
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
+)
+
+// RemoveWaiters removes the waiters with this [Options.Value] from a lock's queue. It never removes
+// a holder.
+//
+// The entry of a process that died while it waited stays until its TTL expires, and blocks the lock
+// if its turn comes. A restarted process with a unique value, such as its address, can call
+// RemoveWaiters before [Take] to avoid that. A removed waiter that is alive queues again.
+func RemoveWaiters(ctx context.Context, db *skiff.DB, name string, value []byte) error {
+	queue := queueOf(db).WithConsistency(skiff.LinearizableReads)
+	entries, err := readQueue(ctx, queue, prefixOf(name))
+	if err != nil {
+		return err
+	}
+	for i, e := range slices.Backward(entries) { // so that no deletion breaks the next condition
+		blockers := blockersOf(entries[:i], e.places)
+		if len(blockers) == 0 || !bytes.Equal(e.value, value) {
+			continue
+		}
+		var batch leveldb.Batch
+		batch.Delete(e.key)
+		_, err := queue.WriteIf(ctx, &batch, blockers...)
+		if errors.Is(err, skiff.ErrConflict) { // the queue has moved, and e may be a holder now
+			return RemoveWaiters(ctx, db, name, value)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// queued is an entry with its key.
+type queued struct {
+	entry
+	key []byte
+}
+
+func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []queued, err error) {
+	err = read(ctx, queue, util.BytesPrefix(prefix), func(it iterator.Iterator) error {
+		for entries = nil; it.Next(); {
+			if !isIn(it.Key(), prefix) {
+				continue
+			}
+			e, err := decodeEntry(it.Value())
+			if err != nil {
+				return err
+			}
+			entries = append(entries, queued{e, bytes.Clone(it.Key())})
+		}
+		return it.Error()
+	})
+	return entries, err
+}
+
+// blockersOf returns conditions under which the entry after those ahead is still waiting, and nil
+// if it is a holder. The rule is that of [Lock.before].
+func blockersOf(ahead []queued, places int) (blockers []skiff.Condition) {
+	for _, e := range slices.Backward(ahead) {
+		blockers = append(blockers, skiff.IfPresent(e.key))
+		if places = min(places, e.places); len(blockers) >= places {
+			return blockers
+		}
+	}
+	return nil
+}

@@ -1,0 +1,79 @@
+package lock
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/clustertest"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// enqueue appends entries such as "a2", with the value "a" and 2 places, and returns their keys.
+func enqueue(t *testing.T, db *skiff.DB, name, entries string) (keys [][]byte) {
+	t.Helper()
+	for e := range strings.FieldsSeq(entries) {
+		key, err := queueOf(db).Append(t.Context(), prefixOf(name), entry{int(e[1] - '0'), []byte(e[:1])}.encode())
+		clustertest.NoErr(t, err)
+		keys = append(keys, key)
+	}
+	return keys
+}
+
+func wantQueue(t *testing.T, db *skiff.DB, name, want string) {
+	t.Helper()
+	entries, err := readQueue(t.Context(), queueOf(db), prefixOf(name))
+	var got []string
+	for _, e := range entries {
+		got = append(got, string(e.value)+strconv.Itoa(e.places))
+	}
+	if err != nil || strings.Join(got, " ") != want {
+		t.Errorf("queue %q is %q, %v; want %q", name, got, err, want)
+	}
+}
+
+func TestRemoveWaiters(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 1)
+		c.WaitReady()
+		for _, test := range []struct{ name, before, after string }{
+			{"empty", "", ""},
+			{"holder", "a1 b1", "a1 b1"},
+			{"waiters", "b1 a1 c1 a1 a1", "b1 c1"},
+			{"holder and waiter", "a1 a1 b1", "a1 b1"},
+			{"semaphore", "b2 a2 a2 c2", "b2 a2 c2"},
+			{"lowest limit counts", "b1 a3", "b1"},
+		} {
+			enqueue(t, c.DB(0), test.name, test.before)
+			clustertest.NoErr(t, RemoveWaiters(t.Context(), c.DB(0), test.name, []byte("a")))
+			wantQueue(t, c.DB(0), test.name, test.after)
+		}
+	})
+}
+
+// The holder leaves at each step of the call. Its successor is removed before that, or not at all.
+func TestRemoveWaitersWhileHolderLeaves(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		const delay = 10 * time.Millisecond
+		c := skifftest.New(t, 1)
+		c.WaitReady()
+		c.SetLinks(skifftest.Link{Delay: delay})
+		db := c.DB(0)
+		for step := range time.Duration(12) {
+			name := "job" + step.String()
+			keys := enqueue(t, db, name, "b1 a1")
+			done := make(chan error)
+			go func() { done <- RemoveWaiters(t.Context(), c.Client(), name, []byte("a")) }()
+			time.Sleep(step*delay + delay/2)
+			clustertest.NoErr(t, queueOf(db).Delete(keys[0], nil))
+			holds, err := queueOf(db).Has(keys[1], nil)
+			clustertest.NoErr(t, err)
+			clustertest.NoErr(t, <-done)
+			if holds {
+				wantQueue(t, db, name, "a1")
+			}
+		}
+	})
+}
