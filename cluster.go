@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -66,13 +67,37 @@ func (c Cluster) WaitFor(ctx context.Context, address string) error {
 	return c.do(ctx, "wait for "+address, membership.Change{Op: membership.OpWaitFor, Address: address})
 }
 
-// Peers is [Node.Peers], of the node that serves this handle.
+// Peers is [Node.Peers], of the node that serves this handle. A node has no member list before the
+// cluster is bootstrapped, or while it receives its first snapshot. A client ([Dial]) then asks its
+// other nodes and the leader. The result is never empty: without a list the error is [ErrNotMember].
 func (c Cluster) Peers(ctx context.Context) ([]MemberStatus, error) {
 	if err := c.db.ok(); err != nil {
 		return nil, err
 	}
-	peers, err := requestPeers.at(ctx, c.db.backend, nil)
+	peers, err := c.db.askPeers(ctx)
+	if err == nil && len(peers) == 0 {
+		return nil, c.db.wrap(ctx, "list peers", c.db.noMembersError(ctx))
+	}
 	return peers, c.db.wrap(ctx, "list peers", err)
+}
+
+// askPeers returns the members, from another node if the one in use does not list itself yet.
+func (db *DB) askPeers(ctx context.Context) ([]MemberStatus, error) {
+	peers, err := requestPeers.at(ctx, db.backend, nil)
+	listed := slices.ContainsFunc(peers, func(p MemberStatus) bool { return p.Self })
+	if r, ok := db.backend.(*remote); ok && err == nil && !listed && r.FindMembers(ctx) {
+		return requestPeers.at(ctx, db.backend, nil)
+	}
+	return peers, err
+}
+
+// noMembersError says why the node in use has no member list, if the node still answers.
+func (db *DB) noMembersError(ctx context.Context) error {
+	why := ""
+	if stats, err := requestStats.at(ctx, db.backend, nil); err == nil && stats.WaitingFor != "" {
+		why = ": it is " + stats.WaitingFor
+	}
+	return withCause(ErrNotMember, fmt.Errorf("the node has no member list yet%s; name another node, or try again later", why))
 }
 
 func (c Cluster) do(ctx context.Context, op string, ch membership.Change) error {

@@ -53,7 +53,9 @@ type DialOptions struct {
 
 // Dial connects to a cluster from a process that is not a member. It needs the address of one live
 // node, from which it learns the others; later it follows changes of the membership. Dial tries the
-// addresses in order, each a moment after the one before, and uses the first node that answers.
+// addresses in order, each a moment after the one before, and uses the first node that answers. If that
+// node has no member list yet, as while it receives its first snapshot, Dial prefers another
+// address or the leader.
 //
 // Reads go to the connected node. Writes go to the leader, or to the connected node if the leader's
 // address cannot be reached. If a node is lost, does not answer, has no leader for about the time

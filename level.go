@@ -78,7 +78,7 @@ func (db *DB) askLevel(ctx context.Context, level uint64) (current uint64, behin
 	if err != nil || stats.FeatureLevel >= level {
 		return stats.FeatureLevel, nil, err
 	}
-	members, err := requestPeers.at(ctx, db.backend, nil)
+	members, err := db.askPeers(ctx)
 	for _, m := range members {
 		if m.Stats == nil || m.Stats.SupportedLevel < level {
 			behind = append(behind, m)

@@ -28,8 +28,11 @@ func (c *Client) Connect(ctx context.Context) error {
 	c.nodes = slices.Concat(places[found:], places[:found])
 	c.mu.Unlock()
 	c.learn(answer)
-	for i, node := range places {
-		if i != found {
+	if !knowsMembers(answer) {
+		c.switchFrom(ctx, places[found], answer.Leader)
+	}
+	for _, node := range places {
+		if node != c.Node() {
 			c.peers.HangUp(node)
 		}
 	}

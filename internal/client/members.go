@@ -6,9 +6,11 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/protocol"
+	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/session"
 	"github.com/skiffdb/skiff/internal/wire"
 )
@@ -88,6 +90,49 @@ func (c *Client) learn(v protocol.ClusterView) bool {
 		c.follows(v.Leader)
 	}
 	return true
+}
+
+// knowsMembers reports whether a node's member list is usable. A new member has no list until its
+// first snapshot is installed, and an outdated one until it has replayed its own admission.
+func knowsMembers(v protocol.ClusterView) bool {
+	return len(v.Members) > 0 && (v.Node == "" || slices.Contains(v.Members, v.Node)) // old nodes send no Node
+}
+
+// FindMembers switches to a node with a usable member list, if the node in use has none. It reports
+// whether the node in use has one then.
+func (c *Client) FindMembers(ctx context.Context) bool {
+	node := c.Node()
+	v, err := c.askCluster(ctx, node)
+	return err == nil && knowsMembers(v) || c.switchFrom(ctx, node, v.Leader)
+}
+
+// switchFrom leaves a node without a usable member list for another known node or the leader, and
+// reports whether one of them has such a list.
+func (c *Client) switchFrom(ctx context.Context, empty, leader string) (switched bool) {
+	c.mu.Lock()
+	others := slices.DeleteFunc(slices.Clone(c.nodes), func(a string) bool { return a == empty })
+	c.mu.Unlock()
+	if leader != "" && !c.pinned && !slices.Contains(others, leader) {
+		others = append(others, leader)
+	}
+	var first sync.Once
+	rpc.First(ctx, others, func(ctx context.Context, _ int, node string) bool {
+		v, err := c.introduction(ctx, node)
+		if err != nil || !knowsMembers(v) || !c.cluster.is(v.ClusterID) {
+			return false
+		}
+		first.Do(func() { c.prefer(node); switched = c.learn(v) })
+		return true
+	})
+	return switched
+}
+
+// prefer makes node the one in use.
+func (c *Client) prefer(node string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	others := slices.DeleteFunc(slices.Clone(c.nodes), func(a string) bool { return a == node })
+	c.nodes = append([]string{node}, others...)
 }
 
 // Node returns the address of the node in use.

@@ -241,6 +241,21 @@ func (c *Client) ClusterStats(ctx context.Context) (skiff.Stats, error) {
 	return stats, err
 }
 
+// MemberStats is ClusterStats for a command that works on all members: Peers is never empty.
+func (c *Client) MemberStats(ctx context.Context) (stats skiff.Stats, err error) {
+	err = c.Request(ctx, func(ctx context.Context, db *skiff.DB) error {
+		for {
+			if stats, err = db.NodeStats(ctx); err != nil || len(stats.Peers) > 0 {
+				return err
+			}
+			if _, err := db.Cluster().Peers(ctx); err != nil { // switches to a node with the list
+				return err
+			}
+		}
+	})
+	return stats, err
+}
+
 // Cluster connects and runs do, both within the timeout.
 func (c *Client) Cluster(ctx context.Context, do func(context.Context, skiff.Cluster) error) error {
 	return c.Request(ctx, func(ctx context.Context, db *skiff.DB) error { return do(ctx, db.Cluster()) })

@@ -40,7 +40,7 @@ reached.`,
 		if err != nil {
 			return err
 		}
-		stats, err := c.ClusterStats(cmd.Context())
+		stats, err := c.MemberStats(cmd.Context())
 		if err != nil {
 			return err
 		}

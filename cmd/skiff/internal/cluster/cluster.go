@@ -44,13 +44,6 @@ waits for its vote, a line on standard error says what to do.`,
 		if err != nil {
 			return err
 		}
-		if len(peers) == 0 {
-			stats, err := c.ClusterStats(cmd.Context())
-			if err != nil {
-				return err
-			}
-			return fmt.Errorf("%w: %s is %s", skiff.ErrNotMember, stats.Address, stats.WaitingFor)
-		}
 		defer func() {
 			for _, p := range peers {
 				for _, problem := range []string{p.Error, p.VotePending} {

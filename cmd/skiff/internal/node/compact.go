@@ -21,7 +21,7 @@ values back. It rewrites all data, and takes minutes for many gigabytes. Members
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		stats, err := c.ClusterStats(cmd.Context())
+		stats, err := c.MemberStats(cmd.Context())
 		if err != nil {
 			return err
 		}
