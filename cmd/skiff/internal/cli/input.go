@@ -61,6 +61,7 @@ type Lines struct {
 	Number  int64 // of the line that Next returned last, or of its first one: a row of a CSV file can have several
 	within  int64 // line breaks in it
 	max     int
+	warned  int
 	scanner *bufio.Scanner
 }
 
@@ -100,6 +101,22 @@ func (l *Lines) Fail(err error) error {
 		err = errors.New(err.Error())
 	}
 	return &lineError{l.Name, l.Number, err}
+}
+
+// maxWarnings bounds the warnings about one input, in which every line may have the same mistake.
+const maxWarnings = 10
+
+// Warn prints a warning about the current line, unless the warning is empty.
+func (l *Lines) Warn(w io.Writer, warning string) {
+	if warning == "" {
+		return
+	}
+	switch l.warned++; {
+	case l.warned <= maxWarnings:
+		fmt.Fprintf(w, "warning: %s:%d: %s\n", l.Name, l.Number, warning)
+	case l.warned == maxWarnings+1:
+		fmt.Fprintf(w, "warning: %s:%d: further warnings are omitted\n", l.Name, l.Number)
+	}
 }
 
 // lineError is an error at a line of an input.

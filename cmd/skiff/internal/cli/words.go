@@ -5,15 +5,41 @@ import (
 	"encoding/json"
 	"errors"
 	"strings"
+	"unicode/utf8"
 )
 
 // blanks separate words.
 const blanks = " \t\r\n"
 
+// shellSpecial are the characters that need quotes or a backslash in a shell.
+const shellSpecial = " \t\n'\"\\`$&;|<>()[]{}*?!#~"
+
 // SplitWords divides a line into words by the rules of POSIX for quotes and backslashes. # begins a comment.
 // Nothing is expanded. JSON objects and arrays can be written without quotes, as in put k {"a": 1}: a word
 // that begins with { or [ and is valid JSON is taken as it stands, with its spaces.
 func SplitWords(line string) ([]string, error) {
+	return new(splitter).split(line)
+}
+
+// BackslashWarning returns a warning if SplitWords drops a backslash that escapes nothing, as in a
+// Windows path. Otherwise it returns "".
+func BackslashWarning(line string) string {
+	if !strings.Contains(line, `\`) {
+		return ""
+	}
+	var s splitter
+	if _, err := s.split(line); err != nil || s.needless == "" {
+		return ""
+	}
+	return "the backslash in " + s.needless + " is dropped, as in a shell; to keep it, put the word into single quotes"
+}
+
+// splitter divides one line into words.
+type splitter struct {
+	needless string // the first escape sequence whose character needs no backslash
+}
+
+func (s *splitter) split(line string) ([]string, error) {
 	var words []string
 	for {
 		line = strings.TrimLeft(line, blanks)
@@ -24,11 +50,18 @@ func SplitWords(line string) ([]string, error) {
 		word := line[:size]
 		if size == 0 {
 			var err error
-			if word, size, err = unquote(line); err != nil {
+			if word, size, err = s.unquote(line); err != nil {
 				return nil, err
 			}
 		}
 		words, line = append(words, word), line[size:]
+	}
+}
+
+// noteEscape takes the text after a backslash.
+func (s *splitter) noteEscape(rest string) {
+	if c, _ := utf8.DecodeRuneInString(rest); s.needless == "" && !strings.ContainsRune(shellSpecial, c) {
+		s.needless = `\` + string(c)
 	}
 }
 
@@ -51,7 +84,7 @@ func jsonSize(line string) int {
 }
 
 // unquote returns the first word of a line without its quotes, and its size with them.
-func unquote(line string) (word string, size int, err error) {
+func (s *splitter) unquote(line string) (word string, size int, err error) {
 	var b bytes.Buffer
 	quote := byte(0) // the open one
 	for i := 0; i < len(line); i++ {
@@ -71,6 +104,7 @@ func unquote(line string) (word string, size int, err error) {
 			b.WriteByte(c) // POSIX: in double quotes, a backslash escapes only these
 		default:
 			i++
+			s.noteEscape(line[i:])
 			b.WriteByte(line[i])
 		}
 	}
@@ -82,7 +116,7 @@ func unquote(line string) (word string, size int, err error) {
 
 // ShellWord quotes a word for a shell if it needs that.
 func ShellWord(s string) string {
-	if s != "" && !strings.ContainsAny(s, " \t\n'\"\\`$&;|<>()[]{}*?!#~") {
+	if s != "" && !strings.ContainsAny(s, shellSpecial) {
 		return s
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"

@@ -32,6 +32,8 @@ input:
   {"op": "put", "key": "k", "value_b64": "AAE="}      "op" defaults to "put"
   {"op": "del", "key": "k"}
 
+Outside quotes, a backslash escapes the next character and is dropped: write 'C:\temp' in quotes.
+
 With conditions: "skiff txn".`,
 		Example: `  skiff batch 'put from 90' 'put to 110' 'del lock'
   skiff batch --file operations.txt
@@ -66,7 +68,7 @@ func newTransaction(conditional bool) *transaction {
 func readTransaction(ctx context.Context, e *cli.Env, args []string, file string, conditional bool) (*transaction, error) {
 	t := newTransaction(conditional)
 	if len(args) > 0 {
-		if err := t.decode(cli.NewLines("arguments", strings.NewReader(strings.Join(args, "\n")), maxBatchLine)); err != nil {
+		if err := t.decode(cli.NewLines("arguments", strings.NewReader(strings.Join(args, "\n")), maxBatchLine), e.Stderr); err != nil {
 			return nil, cli.Usagef("%w", err)
 		}
 		return t, nil
@@ -76,10 +78,10 @@ func readTransaction(ctx context.Context, e *cli.Env, args []string, file string
 		return nil, err
 	}
 	defer func() { _ = in.Close() }()
-	return t, t.decode(cli.NewLines(cli.InputName(file), in, maxBatchLine))
+	return t, t.decode(cli.NewLines(cli.InputName(file), in, maxBatchLine), e.Stderr)
 }
 
-func (t *transaction) decode(in *cli.Lines) error {
+func (t *transaction) decode(in *cli.Lines, warnings io.Writer) error {
 	for {
 		line, err := in.Next()
 		if errors.Is(err, io.EOF) {
@@ -91,6 +93,7 @@ func (t *transaction) decode(in *cli.Lines) error {
 		if err := t.decodeLine(bytes.TrimSpace(line)); err != nil {
 			return in.Fail(err)
 		}
+		in.Warn(warnings, cli.BackslashWarning(string(line)))
 	}
 }
 

@@ -75,7 +75,7 @@ func TestInterruptedLoad(t *testing.T) {
 	ctx, interrupt := context.WithCancelCause(t.Context())
 	signal := errors.New("interrupt signal received")
 	interrupt(signal)
-	l := newLoader(nil, &loadOptions{parallel: 1}, nil, func() {})
+	l := newLoader(nil, &loadOptions{parallel: 1}, nil, func() {}, nil)
 	l.slots <- struct{}{} // another batch is on its way
 	b := newLoadBatch("file")
 	b.add(records.Record{Key: []byte("k")}, 1)

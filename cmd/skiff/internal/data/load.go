@@ -177,7 +177,7 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 		return fmt.Errorf("%s: %w", cli.InputName(name), err)
 	}
 	start := time.Now()
-	l := newLoader(db.InBackground(), o, resume, cancel)
+	l := newLoader(db.InBackground(), o, resume, cancel, e.Stderr)
 	input := newDumpLines(o.lines(cli.InputName(name), text), accept)
 	err = l.load(ctx, input)
 	bar.Done()

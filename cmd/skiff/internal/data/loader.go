@@ -28,6 +28,7 @@ type loader struct {
 	writers sync.WaitGroup
 
 	appended latestAppended // used by load only
+	warnings io.Writer      // the same
 
 	mu             sync.Mutex
 	underWay       []*loadBatch // in the order of their lines, from the first that is not acknowledged
@@ -37,8 +38,8 @@ type loader struct {
 	err            error // the first failure
 }
 
-func newLoader(db *skiff.DB, o *loadOptions, resume *resumeFile, cancel func()) *loader {
-	return &loader{db: db, o: o, cancel: cancel, slots: make(chan struct{}, o.parallel), resume: resume}
+func newLoader(db *skiff.DB, o *loadOptions, resume *resumeFile, cancel func(), warnings io.Writer) *loader {
+	return &loader{db: db, o: o, cancel: cancel, slots: make(chan struct{}, o.parallel), resume: resume, warnings: warnings}
 }
 
 // load writes all records after the line up to which everything is acknowledged. If a line is
@@ -137,8 +138,18 @@ func (l *loader) next(in *dumpLines) (records.Record, error) {
 		if !in.isDump { // otherwise the versions were compared
 			l.appended.add(r.Key)
 		}
+		if !in.isDump && l.o.format.Value != "jsonl" && isHeader(r) {
+			in.Warn(l.warnings, fmt.Sprintf("this line looks like a header, but is loaded as a record with the key %q; "+
+				"if it is a header, remove the line and delete that key", r.Key))
+		}
 		return r, nil
 	}
+}
+
+// isHeader reports whether a row of a table has the names of the columns, in either order.
+func isHeader(r records.Record) bool {
+	is := func(cell []byte, name string) bool { return bytes.EqualFold(bytes.TrimSpace(cell), []byte(name)) }
+	return is(r.Key, "key") && is(r.Value, "value") || is(r.Key, "value") && is(r.Value, "key")
 }
 
 // isEmptyRow reports whether a line is an empty row of a table in TSV, as after its end. An empty key with an empty value looks the same,

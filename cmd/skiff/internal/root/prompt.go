@@ -52,6 +52,9 @@ func converse(ctx context.Context, e *cli.Env, r runner) error {
 			return err
 		}
 		terminal.AppendHistory(line)
+		if warning := cli.BackslashWarning(line); warning != "" {
+			fmt.Fprintln(e.Stderr, "warning:", warning)
+		}
 		err = runUntilInterrupt(ctx, r, line)
 		switch {
 		case errors.Is(err, errQuit):
