@@ -14,22 +14,28 @@ var comment = regexp.MustCompile(`(?m)^[\s\x{FEFF}]*#.*`)
 
 // Split returns the addresses in a text as people type it, separated by commas, spaces or lines. Lines
 // that begin with # are comments. Split does not check the addresses. An address that is valid as it stands is not divided: the path of a unix socket may
-// have commas and spaces, unless another address follows them.
+// have commas and spaces, and that of file:PATH spaces, unless another address or source follows them.
 func Split(text string) []string {
-	text = comment.ReplaceAllString(text, "")
+	text = comment.ReplaceAllString(strings.ReplaceAll(text, "\r", "\n"), "")
 	var all []string
 	begin := 0 // of the last address in text
 	for _, at := range item.FindAllStringIndex(text, -1) {
-		next := text[at[0]:at[1]]
-		if n := len(all); n > 0 && strings.HasPrefix(all[n-1], "/unix/") && !valid(next) {
-			if whole := text[begin:at[1]]; valid(whole) {
-				all[n-1] = whole
-				continue
-			}
+		next, whole := text[at[0]:at[1]], text[begin:at[1]]
+		if n := len(all); n > 0 && isPath(whole) && !valid(next) && !IsSource(next) {
+			all[n-1] = whole
+			continue
 		}
 		all, begin = append(all, next), at[0]
 	}
 	return all
+}
+
+// isPath reports whether a text with separators can be a single item.
+func isPath(s string) bool {
+	if strings.HasPrefix(s, "file:") && !valid(strings.Fields(s)[0]) {
+		return !strings.ContainsAny(s, ",\"\n")
+	}
+	return strings.HasPrefix(s, "/unix/") && valid(s)
 }
 
 func valid(s string) bool {

@@ -24,6 +24,13 @@ func TestSplit(t *testing.T) {
 		{"a path with a space", "/unix/run/my sock", "/unix/run/my sock"},
 		{"a path with spaces and a comma", "/unix/run/my  dir, old/sock,b:1", "/unix/run/my  dir, old/sock|b:1"},
 		{"paths", "/unix/a.sock /unix/b.sock,/unix/c.sock", "/unix/a.sock|/unix/b.sock|/unix/c.sock"},
+		{"CR line ends", "# Paris\ra:1\r#b:1\rc:1\r", "a:1|c:1"},
+		{"a file with a space", "file:My Files/nodes.txt", "file:My Files/nodes.txt"},
+		{"a file on Windows", `a:1 file:C:\My Own Files\all nodes.txt b:1`, `a:1|file:C:\My Own Files\all nodes.txt|b:1`},
+		{"sources", "file:a b.txt file:c.txt dns:db:1", "file:a b.txt|file:c.txt|dns:db:1"},
+		{"a source after a socket", "/unix/a.sock,file:c.txt", "/unix/a.sock|file:c.txt"},
+		{"a file ends at a comma or line", "file:a.txt, b file:c.txt\nd", "file:a.txt|b|file:c.txt|d"},
+		{"a host named file", "file:9490 b", "file:9490|b"},
 		{"paths on lines", "/unix/a\nb", "/unix/a|b"},
 	} {
 		want := strings.Split(test.want, "|")

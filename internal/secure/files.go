@@ -67,6 +67,7 @@ func (c Config) load() (*material, error) {
 }
 
 // ReadPEM reads a file in PEM format. It removes a byte-order mark, which would hide the first block.
+// RFC 7468 allows CR as a line end, but encoding/pem does not.
 func ReadPEM(name string) ([]byte, error) {
 	content, err := os.ReadFile(name)
 	if err != nil {
@@ -74,6 +75,9 @@ func ReadPEM(name string) ([]byte, error) {
 	}
 	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
 		return nil, fmt.Errorf("%s is encoded in UTF-16: save it as UTF-8", name)
+	}
+	if !bytes.Contains(bytes.TrimSpace(content), []byte("\n")) {
+		content = bytes.ReplaceAll(content, []byte("\r"), []byte("\n"))
 	}
 	return bytes.TrimPrefix(content, []byte("\ufeff")), nil
 }

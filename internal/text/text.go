@@ -24,6 +24,15 @@ func IsUTF16(line []byte) bool {
 		line[0] == 0 && ascii(line[1]) && line[2] == 0 && ascii(line[3]))
 }
 
+// ErrBareCR means that a text has the line ends of classic Mac OS, as Excel's "CSV (Macintosh)" does.
+var ErrBareCR = errors.New(`a carriage return (CR) alone does not end a line: convert the line ends to LF, as with tr '\r' '\n'`)
+
+// HasBareCR reports whether a line goes on after a carriage return without a line feed.
+func HasBareCR(line []byte) bool {
+	line = bytes.TrimRight(line, "\r")
+	return bytes.Count(line, []byte("\r")) > bytes.Count(line, []byte("\r\n"))
+}
+
 // Read reads a small file, without its byte-order mark.
 func Read(name string) ([]byte, error) {
 	content, err := os.ReadFile(name)

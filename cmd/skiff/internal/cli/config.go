@@ -3,8 +3,6 @@ package cli
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,31 +37,10 @@ func ReadConfig(path string) (Config, error) {
 	}
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
-	err = d.Decode(&c)
-	var mismatch *json.UnmarshalTypeError
-	if errors.As(err, &mismatch) {
-		return c, Usagef("config %s: %s", path, explainType(mismatch.Field))
-	}
-	if err != nil {
-		return c, Usagef("config %s: %w", path, err)
+	if err := d.Decode(&c); err != nil {
+		return c, Usagef("config %s: %s", path, explainConfig(string(data), err))
 	}
 	return c, nil
-}
-
-// explainType returns what the value of a setting has to be.
-func explainType(name string) string {
-	name, _, _ = strings.Cut(name, ".") // an element of a list
-	switch name {
-	case "":
-		return `the settings have to be a JSON object, as in {"timeout": "5s"}`
-	case "nodes":
-		return `"nodes" has to be a list, as in ["127.0.0.1:9490"]`
-	case "timeout":
-		return `"timeout" needs a unit, as in "5s"`
-	case "tls_allow_plain":
-		return `"tls_allow_plain" has to be true or false`
-	}
-	return fmt.Sprintf("%q has to be a string", name)
 }
 
 // ApplySettings sets the flags that are not on the command line from their environment variables

@@ -63,16 +63,24 @@ type Lines struct {
 	max     int
 	warned  int
 	scanner *bufio.Scanner
+	current []byte // the line that Next returned last, or the beginning of one that is too long
 }
 
 func NewLines(name string, r io.Reader, max int) *Lines {
 	s := bufio.NewScanner(r)
 	s.Buffer(nil, max)
-	return &Lines{Name: name, max: max, scanner: s}
+	l := &Lines{Name: name, max: max, scanner: s}
+	l.Split(bufio.ScanLines)
+	return l
 }
 
 // Split makes Next return parts of the input other than lines.
-func (l *Lines) Split(f bufio.SplitFunc) { l.scanner.Split(f) }
+func (l *Lines) Split(f bufio.SplitFunc) {
+	l.scanner.Split(func(data []byte, atEOF bool) (int, []byte, error) {
+		l.current = data
+		return f(data, atEOF)
+	})
+}
 
 // Next returns the next line, valid until the one after it, or io.EOF.
 func (l *Lines) Next() ([]byte, error) {
@@ -82,11 +90,12 @@ func (l *Lines) Next() ([]byte, error) {
 		case err == nil:
 			return nil, io.EOF
 		case errors.Is(err, bufio.ErrTooLong):
-			err = fmt.Errorf("line is longer than %d bytes", l.max)
+			err = l.explain(fmt.Errorf("line is longer than %d bytes", l.max))
 		}
 		return nil, &lineError{l.Name, l.Number + l.within + 1, err}
 	}
 	line := l.scanner.Bytes()
+	l.current = line
 	l.Number += l.within + 1
 	l.within = int64(bytes.Count(line, []byte{'\n'}))
 	if l.Number == 1 && text.IsUTF16(line) {
@@ -100,7 +109,16 @@ func (l *Lines) Fail(err error) error {
 	if errors.Is(err, io.EOF) { // from a decoder, not the end of the input
 		err = errors.New(err.Error())
 	}
-	return &lineError{l.Name, l.Number, err}
+	return &lineError{l.Name, l.Number, l.explain(err)}
+}
+
+// explain adds the likely cause to the error of a line with a bare CR. Such a line is not an error
+// by itself, since a value may contain a CR.
+func (l *Lines) explain(err error) error {
+	if !text.HasBareCR(l.current) || errors.Is(err, text.ErrBareCR) || errors.Is(err, text.ErrUTF16) {
+		return err
+	}
+	return fmt.Errorf("%w; %w", err, text.ErrBareCR)
 }
 
 // maxWarnings bounds the warnings about one input, in which every line may have the same mistake.

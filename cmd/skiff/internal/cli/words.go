@@ -6,6 +6,8 @@ import (
 	"errors"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/skiffdb/skiff/internal/text"
 )
 
 // blanks separate words.
@@ -42,8 +44,14 @@ type splitter struct {
 func (s *splitter) split(line string) ([]string, error) {
 	var words []string
 	for {
-		line = strings.TrimLeft(line, blanks)
-		if line == "" || line[0] == '#' {
+		rest := strings.TrimLeft(line, blanks)
+		skipped := line[:len(line)-len(rest)]
+		switch line = rest; {
+		case line == "":
+			return words, nil
+		case len(words) > 0 && strings.Contains(skipped, "\r"), line[0] == '#' && text.HasBareCR([]byte(line)):
+			return nil, text.ErrBareCR // the next lines would become arguments, or part of the comment
+		case line[0] == '#':
 			return words, nil
 		}
 		size := jsonSize(line)

@@ -48,7 +48,7 @@ flag wins over a variable, a variable over the file.
 token, for which there is no flag; --token-file names a file that has it. In lists of addresses,
 lines that begin with # are comments.
 
-The file has the same names:
+The file is plain JSON, without comments or trailing commas, and has the same names:
 
   {"nodes": ["10.0.0.1:9490"], "timeout": "5s", "consistency": "lease", "output": "json",
    "tls_ca": "ca.pem", "tls_cert": "app.pem", "tls_key": "app-key.pem"}`

@@ -19,6 +19,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/records"
+	"github.com/skiffdb/skiff/internal/text"
 	"github.com/skiffdb/skiff/outbox"
 )
 
@@ -264,6 +265,9 @@ func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, most int) error 
 			}
 			return err
 		case len(line) > 0:
+			if text.HasBareCR(line) {
+				all.Warn(e.Stderr, "stored as one event; "+text.ErrBareCR.Error())
+			}
 			r.events = append(r.events, slices.Clone(line))
 			r.numbers = append(r.numbers, all.Number)
 		}
