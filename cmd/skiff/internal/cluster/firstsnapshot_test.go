@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -129,4 +130,13 @@ func TestCommandsDuringLogReplay(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 	})
+}
+
+func TestStatsOfEmptyNodeList(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "nodes.txt")
+	clitest.Write(t, file, "# none yet\n")
+	if r := clitest.On("file:"+file).Run(t, "stats"); r.Code != 6 || !strings.Contains(r.Stderr, file) {
+		t.Errorf("%+v", r)
+	}
 }

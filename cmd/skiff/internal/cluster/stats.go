@@ -40,6 +40,9 @@ on disk.`,
 		if err != nil {
 			return err
 		}
+		if len(nodes) == 0 {
+			return fmt.Errorf("%w: no address was discovered in %s", skiff.ErrUnreachable, strings.Join(c.Nodes, ", "))
+		}
 		answers := cli.AskAll(nodes, func(node string) (skiff.Stats, error) {
 			return c.NodeStats(cmd.Context(), node)
 		})
