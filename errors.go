@@ -154,7 +154,7 @@ var (
 	// ErrDiverged means that a node has applied writes that its cluster does not have. That happens
 	// when a majority continues without them, for example after older copies of data directories
 	// were put back. The node has stopped itself, with [ErrFailed] too, and has kept the writes. It
-	// also stops after each restart. To drop the writes, delete the data directory and restart the
+	// also stops after each restart. To drop the writes, move the data directory away and restart the
 	// node. To keep them, and lose what the cluster has written since, stop all nodes and [Recover]
 	// this directory.
 	ErrDiverged = protocol.ErrDiverged
@@ -277,7 +277,7 @@ type divergedError struct{ index uint64 }
 
 func (e *divergedError) Error() string {
 	return fmt.Sprintf("%v, at log index %d or before: a majority went on without them, as when an older copy of a data directory is put back; "+
-		"delete this node's data directory and restart it to drop them, or stop all nodes and run 'skiff recover' on it to keep them and drop what was written since",
+		"move this node's data directory away and restart it to drop them, or stop all nodes and run 'skiff recover' on it to keep them and drop what was written since",
 		ErrDiverged, e.index)
 }
 

@@ -49,8 +49,8 @@ type Problem struct {
 	// such problems.
 	Repairable bool `json:"repairable"`
 	// Recovering means that a [Recover] or [Relocate] was interrupted. Run it again. If neither
-	// Repairable nor Recovering is set, delete the data directory and restart the node to repair
-	// it.
+	// Repairable nor Recovering is set, the node cannot repair itself. If other members have the
+	// data, move the directory away and restart the node. Otherwise keep it, and restore a backup.
 	Recovering bool `json:"recovering,omitempty"`
 }
 

@@ -373,7 +373,7 @@ func (m *member) setOrigin(ctx context.Context, k *known, o origin) error {
 // copy copies the data of this machine into the cluster, or continues to.
 func (m *member) copy(ctx context.Context, k *known, here importleveldb.Found) error {
 	if !here.Keys {
-		return fmt.Errorf("the cluster has a part of the data that was in %s, and there is none any more; put it back, or delete %s on all machines to begin anew", k.origin.Path, m.replica.options.Dir)
+		return fmt.Errorf("the cluster has a part of the data that was in %s, and there is none any more; put it back, or move %s away on all machines to start with an empty database", k.origin.Path, m.replica.options.Dir)
 	}
 	o := k.origin
 	if o == nil || o.Files != here.Files {

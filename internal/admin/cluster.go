@@ -85,7 +85,7 @@ func (l live) HelloToJoin(ctx context.Context, peer string) (membership.Hello, e
 	case err == nil:
 		return h, nil
 	case errors.Is(err, rpc.ErrOtherCluster):
-		return h, fmt.Errorf("%w; to add it, empty its directory and start it with Options.Join or Options.AwaitJoin (--await-join)", err)
+		return h, fmt.Errorf("%w; to add it, move its directory away and start it with Options.Join or Options.AwaitJoin (--await-join)", err)
 	case errors.Is(err, rpc.ErrRefused), errors.Is(err, rpc.ErrUnreachable):
 		return h, err
 	case protocol.HasStopped(err) && !errors.Is(err, protocol.ErrNotRunning): // which a node also returns while it starts

@@ -17,8 +17,9 @@ import (
 // ErrCorrupt is the kind of all errors about damaged data.
 var ErrCorrupt = errors.New("data is damaged")
 
-// WayOut is how to repair a node whose data is damaged.
-const WayOut = "to repair the node, delete its data directory and restart it"
+// WayOut is how to repair a node whose data is damaged. The node cannot know whether its directory
+// is the last copy, so no advice may destroy it.
+const WayOut = "if other members have the data, move the data directory away and restart the node; otherwise keep it, and restore a backup"
 
 // Errorf returns an ErrCorrupt with a description of the damage, and WayOut.
 func Errorf(format string, args ...any) error {

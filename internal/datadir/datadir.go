@@ -19,6 +19,7 @@ import (
 	"sync"
 
 	"github.com/gofrs/flock"
+	"github.com/skiffdb/skiff/internal/damage"
 )
 
 const (
@@ -262,8 +263,8 @@ func refuseForeign(dir string) error {
 		return fmt.Errorf("data directory %s: %w: it is a folder with data directories of nodes, such as %s; name one of them, or serve the groups that they belong to (skiff serve --group)",
 			dir, ErrForeign, below)
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("data directory %s: %w: it holds %q but no %s; name an empty or a new directory, such as %s (if it was skiff's, that file is lost: let the node join again with an empty one)",
-			dir, ErrForeign, foreign, identityName, filepath.Join(dir, "skiff"))
+		return fmt.Errorf("data directory %s: %w: it holds %q but no %s; name an empty or a new directory, such as %s (if it was skiff's, that file is lost: %s)",
+			dir, ErrForeign, foreign, identityName, filepath.Join(dir, "skiff"), damage.WayOut)
 	case err != nil:
 		return fmt.Errorf("data directory: %w", err)
 	}

@@ -71,7 +71,7 @@ func (e *MismatchError) advice() string {
 	case "address":
 		return "give each node its own directory, if two were swapped; or say that the node has moved (MovedFrom, --moved-from); another node begins with an empty directory"
 	case "log store":
-		return "open it with its own log store, or let the node join again with an empty directory"
+		return "open it with its own log store; or, if other members have the data, move the directory away and let the node join again"
 	default:
 		return "join the cluster that it belongs to, or use another directory"
 	}
@@ -84,7 +84,7 @@ type CorruptError struct {
 }
 
 func (e *CorruptError) Error() string {
-	return fmt.Sprintf("%s is damaged: %v; let the node join again with an empty directory", e.File, e.Err)
+	return fmt.Sprintf("%s is damaged: %v; %s", e.File, e.Err, damage.WayOut)
 }
 
 func (e *CorruptError) Unwrap() []error { return []error{damage.ErrCorrupt, e.Err} }

@@ -103,7 +103,7 @@ func TestChooseFounders(t *testing.T) {
 		{"this node has agreed", agreed(expecting("a", "a", "b", "c")), []Hello{expecting("d"), expecting("e")}, choice{founders: list("a", "b", "c")}, ""},
 		{"one of its list is in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{others}, choice{joins: true}, ""},
 		{"the others of its list have agreed elsewhere, and are in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{agreed(expecting("b", "b", "x", "y")), others}, choice{joins: true}, ""},
-		{"nobody of its list is in the cluster", agreed(expecting("a", "a", "b", "c")), []Hello{others}, choice{}, "to join the former, empty this node's directory"},
+		{"nobody of its list is in the cluster", agreed(expecting("a", "a", "b", "c")), []Hello{others}, choice{}, "to join the former, move away this node's directory"},
 		{"one of its list has agreed to another one", agreed(expecting("a", "a", "b", "c")), []Hello{agreed(expecting("b", "a", "b", "d"))}, choice{}, "neither can be founded"},
 	} {
 		for answers := range permutations(test.answers) {

@@ -59,7 +59,7 @@ func secondClusterQuestions(c Config, members []string) (questions []question) {
 			peers: without(c.Join, c.Address), counts: func(h Hello) bool { return len(h.Members) > 0 },
 			found: func(peers string) string {
 				return "whose only member it is, and was told to join " + peers + ", of another cluster. " +
-					"To join that, and lose the data here, empty this directory. To keep the data here, start this node without Join (--join)"
+					"To join that, and lose the data here, move this directory away. To keep the data here, start this node without Join (--join)"
 			},
 		})
 	}
@@ -68,8 +68,8 @@ func secondClusterQuestions(c Config, members []string) (questions []question) {
 		peers: strangers, counts: func(h Hello) bool { return h.lists(c.Address) },
 		found: func(peers string) string {
 			return "and " + peers + ", which it lists in Peers, founded another cluster meanwhile that counts on this node. " +
-				"To keep the data here, stop the others, start this node, empty the directories of the others, and start them with Join: --join " + c.Address + ". " +
-				"To keep the other cluster, empty this directory, and start this node again"
+				"To keep the data here, stop the others, start this node, move the directories of the others away, and start them with Join: --join " + c.Address + ". " +
+				"To keep the other cluster, move this directory away, and start this node again"
 		},
 	})
 }
@@ -182,7 +182,7 @@ func (m *Joining) claimedBy(peer string, other wire.ClusterID) {
 		name = other.String()
 	}
 	m.config.Node.Warn(fmt.Errorf("%w: %s takes this node for a member of its cluster, %s, but the data here is of cluster %s. "+
-		"To keep the data there, and lose what is here only, empty this node's directory and start it with Join (--join %s). "+
+		"To keep the data there, and lose what is here only, move this node's directory away and start it with Join (--join %s). "+
 		"To keep the data here, remove this node there (skiff leave %s --node %s); if it finds no leader here, %s",
 		ErrPeersDisagree, peer, name, m.config.Cluster.Known(), peer, m.config.Address, peer, keepAsSingle(m.config.Address)), "two clusters have this address")
 }

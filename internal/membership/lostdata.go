@@ -28,7 +28,7 @@ func foundingLost(self Hello, answers []Hello) error {
 	if self.Expect == 0 || !founded || missing || len(lost) <= (len(self.Initial)-1)/2 {
 		return nil
 	}
-	return fmt.Errorf("%s have lost their disks while the cluster was founded, and there is no data yet: empty the data directories of all initial members, and start them again", strings.Join(lost, ", "))
+	return fmt.Errorf("%s have lost their disks while the cluster was founded, and there is no data yet: move away the data directories of all initial members, and start them again", strings.Join(lost, ", "))
 }
 
 // quorumLost returns an error if so many voters have lost data that the others cannot elect a
@@ -56,6 +56,6 @@ func quorumLost(self Hello, answers []Hello) error {
 	slices.Sort(lost)
 	return fmt.Errorf("%d of %d voters (%s) have an empty data directory or an older copy, which are too many for the cluster to continue by itself: "+
 		"if the latest data of one is somewhere, as on a disk that is not mounted, start it with that; otherwise stop all nodes, "+
-		"run 'skiff recover' on the data directory whose log goes furthest ('skiff check' tells), start that node, and let the others join it with empty ones (--join)",
+		"run 'skiff recover' on the data directory whose log goes furthest ('skiff check' tells), start that node, move the others' directories away, and let them join it (--join)",
 		len(lost), len(voters), strings.Join(lost, ", "))
 }

@@ -103,8 +103,8 @@ func (m *Joining) onlyMemberQuestion(peers []string) question {
 		found: func(peers string) string {
 			return "whose only member it is, and each of " + peers + ", which it lists in Peers or has discovered, is in another cluster, as after 'skiff recover' on several directories, or was when it last answered. " +
 				"Keep one of them; 'skiff check' shows whose log goes furthest. " +
-				"To keep the data here, stop the others, empty their directories, and start them with Join: --join " + self + ". " +
-				"To keep another one's, empty this directory, and start this node with Join. " +
+				"To keep the data here, stop the others, move their directories away, and start them with Join: --join " + self + ". " +
+				"To keep another one's, move this directory away, and start this node with Join. " +
 				"If the others are lost for ever, or separate clusters on purpose, start this node without Peers (--peer) and discovery"
 		},
 	}

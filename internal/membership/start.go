@@ -98,7 +98,7 @@ func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, joi
 			join = c.Peers
 		}
 		if !c.AwaitJoin && len(join) == 0 && c.Discover == nil {
-			return false, nil, fmt.Errorf("%w (%s): start with Join (--join MEMBER) to become a member again, or empty the data directory for a new life",
+			return false, nil, fmt.Errorf("%w (%s): start with Join (--join MEMBER) to become a member again, or move the data directory away to start as a new node",
 				ErrRemoved, id.Gone)
 		}
 		joining = true

@@ -62,7 +62,7 @@ func waitingFor(s situation) error {
 		return fmt.Errorf("%w; all have to answer once, see Expect (--expect): at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later%s",
 			s.among("waiting for", self.Initial, "initial members"), hadData(self.Expect))
 	case (len(self.Voters) == 0 || !s.Admitted) && self.Agreed:
-		return fmt.Errorf("%w; all have agreed to found the cluster: if one will never come, empty the data directories of the others, which have no data, and start them again",
+		return fmt.Errorf("%w; all have agreed to found the cluster: if one will never come, move away the data directories of the others, which have no data, and start them again",
 			s.among("waiting for", self.Initial, "initial members"))
 	case len(self.Voters) == 0 || !s.Admitted:
 		return s.among("waiting for", self.Initial, "initial members")
@@ -74,7 +74,7 @@ func waitingFor(s situation) error {
 	err := s.among("waiting for", self.Voters, "voters")
 	if other := s.inOtherCluster(self.Voters); other != "" {
 		err = fmt.Errorf("%w; %s is in another cluster, which lacks the data here; to make this data the cluster again, and lose what is there only, %s; "+
-			"to join the cluster of %s, and lose what is here only, empty this node's directory and start it with Join (--join %s)",
+			"to join the cluster of %s, and lose what is here only, move this node's directory away and start it with Join (--join %s)",
 			err, other, keepAsSingle(address.Short(self.Address)), other, other)
 	}
 	if self.MovedFrom != "" {
@@ -93,7 +93,7 @@ func (s situation) forFounders() error {
 		case a.Waiting:
 			others += fmt.Sprintf("; %s only joins a cluster, since it has no --expect", address.Short(a.Address))
 		case a.Agreed:
-			others += fmt.Sprintf("; %s has agreed to found a cluster of %s: if one of these will never come, empty the data directories of the others, which have no data, and start them again",
+			others += fmt.Sprintf("; %s has agreed to found a cluster of %s: if one of these will never come, move away the data directories of the others, which have no data, and start them again",
 				address.Short(a.Address), short(a.Initial))
 		case len(a.Members) > 0:
 			others += fmt.Sprintf("; %s is in a cluster without a leader", address.Short(a.Address))
@@ -126,7 +126,7 @@ func (s situation) undiscovered() string {
 
 // keepAsSingle returns how an operator makes a new cluster from the data of the node at address.
 func keepAsSingle(address string) string {
-	return "stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, and let the others join it with empty ones (--join " + address + ")"
+	return "stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join " + address + ")"
 }
 
 // among returns an error that lists those of the nodes that cannot be reached or cannot help.

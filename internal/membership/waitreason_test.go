@@ -76,8 +76,8 @@ func TestWaitingFor(t *testing.T) {
 		{"for an election", situation{Self: member(Hello{}), Admitted: true}, nil, "waiting for 3 voters, who answer: there is no leader yet"},
 		{"for voters of another cluster", situation{Self: member(Hello{}), Admitted: true}, map[string]error{addrB: rpc.ErrOtherCluster},
 			"…; 10.0.0.2:9490 is in another cluster, which lacks the data here; to make this data the cluster again, and lose what is there only, " +
-				"stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, and let the others join it with empty ones (--join 10.0.0.1:9490); " +
-				"to join the cluster of 10.0.0.2:9490, and lose what is here only, empty this node's directory and start it with Join (--join 10.0.0.2:9490)"},
+				"stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join 10.0.0.1:9490); " +
+				"to join the cluster of 10.0.0.2:9490, and lose what is here only, move this node's directory away and start it with Join (--join 10.0.0.2:9490)"},
 		{"after it has moved", situation{Self: member(Hello{MovedFrom: "/ip4/10.0.0.9/tcp/9490"}), Admitted: true}, nil,
 			"…if most members have moved at once, stop all nodes and run 'skiff relocate' on each data directory"},
 		{"for the leader", situation{Self: member(Hello{Leader: addrB}), Admitted: true}, nil, "waiting until the leader, 10.0.0.2:9490, is ready"},

@@ -70,7 +70,7 @@ func (e *UpgradeError) Unwrap() error { return datadir.ErrMismatch }
 const (
 	unapplied = "its state lacks the log entries from %d on: start all nodes that have this format with that commit, wait until they are ready, " +
 		"stop all writers, and a second later the nodes, before you start this version; if too few of the nodes are left for a leader, " +
-		"run \"skiff recover\" of that commit; if the cluster already has a leader with this version, delete the directory instead"
+		"run \"skiff recover\" of that commit; if the cluster already has a leader with this version, move the directory away instead"
 	interruptedRecovery = `a recovery was interrupted here: run "skiff recover" of that commit again`
 )
 

@@ -172,14 +172,14 @@ func TestNodeWithDataDoesNotJoinAnotherCluster(t *testing.T) {
 		c.WaitReady()
 		value := c.Put(0, "k")
 		err := c.Node(0).Join(clustertest.Context(t), c.Addrs[1])
-		if !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), "empty its directory") {
+		if !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), "move its directory away") {
 			t.Errorf("join of a node with data: %v, want ErrPeerRefused, and what to do", err)
 		}
 		c.Stop(1)
 
 		c.ChangeNode = func(i int, o *skiff.Options) { o.Peers, o.Join = nil, c.Among(1-i) }
 		n := c.NewNode(1)
-		if err := n.Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrPeersDisagree) || !strings.Contains(err.Error(), "empty this directory") {
+		if err := n.Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrPeersDisagree) || !strings.Contains(err.Error(), "move this directory away") {
 			t.Fatalf("start with data and Join: %v, want ErrPeersDisagree, and what to do", err)
 		}
 		c.Stop(0)
@@ -246,7 +246,7 @@ func TestRecoveredNodesStartTogether(t *testing.T) {
 		starts.Wait()
 		for i := range 3 {
 			err := c.WaitProblem(i)
-			for _, want := range []string{"recover", "empty their directories", "--join " + c.Addrs[i]} {
+			for _, want := range []string{"recover", "move their directories away", "--join " + c.Addrs[i]} {
 				if !errors.Is(err, skiff.ErrPeersDisagree) || !strings.Contains(err.Error(), want) {
 					t.Errorf("node %d: %v, want ErrPeersDisagree with %q", i, err, want)
 				}

@@ -535,7 +535,7 @@ func TestAdviceAfterAgreement(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		for _, i := range []int{1, 2, 3} {
-			if why := c.Node(i).Stats().WaitingFor; !strings.Contains(why, "empty the data directories") {
+			if why := c.Node(i).Stats().WaitingFor; !strings.Contains(why, "move away the data directories") {
 				t.Errorf("node %d: %s", i, why)
 			}
 		}

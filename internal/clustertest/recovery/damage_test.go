@@ -277,7 +277,7 @@ func (s *specimen) copyOf(t *testing.T) *specimen {
 func clear(err error, file string) bool {
 	text := fmt.Sprint(err)
 	return errors.Is(err, skiff.ErrCorrupt) && strings.Contains(text, filepath.Base(file)) &&
-		(strings.Contains(text, damage.WayOut) || strings.Contains(text, "let the node join again"))
+		strings.Contains(text, damage.WayOut)
 }
 
 // A node with a flipped byte in its directory does not start, or it returns correct data or a clear
@@ -454,7 +454,7 @@ func TestDamagedTableOfRunningNode(t *testing.T) {
 		}
 		isClear := func(what string, err error) {
 			t.Helper()
-			if !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), ".ldb") || !strings.Contains(err.Error(), "delete its data directory") {
+			if !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), ".ldb") || !strings.Contains(err.Error(), damage.WayOut) {
 				t.Errorf("%s: %v, want ErrCorrupt, the file and the way out", what, err)
 			}
 		}

@@ -304,7 +304,7 @@ func TestRecoverRefuses(t *testing.T) {
 			t.Helper()
 			before := filesIn(t, dir)
 			_, err := skiff.Recover(clustertest.Context(t), dir)
-			if !errors.Is(err, want) || !strings.Contains(err.Error(), text) || strings.Contains(err.Error(), "delete its data directory") {
+			if !errors.Is(err, want) || !strings.Contains(err.Error(), text) || strings.Contains(err.Error(), "move the data directory away") {
 				t.Errorf("%v, want %v with %q", err, want, text)
 			}
 			if after := filesIn(t, dir); !slices.Equal(after, before) {

@@ -42,7 +42,7 @@ func TestRepairOfDamagedLog(t *testing.T) {
 					t.Fatal("the node goes on")
 				}
 				err := n.Err()
-				if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "delete its data directory") {
+				if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "move the data directory away") {
 					t.Errorf("%v, want ErrFailed, ErrCorrupt, the file and the way out", err)
 				}
 				value := c.Put(away, "k")

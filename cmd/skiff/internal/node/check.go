@@ -26,8 +26,9 @@ to that of 'skiff checksum' for a node at the same index.
 
 Problems go to standard error, or into "problems" with -o json, each with its file and how to
 repair it. The exit code is 0 if there is none, 1 otherwise. Problems marked "repairable", such as
-an incomplete last record after a power loss, are repaired by the next start. For all others,
-delete the directory and restart the node: it gets the data from the other members.
+an incomplete last record after a power loss, are repaired by the next start. For all others:
+if other members have the data, move the directory away and restart the node, which gets the data
+from them. Otherwise keep the directory, which may be the last copy, and restore a backup.
 
 A node cannot start while its directory is checked.`,
 		Example: `  skiff check data/n0

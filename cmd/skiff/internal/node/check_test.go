@@ -49,7 +49,7 @@ func TestCheck(t *testing.T) {
 		t.Fatal(err)
 	}
 	r = c.Run(t, "check", dir)
-	if r.Code != 1 || !strings.Contains(r.Stderr, file) || !strings.Contains(r.Stderr, "restart it") || !strings.Contains(r.Stdout, addresses[0]) {
+	if r.Code != 1 || !strings.Contains(r.Stderr, file) || !strings.Contains(r.Stderr, "otherwise keep it, and restore a backup") || !strings.Contains(r.Stdout, addresses[0]) {
 		t.Errorf("of a damaged directory: %+v", r)
 	}
 	r = c.Run(t, "check", dir, "-o", "json")

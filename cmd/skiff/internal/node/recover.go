@@ -77,8 +77,8 @@ const recoverWarning = `  WRITES ARE LOST if other nodes had acknowledged them a
 
   NEVER RESTART ANOTHER NODE OF THE OLD CLUSTER with its old directory. It cannot connect to the
   new cluster, but several of them could continue the old one, with other data. To add such a node
-  to the new cluster, delete its directory and start it with --join. Do not start two of them with
-  each other as --peer: they would form a third cluster.
+  to the new cluster, move its directory away and start it with --join. Do not start two of them
+  with each other as --peer: they would form a third cluster.
 
   RECOVER ONLY ONE DIRECTORY. Nodes of several recovered ones do not become ready beside each other.
 
@@ -90,7 +90,8 @@ func afterRecovery(r skiff.RecoverReport) string {
 	if len(others) == 0 {
 		return "Now start the node as before."
 	}
-	return fmt.Sprintf("Now start the node as before. Delete the data directories of %s, and start them with --join %s. "+
+	return fmt.Sprintf("Now start the node as before. Move the data directories of %s away, and start them with --join %s. "+
+		"Keep these directories until you have checked the data: they may have writes that this one lacks. "+
 		"Do not recover them too: each would be a cluster of its own, and none would take writes beside another.", strings.Join(others, ", "), r.Address)
 }
 

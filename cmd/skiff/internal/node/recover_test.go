@@ -73,7 +73,7 @@ func TestRecover(t *testing.T) {
 
 	var report skiff.RecoverReport
 	r := c.Run(t, "recover", dir, "--as-single", "--yes", "-o", "json")
-	if clitest.Unmarshal(t, r.Stdout, &report); r.Code != 0 || !strings.Contains(r.Stderr, "Delete the data directories") || !strings.Contains(r.Stderr, "--join "+address) {
+	if clitest.Unmarshal(t, r.Stdout, &report); r.Code != 0 || !strings.Contains(r.Stderr, "Move the data directories") || !strings.Contains(r.Stderr, "--join "+address) {
 		t.Errorf("it does not tell what to do with the other members: %+v", r)
 	}
 	if report.Address != address || report.OldClusterID != before.ClusterID || len(report.OldMembers) != 3 || report.LastIndex != before.LogLast && report.LastIndex != before.SnapshotIndex {

@@ -1,0 +1,39 @@
+package skiff_test
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// A node cannot know whether its directory is the last copy of the data. So messages, help texts and
+// docs advise to move a directory away, never to destroy it.
+func TestNoAdviceToDeleteADirectory(t *testing.T) {
+	advice := regexp.MustCompile(`(?i)\b(delete|empty|wipe|erase) (the|its|their|this)( node's)?( data)? director(y|ies)`)
+	skipped := []string{".git", "testdata", "test", "bench", "CHANGELOG.md"}
+	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && slices.Contains(skipped, d.Name()):
+			return filepath.SkipDir
+		case slices.Contains(skipped, path), strings.HasSuffix(path, "_test.go"),
+			!slices.Contains([]string{".go", ".md", ".js", ".html", ".yaml"}, filepath.Ext(path)):
+			return nil
+		}
+		content, err := os.ReadFile(path)
+		for line := range strings.Lines(string(content)) {
+			if strings.Contains(line, "director") && advice.MatchString(line) {
+				t.Errorf("%s: %s", path, strings.TrimSpace(line))
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
