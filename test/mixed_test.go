@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/command"
 	"github.com/skiffdb/skiff/internal/race"
 	"github.com/skiffdb/skiff/test/cluster"
 	"github.com/skiffdb/skiff/test/process"
@@ -134,7 +135,9 @@ func (m *mixed) takeTurns() {
 			m.t.Errorf("node %d is at feature level %d, while a member of %s supports %d", i, got, m.release, level)
 		}
 	}
-	m.wantRefused()
+	if level < command.LevelCreate {
+		m.wantRefused()
+	}
 	cursor := m.cursor(0)
 	if out, err := exec.Command(m.old, "watch", "--after", cursor, "--limit", "1", "--node", m.Address(2)).CombinedOutput(); err != nil {
 		m.t.Errorf("skiff watch of %s cannot continue at %s, which a node of today has returned: %v: %s", m.release, cursor, err, out)
