@@ -25,8 +25,13 @@ type leaks struct {
 	start      sync.Once
 	warned     atomic.Bool
 
-	mu    sync.Mutex
-	found []leak
+	// The runtime holds a cleanup until it has run. Cleanups refer to dropped alone, so that they
+	// do not keep a stopped node in memory.
+	dropped *droppedIDs
+
+	mu     sync.Mutex
+	lastID uint64
+	open   map[uint64]leak
 }
 
 type leak struct {
@@ -34,23 +39,61 @@ type leak struct {
 	release func()
 }
 
-// guard is the registration of one cleanup. Its zero value has none.
-type guard struct{ cleanup runtime.Cleanup }
+// droppedIDs has the guards whose holders the garbage collector has found unreachable.
+type droppedIDs struct {
+	mu  sync.Mutex
+	ids []uint64
+}
 
-func (g *guard) stop() { g.cleanup.Stop() }
+func (d *droppedIDs) add(id uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.ids = append(d.ids, id)
+}
+
+func (d *droppedIDs) take() (ids []uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	ids, d.ids = d.ids, nil
+	return ids
+}
+
+// guard is the registration of one cleanup. Its zero value has none.
+type guard struct {
+	leaks   *leaks
+	id      uint64
+	cleanup runtime.Cleanup
+}
 
 // guardAgainstLeak calls release after holder has become unreachable, unless the guard is stopped
 // before. release must not refer to holder.
 func guardAgainstLeak[T any](l *leaks, holder *T, what string, release func()) guard {
-	l.start.Do(func() { l.background(l.run) })
+	l.start.Do(func() {
+		l.dropped, l.open = new(droppedIDs), map[uint64]leak{}
+		l.background(l.run)
+	})
 	l.reap() // so that a client's leaks do not use up its limit between two ticks
-	return guard{runtime.AddCleanup(holder, l.add, leak{what, release})}
+	l.mu.Lock()
+	l.lastID++
+	id := l.lastID
+	l.open[id] = leak{what, release}
+	l.mu.Unlock()
+	return guard{l, id, runtime.AddCleanup(holder, l.dropped.add, id)}
 }
 
-func (l *leaks) add(one leak) {
+func (g *guard) stop() {
+	if g.leaks != nil {
+		g.cleanup.Stop()
+		g.leaks.remove(g.id)
+	}
+}
+
+func (l *leaks) remove(id uint64) (one leak, open bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.found = append(l.found, one)
+	one, open = l.open[id]
+	delete(l.open, id)
+	return one, open
 }
 
 func (l *leaks) run(ctx context.Context) {
@@ -60,15 +103,15 @@ func (l *leaks) run(ctx context.Context) {
 }
 
 func (l *leaks) reap() {
-	l.mu.Lock()
-	found := l.found
-	l.found = nil
-	l.mu.Unlock()
-	for _, one := range found {
+	for _, id := range l.dropped.take() {
+		one, open := l.remove(id)
+		if !open {
+			continue
+		}
 		one.release()
-	}
-	if len(found) > 0 && !l.warned.Swap(true) {
-		l.warn(fmt.Errorf("%s was garbage collected while it was open. Until then it pins memory and old data on disk; "+
-			"call Release, or Commit or Discard", found[0].what), "missing Release")
+		if !l.warned.Swap(true) {
+			l.warn(fmt.Errorf("%s was garbage collected while it was open. Until then it pins memory and old data on disk; "+
+				"call Release, or Commit or Discard", one.what), "missing Release")
+		}
 	}
 }
