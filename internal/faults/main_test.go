@@ -91,14 +91,18 @@ func wantEmpty(dir string) error {
 	return err
 }
 
+// wantSmallHeap waits for a while, since pending timers, such as those of request timeouts, refer
+// to stopped nodes. Objects with finalizers or in pools also survive the first collection.
 func wantSmallHeap() error {
-	for range 3 { // objects with finalizers or in pools survive the first collection
+	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
 		runtime.GC()
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		if m.HeapAlloc <= maxHeap {
+			return nil
+		}
+		if time.Now().After(end) {
+			return fmt.Errorf("the heap is %d MB", m.HeapAlloc>>20)
+		}
 	}
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	if m.HeapAlloc > maxHeap {
-		return fmt.Errorf("the heap is %d MB", m.HeapAlloc>>20)
-	}
-	return nil
 }
