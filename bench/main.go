@@ -102,7 +102,7 @@ func measurePart(ctx context.Context, c config, p part) (r results, err error) {
 		Commit: currentCommit(), Machine: describeMachine(),
 	}
 	if p.name == "throughput" {
-		r.Pauses = findPauses(c.period())
+		r.Pauses = findPauses(min(c.period(), 5*time.Second))
 	}
 	begun, ticks := time.Now(), readTicks()
 	dir, err := os.MkdirTemp(c.dir, "bench-")
