@@ -36,14 +36,17 @@ func (r *Replica) AwaitReadable(ctx context.Context, by Proof) error {
 // reports whether it has done so, and the result of that read is linearizable: the state had reached
 // the read index before. Otherwise the caller reads again.
 func (r *Replica) ReadDuringProof(ctx context.Context, read func()) (valid bool, err error) {
-	var applied uint64
+	applied := r.state.Applied()
 	index, err := r.readIndex(ctx, ByHeartbeats, func() {
-		applied, valid = r.state.Applied(), true
-		read()
+		if r.behind.seldom() {
+			applied, valid = r.state.Applied(), true
+			read()
+		}
 	})
 	if err != nil {
 		return false, err
 	}
+	r.behind.record(index > applied)
 	return valid && index <= applied, r.AwaitApplied(ctx, index)
 }
 

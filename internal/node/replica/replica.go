@@ -65,6 +65,7 @@ type Replica struct {
 	ctx    context.Context // ends with the node
 
 	reads     *syncutil.Coalescer[uint64] // requests for read indexes, one for all waiting reads
+	behind    missRate                    // of the state, at the start of a read
 	writers   writers
 	lanes     lanes
 	space     *diskspace.Guard
