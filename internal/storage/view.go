@@ -162,8 +162,14 @@ func (it *Iterator) First() bool { return it.move(iterator.Iterator.First) }
 // Last moves to the last key.
 func (it *Iterator) Last() bool { return it.move(iterator.Iterator.Last) }
 
-// Next moves to the next key.
-func (it *Iterator) Next() bool { return it.move(iterator.Iterator.Next) }
+// Next moves to the next key. It is move without the indirect call, because scans call it for each key.
+func (it *Iterator) Next() bool {
+	it.mu.Lock()
+	defer it.mu.Unlock()
+	moved := !it.abandoned && it.Iterator.Next()
+	it.key, it.value = it.Iterator.Key(), it.Iterator.Value()
+	return moved
+}
 
 // Prev moves to the previous key.
 func (it *Iterator) Prev() bool { return it.move(iterator.Iterator.Prev) }
