@@ -22,6 +22,9 @@ func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 	if err != nil {
 		return fmt.Errorf("receive snapshot: %w", err)
 	}
+	if err := t.keep(nil); err != nil { // its token never arrived, and the new state needs the space
+		return fmt.Errorf("receive snapshot: remove an unused state: %w", err)
+	}
 	free, _ := t.config.Root.Free()
 	if err := t.full.check(h.Size, free); err != nil {
 		return fmt.Errorf("receive snapshot: %w", err)

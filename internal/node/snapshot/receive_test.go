@@ -3,6 +3,7 @@ package snapshot
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -203,5 +204,19 @@ func TestNextTransferEndsTheEarlierOne(t *testing.T) {
 				t.Errorf("applied %d", got)
 			}
 		})
+	}
+}
+
+// A state whose token never arrived must not take disk space during the next transfer.
+func TestNextTransferFirstRemovesAnUnusedState(t *testing.T) {
+	from, to := sender(t, 9), newNode(t, filepath.Join(t.TempDir(), "state"))
+	size := 0
+	_, sent, received := transfer(t, from, to, func(c net.Conn) net.Conn { return counter{c, &size} })
+	noError(t, errors.Join(sent, received))
+	if _, _, received = transfer(t, from, to, func(c net.Conn) net.Conn { return &spoiled{c, size - 1, false} }); received == nil {
+		t.Fatal("a truncated transfer succeeds")
+	}
+	if states := to.states(t); len(states) != 1 {
+		t.Errorf("there are %q, want only the current state", states)
 	}
 }

@@ -205,3 +205,47 @@ func FuzzSender(f *testing.F) {
 		_, _ = io.Copy(io.Discard, s)
 	})
 }
+
+// sink acknowledges all that is written to it without copying it. When nothing is left to acknowledge,
+// it answers, unless the read deadline has passed.
+type sink struct {
+	net.Conn
+	unread   int // bytes
+	deadline time.Time
+}
+
+func (s *sink) SetWriteDeadline(time.Time) error  { return nil }
+func (s *sink) SetReadDeadline(t time.Time) error { s.deadline = t; return nil }
+func (s *sink) Write(b []byte) (int, error)       { s.unread += len(b); return len(b), nil }
+
+func (s *sink) Read(b []byte) (int, error) {
+	const piece = 16 << 10
+	if time.Now().After(s.deadline) {
+		return 0, os.ErrDeadlineExceeded
+	}
+	if pieces := s.unread / piece; pieces > 0 {
+		s.unread %= piece
+		return copy(b, []byte{0x80, byte(pieces)}), nil
+	}
+	return copy(b, "\x00\x01!"), nil
+}
+
+// A snapshot is one message of any size. The time for its answer neither overflows nor grows without bound.
+func TestAnswerToHugeMessage(t *testing.T) {
+	mebibyte := make([]byte, 1<<20)
+	for _, gib := range []int{3, 10} {
+		synctest.Test(t, func(t *testing.T) {
+			far := new(sink)
+			s := flowcontrol.Sender(far, patience, delay, nil)
+			for range gib << 10 {
+				if _, err := s.Write(mebibyte); err != nil {
+					t.Fatal(err)
+				}
+			}
+			_, err := s.Read(make([]byte, 1))
+			if wait := time.Until(far.deadline); err != nil || wait < patience || wait > 5*time.Minute {
+				t.Errorf("after %d GiB, the sender waits %v for the answer: %v", gib, wait, err)
+			}
+		})
+	}
+}

@@ -18,6 +18,10 @@ const (
 	// on its disk.
 	slowest = 4 << 20
 
+	// maxMessage is how many bytes of a message earn the receiver more time for its answer. It covers
+	// a request of raft. A snapshot can be far larger, but its receiver sends keepalives.
+	maxMessage = 1 << 30
+
 	// maxAnswers limits the bytes of answers that were not read yet.
 	maxAnswers = 1 << 20
 )
@@ -44,7 +48,7 @@ type sender struct {
 	partial  int           // bytes sent since the last whole piece
 	shortest time.Duration // time of a piece since nothing was in flight
 
-	message, before int // bytes of the latest two messages
+	message, before int // bytes of the latest two messages, each up to maxMessage
 }
 
 // Sender wraps the end that writes large messages. It fails if the other side neither accepts data
@@ -106,7 +110,7 @@ func (s *sender) launch(n int, now time.Time) {
 	if len(s.flying) == 0 {
 		s.shortest = 0
 	}
-	s.message += n
+	s.message = min(s.message+n, maxMessage)
 	for s.partial += n; s.partial >= piece; s.partial -= piece {
 		s.flying = append(s.flying, now)
 	}
@@ -143,9 +147,9 @@ func (s *sender) await(ok func() bool) error {
 
 // read reads once. It releases the lock meanwhile.
 func (s *sender) read() error {
-	atWork := s.before // bytes that the other side may be processing instead of reading
+	atWork := int64(s.before) // bytes that the other side may be processing instead of reading
 	if len(s.flying) == 0 {
-		atWork += s.message
+		atWork += int64(s.message)
 	}
 	patience := s.patience + time.Duration(atWork)*time.Second/slowest
 	s.mu.Unlock()
