@@ -51,9 +51,6 @@ func misquotations(path, page string, r results) (problems []string) {
 }
 
 func TestPagesQuoteTheResults(t *testing.T) {
-	if _, err := os.Stat("results/results.json"); err == nil {
-		t.Skip("results/ is from before the systems took turns; replace it with a new run")
-	}
 	r, err := loadResults("results")
 	if err != nil {
 		t.Fatal(err)
