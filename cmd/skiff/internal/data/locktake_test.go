@@ -18,9 +18,9 @@ func TestLockWithoutQuorum(t *testing.T) {
 	addresses := clustertest.FreeAddresses(t, 2)
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Peers: addresses}) // it waits for the other one
 	c := clitest.On(addresses[0])
-	c.Getenv["SKIFF_TIMEOUT"] = "300ms"
+	c.Getenv["SKIFF_TIMEOUT"] = "1s" // it includes the dial, also on a busy machine
 	for _, args := range [][]string{
-		{"lock", "job", "--wait", "200ms", "--", "true"},
+		{"lock", "job", "--wait", "1s", "--", "true"},
 		{"lock", "job", "--try", "--", "true"},
 		{"lock", "job", "--holders"},
 	} {
