@@ -19,7 +19,8 @@ import (
 // side is one cluster of a link.
 type side struct {
 	*site
-	other *side
+	other     *side
+	lookahead *lookahead
 
 	met       atomic.Uint64 // the cluster's version at the last meeting
 	deletions atomic.Int64  // that the cluster remembers
@@ -54,7 +55,7 @@ func sizeOf(c skiff.Commit) (size int) {
 func (l *link) followBoth(ctx context.Context, goal func(*side) uint64) error {
 	var unknown []*side
 	for _, s := range []*side{&l.a, &l.b} {
-		if s.at() == "" {
+		if s.at().Cursor == "" {
 			unknown = append(unknown, s)
 		}
 	}
@@ -79,6 +80,7 @@ func (l *link) follow(ctx context.Context, s *side, goal uint64) error {
 		case errors.Is(err, skiff.ErrCursor): // the cluster lacks what the link has received from it
 			return renewed(ctx, s.site)
 		case errors.Is(err, skiff.ErrCompacted):
+			s.dropCursor()
 			err = l.compareAll(ctx, s)
 		}
 		if err != nil {
@@ -200,7 +202,7 @@ func (l *link) followOnce(ctx context.Context, s *side, goal uint64) error {
 func hasChanges(c skiff.Commit) bool { return len(c.Changes) > 0 }
 
 func (l *link) watch(ctx context.Context, s *side, q *backlog.Queue[skiff.Commit], soon bool) error {
-	options := []skiff.WatchOption{skiff.After(s.at()), skiff.ProgressEvery(time.Second)}
+	options := []skiff.WatchOption{skiff.After(s.at().Cursor), skiff.ProgressEvery(time.Second)}
 	if soon {
 		options = append(options, skiff.ProgressEvery(0))
 	}

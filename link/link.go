@@ -220,6 +220,7 @@ func open(ctx context.Context, a, b *skiff.DB, o Options) (*link, error) {
 	l.a.other, l.b.other = &l.b, &l.a
 	l.maxValue = math.MaxInt
 	for _, s := range []*side{&l.a, &l.b} {
+		s.lookahead = newLookahead()
 		limits, err := s.db.Cluster().Limits(ctx)
 		if err != nil {
 			return nil, err

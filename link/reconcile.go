@@ -146,7 +146,7 @@ func (l *link) reconcileOnce(ctx context.Context, u unit, s *side, c, there *cha
 		}
 		return skiff.ErrConflict // with what was just written, begin again
 	}
-	y, err := s.other.load(ctx, u, there)
+	y, err := l.loadTarget(ctx, s.other, u, there)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,184 @@
+package link_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/link"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// withShortHistory returns a cluster whose history loseHistory can truncate.
+func withShortHistory(t *testing.T) *skifftest.Cluster {
+	return skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) {
+		o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 50, time.Second, 50
+	}))
+}
+
+func loseHistory(t *testing.T, dbs ...*skiff.DB) {
+	for _, db := range dbs {
+		for i := range 120 {
+			put(t, db, "other", fmt.Sprint(i))
+		}
+	}
+	time.Sleep(5 * time.Second) // until the snapshot
+}
+
+// byFirstByte groups keys.
+func byFirstByte(key []byte) []byte { return key[:1] }
+
+// Both clusters delete a key during a gap in the history. A later write of that key replicates.
+func TestWriteAfterBothDeletedDuringAGap(t *testing.T) {
+	t.Parallel()
+	for name, o := range map[string]link.Options{
+		"key":   {Prefix: []byte("k")},
+		"group": {Prefix: []byte("k"), Group: byFirstByte},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				dbs := []*skiff.DB{withShortHistory(t).Client(), withShortHistory(t).Client()}
+				put(t, dbs[0], "k", "old")
+				clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
+				for _, db := range dbs {
+					clustertest.NoErr(t, db.Delete([]byte("k"), nil))
+				}
+				loseHistory(t, dbs...)
+				clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
+
+				put(t, dbs[1], "k", "new")
+				clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
+				same(t, dbs, map[string]string{"k": "new", "other": "119"})
+			})
+		})
+	}
+}
+
+// Only a has a key when a comparison starts, and b writes it before the comparison gets there.
+func TestWriteDuringComparison(t *testing.T) {
+	t.Parallel()
+	for name, linked := range map[string]bool{"initial sync": false, "after a gap": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				a, b := withShortHistory(t).Client(), withShortHistory(t).Client()
+				o := link.Options{Prefix: []byte("k")}
+				put(t, b, "k-in-b", "")
+				if linked {
+					clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
+				}
+				put(t, a, "k", "earlier")
+				loseHistory(t, a)
+
+				var written atomic.Bool
+				o.Group = func(key []byte) []byte { // the comparison calls it for each key
+					if string(key) == "k" && !written.Swap(true) {
+						time.Sleep(time.Second) // the copy of b is complete
+						put(t, b, "k", "later")
+						time.Sleep(time.Second) // a link that follows b has received the write
+					}
+					return nil
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+				defer cancel()
+				if err := link.Run(ctx, a, b, o); ctx.Err() == nil {
+					t.Fatal(err)
+				}
+				if x, y := value(t, a, "k"), value(t, b, "k"); string(x) != "later" || string(y) != "later" {
+					t.Errorf("the clusters have %q and %q", x, y)
+				}
+			})
+		})
+	}
+}
+
+// A deletion that the link has not received yet is no gap: it keeps its time, and wins over an earlier write.
+func TestPendingDeletionWins(t *testing.T) {
+	for name, group := range map[string]func([]byte) []byte{"key": func([]byte) []byte { return nil }, "group": byFirstByte} {
+		t.Run(name, func(t *testing.T) {
+			clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+				put(t, dbs[0], "k", "old")
+				clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Group: group}))
+				put(t, dbs[0], "k", "earlier")
+				time.Sleep(time.Minute)
+				put(t, dbs[1], "slow", "")
+				clustertest.NoErr(t, dbs[1].Delete([]byte("k"), nil))
+
+				var delayed atomic.Bool
+				run, cancel := context.WithTimeout(ctx, 10*time.Second)
+				defer cancel()
+				err := link.Run(run, dbs[0], dbs[1], link.Options{Group: func(key []byte) []byte {
+					if string(key) == "slow" && !delayed.Swap(true) {
+						time.Sleep(5 * time.Second) // delays the changes of the second cluster
+					}
+					return group(key)
+				}})
+				if run.Err() == nil {
+					t.Fatal(err)
+				}
+				same(t, dbs, map[string]string{"slow": ""})
+			})
+		})
+	}
+}
+
+// Both clusters write and delete the same few keys while the link runs, is interrupted, and finds gaps.
+func TestConvergenceAcrossGaps(t *testing.T) {
+	testmode.OnlyDeep(t)
+	t.Parallel()
+	for name, group := range map[string]func([]byte) []byte{"keys": nil, "groups": func(key []byte) []byte { return key[:2] }} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				a, b := withShortHistory(t), withShortHistory(t)
+				dbs, r := []*skiff.DB{a.Client(), b.Client()}, rand.New(rand.NewPCG(a.Seed(), 0))
+				b.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond, Jitter: 50 * time.Millisecond})
+				o := link.Options{Prefix: []byte("k"), Group: group, Accept: true}
+				write := func(n int) {
+					for range n {
+						db, key := dbs[r.IntN(2)], fmt.Sprint("k", r.IntN(4), r.IntN(2))
+						if r.IntN(2) == 0 {
+							clustertest.NoErr(t, db.Delete([]byte(key), nil))
+						} else {
+							put(t, db, key, fmt.Sprint(r.Int()))
+						}
+					}
+				}
+				for round := 0; round < 100 && !t.Failed(); round++ {
+					write(r.IntN(40))
+					loseHistory(t, [][]*skiff.DB{nil, dbs[:1], dbs[1:], dbs}[r.IntN(4)]...)
+					run, stop := context.WithTimeout(t.Context(), time.Duration(r.IntN(6000))*time.Millisecond)
+					var running sync.WaitGroup
+					running.Go(func() {
+						if err := link.Run(run, dbs[0], dbs[1], o); run.Err() == nil {
+							t.Error(err)
+						}
+					})
+					for range r.IntN(10) {
+						time.Sleep(time.Duration(r.IntN(800)) * time.Millisecond)
+						write(1)
+					}
+					running.Wait()
+					stop()
+					clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
+					x, y := contentOf(t, dbs[0]), contentOf(t, dbs[1])
+					delete(x, "other")
+					delete(y, "other")
+					if !maps.Equal(x, y) {
+						t.Errorf("after round %d the clusters have %q and %q", round, x, y)
+					}
+				}
+			})
+		})
+	}
+}
