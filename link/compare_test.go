@@ -54,3 +54,28 @@ func TestDeletionsDuringComparison(t *testing.T) {
 		same(t, dbs, contentOf(t, dbs[0]))
 	})
 }
+
+// A comparison goes through b in ranges. Keys that only a has are copied from before, between and after them.
+func TestComparisonOfSeveralRanges(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	large := strings.Repeat("x", 1<<20) // fills a part of a copy
+	for name, c := range map[string]struct{ suffix, value string }{"large values": {value: large}, "large keys": {suffix: large}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				limits := skifftest.WithOptions(func(_ int, o *skiff.Options) { o.MaxKeySize = 2 << 20 })
+				dbs := []*skiff.DB{skifftest.New(t, 1, limits).DB(0), skifftest.New(t, 1, limits).DB(0)}
+				want := map[string]string{"a": "first"}
+				put(t, dbs[0], "a", "first")
+				for i := range 18 {
+					key := fmt.Sprintf("k%02d", i)
+					want[key+c.suffix], want[key+"\x00"] = c.value, "next"
+					put(t, dbs[1], key+c.suffix, c.value)
+					put(t, dbs[0], key+"\x00", "next")
+				}
+				clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], link.Options{}))
+				same(t, dbs, want)
+			})
+		})
+	}
+}

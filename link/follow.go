@@ -80,7 +80,6 @@ func (l *link) follow(ctx context.Context, s *side, goal uint64) error {
 		case errors.Is(err, skiff.ErrCursor): // the cluster lacks what the link has received from it
 			return renewed(ctx, s.site)
 		case errors.Is(err, skiff.ErrCompacted):
-			s.dropCursor()
 			err = l.compareAll(ctx, s)
 		}
 		if err != nil {
@@ -90,81 +89,6 @@ func (l *link) follow(ctx context.Context, s *side, goal uint64) error {
 }
 
 var errReached = errors.New("the goal is reached")
-
-// compareAll compares all keys of both clusters, since the link has no history of some of them. These are followed from a
-// cursor that is taken before, so that no deletion falls between, and stored after, so that an interrupted comparison
-// begins again.
-func (l *link) compareAll(ctx context.Context, unknown ...*side) error {
-	begun := make([]skiff.Commit, len(unknown))
-	for i, s := range unknown {
-		var err error
-		if begun[i], err = s.present(ctx, l.options.Prefix); err != nil {
-			return err
-		}
-	}
-	group, compare := errgroup.WithContext(ctx)
-	for _, s := range []*side{&l.a, &l.b} {
-		group.Go(func() error { return l.compareKeys(compare, s) })
-	}
-	if err := group.Wait(); err != nil {
-		return err
-	}
-	for i, s := range unknown {
-		if err := l.advance(ctx, s, begun[i], true, true); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// present returns a progress mark of the cluster.
-func (s *side) present(ctx context.Context, prefix []byte) (skiff.Commit, error) {
-	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(prefix), skiff.ProgressEvery(0)) {
-		if err != nil || commit.Cursor != "" {
-			return commit, err
-		}
-	}
-	return skiff.Commit{}, errs.Ended(ctx)
-}
-
-// compareKeys compares the keys of a cluster with those of the other one: those of b all, and those of a that b lacks, so that each is
-// compared once.
-//
-// It does not compare hashes of ranges, as mirrors do. Two clusters with equal values can still have to learn who has written them,
-// or a later change would pass for a conflict, or for one that is not the latest. Their records say so, but have versions of their
-// own cluster, which make the hashes differ.
-func (l *link) compareKeys(ctx context.Context, s *side) error {
-	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.WithState()) {
-		if err != nil || !commit.Copy {
-			return err
-		}
-		changes := l.changesOf([]skiff.Commit{commit})
-		if s == &l.a && len(changes) > 0 {
-			if err := l.dropThoseOfB(ctx, commit.Changes, changes); err != nil {
-				return err
-			}
-		}
-		if err := l.reconcileAll(ctx, s, changes); err != nil {
-			return err
-		}
-	}
-	return errs.Ended(ctx)
-}
-
-// dropThoseOfB removes the units of which b has keys from a part of the copy of a.
-func (l *link) dropThoseOfB(ctx context.Context, part []skiff.Change, changes map[unit]*change) error {
-	keys := util.Range{Start: part[0].Key, Limit: append(slices.Clone(part[len(part)-1].Key), 0)}
-	for {
-		it := l.b.db.WithContext(ctx).NewKeyIterator(&keys, nil)
-		for it.Next() {
-			delete(changes, l.unitOf(it.Key()))
-		}
-		err := it.Error()
-		if it.Release(); !isViewLost(err) {
-			return err
-		}
-	}
-}
 
 func (l *link) followOnce(ctx context.Context, s *side, goal uint64) error {
 	group, ctx := errgroup.WithContext(ctx)

@@ -17,7 +17,7 @@ import (
 // A change that meets an unrecorded one in the other cluster is postponed: that cluster's watch
 // delivers its change with the exact time, and then both are reconciled. This is only safe if the
 // watch does deliver it. It does not if the change lies in a gap of the history, and the comparison
-// after a gap skips keys that both clusters have deleted, or that one writes meanwhile.
+// after a gap cannot find a key that both clusters have deleted.
 
 // loadTarget is load for the cluster s that is about to receive a change. If it has an unrecorded
 // change that its watch will not deliver, loadTarget records it as a comparison would.
@@ -41,14 +41,13 @@ func (l *link) loadTarget(ctx context.Context, s *side, u unit, c *change) (held
 	return s.load(ctx, u, c)
 }
 
-// willDeliver reports whether a watch from a position delivers a change of the unit, of which the cluster has h.
+// willDeliver reports whether the link is certain to reconcile the unit again: the cluster's watch delivers a
+// change after the position, or finds a gap there and compares all keys. h is what the cluster has.
 func (l *link) willDeliver(ctx context.Context, s *side, u unit, h held, from position) (bool, error) {
 	switch {
-	case from.Cursor == "": // a comparison is running
-		return false, nil
 	case h.version > from.Version:
 		return true, nil
-	case h.value != nil && !u.group:
+	case h.value != nil && !u.group: // a comparison by a release before 0.8 has missed it
 		return false, nil
 	}
 	pending, err := l.deletedAfter(ctx, s, u, from)

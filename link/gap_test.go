@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -181,4 +182,56 @@ func TestConvergenceAcrossGaps(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Sync gives b what a had at the start, also if b writes the same key during the comparison.
+func TestSyncWithWriteDuringComparison(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		put(t, dbs[0], "k", "9")
+		var written atomic.Bool
+		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Resolve: link.Greatest, Group: func([]byte) []byte {
+			if !written.Swap(true) {
+				time.Sleep(time.Second) // the copy of b is complete
+				put(t, dbs[1], "k", "1")
+			}
+			return nil
+		}}))
+		same(t, dbs, map[string]string{"k": "9"})
+	})
+}
+
+// The link copies a key to b, and a overwrites it in a gap. The comparison does not skip it as the link's own write.
+func TestOverwriteDuringAGap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, b := withShortHistory(t).Client(), withShortHistory(t).Client()
+		put(t, a, "k", "old")
+		for i := range 3 { // three parts of the copy, so that k is copied before the last one
+			put(t, a, fmt.Sprint("k", i), strings.Repeat("x", 1<<20))
+		}
+		var written atomic.Bool
+		clustertest.NoErr(t, link.Sync(t.Context(), a, b, link.Options{Prefix: []byte("k"), Group: func(key []byte) []byte {
+			if string(key) == "k2" && !written.Swap(true) {
+				put(t, a, "k", "new")
+				loseHistory(t, a)
+			}
+			return nil
+		}}))
+		if got := value(t, b, "k"); string(got) != "new" {
+			t.Errorf("b has %q", got)
+		}
+	})
+}
+
+// An earlier release has left a value without a record. A write of the other cluster does not wait for it.
+func TestWriteMeetsMissedValue(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		put(t, dbs[0], "k", "missed")
+		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		clustertest.NoErr(t, dbs[0].Extension("link").Delete([]byte("record/k=k"), nil))
+		time.Sleep(time.Minute)
+		put(t, dbs[1], "k", "later")
+		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		same(t, dbs, map[string]string{"k": "later"})
+	})
 }

@@ -78,19 +78,11 @@ func (s *side) was(id string) bool {
 	return s.id == id || before
 }
 
-// at returns the position up to which the link has reconciled the cluster's changes. It has no cursor
-// while all keys have to be compared.
+// at returns the position up to which the link has reconciled the cluster's changes.
 func (s *side) at() position {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.reached
-}
-
-// dropCursor notes that the history no longer reaches back to the link's position.
-func (s *side) dropCursor() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.reached.Cursor = ""
 }
 
 // seen returns the writes that the cluster has received or made. To tell whether it has deleted something, get them

@@ -29,7 +29,7 @@ func (l *link) reconcileAll(ctx context.Context, s *side, changes map[unit]*chan
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxPassing)
 	for u, c := range changes {
-		if s.wrote(u, c) {
+		if !c.compared && s.wrote(u, c) { // in a comparison, the other cluster may have changed it since
 			continue
 		}
 		l.active.Store(true)
