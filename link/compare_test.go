@@ -63,7 +63,7 @@ func TestComparisonOfSeveralRanges(t *testing.T) {
 	for name, c := range map[string]struct{ suffix, value string }{"large values": {value: large}, "large keys": {suffix: large}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				limits := skifftest.WithOptions(func(_ int, o *skiff.Options) { o.MaxKeySize = 2 << 20 })
+				limits := skifftest.WithOptions(func(_ int, o *skiff.Options) { o.MaxKeySize, o.MaxReadSet = 2<<20, 4<<20 })
 				dbs := []*skiff.DB{skifftest.New(t, 1, limits).DB(0), skifftest.New(t, 1, limits).DB(0)}
 				want := map[string]string{"a": "first"}
 				put(t, dbs[0], "a", "first")

@@ -156,11 +156,11 @@ func (l *link) changesOf(commits []skiff.Commit) map[unit]*change {
 				c.value = append([]byte{}, ch.Value...) // not nil
 			}
 			u := l.unitOf(ch.Key)
-			if c.deletion = c; !c.deleted {
-				c.deletion = nil
-				if earlier := changes[u]; earlier != nil {
-					c.deletion = earlier.deletion
-				}
+			if earlier := changes[u]; earlier != nil {
+				c.replaces, c.deletion = true, earlier.deletion
+			}
+			if c.deleted {
+				c.deletion = c
 			}
 			changes[u] = c
 		}

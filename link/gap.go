@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"hash/maphash"
@@ -26,7 +27,7 @@ func (l *link) loadTarget(ctx context.Context, s *side, u unit, c *change) (held
 		return s.load(ctx, u, c)
 	}
 	from := s.at() // before the read: what the watch has delivered up to here is recorded by then
-	h, err := s.load(ctx, u, nil)
+	h, err := s.loadStable(ctx, u)
 	if !errors.Is(err, errNotReceived) {
 		return h, err
 	}
@@ -36,9 +37,37 @@ func (l *link) loadTarget(ctx context.Context, s *side, u unit, c *change) (held
 	case !pending:
 		c = &change{compared: true}
 	case c == nil:
-		return h, errNotReceived
+		return h, cmp.Or(s.reserve(ctx, u, h), errNotReceived)
 	}
 	return s.load(ctx, u, c)
+}
+
+// loadStable is load without a change. It returns errNotReceived only for a value that was read between two
+// reads of the same record. Otherwise the link's own write, between the two reads of load, would look like a user's.
+func (s *site) loadStable(ctx context.Context, u unit) (held, error) {
+	h, err := s.load(ctx, u, nil)
+	for errors.Is(err, errNotReceived) {
+		before := h.stored
+		if h, err = s.load(ctx, u, nil); h.stored == before {
+			break
+		}
+	}
+	return h, err
+}
+
+// noVersion is a version that no key has: the first entry of a log is the initial configuration.
+const noVersion = 1
+
+// reserve makes sure that a unit has a record that does not expire, before a change for it is postponed. The
+// link's knowledge moves past that change. If the unit were then deleted and had no record, the cluster
+// would count as having received and deleted the change, see assumeDeleted.
+func (s *site) reserve(ctx context.Context, u unit, h held) error {
+	if h.stored != 0 && !h.Deleted {
+		return nil
+	}
+	placeholder := record{Writes: h.Writes, Time: h.Time, Version: noVersion, Gone: h.gone()}
+	_, err := s.put(ctx, recordKey(u), &placeholder, skiff.IfVersion(recordKey(u), h.stored))
+	return s.refusal(err)
 }
 
 // willDeliver reports whether the link is certain to reconcile the unit again: the cluster's watch delivers a

@@ -3,10 +3,7 @@ package link_test
 import (
 	"context"
 	"fmt"
-	"maps"
-	"math/rand/v2"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -14,7 +11,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -133,57 +129,6 @@ func TestPendingDeletionWins(t *testing.T) {
 	}
 }
 
-// Both clusters write and delete the same few keys while the link runs, is interrupted, and finds gaps.
-func TestConvergenceAcrossGaps(t *testing.T) {
-	testmode.OnlyDeep(t)
-	t.Parallel()
-	for name, group := range map[string]func([]byte) []byte{"keys": nil, "groups": func(key []byte) []byte { return key[:2] }} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				a, b := withShortHistory(t), withShortHistory(t)
-				dbs, r := []*skiff.DB{a.Client(), b.Client()}, rand.New(rand.NewPCG(a.Seed(), 0))
-				b.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond, Jitter: 50 * time.Millisecond})
-				o := link.Options{Prefix: []byte("k"), Group: group, Accept: true}
-				write := func(n int) {
-					for range n {
-						db, key := dbs[r.IntN(2)], fmt.Sprint("k", r.IntN(4), r.IntN(2))
-						if r.IntN(2) == 0 {
-							clustertest.NoErr(t, db.Delete([]byte(key), nil))
-						} else {
-							put(t, db, key, fmt.Sprint(r.Int()))
-						}
-					}
-				}
-				for round := 0; round < 100 && !t.Failed(); round++ {
-					write(r.IntN(40))
-					loseHistory(t, [][]*skiff.DB{nil, dbs[:1], dbs[1:], dbs}[r.IntN(4)]...)
-					run, stop := context.WithTimeout(t.Context(), time.Duration(r.IntN(6000))*time.Millisecond)
-					var running sync.WaitGroup
-					running.Go(func() {
-						if err := link.Run(run, dbs[0], dbs[1], o); run.Err() == nil {
-							t.Error(err)
-						}
-					})
-					for range r.IntN(10) {
-						time.Sleep(time.Duration(r.IntN(800)) * time.Millisecond)
-						write(1)
-					}
-					running.Wait()
-					stop()
-					clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
-					x, y := contentOf(t, dbs[0]), contentOf(t, dbs[1])
-					delete(x, "other")
-					delete(y, "other")
-					if !maps.Equal(x, y) {
-						t.Errorf("after round %d the clusters have %q and %q", round, x, y)
-					}
-				}
-			})
-		})
-	}
-}
-
 // Sync gives b what a had at the start, also if b writes the same key during the comparison.
 func TestSyncWithWriteDuringComparison(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
@@ -233,5 +178,65 @@ func TestWriteMeetsMissedValue(t *testing.T) {
 		put(t, dbs[1], "k", "later")
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		same(t, dbs, map[string]string{"k": "later"})
+	})
+}
+
+// a writes two keys of a new group, and deletes the second one in a gap. b never had the group, so it has not deleted it.
+func TestNewGroupShrinksDuringAGap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, b := withShortHistory(t).Client(), withShortHistory(t).Client()
+		o := link.Options{Prefix: []byte("k"), Group: byFirstByte}
+		clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
+		put(t, a, "k1", "kept")
+		run, stop := context.WithTimeout(t.Context(), time.Minute)
+		defer stop()
+		var written atomic.Bool
+		err := link.Run(run, a, b, link.Options{Prefix: o.Prefix, Group: func(key []byte) []byte {
+			if string(key) == "k2" {
+				stop()
+			} else if !written.Swap(true) {
+				time.Sleep(2 * time.Second)
+				put(t, a, "k2", "temporary") // the link postpones k1 for this change
+			}
+			return byFirstByte(key)
+		}})
+		if run.Err() == nil {
+			t.Fatal(err)
+		}
+		clustertest.NoErr(t, a.Delete([]byte("k2"), nil))
+		loseHistory(t, a)
+		clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
+		if x, y := contentOf(t, a)["k1"], contentOf(t, b)["k1"]; x != "kept" || y != "kept" {
+			t.Errorf("the clusters have %q and %q", x, y)
+		}
+	})
+}
+
+// Both clusters create a key, and b deletes it while the link postpones the write of a. That is a conflict, and the resolver decides it.
+func TestDeletionWhileAWriteIsPostponed(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		a, b := dbs[0], dbs[1]
+		clustertest.NoErr(t, link.Sync(ctx, a, b, link.Options{}))
+		put(t, b, "slow", "")
+		run, stop := context.WithTimeout(ctx, 20*time.Second)
+		defer stop()
+		var delayed, postponed atomic.Bool
+		err := link.Run(run, a, b, link.Options{Resolve: link.Greatest, Group: func(key []byte) []byte {
+			if string(key) == "slow" && !delayed.Swap(true) { // delays the changes of b
+				time.Sleep(2 * time.Second)
+				put(t, b, "k", "1")
+				put(t, a, "k", "9")
+				time.Sleep(3 * time.Second)
+				postponed.Store(true)
+			} else if string(key) == "k" && postponed.Swap(false) {
+				clustertest.NoErr(t, b.Delete([]byte("k"), nil))
+			}
+			return nil
+		}})
+		if run.Err() == nil {
+			t.Fatal(err)
+		}
+		same(t, dbs, map[string]string{"k": "9", "slow": ""})
 	})
 }

@@ -246,5 +246,5 @@ func (s *side) wrote(u unit, c *change) bool {
 		return false
 	}
 	delete(s.recent, u.name)
-	return c.deletion == nil || c.deleted // otherwise the deletion may be somebody else's
+	return !c.replaces // the earlier change may be a user's, for which a change of the other cluster was postponed
 }

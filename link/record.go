@@ -35,6 +35,14 @@ func (h *held) described() uint64 {
 	return h.stored
 }
 
+// gone returns the version of the latest deletion that a link has made.
+func (h *held) gone() uint64 {
+	if h.Deleted && h.Version == 0 {
+		return h.stored
+	}
+	return h.Gone
+}
+
 // recorded reports whether the record is that of what the cluster has. If it is not, somebody else than a link
 // has written there. c is the latest change that a watch has returned, or nil.
 func (h *held) recorded(c *change) bool {
@@ -54,6 +62,7 @@ type change struct {
 	value    []byte // of a single key, nil if it was deleted
 	deleted  bool
 	deletion *change // the latest deletion up to here
+	replaces bool    // an earlier change of the unit in the same batch
 	compared bool    // no watch has returned it, or as a part of a copy: when it was written is not known exactly
 	recent   bool    // it was written a moment ago
 	backlog  bool    // see backlog.CatchUp
@@ -95,6 +104,9 @@ func (s *site) load(ctx context.Context, u unit, c *change) (held, error) {
 // sign stores the record of what somebody else than a link has written, and returns the state with it.
 func (s *site) sign(ctx context.Context, u unit, h held, c *change) (state, error) {
 	version, at, err := s.timeOf(ctx, &h, c)
+	if err == nil && u.group && c.compared && h.value != nil {
+		version, err = s.now(ctx) // the latest change may be a deletion, and the other cluster may have seen the versions of all keys left
+	}
 	if err != nil {
 		return state{}, err
 	}
@@ -181,9 +193,7 @@ func (s *site) store(ctx context.Context, u unit, h held, next state) (uint64, e
 }
 
 func (s *site) tryStore(ctx context.Context, u unit, h held, next state) (uint64, error) {
-	if next.Gone = h.Gone; h.Deleted && h.Version == 0 {
-		next.Gone = h.stored
-	}
+	next.Gone = h.gone()
 	unchanged := h.value != nil && !next.Deleted && bytes.Equal(h.value, next.value)
 	if unchanged { // it keeps its version
 		next.Version = max(next.Version, h.version)
