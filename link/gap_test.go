@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -29,6 +30,16 @@ func loseHistory(t *testing.T, dbs ...*skiff.DB) {
 		}
 	}
 	time.Sleep(5 * time.Second) // until the snapshot
+}
+
+// runFor runs a link for some time.
+func runFor(t *testing.T, d time.Duration, a, b *skiff.DB, o link.Options) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	if err := link.Run(ctx, a, b, o); ctx.Err() == nil {
+		t.Fatal(err)
+	}
 }
 
 // byFirstByte groups keys.
@@ -86,11 +97,7 @@ func TestWriteDuringComparison(t *testing.T) {
 					}
 					return nil
 				}
-				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-				defer cancel()
-				if err := link.Run(ctx, a, b, o); ctx.Err() == nil {
-					t.Fatal(err)
-				}
+				runFor(t, 10*time.Second, a, b, o)
 				if x, y := value(t, a, "k"), value(t, b, "k"); string(x) != "later" || string(y) != "later" {
 					t.Errorf("the clusters have %q and %q", x, y)
 				}
@@ -112,17 +119,12 @@ func TestPendingDeletionWins(t *testing.T) {
 				clustertest.NoErr(t, dbs[1].Delete([]byte("k"), nil))
 
 				var delayed atomic.Bool
-				run, cancel := context.WithTimeout(ctx, 10*time.Second)
-				defer cancel()
-				err := link.Run(run, dbs[0], dbs[1], link.Options{Group: func(key []byte) []byte {
+				runFor(t, 10*time.Second, dbs[0], dbs[1], link.Options{Group: func(key []byte) []byte {
 					if string(key) == "slow" && !delayed.Swap(true) {
 						time.Sleep(5 * time.Second) // delays the changes of the second cluster
 					}
 					return group(key)
 				}})
-				if run.Err() == nil {
-					t.Fatal(err)
-				}
 				same(t, dbs, map[string]string{"slow": ""})
 			})
 		})
@@ -219,10 +221,8 @@ func TestDeletionWhileAWriteIsPostponed(t *testing.T) {
 		a, b := dbs[0], dbs[1]
 		clustertest.NoErr(t, link.Sync(ctx, a, b, link.Options{}))
 		put(t, b, "slow", "")
-		run, stop := context.WithTimeout(ctx, 20*time.Second)
-		defer stop()
 		var delayed, postponed atomic.Bool
-		err := link.Run(run, a, b, link.Options{Resolve: link.Greatest, Group: func(key []byte) []byte {
+		runFor(t, 20*time.Second, a, b, link.Options{Resolve: link.Greatest, Group: func(key []byte) []byte {
 			if string(key) == "slow" && !delayed.Swap(true) { // delays the changes of b
 				time.Sleep(2 * time.Second)
 				put(t, b, "k", "1")
@@ -234,9 +234,35 @@ func TestDeletionWhileAWriteIsPostponed(t *testing.T) {
 			}
 			return nil
 		}})
-		if run.Err() == nil {
-			t.Fatal(err)
-		}
 		same(t, dbs, map[string]string{"k": "9", "slow": ""})
+	})
+}
+
+// In a ring, a and b create a key, and b rewrites it faster than the links can copy it. c has never
+// received the key, so it does not count as having deleted it.
+func TestHotNewKeyInARing(t *testing.T) {
+	testmode.OnlyFull(t)
+	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		a, b, c := dbs[0], dbs[1], dbs[2]
+		o := link.Options{Resolve: link.Greatest}
+		syncRing := func() {
+			for i := range 6 {
+				clustertest.NoErr(t, link.Sync(ctx, dbs[i%3], dbs[(i+1)%3], o))
+			}
+		}
+		syncRing()
+		put(t, b, "k", "0")
+		put(t, a, "k", "greatest")
+		var n atomic.Int64
+		hot := link.Options{Resolve: link.Greatest, Group: func([]byte) []byte { // b writes again before each change is reconciled
+			time.Sleep(100 * time.Millisecond)
+			put(t, b, "k", fmt.Sprint(n.Add(1)))
+			return nil
+		}}
+		runFor(t, 3*time.Second, a, b, hot)
+		runFor(t, 30*time.Second, b, c, hot) // until b has passed on its knowledge
+		clustertest.NoErr(t, link.Sync(ctx, a, c, o))
+		syncRing()
+		same(t, dbs, map[string]string{"k": "greatest"})
 	})
 }

@@ -131,6 +131,7 @@ func (l *link) reconcileOnce(ctx context.Context, u unit, s *side, c, there *cha
 	seen, seenThere := s.seen(), s.other.seen()
 	x, err := s.load(ctx, u, c)
 	if err != nil {
+		c.waits = errors.Is(err, errNotReceived)
 		return err
 	}
 	if d := s.overwrittenDeletion(u, &x, c); d != nil {

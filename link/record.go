@@ -66,6 +66,7 @@ type change struct {
 	compared bool    // no watch has returned it, or as a part of a copy: when it was written is not known exactly
 	recent   bool    // it was written a moment ago
 	backlog  bool    // see backlog.CatchUp
+	waits    bool    // it was postponed for a later change of the same cluster
 }
 
 // canWait reports whether what links write for the change lets others go first: it is a part of a copy of everything, or
@@ -104,9 +105,6 @@ func (s *site) load(ctx context.Context, u unit, c *change) (held, error) {
 // sign stores the record of what somebody else than a link has written, and returns the state with it.
 func (s *site) sign(ctx context.Context, u unit, h held, c *change) (state, error) {
 	version, at, err := s.timeOf(ctx, &h, c)
-	if err == nil && u.group && c.compared && h.value != nil {
-		version, err = s.now(ctx) // the latest change may be a deletion, and the other cluster may have seen the versions of all keys left
-	}
 	if err != nil {
 		return state{}, err
 	}

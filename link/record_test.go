@@ -65,3 +65,28 @@ func TestOwnWriteIsSkippedOnlyAlone(t *testing.T) {
 		}
 	}
 }
+
+// Knowledge stops before a postponed unit until that is reconciled, also if an earlier run may have postponed it.
+func TestDeliveredUpTo(t *testing.T) {
+	s := side{opened: 10, waiting: map[unit]uint64{}}
+	for _, batch := range []struct {
+		key           string
+		waits         bool
+		version, want uint64
+	}{
+		{"a", false, 5, 0}, // before the version at which this run began
+		{"b", true, 12, 0}, // the batch starts before it
+		{"b", false, 14, 14},
+		{"c", true, 16, 14},
+		{"c", true, 18, 14},
+		{"d", true, 20, 14},
+		{"c", false, 22, 18},
+		{"d", false, 24, 24},
+	} {
+		s.noteWaiting(map[unit]*change{{name: batch.key}: {waits: batch.waits}})
+		s.reached.Version = batch.version
+		if got := s.deliveredUpTo(batch.version); got != batch.want {
+			t.Errorf("at version %d, the other cluster has everything up to %d, want %d", batch.version, got, batch.want)
+		}
+	}
+}
