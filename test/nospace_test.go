@@ -13,6 +13,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/test/cluster"
 )
 
@@ -30,6 +31,9 @@ func onTmpfs(t *testing.T, size int64, flags ...string) (*cluster.Cluster, []*cl
 func TestEqualDisksFillUp(t *testing.T) {
 	for _, size := range []int64{512 << 20, 1 << 30} {
 		t.Run(fmt.Sprint(size>>20, " MiB"), func(t *testing.T) {
+			if testmode.Race && size > 512<<20 {
+				t.Skip("it takes eight minutes under the race detector")
+			}
 			c, _ := onTmpfs(t, size)
 			var failed []<-chan struct{}
 			for _, i := range c.Members() {
