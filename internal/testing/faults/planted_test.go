@@ -68,11 +68,15 @@ func TestPlantedBugsAreFound(t *testing.T) {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 			binary := build(t, b.of, plant(t, b.edits))
-			// A bug can cause different errors. Only the one that names the broken guarantee
-			// counts.
+			// Faults are random, so a run can miss the bug. A bug can also cause different errors,
+			// and only the one that names the broken guarantee counts.
 			for range 3 {
 				begun := time.Now()
-				out := b.run(t, binary)
+				out, failed := b.run(t, binary)
+				if !failed {
+					t.Log("this run found nothing")
+					continue
+				}
 				if said := regexp.MustCompile(`.*(?:` + b.says + `).*`).Find(out); said != nil {
 					t.Logf("found after %v: %s", time.Since(begun).Round(100*time.Millisecond), said)
 					return
@@ -87,8 +91,8 @@ func TestPlantedBugsAreFound(t *testing.T) {
 // failures matches the lines with a test's errors.
 var failures = regexp.MustCompile(`(?m)^ +\w+\.go:\d+: .*$`)
 
-// run returns the output of the suite, which must fail.
-func (b bug) run(t *testing.T, binary string) []byte {
+// run runs the suite once, and returns its output.
+func (b bug) run(t *testing.T, binary string) (out []byte, failed bool) {
 	t.Helper()
 	test, d := "TestAllFaultsInABubble", "15m"
 	if b.test != "" {
@@ -110,10 +114,7 @@ func (b bug) run(t *testing.T, binary string) []byte {
 	cmd := exec.CommandContext(t.Context(), binary, args...)
 	cmd.Env = append(os.Environ(), "SKIFF_TEST_DEEP=1", "TMPDIR="+t.TempDir()) // which keeps files that show why it failed
 	out, err := cmd.CombinedOutput()
-	if err == nil {
-		t.Fatalf("nothing was found:\n%s", out)
-	}
-	return out
+	return out, err != nil
 }
 
 // plant applies edits, and returns the overlay for the go command.
