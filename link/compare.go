@@ -27,7 +27,6 @@ func (l *link) compareAll(ctx context.Context, unknown ...*side) error {
 		return err
 	}
 	for i, s := range unknown {
-		clear(s.waiting)
 		if err := l.advance(ctx, s, begun[i], true, true); err != nil {
 			return err
 		}

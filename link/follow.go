@@ -26,10 +26,6 @@ type side struct {
 	deletions atomic.Int64  // that the cluster remembers
 	lost      atomic.Int64  // entries of this run in the conflict log
 
-	// Only the goroutine that follows the cluster uses these, see side.deliveredUpTo.
-	opened  uint64          // the cluster's version when this run began
-	waiting map[unit]uint64 // postponed for a later change of this cluster: the version up to which the other one has the unit
-
 	mu       sync.Mutex
 	recent   map[string]uint64 // by key: version of the link's latest write there
 	progress progress          // as it is stored
@@ -113,7 +109,6 @@ func (l *link) followOnce(ctx context.Context, s *side, goal uint64) error {
 			if err := l.reconcileAll(ctx, s, changes); err != nil {
 				return err
 			}
-			s.noteWaiting(changes)
 			if last := commits[len(commits)-1]; !last.Copy {
 				reached := goal != 0 && last.Version >= goal
 				if err := l.advance(ctx, s, last, len(changes) > 0, reached); err != nil {

@@ -70,6 +70,17 @@ func (s *site) reserve(ctx context.Context, u unit, h held) error {
 	return s.refusal(err)
 }
 
+// expect is reserve for a change that waits for a later one of its own cluster. If the cluster s has
+// no record of the unit, it gets a tombstone that includes no write and does not expire.
+func (s *site) expect(ctx context.Context, u unit) error {
+	h, err := s.readRecord(ctx, u)
+	if err != nil || h.stored != 0 {
+		return err
+	}
+	_, err = s.put(ctx, recordKey(u), &record{Deleted: true, Version: noVersion}, skiff.IfVersion(recordKey(u), 0))
+	return s.refusal(ignoreConflict(err))
+}
+
 // willDeliver reports whether the link is certain to reconcile the unit again: the cluster's watch delivers a
 // change after the position, or finds a gap there and compares all keys. h is what the cluster has.
 func (l *link) willDeliver(ctx context.Context, s *side, u unit, h held, from position) (bool, error) {

@@ -238,31 +238,27 @@ func TestDeletionWhileAWriteIsPostponed(t *testing.T) {
 	})
 }
 
-// In a ring, a and b create a key, and b rewrites it faster than the links can copy it. c has never
-// received the key, so it does not count as having deleted it.
-func TestHotNewKeyInARing(t *testing.T) {
+// a changes a group while b deletes it, and b's tombstone expires. b never received that change, so the group counts as new.
+func TestGroupShrinksAfterItsTombstoneExpired(t *testing.T) {
 	testmode.OnlyFull(t)
-	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
-		a, b, c := dbs[0], dbs[1], dbs[2]
-		o := link.Options{Resolve: link.Greatest}
-		syncRing := func() {
-			for i := range 6 {
-				clustertest.NoErr(t, link.Sync(ctx, dbs[i%3], dbs[(i+1)%3], o))
-			}
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, b, c := withShortHistory(t).Client(), withShortHistory(t).Client(), withShortHistory(t).Client()
+		o := link.Options{Prefix: []byte("k"), Group: byFirstByte, KeepDeletions: 30 * time.Second}
+		put(t, a, "k1", "kept")
+		put(t, a, "k2", "temporary")
+		for range 2 {
+			clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
+			clustertest.NoErr(t, link.Sync(t.Context(), b, c, o))
 		}
-		syncRing()
-		put(t, b, "k", "0")
-		put(t, a, "k", "greatest")
-		var n atomic.Int64
-		hot := link.Options{Resolve: link.Greatest, Group: func([]byte) []byte { // b writes again before each change is reconciled
-			time.Sleep(100 * time.Millisecond)
-			put(t, b, "k", fmt.Sprint(n.Add(1)))
-			return nil
-		}}
-		runFor(t, 3*time.Second, a, b, hot)
-		runFor(t, 30*time.Second, b, c, hot) // until b has passed on its knowledge
-		clustertest.NoErr(t, link.Sync(ctx, a, c, o))
-		syncRing()
-		same(t, dbs, map[string]string{"k": "greatest"})
+		clustertest.NoErr(t, b.Delete([]byte("k1"), nil))
+		clustertest.NoErr(t, b.Delete([]byte("k2"), nil))
+		runFor(t, 70*time.Second, b, c, o)
+		clustertest.NoErr(t, a.Delete([]byte("k2"), nil))
+		loseHistory(t, a, b)
+		clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
+		if x, y := contentOf(t, a)["k1"], contentOf(t, b)["k1"]; x != "kept" || y != "kept" {
+			t.Errorf("the clusters have %q and %q", x, y)
+		}
 	})
 }

@@ -93,34 +93,6 @@ func (s *side) seen() writes {
 	return s.known[s.id].with(s.id, math.MaxUint64)
 }
 
-// noteWaiting updates the postponed units after a batch of changes, before the position moves past it.
-func (s *side) noteWaiting(changes map[unit]*change) {
-	before := s.at().Version
-	if before < s.opened { // an earlier run may have postponed the same unit, at any version
-		before = 0
-	}
-	for u, c := range changes {
-		if !c.waits {
-			delete(s.waiting, u)
-		} else if _, known := s.waiting[u]; !known {
-			s.waiting[u] = before
-		}
-	}
-}
-
-// deliveredUpTo returns the version up to which the other cluster has every unit, if the link has
-// reached the given one. Knowledge must not include a unit that waits for a later change: a cluster
-// that has seen a write and has no record of it counts as having deleted it, see assumeDeleted.
-func (s *side) deliveredUpTo(reached uint64) uint64 {
-	if reached < s.opened { // what an earlier run has postponed may still be waiting
-		return 0
-	}
-	for _, version := range s.waiting {
-		reached = min(reached, version)
-	}
-	return reached
-}
-
 // Progress is written at these intervals, while there are changes and while there are none.
 const (
 	saveInterval = time.Second
@@ -152,10 +124,10 @@ func (l *link) advance(ctx context.Context, s *side, c skiff.Commit, changed, no
 	if _, err := s.put(ctx, s.key("progress", prefix), &p); err != nil {
 		return err
 	}
-	if upTo := s.deliveredUpTo(c.Version); !refused && upTo >= at { // the other cluster has all that this one had when it had this knowledge
+	if !refused && c.Version >= at { // the other cluster has all that this one had when it had this knowledge
 		next := knowledge{}
 		next.learn(known)
-		next[s.other.id] = next[s.other.id].union(known[s.id]).with(s.id, upTo)
+		next[s.other.id] = next[s.other.id].union(known[s.id]).with(s.id, c.Version)
 		if err := s.other.learn(ctx, prefix, next); err != nil {
 			return err
 		}

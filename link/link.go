@@ -220,7 +220,7 @@ func open(ctx context.Context, a, b *skiff.DB, o Options) (*link, error) {
 	l.a.other, l.b.other = &l.b, &l.a
 	l.maxValue = math.MaxInt
 	for _, s := range []*side{&l.a, &l.b} {
-		s.lookahead, s.waiting = newLookahead(), map[unit]uint64{}
+		s.lookahead = newLookahead()
 		limits, err := s.db.Cluster().Limits(ctx)
 		if err != nil {
 			return nil, err
@@ -252,7 +252,6 @@ func (l *link) load(ctx context.Context) error {
 		return err
 	}
 	for _, s := range sides {
-		s.opened = s.met.Load()
 		for _, received := range s.other.known {
 			if received[s.id] > s.met.Load() {
 				return renewed(ctx, s.site) // others have what it lacks

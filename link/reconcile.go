@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -69,11 +70,7 @@ func (l *link) pass(ctx context.Context, u unit, s *side, c *change) (passed boo
 	}
 	from := state{x.record, c.value}
 	if x.described() < c.version {
-		x.value = c.value
-		if !c.deleted {
-			x.version = c.version
-		}
-		if from, err = s.sign(ctx, u, x, c); err != nil {
+		if from, err = l.signChange(ctx, u, s, x, c); err != nil {
 			return false, ignoreConflict(err)
 		}
 	}
@@ -96,6 +93,35 @@ func (l *link) pass(ctx context.Context, u unit, s *side, c *change) (passed boo
 		return false, ignoreConflict(err)
 	}
 	return true, nil
+}
+
+// signChange stores the record of a change of a single key. x has the key's record, which describes an earlier
+// version. A put is recorded even if a user has overwritten it since, or a key that is rewritten faster than
+// that would never be replicated. A backlog skips such puts.
+func (l *link) signChange(ctx context.Context, u unit, s *side, x held, c *change) (state, error) {
+	x.value = c.value
+	if !c.deleted {
+		x.version = c.version
+	}
+	signed, err := s.sign(ctx, u, x, c)
+	if !errors.Is(err, skiff.ErrConflict) || c.deleted || c.compared || c.backlog {
+		return signed, err
+	}
+	switch again, err := s.readRecord(ctx, u); {
+	case err != nil:
+		return state{}, err
+	case again.described() == c.version: // another link has recorded it
+		return state{again.record, c.value}, nil
+	case again.stored != x.stored:
+		return state{}, skiff.ErrConflict
+	}
+	if x.described() <= noVersion { // the put may have had a record, which has expired after a later deletion
+		if deleted, err := l.deletedAfter(ctx, s, u, s.at()); deleted || err != nil {
+			return state{}, skiff.ErrConflict // the put is postponed, which is always safe
+		}
+	}
+	x.overwritten = true
+	return s.sign(ctx, u, x, c)
 }
 
 func ignoreConflict(err error) error {
@@ -130,8 +156,10 @@ func (l *link) reconcile(ctx context.Context, u unit, s *side, c *change) error 
 func (l *link) reconcileOnce(ctx context.Context, u unit, s *side, c, there *change) error {
 	seen, seenThere := s.seen(), s.other.seen()
 	x, err := s.load(ctx, u, c)
+	if errors.Is(err, errNotReceived) {
+		return cmp.Or(s.other.expect(ctx, u), err)
+	}
 	if err != nil {
-		c.waits = errors.Is(err, errNotReceived)
 		return err
 	}
 	if d := s.overwrittenDeletion(u, &x, c); d != nil {

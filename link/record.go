@@ -20,8 +20,9 @@ type held struct {
 	stored  uint64 // of the record, 0 if there is none
 	encoded []byte // the record
 
-	forgotten bool // the cluster once had it, and does not remember that it was deleted
-	canWait   bool // see change.canWait
+	forgotten   bool // the cluster once had it, and does not remember that it was deleted
+	overwritten bool // a user has changed the key since, so only the record is replaced
+	canWait     bool // see change.canWait
 }
 
 // unknown reports whether the cluster has never had anything there, as far as it remembers.
@@ -66,7 +67,6 @@ type change struct {
 	compared bool    // no watch has returned it, or as a part of a copy: when it was written is not known exactly
 	recent   bool    // it was written a moment ago
 	backlog  bool    // see backlog.CatchUp
-	waits    bool    // it was postponed for a later change of the same cluster
 }
 
 // canWait reports whether what links write for the change lets others go first: it is a part of a copy of everything, or
@@ -105,6 +105,9 @@ func (s *site) load(ctx context.Context, u unit, c *change) (held, error) {
 // sign stores the record of what somebody else than a link has written, and returns the state with it.
 func (s *site) sign(ctx context.Context, u unit, h held, c *change) (state, error) {
 	version, at, err := s.timeOf(ctx, &h, c)
+	if err == nil && u.group && c.compared && h.value != nil {
+		version, err = s.now(ctx) // the latest change may be a deletion, and the other cluster may have seen the versions of all keys left
+	}
 	if err != nil {
 		return state{}, err
 	}
@@ -212,6 +215,10 @@ func (s *site) tryStore(ctx context.Context, u unit, h held, next state) (uint64
 	if u.group {
 		return 0, storeGroup(ctx, db, u, h, next, own)
 	}
+	recordUnchanged := skiff.IfVersion(recordKey(u), h.stored)
+	if h.overwritten {
+		return s.own.WriteIf(ctx, own, recordUnchanged)
+	}
 	data, key := new(leveldb.Batch), []byte(u.name)
 	switch {
 	case next.Deleted && h.version != 0:
@@ -219,7 +226,7 @@ func (s *site) tryStore(ctx context.Context, u unit, h held, next state) (uint64
 	case !next.Deleted && !unchanged:
 		data.Put(key, next.value)
 	}
-	return db.WriteIf(ctx, data, skiff.IfVersion(key, h.version), s.own.Also(own, skiff.IfVersion(recordKey(u), h.stored)))
+	return db.WriteIf(ctx, data, skiff.IfVersion(key, h.version), s.own.Also(own, recordUnchanged))
 }
 
 // errChanged means that a group has changed since it was read.

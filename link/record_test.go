@@ -2,6 +2,7 @@ package link
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -66,27 +67,26 @@ func TestOwnWriteIsSkippedOnlyAlone(t *testing.T) {
 	}
 }
 
-// Knowledge stops before a postponed unit until that is reconciled, also if an earlier run may have postponed it.
-func TestDeliveredUpTo(t *testing.T) {
-	s := side{opened: 10, waiting: map[unit]uint64{}}
-	for _, batch := range []struct {
-		key           string
-		waits         bool
-		version, want uint64
-	}{
-		{"a", false, 5, 0}, // before the version at which this run began
-		{"b", true, 12, 0}, // the batch starts before it
-		{"b", false, 14, 14},
-		{"c", true, 16, 14},
-		{"c", true, 18, 14},
-		{"d", true, 20, 14},
-		{"c", false, 22, 18},
-		{"d", false, 24, 24},
-	} {
-		s.noteWaiting(map[unit]*change{{name: batch.key}: {waits: batch.waits}})
-		s.reached.Version = batch.version
-		if got := s.deliveredUpTo(batch.version); got != batch.want {
-			t.Errorf("at version %d, the other cluster has everything up to %d, want %d", batch.version, got, batch.want)
+// An overwritten put is recorded, unless the key was deleted later: the missing record may then be a tombstone that has expired.
+func TestOverwrittenPutIsRecorded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, a, b := t.Context(), skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()
+		clustertest.NoErr(t, Sync(ctx, a, b, Options{}))
+		l, err := open(ctx, a, b, Options{})
+		clustertest.NoErr(t, err)
+		for name, want := range map[string]error{"rewritten": nil, "deleted": skiff.ErrConflict} {
+			key := []byte(name)
+			version, err := a.PutIfAbsent(ctx, key, []byte("old"))
+			clustertest.NoErr(t, err)
+			if want != nil {
+				clustertest.NoErr(t, a.Delete(key, nil))
+			}
+			clustertest.NoErr(t, a.Put(key, []byte("new"), nil))
+			c := &change{version: version, time: time.Now(), value: []byte("old")}
+			if _, err := l.signChange(ctx, unit{name: name}, &l.a, held{}, c); !errors.Is(err, want) {
+				t.Errorf("%s: got %v, want %v", name, err, want)
+			}
 		}
-	}
+	})
 }

@@ -50,7 +50,7 @@ type record struct {
 	// The rest is about one cluster. Version is that of the value or deletion that the record describes, 0 if it is
 	// the record's own: a link writes both together. After any other write, the record describes a version that
 	// there is no more. Gone is the version of the latest deletion that a link has made. A placeholder
-	// describes nothing: it has noVersion and no Sum, see site.reserve.
+	// describes nothing: it has noVersion and no Sum, see site.reserve and site.expect.
 	Version uint64 `json:",omitempty"`
 	Gone    uint64 `json:",omitempty"`
 }

@@ -103,8 +103,8 @@ var featureBugs = []bug{
 		name: "a link says that a cluster has what it refuses",
 		edits: []edit{{
 			file: "link/knowledge.go",
-			old:  "!refused && upTo >= at {",
-			new:  "upTo >= at {",
+			old:  "	if !refused && c.Version >= at {",
+			new:  "	if c.Version >= at {",
 		}},
 		says: `and the last write was`,
 		test: "TestLinksUnderFaults",
