@@ -8,6 +8,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"golang.org/x/sync/semaphore"
 
@@ -79,6 +80,17 @@ func (s *site) expect(ctx context.Context, u unit) error {
 	}
 	_, err = s.put(ctx, recordKey(u), &record{Deleted: true, Version: noVersion}, skiff.IfVersion(recordKey(u), 0))
 	return s.refusal(ignoreConflict(err))
+}
+
+// dropPlaceholder removes the record that expect has stored for a unit that was deleted before it arrived.
+func (s *site) dropPlaceholder(ctx context.Context, u unit, h held) error {
+	if !h.Deleted || h.Version != noVersion {
+		return nil
+	}
+	b := new(leveldb.Batch)
+	b.Delete(recordKey(u))
+	_, err := s.own.WriteIf(ctx, b, skiff.IfVersion(recordKey(u), h.stored))
+	return s.refusal(err)
 }
 
 // willDeliver reports whether the link is certain to reconcile the unit again: the cluster's watch delivers a

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -114,6 +115,90 @@ func TestTombstonesExpireBesideAHotGroup(t *testing.T) {
 		runFor(t, 190*time.Second, a, b, withHotKey(t, a, o))
 		if left.Load() != 0 {
 			t.Errorf("%d tombstones are left", left.Load())
+		}
+	})
+}
+
+// A hot key does not block a comparison of all keys, whichever cluster has it.
+func TestComparisonWithAHotKey(t *testing.T) {
+	for _, hot := range []int{0, 1} {
+		t.Run(fmt.Sprint("cluster=", hot), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				both := []*skifftest.Cluster{skifftest.New(t, 1), skifftest.New(t, 1)}
+				both[hot].SetLinks(skifftest.Link{Delay: 10 * time.Millisecond})
+				dbs := []*skiff.DB{both[0].Client(), both[1].Client()}
+				put(t, dbs[hot], "hot", "0")
+				put(t, dbs[1-hot], "cold", "v")
+				syncing, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+				defer cancel()
+				var writer sync.WaitGroup
+				writer.Go(func() {
+					for i := 1; syncing.Err() == nil; i++ {
+						put(t, dbs[hot], "hot", fmt.Sprint(i))
+					}
+				})
+				err := link.Sync(syncing, dbs[0], dbs[1], link.Options{Accept: true, Resolve: noConflicts(t)})
+				cancel()
+				writer.Wait()
+				clustertest.NoErr(t, err)
+				if x, y := contentOf(t, dbs[0]), contentOf(t, dbs[1]); len(x) != 2 || len(y) != 2 {
+					t.Errorf("the clusters have %q and %q", x, y)
+				}
+			})
+		})
+	}
+}
+
+// A comparison resolves the conflict of a hot key once, when the key can be replaced.
+func TestComparisonWithAHotConflict(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		source := skifftest.New(t, 1)
+		source.SetLinks(skifftest.Link{Delay: 10 * time.Millisecond})
+		a, b := source.Client(), skifftest.New(t, 1).Client()
+		put(t, b, "hot", "earlier")
+		put(t, a, "hot", "0")
+		var writer sync.WaitGroup
+		writer.Go(func() {
+			for i := range 201 {
+				put(t, a, "hot", fmt.Sprint(i))
+			}
+		})
+		var conflicts atomic.Int64
+		err := link.Sync(t.Context(), a, b, link.Options{Accept: true, Resolve: func(ctx context.Context, c link.Conflict) (link.Version, error) {
+			conflicts.Add(1)
+			return link.Latest(ctx, c)
+		}})
+		writer.Wait()
+		clustertest.NoErr(t, err)
+		same(t, []*skiff.DB{a, b}, map[string]string{"hot": "200"})
+		if conflicts.Load() != 1 {
+			t.Errorf("the resolver was called %d times", conflicts.Load())
+		}
+	})
+}
+
+// A group that is deleted while it is postponed leaves no record.
+func TestShortLivedGroupLeavesNoRecord(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		a, b := dbs[0], dbs[1]
+		clustertest.NoErr(t, link.Sync(ctx, a, b, link.Options{}))
+		put(t, a, "k", "1")
+		var calls atomic.Int64
+		runFor(t, 10*time.Second, a, b, link.Options{Group: func(key []byte) []byte {
+			switch calls.Add(1) {
+			case 1:
+				put(t, a, "k", "2")
+			case 2:
+				clustertest.NoErr(t, a.Delete(key, nil))
+			}
+			return key
+		}})
+		for key := range contentOf(t, b.Extension("link")) {
+			if strings.HasPrefix(key, "record/") {
+				t.Errorf("b has %q", key)
+			}
 		}
 	})
 }

@@ -182,6 +182,9 @@ func (l *link) reconcileOnce(ctx context.Context, u unit, s *side, c, there *cha
 	y.canWait = x.canWait
 	x.assumeDeleted(s.id, seen, &y)
 	y.assumeDeleted(s.other.id, seenThere, &x)
+	if r := relate(&x.record, &y.record); r != same && (x.overwritten && r != first || y.overwritten && r != second) {
+		return skiff.ErrConflict
+	}
 	next, lost, err := l.decide(ctx, u, x.state, y.state)
 	if err != nil {
 		return err
@@ -242,7 +245,7 @@ func (l *link) decide(ctx context.Context, u unit, x, y state) (next state, lost
 func (s *side) replace(ctx context.Context, u unit, h held, next state) error {
 	switch {
 	case len(next.Writes) == 0: // neither cluster has anything
-		return nil
+		return s.dropPlaceholder(ctx, u, h)
 	case relate(&h.record, &next.record) == same && !h.forgotten && (h.stored != 0 || h.value != nil):
 		return nil
 	}

@@ -21,7 +21,7 @@ type held struct {
 	encoded []byte // the record
 
 	forgotten   bool // the cluster once had it, and does not remember that it was deleted
-	overwritten bool // a user has changed the key since, so only the record is replaced
+	overwritten bool // a user has changed the key since, so it can be recorded and copied, but not replaced
 	canWait     bool // see change.canWait
 }
 
@@ -88,7 +88,7 @@ func recordKey(u unit) []byte { return slices.Concat([]byte(recordPrefix), u.id(
 
 // load returns what the cluster has. If somebody else than a link has written it, load stores its record first:
 // from then on the write's time is fixed. It is that of c, which may be nil. If c is not the latest change, the
-// error is errNotReceived.
+// error is errNotReceived. A comparison does not wait for a hot key: it can get an overwritten value.
 func (s *site) load(ctx context.Context, u unit, c *change) (held, error) {
 	for {
 		h, err := s.read(ctx, u)
@@ -96,7 +96,14 @@ func (s *site) load(ctx context.Context, u unit, c *change) (held, error) {
 		if err != nil || h.unknown() || h.recorded(c) {
 			return h, err
 		}
-		if _, err := s.sign(ctx, u, h, c); err != nil && !errors.Is(err, skiff.ErrConflict) {
+		_, err = s.sign(ctx, u, h, c)
+		if errors.Is(err, skiff.ErrConflict) && c.compared && !u.group && h.version > max(h.described(), h.Gone, h.Writes[s.id]) {
+			h.overwritten = true // the value is newer than the record, so it is a user's
+			if h.state, err = s.sign(ctx, u, h, c); err == nil {
+				return h, nil
+			}
+		}
+		if err != nil && !errors.Is(err, skiff.ErrConflict) {
 			return h, err
 		} // read it again
 	}
