@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -44,6 +45,28 @@ func TestOutput(t *testing.T) {
 	}
 	if text, err := os.ReadFile(log.Name()); err != nil || string(text) != "log\n" {
 		t.Errorf("logged %q, %v", text, err)
+	}
+}
+
+// A process outlives the thread on which Start was called.
+func TestStartOnAThreadThatEnds(t *testing.T) {
+	for range 20 { // the main thread never ends, so one attempt is not enough
+		started := make(chan *Process)
+		go func() {
+			runtime.LockOSThread() // the thread ends with this goroutine
+			p, err := Start([]string{"sleep", "0.02"}, func([]byte) {}, os.Stderr)
+			if err != nil {
+				t.Error(err)
+			}
+			started <- p
+		}()
+		p := <-started
+		if p == nil {
+			return
+		}
+		if <-p.Done(); p.Err() != nil {
+			t.Fatalf("ended with %v", p.Err())
+		}
 	}
 }
 
