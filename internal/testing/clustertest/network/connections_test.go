@@ -240,7 +240,7 @@ func TestUnreachablePeerDoesNotSlowOthers(t *testing.T) {
 		if early, late := slices.Max(goroutines[:60]), slices.Min(goroutines[60:]); late > early+3 {
 			t.Errorf("%d goroutines at most in the first minute, and %d at least in the second", early, late)
 		}
-		if n := seen.AtOnce(dead); n > 4 { // heartbeats, entries, read indexes, and requests
+		if n := seen.AtOnce(dead); n > 6 { // the leader's heartbeats, entries, read indexes and probes, and the requests of both nodes
 			t.Errorf("%d dials at a time", n)
 		}
 		if n := len(seen.Dials(dead)) - before; n > 120 {
