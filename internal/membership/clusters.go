@@ -79,25 +79,28 @@ func secondClusterQuestions(c Config, members []string) (questions []question) {
 func isOnly(address string, members []string) bool { return slices.Equal(members, []string{address}) }
 
 // RefuseSecondCluster returns an error if this node has data of one cluster, and another cluster
-// has its address. Raft need not have started.
+// has its address. Raft must not have started.
 func (m *Joining) RefuseSecondCluster(ctx context.Context) error {
 	if len(without(slices.Concat(m.config.Peers, m.config.Join), m.config.Address)) == 0 {
 		return nil // there is nobody to ask
 	}
-	return m.refuseSecondCluster(ctx, func(members []string) []question { return secondClusterQuestions(m.config, members) })
-}
-
-func (m *Joining) refuseSecondCluster(ctx context.Context, questions func(members []string) []question) error {
-	if !m.Admitted() || m.movedFrom() != "" {
+	if !m.holdsCluster() {
 		return nil
 	}
-	c, err := m.latestConfiguration() // which reads the log
+	c, err := m.latestConfiguration()
 	if err != nil {
 		return err
 	}
+	return m.refuseSecondCluster(ctx, secondClusterQuestions(m.config, addresses(c.Servers)))
+}
+
+// holdsCluster reports whether the node is an admitted member of a cluster at its current address.
+func (m *Joining) holdsCluster() bool { return m.Admitted() && m.movedFrom() == "" }
+
+func (m *Joining) refuseSecondCluster(ctx context.Context, questions []question) error {
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
-	for _, q := range questions(addresses(c.Servers)) {
+	for _, q := range questions {
 		if others := m.inOtherCluster(ctx, q); len(others) > 0 {
 			return fmt.Errorf("%w: this node has data, of cluster %s, %s", errs.ErrPeersDisagree, m.config.Cluster.Known(), q.found(strings.Join(others, ", ")))
 		}

@@ -87,9 +87,11 @@ func (m *Joining) isClaimedBy(ctx context.Context, peer string) bool {
 
 func (m *Joining) otherClusters(ctx context.Context) error {
 	peers := without(slices.Concat(m.config.Peers, m.discover(ctx)), m.config.Address)
-	return m.refuseSecondCluster(ctx, func(members []string) []question {
-		return append(secondClusterQuestions(m.config, members), m.onlyMemberQuestion(peers))
-	})
+	if !m.holdsCluster() {
+		return nil
+	}
+	questions := secondClusterQuestions(m.config, addresses(m.config.Raft.Servers()))
+	return m.refuseSecondCluster(ctx, append(questions, m.onlyMemberQuestion(peers)))
 }
 
 // onlyMemberQuestion is what the only member of a cluster asks its peers before it serves.

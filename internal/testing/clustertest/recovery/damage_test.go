@@ -1,6 +1,7 @@
 package recovery_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -305,6 +306,25 @@ func TestStartWithFlippedBytes(t *testing.T) {
 				})
 			}
 		})
+	}
+}
+
+// The only member of a cluster serves although an entry before its snapshot is damaged: it does not need that entry.
+func TestOnlyMemberWithDamagedOldEntry(t *testing.T) {
+	t.Parallel()
+	s := newSpecimen(t, skiff.LogStoreBolt, true).copyOf(t)
+	file := s.files()["log.db"][0]
+	content, err := os.ReadFile(file)
+	clustertest.NoErr(t, err)
+	damaged := bytes.ReplaceAll(content, []byte("value 0 of 33 "), []byte("VALUE 0 of 33 "))
+	clustertest.NoErr(t, os.WriteFile(file, damaged, 0o600))
+	if len(s.check().Problems) == 0 {
+		t.Fatal("no entry is damaged")
+	}
+	s.c.Start(0)
+	s.c.WaitReady()
+	if got, err := contentOf(s.c.Node(0).DB().NewIterator(nil, nil)); err != nil || !maps.Equal(got, s.content) {
+		t.Errorf("%d keys, %v, want %d", len(got), err, len(s.content))
 	}
 }
 
