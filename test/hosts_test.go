@@ -75,7 +75,7 @@ func (h *hosts) tls() *skiff.TLS {
 func (h *hosts) name(name string, ips ...string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.names[name] = ips
+	h.names[name] = slices.Clone(ips) // the DNS server reads it concurrently
 }
 
 func (h *hosts) lookup(name string) []string {
