@@ -16,7 +16,7 @@ import (
 )
 
 // Version is the version of this library.
-const Version = "0.8.0"
+const Version = "0.9.0"
 
 // Stats has the figures of one node at one moment. Indices are those of the raft log. Durations are
 // in nanoseconds in JSON.

@@ -16,7 +16,7 @@ spec:
           restartPolicy: Never
           initContainers:
             - name: backup
-              image: registry.example/skiff:0.8.0 # as in kubernetes.yaml
+              image: registry.example/skiff:0.9.0 # as in kubernetes.yaml
               command: [skiff]
               args:
                 - backup

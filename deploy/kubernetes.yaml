@@ -71,7 +71,7 @@ spec:
         fsGroup: 65532 # lets this user open volumes that pods running as root have written
       containers:
         - name: skiff
-          image: registry.example/skiff:0.8.0
+          image: registry.example/skiff:0.9.0
           command: [skiff]
           args:
             - serve
