@@ -80,7 +80,7 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 func (d *dialer) open(ctx context.Context, to string, kind wire.Kind) (net.Conn, Self, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
-	c, err := d.connectSecurely(ctx, to)
+	c, err := d.connectSecurely(ctx, to, kind)
 	if err != nil {
 		return nil, Self{}, err
 	}

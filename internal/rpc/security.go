@@ -79,7 +79,7 @@ func hostOf(c net.Conn) string {
 
 // connectSecurely connects to a node, with TLS if this side has it. The error is ErrUnreachable or
 // ErrPeerRefused.
-func (d *dialer) connectSecurely(ctx context.Context, to string) (net.Conn, error) {
+func (d *dialer) connectSecurely(ctx context.Context, to string, kind wire.Kind) (net.Conn, error) {
 	c, err := d.connect(ctx, to)
 	if err != nil || d.security == nil {
 		return c, d.unreachable(to, err)
@@ -88,7 +88,7 @@ func (d *dialer) connectSecurely(ctx context.Context, to string) (net.Conn, erro
 	switch {
 	case err == nil:
 		return s, nil
-	case errors.Is(err, secure.ErrPlain) && d.security.AllowsPlain() && (d.endpoint == nil || !d.endpoint.config.Services.Guarded()):
+	case errors.Is(err, secure.ErrPlain) && d.mayFallBack(kind):
 		c, err = d.connect(ctx, to)
 		return c, d.unreachable(to, err)
 	case ctx.Err() != nil:
@@ -97,6 +97,16 @@ func (d *dialer) connectSecurely(ctx context.Context, to string) (net.Conn, erro
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)
 	}
 	return nil, d.unreachable(to, err)
+}
+
+// mayFallBack reports whether a connection may be repeated in plaintext if the peer has no TLS.
+// With access control, members need a certificate. A repair always needs one: a damaged state
+// cannot tell whether access control is on, and the peer's data replaces it.
+func (d *dialer) mayFallBack(kind wire.Kind) bool {
+	if !d.security.AllowsPlain() || kind == wire.KindRepair {
+		return false
+	}
+	return d.endpoint == nil || !d.endpoint.config.Services.Guarded()
 }
 
 func (d *dialer) unreachable(to string, err error) error {

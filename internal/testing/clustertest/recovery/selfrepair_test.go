@@ -414,3 +414,32 @@ func TestReplacedNodeSaysWhatToDo(t *testing.T) {
 		clustertest.WantValue(t, c.Start(2).DB(), "k", value)
 	})
 }
+
+// A process without a certificate answers at a member's address. With AllowPlain, a repair must
+// not install its state.
+func TestRepairNeverFallsBackToPlaintext(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		const damaged, plain, trusted = 0, 1, 2
+		c, ca := newRotting(t, 3, nil), clustertest.NewAuthority(t)
+		c.ChangeNode = func(i int, o *skiff.Options) {
+			if i != plain {
+				o.TLS = ca.MemberTLS(c.Addrs[i])
+				o.TLS.AllowPlain = true
+			}
+		}
+		c.rotFound(t, damaged)
+		c.Stop(trusted)
+		if e := c.restart(damaged); e != nil {
+			t.Fatalf("repaired from %s, which has no certificate", e.Source)
+		}
+		events := c.Node(damaged).Subscribe(1, skiff.KindRepairable)
+		c.Start(trusted)
+		if e := clustertest.NextOf[skiff.Repairable](t, events); e.Source != c.Addrs[trusted] {
+			t.Errorf("would repair from %s", e.Source)
+		}
+		if e := c.restart(damaged); e == nil || e.Source != c.Addrs[trusted] {
+			t.Errorf("repaired: %+v", e)
+		}
+	})
+}
