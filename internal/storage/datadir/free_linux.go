@@ -7,5 +7,21 @@ import "syscall"
 func FreeSpace(dir string) (bytes int64, known bool) {
 	var fs syscall.Statfs_t
 	err := syscall.Statfs(dir, &fs)
-	return int64(fs.Bavail) * fs.Bsize, err == nil && fs.Blocks > 0 //nolint:gosec // a size
+	return bytesOf(fs.Bavail, &fs), err == nil && fs.Blocks > 0
+}
+
+// Capacity returns the used plus the free bytes on the disk of a directory, 0 if that is unknown.
+// Blocks that are reserved for root do not count, so the used share is the one that df prints.
+func Capacity(dir string) int64 {
+	var fs syscall.Statfs_t
+	if syscall.Statfs(dir, &fs) != nil {
+		return 0
+	}
+	return bytesOf(fs.Blocks-fs.Bfree+fs.Bavail, &fs)
+}
+
+// bytesOf converts a block count of statfs(2). Its unit is Frsize; Bsize is only the preferred I/O
+// size, which is much larger on virtiofs and some FUSE file systems.
+func bytesOf(blocks uint64, fs *syscall.Statfs_t) int64 {
+	return int64(blocks) * int64(fs.Frsize) //nolint:unconvert // Frsize has 32 bits on some architectures
 }

@@ -4,3 +4,6 @@ package datadir
 
 // FreeSpace returns the free bytes on the disk of a directory, where that is known.
 func FreeSpace(string) (bytes int64, known bool) { return 0, false }
+
+// Capacity returns the size of the disk of a directory, which is unknown on this system.
+func Capacity(string) int64 { return 0 }
