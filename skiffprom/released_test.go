@@ -28,8 +28,54 @@ func TestMetricsOfReleasedVersions(t *testing.T) {
 		t.Fatal(err)
 	}
 	golden.Released(t, "testdata/released.txt", offered(t,
-		New(node), transfer{New(node).(*collector)}, NewLinks(node.DB()),
+		New(node), NewMemberInfo(node), transfer{New(node).(*collector)}, NewLinks(node.DB()),
 		NewMirror(func() mirror.Status { return mirror.Status{Current: time.Now()} })))
+}
+
+// A program can add any label to a collector that the collector does not use itself. So a new label
+// name would make that program's registration fail, unless it has the prefix skiff_.
+func TestLabelNamesArePinned(t *testing.T) {
+	t.Parallel()
+	node := startNode(t)
+	for name, test := range map[string]struct {
+		collector prometheus.Collector
+		labels    string
+	}{
+		"New":           {New(node), "consistency direction go_version holder node outcome peer state version voter"},
+		"NewMemberInfo": {NewMemberInfo(node), "member node voter"},
+		"NewLinks":      {NewLinks(node.DB()), "direction partner"},
+		"NewMirrors":    {NewMirrors(node.DB()), "into"},
+		"NewMirror":     {NewMirror(func() mirror.Status { return mirror.Status{} }), "into"},
+	} {
+		if got := strings.Join(labelNames(test.collector), " "); got != test.labels {
+			t.Errorf("%s has the labels %q, want %q; begin new ones with skiff_", name, got, test.labels)
+		}
+	}
+	registry := prometheus.NewPedanticRegistry()
+	prometheus.WrapRegistererWith(prometheus.Labels{"member": "a"}, registry).MustRegister(New(node))
+	if _, err := registry.Gather(); err != nil {
+		t.Error(err)
+	}
+}
+
+// labelLists finds the constant and the variable labels in the text of a description.
+var labelLists = regexp.MustCompile(`constLabels: {(.*)}, variableLabels: {(.*)}}$`)
+
+// labelNames returns the sorted names of a collector's labels, except those with the prefix skiff_.
+func labelNames(c prometheus.Collector) (names []string) {
+	descriptions := make(chan *prometheus.Desc, 100)
+	c.Describe(descriptions)
+	close(descriptions)
+	for d := range descriptions {
+		lists := labelLists.FindStringSubmatch(d.String())
+		for pair := range strings.SplitSeq(lists[1]+","+lists[2], ",") {
+			if name, _, _ := strings.Cut(pair, "="); name != "" && !strings.HasPrefix(name, "skiff_") {
+				names = append(names, name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // transfer is a collector for a node that sends and receives snapshots.

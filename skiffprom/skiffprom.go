@@ -8,6 +8,7 @@
 // are taken from [skiff.Node.Stats], which documents them in detail.
 //
 // All metrics have the label node, the node's address, so that one registry can have several nodes.
+// Labels that later versions add begin with skiff_, so they cannot collide with labels of your own.
 //
 //	skiff_build_info{version,go_version}       1
 //	skiff_state{state}                         1 for the current state, else 0 (see skiff.States)
@@ -16,7 +17,7 @@
 //	skiff_term                                 raft's current term
 //	skiff_feature_level                        the cluster's feature level
 //	skiff_members{voter}                       members of the cluster, voter="true" or "false"
-//	skiff_member_info{member,voter}            1 for each member that this node knows, by its address
+//	skiff_peer_info{peer,voter}                1 for each member that this node knows, by its address
 //	skiff_reached_voters                       voters that have just answered the leader, with itself; only on the leader
 //	skiff_placement_changes_total              changes that this node has made by the placement policy
 //	skiff_placement_degraded                   1 if the placement policy is not fulfilled, else 0; only on a leader with a policy
@@ -102,7 +103,7 @@ type descriptions struct {
 	writes, reads, writeTime, readTime                *prometheus.Desc
 	logDropped                                        *prometheus.Desc
 	writeHistogram, readHistogram, syncHistogram      *prometheus.Desc
-	reached, member, certificateExpiry                *prometheus.Desc
+	reached, peer, certificateExpiry                  *prometheus.Desc
 	watches, views, oldestView                        *prometheus.Desc
 	connections, transferred, transferSize            *prometheus.Desc
 	clients, clientsRefused, clientsDenied            *prometheus.Desc
@@ -125,7 +126,7 @@ func newDescriptions(node string) *descriptions {
 	d.term = describe("term", "Raft's current term.")
 	d.level = describe("feature_level", "The cluster's feature level.")
 	d.members = describe("members", "Members of the cluster.", "voter")
-	d.member = describe("member_info", "A member that this node knows; the value is 1.", "member", "voter")
+	d.peer = describe("peer_info", "A member that this node knows; the value is 1.", "peer", "voter")
 	d.reached = describe("reached_voters", "Voters that have just answered this leader, with itself.")
 	d.placed = describe("placement_changes_total", "Changes that this node has made by the placement policy.")
 	d.degraded = describe("placement_degraded", "1 if the placement policy is not fulfilled, otherwise 0.")
@@ -173,10 +174,14 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	c.collectLife(ch, s)
 	c.collectCounts(ch, s)
 	c.collectHistograms(ch)
-	if s.State != skiff.StateStopped && s.State != skiff.StateFailed && s.State != skiff.StateRemoved {
+	if running(s) {
 		c.collectData(ch, s)
 		c.collectResources(ch, s)
 	}
+}
+
+func running(s skiff.Stats) bool {
+	return s.State != skiff.StateStopped && s.State != skiff.StateFailed && s.State != skiff.StateRemoved
 }
 
 func gauge(ch chan<- prometheus.Metric, d *prometheus.Desc, value float64, labels ...string) {
@@ -261,7 +266,7 @@ func (c *collector) collectData(ch chan<- prometheus.Metric, s skiff.Stats) {
 	members := map[bool]int{}
 	for _, m := range s.Peers {
 		members[m.Voter]++
-		gauge(ch, c.member, 1, m.Address, strconv.FormatBool(m.Voter))
+		gauge(ch, c.peer, 1, m.Address, strconv.FormatBool(m.Voter))
 	}
 	for _, voter := range []bool{true, false} {
 		gauge(ch, c.members, float64(members[voter]), strconv.FormatBool(voter))

@@ -64,8 +64,12 @@ var troubles = map[string]trouble{
 		nodes: 3, lasts: 7 * time.Minute, prepare: kill(2),
 		alerts: []string{"SkiffNodeDown warning " + third, "SkiffVoterAway warning " + first},
 	},
-	"a read replica is down": {
-		nodes: 3, readReplica: true, lasts: 7 * time.Minute, prepare: kill(3),
+	"a read replica of embedded nodes is down": {
+		nodes: 3, readReplica: true, lasts: 7 * time.Minute, prepare: kill(3), without: "skiff_member_info",
+		alerts: []string{"SkiffNodeDown warning " + fourth},
+	},
+	"a read replica of version 0.8.0 is down": {
+		nodes: 3, readReplica: true, lasts: 7 * time.Minute, prepare: kill(3), without: "skiff_peer_info",
 		alerts: []string{"SkiffNodeDown warning " + fourth},
 	},
 	"a member is removed": {

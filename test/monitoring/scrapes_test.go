@@ -55,7 +55,7 @@ func gather(t *testing.T, nodes ...*skiff.Node) model.Vector {
 	t.Helper()
 	registry := prometheus.NewRegistry()
 	for _, n := range nodes {
-		registry.MustRegister(skiffprom.New(n))
+		registry.MustRegister(skiffprom.New(n), skiffprom.NewMemberInfo(n))
 	}
 	families, err := registry.Gather()
 	if err != nil {

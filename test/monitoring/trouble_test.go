@@ -41,6 +41,8 @@ type trouble struct {
 	gauges           gauges
 	writes, failures float64 // per five minutes
 
+	without model.LabelValue // the name of a metric that the nodes do not export
+
 	alerts []string // as scrapes.fired returns them
 }
 
@@ -104,6 +106,7 @@ func (tr trouble) start(t *testing.T) *clustertest.Cluster {
 // metrics returns those of the nodes that were not killed.
 func (tr trouble) metrics(t *testing.T, c *clustertest.Cluster, elapsed time.Duration) model.Vector {
 	samples := gather(t, slices.DeleteFunc(slices.Clone(c.Nodes), func(n *skiff.Node) bool { return n == nil })...)
+	samples = slices.DeleteFunc(samples, func(s *model.Sample) bool { return s.Metric[model.MetricNameLabel] == tr.without })
 	periods := elapsed.Minutes() / 5
 	for _, one := range samples {
 		name := one.Metric[model.MetricNameLabel]

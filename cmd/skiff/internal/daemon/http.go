@@ -164,8 +164,11 @@ func (o *HTTPOptions) Mux(metrics http.Handler) (mux, private *http.ServeMux) {
 	return mux, private
 }
 
+// CollectorsOf returns the collectors of all metrics that the command exports for a node.
 func CollectorsOf(node *skiff.Node) []prometheus.Collector {
-	return []prometheus.Collector{skiffprom.New(node), skiffprom.NewLinks(node.DB()), skiffprom.NewMirrors(node.DB())}
+	return []prometheus.Collector{
+		skiffprom.New(node), skiffprom.NewMemberInfo(node), skiffprom.NewLinks(node.DB()), skiffprom.NewMirrors(node.DB()),
+	}
 }
 
 // MetricsHandler serves the metrics of collectors, and those of the process.
