@@ -185,7 +185,7 @@ func (c config) validate() error {
 	case c.baseline != "" && (len(c.parts) != 1 || c.parts[0].name != "throughput"):
 		return errors.New("-baseline works only with -parts throughput")
 	case len(c.cases()) == 0:
-		return errors.New("-workloads and -callers select no case; docs/performance.md has their names")
+		return errors.New("-workloads and -callers select no case; docs/performance-results.md has their names")
 	}
 	return nil
 }

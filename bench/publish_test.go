@@ -35,9 +35,8 @@ func misquotations(path, page string, r results) (problems []string) {
 	switch filepath.Base(path) {
 	case "README.md":
 		prose = strings.Join(regexp.MustCompile(`(?m)^.*per second.*$`).FindAllString(prose, -1), "\n")
-	case "performance.md":
-		_, prose, _ = strings.Cut(prose, "\n## Results\n")
-		prose, _, _ = strings.Cut(prose, "\n## ")
+	case "performance-results.md":
+		prose, _, _ = strings.Cut(prose, "\n## Other measurements\n")
 	default:
 		prose = ""
 	}

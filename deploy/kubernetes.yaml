@@ -1,4 +1,4 @@
-# A cluster of three members, which you can scale. See "Run on Kubernetes" in docs/operations.md.
+# A cluster of three members, which you can scale. See "Run on Kubernetes" in docs/deployment.md.
 #
 # Before you apply it:
 # - Build the image with the Dockerfile, push it, and replace registry.example by your registry.

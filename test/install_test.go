@@ -119,7 +119,7 @@ func TestSystemdUserReadsItsKey(t *testing.T) {
 	const user, other = 65532, 65531
 	local := strings.NewReplacer("/etc/skiff", work+"/etc", "-o skiff", "-o "+strconv.Itoa(user))
 	script := `umask 077; "$0" cert ca; "$0" cert node db-1.example; touch env` + "\n"
-	for line := range strings.Lines(block(t, "docs/operations.md", "useradd")) {
+	for line := range strings.Lines(block(t, "docs/deployment.md", "useradd")) {
 		if strings.Contains(line, "/etc/skiff") {
 			script += local.Replace(line)
 		}
@@ -128,7 +128,7 @@ func TestSystemdUserReadsItsKey(t *testing.T) {
 	install.Dir = t.TempDir()
 	want(t, install, "")
 
-	env := local.Replace(block(t, "docs/operations.md", "SKIFF_ADDRESS="))
+	env := local.Replace(block(t, "docs/deployment.md", "SKIFF_ADDRESS="))
 	readAs := func(uid uint32, files string) error {
 		cat := exec.Command("sh", "-uc", env+"cat "+files)
 		cat.Dir, cat.SysProcAttr = work, &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}}

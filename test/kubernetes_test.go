@@ -103,7 +103,7 @@ func TestKubernetesScheduling(t *testing.T) {
 // A bare name would pull Docker Hub's library/skiff, and a missing tag whatever is the latest.
 func TestImageNames(t *testing.T) {
 	image := regexp.MustCompile(`(?m)^ +image: (\S+)|(registry\.example/\S+)`)
-	for _, name := range []string{"deploy/kubernetes.yaml", "deploy/kubernetes-backup.yaml", "docs/operations.md"} {
+	for _, name := range []string{"deploy/kubernetes.yaml", "deploy/kubernetes-backup.yaml", "docs/deployment.md"} {
 		found := image.FindAllStringSubmatch(source(t, name), -1)
 		if len(found) == 0 {
 			t.Errorf("%s names no image", name)

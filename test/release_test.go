@@ -100,7 +100,7 @@ func TestReleaseArchive(t *testing.T) {
 	shell(t, dir, `scripts/release "$1" "linux/$2"; tar -xzf dist/*.tar.gz -C dist`, skiff.Version, runtime.GOARCH)
 	unpacked := filepath.Join(dir, "dist", "skiff-"+skiff.Version+"-linux-"+runtime.GOARCH)
 	for _, name := range []string{
-		"README.md", "docs/operations.md", "deploy/skiff.service", "licenses/LICENSE",
+		"README.md", "docs/deployment.md", "deploy/skiff.service", "licenses/LICENSE",
 		"licenses/github.com/hashicorp/raft/LICENSE",
 		"licenses/github.com/prometheus/client_golang/internal/github.com/golang/gddo/LICENSE",
 	} {
