@@ -1,6 +1,10 @@
 package consensus
 
-import "github.com/hashicorp/raft"
+import (
+	"time"
+
+	"github.com/hashicorp/raft"
+)
 
 // maxAppendBytes limits the entries of one AppendEntries. A larger entry is sent alone. raft itself
 // limits only their number, and after a lost connection resumes at the first entry of the
@@ -27,7 +31,7 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 		}
 	}
 	request := t.Acks.begin(args.Term)
-	err := t.NetworkTransport.AppendEntries(id, to, args, resp)
+	err := t.sendEntries(id, to, args, resp)
 	if err == nil && !resp.Success && !heartbeat {
 		t.skipAhead(id, to, args, resp)
 	}
@@ -46,6 +50,20 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 		return t.log.AwaitStored(t.ctx.Done(), args.Entries[n-1].Index)
 	}
 	return nil
+}
+
+// sendEntries repeats entries that time out while the follower answers heartbeats: its disk may be
+// slow, and it accepts a duplicate without another write. raft would add new entries to each retry,
+// so that every one of them needed a write, and timed out too.
+func (t *Transport) sendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	for {
+		sent := time.Now()
+		err := t.NetworkTransport.AppendEntries(id, to, args, resp)
+		if len(args.Entries) == 0 || !t.timedOut(sent, err) ||
+			t.Away(id) || !t.member.MayWait(id, args.Term) || t.member.MayLead(args.Term) != nil {
+			return err
+		}
+	}
 }
 
 // skipAhead is called after a follower has rejected a request. One that has repaired its state from

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
 // ErrDeposed means that a node is not the leader of a term, or no longer.
@@ -14,23 +17,51 @@ var ErrDeposed = errors.New("this node no longer leads")
 // RequestVote implements raft.Transport.
 func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	args = t.ownCandidacy(args)
-	if err := errors.Join(t.member.Permit(args), t.member.MayCampaign(), t.mayStand(args)); err != nil {
-		return err
-	}
-	err := t.NetworkTransport.RequestVote(id, to, args, resp)
+	election := t.elections.voting(args.Term)
+	err := t.requestVote(id, to, args, resp)
+	t.elections.voteEnded(election, err == nil)
 	if err == nil {
 		t.Match.voted(id, resp.Term)
 	}
 	return errors.Join(err, t.member.MayCampaign()) // a late vote does not count
 }
 
+// requestVote repeats a request that times out, until the term has a leader or has ended. The voter
+// may still be writing its vote, and answers a duplicate in the same way (raft.go, requestVote).
+func (t *Transport) requestVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	for begun := time.Now(); ; {
+		if err := errors.Join(t.member.Permit(args), t.member.MayCampaign(), t.mayStand(args)); err != nil {
+			return err
+		}
+		sent := time.Now()
+		err := t.NetworkTransport.RequestVote(id, to, args, resp)
+		if !t.timedOut(sent, err) || t.member.Term() != args.Term || t.member.Leader() != "" || time.Since(begun) > maxElectionTimeout {
+			return err
+		}
+	}
+}
+
+// timedOut reports whether a request has timed out on an open connection. raft's decoder hides the
+// type of the error.
+func (t *Transport) timedOut(sent time.Time, err error) bool {
+	return err != nil && !errors.Is(err, errs.ErrUnreachable) && time.Since(sent) >= t.config.Timeout
+}
+
+// wakeDelay lets raft's main goroutine restart its timer before it receives the pre-vote. If both
+// were pending, its select would choose at random.
+const wakeDelay = 10 * time.Millisecond
+
 // RequestPreVote implements raft.WithPreVote.
 func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	if err := errors.Join(t.member.Permit(args), t.member.MayCampaign()); err != nil {
+	election := t.elections.preVoting(args)
+	if err := errors.Join(t.member.Permit(args), t.member.MayCampaign(), t.elections.mayPreVote()); err != nil {
 		return err
 	}
-	err := t.NetworkTransport.RequestPreVote(id, to, args, resp)
-	return errors.Join(err, t.member.MayCampaign())
+	err := errors.Join(t.NetworkTransport.RequestPreVote(id, to, args, resp), t.member.MayCampaign())
+	if err == nil && resp.Granted && t.elections.preVoteGranted(election) {
+		time.Sleep(wakeDelay)
+	}
+	return err
 }
 
 // ownCandidacy returns a vote request without the LeadershipTransfer flag if the leader that asked
@@ -74,13 +105,34 @@ func (t *Transport) Campaign(ctx context.Context, term uint64) error {
 }
 
 // CampaignNow makes raft stand for election at once, instead of after HeartbeatTimeout, unless it
-// has received a request of a leader. It has an effect only once, and none on a leader.
-//
-// raft checks whether it has a leader when its HeartbeatTimeout becomes shorter (raft.go,
-// runFollower). So that of raftConfig is longer by a nanosecond.
+// has received a request of a leader. It has no effect on a leader.
 func (r *Raft) CampaignNow() error {
+	r.reloading.Lock()
+	defer r.reloading.Unlock()
 	started := r.raft.Load()
+	return reloadAndWake(started, started.ReloadableConfig())
+}
+
+// setElectionTimeout changes raft's election timeout, and restarts the timer of a candidate.
+func (r *Raft) setElectionTimeout(timeout time.Duration) {
+	r.reloading.Lock()
+	defer r.reloading.Unlock()
+	started := r.raft.Load()
+	if started == nil || started.ReloadableConfig().ElectionTimeout == timeout {
+		return
+	}
 	c := started.ReloadableConfig()
-	c.HeartbeatTimeout = r.config.HeartbeatTimeout
-	return started.ReloadConfig(c)
+	c.ElectionTimeout = timeout
+	if err := reloadAndWake(started, c); err != nil {
+		r.config.Node.Warn(err, "the election timeout was not changed")
+	}
+}
+
+// reloadAndWake applies a configuration, and makes a follower or candidate check its timers. raft
+// does that only when HeartbeatTimeout decreases (api.go, ReloadConfig), so it is first increased.
+func reloadAndWake(started *raft.Raft, c raft.ReloadableConfig) error {
+	longer := c
+	longer.HeartbeatTimeout++
+	longer.ElectionTimeout = max(c.ElectionTimeout, longer.HeartbeatTimeout)
+	return errors.Join(started.ReloadConfig(longer), started.ReloadConfig(c))
 }

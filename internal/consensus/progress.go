@@ -72,7 +72,7 @@ func (r *Raft) watchProgress() {
 			continue
 		}
 		why := fmt.Errorf("heartbeats are answered, but for %v no log entries have reached %s: check the MTU of this node's network, and the disks there",
-			noProgressTimeout, strings.Join(stuck, ", "))
+			r.progressTimeout().Round(time.Second), strings.Join(stuck, ", "))
 		switch {
 		case time.Since(gaveWay) >= giveWayInterval && r.othersCanElect():
 			gaveWay, warned = time.Now(), time.Now()
@@ -84,6 +84,12 @@ func (r *Raft) watchProgress() {
 			r.config.Node.Warn(why, "this leader commits nothing")
 		}
 	}
+}
+
+// progressTimeout is noProgressTimeout, or more if this leader's own disk is slow. The followers'
+// disks may be as slow, and another leader would do no better.
+func (r *Raft) progressTimeout() time.Duration {
+	return max(noProgressTimeout, min(writeMargin*r.writeLatency(), maxElectionTimeout))
 }
 
 // stuckVoters updates seen. If the voters that have the oldest uncommitted entry, or make progress,
@@ -108,7 +114,7 @@ func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 		switch {
 		case !known || now.match != before.match || now.pieces != before.pieces:
 			seen.peers[s.ID] = now
-		case now.match < needed && time.Since(before.since) >= noProgressTimeout:
+		case now.match < needed && time.Since(before.since) >= r.progressTimeout():
 			stuck = append(stuck, string(s.ID))
 		}
 	}

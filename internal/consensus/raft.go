@@ -128,6 +128,8 @@ type Raft struct {
 	changing  chan struct{}               // holds a token while this leader changes the configuration
 	reads     *syncutil.Coalescer[uint64] // proofs of leadership
 
+	reloading sync.Mutex // held while raft's configuration is changed
+
 	pieces   pieces
 	hung     hungPeers
 	silentIn atomic.Uint64 // the latest term in which this leader has given way
@@ -168,6 +170,7 @@ func New(ctx context.Context, c Config) *Raft {
 		Timeout: c.Timeout, HeartbeatTimeout: c.HeartbeatTimeout, LeaderLease: c.LeaderLease,
 		RaftLogger: NewLogger(c.Logger), Logger: c.Logger,
 	})
+	r.Transport.elections = electionTimer{configured: max(c.ElectionTimeout, c.HeartbeatTimeout), member: r}
 	r.reads = syncutil.NewCoalescer(ctx, &r.wg, c.Cause, r.readIndex)
 	r.epoch, r.endEpoch = context.WithCancel(context.Background())
 	r.memberChanges.Store(1)
@@ -181,6 +184,7 @@ func (r *Raft) Start(s Stores) error {
 	r.Transport.open(s.Network, s.Log)
 	var started *raft.Raft
 	err := s.Log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
+		stable = timedStable{stable, &r.Transport.elections}
 		started, err = raft.NewRaft(r.raftConfig(), timedState{s.State, &r.applying}, entries, stable, s.Snapshots, r.Transport)
 		return err
 	})
@@ -202,7 +206,7 @@ func (r *Raft) raftConfig() *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(o.Self)
 	c.Logger = NewLogger(o.Logger)
-	c.HeartbeatTimeout = o.HeartbeatTimeout + time.Nanosecond // see CampaignNow
+	c.HeartbeatTimeout = o.HeartbeatTimeout
 	c.ElectionTimeout = max(o.ElectionTimeout, c.HeartbeatTimeout)
 	// No other leader is elected before that. Reads do not rely on this timeout: they count
 	// answers. If it were shorter, a leader that merely got no CPU for a while would cause an

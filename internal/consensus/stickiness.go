@@ -145,7 +145,7 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 	self := raft.ServerAddress(t.config.Self)
 	switch r := rpc.Command.(type) {
 	case *raft.RequestPreVoteRequest:
-		if !t.stickiness.allows(string(r.Addr)) {
+		if !t.stickiness.allows(string(r.Addr)) || t.elections.mayPreVote() != nil {
 			rpc.Respond(&raft.RequestPreVoteResponse{Term: t.member.Term()}, nil)
 			return rpc, false
 		}

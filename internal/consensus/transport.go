@@ -49,6 +49,8 @@ type Log interface {
 	// Writing returns the duration of the current write so far, 0 if there is none, and that of the
 	// longest write that has ended. Both exclude the time that a write may take for its size.
 	Writing() (now, longest time.Duration)
+	// WriteLatency returns the duration of the last write of entries.
+	WriteLatency() time.Duration
 	// SnapshotDue returns a channel that receives a token when the log has grown so much that a
 	// snapshot should be taken.
 	SnapshotDue() <-chan struct{}
@@ -113,6 +115,7 @@ type Transport struct {
 	probes     probePool
 	heartbeats heartbeats
 	stickiness stickiness
+	elections  electionTimer
 	commits    commits
 	liveness   liveness
 
@@ -158,6 +161,7 @@ func newTransport(c TransportConfig) *Transport {
 		config: c, member: c.Member, rpcs: make(chan raft.RPC), catchUps: map[raft.ServerID]Hold{},
 		heartbeats: newHeartbeats(c.HeartbeatTimeout, c.LeaderLease),
 		stickiness: stickiness{timeout: c.HeartbeatTimeout},
+		elections:  electionTimer{member: detached{}},
 		liveness:   liveness{logger: c.Logger, patience: c.HeartbeatTimeout},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())

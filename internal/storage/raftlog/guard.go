@@ -185,6 +185,9 @@ func (s *guardedStable) SetUint64(key []byte, value uint64) error {
 		if value < s.term {
 			runtime.Goexit()
 		}
+		if value == s.term && value != 0 { // a heartbeat for a candidate must not wait for the disk
+			return nil
+		}
 		s.term = value
 	}
 	return s.check(s.StableStore.SetUint64(key, value))

@@ -168,6 +168,10 @@ func (l *Log) AwaitStored(ended <-chan struct{}, index uint64) error {
 // of the longest write that has ended. Both exclude the time that a write may take for its size.
 func (l *Log) Writing() (now, longest time.Duration) { return l.parallel.writing.Times() }
 
+// WriteLatency returns how long the last write of entries took, excluding the time that they may
+// take for their size.
+func (l *Log) WriteLatency() time.Duration { return time.Duration(l.parallel.writing.latest.Load()) }
+
 // Synced has how long it took to write entries to the disk and sync it, once for each group of them.
 func (l *Log) Synced() *latency.Histogram { return &l.parallel.synced }
 

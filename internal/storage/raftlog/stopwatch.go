@@ -13,6 +13,7 @@ type Stopwatch struct {
 	since   atomic.Pointer[time.Time] // when the current batch began; nil if there is none
 	allowed atomic.Int64              // how long that batch may take for its size
 	longest atomic.Int64              // the longest time of a batch that has ended
+	latest  atomic.Int64              // the time of the last batch that has ended
 }
 
 // writeRate is the throughput of the slowest disk that still counts as working, in bytes per
@@ -30,6 +31,7 @@ func (s *Stopwatch) Start(logs []*raft.Log) {
 func (s *Stopwatch) Stop() {
 	now, longest := s.Times()
 	s.longest.Store(int64(max(now, longest)))
+	s.latest.Store(int64(max(now, 0)))
 	s.since.Store(nil)
 }
 

@@ -1,0 +1,180 @@
+package consensus
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// raft's election timeout is fixed, and runs while votes are written to disk. A vote takes three
+// synced writes (term, vote term, candidate), first at the candidate and then at each voter. On
+// slow disks every election would therefore time out before its votes arrive.
+//
+// So the election timeout backs off, like a retransmission timeout. It is a multiple of the
+// candidate's own write latency, and of the time that a majority took to answer its last election,
+// even if that one had timed out. Pre-votes need no disk and keep the configured timeout, as do
+// heartbeats and the lease.
+//
+// A pre-vote must not succeed while slow votes are still being written, or its higher term deposes
+// the winner. So a member that has written term or vote takes no part in pre-votes for a multiple
+// of the time that those writes took. On healthy disks none of this has an effect.
+
+const (
+	// writeMargin is the election timeout as a multiple of the local write latency. An election
+	// takes up to six writes of term or vote, each with two fsyncs where the log needs one.
+	writeMargin = 16
+	// answerMargin is the election timeout as a multiple of the time that a majority took to answer.
+	answerMargin = 4
+	// quietMargin is the time without pre-votes as a multiple of one write of term or vote. The last
+	// voter finishes three such writes after the candidate.
+	quietMargin = 4
+	// maxElectionTimeout bounds the backoff.
+	maxElectionTimeout = 2 * time.Minute
+)
+
+// candidate is what an [electionTimer] needs from its member. The methods must not block.
+type candidate interface {
+	voters() int
+	writeLatency() time.Duration
+	// setElectionTimeout restarts the timer of a running election, if the timeout has changed.
+	setElectionTimeout(time.Duration)
+}
+
+func (r *Raft) voters() int                 { return len(Voters(r.Servers())) }
+func (r *Raft) writeLatency() time.Duration { return r.stores.Log.WriteLatency() }
+
+// detached is the candidate of a [Transport] without a [Raft].
+type detached struct{}
+
+func (detached) voters() int                      { return 0 }
+func (detached) writeLatency() time.Duration      { return 0 }
+func (detached) setElectionTimeout(time.Duration) {}
+
+// electionTimer decides the timeout of this member's elections. It is safe for concurrent use.
+type electionTimer struct {
+	configured time.Duration
+	member     candidate
+
+	mu       sync.Mutex
+	answered time.Duration // how long a majority took to answer, in the last election in which it did
+	current  *election
+	stored   time.Duration // of the last write of term or vote
+	quiet    time.Time     // no pre-votes before
+}
+
+// election is one attempt to be elected: an optional pre-vote round, then the votes of one term.
+// The fields are guarded by electionTimer.mu. The counts do not include the candidate.
+type election struct {
+	preVote *raft.RequestPreVoteRequest // shared by all requests of the round; nil after a transfer
+	term    uint64
+	began   time.Time // when the pre-votes reached a majority; zero before
+
+	preVotes, answers, failures int
+}
+
+// preVoting returns the election to which a pre-vote request belongs.
+func (t *electionTimer) preVoting(r *raft.RequestPreVoteRequest) *election {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.current == nil || t.current.preVote != r {
+		t.current = &election{preVote: r, term: r.Term}
+		t.member.setElectionTimeout(t.configured)
+	}
+	return t.current
+}
+
+// preVoteGranted must be called before raft sees the pre-vote: with a majority, raft's main
+// goroutine begins to write, and would then find the old timer expired. It reports whether the
+// timer was extended.
+func (t *electionTimer) preVoteGranted(e *election) (extended bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e.preVotes++; e != t.current || e.preVotes < t.member.voters()/2 {
+		return false
+	}
+	if e.began.IsZero() {
+		e.began = time.Now()
+	}
+	return t.backOff() > t.configured
+}
+
+// voting returns the election of a term.
+func (t *electionTimer) voting(term uint64) *election {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.current == nil || t.current.term != term || t.current.began.IsZero() { // a leadership transfer
+		t.current = &election{term: term, began: time.Now()}
+		t.backOff()
+	}
+	return t.current
+}
+
+// voteEnded records a vote request that was answered, with or without the vote, or has failed.
+func (t *electionTimer) voteEnded(e *election, answered bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	voters := t.member.voters()
+	if !answered {
+		if e.failures++; e == t.current && voters-e.failures <= voters/2 { // no majority is left to wait for
+			t.member.setElectionTimeout(t.configured)
+		}
+	} else if e.answers++; e.answers == voters/2 {
+		t.answered = time.Since(e.began)
+		if !t.current.began.IsZero() { // not in the next pre-vote round
+			t.backOff()
+		}
+	}
+}
+
+// backOff sets and returns the timeout for votes. The caller holds mu.
+func (t *electionTimer) backOff() time.Duration {
+	timeout := max(writeMargin*t.member.writeLatency(), writeMargin/2*t.stored, answerMargin*t.answered)
+	timeout = max(min(timeout, maxElectionTimeout), t.configured)
+	t.member.setElectionTimeout(timeout)
+	return timeout
+}
+
+// recordWrite records a write of term or vote that has just ended. The quiet period needs two slow
+// writes in a row: a disk that has hung once must not delay the next election.
+func (t *electionTimer) recordWrite(begun time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	took := time.Since(begun)
+	t.quiet = time.Time{}
+	if quiet := min(quietMargin*min(took, t.stored), maxElectionTimeout); quiet > t.configured {
+		t.quiet = time.Now().Add(quiet)
+	}
+	t.stored = took
+}
+
+var errQuiet = errors.New("an election on slow disks may still be running")
+
+// mayPreVote returns an error while this member must neither request nor grant pre-votes.
+func (t *electionTimer) mayPreVote() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if time.Now().Before(t.quiet) {
+		return errQuiet
+	}
+	return nil
+}
+
+// timedStable reports the duration of each write to an [electionTimer].
+type timedStable struct {
+	raft.StableStore
+	timer *electionTimer
+}
+
+// Set implements raft.StableStore.
+func (s timedStable) Set(key, value []byte) error {
+	defer s.timer.recordWrite(time.Now())
+	return s.StableStore.Set(key, value)
+}
+
+// SetUint64 implements raft.StableStore.
+func (s timedStable) SetUint64(key []byte, value uint64) error {
+	defer s.timer.recordWrite(time.Now())
+	return s.StableStore.SetUint64(key, value)
+}
