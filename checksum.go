@@ -69,7 +69,7 @@ func HashPairs(it iterator.Iterator, trim int, size int64) (RangeHash, error) {
 }
 
 // Checksum returns a checksum of the node's state, including everything acknowledged before the
-// call. It reads the whole database without blocking writes.
+// call. It reads the whole database from the disk, bypassing caches, without blocking writes.
 func (n *Node) Checksum(ctx context.Context) (Checksum, error) {
 	c, err := n.checksum(ctx, 0)
 	return c, n.wrapNil(ctx, "checksum", err)
@@ -92,6 +92,9 @@ func (n *Node) checksum(ctx context.Context, index uint64) (Checksum, error) {
 		return c, database.ReadError(err)
 	}
 	c.Index = applied.Index
+	if err := view.Verify(ctx); err != nil {
+		return c, database.ReadError(err)
+	}
 	c.Sum, err = view.Checksum(ctx)
 	return c, database.ReadError(err)
 }

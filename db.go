@@ -576,9 +576,10 @@ const (
 
 	// StaleReads see the state of the node that serves the handle, without any message, and also
 	// without a leader. The state is a prefix of the committed log: batches are whole, nothing is
-	// undone, and on one node it never goes back. A follower usually has a write 10 ms after the leader,
-	// and with many members 3 ms for each of them. But its state can be arbitrarily old if the node is
-	// cut off.
+	// undone, and it never goes back while the node runs. After a crash or a repair, the node can
+	// serve an older state until it has caught up. A follower usually has a write 10 ms after the
+	// leader, and with many members 3 ms for each of them. But its state can be arbitrarily old if
+	// the node is partitioned.
 	StaleReads
 )
 

@@ -301,7 +301,7 @@ func TestKindOfFailedRead(t *testing.T) {
 	kinds := []error{ErrReadFailed, ErrCorrupt, ErrNotRunning, leveldb.ErrNotFound, context.Canceled}
 	for _, test := range []struct{ err, kind error }{
 		{failed, ErrReadFailed},
-		{fmt.Errorf("%w: %w", storage.ErrCorrupt, failed), ErrCorrupt},
+		{storage.ErrCorrupt, ErrCorrupt},
 		{leveldb.ErrClosed, ErrNotRunning},
 		{leveldb.ErrNotFound, leveldb.ErrNotFound},
 		{context.Canceled, context.Canceled},

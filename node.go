@@ -88,11 +88,7 @@ type Node struct {
 	distrust   chan struct{}  // has a token when clients may have lost what they are trusted for
 	wall       func() int64   // this machine's clock
 	time       *clock.Cluster // the cluster's time, for the stamps of commands
-
-	damage      atomic.Pointer[stateDamage] // nil while none is known
-	damageFound chan struct{}               // has a token when damage was set
-	repairable  atomic.Bool                 // Repairable was emitted
-	nextRepair  time.Time                   // no Repairable before; set by Start
+	damage     *damageMonitor
 }
 
 // New returns a node that other nodes reach at addr. That is host:port, such as "10.0.0.1:9490" or
@@ -136,7 +132,8 @@ func New(addr string, o Options) (*Node, error) {
 		Token:   func(token string) error { return n.database.HasToken(n.life.Context, access.HashToken(token)) },
 		Guarded: func() bool { return n.fsm.Rights().On() },
 	}
-	n.distrust, n.damageFound = make(chan struct{}, 1), make(chan struct{}, 1)
+	n.distrust = make(chan struct{}, 1)
+	n.damage = newDamageMonitor(n)
 	n.wall = clock.Wall
 	n.raft = n.newRaft()
 	n.reports = &stateReports{raft: n.raft, stateOf: n.stateOf, emit: n.emit}
@@ -295,7 +292,7 @@ func (n *Node) loadState() error {
 	}
 	machine, err := newStateMachine(store, statemachine.Config{
 		OnClusterID: n.clusterNamed, OnMembership: n.membershipChanged, OnFailure: n.life.Fail,
-		Levels: n.options.levels, OnLevel: n.levelRisen, OnRights: n.recheckClients, OnDamage: n.foundDamage,
+		Levels: n.options.levels, OnLevel: n.levelRisen, OnRights: n.recheckClients, OnDamage: n.damage.report,
 	})
 	if err == nil && n.log == nil {
 		err = n.openLog()
@@ -343,8 +340,8 @@ func (n *Node) watch() {
 	n.life.Tasks.Go(n.watchLevel)
 	n.life.Tasks.Go(n.watchDiskSpace)
 	n.life.Tasks.Go(n.watchHungDisk)
-	n.life.Tasks.Go(n.watchDamage)
-	n.life.Tasks.Go(n.scrub)
+	n.life.Tasks.Go(n.damage.run)
+	n.life.Tasks.Go(n.damage.scrub)
 	n.life.Tasks.Go(func() { n.admin.Run(n.life.Context, &n.controller) })
 	n.life.Tasks.Go(n.watchCertificates)
 	n.life.Tasks.Go(n.watchAdministrator)

@@ -3,95 +3,145 @@ package skiff
 import (
 	"context"
 	"errors"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/node/repair"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
+	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// stateDamage is the first damage that was found in a state.
+// stateDamage is damage that was found in a state.
 type stateDamage struct {
-	state string // its name
+	state string // the name of the state
 	err   error
 }
 
-// damageReminder is the interval at which a damaged node repeats [Repairable], and a damaged leader
-// tries to transfer its leadership.
-const damageReminder = time.Minute
+// mayClear reports whether the damage can disappear without a repair: a read error can be
+// transient, and an operator can restore a file between two runs.
+func (d *stateDamage) mayClear() bool {
+	return storage.IsUnreadable(d.err) || errors.Is(d.err, errRecorded)
+}
 
-// foundDamage is called for each read or write that meets damage. It does not block.
-func (n *Node) foundDamage(state string, err error) {
-	if !n.damage.CompareAndSwap(nil, &stateDamage{state, err}) {
-		return
+const (
+	// damageReminder is the interval at which a damaged node repeats [Repairable], and at which a
+	// damaged leader tries to transfer its leadership.
+	damageReminder = time.Minute
+	// The wait before the tables are verified again doubles from firstRecheck to lastRecheck.
+	firstRecheck, lastRecheck = time.Second, time.Hour
+)
+
+// damageMonitor tracks damage in a node's state, and acts on it while the node runs. The repair
+// itself happens at the next start, see node_repair.go. It is safe for concurrent use.
+type damageMonitor struct {
+	node *Node
+
+	current    atomic.Pointer[stateDamage] // nil while no damage is known
+	found      chan struct{}               // signaled when current is set
+	repairable atomic.Bool                 // Repairable was emitted
+	nextRepair time.Time                   // no Repairable before this time; set by Start
+}
+
+func newDamageMonitor(n *Node) *damageMonitor {
+	return &damageMonitor{node: n, found: make(chan struct{}, 1)}
+}
+
+// report is called for each read or write that finds damage. It does not block.
+//
+// Damage that may clear is replaced by each new report. So a verification that began before the
+// report cannot clear it, and a checksum error makes it permanent.
+func (m *damageMonitor) report(state string, err error) {
+	next := &stateDamage{state, err}
+	for !m.current.CompareAndSwap(nil, next) {
+		if d := m.current.Load(); d != nil && (!d.mayClear() || m.current.CompareAndSwap(d, next)) {
+			return
+		}
 	}
-	n.warn(stateError(err), "the state is damaged; a restart repairs it from another member")
-	n.emit(Damaged{Err: stateError(err)})
+	m.node.warn(stateError(err), "the state is damaged; a restart repairs it from another member")
+	m.node.emit(Damaged{Err: stateError(err)})
 	select {
-	case n.damageFound <- struct{}{}:
+	case m.found <- struct{}{}:
 	default:
 	}
 }
 
-// damageText returns [Stats.Damage].
-func (n *Node) damageText() string {
-	if d := n.damage.Load(); d != nil {
+// text returns [Stats.Damage].
+func (m *damageMonitor) text() string {
+	if d := m.current.Load(); d != nil {
 		return d.err.Error()
 	}
 	return ""
 }
 
-// recordDamage makes the data directory agree with n.damage, for the next start.
-func (n *Node) recordDamage() {
-	err := n.volume.Update(func(id *datadir.Identity) {
+// persist stores the current damage, or its absence, in the data directory for the next start.
+func (m *damageMonitor) persist() {
+	err := m.node.volume.Update(func(id *datadir.Identity) {
 		id.DamagedState, id.Damage = "", ""
-		if d := n.damage.Load(); d != nil && d.state != "" {
+		if d := m.current.Load(); d != nil && d.state != "" {
 			id.DamagedState, id.Damage = d.state, d.err.Error()
 		}
 	})
 	if err != nil {
-		n.warn(err, "the damage of the state was not recorded")
+		m.node.warn(err, "the damage of the state was not recorded")
 	}
 }
 
-// scrub reads the tables in the background. If damage is known from an earlier run only, it first
-// checks whether that is still there: an operator may have restored the file.
-func (n *Node) scrub() {
-	ctx := n.life.Context
-	if d := n.damage.Load(); d != nil && errors.Is(d.err, errRecorded) && repair.Intact(ctx, n.fsm.Store()) {
-		n.logger.Info("no table is damaged any more")
-		n.damage.CompareAndSwap(d, nil)
-	}
-	if n.options.ScrubInterval > 0 && !n.options.InMemory {
-		repair.Scrubber{Volume: n.volume, State: n.fsm.Store, Interval: n.options.ScrubInterval}.Run(ctx)
+// scrub verifies the tables in the background until the node stops.
+func (m *damageMonitor) scrub() {
+	if n := m.node; n.options.ScrubInterval > 0 && !n.options.InMemory {
+		repair.Scrubber{Volume: n.volume, State: n.fsm.Store, Interval: n.options.ScrubInterval}.Run(n.life.Context)
 	}
 }
 
-// watchDamage acts on damage until the node stops.
-func (n *Node) watchDamage() {
+// run acts on damage until the node stops.
+func (m *damageMonitor) run() {
 	for {
 		select {
-		case <-n.damageFound:
-		case <-n.life.Context.Done():
+		case <-m.found:
+		case <-m.node.life.Context.Done():
 			return
 		}
-		n.recordDamage()
-		n.whileDamaged()
-		n.recordDamage()
+		m.persist()
+		ctx, cancel := context.WithCancel(m.node.life.Context)
+		var rechecks sync.WaitGroup
+		rechecks.Go(func() { m.recheck(ctx) })
+		m.whileDamaged(ctx)
+		cancel()
+		rechecks.Wait()
+		m.persist()
 	}
 }
 
-// whileDamaged keeps the node from leading, and emits Repairable. A damaged leader could send no
-// snapshots. It returns when the node stops, or the damage is gone.
-func (n *Node) whileDamaged() {
-	ctx := n.life.Context
+// recheck clears damage that may clear, once all tables verify and no new damage was reported
+// meanwhile. Otherwise a short outage of shared storage would mark all replicas as damaged, and
+// each would wait for a healthy source forever. It returns when ctx is done.
+func (m *damageMonitor) recheck(ctx context.Context) {
+	for wait := firstRecheck; ; wait = min(2*wait, lastRecheck) {
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return
+		}
+		d := m.current.Load()
+		if d != nil && d.mayClear() && repair.Intact(ctx, m.node.fsm.Store()) && m.current.CompareAndSwap(d, nil) {
+			m.node.logger.Info("all tables verify; the state is no longer marked as damaged")
+		}
+	}
+}
+
+// whileDamaged keeps the node from leading, since a damaged leader could send no snapshots, and
+// emits Repairable. It returns when ctx is done or the damage is gone.
+func (m *damageMonitor) whileDamaged(ctx context.Context) {
+	n := m.node
 	var transferred, announced time.Time
 	plan := repairPlan{node: n}
 	for range syncutil.Every(ctx, 2*n.options.HeartbeatTimeout) {
-		d := n.damage.Load()
-		if d == nil || d.state != n.fsm.Store().Name() { // a snapshot has replaced it
-			n.damage.CompareAndSwap(d, nil)
+		d := m.current.Load()
+		if d == nil || d.state != n.fsm.Store().Name() { // a snapshot has replaced the state
+			m.current.CompareAndSwap(d, nil)
 			n.weakness.End(nil)
 			return
 		}
@@ -100,24 +150,24 @@ func (n *Node) whileDamaged() {
 			if leads {
 				transferred = time.Now()
 			}
-			n.weakenDamaged(ctx)
+			m.weaken(ctx)
 		}
 		if time.Since(announced) < damageReminder {
 			continue
 		}
 		if source := plan.source(ctx); source != "" {
 			announced = time.Now()
-			n.repairable.Store(true)
+			m.repairable.Store(true)
 			n.emit(Repairable{Source: source})
 		}
 	}
 }
 
-func (n *Node) weakenDamaged(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, n.options.RequestTimeout)
+func (m *damageMonitor) weaken(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, m.node.options.RequestTimeout)
 	defer cancel()
-	if err := n.weaken(ctx, time.Hour); err != nil {
-		n.logger.Debug("the damaged node is not weakened", "err", err)
+	if err := m.node.weaken(ctx, time.Hour); err != nil {
+		m.node.logger.Debug("the damaged node is not weakened", "err", err)
 	}
 }
 
@@ -145,7 +195,7 @@ func (p *repairPlan) source(ctx context.Context) string {
 
 func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 	n := p.node
-	if time.Now().Before(n.nextRepair) {
+	if time.Now().Before(n.damage.nextRepair) {
 		return "", errors.New("the latest repair failed less than an hour ago")
 	}
 	if err := repair.Allowed(n.volume.Identity()); err != nil {

@@ -51,10 +51,10 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 		return err
 	}
 	if err != nil {
-		n.foundDamage(damage.state, damage.err)
+		n.damage.report(damage.state, damage.err)
 		n.warn(err, "the damaged state was not repaired")
 		if !errors.Is(err, repair.ErrNoSource) {
-			n.nextRepair = time.Now().Add(repairBackoff)
+			n.damage.nextRepair = time.Now().Add(repairBackoff)
 		}
 		if loadErr != nil {
 			return fmt.Errorf("%w; no automatic repair: %v", loadErr, err) //nolint:errorlint // its kinds are about other nodes
@@ -66,7 +66,7 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 		_ = n.fsm.Store().Close() // it is removed next
 		n.fsm, n.snapshots = nil, nil
 	}
-	n.damage.Store(nil)
+	n.damage.current.Store(nil)
 	n.logger.Info("the state was repaired", "from", source, "index", index)
 	n.emit(Repaired{Source: source, Index: index})
 	return n.loadState()

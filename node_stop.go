@@ -69,7 +69,7 @@ func (n *Node) prepareToStop(ctx context.Context) {
 	defer done()
 	switch {
 	case !n.options.LeaveOnStop || ctx.Err() != nil || !n.member.Admitted():
-	case n.repairable.Load():
+	case n.damage.repairable.Load():
 		n.warn(errors.New("only a member can repair its state"), "stops without leaving")
 	case n.leaveForGood(ctx):
 		return
@@ -130,7 +130,7 @@ func (n *Node) close() error {
 		{"connections", n.network != nil, func() error { defer n.peers.Close(); return n.network.Close() }},
 		{"a snapshot transfer", n.snapshots != nil, func() error { return n.snapshots.transfers.Close() }},
 		{"the state's disk", n.fsm != nil, func() error { return n.fsm.Store().Close() }},
-		{"the record of damage", n.damage.Load() != nil, func() error { n.recordDamage(); return nil }},
+		{"the record of damage", n.damage.current.Load() != nil, func() error { n.damage.persist(); return nil }},
 		{"the log's disk", n.log != nil, func() error { return n.log.Close() }},
 		{"the data directory", n.volume != nil, func() error { return n.volume.Close() }},
 	} {

@@ -152,7 +152,7 @@ func (n *Node) Stats() Stats {
 	s := Stats{
 		Address: n.address, State: n.State(), LogStore: n.options.LogStore,
 		Writes: writeStatsOf(n.database.Counters), Reads: readStatsOf(n.database.Counters),
-		Damage:         n.damageText(),
+		Damage:         n.damage.text(),
 		LogDropped:     n.lines.Dropped(),
 		Views:          viewStatsOf(n.database),
 		Watches:        n.database.Feed.Watchers(),

@@ -4,14 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	ldberrors "github.com/syndtr/goleveldb/leveldb/errors"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// DamageError is the error for a file that does not have the content that was written. It matches
-// [ErrCorrupt].
+// DamageError is the error for a file that does not have the content that was written, or cannot
+// be read. It matches [ErrCorrupt].
 type DamageError struct {
 	File string // its path, or that of the state if goleveldb does not name the file
 	Err  error
@@ -35,7 +36,7 @@ func damaged(place string, err error) error {
 	case errors.As(err, &ldb):
 		var missing *ldberrors.ErrMissingFiles
 		if errors.As(ldb.Err, &missing) && len(missing.Fds) > 0 {
-			return &DamageError{filepath.Join(place, missing.Fds[0].String()), errors.New("is missing")}
+			return &DamageError{filepath.Join(place, missing.Fds[0].String()), errMissing}
 		}
 		return &DamageError{fileOf(place, ldb.Fd), ldb.Err}
 	case errors.As(err, &stor):
@@ -48,7 +49,17 @@ func damaged(place string, err error) error {
 
 // OnDamage sets the function that is called each time a read, a write or a scrub meets damage. It
 // must neither block nor use the store. fn may be nil.
-func (s *Store) OnDamage(fn func(error)) { s.onDamage.Store(&fn) }
+func (s *Store) OnDamage(fn func(error)) { s.onDamage.fn.Store(&fn) }
+
+// damageHook has the function of [Store.OnDamage].
+type damageHook struct{ fn atomic.Pointer[func(error)] }
+
+// report calls the function if err is damage.
+func (h *damageHook) report(err error) {
+	if fn := h.fn.Load(); fn != nil && *fn != nil && errors.Is(err, ErrCorrupt) {
+		(*fn)(err)
+	}
+}
 
 // damaged is the function damaged for this store, and reports the damage.
 func (s *Store) damaged(err error) error {
@@ -56,9 +67,7 @@ func (s *Store) damaged(err error) error {
 		return err
 	}
 	err = damaged(s.place, err)
-	if fn := s.onDamage.Load(); fn != nil && *fn != nil && errors.Is(err, ErrCorrupt) {
-		(*fn)(err)
-	}
+	s.onDamage.report(err)
 	return err
 }
 

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -18,6 +19,16 @@ import (
 // history and the configuration, so that the hash depends on content alone.
 func (v *Snapshot) Checksum(ctx context.Context) ([sha256.Size]byte, error) {
 	return v.ChecksumEach(ctx, func(_, _ []byte) {})
+}
+
+// Verify returns the first damage in the tables of the snapshot's store. Unlike other reads, it
+// bypasses all caches.
+func (v *Snapshot) Verify(ctx context.Context) (damage error) {
+	if _, inMemory := v.store.files.(memoryFiles); inMemory { // these files can be open only once
+		return nil
+	}
+	err := v.store.VerifyTables(ctx, func(err error) { damage = cmp.Or(damage, err) })
+	return cmp.Or(err, damage)
 }
 
 // ChecksumEach is Checksum, and also calls fn with each pair in its stored form. fn must not keep

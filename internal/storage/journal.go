@@ -32,7 +32,8 @@ type prefixSafe struct {
 	Files
 	place string // the path of the state, for errors
 
-	failure failure
+	failure  failure
+	onDamage damageHook
 
 	journals  journals
 	unflushed atomic.Int64 // bytes in the current journal
@@ -50,10 +51,11 @@ type prefixSafe struct {
 func (s *prefixSafe) Open(fd storage.FileDesc) (storage.Reader, error) {
 	r, err := s.Files.Open(fd)
 	if err != nil {
-		return nil, err
+		return nil, s.readFailed(fd, err)
 	}
 	switch fd.Type {
 	case storage.TypeTable:
+		r = tableReader{r, s, fd}
 		if err := checkFooter(r, fd); err != nil {
 			return nil, errors.Join(err, r.Close())
 		}
@@ -64,7 +66,7 @@ func (s *prefixSafe) Open(fd storage.FileDesc) (storage.Reader, error) {
 	}
 	data, err := io.ReadAll(r)
 	if err := errors.Join(err, r.Close()); err != nil {
-		return nil, err
+		return nil, s.readFailed(fd, err)
 	}
 	intact := s.intactManifest
 	if fd.Type == storage.TypeJournal {

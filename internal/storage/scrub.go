@@ -6,16 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/table"
 	"golang.org/x/time/rate"
+
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
 // scrubRate is how fast [Store.Scrub] reads, in bytes per second.
@@ -37,11 +36,11 @@ func (s *Store) Tables() (tables []Table) {
 	return tables
 }
 
-// VerifyTables reads every block of every table in use, and calls found with an error for each
-// damaged table. It is for a store that does not change.
+// VerifyTables reads every block of every table in use from the disk, and calls found with an
+// error for each table that is damaged or cannot be read.
 func (s *Store) VerifyTables(ctx context.Context, found func(error)) error {
 	for _, t := range s.Tables() {
-		if err := s.verifyTable(ctx, t, rate.Inf); ctx.Err() != nil {
+		if err := s.verifyLive(ctx, t, rate.Inf); ctx.Err() != nil {
 			return context.Cause(ctx)
 		} else if err != nil {
 			found(err)
@@ -50,29 +49,29 @@ func (s *Store) VerifyTables(ctx context.Context, found func(error)) error {
 	return nil
 }
 
-// Scrub reads every block of a table at a low rate, bypassing the block cache, and reports damage to
-// [Store.OnDamage]. A sector that cannot be read counts as damage. It returns nil for a table that a
-// compaction has removed meanwhile.
-func (s *Store) Scrub(ctx context.Context, t Table) error {
-	err := s.verifyTable(ctx, t, scrubRate)
+// Scrub reads every block of a table from the disk, at a low rate.
+func (s *Store) Scrub(ctx context.Context, t Table) error { return s.verifyLive(ctx, t, scrubRate) }
+
+// verifyLive verifies a table, and reports damage to [Store.OnDamage]. It returns nil for a table
+// that a compaction has removed meanwhile.
+func (s *Store) verifyLive(ctx context.Context, t Table, bytesPerSecond rate.Limit) error {
+	fd := storage.FileDesc{Type: storage.TypeTable, Num: t.Number}
+	err := s.verifyTable(ctx, fd, t, bytesPerSecond)
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case err == nil || !slices.Contains(s.Tables(), t):
 		return nil
-	case errors.Is(err, syscall.EIO):
-		err = &DamageError{s.place, err}
 	}
-	return s.damaged(err)
+	return s.damaged(unreadable(s.place, fd, err))
 }
 
-func (s *Store) verifyTable(ctx context.Context, t Table, bytesPerSecond rate.Limit) error {
-	fd := storage.FileDesc{Type: storage.TypeTable, Num: t.Number}
-	file := filepath.Join(s.place, fd.String())
+// verifyTable bypasses the block cache and the page cache. Both can have a good copy of a sector
+// that is bad on the medium.
+func (s *Store) verifyTable(ctx context.Context, fd storage.FileDesc, t Table, bytesPerSecond rate.Limit) error {
+	file := fileOf(s.place, fd)
+	datadir.DropCache(file)
 	f, err := s.files.Open(fd)
-	if errors.Is(err, fs.ErrNotExist) {
-		return &DamageError{file, errors.New("is missing")}
-	}
 	if err != nil {
 		return err
 	}

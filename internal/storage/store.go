@@ -49,7 +49,7 @@ type Store struct {
 	unflushed *atomic.Int64                    // bytes in the current journal
 	tableSize int64
 
-	onDamage atomic.Pointer[func(error)]
+	onDamage *damageHook
 	failure  *failure
 	pace     pace
 
@@ -103,6 +103,7 @@ func openFiles(files Files, place string, o *opt.Options) (*Store, error) {
 	}
 	s := wrap(db, files)
 	s.place, s.cut, s.failure, s.pace = place, stor.cut, &stor.failure, newPace(options(o))
+	s.onDamage = &stor.onDamage
 	s.unflushed, s.tableSize = &stor.unflushed, int64(options(o).GetCompactionTableSize(0))
 	return s, nil
 }
@@ -115,7 +116,7 @@ func openDB(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
 }
 
 func wrap(db *leveldb.DB, files storage.Storage) *Store {
-	s := &Store{db: db, files: files, failure: new(failure), remove: func() error { return nil }, views: map[view]struct{}{}}
+	s := &Store{db: db, files: files, failure: new(failure), onDamage: new(damageHook), remove: func() error { return nil }, views: map[view]struct{}{}}
 	s.free, s.unflushed = func() (int64, bool) { return 0, false }, new(atomic.Int64)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s

@@ -11,6 +11,8 @@ import (
 	ldberrors "github.com/syndtr/goleveldb/leveldb/errors"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
 // goleveldb does not verify the footer of a table, which has no checksum, nor its filters. This
@@ -65,7 +67,10 @@ func checkFooter(r storage.Reader, fd storage.FileDesc) error {
 	if err != nil {
 		return err
 	}
-	if _, err := readFooter(r, size); err != nil {
+	switch _, err := readFooter(r, size); {
+	case errs.FromOS(err): // goleveldb never retries a compaction after ErrCorrupted
+		return err
+	case err != nil:
 		return ldberrors.NewErrCorrupted(fd, err)
 	}
 	_, err = r.Seek(0, io.SeekStart)

@@ -112,8 +112,8 @@ func ReadError(err error) error {
 	switch {
 	case errors.Is(err, leveldb.ErrClosed):
 		return errs.ErrNotRunning
-	case errors.As(err, &file) && !errors.Is(err, storage.ErrCorrupt):
-		return fmt.Errorf("%w: %w", errs.ErrReadFailed, err)
+	case errors.As(err, &file) && !errors.Is(err, storage.ErrCorrupt), storage.IsUnreadable(err):
+		return fmt.Errorf("%w: %w", errs.ErrReadFailed, StateError(err))
 	}
 	return StateError(err)
 }

@@ -90,6 +90,11 @@ func (c *checker) run() error {
 		return err
 	}
 	defer func() { _ = release() }() // nothing was written
+	// Files that cannot be listed are reported when they are read.
+	_ = filepath.WalkDir(c.dir, func(path string, _ fs.DirEntry, _ error) error {
+		datadir.DropCache(path)
+		return c.ctx.Err()
+	})
 	return c.examine()
 }
 

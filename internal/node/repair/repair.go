@@ -13,11 +13,14 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
+	"sync"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
@@ -41,7 +44,8 @@ type Repair struct {
 	Old          *storage.Store // nil if it does not open
 	StateOptions *opt.Options
 
-	// Sources are the addresses of nodes that may be members. Dial connects to one for its state.
+	// Sources are the addresses of nodes that may be members. Dial connects to one for its state,
+	// and is called concurrently.
 	Sources []string
 	Dial    func(ctx context.Context, source string) (net.Conn, error)
 	// Load returns an error unless this version can run a state machine on a state.
@@ -51,31 +55,74 @@ type Repair struct {
 	reached uint64           // the last log index in Old
 }
 
-// Run fetches a state from the first source whose export completes, and makes it the current one.
-// The caller then closes Old, and opens the current state, which removes the old one.
+// Run fetches a state from the most recent source whose export completes, and makes it the current
+// one. The caller then closes Old, and opens the current state, which removes the old one.
 func (r *Repair) Run(ctx context.Context) (source string, index uint64, err error) {
 	if err := r.prepare(); err != nil {
 		return "", 0, err
 	}
 	var failures []error
 	answered := false
-	for _, source := range r.Sources {
-		conn, err := r.Dial(ctx, source)
-		if err != nil {
-			failures = append(failures, err)
-			continue
+	for _, source := range r.rank(ctx) {
+		answered = answered || source.answered
+		if source.err == nil {
+			var state snapshot.Fetched
+			if state, source.err = r.fetch(ctx, source.address); source.err == nil {
+				return source.address, state.Marker.Index, r.install(state)
+			}
 		}
-		answered = true
-		state, err := r.fetch(ctx, conn)
-		if err == nil {
-			return source, state.Marker.Index, r.install(state)
+		if source.answered { // the error of a dial names the address
+			source.err = fmt.Errorf("from %s: %w", address.Short(source.address), source.err)
 		}
-		failures = append(failures, fmt.Errorf("from %s: %w", address.Short(source), err))
+		failures = append(failures, source.err)
 	}
 	if !answered {
 		failures = append([]error{ErrNoSource}, failures...)
 	}
 	return "", 0, errors.Join(failures...)
+}
+
+// candidate is a source, and the log index of the state that it offers.
+type candidate struct {
+	address  string
+	answered bool // the dial has succeeded
+	index    uint64
+	err      error
+}
+
+// rank asks all sources for their index, and returns them with the highest first. The state of a
+// lagging source would make this node's stale reads go back in time.
+func (r *Repair) rank(ctx context.Context) []candidate {
+	candidates := make([]candidate, len(r.Sources))
+	var asking sync.WaitGroup
+	for i, source := range r.Sources {
+		asking.Go(func() {
+			c := &candidates[i]
+			c.address = source
+			c.err = r.withConn(ctx, source, func(conn net.Conn) error {
+				marker, err := snapshot.Peek(conn)
+				c.answered, c.index = true, marker.Index
+				return err
+			})
+		})
+	}
+	asking.Wait()
+	slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(b.index, a.index) })
+	return candidates
+}
+
+// withConn calls use with a connection to a source, which is closed when use returns or ctx is done.
+func (r *Repair) withConn(ctx context.Context, source string, use func(net.Conn) error) error {
+	conn, err := r.Dial(ctx, source)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }() // nothing more is expected
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	if err = use(conn); err != nil && ctx.Err() != nil {
+		return errs.ContextError(ctx)
+	}
+	return err
 }
 
 // prepare reads what is left of the old state, and checks that log, term and vote can be trusted.
@@ -99,13 +146,11 @@ func (r *Repair) prepare() error {
 }
 
 // fetch receives and verifies a state. After an error nothing is left of it.
-func (r *Repair) fetch(ctx context.Context, conn net.Conn) (snapshot.Fetched, error) {
-	defer func() { _ = conn.Close() }() // everything has been received
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	state, err := snapshot.Fetch(conn, r.Root, r.StateOptions, r.accept)
-	if ctx.Err() != nil && err != nil {
-		return state, errs.ContextError(ctx)
-	}
+func (r *Repair) fetch(ctx context.Context, source string) (state snapshot.Fetched, err error) {
+	err = r.withConn(ctx, source, func(conn net.Conn) (err error) {
+		state, err = snapshot.Fetch(conn, r.Root, r.StateOptions, r.accept)
+		return err
+	})
 	if err != nil {
 		return state, err
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"syscall"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
@@ -33,13 +34,7 @@ type Fetched struct {
 // Fetch requests another member's state, and imports it into root if accept returns nil for its
 // marker and its estimated size. After an error nothing is left of it.
 func Fetch(conn net.Conn, root storage.Root, o *opt.Options, accept func(m storage.Marker, size int64) error) (Fetched, error) {
-	conn = flowcontrol.WithTimeout(conn, StallTimeout)
-	if _, err := conn.Write([]byte{fetchRequest}); err != nil {
-		return Fetched{}, err
-	}
-	conn = flowcontrol.Receiver(conn)
-	r := bufio.NewReaderSize(conn, pieceSize)
-	h, err := readHead(r)
+	conn, r, h, err := request(conn)
 	if err == nil {
 		err = accept(h.Marker, h.Size)
 	}
@@ -55,6 +50,25 @@ func Fetch(conn net.Conn, root storage.Root, o *opt.Options, accept func(m stora
 	}
 	_ = writeFrame(conn, []byte(state.Name)) // only tells the sender that it is done
 	return state, nil
+}
+
+// Peek returns the marker of the state that another member would send. The caller then closes the
+// connection, which aborts the transfer.
+func Peek(conn net.Conn) (storage.Marker, error) {
+	_, _, h, err := request(conn)
+	return h.Marker, explainEnd(err)
+}
+
+// request begins a transfer. The rest of it is read from r, and answered on the returned connection.
+func request(conn net.Conn) (_ net.Conn, r *bufio.Reader, h head, err error) {
+	conn = flowcontrol.WithTimeout(conn, StallTimeout)
+	if _, err := conn.Write([]byte{fetchRequest}); err != nil {
+		return nil, nil, h, err
+	}
+	conn = flowcontrol.Receiver(conn)
+	r = bufio.NewReaderSize(conn, pieceSize)
+	h, err = readHead(r)
+	return conn, r, h, err
 }
 
 func explainEnd(err error) error {
@@ -85,5 +99,8 @@ func (t *Transfers) Serve(ctx context.Context, to string, conn net.Conn, delay t
 		return err
 	}
 	_, err = out.Send(ctx, to, flowcontrol.Sender(conn, StallTimeout, delay, nil))
+	if errors.Is(err, io.EOF) || errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
+		err = nil // a [Peek], or the receiver logs why it has stopped
+	}
 	return errors.Join(err, out.Close())
 }

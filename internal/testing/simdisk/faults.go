@@ -43,6 +43,7 @@ type faults struct {
 	full    bool
 	free    int64 // the free space that the disk reports; 0: unknown
 	failing map[Op]error
+	tables  error         // of each read of a table
 	delay   time.Duration // of a sync
 	thawed  chan struct{} // closed by Thaw; nil while the disk is not frozen
 	// crashAfter is the number of operations up to the one that crashes; 0: none.
@@ -92,6 +93,10 @@ func (d *Disk) Fail(ops Op, err error) {
 		}
 	})
 }
+
+// FailTables makes reads of the state's tables fail with err, like bad sectors. A nil error ends
+// that.
+func (d *Disk) FailTables(err error) { d.set(func(f *faults) { f.tables = err }) }
 
 // Slow makes each sync take longer by delay.
 func (d *Disk) Slow(delay time.Duration) { d.set(func(f *faults) { f.delay = delay }) }

@@ -274,6 +274,9 @@ func (r *reader) Read(b []byte) (n int, err error) {
 
 func (r *reader) ReadAt(b []byte, at int64) (n int, err error) {
 	err = r.look(Read, r.path(r.fd.String()), func(*content) error {
+		if fault := r.disk.faults.tables; fault != nil && r.fd.Type == leveldb.TypeTable {
+			return &fs.PathError{Op: "read", Path: path.Join(place, r.path(r.fd.String())), Err: fault}
+		}
 		n, err = r.data.ReadAt(b, at)
 		return err
 	})

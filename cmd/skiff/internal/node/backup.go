@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
 // backupRate is the default of --rate. A busy leader on two cores keeps nine tenths of its writes with it.
@@ -90,6 +91,7 @@ func writeBackup(ctx context.Context, e *cli.Env, db *skiff.DB, name string, per
 }
 
 func verifyBackup(ctx context.Context, e *cli.Env, name, format string) error {
+	datadir.DropCache(name)
 	in, err := openBackup(ctx, e, name)
 	if err != nil {
 		return err

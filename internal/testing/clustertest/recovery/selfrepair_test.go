@@ -81,7 +81,7 @@ func (c rotting) restart(i int) *skiff.Repaired {
 	c.Stop(i)
 	n := c.NewNode(i)
 	events := n.Subscribe(1, skiff.KindRepaired)
-	clustertest.NoErr(c.T, n.Start(clustertest.Context(c.T)))
+	clustertest.NoErr(c.T, n.Start(c.OnDisk(i, clustertest.Context(c.T))))
 	c.Nodes[i] = n
 	if len(events.C) == 0 {
 		return nil
@@ -440,6 +440,31 @@ func TestRepairNeverFallsBackToPlaintext(t *testing.T) {
 		}
 		if e := c.restart(damaged); e == nil || e.Source != c.Addrs[trusted] {
 			t.Errorf("repaired: %+v", e)
+		}
+	})
+}
+
+// A repair takes the most recent state, so that the node's stale reads do not go back in time.
+func TestRepairPrefersTheMostRecentSource(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		const damaged, lagging, recent = 0, 1, 2
+		c := newRotting(t, 3, clustertest.MarkersOnDemand)
+		c.Stop(lagging)
+		value := c.Put(damaged, "late")
+		clustertest.WantValue(t, c.Node(recent).DB(), "late", value)
+		c.rotFound(t, damaged)
+		c.Kill(damaged)
+		c.Net.Partition([]string{c.Addrs[lagging]}, []string{c.Addrs[recent]})
+		warnings := c.Start(lagging).Subscribe(100, skiff.KindWarning)
+		if e := c.restart(damaged); e == nil || e.Source != c.Addrs[recent] {
+			t.Errorf("repaired: %+v", e)
+		}
+		clustertest.WantValue(t, c.Node(damaged).DB().WithConsistency(skiff.StaleReads), "late", value)
+		for synctest.Wait(); len(warnings.C) > 0; {
+			if w := (<-warnings.C).(skiff.Warning); strings.Contains(w.Err.Error(), "repair") {
+				t.Errorf("the source that was not chosen warns: %v", w.Err)
+			}
 		}
 	})
 }

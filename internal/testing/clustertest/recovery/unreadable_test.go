@@ -1,0 +1,158 @@
+package recovery_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb/opt"
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+)
+
+// onBadSectors returns a cluster on simulated disks whose key "k" is in a table, and never cached.
+func onBadSectors(t *testing.T) (c rotting, value string) {
+	c = rotting{clustertest.OnDisks(t, 3, 1)}
+	c.Options.SnapshotInterval, c.Options.TrailingLogs = time.Hour, 1000
+	c.Options.StateOptions = &opt.Options{BlockCacher: opt.NoCacher}
+	c.StartAll()
+	value = c.Put(0, "k")
+	for i := range 3 {
+		clustertest.NoErr(t, c.Node(i).ReadConsensus(t.Context()))
+		clustertest.NoErr(t, c.Node(i).DB().CompactRange(util.Range{}))
+	}
+	return c, value
+}
+
+// A sector that cannot be read is repaired like wrong bytes, whatever finds it.
+func TestBadSectorIsRepaired(t *testing.T) {
+	t.Parallel()
+	for name, find := range map[string]func(*testing.T, rotting, int){
+		"a read": func(t *testing.T, c rotting, i int) {
+			_, err := c.Node(i).DB().Get([]byte("k"), nil)
+			if !errors.Is(err, skiff.ErrCorrupt) || !errors.Is(err, skiff.ErrReadFailed) || !errors.Is(err, syscall.EIO) {
+				t.Errorf("%v, want ErrCorrupt, ErrReadFailed and EIO", err)
+			}
+		},
+		"a conditional write": func(t *testing.T, c rotting, i int) {
+			if _, err := c.Node(c.Leader()).DB().WriteIf(t.Context(), nil, skiff.IfValue([]byte("k"), nil)); !errors.Is(err, skiff.ErrConflict) {
+				t.Error(err)
+			}
+			if err := c.WantStopped(i); !errors.Is(err, skiff.ErrCorrupt) {
+				t.Errorf("the node has stopped with %v", err)
+			}
+		},
+		"a compaction": func(t *testing.T, c rotting, i int) {
+			c.Put(i, "a")
+			c.Put(i, "z")
+			_ = c.Node(i).DB().CompactRange(util.Range{})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c, value := onBadSectors(t)
+				i := c.Follower()
+				events := c.Node(i).Subscribe(10, skiff.KindDamaged)
+				c.Disks[i].FailTables(syscall.EIO)
+				find(t, c, i)
+				if e := clustertest.NextOf[skiff.Damaged](t, events); !strings.Contains(e.Err.Error(), ".ldb") {
+					t.Errorf("the event has %v", e.Err)
+				}
+				_ = c.Node(i).Stop(t.Context()) // goleveldb may return the error of its compaction
+				c.Forget(i)
+				c.Disks[i].FailTables(nil) // new files get other sectors
+				if c.restart(i) == nil {
+					t.Error("not repaired")
+				}
+				clustertest.WantValue(t, c.Node(i).DB(), "k", value)
+			})
+		})
+	}
+}
+
+// Shared storage is offline for a while. No replica is a healthy source, so the marks have to clear
+// by themselves, but only when the disks work again.
+func TestTransientReadErrorsOnAllNodes(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, value := onBadSectors(t)
+		wantDamage := func(want bool) {
+			t.Helper()
+			time.Sleep(30 * time.Second)
+			for i := range 3 {
+				if s := c.Node(i).Stats(); (s.Damage != "") != want || !want && s.State == skiff.StateWeakened {
+					t.Errorf("node %d is %s, with the damage %q", i, s.State, s.Damage)
+				}
+			}
+		}
+		for i := range 3 {
+			c.Disks[i].FailTables(syscall.EIO)
+			_, _ = c.Node(i).DB().Get([]byte("k"), nil)
+		}
+		wantDamage(true)
+		for i := range 3 {
+			c.Disks[i].FailTables(nil)
+		}
+		wantDamage(false)
+		if c.restart(0) != nil {
+			t.Error("the mark is still in the data directory")
+		}
+		clustertest.WantValue(t, c.Node(0).DB(), "k", value)
+	})
+}
+
+// Wrong bytes stay marked while the node runs, even if a later read is right: the disk is not to be
+// trusted.
+func TestChecksumErrorDoesNotClear(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := newRotting(t, 1, nil)
+		c.rotFound(t, 0)()
+		if time.Sleep(time.Minute); c.Node(0).Stats().Damage == "" {
+			t.Error("the mark has cleared")
+		}
+	})
+}
+
+// Tables are deleted under a running node. It says so, a backup continues at another node, and the
+// restart repairs it.
+func TestDeletedTableIsRepaired(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := newRotting(t, 3, func(o *skiff.Options) { o.StateOptions.OpenFilesCacheCapacity = 1 })
+		events := c.Node(0).Subscribe(10, skiff.KindDamaged, skiff.KindRepairable)
+		synctest.Wait()
+		tables, _ := filepath.Glob(filepath.Join(c.DirOf(0), "state", "*", "*.ldb"))
+		for _, table := range tables {
+			if data, _ := os.ReadFile(table); strings.Contains(string(data), "value of "+rottingKey(damagedKey)) {
+				clustertest.NoErr(t, os.Remove(table))
+			}
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		cluster := clustertest.DialFrom(t, c.Cluster, c.Addrs[0]).Cluster()
+		if _, err := cluster.Backup(ctx, io.Discard); !errors.Is(err, skiff.ErrCorrupt) || !errors.Is(err, skiff.ErrViewLost) {
+			t.Errorf("the first backup: %v, want an error after which it can begin again", err)
+		}
+		if report, err := cluster.Backup(ctx, io.Discard); err != nil || report.Keys != rottingKeys {
+			t.Errorf("the second backup: %+v, %v", report, err)
+		}
+		if e := clustertest.NextOf[skiff.Damaged](t, events); !strings.Contains(e.Err.Error(), ".ldb: is missing") {
+			t.Errorf("the event has %v", e.Err)
+		}
+		clustertest.NextOf[skiff.Repairable](t, events)
+		if c.restart(0) == nil {
+			t.Error("not repaired")
+		}
+		c.WantSameState()
+	})
+}
