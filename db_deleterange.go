@@ -14,8 +14,11 @@ import (
 // deletedAtOnce is the size in bytes of the batches for many keys. Smaller ones hold up others for less time.
 const deletedAtOnce = 1 << 20
 
+// deletedOnFullDisks is that size if a larger batch does not fit on the disks.
+const deletedOnFullDisks = 64 << 10
+
 // DeleteRange deletes the keys in a range; nil means all keys. It returns how many keys are gone, also with an error: the
-// same call again deletes the rest. If the deletions fit into one batch (see [Limits]), they are atomic. Otherwise they are
+// same call again deletes the rest. If the deletions fit into one batch (see [Limits]) and on the disks, they are atomic. Otherwise they are
 // several batches in the order of the keys, written [DB.InBackground], and keys that others write meanwhile may stay or
 // go. Nodes keep the space until they compact it, see [DB.CompactRange].
 func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64, err error) {
@@ -38,7 +41,12 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 		batch, next, err = db.deletions(rest, most)
 	}
 	for ; err == nil && batch.Len() > 0; batch, next, err = db.deletions(rest, most) {
-		if err := db.Write(batch, nil); err != nil {
+		err := db.Write(batch, nil)
+		if errors.Is(err, ErrNoSpace) && errors.Is(err, ErrNotApplied) && len(batch.Dump()) > deletedOnFullDisks && most > deletedOnFullDisks {
+			db, most = db.InBackground(), deletedOnFullDisks
+			continue
+		}
+		if err != nil {
 			return deleted, err
 		}
 		deleted += int64(batch.Len())

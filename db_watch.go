@@ -198,6 +198,8 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 		defer context.AfterFunc(db.handle.open, cancel)()
 		switch err := w.run(running); {
 		case err == nil, errors.Is(err, errLeft):
+		case ctx.Err() == context.DeadlineExceeded && errors.Is(err, ErrNoLeader):
+			yield(Commit{}, db.wrap(ctx, "watch", withCause(ErrNoLeader, contextError(ctx))))
 		case ctx.Err() != nil:
 			yield(Commit{}, db.wrap(ctx, "watch", contextError(ctx))) // whatever was tried meanwhile
 		default:

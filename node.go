@@ -63,6 +63,7 @@ type Node struct {
 	member    *membership.Member
 	fsm       *fsm
 	snapshots *snapshotStore
+	space     *spaceMonitor
 	security  *secure.Layer // nil without TLS
 	network   *rpc.Endpoint
 	peers     *rpc.Pool // for requests to other nodes
@@ -78,7 +79,6 @@ type Node struct {
 	reports    *stateReports
 	readiness  *readiness
 	events     events
-	diskLow    atomic.Bool          // DiskLow was emitted, and the disk has not recovered since
 	placed     atomic.Uint64        // changes by the placement policy
 	seen       logutil.RepeatFilter // limits how often the log has the same trouble
 	lately     latency.History      // for the times of slow requests
@@ -162,7 +162,7 @@ func (n *Node) newReplica() *replica.Replica {
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout,
 		RPCTimeout: o.RPCTimeout, RequestTimeout: o.RequestTimeout, InactivityTimeout: o.InactivityTimeout,
 		ClientMemory: o.ClientMemory, Retry: session.RetryPolicy{Wait: o.RetryWait, Count: o.RetryCount},
-		ClusterID: n.knownClusterID, Space: n.checkDiskSpace, WaitApplied: n.fsm.waitApplied, UntilStopped: n.life.UntilStopped, Diverged: n.stopDiverged,
+		ClusterID: n.knownClusterID, Space: n.space.check, WaitApplied: n.fsm.waitApplied, UntilStopped: n.life.UntilStopped, Diverged: n.stopDiverged,
 	})
 }
 
@@ -272,6 +272,7 @@ func (n *Node) openState(ctx context.Context) (err error) {
 	if err := n.loadOrRepairState(ctx); err != nil {
 		return err
 	}
+	n.space = newSpaceMonitor(n)
 	if err := n.log.Replay(n.fsm.Applied()); err != nil {
 		return err
 	}
@@ -338,7 +339,7 @@ func (n *Node) watch() {
 	n.life.Tasks.Go(func() { n.member.Run(n.life.Context) })
 	n.life.Tasks.Go(n.warnWhileWaiting)
 	n.life.Tasks.Go(n.watchLevel)
-	n.life.Tasks.Go(n.watchDiskSpace)
+	n.life.Tasks.Go(n.space.run)
 	n.life.Tasks.Go(n.watchHungDisk)
 	n.life.Tasks.Go(n.damage.run)
 	n.life.Tasks.Go(n.damage.scrub)

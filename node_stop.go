@@ -131,6 +131,7 @@ func (n *Node) close() error {
 		{"a snapshot transfer", n.snapshots != nil, func() error { return n.snapshots.transfers.Close() }},
 		{"the state's disk", n.fsm != nil, func() error { return n.fsm.Store().Close() }},
 		{"the record of damage", n.damage.current.Load() != nil, func() error { n.damage.persist(); return nil }},
+		{"the disk reserve", n.space != nil, func() error { return n.space.close() }},
 		{"the log's disk", n.log != nil, func() error { return n.log.Close() }},
 		{"the data directory", n.volume != nil, func() error { return n.volume.Close() }},
 	} {

@@ -184,7 +184,7 @@ func (n *Node) Stats() Stats {
 	s.FeatureLevel = n.fsm.Level()
 	s.Placement = n.placementPlan()
 	s.LogSize = n.log.Size()
-	space := n.diskSpace()
+	space := n.space.report()
 	s.DiskFree, s.DiskReserve = space.Free, space.Reserve
 	if !n.options.InMemory {
 		s.DiskSize = datadir.Capacity(n.options.Dir)

@@ -110,7 +110,8 @@ func (s *situation) tolerance() int {
 	if leader := s.leader(); leader != nil && leader.Stats.ReachedVoters > 0 && len(s.which((*member).unready)) > 0 {
 		up = min(up, leader.Stats.ReachedVoters)
 	}
-	return up - s.majority()
+	// The cluster is read-only if its quorum depends on a full disk.
+	return up - len(s.which(func(m *member) bool { return m.Voter && m.diskFull() })) - s.majority()
 }
 
 // downFor returns a lower bound for the time in which the leader has not reached a member. The

@@ -52,7 +52,7 @@ func (m *running) follow(ctx context.Context) error {
 		for {
 			commits, err := g.queue.Take(ctx, min(m.limits.MaxBatchSize/2, batchSize))
 			if err == nil {
-				err = m.apply(ctx, commits)
+				err = m.applyWithSpace(ctx, commits)
 			}
 			if err != nil {
 				return err

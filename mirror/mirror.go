@@ -95,7 +95,7 @@ var (
 )
 
 // Run copies keys from source to target, and keeps the copy in step until ctx ends. It waits as long as one
-// of the two cannot be reached. It returns an error, before it has written anything, if it cannot work: if
+// of the two cannot be reached and, except with Once, while the target's disks are full. It returns an error, before it has written anything, if it cannot work: if
 // the source cannot be read or the target not written, if mirrors overlap, or if the target's limits are too
 // small. Later it returns one if the mirror was promoted or taken over by another process, if it has lost
 // its rights, or if a comparison has found too many differences.

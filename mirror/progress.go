@@ -45,6 +45,9 @@ func (m *running) reportLatest(ctx context.Context) {
 		if since := m.saving.Load(); since != nil && time.Since(*since) > slow {
 			err = errors.Join(err, fmt.Errorf("the target has not answered for %v", time.Since(*since).Round(time.Second)))
 		}
+		if refused := m.refused.Load(); refused != nil {
+			err = errors.Join(err, *refused)
+		}
 		if ctx.Err() != nil {
 			return
 		}

@@ -50,10 +50,16 @@ const maxExamples = 5
 func (m *running) repair(ctx context.Context) error {
 	for {
 		err := m.compareAndCopy(ctx)
-		if !errors.Is(err, skiff.ErrViewLost) || errors.Is(err, skiff.ErrRejected) { // rejected: the client has too many open
+		if !lostNode(err) {
 			return err
 		}
 	}
+}
+
+// lostNode reports whether a view was lost with its node, or with a damaged replica, so that a view
+// on another node can replace it. With ErrRejected, the client has too many views open instead.
+func lostNode(err error) bool {
+	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected)
 }
 
 func (m *running) compareAndCopy(ctx context.Context) error {
@@ -243,7 +249,9 @@ func (m *running) copy(ctx context.Context, from view) (kept bool, err error) {
 			return err
 		}
 		full := batch
-		group.Go(func() error { return m.target.write(ctx, full, &owner) })
+		group.Go(func() error {
+			return m.untilSpace(ctx, func() error { return m.target.write(ctx, full, &owner) })
+		})
 		m.reportRecord(full.Len(), size)
 		batch, size = new(leveldb.Batch), 0
 		return nil

@@ -38,7 +38,8 @@ type running struct {
 
 	latest atomic.Pointer[[]origin] // where the source's keys come from now
 
-	saving atomic.Pointer[time.Time] // since when the target has been writing a record
+	saving  atomic.Pointer[time.Time] // since when the target has been writing a record
+	refused atomic.Pointer[error]     // why the target refuses writes; nil while it does not
 
 	mu       sync.Mutex // for progress, and held during OnProgress
 	progress Status
@@ -84,6 +85,9 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 		return nil, err
 	}
 	id, err := m.position(ctx)
+	for lostNode(err) {
+		id, err = m.position(ctx)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("source: %w", err)
 	}

@@ -148,12 +148,15 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 	}
 	return repeat(ctx, func() error {
 		_, err := db.WriteIf(ctx, data, c.records().Also(written, isLast), c.db.Owners().Also(owner, isOwner))
-		if !errors.Is(err, skiff.ErrConflict) {
+		if !errors.Is(err, skiff.ErrConflict) && !errors.Is(err, skiff.ErrNoSpace) {
 			return err
 		}
 		now, readErr := c.load(ctx, next.Into)
 		if readErr == nil && bytes.Equal(now.stored, encoded) { // an earlier attempt was applied
 			return nil
+		}
+		if errors.Is(err, skiff.ErrNoSpace) {
+			return err
 		}
 		return ErrTakenOver
 	})

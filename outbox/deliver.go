@@ -69,6 +69,9 @@ func (b *Outbox) deliverTo(ctx context.Context, works func()) (err error) {
 		return fmt.Errorf("connect: %w", err)
 	}
 	defer func() { _ = db.Close() }() // the first error says why
+	if err := checkLeader(ctx, db); err != nil {
+		return err
+	}
 	d := &delivery{Outbox: b, db: db}
 	// Without the right to do that, the delivery fails too, with an error that is the same each time.
 	if err := removeOld(ctx, db, b.options.Prefix); err != nil && !errors.Is(err, skiff.ErrDenied) {
@@ -87,6 +90,20 @@ func (b *Outbox) deliverTo(ctx context.Context, works func()) (err error) {
 		works()
 		b.report(nil)
 	}
+}
+
+// checkLeader returns an error if the cluster has no leader, so that the status can name that cause.
+// The requests of a delivery would wait for one in silence. It leaves other errors to them.
+func checkLeader(ctx context.Context, db *skiff.DB) error {
+	ctx, cancel := context.WithTimeout(ctx, slow/2)
+	defer cancel()
+	s, err := db.WithContext(ctx).GetSnapshot()
+	if err == nil {
+		s.Release()
+	} else if errors.Is(err, skiff.ErrNoLeader) {
+		return err
+	}
+	return nil
 }
 
 // delivery delivers events by one connection.

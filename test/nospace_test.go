@@ -4,12 +4,14 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
@@ -35,10 +37,7 @@ func TestEqualDisksFillUp(t *testing.T) {
 				t.Skip("it takes eight minutes under the race detector")
 			}
 			c, _ := onTmpfs(t, size)
-			var failed []<-chan struct{}
-			for _, i := range c.Members() {
-				failed = append(failed, c.Await(i, func(e cluster.Event) bool { return strings.Contains(e.Err, "no space left") }))
-			}
+			wantNoneFull := watchFullDisks(c)
 			warned := c.Await(0, func(e cluster.Event) bool { return e.Event == skiff.KindDiskLow })
 			db := c.Client().WithContext(t.Context())
 			for round := range 3 {
@@ -58,13 +57,7 @@ func TestEqualDisksFillUp(t *testing.T) {
 				}
 			}
 			c.Wait(warned, "node 0 warns")
-			for i, happened := range failed {
-				select {
-				case <-happened:
-					t.Errorf("the disk of node %d was full", i)
-				default:
-				}
-			}
+			wantNoneFull(t)
 		})
 	}
 }
@@ -142,4 +135,94 @@ func TestSnapshotThatDoesNotFit(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Settle(follower)
+}
+
+// Deleting a prefix is the documented remedy for full disks. The deletions are log entries too, here
+// more than the disks have room for.
+func TestDeletionsLargerThanTheFreeSpace(t *testing.T) {
+	t.Parallel()
+	for name, pair := range map[string]func(i int) (key, value string){
+		"long keys":   func(i int) (string, string) { return fmt.Sprintf("p/%098d", i), "" },
+		"random keys": func(int) (string, string) { return "p/" + rand.Text() + rand.Text() + rand.Text() + rand.Text(), "" },
+		"long values": func(i int) (string, string) {
+			return fmt.Sprintf("p/%08d", i), rand.Text() + rand.Text() + rand.Text() + rand.Text()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, _ := onTmpfs(t, 64<<20)
+			wantNoneFull := watchFullDisks(c)
+			db, keys := c.Client(), 0
+			for ; keys < 340_000; keys += 1000 {
+				var b leveldb.Batch
+				for i := range 1000 {
+					key, value := pair(keys + i)
+					b.Put([]byte(key), []byte(value))
+				}
+				if err := db.Write(&b, nil); errors.Is(err, skiff.ErrNoSpace) {
+					break
+				} else if err != nil {
+					t.Fatal(err)
+				}
+			}
+			begun := time.Now()
+			if deleted, err := db.DeleteRange(bounded(t), util.BytesPrefix([]byte("p/"))); err != nil || deleted != int64(keys) {
+				t.Fatalf("%d of %d keys were deleted: %v", deleted, keys, err)
+			}
+			t.Logf("%d keys were deleted in %v", keys, time.Since(begun))
+			for _, i := range c.Members() {
+				c.Settle(i)
+				if err := c.DB(i).CompactRange(util.Range{}); err != nil {
+					t.Errorf("compact node %d: %v", i, err)
+				}
+			}
+			writeMegabytes(t, db, 1)
+			wantNoneFull(t)
+		})
+	}
+}
+
+// watchFullDisks returns a check that no write of any node has failed with ENOSPC.
+func watchFullDisks(c *cluster.Cluster) func(*testing.T) {
+	var failed []<-chan struct{}
+	for _, i := range c.Members() {
+		failed = append(failed, c.Await(i, func(e cluster.Event) bool { return strings.Contains(e.Err, "no space left") }))
+	}
+	return func(t *testing.T) {
+		t.Helper()
+		for i, happened := range failed {
+			select {
+			case <-happened:
+				t.Errorf("the disk of node %d was full", i)
+			default:
+			}
+		}
+	}
+}
+
+// Twelve groups fill one disk at the same time. All become read-only, and none stops.
+func TestGroupsShareADisk(t *testing.T) {
+	disk := cluster.NewTmpfsOf(t, 300<<20)
+	t.Cleanup(func() { _ = disk.Close() })
+	var nodes []*skiff.Node
+	for i := range 12 {
+		n, err := skiff.New("/unix/"+filepath.Join(t.TempDir(), "node"), skiff.Options{Dir: filepath.Join(disk.Path(), fmt.Sprint(i))})
+		if err == nil {
+			err = n.Start(t.Context())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Stop(t.Context())
+		nodes = append(nodes, n)
+	}
+	var writers sync.WaitGroup
+	for _, n := range nodes {
+		writers.Go(func() { fillCluster(t, n.DB()) })
+	}
+	writers.Wait()
+	for i, n := range nodes {
+		if _, err := n.DB().DeleteRange(bounded(t), nil); err != nil || n.Err() != nil {
+			t.Errorf("group %d: %v, %v", i, err, n.Err())
+		}
+	}
 }

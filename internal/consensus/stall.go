@@ -77,6 +77,8 @@ const (
 	hungAfter = 10 * time.Second
 	// HungInterval is how often such a member tells the leader. A report counts for three times as long.
 	HungInterval = time.Second
+	// HungText begins the error of [Raft.Hung]. Commands look for it in the status of other nodes.
+	HungText = "the disk hangs"
 )
 
 // Hung returns an error while a write to the log or the state has taken longer than hungAfter.
@@ -86,7 +88,7 @@ func (r *Raft) Hung() error {
 	if max(log, state) < hungAfter {
 		return nil
 	}
-	return fmt.Errorf("the disk hangs: a write has not returned after %v", hungAfter)
+	return fmt.Errorf("%s: a write has not returned after %v", HungText, hungAfter)
 }
 
 // hungPeers has when each peer has last reported that its disk hangs. It is safe for concurrent use.

@@ -9,28 +9,47 @@ import (
 )
 
 // DiskUsage returns the bytes of the tables and of the current journal, which will become one.
-func (s *Store) DiskUsage() int64 { return s.Size() + s.unflushed.Load() }
+func (s *Store) DiskUsage() int64 { return s.Size() + s.Unflushed() }
 
-// checkSpace returns an [errs.ErrNoSpace] unless the largest step of a manual compaction fits on the
-// disk. A write that fails would stop the node.
+// Unflushed returns the bytes of the current journal.
+func (s *Store) Unflushed() int64 { return s.unflushed.Load() }
+
+// CompactionSpace returns the free bytes that the largest step of a compaction needs. It
+// returns 0 if the store is closed.
 //
 // goleveldb compacts level by level, and removes the input of each step when its output is complete.
 // The first step merges all of level 0 into level 1. Each later one takes a table, and the tables of
 // the next level that it overlaps; compactions cut their output so that these are about levelRatio.
+func (s *Store) CompactionSpace() int64 {
+	if s.enter() != nil {
+		return 0
+	}
+	defer s.mu.RUnlock()
+	need, _ := s.compactionSpace() // it fails only if the store is closed
+	return need
+}
+
+func (s *Store) compactionSpace() (int64, error) {
+	var stats leveldb.DBStats
+	if err := s.db.Stats(&stats); err != nil {
+		return 0, err
+	}
+	upper := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
+	lower := min(stats.LevelSizes.Sum(), (levelRatio+3)*s.tableSize)
+	return max(upper, lower), nil
+}
+
+// checkSpace returns an [errs.ErrNoSpace] unless the largest step of a manual compaction fits on the
+// disk. A write that fails would stop the node.
 func (s *Store) checkSpace() error {
 	free, known := s.free()
 	if !known {
 		return nil
 	}
-	var stats leveldb.DBStats
-	if err := s.db.Stats(&stats); err != nil {
-		return err
-	}
-	upper := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
-	lower := min(stats.LevelSizes.Sum(), (levelRatio+3)*s.tableSize)
-	if need := max(upper, lower) + s.unflushed.Load(); need > free {
+	need, err := s.compactionSpace()
+	if need += s.Unflushed(); err == nil && need > free {
 		return fmt.Errorf("%w: one step of the compaction needs up to %d MiB in %s, which has %d MiB free; "+
 			"close open snapshots and iterators, lower --trailing-bytes, or free other space on that disk", errs.ErrNoSpace, need>>20+1, s.place, free>>20)
 	}
-	return nil
+	return err
 }

@@ -41,6 +41,7 @@ type Keeper struct {
 
 	mu      sync.Mutex
 	term    *term         // nil while another node decides, and while there is nothing to decide
+	refused error         // why the latest takeover was refused; nil if it was not
 	changed chan struct{} // closed when term changes
 }
 
@@ -59,11 +60,14 @@ func (k *Keeper) Serve(ctx context.Context) {
 			continue
 		}
 		if err == nil {
-			k.set(t)
+			k.set(t, nil)
 			t.run()
-			k.set(nil)
+			k.set(nil, nil)
 			t.running.Wait()
 			continue
+		}
+		if errors.Is(err, errs.ErrNoSpace) { // it can last, so requests must not wait in silence
+			k.set(nil, err)
 		}
 		k.config.Logger.Debug("the leader cannot take over the leases yet", "err", err)
 		select {
@@ -86,10 +90,10 @@ func (k *Keeper) pause(ctx context.Context) {
 	}
 }
 
-func (k *Keeper) set(t *term) {
+func (k *Keeper) set(t *term, refused error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.term = t
+	k.term, k.refused = t, refused
 	close(k.changed)
 	k.changed = make(chan struct{})
 }
@@ -132,12 +136,12 @@ func (k *Keeper) inOffice(ctx context.Context) (*term, error) {
 	case k.asked <- struct{}{}:
 	default:
 	}
-	for {
+	for waited := false; ; waited = true {
 		k.mu.Lock()
-		t, changed := k.term, k.changed
+		t, refused, changed := k.term, k.refused, k.changed
 		k.mu.Unlock()
-		if t != nil {
-			return t, nil
+		if t != nil || waited && refused != nil {
+			return t, refused
 		}
 		select {
 		case <-changed:

@@ -23,6 +23,9 @@ func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 	}
 	defer t.release(l)
 	if _, err := t.Write(ctx, t.beginning(l), false); err != nil {
+		if errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied) {
+			t.forget(l) // there is nothing to revoke
+		}
 		return Lease{}, t.explain(err)
 	}
 	l.since, l.whole = time.Now(), true

@@ -24,6 +24,10 @@ const (
 	copies = 2
 	// maxWait bounds how long a command waits for current reports before it is refused.
 	maxWait = 250 * time.Millisecond
+	// floorWait bounds how long a deletion waits for log truncation and compaction to free space.
+	floorWait = 5 * time.Second
+	// bulkSize is the size in bytes from which a command of deletions must leave room for compaction.
+	bulkSize = 32 << 10
 )
 
 // Config is what a [Guard] needs from its node.
@@ -47,7 +51,18 @@ type Guard struct {
 	// Commands are admitted without a look at the voters until logged reaches limit, or until due.
 	limit int64
 	due   time.Time
+
+	spent   budget
+	renewed time.Time // when spent was cleared
 }
+
+// A threshold selects the free space that a voter must keep.
+type threshold func(Report) int64
+
+func reserve(r Report) int64     { return r.Reserve }
+func halfReserve(r Report) int64 { return r.Reserve / 2 }
+func floor(r Report) int64       { return r.Floor }
+func bulkFloor(r Report) int64   { return r.Floor + r.Compaction }
 
 // voter is what the leader knows about the disk of one voter. The zero value counts as space.
 type voter struct {
@@ -61,42 +76,90 @@ type voter struct {
 
 // NewGuard returns a guard that has no reports yet.
 func NewGuard(c Config) *Guard {
-	return &Guard{config: c, voters: map[string]*voter{}, changed: make(chan struct{})}
+	return &Guard{config: c, voters: map[string]*voter{}, changed: make(chan struct{}), spent: budget{}}
 }
 
 // Admit accounts for a command of size bytes that is about to be logged, or returns an
-// [errs.ErrNoSpace]. addsData is called only when space is short; a command that adds none is always
-// admitted. A refusal waits briefly for current reports, so that writes resume at once when space
-// has been freed.
-func (g *Guard) Admit(ctx context.Context, size int, addsData func() bool) error {
-	pending, err := g.try(int64(size))
-	if err == nil {
+// [errs.ErrNoSpace]. cost is called only when space is short.
+func (g *Guard) Admit(ctx context.Context, size int, cost func() Cost) error {
+	if _, full := g.try(int64(size), reserve); full == nil {
 		return nil
 	}
-	if !addsData() {
+	switch c := cost(); {
+	case !c.writes:
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.logged += int64(size)
 		return nil
+	case c.data || !g.spend(c):
+		return g.admitData(ctx, int64(size))
 	}
-	timeout := time.NewTimer(maxWait)
-	defer timeout.Stop()
-	for err != nil && pending != nil {
-		select {
-		case <-pending:
-			pending, err = g.try(int64(size))
-		case <-timeout.C:
-			return err
-		case <-ctx.Done():
-			return errs.ContextError(ctx)
-		}
-	}
-	return err
+	return g.admitExempt(ctx, int64(size))
 }
 
-// try admits a command, or returns why not. Then pending is not nil if a poll in progress may change
-// that, and is closed when one has ended.
-func (g *Guard) try(size int64) (pending <-chan struct{}, err error) {
+// admitData waits briefly for current reports before it refuses, so that writes resume at once when
+// space has been freed.
+func (g *Guard) admitData(ctx context.Context, size int64) error {
+	timeout := time.NewTimer(maxWait)
+	defer timeout.Stop()
+	for {
+		pending, full := g.try(size, reserve)
+		if full == nil {
+			return nil
+		}
+		if pending != nil {
+			select {
+			case <-pending:
+				continue
+			case <-timeout.C:
+			case <-ctx.Done():
+				return errs.ContextError(ctx)
+			}
+		}
+		return fmt.Errorf("%w: %s; %s", errs.ErrNoSpace, strings.Join(full, ", "), Remedies)
+	}
+}
+
+// admitExempt waits until deletions or control records fit above the floor.
+func (g *Guard) admitExempt(ctx context.Context, size int64) error {
+	least := floor
+	if size >= bulkSize {
+		least = bulkFloor
+	}
+	for begun := time.Now(); ; {
+		pending, full := g.try(size, least)
+		if full == nil {
+			return nil
+		}
+		if time.Since(begun) >= floorWait {
+			return fmt.Errorf("%w, even for deletions: %s; delete fewer keys at a time, close open snapshots and iterators, or free other space on the disks",
+				errs.ErrNoSpace, strings.Join(full, ", "))
+		}
+		select {
+		case <-pending:
+		case <-time.After(maxWait):
+		case <-ctx.Done():
+			return errs.WithCause(errs.ErrNoSpace, errs.ContextError(ctx))
+		}
+	}
+}
+
+// spend charges a command to the budgets for control records, and reports whether it fits. The
+// budgets are renewed once per pollInterval while a majority has half of its reserve. So control
+// records keep working indefinitely, and can never take the other half.
+func (g *Guard) spend(c Cost) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if time.Since(g.renewed) >= pollInterval && g.full(0, halfReserve) == nil {
+		clear(g.spent)
+		g.renewed = time.Now()
+	}
+	return g.spent.spend(c)
+}
+
+// try admits a command if a majority stays above a threshold. Otherwise it describes the full
+// voters; pending is then not nil if a poll in progress may change that, and is closed when one ends.
+func (g *Guard) try(size int64, least threshold) (pending <-chan struct{}, full []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
@@ -106,28 +169,42 @@ func (g *Guard) try(size int64) (pending <-chan struct{}, err error) {
 	}
 	g.track(g.config.Voters())
 	g.limit, g.due = math.MaxInt64, now.Add(pollInterval)
-	withSpace, full := 0, []string(nil)
 	for address, v := range g.voters {
-		g.pollIfDue(address, v, now, size)
-		switch {
-		case v.silent: // its report is of unknown age
-		case v.lacks(g.logged + size):
-			full = append(full, fmt.Sprintf("%s has %v", address, v.report))
-		default:
-			withSpace++
-		}
+		g.pollIfDue(address, v, now, size, least)
 		if v.polling && (!v.silent || now.Sub(v.asked) < maxWait) { // it may be back
 			pending = g.changed
 		}
 	}
-	// If no disk is full, a missing majority is raft's to report.
-	if withSpace > len(g.voters)/2 || len(full) == 0 {
-		g.logged += size
-		return nil, nil
+	if g.full(size, reserve) == nil {
+		clear(g.spent)
+	} else {
+		g.limit = 0
 	}
-	g.limit = 0
+	if full = g.full(size, least); full == nil {
+		g.logged += size
+	}
+	return pending, full
+}
+
+// full describes the voters that size more bytes would take below a threshold. It returns nil if a
+// majority stays above it, or if no disk is full: a missing majority is raft's to report. The caller
+// holds mu.
+func (g *Guard) full(size int64, least threshold) (full []string) {
+	withSpace := 0
+	for address, v := range g.voters {
+		switch {
+		case v.silent: // its report is of unknown age
+		case v.lacks(g.logged+size, least):
+			full = append(full, fmt.Sprintf("%s has %v", address, v.report))
+		default:
+			withSpace++
+		}
+	}
+	if withSpace > len(g.voters)/2 {
+		return nil
+	}
 	slices.Sort(full)
-	return pending, fmt.Errorf("%w: %s; %s", errs.ErrNoSpace, strings.Join(full, ", "), Remedies)
+	return full
 }
 
 // Remedies says how to free space.
@@ -143,21 +220,21 @@ func (g *Guard) track(addresses []string) {
 	}
 }
 
-// lacks reports whether the voter would be below its reserve once so many bytes were logged.
-func (v *voter) lacks(logged int64) bool {
-	return v.report.Reserve > 0 && v.report.Free-copies*(logged-v.loggedThen) < v.report.Reserve
+// lacks reports whether the voter would be below a threshold once so many bytes were logged.
+func (v *voter) lacks(logged int64, least threshold) bool {
+	return least(v.report) > 0 && v.report.Free-copies*(logged-v.loggedThen) < least(v.report)
 }
 
 // pollIfDue asks a voter in the background if its report is old, or too much was logged since. It
 // lowers g.limit and g.due to the next such moment. The caller holds mu.
-func (g *Guard) pollIfDue(address string, v *voter, now time.Time, size int64) {
+func (g *Guard) pollIfDue(address string, v *voter, now time.Time, size int64, least threshold) {
 	step := int64(math.MaxInt64 / 2)
-	if spare := v.report.Free - v.report.Reserve; v.report.Reserve > 0 && spare > 0 && !v.silent {
-		step = spare/pollFraction + 1
+	if spare := v.report.Free - least(v.report); least(v.report) > 0 && spare > 0 && !v.silent {
+		step = spare/pollFraction/int64(max(v.report.Others, 0)+1) + 1 // the others write too
 	}
 	unreported := g.logged - v.askedAt
 	due := now.Sub(v.asked) >= pollInterval || unreported >= step ||
-		unreported > 0 && !v.silent && v.report.Free > v.report.Reserve && v.lacks(g.logged+size)
+		unreported > 0 && !v.silent && v.report.Free > least(v.report) && v.lacks(g.logged+size, least)
 	if due && !v.polling {
 		v.asked, v.askedAt = now, g.logged
 		v.polling = g.config.Tasks.Go(func() { g.poll(address, v) })

@@ -62,7 +62,7 @@ func (d *disks) set(r Report) {
 // put asks for a command that adds data, and lets the polls end.
 func (d *disks) put(t *testing.T, size int) error {
 	defer synctest.Wait()
-	return d.Admit(t.Context(), size, func() bool { return true })
+	return d.Admit(t.Context(), size, func() Cost { return DataCost })
 }
 
 func TestMajorityNeedsSpace(t *testing.T) {
@@ -89,7 +89,7 @@ func TestMajorityNeedsSpace(t *testing.T) {
 				if err := d.put(t, 1); errors.Is(err, errs.ErrNoSpace) != test.refuses {
 					t.Errorf("put: %v", err)
 				}
-				if err := d.Admit(t.Context(), 1, func() bool { return false }); err != nil {
+				if err := d.Admit(t.Context(), 1, func() Cost { return Cost{writes: true} }); err != nil {
 					t.Errorf("delete: %v", err)
 				}
 			})
@@ -143,21 +143,118 @@ func TestVotersAreAskedOnceASecondWhileWriting(t *testing.T) {
 	}
 }
 
-func TestAddsData(t *testing.T) {
-	user, lock := keyspace.Users.Name([]byte("k")), keyspace.Extension(keyspace.LockExtension).Name([]byte("k"))
-	for _, test := range []struct {
-		ops  []command.Op
-		adds bool
+func costOf(ops ...command.Op) Cost {
+	return CostOf(&command.Command{Writes: []command.Write{{}, {Ops: ops}}}, func(name []byte) (int, bool) {
+		return 100, strings.HasSuffix(string(name), "exists")
+	})
+}
+
+func put(extension, key string, size int) command.Op {
+	return command.Op{Key: keyspace.Extension(extension).Name([]byte(key)), Value: make([]byte, size)}
+}
+
+func TestCostOf(t *testing.T) {
+	const data = -1
+	user := keyspace.Users.Name([]byte("k"))
+	for name, test := range map[string]struct {
+		ops    []command.Op
+		growth int64
 	}{
-		{nil, false},
-		{[]command.Op{{Kind: command.OpDelete, Key: user}, {Key: keyspace.Lease(1)}, {Kind: command.OpAppend, Key: lock}}, false},
-		{[]command.Op{{Kind: command.OpDelete, Key: user}, {Key: user}}, true},
-		{[]command.Op{{Kind: command.OpAppend, Key: user}}, true},
-		{[]command.Op{{Key: keyspace.Extension("mine").Name(nil)}}, true},
+		"a deletion":              {[]command.Op{{Kind: command.OpDelete, Key: user}}, 0},
+		"a deletion and a put":    {[]command.Op{{Kind: command.OpDelete, Key: user}, {Key: user}}, data},
+		"an append":               {[]command.Op{{Kind: command.OpAppend, Key: user}}, data},
+		"another extension":       {[]command.Op{put("mine", "k", 1)}, data},
+		"a link's record":         {[]command.Op{put("link", "record/k", 1)}, data},
+		"a link's conflict":       {[]command.Op{put("link", "conflict/k", 1)}, data},
+		"a large control record":  {[]command.Op{put("mirror", "exists", maxControlRecord)}, data},
+		"a new control record":    {[]command.Op{put("link", "partner/a", 10)}, 6 + 9 + 10},
+		"a record that shrinks":   {[]command.Op{put("mirror", "exists", 90)}, 0},
+		"a record that grows":     {[]command.Op{put("mirror", "exists", 130)}, 30},
+		"an append to a lock key": {[]command.Op{{Kind: command.OpAppend, Key: put("user/lock", "exists", 0).Key}}, 11 + 6 + command.SuffixLen},
 	} {
-		if adds := AddsData(&command.Command{Writes: []command.Write{{}, {Ops: test.ops}}}); adds != test.adds {
-			t.Errorf("%q: %v", test.ops, adds)
+		cost, growth := costOf(test.ops...), int64(0)
+		for _, bytes := range cost.growth {
+			growth += bytes
 		}
+		if cost.data {
+			growth = data
+		}
+		if growth != test.growth || !cost.writes {
+			t.Errorf("%s: %+v", name, cost)
+		}
+	}
+}
+
+// flood writes new control records until one is refused, and returns their bytes.
+func (d *disks) flood(t *testing.T, extension string) (bytes int) {
+	for ; bytes < 100*mib && d.write(t, put(extension, "k", 1000)) == nil; bytes += 1000 {
+	}
+	return bytes
+}
+
+func (d *disks) write(t *testing.T, op command.Op) error {
+	defer synctest.Wait()
+	return d.Admit(t.Context(), len(op.Key)+len(op.Value), func() Cost { return costOf(op) })
+}
+
+func TestControlRecordsHaveABudget(t *testing.T) {
+	for free, renewed := range map[int64]bool{90 * mib: true, 40 * mib: false} {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDisks(t, &Report{Free: free, Reserve: 100 * mib, Floor: mib})
+			_ = d.put(t, 1) // the first poll
+			if bytes := d.flood(t, "user/lock"); bytes < controlBudget*9/10 || bytes > controlBudget {
+				t.Errorf("%d bytes were admitted", bytes)
+			}
+			if err := errors.Join(d.write(t, put("user/lock", "exists", 100)), d.write(t, put("mirrors", "new", 100))); err != nil {
+				t.Errorf("an overwrite, and another prefix: %v", err)
+			}
+			if time.Sleep(time.Minute); d.flood(t, "user/lock") > 0 != renewed {
+				t.Errorf("with %d MiB free, the budget is renewed: %v", free/mib, !renewed)
+			}
+		})
+	}
+}
+
+func TestDeletionsWaitAtTheFloor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := Report{Free: 20 * mib, Reserve: 100 * mib, Floor: 2 * mib, Compaction: 30 * mib}
+		d := newDisks(t, &disk)
+		_ = d.put(t, 1) // the first poll
+		remove := func(size int) error {
+			return d.Admit(t.Context(), size, func() Cost { return Cost{writes: true} })
+		}
+		if small, bulk := remove(100), remove(mib); small != nil || !errors.Is(bulk, errs.ErrNoSpace) {
+			t.Errorf("without room for a compaction: %v, and in bulk: %v", small, bulk)
+		}
+		d.set(Report{Free: mib, Reserve: 100 * mib, Floor: 2 * mib})
+		time.Sleep(pollInterval)
+		_ = d.put(t, 1)
+		begun := time.Now()
+		if err := remove(100); !errors.Is(err, errs.ErrNoSpace) || time.Since(begun) < floorWait {
+			t.Errorf("below the floor, after %v: %v", time.Since(begun), err)
+		}
+		time.AfterFunc(2*time.Second, func() { d.set(disk) })
+		if err := remove(100); err != nil {
+			t.Errorf("space was freed while it waited: %v", err)
+		}
+	})
+}
+
+func TestNodesOnOneFileSystemAddUpTheirReserves(t *testing.T) {
+	a, b, elsewhere := NewShare(t.TempDir()), NewShare(t.TempDir()), NewShare("")
+	defer a.Close()
+	if !a.known {
+		t.Skip("file systems are not known here")
+	}
+	own := Report{Free: 1000, Reserve: 100, Floor: 10, Compaction: 1}
+	b.Total(own)
+	elsewhere.Total(own)
+	if got, want := a.Total(own), (Report{Free: 1000, Reserve: 200, Floor: 20, Compaction: 2, Others: 1}); got != want {
+		t.Errorf("%+v, want %+v", got, want)
+	}
+	b.Close()
+	if b.Total(own); a.Total(own) != own {
+		t.Errorf("after the other node has stopped: %+v", a.Total(own))
 	}
 }
 
@@ -171,7 +268,7 @@ func TestVoterThatWasDownIsAskedAgain(t *testing.T) {
 				d.reports["b"], d.reports["c"] = b, c
 				d.mu.Unlock()
 				defer time.Sleep(2 * pollInterval)
-				return d.Admit(t.Context(), 10*mib, func() bool { return true })
+				return d.Admit(t.Context(), 10*mib, func() Cost { return DataCost })
 			}
 			_ = put(roomy, roomy)
 			for range 100 { // overwrites, which fill no disk

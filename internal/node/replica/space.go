@@ -17,11 +17,17 @@ func (r *Replica) newSpaceGuard(wg *syncutil.Group) *diskspace.Guard {
 	return diskspace.NewGuard(diskspace.Config{Voters: r.voters, Ask: r.askSpace, Tasks: wg})
 }
 
-// admit returns an [errs.ErrNoSpace] if a command adds data, and too few voters have space for it.
+// admit returns an [errs.ErrNoSpace] if too few voters have disk space for a command.
 func (r *Replica) admit(ctx context.Context, cmd []byte) error {
-	return r.space.Admit(ctx, len(cmd), func() bool {
+	return r.space.Admit(ctx, len(cmd), func() diskspace.Cost {
 		c, err := command.Decode(cmd)
-		return err != nil || diskspace.AddsData(c)
+		if err != nil {
+			return diskspace.DataCost
+		}
+		return diskspace.CostOf(c, func(name []byte) (int, bool) {
+			_, size, err := r.state.Store().Version(name)
+			return size, err == nil
+		})
 	})
 }
 

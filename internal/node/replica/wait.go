@@ -24,6 +24,9 @@ func (r *Replica) AwaitApplied(ctx context.Context, index uint64) error {
 		return r.config.WaitApplied(ctx, index)
 	}
 	for {
+		if err := r.raft.Hung(); err != nil { // the client tries another node
+			return fmt.Errorf("%w: %w", errs.ErrReadFailed, err)
+		}
 		err := r.awaitAppliedUntil(ctx, index, r.lookAgain(client))
 		switch {
 		case !errors.Is(err, errLagging) || !time.Now().Before(r.shareEnds(client)):

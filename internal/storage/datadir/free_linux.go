@@ -25,3 +25,10 @@ func Capacity(dir string) int64 {
 func bytesOf(blocks uint64, fs *syscall.Statfs_t) int64 {
 	return int64(blocks) * int64(fs.Frsize) //nolint:unconvert // Frsize has 32 bits on some architectures
 }
+
+// Device returns the number of the file system that a directory is on.
+func Device(dir string) (device uint64, known bool) {
+	var stat syscall.Stat_t
+	err := syscall.Stat(dir, &stat)
+	return uint64(stat.Dev), err == nil //nolint:unconvert // Dev has 32 bits on some architectures
+}

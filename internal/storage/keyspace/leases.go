@@ -66,9 +66,3 @@ func Attached(attachment []byte) (name []byte, ok bool) {
 	return rest[leaseIDLen:], true
 }
 
-// The extensions of package lock and of the placement policy. Like Leases, they can be written when
-// disks are full.
-const (
-	LockExtension      = UserExtension + "lock"
-	PlacementExtension = "skiff/placement"
-)

@@ -150,12 +150,16 @@ func (l *Log) Size() int64 {
 	return l.stores.Size()
 }
 
-// NextGrowth returns how many bytes the log's files take when they grow next.
+// NextGrowth returns how many bytes the log's files take when they grow next; 0 for a store that
+// allocates nothing in advance.
 func (l *Log) NextGrowth() int64 {
-	if wal, ok := l.stores.Log.(*walLog); ok {
-		return wal.NextSegmentSize()
+	switch store := l.stores.Log.(type) {
+	case *walLog:
+		return store.NextSegmentSize()
+	case *boltStore:
+		return min(max(l.Size(), 1<<20), 16<<20) // bbolt doubles its file, by up to its AllocSize
 	}
-	return min(max(l.Size(), 1<<20), 16<<20) // bbolt doubles its file, by up to its AllocSize
+	return 0
 }
 
 // AwaitStored returns when the entries up to index are on disk. It returns an error if a write

@@ -46,6 +46,7 @@ type retainedLog struct {
 	// idle has the indexes of those entries that raft does not pass to the state machine.
 	idle  map[uint64]bool
 	holds map[*Hold]struct{}
+	shed  uint64 // the policy does not keep entries up to this index, see Log.Shed
 }
 
 // stored is what is known of an entry.
@@ -156,7 +157,42 @@ func (l *retainedLog) cut(first, last, end uint64) (uint64, error) {
 		}
 		kept = index
 	}
+	l.mu.Lock()
+	kept = max(kept, min(l.shed+1, end))
+	l.mu.Unlock()
 	return l.cutForHolds(first, min(last, kept-1), end)
+}
+
+// entryOverhead is about how many bytes an entry takes on disk besides its data.
+const entryOverhead = 64
+
+// Shed overrides the retention policy when disk space is short: the next snapshot removes the
+// oldest entries, about so many bytes of them, unless a [Hold] keeps them. The latest entries of
+// keep bytes stay. Shed reports whether there is anything to remove.
+func (l *Log) Shed(bytes, keep int64) bool {
+	first, errFirst := l.retained.FirstIndex()
+	end, errEnd := l.retained.LastIndex()
+	if errFirst != nil || errEnd != nil {
+		return false
+	}
+	size := func(index uint64) int64 {
+		entry, _ := l.retained.entry(index) // removed meanwhile, or raft reports the error
+		return int64(entry.size) + entryOverhead
+	}
+	for ; end > first && keep > size(end); end-- {
+		keep -= size(end)
+	}
+	next := first
+	for ; next < end && bytes > 0; next++ {
+		bytes -= size(next)
+	}
+	if next == first {
+		return false
+	}
+	l.retained.mu.Lock()
+	defer l.retained.mu.Unlock()
+	l.retained.shed = next - 1
+	return true
 }
 
 // cutForHolds is cut for the entries that followers need which are receiving a snapshot.

@@ -43,9 +43,11 @@ type faults struct {
 	full    bool
 	free    int64 // the free space that the disk reports; 0: unknown
 	failing map[Op]error
-	tables  error         // of each read of a table
 	delay   time.Duration // of a sync
 	thawed  chan struct{} // closed by Thaw; nil while the disk is not frozen
+	// badSector is the error of each read of a table that contains badText.
+	badSector error
+	badText   string
 	// crashAfter is the number of operations up to the one that crashes; 0: none.
 	crashAfter int
 }
@@ -94,9 +96,11 @@ func (d *Disk) Fail(ops Op, err error) {
 	})
 }
 
-// FailTables makes reads of the state's tables fail with err, like bad sectors. A nil error ends
-// that.
-func (d *Disk) FailTables(err error) { d.set(func(f *faults) { f.tables = err }) }
+// FailTables makes reads of the state's tables fail with err, like bad sectors, if what they read
+// contains a text. The empty text fails all of them. A nil error ends that.
+func (d *Disk) FailTables(text string, err error) {
+	d.set(func(f *faults) { f.badText, f.badSector = text, err })
+}
 
 // Slow makes each sync take longer by delay.
 func (d *Disk) Slow(delay time.Duration) { d.set(func(f *faults) { f.delay = delay }) }

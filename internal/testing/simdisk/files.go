@@ -274,10 +274,10 @@ func (r *reader) Read(b []byte) (n int, err error) {
 
 func (r *reader) ReadAt(b []byte, at int64) (n int, err error) {
 	err = r.look(Read, r.path(r.fd.String()), func(*content) error {
-		if fault := r.disk.faults.tables; fault != nil && r.fd.Type == leveldb.TypeTable {
-			return &fs.PathError{Op: "read", Path: path.Join(place, r.path(r.fd.String())), Err: fault}
-		}
 		n, err = r.data.ReadAt(b, at)
+		if f := &r.disk.faults; f.badSector != nil && r.fd.Type == leveldb.TypeTable && bytes.Contains(b[:n], []byte(f.badText)) {
+			n, err = 0, &fs.PathError{Op: "read", Path: path.Join(place, r.path(r.fd.String())), Err: f.badSector}
+		}
 		return err
 	})
 	return n, err

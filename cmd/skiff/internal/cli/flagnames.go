@@ -18,6 +18,7 @@ func FlagOf(option string) string {
 
 // apiName matches what errors of the library say to programs, and quoted text, which stays as it is.
 var apiName = regexp.MustCompile(`"(?:[^"\\]|\\.)*"` +
+	`|\d [KMGT]iB` + // a unit, which would look like an option below
 	`| \(Max[A-Z]\w+\)` + // a limit of the cluster, which no flag sets
 	`|\b[A-Z][\w.]+ \(--[a-z][^()]*\)` + // an option with its flag
 	`|[ (](?:Options\.)?(?:AwaitJoin|Join|MaxBytes|MaxEvent|MovedFrom|Peers|ReadyVoters)\b(?:[:,] --[a-z-]+| \(--[a-z][^()]*\))?` +
@@ -28,7 +29,7 @@ func forCommands(line string) string {
 	return apiName.ReplaceAllStringFunc(line, func(found string) string {
 		name, flag, beside := strings.Cut(found, "--")
 		switch {
-		case found[0] == '"':
+		case found[0] == '"', strings.HasSuffix(found, "iB"):
 			return found
 		case strings.HasPrefix(found, " (Max"), found == "Options.Accept, ":
 			return ""

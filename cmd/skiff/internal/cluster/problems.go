@@ -2,19 +2,24 @@ package cluster
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/consensus"
 )
 
-// diskProblems returns a line for each problem with a node's disk. A node that has one can still be
-// ready, so no column shows it. s may be nil.
+// diskProblems returns a line for each problem with a node's disk. No column shows these.
+// s may be nil.
 func diskProblems(s *skiff.Stats) (lines []string) {
 	if s != nil && s.Damage != "" {
 		lines = append(lines, fmt.Sprintf("%s: its state is damaged, and a restart repairs it from another member: %s", s.Address, s.Damage))
 	}
 	if diskFull(s) {
 		lines = append(lines, fmt.Sprintf("%s: its disk is full: %s are free, and --disk-reserve is %s", s.Address, cli.SizeCell(s.DiskFree), cli.SizeCell(s.DiskReserve)))
+	}
+	if s != nil && strings.HasPrefix(s.WaitingFor, consensus.HungText) {
+		lines = append(lines, fmt.Sprintf("%s: %s", s.Address, s.WaitingFor))
 	}
 	return lines
 }
@@ -24,12 +29,17 @@ func diskFull(s *skiff.Stats) bool { return s != nil && s.DiskFree < s.DiskReser
 // readOnly follows the leader's rule: it accepts data while a majority of the voters is up and has
 // more free space than its reserve.
 func readOnly(peers []skiff.MemberStatus) bool {
-	full := 0
+	full := fullVoters(peers)
+	up, all := availableVoters(peers)
+	return full > 0 && up-full <= all/2
+}
+
+// fullVoters counts the voters that are below their reserve.
+func fullVoters(peers []skiff.MemberStatus) (full int) {
 	for _, p := range peers {
 		if p.Voter && diskFull(p.Stats) {
 			full++
 		}
 	}
-	up, all := availableVoters(peers)
-	return full > 0 && up-full <= all/2
+	return full
 }

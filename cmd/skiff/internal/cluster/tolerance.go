@@ -7,7 +7,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// faultTolerance says how many more voters can fail before the quorum is lost, or why writes fail
+// faultTolerance says how many more voters can fail before writes fail, or why writes fail
 // already. It returns "" if there are no voters, as on a node that has not joined yet.
 func faultTolerance(peers []skiff.MemberStatus) string {
 	up, all := availableVoters(peers)
@@ -21,9 +21,15 @@ func faultTolerance(peers []skiff.MemberStatus) string {
 		return fmt.Sprintf("warning: no leader (%s); if that lasts, the logs of the nodes say why", count)
 	case readOnly(peers):
 		return fmt.Sprintf("warning: the cluster is read-only, because too many disks are full (%s)", count)
-	case spare == 0:
+	}
+	full := fullVoters(peers) // the cluster is read-only if it depends on them
+	if full > 0 {
+		count += fmt.Sprintf(", %d with a full disk", full)
+	}
+	switch spare := up - full - quorum; spare {
+	case 0:
 		return fmt.Sprintf("warning: the cluster cannot survive another failure (%s)", count)
-	case spare == 1:
+	case 1:
 		return fmt.Sprintf("the cluster survives 1 more failure (%s)", count)
 	default:
 		return fmt.Sprintf("the cluster survives %d more failures (%s)", spare, count)

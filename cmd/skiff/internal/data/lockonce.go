@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/lock"
 )
 
@@ -24,7 +25,7 @@ type onceRecord struct {
 
 // newOnceRecord must be called before the caller waits for the lock.
 func newOnceRecord(db *skiff.DB, name string) onceRecord {
-	return onceRecord{db.Extension("user/once"), name, time.Now()}
+	return onceRecord{db.Extension(keyspace.OnceExtension), name, time.Now()}
 }
 
 // last returns the time and the version of the last success, both zero if there was none.
@@ -54,12 +55,22 @@ func (r onceRecord) now(ctx context.Context) (time.Time, error) {
 	return r.db.TimeOf(ctx, version)
 }
 
-// set stores when a command has ended, unless the lock is lost.
-func (r onceRecord) set(ctx context.Context, held *lock.Lock, ended time.Time) error {
+// set stores when a command has ended, if the conditions hold.
+func (r onceRecord) set(ctx context.Context, ended time.Time, conditions ...skiff.Condition) error {
 	var b leveldb.Batch
 	b.Put([]byte(r.name), []byte(ended.UTC().Format(time.RFC3339Nano)))
-	_, err := r.db.WriteIf(ctx, &b, held.Condition())
+	_, err := r.db.WriteIf(ctx, &b, conditions...)
 	return err
+}
+
+// checkSpace returns an error if the disks are too full for the record. The command would then run
+// on every machine. The probe changes nothing, since its conditions contradict each other.
+func (r onceRecord) checkSpace(ctx context.Context, now time.Time) error {
+	err := r.set(ctx, now, skiff.IfAbsent([]byte(r.name)), skiff.IfPresent([]byte(r.name)))
+	if errors.Is(err, skiff.ErrNoSpace) {
+		return fmt.Errorf("the command is not run, since its success could not be recorded: %w", err)
+	}
+	return nil
 }
 
 // once calls run unless a run has succeeded within a time, and records its success. Each request to the cluster may take timeout.
@@ -82,12 +93,15 @@ func (r onceRecord) once(ctx context.Context, e *cli.Env, held *lock.Lock, withi
 		return nil
 	}
 	began := time.Now()
+	if err := r.checkSpace(asking, now); err != nil {
+		return err
+	}
 	if err := run(); err != nil {
 		return err
 	}
 	recording, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
-	if err := r.set(recording, held, now.Add(time.Since(began))); err != nil {
+	if err := r.set(recording, now.Add(time.Since(began)), held.Condition()); err != nil {
 		return fmt.Errorf("the command has succeeded, but another machine may run it again, since that is not recorded: %w", err)
 	}
 	return nil

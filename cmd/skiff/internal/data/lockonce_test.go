@@ -1,6 +1,7 @@
 package data
 
 import (
+	"crypto/rand"
 	"errors"
 	"io"
 	"sync"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/skifftest"
@@ -73,6 +75,42 @@ func TestOnceAfterWaiting(t *testing.T) {
 				}
 				if callers.Wait(); runs.Load() != test.runs {
 					t.Errorf("the job ran %d times, want %d", runs.Load(), test.runs)
+				}
+			})
+		})
+	}
+}
+
+// On full disks the job runs once. If the record would be refused, it does not run at all.
+func TestOnceOnFullDisks(t *testing.T) {
+	for name, test := range map[string]struct {
+		floods bool
+		runs   int
+	}{"the record is exempt": {false, 1}, "its budget is used up": {true, 0}} {
+		t.Run(name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.DiskReserve = 10 << 20 }))
+				db := c.Client()
+				c.SetDiskFree(0, 2<<20) // less than half of the reserve, so the budget is not renewed
+				clustertest.Until(t, "the disk is full", func() bool { return errors.Is(db.Put([]byte("k"), nil, nil), skiff.ErrNoSpace) })
+				for size := 8 << 10; test.floods && size > 0; {
+					if db.Extension(keyspace.OnceExtension).Put([]byte(rand.Text()), make([]byte, size), nil) != nil {
+						size /= 2
+					}
+				}
+				runs := 0
+				for range 3 {
+					held, err := lock.Take(t.Context(), db, "a job with a long name", lock.Options{})
+					clustertest.NoErr(t, err)
+					err = newOnceRecord(db, "a job with a long name").once(t.Context(), &cli.Env{Stderr: io.Discard}, held, time.Hour, time.Minute,
+						func() error { runs++; return nil })
+					if errors.Is(err, skiff.ErrNoSpace) != test.floods {
+						t.Errorf("once: %v", err)
+					}
+					clustertest.NoErr(t, held.Close(t.Context()))
+				}
+				if runs != test.runs {
+					t.Errorf("the job ran %d times, want %d", runs, test.runs)
 				}
 			})
 		})

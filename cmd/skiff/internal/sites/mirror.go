@@ -44,7 +44,7 @@ func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEnds {
 	flags.StringVar(&m.into, "into", "", "key `prefix` in the target (default: the same as in the source)")
 	m.toFlag, m.intoFlag = flags.Lookup("to"), flags.Lookup("into")
 	flags.StringVar(&m.to.TokenFile, "to-token-file", "", "`file` with an access token for the target")
-	flags.DurationVar(&m.to.Timeout, "timeout", cli.RequestTimeout, "connection timeout")
+	flags.DurationVar(&m.to.Timeout, "timeout", cli.RequestTimeout, "timeout of the connection, and of status and promote")
 	cli.AddTLSFlags(flags, &m.to.TLS)
 	return m
 }
@@ -116,9 +116,16 @@ func checkDir(dir string, create bool) error {
 	return fmt.Errorf("%s has no goleveldb, but other files", dir)
 }
 
+// statuses returns the mirrors into a target, within --timeout.
+func (m *mirrorEnds) statuses(ctx context.Context, target mirror.Target) ([]mirror.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, m.to.Timeout)
+	defer cancel()
+	return mirror.Statuses(ctx, target)
+}
+
 // name returns which of the mirrors into a target is meant: that of --into, or the only one.
 func (m *mirrorEnds) name(ctx context.Context, target mirror.Target) (mirror.Status, error) {
-	all, err := mirror.Statuses(ctx, target)
+	all, err := m.statuses(ctx, target)
 	if err != nil {
 		return mirror.Status{}, err
 	}
@@ -318,7 +325,8 @@ the replica has every write older than that. STATE is one of:
   copying     in the initial copy or a repair
   paused      until 'skiff mirror resume'
   promoted    the replica is writable
-  stopped     no process runs the mirror, or its source is unreachable
+  stopped     no process runs the mirror, its source is unreachable, or its
+              target is full
 
 For a stopped mirror, REASON gives the cause and since when. A crash takes 30s
 to show.`,
@@ -333,7 +341,7 @@ to show.`,
 			return err
 		}
 		return ends.target(cmd.Context(), false, func(target mirror.Target) error {
-			statuses, err := mirror.Statuses(cmd.Context(), target)
+			statuses, err := ends.statuses(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
@@ -390,7 +398,7 @@ func rowOf(s mirror.Status) MirrorRow {
 		r.State, r.Reason = "promoted", ""
 	case s.Paused && r.Stopped != nil:
 		r.State, r.Reason = "paused", ""
-	case r.Stopped != nil, s.Trouble != nil && time.Since(s.Current) > maxDelay:
+	case r.Stopped != nil, s.Trouble != nil && time.Since(s.Current) > maxDelay, strings.Contains(r.Reason, skiff.ErrNoSpace.Error()):
 		r.State = "stopped"
 	case s.Copying:
 		r.State = "copying"
@@ -432,7 +440,9 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
 					return err
 				}
 			}
-			if err := mirror.Promote(cmd.Context(), target, s.Into, *force); err != nil {
+			ctx, cancel := context.WithTimeout(cmd.Context(), ends.to.Timeout)
+			defer cancel()
+			if err := mirror.Promote(ctx, target, s.Into, *force); err != nil {
 				return err
 			}
 			tellKeysStay(e, "the source")

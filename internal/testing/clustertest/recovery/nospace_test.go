@@ -89,7 +89,7 @@ func TestDeletionsPassAmongRefusedPuts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
-		fillDisks(c, 1)
+		fillDisks(c, 900<<10)
 		var callers sync.WaitGroup
 		for _, db := range []*skiff.DB{c.DB(0), c.DB(1), c.Client()} {
 			for range 20 {
@@ -121,7 +121,7 @@ func TestRefusedRetryHasAnUnknownOutcome(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		clustertest.WantValue(t, c.DB(0), "k", "once")
 		for _, i := range c.Members() {
-			c.SetDiskFree(i, 1)
+			c.SetDiskFree(i, 900<<10)
 		}
 		time.Sleep(time.Second)
 		clustertest.NoErr(t, c.DB(0).Delete([]byte("none"), nil))
@@ -153,4 +153,51 @@ func TestDiskReserveOption(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Near zero, even a deletion could fill a disk and stop its node. Requests wait, and then say why.
+func TestNearZeroEveryWriteIsRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, c := t.Context(), skifftest.New(t, 3)
+		db := c.Client()
+		clustertest.MustPut(t, db, "k", "v")
+		fillDisks(c, 1)
+		wantNoSpace(t, db.Delete([]byte("k"), nil))
+		_, err := lock.Take(ctx, db, "job", lock.Options{})
+		wantNoSpace(t, err)
+		clustertest.WantValue(t, db, "k", "v")
+
+		time.AfterFunc(2*time.Second, func() {
+			for _, i := range c.Members() {
+				c.SetDiskFree(i, 900<<10)
+			}
+		})
+		clustertest.NoErr(t, db.Delete([]byte("k"), nil))
+	})
+}
+
+// Below its reserve a node truncates its log, but keeps what a reachable member lacks.
+func TestFullDiskTruncatesTheLog(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		leader := c.Leader()
+		lagging := (leader + 1) % 3
+		transfers := c.Node(lagging).Subscribe(1, skiff.KindSnapshotReceived)
+		c.SlowDisk(lagging, time.Minute)
+		for i := range 40 {
+			clustertest.MustPut(t, c.DB(leader), fmt.Sprint(i), strings.Repeat(".", 100<<10))
+		}
+		c.SetDiskFree(leader, 900<<10)
+		time.Sleep(30 * time.Second)
+		if size := c.Node(leader).Stats().LogSize; size < 3<<20 {
+			t.Errorf("the log has %d bytes while a member lacks entries", size)
+		}
+		c.HealDisk(lagging)
+		time.Sleep(2 * time.Minute)
+		if size := c.Node(leader).Stats().LogSize; size > 1<<20 || len(transfers.C) > 0 {
+			t.Errorf("the log has %d bytes, and there were %d snapshot transfers", size, len(transfers.C))
+		}
+	})
 }

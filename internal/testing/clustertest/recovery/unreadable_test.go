@@ -62,14 +62,14 @@ func TestBadSectorIsRepaired(t *testing.T) {
 				c, value := onBadSectors(t)
 				i := c.Follower()
 				events := c.Node(i).Subscribe(10, skiff.KindDamaged)
-				c.Disks[i].FailTables(syscall.EIO)
+				c.Disks[i].FailTables("", syscall.EIO)
 				find(t, c, i)
 				if e := clustertest.NextOf[skiff.Damaged](t, events); !strings.Contains(e.Err.Error(), ".ldb") {
 					t.Errorf("the event has %v", e.Err)
 				}
 				_ = c.Node(i).Stop(t.Context()) // goleveldb may return the error of its compaction
 				c.Forget(i)
-				c.Disks[i].FailTables(nil) // new files get other sectors
+				c.Disks[i].FailTables("", nil) // new files get other sectors
 				if c.restart(i) == nil {
 					t.Error("not repaired")
 				}
@@ -95,12 +95,12 @@ func TestTransientReadErrorsOnAllNodes(t *testing.T) {
 			}
 		}
 		for i := range 3 {
-			c.Disks[i].FailTables(syscall.EIO)
+			c.Disks[i].FailTables("", syscall.EIO)
 			_, _ = c.Node(i).DB().Get([]byte("k"), nil)
 		}
 		wantDamage(true)
 		for i := range 3 {
-			c.Disks[i].FailTables(nil)
+			c.Disks[i].FailTables("", nil)
 		}
 		wantDamage(false)
 		if c.restart(0) != nil {

@@ -1,0 +1,320 @@
+package root_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/link"
+	"github.com/skiffdb/skiff/lock"
+	"github.com/skiffdb/skiff/mirror"
+	"github.com/skiffdb/skiff/outbox"
+	"github.com/skiffdb/skiff/table"
+)
+
+// feature is a row of the table "Degraded modes" in docs/guarantees.md. db is a client that was
+// connected to the affected member before the mode began.
+type feature struct {
+	name string
+	use  func(ctx context.Context, s *site, db *skiff.DB) error
+}
+
+var features = []feature{
+	{"reads", func(ctx context.Context, _ *site, db *skiff.DB) error {
+		_, _, err := db.GetVersioned(ctx, []byte(badKey))
+		return err
+	}},
+	{"writes", func(ctx context.Context, _ *site, db *skiff.DB) error {
+		return db.WithContext(ctx).Put(newKey("w/"), nil, nil)
+	}},
+	{"deletions", func(ctx context.Context, _ *site, db *skiff.DB) error {
+		return db.WithContext(ctx).Delete(newKey("w/"), nil)
+	}},
+	{"transactions that put", func(ctx context.Context, _ *site, db *skiff.DB) error {
+		return db.Update(ctx, func(tx *skiff.Tx) error {
+			_, err := tx.Get([]byte("cold/a"))
+			return errors.Join(err, tx.Put(newKey("w/"), nil))
+		})
+	}},
+	{"tables: `Update`", func(ctx context.Context, _ *site, db *skiff.DB) error {
+		_, err := table.New[string, int](db, "hits/").Update(ctx, "k", func(n int, _ bool) (int, error) { return n + 1, nil })
+		return err
+	}},
+	{"writes with a TTL", func(ctx context.Context, _ *site, db *skiff.DB) error {
+		return db.WithContext(ctx).WithTTL(time.Minute).Put(newKey("w/"), nil, nil)
+	}},
+	{"locks", func(ctx context.Context, _ *site, db *skiff.DB) error {
+		return whileLocked(ctx, db, func(*lock.Lock) error { return nil })
+	}},
+	{"`lock --once`", func(ctx context.Context, _ *site, db *skiff.DB) error { // its writes; the command needs signals
+		return whileLocked(ctx, db, func(held *lock.Lock) error {
+			var record leveldb.Batch
+			record.Put(newKey("job"), []byte(time.Now().Format(time.RFC3339Nano)))
+			_, err := db.Extension(keyspace.OnceExtension).WriteIf(ctx, &record, held.Condition())
+			return err
+		})
+	}},
+	{"watches", useWatch},
+	{"backup", func(ctx context.Context, _ *site, db *skiff.DB) error {
+		_, err := db.Cluster().Backup(ctx, io.Discard)
+		if errors.Is(err, skiff.ErrViewLost) { // as "skiff backup" does
+			_, err = db.Cluster().Backup(ctx, io.Discard)
+		}
+		return err
+	}},
+	{"mirror from this cluster", func(ctx context.Context, s *site, db *skiff.DB) error {
+		return mirror.Run(ctx, db, mirror.Cluster(s.remote.DB()), mirror.Options{Prefix: []byte("cold/"), Into: newKey("from/"), Once: true})
+	}},
+	{"mirror into this cluster", func(ctx context.Context, s *site, db *skiff.DB) error {
+		prefix := newKey("into/")
+		clustertest.NoErr(s.t, s.remote.DB().Put(prefix, nil, nil))
+		return mirror.Run(ctx, s.remote.DB(), mirror.Cluster(db), mirror.Options{Prefix: prefix, Once: true})
+	}},
+	{"link", func(ctx context.Context, s *site, db *skiff.DB) error {
+		clustertest.NoErr(s.t, s.remote.DB().Put(newKey("cold/"), nil, nil))
+		return link.Sync(ctx, s.remote.DB(), db, link.Options{Prefix: []byte("cold/")})
+	}},
+	{"outbox: delivery", useOutbox},
+	{"writes to another group on the same machines", func(ctx context.Context, s *site, _ *skiff.DB) error {
+		return s.machines[0].nodes["other"].DB().WithContext(ctx).Put(newKey("w/"), nil, nil)
+	}},
+	{"membership changes", func(ctx context.Context, s *site, db *skiff.DB) error {
+		n := s.startAlone(fmt.Sprintf("/ip4/10.2.0.1/tcp/%d", 1+time.Now().Unix()%60000), clustertest.Standby)
+		defer n.Stop(context.Background())
+		if err := db.Cluster().Join(ctx, n.Address()); err != nil {
+			return err
+		}
+		return db.Cluster().Leave(ctx, n.Address())
+	}},
+	{"access control: grants", func(ctx context.Context, _ *site, db *skiff.DB) error {
+		return db.Cluster().Grant(ctx, "app", skiff.Rights{Write: [][]byte{newKey("app/")}})
+	}},
+}
+
+func whileLocked(ctx context.Context, db *skiff.DB, do func(*lock.Lock) error) error {
+	held, err := lock.Take(ctx, db, string(newKey("job")), lock.Options{})
+	if err != nil {
+		return err
+	}
+	return errors.Join(do(held), held.Close(ctx))
+}
+
+// useWatch waits for a change: the deletion of a key.
+func useWatch(ctx context.Context, _ *site, db *skiff.DB) error {
+	key := newKey("w/")
+	for commit, err := range db.Watch(ctx, util.BytesPrefix(key)) {
+		if err != nil || len(commit.Changes) > 0 {
+			return err
+		}
+		if err := db.WithContext(ctx).Delete(key, nil); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// useOutbox stores an event, which works in every mode, and delivers it.
+func useOutbox(ctx context.Context, s *site, _ *skiff.DB) error {
+	box, err := outbox.Open(s.t.TempDir(), func(ctx context.Context) (*skiff.DB, error) {
+		return skiff.Dial(ctx, s.addresses("main"), s.dialOptions())
+	}, outbox.Options{Prefix: newKey("events/")})
+	clustertest.NoErr(s.t, err)
+	defer box.Close()
+	_, err = box.Put(ctx, []byte("event"))
+	clustertest.NoErr(s.t, err)
+	return box.Flush(ctx)
+}
+
+// degradedMode is a column of that table.
+type degradedMode struct {
+	name   string
+	begin  func(*site)
+	status func(*site) // checks the status commands
+	remedy func(*site) // does what errors and the manual say
+}
+
+var degradedModes = []degradedMode{
+	{"read-only", fillDisks, func(s *site) {
+		for _, command := range []string{"peers", "stats", "top --count 1"} {
+			s.says(command, "10.0.0.1", "its disk is full")
+		}
+		s.says("peers", "read-only")
+		s.says("put k v", "10.0.0.1", "a reserve of 2 MiB")
+		s.says("mirror status", "stopped", "10.0.0.1", "not enough disk space")
+		s.says("link status", "10.0.0.1", "not enough disk space")
+	}, func(s *site) {
+		for _, command := range []string{
+			"sizes", "link pause remote", "mirror pause remote", "mirror promote --into stored/ --yes",
+			"del --prefix stored/", "compact", "link resume remote",
+		} {
+			s.ok(strings.Fields(command)...)
+		}
+		s.setFree(1<<30, 1, 2)
+		s.says("peers", "cannot survive another failure", "1 with a full disk")
+		s.setFree(1<<30, 0)
+	}},
+	{"one damaged replica", func(s *site) {
+		m := s.machines[0]
+		m.disks["main"].FailTables(badValue, syscall.EIO)
+		_, _ = m.nodes["main"].DB().Get([]byte(badKey), nil)
+	}, func(s *site) {
+		for _, command := range []string{"peers", "stats", "top --count 1", "checksum"} {
+			s.says(command, "10.0.0.1", "damaged", "input/output error")
+		}
+		s.says("peers", "survives 1 more failure")
+		s.stop(1)
+		s.ok("put", "k", "v")
+		s.start(1)
+	}, func(s *site) {
+		s.stop(0)
+		s.machines[0].disks["main"].FailTables("", nil) // the new state gets other sectors
+		s.start(0)
+	}},
+	{"one hung disk", func(s *site) {
+		for _, d := range s.machines[0].disks {
+			d.Freeze()
+		}
+		for _, n := range s.machines[0].nodes {
+			_ = n.DB().Put([]byte("k"), nil, nil) // hangs, and may be applied by the next leader
+		}
+	}, func(s *site) {
+		for _, command := range []string{"peers", "stats", "top --count 1"} {
+			s.says(command, "10.0.0.1", "disk hangs")
+		}
+		s.says("peers", "cannot survive another failure")
+	}, func(s *site) {
+		s.stop(0)
+		s.start(0)
+	}},
+	{"no quorum", func(s *site) {
+		s.stop(1)
+		s.stop(2)
+	}, func(s *site) {
+		for _, command := range []string{"peers", "top --count 1", "stats", "put k v", "mirror status", "link status"} {
+			s.says(command, "10.0.0.2", "10.0.0.3")
+		}
+		s.says("peers", "no quorum")
+	}, func(s *site) {
+		s.start(1)
+		s.start(2)
+	}},
+}
+
+// fillDisks makes the site read-only, while its stored mirror and link have something to write.
+func fillDisks(s *site) {
+	s.setFree(900<<10, 0, 1, 2)
+	for _, prefix := range []string{"stored/", "partner/"} {
+		clustertest.NoErr(s.t, s.remote.DB().Put(newKey(prefix), nil, nil))
+	}
+}
+
+// setFree sets the free bytes on some machines, and lets the leaders notice.
+func (s *site) setFree(bytes int64, machines ...int) {
+	for _, i := range machines {
+		for _, d := range s.machines[i].disks {
+			d.ReportFree(bytes)
+		}
+	}
+	time.Sleep(time.Second)
+	for _, n := range s.machines[0].nodes {
+		clustertest.NoErr(s.t, n.DB().Delete([]byte("none"), nil))
+	}
+	time.Sleep(time.Second)
+}
+
+// Each feature does in each degraded mode what docs/guarantees.md says. The status commands name
+// the cause, and after the remedy everything works at the first attempt.
+func TestFeaturesInDegradedModes(t *testing.T) {
+	t.Parallel()
+	documented := degradedTable(t)
+	for _, mode := range degradedModes {
+		t.Run(mode.name, func(t *testing.T) {
+			t.Parallel()
+			clustertest.Bubble(t, func(t *testing.T) {
+				s := newSite(t)
+				clustertest.MustPut(t, s.remote.DB(), "stored/k", "v")
+				s.ok("mirror", "add", "remote", "--from", s.remote.Address(), "--prefix", "stored/")
+				s.ok("link", "add", "remote", s.remote.Address(), "--prefix", "partner/")
+				time.Sleep(5 * time.Second) // both begin
+				var clients []*skiff.DB
+				for range features {
+					clients = append(clients, s.dial("main"))
+				}
+				mode.begin(s)
+				time.Sleep(15 * time.Second) // a disk counts as hung after 10 s
+				for i, f := range features {
+					if got, want := s.outcome(f, clients[i]), documented[f.name][mode.name]; got != want {
+						t.Errorf("%s: %s, and the manual says: %s", f.name, got, want)
+					}
+				}
+				mode.status(s)
+				mode.remedy(s)
+				s.waitReady()
+				time.Sleep(3 * time.Second) // a report of a hung disk counts for that long
+				for i, f := range features {
+					if got := s.outcome(f, clients[i]); got != "works" {
+						t.Errorf("%s after the remedy: %s", f.name, got)
+					}
+				}
+				s.says("peers", "survives 1 more failure")
+				s.ok("checksum")
+			})
+		})
+	}
+}
+
+// outcome uses a feature with the default timeout of a request, and returns a cell of the table.
+func (s *site) outcome(f feature, db *skiff.DB) string {
+	ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Second)
+	defer cancel()
+	switch err := f.use(ctx, s, db); {
+	case err == nil:
+		return "works"
+	case errors.Is(err, skiff.ErrNoSpace):
+		return "`ErrNoSpace`"
+	case errors.Is(err, skiff.ErrNoLeader):
+		return "`ErrNoLeader`"
+	default:
+		return err.Error()
+	}
+}
+
+// degradedTable returns the cells of the table in the manual, by feature and mode.
+func degradedTable(t *testing.T) map[string]map[string]string {
+	page, err := os.ReadFile("../../../../docs/guarantees.md")
+	clustertest.NoErr(t, err)
+	_, section, _ := strings.Cut(string(page), "## Degraded modes\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	var columns []string
+	rows := map[string]map[string]string{}
+	for line := range strings.Lines(section) {
+		if !strings.HasPrefix(line, "| ") {
+			continue
+		}
+		cells := strings.Split(strings.Trim(line, "| \n"), " | ")
+		if columns == nil {
+			columns = cells
+			continue
+		}
+		rows[cells[0]] = map[string]string{}
+		for i, cell := range cells {
+			rows[cells[0]][columns[i]] = cell
+		}
+	}
+	if len(rows) != len(features) || len(columns) != 1+len(degradedModes) {
+		t.Fatalf("the manual has %d features and the columns %q", len(rows), columns)
+	}
+	return rows
+}

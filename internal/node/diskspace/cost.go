@@ -1,0 +1,68 @@
+package diskspace
+
+import (
+	"slices"
+
+	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
+)
+
+const (
+	// maxControlRecord is the largest size of a control record's key and value, in bytes.
+	maxControlRecord = 16 << 10
+	// controlBudget is how many bytes the control records of one prefix may grow by on full disks.
+	// Each prefix has its own budget, so that a flood of locks cannot block 'mirror promote'.
+	controlBudget = 256 << 10
+)
+
+// Cost is what a command adds to the state.
+type Cost struct {
+	writes bool // it puts or deletes keys; other commands are tiny, and always admitted
+	data   bool // it puts something other than control records
+	// growth has the bytes by which the control records grow, by prefix. Overwriting a record with
+	// one of the same size is free, so heartbeats never use up a budget.
+	growth map[keyspace.Space]int64
+}
+
+// DataCost is the cost of a command that adds data.
+var DataCost = Cost{writes: true, data: true}
+
+// CostOf returns the cost of a command. stored returns the size of a key's value, if the key exists.
+func CostOf(c *command.Command, stored func(name []byte) (size int, exists bool)) Cost {
+	cost := Cost{growth: map[keyspace.Space]int64{}}
+	for _, w := range c.Writes {
+		for _, op := range w.Ops {
+			if cost.writes = true; op.Kind == command.OpDelete {
+				continue
+			}
+			size := len(op.Key) + len(op.Value)
+			i := slices.IndexFunc(keyspace.ControlRecords, func(s keyspace.Space) bool { return s.Has(op.Key) })
+			if i < 0 || size > maxControlRecord {
+				return DataCost
+			}
+			if op.Kind == command.OpAppend {
+				size += command.SuffixLen
+			} else if before, exists := stored(op.Key); exists {
+				size = max(len(op.Value)-before, 0)
+			}
+			cost.growth[keyspace.ControlRecords[i]] += int64(size)
+		}
+	}
+	return cost
+}
+
+// budget has the bytes by which control records have grown, by prefix.
+type budget map[keyspace.Space]int64
+
+// spend adds a command's growth if all of it fits, and reports whether it did.
+func (b budget) spend(c Cost) bool {
+	for prefix, bytes := range c.growth {
+		if b[prefix]+bytes > controlBudget {
+			return false
+		}
+	}
+	for prefix, bytes := range c.growth {
+		b[prefix] += bytes
+	}
+	return true
+}

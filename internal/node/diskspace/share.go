@@ -1,0 +1,59 @@
+package diskspace
+
+import (
+	"sync"
+
+	"github.com/skiffdb/skiff/internal/storage/datadir"
+)
+
+// shares has the open shares of this process, with the latest report of each node by itself.
+var shares = struct {
+	sync.Mutex
+	reports map[*Share]Report
+}{reports: map[*Share]Report{}}
+
+// Share is one node's use of a file system. The nodes of a process that use the same file system
+// add up their reserves; otherwise each would count the same free bytes as its own. It is safe for
+// concurrent use.
+type Share struct {
+	device uint64
+	known  bool
+}
+
+// NewShare returns the share of a node whose data is in dir. The caller must close it.
+func NewShare(dir string) *Share {
+	s := new(Share)
+	if s.device, s.known = datadir.Device(dir); s.known {
+		shares.Lock()
+		defer shares.Unlock()
+		shares.reports[s] = Report{}
+	}
+	return s
+}
+
+// Total stores the node's own report, and returns it with the needs of the other
+// nodes added. A node that keeps no reserve gets none.
+func (s *Share) Total(own Report) Report {
+	shares.Lock()
+	defer shares.Unlock()
+	if _, open := shares.reports[s]; !open || own.Reserve == 0 {
+		return own
+	}
+	shares.reports[s] = own
+	for other, r := range shares.reports {
+		if other != s && other.device == s.device {
+			own.Reserve += r.Reserve
+			own.Floor += r.Floor
+			own.Compaction += r.Compaction
+			own.Others++
+		}
+	}
+	return own
+}
+
+// Close removes the node's reserve from the totals of the others.
+func (s *Share) Close() {
+	shares.Lock()
+	defer shares.Unlock()
+	delete(shares.reports, s)
+}

@@ -1,0 +1,61 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/skiffdb/skiff"
+)
+
+// untilSpace repeats a write while the target's disks are full, and reports that as the run's
+// trouble. With Once it returns the error instead, so that a scheduled run ends.
+func (m *running) untilSpace(ctx context.Context, write func() error) error {
+	for {
+		err := write()
+		if !errors.Is(err, skiff.ErrNoSpace) || m.options.Once {
+			m.refused.Store(nil)
+			return err
+		}
+		m.refused.Store(new(fmt.Errorf("the target refuses writes: %w", err)))
+		if err := sleep(ctx, time.Second); err != nil {
+			return err
+		}
+		// A full target refuses a write before it checks the owner, so a promotion would go unnoticed.
+		r, err := m.target.load(ctx, m.first.Into)
+		if err == nil && (r.Run != m.first.Run || r.Promoted) {
+			err = ErrTakenOver
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// applyWithSpace is apply for a target that may be full. A batch with one put is refused as a whole,
+// so the commits before the first put are applied separately then: their deletions free space.
+func (m *running) applyWithSpace(ctx context.Context, commits []skiff.Commit) error {
+	return m.untilSpace(ctx, func() error {
+		err := m.apply(ctx, commits)
+		if !errors.Is(err, skiff.ErrNoSpace) {
+			return err
+		}
+		if n := slices.IndexFunc(commits, m.puts); n > 0 {
+			if err := m.apply(ctx, commits[:n]); err != nil {
+				return err
+			}
+			commits = commits[n:]
+		}
+		return err
+	})
+}
+
+// puts reports whether a commit puts a key in the target.
+func (m *running) puts(c skiff.Commit) bool {
+	return slices.ContainsFunc(c.Changes, func(ch skiff.Change) bool {
+		op, copied := m.names.operation(ch.Key, ch.Value, ch.Deleted)
+		return copied && !op.deletes
+	})
+}

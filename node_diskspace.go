@@ -1,0 +1,116 @@
+package skiff
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/skiffdb/skiff/internal/node/diskspace"
+)
+
+// diskInterval is how often a node checks its free space if no leader asks for it.
+const diskInterval = 10 * time.Second
+
+// spaceMonitor reports a node's free disk space, warns when it is low, and truncates the log when
+// it is below the reserve. It is safe for concurrent use.
+type spaceMonitor struct {
+	node  *Node
+	share *diskspace.Share
+	low   atomic.Bool   // DiskLow was emitted, and the disk has not recovered since
+	short chan struct{} // signaled when the free space is below the reserve
+}
+
+// newSpaceMonitor returns the monitor of a node whose state is open. The caller must close it.
+func newSpaceMonitor(n *Node) *spaceMonitor {
+	dir := n.states.Place("")
+	if _, known := n.states.Free(); !known {
+		dir = ""
+	}
+	return &spaceMonitor{node: n, share: diskspace.NewShare(dir), short: make(chan struct{}, 1)}
+}
+
+func (m *spaceMonitor) close() error {
+	m.share.Close()
+	return nil
+}
+
+// report returns the node's free space and reserve. Both are 0 if the free space is unknown.
+func (m *spaceMonitor) report() diskspace.Report {
+	n := m.node
+	free, known := n.states.Free()
+	if !known || n.options.DiskReserve < 0 {
+		return diskspace.Report{Free: free}
+	}
+	state, step := n.fsm.Store(), n.log.NextGrowth()
+	r := diskspace.Report{
+		Free: free, Reserve: diskspace.Reserve(step, state.DiskUsage()),
+		Floor: diskspace.Floor(step, state.Unflushed()), Compaction: state.CompactionSpace(),
+	}
+	if own := n.options.DiskReserve; own > 0 { // a small reserve must still leave room for deletions
+		r.Reserve, r.Floor = own, min(r.Floor, own/2)
+		r.Compaction = min(r.Compaction, own*3/4-r.Floor)
+	}
+	return m.share.Total(r)
+}
+
+// check is report, and acts on the result. It warns when the free space has fallen below twice the
+// reserve, and again only after there was three times the reserve: compactions make both fluctuate.
+func (m *spaceMonitor) check() diskspace.Report {
+	r := m.report()
+	switch {
+	case r.Low() && m.low.CompareAndSwap(false, true):
+		m.node.warn(fmt.Errorf("it has %v; %s", r, diskspace.Remedies), "disk space is low; writes are refused while a majority is below its reserve")
+		m.node.emit(DiskLow{Free: r.Free, Reserve: r.Reserve})
+	case r.Free >= 3*r.Reserve:
+		m.low.Store(false)
+	}
+	if r.Free < r.Reserve {
+		select {
+		case m.short <- struct{}{}:
+		default:
+		}
+	}
+	return r
+}
+
+// run checks the free space until the node stops.
+func (m *spaceMonitor) run() {
+	ctx := m.node.life.Context
+	ticker := time.NewTicker(diskInterval)
+	defer ticker.Stop()
+	for m.check(); ; {
+		select {
+		case <-ticker.C:
+			m.check()
+		case <-m.short:
+			m.truncateLog(ctx)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// minHistory is how many bytes of the log stay on a full disk, for watches that are a little behind.
+const minHistory = 1 << 20
+
+// truncateLog removes the oldest log entries to get back above the reserve. Deletions grow the log,
+// and the normal retention could be larger than the disk.
+//
+// It keeps the entries that reachable members lack. Their disks are probably full too, and have no
+// room for the second copy of the state that a snapshot transfer needs.
+func (m *spaceMonitor) truncateLog(ctx context.Context) {
+	n, r := m.node, m.report()
+	// Files are removed whole, so a small deficit needs a larger step to free anything.
+	if r.Free >= r.Reserve || !n.log.Shed(max(r.Reserve-r.Free, n.log.Size()/8), min(minHistory, r.Free/4)) {
+		return
+	}
+	for _, a := range n.askMembers(ctx, n.memberList()) {
+		if a.status != nil && a.member.Address != n.address {
+			defer n.log.Hold(a.status.Stats.AppliedIndex).Release()
+		}
+	}
+	if err := n.raft.Snapshot(ctx); err != nil && ctx.Err() == nil {
+		n.logger.Debug("the log was not truncated to free disk space", "err", err)
+	}
+}
