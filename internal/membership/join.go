@@ -3,9 +3,11 @@ package membership
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/statemachine"
 )
 
@@ -91,9 +93,27 @@ func (m *Joining) askForPlace(ctx context.Context, p Place) error {
 	i := slices.IndexFunc(answers, func(h Hello) bool { return h.Leader != "" })
 	switch {
 	case i >= 0:
-		return m.config.Network.Place(ctx, answers[i].Leader, p)
+		err := m.config.Network.Place(ctx, answers[i].Leader, p)
+		if errors.Is(err, errs.ErrUnreachable) && !errors.Is(err, errs.ErrNoLeader) && !errors.Is(err, errs.ErrPeerRefused) {
+			return &dialBackError{leader: answers[i].Leader, self: p.Address, cause: err}
+		}
+		return err
 	case len(answers) == 0 && refused != nil:
 		return refused
 	}
 	return errs.ErrNoLeader
 }
+
+// dialBackError means that the leader has received this node's request to join, but cannot connect
+// to the node. Waiting can help: the DNS record of a new pod often appears after the pod has started.
+type dialBackError struct {
+	leader, self string
+	cause        error // as the leader has reported it
+}
+
+func (e *dialBackError) Error() string {
+	return fmt.Sprintf("the leader, %s, cannot connect to this node at %s yet; retrying. If this lasts, check that the leader can resolve that name and reach that port. The leader's error: %v",
+		address.Short(e.leader), address.Short(e.self), e.cause)
+}
+
+func (e *dialBackError) Unwrap() error { return e.cause }

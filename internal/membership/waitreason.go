@@ -229,7 +229,7 @@ func (m *Joining) report(problem error, answers []Hello) {
 func (m *Joining) Problem() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.refusal != nil {
+	if _, temporary := errors.AsType[*dialBackError](m.refusal); m.refusal != nil && !temporary {
 		return m.refusal
 	}
 	return m.problem
@@ -240,13 +240,13 @@ func (m *Joining) Problem() error {
 // peer.
 func (m *Joining) WaitingFor(readyVoters int, failure func(peer string) error) error {
 	m.mu.Lock()
-	answers, found := m.answers, m.found
+	answers, found, refusal := m.answers, m.found, m.refusal
 	recent := time.Since(m.answered) < 4*m.config.ElectionTimeout+m.config.RPCTimeout
 	m.mu.Unlock()
 	return waitingFor(situation{
 		Self: m.Hello(), Admitted: m.Admitted(), RolledBack: m.RolledBack(), ReadyVoters: readyVoters,
 		Join: slices.Concat(m.config.Join, found.nodes), Discovers: m.config.Discover != nil, Undiscovers: found.err,
-		Problem: m.Problem(), Answers: answers, Recent: recent, Failure: failure,
+		Problem: cmp.Or(m.Problem(), refusal), Answers: answers, Recent: recent, Failure: failure,
 	})
 }
 

@@ -1,6 +1,7 @@
 package membership_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -49,5 +50,28 @@ func TestWaitingForNamesNodes(t *testing.T) {
 		c.WantWaiting(standing, "waiting until a member adds this node (skiff join 10.0.0.4:9490)")
 		joining := c.Add(func(o *skiff.Options) { o.Join = c.Among(1, standing) })
 		c.WantWaiting(joining, "waiting to be added by 2 of 2 members: 10.0.0.2:9490 connection refused, 10.0.0.4:9490 is in no cluster itself")
+	})
+}
+
+// A node keeps asking to join while the leader cannot connect to it, and says which side fails.
+func TestJoinRetriesUntilTheLeaderCanConnect(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, nil)
+		joining := c.Reserve(func(o *skiff.Options) { o.Join = c.Among(0) })
+		c.Net.Shield(c.Addrs[joining])
+		node := c.Start(joining)
+		ready := make(chan error, 1)
+		go func() { ready <- node.WaitReady(t.Context()) }()
+		select {
+		case err := <-ready:
+			t.Fatalf("WaitReady has given up: %v", err)
+		case <-time.After(20 * time.Second):
+		}
+		c.WantWaiting(joining, fmt.Sprintf("the leader, 10.0.0.%d:9490, cannot connect to this node at 10.0.0.4:9490 yet; retrying", c.Leader()+1))
+
+		c.Net.Heal()
+		clustertest.NoErr(t, <-ready)
+		c.WantMembers([]int{0, 1, 2, joining}, nil)
 	})
 }
