@@ -95,7 +95,8 @@ type jsonError struct {
 }
 
 // Report prints err as text or, with asJSON, as JSON. As text, a common error gets a one-line
-// summary first, see headlines.
+// summary first, see headlines. A terminal gets only the summary if the full error would repeat it.
+// Scripts and logs always get both, since they may match either line.
 func Report(w io.Writer, err error, asJSON bool) {
 	var told *toldError
 	if command := new(commandError); err == nil || errors.As(err, &told) || errors.As(err, &command) {
@@ -115,6 +116,9 @@ func Report(w io.Writer, err error, asJSON bool) {
 	detail := strings.Join(Messages(err), "\n")
 	if summary := headline(err); summary != "" && summary != detail+"." {
 		fmt.Fprintf(w, "skiff: %s\n", summary)
+		if IsTerminal(w) && summarySuffices(err) {
+			return
+		}
 	}
 	fmt.Fprintf(w, "skiff: %s\n", detail)
 }

@@ -56,6 +56,20 @@ func headline(err error) string {
 	return ""
 }
 
+// summarySuffices reports whether the headline of err has the whole reason. That is so if the
+// cluster has rejected one request, and the command has added no context, such as a line number.
+func summarySuffices(err error) bool {
+	if e, ok := err.(*notAppliedError); ok { //nolint:errorlint // any other wrapper adds context
+		err = e.error
+	}
+	switch err.(type) { //nolint:errorlint // as above
+	case *KeyError, *skiff.Error:
+		rejected := is(leveldb.ErrNotFound, skiff.ErrDenied, skiff.ErrConflict, skiff.ErrTooLarge)
+		return rejected(err) && !errors.Is(err, skiff.ErrUnknownOutcome) && len(Messages(err)) == 1
+	}
+	return false
+}
+
 // is returns a function that reports whether an error matches any of the targets.
 func is(targets ...error) func(error) bool {
 	return func(err error) bool {
