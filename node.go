@@ -139,7 +139,7 @@ func New(addr string, o Options) (*Node, error) {
 	n.distrust, n.damageFound = make(chan struct{}, 1), make(chan struct{}, 1)
 	n.wall = clock.Wall
 	n.raft = n.newRaft()
-	n.reports = &stateReports{raft: n.raft, stateOf: n.stateOf, emit: n.emit}
+	n.reports = &stateReports{raft: n.raft, stateOf: n.stateOf, emit: n.emit, onLeader: n.logLeader}
 	n.readiness = newReadiness(n.life, o.ElectionTimeout, n.notReady, n.emit)
 	return n, nil
 }

@@ -82,6 +82,8 @@ type stateReports struct {
 	raft    *consensus.Raft
 	stateOf func(raft.RaftState) State // the node's state while raft is in one
 	emit    func(Event)
+	// onLeader is called once for each new leader, before its event.
+	onLeader func(leader string)
 
 	mu     sync.Mutex
 	state  State  // reported last; empty before raft has started
@@ -116,7 +118,15 @@ func (r *stateReports) leaderChanged(seen ...string) {
 	for _, leader := range append(seen, r.raft.Leader()) {
 		if leader != "" && leader != r.leader {
 			r.leader = leader
+			r.onLeader(leader)
 			r.emit(NewLeader{Leader: leader})
 		}
+	}
+}
+
+// logLeader logs the leader of a follower, which raft does not. A leader logs its own election.
+func (n *Node) logLeader(leader string) {
+	if leader != n.address {
+		n.logger.Info("following a new leader", "leader", leader, "term", n.raft.CurrentTerm())
 	}
 }

@@ -56,6 +56,32 @@ func TestLogLinesOfRemovedPeer(t *testing.T) {
 	})
 }
 
+// A follower logs the successor of its leader, once.
+func TestFollowerLogsNewLeader(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		logs := []*recorder{{}, {}, {}}
+		c := clustertest.Prepare(t, 3, clustertest.InMemory)
+		c.ChangeNode = func(i int, o *skiff.Options) { o.Logger = slog.New(logs[i]) }
+		c.StartAll()
+		old := c.Leader()
+		for _, log := range logs {
+			log.take()
+		}
+		c.Kill(old)
+		time.Sleep(time.Minute)
+		for i, log := range logs {
+			want := 1
+			if i == old || i == c.Leader() {
+				want = 0
+			}
+			if lines := log.take(); strings.Count(strings.Join(lines, "\n"), "INFO following a new leader") != want {
+				t.Errorf("node %d should log the leader %d times: %q", i, want, lines)
+			}
+		}
+	})
+}
+
 // recorder is a log handler that stores the level and the text of each record.
 type recorder struct {
 	mu  sync.Mutex
