@@ -205,10 +205,13 @@ type (
 
 	// Readmitted: Peer has restarted with an empty data directory, and was admitted again.
 	// The cluster no longer counts on its earlier votes and acknowledgements, and sends it all
-	// data.
+	// data. An initial member that first starts after the bootstrap is admitted in the same way.
 	Readmitted struct {
 		EventInfo
 		Peer string
+		// HadData means that this node knew Peer with earlier data, which Peer has lost. It is
+		// false for an initial member that starts late, and in the event of Peer itself.
+		HadData bool
 	}
 )
 

@@ -188,7 +188,7 @@ func (n *Node) clusterNamed(id []byte) error { return n.member.SetClusterID(id) 
 // membershipChanged is called by the state machine, and must not block.
 func (n *Node) membershipChanged(changes []statemachine.MemberChange) {
 	for _, c := range changes {
-		n.emit(membershipEvent(c))
+		n.emit(n.membershipEvent(c))
 		if c.Kind == statemachine.Left {
 			n.recheckClients()
 		}
@@ -205,14 +205,15 @@ func (n *Node) recheckClients() {
 	}
 }
 
-func membershipEvent(c statemachine.MemberChange) Event {
+func (n *Node) membershipEvent(c statemachine.MemberChange) Event {
 	switch c.Kind {
 	case statemachine.Promoted:
 		return Promoted{Peer: c.Member.Address}
 	case statemachine.Demoted:
 		return Demoted{Peer: c.Member.Address}
 	case statemachine.Readmitted:
-		return Readmitted{Peer: c.Member.Address}
+		admission, _ := n.fsm.Admitted(c.Member.Address)
+		return Readmitted{Peer: c.Member.Address, HadData: n.member.Copies.KnewOtherThan(c.Member.Address, admission.Incarnation)}
 	case statemachine.Left:
 		return Left{Peer: c.Member.Address}
 	default:

@@ -231,3 +231,14 @@ func TestPageIsServedBelowAnyPath(t *testing.T) {
 		}
 	}
 }
+
+// Only a member that had data is said to have lost it.
+func TestNoteOfAnAdmission(t *testing.T) {
+	for hadData, want := range map[bool]string{false: "joined", true: "was readmitted with an empty disk"} {
+		h := newHistory()
+		h.heard(skiff.Readmitted{Peer: "/dns/db-3/tcp/9490", HadData: hadData})
+		if len(h.notes) != 1 || h.notes[0].Text != want {
+			t.Errorf("notes: %+v, want %q", h.notes, want)
+		}
+	}
+}

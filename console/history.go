@@ -99,7 +99,11 @@ func (h *history) heard(e skiff.Event) {
 	case skiff.Demoted:
 		h.add(at, signLeave, e.Peer, "was demoted to nonvoter")
 	case skiff.Readmitted:
-		h.add(at, signCopy, e.Peer, "was readmitted with an empty disk")
+		if e.HadData {
+			h.add(at, signCopy, e.Peer, "was readmitted with an empty disk")
+		} else {
+			h.add(at, signJoin, e.Peer, "joined")
+		}
 	case skiff.SnapshotReceived:
 		h.add(at, signCopy, e.Node, "installed a snapshot")
 	case skiff.Repaired:

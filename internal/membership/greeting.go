@@ -71,6 +71,13 @@ func (m *Copies) remember(peer string, i wire.Incarnation, s wire.Start) {
 	}
 }
 
+// KnewOtherThan reports whether this node has recorded another incarnation for a peer, which means
+// that the peer has lost or rolled back its data directory since.
+func (m *Copies) KnewOtherThan(peer string, i wire.Incarnation) bool {
+	known := m.peers.of(peer)
+	return known.Start.Number > 0 && known.Incarnation != i
+}
+
 // meetMembers asks members for their start if they did not report it at the beginning of a
 // connection, because they were not admitted then or the cluster had no ID.
 //

@@ -132,13 +132,33 @@ func TestReadmittedEvent(t *testing.T) {
 		c.Wipe(lost)
 		c.Start(lost)
 		c.WaitReady()
-		if e := clustertest.NextOf[skiff.Readmitted](t, events); e.Peer != c.Addrs[lost] {
+		if e := clustertest.NextOf[skiff.Readmitted](t, events); e.Peer != c.Addrs[lost] || !e.HadData {
 			t.Errorf("told of %+v", e)
 		}
 		select {
 		case e := <-events.C:
 			t.Errorf("told of %#v", e)
 		default:
+		}
+	})
+}
+
+// No node takes an initial member that starts after the bootstrap for one that has lost its data.
+func TestLateInitialMemberHadNoData(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.Prepare(t, 3, nil)
+		subscribe := func(n *skiff.Node) *skiff.Subscription { return n.Subscribe(10, skiff.KindReadmitted) }
+		events := []*skiff.Subscription{subscribe(c.Start(0)), subscribe(c.Start(1))}
+		c.WaitReady()
+		c.Put(0, "k")
+		c.Nodes[2] = c.NewNode(2)
+		events = append(events, subscribe(c.Nodes[2]))
+		clustertest.NoErr(t, c.Nodes[2].Start(clustertest.Context(t)))
+		for i, s := range events {
+			if e := clustertest.NextOf[skiff.Readmitted](t, s); e.Peer != c.Addrs[2] || e.HadData {
+				t.Errorf("node %d: %+v", i, e)
+			}
 		}
 	})
 }
