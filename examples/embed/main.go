@@ -1,15 +1,23 @@
-// Command embed is a small HTTP service on an embedded, replicated database. Package web serves the keys, and the program adds what it has
-// itself:
+// Command embed is an HTTP service on an embedded Skiff node, written to be copied into production
+// code. docs/embedding.md explains it.
 //
-//	PUT, GET and DELETE /kv/KEY, GET /kv?prefix=P, GET /watch?prefix=P and more, see docs/http.md
-//	GET /leader  returns the address of the cluster's leader
+//	GET, PUT, DELETE /accounts/ID  a row of a typed table, as JSON
+//	GET, POST /counters/NAME       reads or increments a counter
+//	GET /healthz, /readyz          liveness and readiness
+//	GET /metrics                   for Prometheus
+//	GET /leader                    the address of the cluster's leader
+//	/kv, /watch, /outcome, ...     the HTTP API of package web, see docs/http.md
 //
-// Start three of them, and use any:
+// Start three of them, each with its own -http, -raft and -dir, and use any:
 //
-//	embed -http 127.0.0.1:8080 -raft 127.0.0.1:9490 -dir /tmp/n0 -peers 127.0.0.1:9490,127.0.0.1:9491,127.0.0.1:9492
+//	embed -http 127.0.0.1:8080 -raft 127.0.0.1:9490 -dir n0 -peers 127.0.0.1:9490,127.0.0.1:9491,127.0.0.1:9492
+//
+// Run it under a supervisor. It exits with 1 when its node has failed or needs a repair, and the
+// next start does the repair.
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -24,25 +32,22 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/web"
+)
+
+const (
+	defaultTimeout = 5 * time.Second  // of a request; long enough for an election
+	stopTimeout    = 10 * time.Second // for the leadership transfer and the last fsync
 )
 
 func main() {
-	httpAddr := flag.String("http", "127.0.0.1:8080", "address of the HTTP service")
-	raftAddr := flag.String("raft", "127.0.0.1:9490", "address of this node")
-	dir := flag.String("dir", "data", "data directory")
-	peers := flag.String("peers", "", "addresses of all nodes, the same list for each, separated by commas")
-	flag.Parse()
-
+	httpAddress, raftAddress, options := parseFlags()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	options := skiff.Options{Dir: *dir, Logger: slog.Default()}
-	if *peers != "" {
-		options.Peers = strings.Split(*peers, ",")
-	}
-	l, err := net.Listen("tcp", *httpAddr)
+	context.AfterFunc(ctx, stop) // a second signal kills the process, which loses no data
+
+	l, err := net.Listen("tcp", httpAddress)
 	if err == nil {
-		err = run(ctx, l, *raftAddr, options)
+		err = run(ctx, l, raftAddress, options)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "embed:", err)
@@ -50,45 +55,110 @@ func main() {
 	}
 }
 
-// run serves until ctx ends.
-func run(ctx context.Context, l net.Listener, address string, o skiff.Options) (err error) {
+func parseFlags() (httpAddress, raftAddress string, o skiff.Options) {
+	var tls skiff.TLS
+	flag.StringVar(&httpAddress, "http", "127.0.0.1:8080", "`address` of the HTTP service")
+	flag.StringVar(&raftAddress, "raft", "127.0.0.1:9490", "`address` of this node, as the other nodes reach it")
+	flag.StringVar(&o.Dir, "dir", "data", "data `directory`")
+	peers := flag.String("peers", "", "`addresses` of the initial members, separated by commas; the same list on each node")
+	join := flag.String("join", "", "`addresses` of members, for a node that joins an existing cluster")
+	listen := flag.String("listen", "", "`addresses` that the node binds, such as :9490 (default -raft)")
+	flag.DurationVar(&o.RequestTimeout, "timeout", defaultTimeout, "deadline of each request")
+	flag.StringVar(&tls.CAFile, "tls-ca", "", "CA certificate `file`, for mTLS between the nodes")
+	flag.StringVar(&tls.CertFile, "tls-cert", "", "certificate `file` of this node")
+	flag.StringVar(&tls.KeyFile, "tls-key", "", "private key `file` of this node")
+	flag.StringVar(&tls.MemberName, "tls-member-name", "", "`name` in the certificate, if all nodes share one")
+	flag.Parse()
+
+	o.Logger = slog.Default()
+	o.Peers, o.Join, o.Listen = split(*peers), split(*join), split(*listen)
+	// Bootstrap needs every initial member once. Otherwise two nodes that have lost their disks
+	// could start a second, empty cluster.
+	o.Expect = len(o.Peers)
+	_, err := skiff.New(raftAddress, o) // only validates the options
+	if invalid, ok := errors.AsType[*skiff.OptionError](err); ok && invalid.Field == "Expect" {
+		o.Expect++ // -peers lists only the other members
+	}
+	if tls != (skiff.TLS{}) {
+		o.TLS = &tls
+	} else {
+		slog.Warn("TLS is off: anyone who can reach the node can read, write and remove members", "raft", raftAddress)
+	}
+	return httpAddress, raftAddress, o
+}
+
+func split(list string) []string {
+	return strings.Fields(strings.ReplaceAll(list, ",", " "))
+}
+
+// run serves HTTP on l until ctx is done, or until the node needs a restart. It closes l.
+func run(ctx context.Context, l net.Listener, address string, o skiff.Options) error {
 	node, err := skiff.New(address, o)
 	if err != nil {
 		return errors.Join(err, l.Close())
 	}
-	if err := node.Start(ctx); err != nil {
-		return errors.Join(err, l.Close())
+	timeout := cmp.Or(o.RequestTimeout, defaultTimeout)
+	started := make(chan struct{})
+	watches, cancelWatches := context.WithCancel(context.Background())
+	defer cancelWatches()
+	server := &http.Server{
+		Handler:     newHandler(watches, node, started, timeout),
+		ReadTimeout: 10 * time.Second,
+		IdleTimeout: 620 * time.Second, // longer than load balancers keep a connection
 	}
-	defer func() {
-		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-		defer cancel()
-		err = errors.Join(err, node.Stop(stopping))
-	}()
+	server.RegisterOnShutdown(cancelWatches) // Shutdown would wait for them
 
-	keys := web.Handler(node.DB(), web.Options{})
-	handler := func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case "/leader":
-			fmt.Fprintln(w, node.Leader())
-		default: // an http.ServeMux would redirect requests for keys such as "a//b" to others
-			keys.ServeHTTP(w, r)
-		}
-	}
-	server := &http.Server{Handler: http.HandlerFunc(handler), ReadHeaderTimeout: 10 * time.Second}
+	// HTTP starts before the node, because liveness probes must pass during a long repair.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	served := make(chan error, 1)
-	go func() { served <- server.Serve(l) }()
-	select {
-	case err = <-served:
-	case <-ctx.Done():
-		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		if server.Shutdown(stopping) != nil { // for example because somebody watches
-			_ = server.Close()
-		}
-		err = <-served
+	go func() {
+		served <- server.Serve(l)
+		cancel()
+	}()
+	err = runNode(ctx, node, started)
+
+	// HTTP stops before the node, because the requests in flight need the node.
+	draining, cancelDrain := context.WithTimeout(context.Background(), timeout+time.Second)
+	defer cancelDrain()
+	if server.Shutdown(draining) != nil {
+		_ = server.Close() // disconnects the clients that are too slow
 	}
-	if errors.Is(err, http.ErrServerClosed) {
+	if serveErr := <-served; !errors.Is(serveErr, http.ErrServerClosed) {
+		err = errors.Join(err, serveErr)
+	}
+	stopping, cancelStop := context.WithTimeout(context.Background(), stopTimeout)
+	defer cancelStop()
+	return errors.Join(err, node.Stop(stopping))
+}
+
+// runNode starts the node, closes started, and waits for a reason to exit. It returns an error if
+// the supervisor should restart the process.
+//
+// It does not wait for a quorum: /readyz reports that, and the node logs whom it is waiting for.
+func runNode(ctx context.Context, node *skiff.Node, started chan<- struct{}) error {
+	repairable := node.Subscribe(1, skiff.KindRepairable)
+	defer repairable.Close()
+	switch err := node.Start(ctx); { // repairs a damaged state from another member
+	case ctx.Err() != nil:
+		return nil
+	case err != nil:
+		return err
+	}
+	close(started)
+
+	select {
+	case <-ctx.Done():
+		return nil
+	case _, open := <-repairable.C:
+		if open { // the other voters have a quorum without this node
+			return fmt.Errorf("exiting, so that a restart repairs the replica: %s", node.Stats().Damage)
+		}
+	case <-node.Done():
+	}
+	if errors.Is(node.Err(), skiff.ErrNodeRemoved) {
+		slog.Info("exiting: the node was removed from its cluster")
 		return nil
 	}
-	return err
+	return node.Err()
 }

@@ -1,0 +1,76 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/skifftest"
+	"github.com/skiffdb/skiff/table"
+)
+
+func TestStatusOf(t *testing.T) {
+	failed := func(kind, cause error) error { return &skiff.Error{Op: "put", Kind: kind, Err: cause} }
+	for _, test := range []struct {
+		err  error
+		want int
+	}{
+		{errBadBody, 400},
+		{skiff.ErrNotFound, 404},
+		{failed(skiff.ErrRejected, nil), 400},
+		{failed(skiff.ErrConflict, nil), 409},
+		{failed(skiff.ErrTooLarge, nil), 413},
+		{errors.Join(errBadBody, &http.MaxBytesError{}), 413},
+		{&table.DecodeError{Err: errors.New("not JSON")}, 500},
+		{failed(skiff.ErrNotApplied, skiff.ErrNoLeader), 503},
+		{failed(skiff.ErrNoLeader, context.DeadlineExceeded), 503},
+		{failed(skiff.ErrCorrupt, nil), 503},
+		{failed(skiff.ErrUnknownOutcome, skiff.ErrNoLeader), 504},
+		{failed(skiff.ErrUnknownOutcome, skiff.ErrNoSpace), 504},
+		{failed(skiff.ErrNotApplied, skiff.ErrNoSpace), 507},
+	} {
+		if got := statusOf(test.err); got != test.want {
+			t.Errorf("%v: status %d, want %d", test.err, got, test.want)
+		}
+	}
+}
+
+// A leader that is partitioned while it writes answers 504, with a token that later gives the
+// outcome. Real processes cannot be timed that exactly.
+func TestUnknownOutcome(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		leader, started := c.WaitLeader(), make(chan struct{})
+		close(started)
+		handler := newHandler(t.Context(), c.Node(leader), started, defaultTimeout)
+		do := func(method, path string) *httptest.ResponseRecorder {
+			w := httptest.NewRecorder()
+			handler.ServeHTTP(w, httptest.NewRequest(method, "http://localhost"+path, strings.NewReader("{}")))
+			return w
+		}
+		if w := do("PUT", "/accounts/1"); w.Code != http.StatusNoContent {
+			t.Fatal(w.Code, w.Body)
+		}
+
+		c.Partition([]int{leader}, []int{(leader + 1) % 3, (leader + 2) % 3})
+		w := do("PUT", "/accounts/2")
+		var body errorBody
+		if err := json.Unmarshal(w.Body.Bytes(), &body); err != nil || w.Code != http.StatusGatewayTimeout || body.Token == "" {
+			t.Fatal(w.Code, w.Body, err)
+		}
+		c.Heal()
+		c.WaitReady()
+		if w := do("GET", "/outcome/"+string(body.Token)); !strings.Contains(w.Body.String(), `"applied":false`) {
+			t.Error(w.Code, w.Body)
+		}
+		if w := do("GET", "/accounts/2"); w.Code != http.StatusNotFound {
+			t.Error(w.Code, w.Body)
+		}
+	})
+}
