@@ -16,7 +16,8 @@
 //
 // Every node holds the whole database in a goleveldb on its own disk, and serves reads and writes.
 // [Dial] returns the same [DB] to a client, a process that is not a member. All other options have
-// defaults that suit most services. The [manual] has a page for each task.
+// defaults that suit most services. The [manual] has a page for each task; read [Embedding] before
+// you go to production.
 //
 // # Features
 //
@@ -28,7 +29,7 @@
 //   - Expiry: [DB.WithTTL], and [DB.NewLease] for keys that live as long as a process.
 //   - Commit levels, zones and regions: [DB.WithCommit], [Placement].
 //   - Membership: [Node.Join], [Node.Leave], [Node.Weaken].
-//   - Backups: [DB.Backup]. Tools for a stopped node: [Check], [Recover], [Relocate].
+//   - Backups: [Cluster.Backup]. Tools for a stopped node: [Check], [Recover], [Relocate].
 //   - Mutual TLS and role-based access control: [TLS], [Cluster.Grant].
 //   - Several Raft groups on one port: [NewNetwork].
 //   - Monitoring: [Node.Subscribe], [Node.Stats].
@@ -92,5 +93,6 @@
 //   - A [Network] shares one port among groups. A [Transport] opens listeners and connections.
 //
 // [manual]: https://github.com/skiffdb/skiff/tree/main/docs
+// [Embedding]: https://github.com/skiffdb/skiff/blob/main/docs/embedding.md
 // [Guarantees]: https://github.com/skiffdb/skiff/blob/main/docs/guarantees.md
 package skiff

@@ -1,7 +1,10 @@
 package skiff_test
 
 import (
+	"cmp"
 	"go/ast"
+	"go/doc"
+	"go/doc/comment"
 	"go/parser"
 	"go/token"
 	"maps"
@@ -99,4 +102,83 @@ func TestPackageCommentIsComplete(t *testing.T) {
 			t.Errorf("doc.go does not name [%s]", name)
 		}
 	}
+}
+
+// Each link to a name in a doc comment, such as [DB.Put], has a target. go doc shows a dead link
+// as plain text, and reports nothing.
+func TestDocLinks(t *testing.T) {
+	t.Parallel()
+	packages := map[string]*doc.Package{}
+	comments := map[string][]string{}
+	for _, path := range goList(t, "./...") {
+		packages[path], comments[path] = parseDocs(t, path)
+	}
+	quoted := regexp.MustCompile(`"[^"\n]*"`) // an example such as "[WARN] text" is no link
+	links := 0
+	for path, pkg := range packages {
+		parser := pkg.Parser()
+		parser.LookupSym = func(string, string) bool { return true } // so that dead links are links, too
+		printer := comment.Printer{DocLinkURL: func(link *comment.DocLink) string {
+			links++
+			target, known := packages[cmp.Or(link.ImportPath, path)]
+			if known && link.Name != "" && !declares(target, link.Recv, link.Name) {
+				t.Errorf("%s: the link to %s has no target", path, strings.TrimLeft(link.ImportPath+" "+link.Recv+"."+link.Name, " ."))
+			}
+			return ""
+		}}
+		for _, text := range comments[path] {
+			printer.HTML(parser.Parse(quoted.ReplaceAllString(text, "")))
+		}
+	}
+	if links < 500 {
+		t.Errorf("only %d links were found", links)
+	}
+}
+
+// parseDocs returns the documentation of a package of this module, and the texts of all its comments.
+func parseDocs(t *testing.T, importPath string) (_ *doc.Package, comments []string) {
+	t.Helper()
+	names, err := filepath.Glob("." + strings.TrimPrefix(importPath, module) + "/*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	positions := token.NewFileSet()
+	var files []*ast.File
+	for _, name := range names {
+		if strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		file, err := parser.ParseFile(positions, name, nil, parser.ParseComments|parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, file)
+		for _, group := range file.Comments {
+			comments = append(comments, group.Text())
+		}
+	}
+	pkg, err := doc.NewFromFiles(positions, files, importPath, doc.AllDecls|doc.AllMethods)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return pkg, comments
+}
+
+// declares reports whether a package has a name, or a type with a method or field of that name.
+func declares(pkg *doc.Package, typeName, name string) (found bool) {
+	if pkg.Parser().LookupSym(typeName, name) {
+		return true
+	}
+	for _, typ := range pkg.Types {
+		if typ.Name != typeName {
+			continue
+		}
+		ast.Inspect(typ.Decl, func(n ast.Node) bool {
+			if field, ok := n.(*ast.Field); ok {
+				found = found || slices.ContainsFunc(field.Names, func(id *ast.Ident) bool { return id.Name == name })
+			}
+			return !found
+		})
+	}
+	return found
 }

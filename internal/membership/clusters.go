@@ -20,7 +20,7 @@ import (
 //   - A node without data asks only the nodes in its configuration, see peersToAsk. Once it is
 //     admitted, it belongs to that cluster permanently.
 //   - A node with data asks the nodes in its Peers before it takes part in its own cluster, see
-//     [Member.RefuseSecondCluster]. If they have founded another cluster, it does not start.
+//     [Joining.RefuseSecondCluster]. If they have founded another cluster, it does not start.
 //   - The only member of a cluster asks again before it serves, see onlymember.go: nodes that start at
 //     the same time cannot answer each other before.
 //   - A node logs a warning when a member of another cluster that lists its address connects. It

@@ -101,8 +101,8 @@ type Raft interface {
 	Promised(peer string, stickiness time.Duration)
 }
 
-// Network sends requests to other nodes. Errors are the other node's, [rpc.ErrRefused] and
-// [rpc.ErrUnreachable].
+// Network sends requests to other nodes. Errors are the other node's, [errs.ErrPeerRefused] and
+// [errs.ErrUnreachable].
 type Network interface {
 	Hello(ctx context.Context, peer string) (Hello, error)
 	// Introduce asks what runs at an address that was discovered.
