@@ -110,3 +110,29 @@ func TestReleaseArchive(t *testing.T) {
 	}
 	want(t, exec.Command(filepath.Join(unpacked, "skiff"), "version"), skiff.Version)
 }
+
+// README's commands pin a commit from a git URL, and another machine builds the result. Git maps
+// the URL to this repository, so the test uses HEAD, without uncommitted changes.
+func TestPinnedCommit(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	commit := strings.TrimSpace(shell(t, "..", `
+		git init -q --bare "$1/skiff"
+		git push -q "$1/skiff" HEAD:refs/heads/main
+		git rev-parse --short=8 HEAD`, dir))
+	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(block(t, "README.md", "package main")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	// The module cache serves the dependencies, and each machine has an empty one of its own.
+	const machine = `
+		export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$1/.insteadOf" GIT_CONFIG_VALUE_0=https://git.example/team/
+		export GOPROXY="file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)" GOSUMDB=off GOWORK=off GOFLAGS="-modcacherw -trimpath"
+		export GOMODCACHE="$1/$2.cache"
+		mkdir "$1/$2" && cd "$1/$2" && cp ../main.go .
+`
+	pin := strings.Replace(block(t, "README.md", "go mod edit"), "COMMIT", commit, 1)
+	if module := shell(t, dir, machine+"go mod init service\n"+pin+"cat go.mod", dir, "developer"); !strings.Contains(module, "-"+commit) {
+		t.Errorf("go.mod does not pin %s:\n%s", commit, module)
+	}
+	shell(t, dir, machine+"cp ../developer/go.* . && GOPRIVATE=git.example go build", dir, "ci")
+}
