@@ -1,5 +1,5 @@
 # The image for deploy/kubernetes.yaml, with the binary of scripts/release. It needs BuildKit
-# ("docker buildx", the default builder since Docker 23): the legacy builder does not set
+# ("docker buildx", the default builder since Docker 23) or buildah: the legacy builder does not set
 # TARGETARCH, and creates the WORKDIRs for root instead of USER.
 #
 #   scripts/release VERSION && docker buildx build --load -t registry.example/skiff:VERSION .

@@ -1,6 +1,7 @@
-# Backs up the cluster of kubernetes.yaml every hour, and copies the file to object storage with rclone. See docs/backup.md.
-# The secret skiff-backup-tls has a certificate as skiff-tls has, whose role may administer the cluster. The secret rclone has rclone.conf,
-# with a remote named "backups".
+# Backs up the cluster of kubernetes.yaml every hour, verifies the file, and copies it to object
+# storage with rclone. "Back up every hour" in docs/deployment.md creates the two secrets:
+# - skiff-backup-tls has a client certificate, whose role needs the admin permission.
+# - rclone has rclone.conf, with a remote named "backups".
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -10,10 +11,19 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
+      # With Forbid, one job that hangs would prevent all later backups.
+      activeDeadlineSeconds: 3000
       backoffLimit: 3
       template:
         spec:
           restartPolicy: Never
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            runAsGroup: 65532
+            fsGroup: 65532
+            seccompProfile:
+              type: RuntimeDefault
           initContainers:
             - name: backup
               image: registry.example/skiff:0.9.0 # as in kubernetes.yaml
@@ -26,16 +36,37 @@ spec:
                 - --tls-cert=/tls/tls.crt
                 - --tls-key=/tls/tls.key
                 - --tls-member-name=skiff
+              securityContext:
+                allowPrivilegeEscalation: false
+                capabilities:
+                  drop: [ALL]
               volumeMounts:
                 - name: backup
                   mountPath: /backup
                 - name: tls
                   mountPath: /tls
+            - name: verify
+              image: registry.example/skiff:0.9.0
+              command: [skiff, backup, --verify, /backup/cluster.skiff]
+              securityContext:
+                allowPrivilegeEscalation: false
+                capabilities:
+                  drop: [ALL]
+              volumeMounts:
+                - name: backup
+                  mountPath: /backup
           containers:
             - name: upload
               image: rclone/rclone:1.68.2
               command: [sh, -c]
               args: ['rclone copyto /backup/cluster.skiff "backups:skiff/$(date -u +%Y-%m-%dT%H%M).skiff"']
+              env:
+                - name: RCLONE_CONFIG
+                  value: /config/rclone/rclone.conf
+              securityContext:
+                allowPrivilegeEscalation: false
+                capabilities:
+                  drop: [ALL]
               volumeMounts:
                 - name: backup
                   mountPath: /backup

@@ -1,28 +1,95 @@
 #!/bin/sh
-# Rolling upgrade of the StatefulSet in kubernetes.yaml. Run it after any change to the pod template:
+# Rolling upgrade of the StatefulSet in kubernetes.yaml. Run it after any change to that file:
 #
 #   kubectl apply -f kubernetes.yaml && ./kubernetes-upgrade.sh [KUBECTL FLAGS, such as -n NAMESPACE]
 #
-# It deletes a pod only while all members are ready and in sync, and waits for that without a
-# timeout. It is safe to interrupt it and to run it again; it then starts over.
+# It replaces the pods that do not run the current template, one at a time. It deletes a pod only
+# while every other member of the Skiff cluster is reachable and in sync, including members that
+# have no pod. It says what it waits for, and has no timeout. It is safe to interrupt and to rerun.
 set -eu
 
-replicas=$(kubectl "$@" get statefulset skiff -o 'jsonpath={.spec.replicas}')
-pods=$(seq -f 'skiff-%g' $((replicas - 1)) -1 0)
+set_format='{.spec.replicas} {.metadata.generation} {.status.observedGeneration} {.status.updateRevision}'
+pod_format='{range .items[*]}{.metadata.name},{.metadata.labels.controller-revision-hash},'
+pod_format=$pod_format'{.status.conditions[?(@.type=="Ready")].status},{.metadata.deletionTimestamp}{"\n"}{end}'
 
-# The Ready condition lags by up to three probes. "skiff wait" shows that the node is in sync now.
-all_in_sync() {
-  for member in $pods; do
-    kubectl "$@" wait --for=condition=Ready --timeout=1m "pod/$member" >/dev/null || return
+# Each check_ function sets reason if the script has to wait.
+
+# check_pods sets target to the next pod to replace, or to nothing if all are up to date. It sets
+# via to a pod in which commands can run.
+check_pods() {
+  state=$(kubectl "$@" get statefulset skiff -o "jsonpath=$set_format")
+  pods=$(kubectl "$@" get pods -l app=skiff -o "jsonpath=$pod_format")
+  read -r replicas generation observed revision <<END
+$state
+END
+  if [ "$observed" != "$generation" ]; then
+    reason="Kubernetes to process the new StatefulSet"
+    return
+  fi
+
+  # A surplus pod still answers, but can vanish at any moment.
+  surplus=$(echo "$pods" | awk -F '[-,]' -v n="$replicas" '/^skiff-[0-9]+,/ && $2 >= n + 0 { print "skiff-" $2; exit }')
+  if [ -n "$surplus" ]; then
+    reason="pod $surplus to terminate, because the StatefulSet has $replicas replicas"
+    return
+  fi
+
+  # An outdated pod that is not ready goes first, because it holds up all the others.
+  target='' broken='' unready='' i=0
+  while [ "$i" -lt "$replicas" ]; do
+    IFS=, read -r _ pod_revision ready deleted <<END
+$(echo "$pods" | grep "^skiff-$i," || true)
+END
+    [ "$ready" = True ] && [ -z "$deleted" ] || unready="$unready skiff-$i"
+    if [ -n "$pod_revision" ] && [ "$pod_revision" != "$revision" ] && [ -z "$deleted" ]; then
+      target=skiff-$i
+      [ "$ready" = True ] || broken=skiff-$i
+    fi
+    i=$((i + 1))
   done
-  for member in $pods; do
-    kubectl "$@" exec "$member" -- skiff wait "$member.skiff:9490" || return
+  target=${broken:-$target}
+  for pod in $unready; do
+    [ "$pod" = "$target" ] || reason="pod $pod to be ready; see: kubectl describe pod $pod"
+  done
+  via=skiff-0
+  [ "$target" != skiff-0 ] || [ "$replicas" = 1 ] || via=skiff-1
+}
+
+# check_members asks the cluster itself, and sets voters. The Ready condition is not enough: it
+# lags by up to three probes, and a member keeps its vote when its pod is gone.
+check_members() {
+  if ! peers=$(kubectl "$@" exec "$via" -- skiff peers -o table 2>&1); then
+    reason="the member list from $via: $(echo "$peers" | head -n 1)"
+    return
+  fi
+  members=$(echo "$peers" | awk '/^\// && $3 ~ /^(voter|nonvoter|standby)$/ && $1 !~ /:$/ { print $1 }')
+  voters=$(echo "$peers" | awk '/^\// && $3 == "voter" && $1 !~ /:$/ { n++ } END { print n + 0 }')
+  [ "$voters" -gt 0 ] || reason="the member list from $via, which has no voter"
+  for member in $members; do
+    case $member in */"$target".skiff/*) continue ;; esac
+    if ! error=$(kubectl "$@" exec "$via" -- skiff wait "$member" 2>&1); then
+      reason="member $member to be reachable and in sync: $(echo "$error" | head -n 1)
+  If it is gone for good, run: kubectl exec $via -- skiff leave $member
+  If its pod was scaled away by mistake, raise replicas in the manifest, and apply it."
+      return
+    fi
   done
 }
 
-for pod in $pods; do
-  until all_in_sync "$@"; do sleep 1; done
-  kubectl "$@" delete pod "$pod"
+reported=''
+while :; do
+  reason=''
+  check_pods "$@"
+  [ -n "$reason" ] || [ "$replicas" = 0 ] || check_members "$@"
+  if [ -n "$reason" ]; then
+    [ "$reason" = "$reported" ] || echo "waiting for $reason" >&2
+    reported=$reason
+    sleep 1
+    continue
+  fi
+  [ -n "$target" ] || break
+  [ "$voters" -ge 3 ] || echo "warning: with $voters of the 3 voters that a rolling upgrade needs, the cluster may have no quorum while $target restarts" >&2
+  kubectl "$@" delete pod "$target"
+  reported=''
 done
-until all_in_sync "$@"; do sleep 1; done
 echo "all $replicas pods run the current template"

@@ -1,4 +1,4 @@
-# A cluster of three members, which you can scale. See "Run on Kubernetes" in docs/deployment.md.
+# A cluster of three members. "Run on Kubernetes" in docs/deployment.md has the commands.
 #
 # Before you apply it:
 # - Build the image with the Dockerfile, push it, and replace registry.example by your registry.
@@ -34,6 +34,7 @@ metadata:
   name: skiff
 spec:
   serviceName: skiff
+  # To scale, edit this number, --peer and --expect. The next apply would undo a "kubectl scale".
   replicas: 3
   # Bootstrap needs Parallel: no pod is ready until all three run. With Parallel, a RollingUpdate
   # deletes a healthy pod while another is down (kubernetes/kubernetes#96218), which loses the
@@ -69,6 +70,8 @@ spec:
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532 # lets this user open volumes that pods running as root have written
+        seccompProfile:
+          type: RuntimeDefault
       containers:
         - name: skiff
           image: registry.example/skiff:0.9.0
@@ -102,6 +105,10 @@ spec:
               value: /tls/tls.key
             - name: SKIFF_TLS_MEMBER_NAME
               value: skiff
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
           resources:
             requests:
               cpu: 500m
