@@ -1,7 +1,37 @@
 #!/usr/bin/env bash
-# Installs what the module test needs besides Go, on Debian as root. Tests that lack a tool are skipped with a message.
+# Installs the named tools if they are missing, and prints a PATH that has them:
+#
+#   PATH=$(scripts/install-tools.sh nft ip shellcheck)
+#
+# Debian's packages need root. Those of conda-forge need micromamba, and go to the user's cache
+# directory. A tool that cannot be installed is no error: what needs it is skipped with a message.
 set -euo pipefail
 
-if ! { command -v nft && command -v ip; } >/dev/null && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
-  { apt-get update && apt-get install -y nftables iproute2; } >/dev/null 2>&1 || echo "cannot install nftables and iproute2"
+prefix=${XDG_CACHE_HOME:-$HOME/.cache}/skiff-tools
+PATH=$prefix/bin:$PATH
+[ $# -gt 0 ] || set -- nft ip
+
+debian=() conda=()
+for tool; do
+  ! command -v "$tool" >/dev/null || continue
+  case $tool in
+    nft) debian+=(nftables) ;;
+    ip) debian+=(iproute2) ;;
+    shellcheck | buildah | openssl) debian+=("$tool") ;;
+    actionlint) conda+=(actionlint=1.7.12) ;;
+    etcd) conda+=(etcd) ;;
+    kube-apiserver | kubectl) conda+=(kubernetes-server=1.34 kubernetes-client=1.34) ;;
+    *) echo "$0 does not know $tool" >&2; exit 2 ;;
+  esac
+done
+
+if [ ${#debian[@]} -gt 0 ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+  { apt-get update && apt-get install -y --no-install-recommends "${debian[@]}"; } >/dev/null 2>&1 ||
+    echo "cannot install ${debian[*]}" >&2
 fi
+if [ ${#conda[@]} -gt 0 ] && command -v micromamba >/dev/null; then
+  action=create
+  [ ! -d "$prefix/conda-meta" ] || action=install
+  micromamba "$action" -y -p "$prefix" -c conda-forge "${conda[@]}" >/dev/null 2>&1 || echo "cannot install ${conda[*]}" >&2
+fi
+echo "$PATH"

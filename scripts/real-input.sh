@@ -29,6 +29,7 @@ fail() {
 
 index() {
   local list
+  # shellcheck disable=SC2012 # find cannot sort by size
   list=${SKIFF_INDEX:-$(ls -S /var/lib/apt/lists/*_Packages* 2>/dev/null | head -n 1 || true)}
   if [ -z "$list" ]; then
     echo "no package index here, making stanzas up" >&2
