@@ -99,6 +99,13 @@ check_manifests() {
   done
   refusal=$(grep -v runAsNonRoot deploy/kubernetes.yaml | "${apply[@]}" - 2>&1) && fail "the server admits a pod that may run as root"
   [[ $refusal == *PodSecurity* ]] || fail "$refusal"
+
+  # The manual's commands that need no kubelet create every secret that a manifest mounts.
+  go build -o "$work/bin/" ./cmd/skiff
+  cp -r deploy "$work"
+  grep -E '^(skiff cert|kubectl (create|apply)) ' docs/deployment.md >"$work/commands"
+  (cd "$work" && touch rclone.conf && PATH=$work/bin:$PATH sh -ex commands)
+  sed -n 's/^ *secretName: //p' deploy/kubernetes*.yaml | xargs kubectl get secret
 }
 
 [ $# -gt 0 ] || { echo "usage: $0 workflows|shell|units|image|manifests..." >&2; exit 2; }

@@ -6,14 +6,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
-	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/test/process"
 )
 
@@ -30,7 +30,10 @@ func newUploads(t *testing.T) uploads {
 		err = os.Symlink(binary, filepath.Join(u.bin, "skiff"))
 	}
 	if err == nil {
-		script := fmt.Sprintf("#!/bin/sh\nset -e\n[ \"$1\" = copyto ]\ncp \"$2\" '%s/'\"$(basename \"$3\")\"\n", u.remote)
+		script := fmt.Sprintf(`#!/bin/sh
+local_path() { case $1 in backups:skiff/*) echo '%s/'"${1#*/}" ;; *) echo "$1" ;; esac; }
+[ "$1" = copyto ] && cp "$(local_path "$2")" "$(local_path "$3")"
+`, u.remote)
 		err = os.WriteFile(filepath.Join(u.bin, "rclone"), []byte(script), 0o755) //nolint:gosec // it is run
 	}
 	if err != nil {
@@ -54,107 +57,99 @@ func (u uploads) want(t *testing.T) {
 	}
 }
 
-// The units in deploy are valid, and the commands of the service back up a cluster.
-func TestSystemdBackup(t *testing.T) {
-	t.Parallel()
-	unit, err := os.ReadFile("../deploy/skiff-backup.service")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if strings.Contains(string(unit), "\nRestart=") {
-		t.Error("systemd before 244 refuses a unit of Type=oneshot with Restart=")
-	}
-	u := newUploads(t)
-	if _, err := exec.LookPath("systemd-analyze"); err == nil {
-		dir := t.TempDir()
-		installed := strings.ReplaceAll(string(unit), "ExecStart=skiff", "ExecStart="+filepath.Join(u.bin, "skiff"))
-		timer, err := os.ReadFile("../deploy/skiff-backup.timer")
-		if err != nil {
-			t.Fatal(err)
-		}
-		for name, content := range map[string]string{"skiff-backup.service": installed, "skiff-backup.timer": string(timer)} {
-			if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
-		verify := exec.Command("systemd-analyze", "verify", filepath.Join(dir, "skiff-backup.service"), filepath.Join(dir, "skiff-backup.timer"))
-		if out, err := verify.CombinedOutput(); err != nil || strings.Contains(string(out), "skiff-backup") {
-			t.Errorf("%v\n%s", err, out)
-		}
-	}
-
-	node := startAlone(t)
-	work := t.TempDir()
-	for _, m := range regexp.MustCompile(`(?m)^ExecStart=(.*)$`).FindAllStringSubmatch(string(unit), -1) {
-		cmd := exec.Command("sh", "-c", strings.ReplaceAll(m[1], "%%", "%"))
-		cmd.Dir, cmd.Env = work, append(os.Environ(), u.path(), "SKIFF_NODES="+node)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", m[1], err, out)
-		}
-	}
-	u.want(t)
-}
-
-// startAlone starts a cluster of one in this process, and returns its address.
-func startAlone(t *testing.T) string {
-	t.Helper()
-	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	node, err := skiff.New(addresses[0], skiff.Options{InMemory: true})
-	if err == nil {
-		err = node.Start(bounded(t))
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := node.Stop(bounded(t)); err != nil {
-			t.Error(err)
-		}
-	})
-	return addresses[0]
-}
-
-// backUp runs the job in deploy/kubernetes-backup.yaml on a new host.
-func (p *pods) backUp() {
+// backUp runs the job in deploy/kubernetes-backup.yaml, and returns the storage with its upload.
+func (p *pods) backUp() uploads {
 	t := p.t
 	t.Helper()
-	file, err := os.ReadFile("../deploy/kubernetes-backup.yaml")
+	var cron batchv1.CronJob
+	if err := yaml.UnmarshalStrict([]byte(source(t, "deploy/kubernetes-backup.yaml")), &cron); err != nil {
+		t.Fatal(err)
+	}
+	job, u := cron.Spec.JobTemplate.Spec, newUploads(t)
+	if deadline := job.ActiveDeadlineSeconds; deadline == nil || *deadline >= 3600 {
+		t.Error("a job that hangs prevents the next one")
+	}
+	if out := p.runJob(job.Template.Spec, u); !strings.Contains(out, "complete: ") {
+		t.Errorf("the job does not verify its backup:\n%s", out)
+	}
+	u.want(t)
+	return u
+}
+
+// restore follows "Restore a backup" in docs/deployment.md, with the only backup in u.
+func (p *pods) restore(u uploads) {
+	t := p.t
+	t.Helper()
+	files, err := os.ReadDir(u.remote)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var job batchv1.CronJob
-	if err := yaml.UnmarshalStrict(file, &job); err != nil {
+	var edits string
+	for line := range strings.Lines(block(t, "docs/deployment.md", "kubernetes-restore.yaml")) {
+		if strings.HasPrefix(line, "sed ") {
+			edits += strings.NewReplacer("| kubectl create -f -", ">job.yaml", " &&", "").Replace(line)
+		}
+	}
+	dir := t.TempDir()
+	shell(t, "..", `cp -r deploy "$1"`, dir)
+	shell(t, dir, "backup=$1\n"+edits, strings.TrimSuffix(files[0].Name(), ".skiff"))
+	var job batchv1.Job
+	if err := yaml.UnmarshalStrict([]byte(shell(t, dir, "cat job.yaml")), &job); err != nil {
 		t.Fatal(err)
 	}
-	pod := job.Spec.JobTemplate.Spec.Template.Spec
-	volumes := map[string]bool{}
-	for _, v := range pod.Volumes {
-		volumes[v.Name] = true
+
+	for _, pod := range p.running {
+		pod.stop()
 	}
+	p.runJob(job.Spec.Template.Spec, u)
+	p.setFlag(strings.TrimSpace(shell(t, dir, "grep -o -e '--dir=.*' deploy/kubernetes.yaml")))
+	for i := range p.running {
+		p.start(i)
+	}
+	for _, pod := range p.running {
+		pod.awaitReady()
+	}
+}
+
+// runJob runs the containers of a pod one after the other on a new host, and returns their output.
+func (p *pods) runJob(pod corev1.PodSpec, u uploads) (output string) {
+	t := p.t
+	t.Helper()
 	host, err := p.lab.AddHost()
 	if err != nil {
 		t.Fatal(err)
 	}
-	u, local := newUploads(t), t.TempDir()
-	for _, c := range append(pod.InitContainers, pod.Containers...) {
+	volumes := map[string]string{}
+	for _, v := range pod.Volumes {
+		switch {
+		case v.Secret != nil:
+			volumes[v.Name] = p.certs
+		case v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == "data-skiff-0":
+			volumes[v.Name] = p.dirs[0]
+		default:
+			volumes[v.Name] = t.TempDir()
+		}
+	}
+	for _, c := range slices.Concat(pod.InitContainers, pod.Containers) {
+		var mounts []string
 		for _, m := range c.VolumeMounts {
-			if !volumes[m.Name] {
+			if volumes[m.Name] == "" {
 				t.Errorf("no volume %s", m.Name)
 			}
+			mounts = append(mounts, m.MountPath+"/", volumes[m.Name]+"/")
 		}
-		command := append(c.Command, c.Args...)
+		command := slices.Concat(c.Command, c.Args)
 		for i, a := range command {
-			command[i] = strings.NewReplacer("=/tls", "="+p.certs, "/backup/", local+"/").Replace(a)
+			command[i] = strings.NewReplacer(mounts...).Replace(a)
 		}
 		command = host.In(withResolver(p.resolver, command...)...)
 		cmd := exec.Command(command[0], command[1:]...)
 		cmd.Env = append(os.Environ(), u.path())
-		if out, err := cmd.CombinedOutput(); err != nil {
+		out, err := cmd.CombinedOutput()
+		if err != nil {
 			t.Fatalf("%s: %v\n%s", c.Name, err, out)
 		}
+		output += string(out)
 	}
-	u.want(t)
+	return output
 }

@@ -16,42 +16,6 @@ import (
 	"github.com/skiffdb/skiff/test/process"
 )
 
-// The unit of the node is valid, and its command founds a cluster on three machines that differ only in /etc/skiff/env.
-func TestSystemdNode(t *testing.T) {
-	t.Parallel()
-	unit, err := os.ReadFile("../deploy/skiff.service")
-	if err != nil {
-		t.Fatal(err)
-	}
-	binary, err := process.Binary()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := exec.LookPath("systemd-analyze"); err == nil {
-		file := filepath.Join(t.TempDir(), "skiff.service")
-		if err := os.WriteFile(file, []byte(strings.ReplaceAll(string(unit), "/usr/local/bin/skiff", binary)), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if out, err := exec.Command("systemd-analyze", "verify", file).CombinedOutput(); err != nil || strings.Contains(string(out), "skiff") {
-			t.Errorf("%v\n%s", err, out)
-		}
-	}
-
-	command := regexp.MustCompile(`(?m)^ExecStart=/usr/local/bin/skiff (.*)$`).FindStringSubmatch(string(unit))
-	addresses, err := freeport.Addresses(3)
-	if command == nil || err != nil {
-		t.Fatal(command, err)
-	}
-	for _, address := range addresses {
-		args := strings.NewReplacer("${SKIFF_ADDRESS}", address, "${SKIFF_PEERS}", strings.Join(addresses, ","),
-			":9490", address, "/var/lib/skiff", t.TempDir(), "127.0.0.1:9489", "127.0.0.1:0").Replace(command[1])
-		start(t, exec.Command(binary, strings.Fields(args)...))
-	}
-	for _, address := range addresses {
-		want(t, exec.Command(binary, "wait", address, "--node", address, "--timeout", "2m"), "")
-	}
-}
-
 // source returns a file of the repository.
 func source(t *testing.T, name string) string {
 	t.Helper()

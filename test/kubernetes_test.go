@@ -1,7 +1,6 @@
 package test
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"crypto/tls"
@@ -28,6 +27,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/discover"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/test/netlab"
 )
 
@@ -103,7 +103,7 @@ func TestKubernetesScheduling(t *testing.T) {
 // A bare name would pull Docker Hub's library/skiff, and a missing tag whatever is the latest.
 func TestImageNames(t *testing.T) {
 	image := regexp.MustCompile(`(?m)^ +image: (\S+)|(registry\.example/\S+)`)
-	for _, name := range []string{"deploy/kubernetes.yaml", "deploy/kubernetes-backup.yaml", "docs/deployment.md"} {
+	for _, name := range []string{"deploy/kubernetes.yaml", "deploy/kubernetes-backup.yaml", "deploy/kubernetes-restore.yaml", "docs/deployment.md"} {
 		found := image.FindAllStringSubmatch(source(t, name), -1)
 		if len(found) == 0 {
 			t.Errorf("%s names no image", name)
@@ -131,6 +131,14 @@ type pods struct {
 // start starts a pod on a new host, so with another IP address than before.
 func (p *pods) start(i int) {
 	p.t.Helper()
+	p.place(i)
+	p.publish(i)
+	p.running[i] = p.serveOn(p.machines[i], i)
+}
+
+// place gives a pod a new host, and a volume if it has none.
+func (p *pods) place(i int) {
+	p.t.Helper()
 	host, err := p.lab.AddHost()
 	if err != nil {
 		p.t.Fatal(err)
@@ -143,9 +151,12 @@ func (p *pods) start(i int) {
 	}
 	p.machines[i] = host
 	p.ips[i] = host.IP().String()
+}
+
+// publish updates the DNS records of a pod and of the service.
+func (p *pods) publish(i int) {
 	p.name(fmt.Sprintf("skiff-%d.skiff", i), p.ips[i])
 	p.name("skiff", slices.DeleteFunc(slices.Clone(p.ips), func(ip string) bool { return ip == "" })...)
-	p.running[i] = p.serveOn(host, i)
 }
 
 func (p *pods) serveOn(host *netlab.Host, i int) *served {
@@ -242,57 +253,70 @@ func (p *pods) scrape(i int) string {
 	return metrics
 }
 
-// upgrade runs deploy/kubernetes-upgrade.sh while the pod down is stopped, and returns the pods
-// that it has deleted. That pod starts again once the script has found it out of sync twice; until
-// then its Ready condition is stale. The test plays kubectl: it reads the arguments of each call
-// from a pipe, and answers with the exit code and the output.
+// upgrade runs deploy/kubernetes-upgrade.sh after a change of the template, and returns the pods
+// that it has deleted. The pod down is stopped, and starts again once the script has waited twice.
+// Until then its Ready condition is stale.
 func (p *pods) upgrade(down int) (deleted []int) {
-	t, bin := p.t, p.t.TempDir()
-	const kubectl = "#!/bin/sh\necho \"$*\" >&2\nread -r code out\necho \"$out\"\nexit \"$code\"\n"
-	script := exec.CommandContext(t.Context(), "../deploy/kubernetes-upgrade.sh", "-n", "shop")
-	script.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"))
-	answers, inErr := script.StdinPipe()
-	calls, errErr := script.StderrPipe()
-	if err := errors.Join(inErr, errErr, os.WriteFile(filepath.Join(bin, "kubectl"), []byte(kubectl), 0o755), script.Start()); err != nil { //nolint:gosec // it is run
-		t.Fatal(err)
-	}
+	t, sleeps := p.t, 0
 	_, _, set := template(t)
-	codes, refusals := map[bool]int{true: 0, false: 1}, 0
-	for lines := bufio.NewScanner(calls); lines.Scan(); {
-		var i int
-		is := func(format string) bool { _, err := fmt.Sscanf(lines.Text(), "-n shop "+format, &i); return err == nil }
-		switch {
-		case lines.Text() == "-n shop get statefulset skiff -o jsonpath={.spec.replicas}":
-			fmt.Fprintln(answers, 0, len(p.running))
-		case is("wait --for=condition=Ready --timeout=1m pod/skiff-%d"):
-			fmt.Fprintln(answers, codes[i == down || p.passes(i, set.Spec.Template.Spec.Containers[0].ReadinessProbe)])
-		case is("exec skiff-%d -- skiff") && i == down:
-			if refusals++; refusals == 2 {
-				p.start(down)
-				down = -1
-			}
-			fmt.Fprintln(answers, 1)
-		case is("exec skiff-%d -- skiff"):
-			_, args, _ := strings.Cut(lines.Text(), "-- skiff")
-			_, err := p.exec(i, strings.Fields(args)...)
-			fmt.Fprintln(answers, codes[err == nil])
-		case is("delete pod skiff-%d") && down < 0:
-			deleted = append(deleted, i)
-			p.running[i].stop()
-			p.start(i)
-			fmt.Fprintln(answers, 0)
-		default:
-			t.Fatalf("kubectl %s (the pod that is down: %d)", lines.Text(), down)
+	probe := set.Spec.Template.Spec.Containers[0].ReadinessProbe
+	deadline := time.Now().Add(10 * time.Minute)
+	k := kubernetes{replicas: len(p.running), exec: p.exec}
+	k.pods = func() (all []podStatus) {
+		for i := range p.running {
+			all = append(all, podStatus{outdated: !slices.Contains(deleted, i), ready: i == down || p.passes(i, probe)})
 		}
+		return all
 	}
-	if err := script.Wait(); err != nil {
-		t.Fatal(err)
+	k.delete = func(i int) {
+		if down >= 0 {
+			t.Fatalf("the script deletes pod %d while pod %d is down", i, down)
+		}
+		deleted = append(deleted, i)
+		p.running[i].stop()
+		p.start(i)
+	}
+	k.sleep = func() bool {
+		if sleeps++; sleeps == 2 && down >= 0 {
+			p.start(down)
+			down = -1
+		}
+		for _, pod := range p.running {
+			if down < 0 {
+				pod.awaitReady()
+			}
+		}
+		return time.Now().Before(deadline)
+	}
+	if output, ok := k.upgrade(t); !ok || !strings.Contains(output, "waiting for member /dns/skiff-1.skiff/tcp/9490") {
+		t.Fatal(output)
 	}
 	return deleted
 }
 
+// setFlag replaces the value of a flag in the template, given as --name=value.
+func (p *pods) setFlag(flag string) {
+	name, _, _ := strings.Cut(flag, "=")
+	p.args = slices.Clone(p.args)
+	p.args[slices.IndexFunc(p.args, func(a string) bool { return strings.HasPrefix(a, name+"=") })] = flag
+}
+
+// startBeforeDNS starts a new pod, whose name resolves only after it has failed to join once.
+func (p *pods) startBeforeDNS(i int) {
+	p.t.Helper()
+	p.place(i)
+	pod := p.serveOn(p.machines[i], i)
+	p.running[i] = pod
+	clustertest.Until(p.t, "the pod says that the leader cannot connect to it", func() bool {
+		log, err := os.ReadFile(pod.log.Name())
+		return err == nil && bytes.Contains(log, []byte("cannot connect to this node at"))
+	})
+	p.publish(i)
+}
+
 // The template works with a DNS server and processes: bootstrap in any order, a rolling upgrade in
-// which each pod returns with another IP address, a fourth pod, commands, metrics and a backup.
+// which each pod returns with another IP address, a fourth pod with a late DNS record, commands,
+// metrics, a backup and its restore.
 func TestKubernetesPods(t *testing.T) {
 	t.Parallel()
 	_, _, set := template(t)
@@ -320,11 +344,11 @@ func TestKubernetesPods(t *testing.T) {
 	stop := l.write("pods", db)
 	defer stop()
 	l.await(t, 10)
-	p.running[0].stop()
-	if deleted := p.upgrade(0); !slices.Equal(deleted, []int{2, 1, 0}) {
+	p.running[1].stop()
+	if deleted := p.upgrade(1); !slices.Equal(deleted, []int{2, 1, 0}) {
 		t.Errorf("the upgrade has deleted the pods %v", deleted)
 	}
-	p.start(3)
+	p.startBeforeDNS(3)
 	p.running[3].awaitReady()
 	l.await(t, 10)
 	stop()
@@ -346,7 +370,25 @@ func TestKubernetesPods(t *testing.T) {
 	if !p.passes(3, container.ReadinessProbe) || !p.passes(3, container.LivenessProbe) {
 		t.Error("a probe fails")
 	}
-	p.backUp()
+	p.restoresItsBackup()
+}
+
+// restoresItsBackup checks that a restore brings all pods back to the state of the backup.
+func (p *pods) restoresItsBackup() {
+	run := func(i int, args ...string) string {
+		out, err := p.exec(i, append(args, "--timeout=1m")...)
+		if err != nil {
+			p.t.Fatalf("%q: %v\n%s", args, err, out)
+		}
+		return out
+	}
+	run(0, "put", "k", "in the backup")
+	u := p.backUp()
+	run(0, "put", "k", "after the backup")
+	p.restore(u)
+	if value, peers := run(2, "get", "k"), run(0, "peers"); value != "in the backup" || strings.Count(peers, " voter ") != len(p.running) {
+		p.t.Errorf("the restored cluster has %q, and these members:\n%s", value, peers)
+	}
 }
 
 // Machines that know only the name of a service found a cluster, and a command finds it. Each has a certificate for its own host

@@ -29,13 +29,19 @@ func (p *pods) mustRun(args ...string) string {
 	return out
 }
 
-// scaleDown removes the last pod for good, as a StatefulSet does.
+// scaleDown lowers replicas, --peer and --expect in the template, which removes the last pod.
 func (p *pods) scaleDown() (address string) {
 	p.t.Helper()
 	last := len(p.running) - 1
 	p.running[last].stop()
 	address = fmt.Sprintf("skiff-%d.skiff:9490", last)
 	p.running, p.ips, p.dirs = p.running[:last], p.ips[:last], p.dirs[:last]
+	var peers []string
+	for i := range last {
+		peers = append(peers, fmt.Sprintf("skiff-%d.skiff:9490", i))
+	}
+	p.setFlag("--peer=" + strings.Join(peers, ","))
+	p.setFlag(fmt.Sprint("--expect=", last))
 	p.name("skiff", p.ips...)
 	p.name(fmt.Sprintf("skiff-%d.skiff", last))
 	return address
@@ -49,7 +55,7 @@ func (p *pods) restart(i int) {
 	p.running[i].awaitReady()
 }
 
-// A cluster in Kubernetes becomes smaller in the order that docs/discovery.md has, down to one pod, and takes writes after each further
+// A cluster in Kubernetes becomes smaller in the order that docs/deployment.md has, down to one pod, and takes writes after each further
 // restart.
 func TestKubernetesScaleDown(t *testing.T) {
 	t.Parallel()
@@ -65,6 +71,11 @@ func TestKubernetesScaleDown(t *testing.T) {
 	}
 	for i := range 3 {
 		p.running[i].awaitReady()
+	}
+	for line := range strings.Lines(block(t, "docs/deployment.md", "replicas: 5")) {
+		if flag, ok := strings.CutPrefix(line, "- "); ok {
+			p.setFlag(strings.TrimSpace(flag))
+		}
 	}
 	for i := 3; i < 5; i++ {
 		p.start(i)

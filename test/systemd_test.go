@@ -1,0 +1,133 @@
+package test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/test/process"
+)
+
+// settings returns the values of a setting of a unit in deploy, in order.
+func settings(t *testing.T, unit, name string) (values []string) {
+	t.Helper()
+	for _, m := range regexp.MustCompile(`(?m)^`+name+`=(.*)$`).FindAllStringSubmatch(source(t, "deploy/"+unit), -1) {
+		values = append(values, m[1])
+	}
+	return values
+}
+
+// machine stands in for a machine with systemd. A directory of the test replaces its /etc/skiff
+// and /var/lib, and its host name is 127.0.0.1.
+type machine struct {
+	t        *testing.T
+	dir      string
+	localize *strings.Replacer
+}
+
+// newMachines returns three machines, whose /etc/skiff is as docs/deployment.md describes it.
+func newMachines(t *testing.T) (all []machine) {
+	t.Helper()
+	binary, err := process.Binary()
+	if err != nil {
+		t.Fatal(err)
+	}
+	addresses, err := freeport.Addresses(3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	certs := t.TempDir()
+	shell(t, certs, `"$1" cert ca; "$1" cert node 127.0.0.1`, binary)
+	for _, address := range addresses {
+		dir := t.TempDir()
+		m := machine{t, dir, strings.NewReplacer(
+			"db-1.example:9490,db-2.example:9490,db-3.example:9490", strings.Join(addresses, ","), "db-1.example:9490", address,
+			"db-1.example", "127.0.0.1", "--listen :9490", "--listen "+address, "127.0.0.1:9489", "127.0.0.1:0",
+			"/usr/local/bin/skiff", binary, "/etc/skiff", dir, "/var/lib", dir, "%%", "%",
+		)}
+		shell(t, dir, `cp "$1/ca.pem" "$1"/127.0.0.1*.pem .; printf %s "$2" >env`, certs, m.localize.Replace(block(t, "docs/deployment.md", "SKIFF_ADDRESS=")))
+		all = append(all, m)
+	}
+	return all
+}
+
+// command returns a command line with the environment that a unit has, and nothing else but path.
+func (m machine) command(unit, line, path string) *exec.Cmd {
+	m.t.Helper()
+	cmd := exec.Command("sh", "-c", "exec "+m.localize.Replace(line))
+	cmd.Dir, cmd.Env = m.dir, append(settings(m.t, unit, "Environment"), path)
+	for _, name := range settings(m.t, unit, "EnvironmentFile") {
+		text, err := os.ReadFile(m.localize.Replace(name))
+		if err != nil {
+			m.t.Fatal(err)
+		}
+		cmd.Env = append(cmd.Env, strings.Fields(string(text))...)
+	}
+	return cmd
+}
+
+// runUnits runs the command of skiff.service on three machines, with a write, a restart and a
+// compaction. It then runs the commands of skiff-backup.service. confine wraps the commands of both.
+func runUnits(t *testing.T, confine func(unit string, cmd *exec.Cmd) *exec.Cmd) {
+	const node, backup = "skiff.service", "skiff-backup.service"
+	machines, u := newMachines(t), newUploads(t)
+	serve := func(m machine) (stop func()) {
+		return start(t, confine(node, m.command(node, settings(t, node, "ExecStart")[0], u.path())))
+	}
+	first := machines[0]
+	run := func(args, output string) {
+		t.Helper()
+		want(t, first.command(node, "skiff "+args+" --node $SKIFF_ADDRESS --timeout 2m", u.path()), output)
+	}
+	stop := serve(first)
+	serve(machines[1])
+	serve(machines[2])
+	run("put greeting hello", "")
+	run("peers", "required")
+	run("access grant alice --administer", "") // the backup needs a permission from now on
+	stop()
+	serve(first)
+	run("get greeting", "hello")
+	run("compact", "compacted")
+
+	for _, line := range settings(t, backup, "ExecStart") {
+		want(t, confine(backup, first.command(backup, line, u.path())), "")
+	}
+	u.want(t)
+}
+
+// The node's unit bootstraps a cluster with TLS on machines that differ only in /etc/skiff/env, and
+// the backup's unit backs that cluster up.
+func TestSystemdUnitsWorkTogether(t *testing.T) {
+	t.Parallel()
+	runUnits(t, func(_ string, cmd *exec.Cmd) *exec.Cmd { return cmd })
+}
+
+// systemd accepts the units without a warning.
+func TestSystemdUnitsAreValid(t *testing.T) {
+	t.Parallel()
+	if restart := settings(t, "skiff-backup.service", "Restart"); restart != nil {
+		t.Error("systemd before 244 refuses a unit of Type=oneshot with Restart=")
+	}
+	if settings(t, "skiff-backup.service", "TimeoutStartSec") == nil {
+		t.Error("a backup that hangs prevents all later ones")
+	}
+	if _, err := exec.LookPath("systemd-analyze"); err != nil {
+		t.Skip(err)
+	}
+	dir, args := t.TempDir(), []string{"verify"}
+	for _, unit := range []string{"skiff.service", "skiff-backup.service", "skiff-backup.timer"} {
+		file := filepath.Join(dir, unit)
+		if err := os.WriteFile(file, []byte(strings.ReplaceAll(source(t, "deploy/"+unit), "/usr/local/bin/skiff", "/bin/true")), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		args = append(args, file)
+	}
+	if out, err := exec.Command("systemd-analyze", args...).CombinedOutput(); err != nil || strings.Contains(string(out), "skiff") {
+		t.Errorf("%v\n%s", err, out)
+	}
+}

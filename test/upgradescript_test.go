@@ -1,0 +1,155 @@
+package test
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// podStatus is what the API server reports about a pod.
+type podStatus struct{ outdated, ready, terminating bool }
+
+// kubernetes is the cluster that deploy/kubernetes-upgrade.sh sees through kubectl.
+type kubernetes struct {
+	replicas   int
+	unobserved bool               // the controller has not seen the latest StatefulSet yet
+	pods       func() []podStatus // by ordinal
+	exec       func(pod int, args ...string) (output string, err error)
+	delete     func(pod int)
+	sleep      func() (goOn bool) // false interrupts the script
+}
+
+// answer returns the result of one call of kubectl or sleep.
+func (k *kubernetes) answer(t *testing.T, call string) (output string, ok bool) {
+	var pod int
+	is := func(format string) bool {
+		_, err := fmt.Sscanf(call, "kubectl -n shop "+format, &pod)
+		return err == nil
+	}
+	switch {
+	case call == "sleep 1":
+		return "", k.sleep()
+	case strings.HasPrefix(call, "kubectl -n shop get statefulset skiff "):
+		return fmt.Sprintf("%d 2 %d new", k.replicas, map[bool]int{true: 1, false: 2}[k.unobserved]), true
+	case strings.HasPrefix(call, "kubectl -n shop get pods "):
+		for i, p := range k.pods() {
+			output += fmt.Sprintf("skiff-%d,%s,%s,%s\n", i, map[bool]string{true: "old", false: "new"}[p.outdated],
+				map[bool]string{true: "True", false: "False"}[p.ready], map[bool]string{true: "2026-01-02T03:04:05Z"}[p.terminating])
+		}
+		return output, true
+	case is("exec skiff-%d -- skiff"):
+		_, args, _ := strings.Cut(call, "-- skiff")
+		output, err := k.exec(pod, strings.Fields(args)...)
+		return output, err == nil
+	case is("delete pod skiff-%d"):
+		k.delete(pod)
+		return "", true
+	}
+	t.Fatalf("unexpected call: %s", call)
+	return "", false
+}
+
+// upgrade runs the script, and returns its output and whether it has succeeded. Its kubectl and
+// sleep send their arguments to the test on descriptor 3, and read their results from descriptor 4.
+func (k *kubernetes) upgrade(t *testing.T) (output string, ok bool) {
+	const relay = "#!/bin/sh\nprintf '%s\\n' \"${0##*/} $*\" >&3\nread -r code out <&4\nprintf %b \"$out\"\nexit \"$code\"\n"
+	bin := t.TempDir()
+	for _, name := range []string{"kubectl", "sleep"} {
+		if err := os.WriteFile(filepath.Join(bin, name), []byte(relay), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	calls, callWriter, callErr := os.Pipe()
+	answerReader, answers, answerErr := os.Pipe()
+	defer calls.Close()
+	defer answers.Close()
+	var out strings.Builder
+	script := exec.CommandContext(t.Context(), "../deploy/kubernetes-upgrade.sh", "-n", "shop")
+	script.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"))
+	script.Stdout, script.Stderr, script.ExtraFiles = &out, &out, []*os.File{callWriter, answerReader}
+	if err := errors.Join(callErr, answerErr, script.Start(), callWriter.Close(), answerReader.Close()); err != nil {
+		t.Fatal(err)
+	}
+	for lines := bufio.NewScanner(calls); lines.Scan(); {
+		text, ok := k.answer(t, lines.Text())
+		fmt.Fprintln(answers, map[bool]int{true: 0, false: 1}[ok], strings.NewReplacer(`\`, `\\`, "\n", `\n`).Replace(text))
+	}
+	err := script.Wait()
+	return out.String(), err == nil
+}
+
+// The script deletes a pod only while all other members are in sync, and says what it waits for.
+func TestUpgradeScript(t *testing.T) {
+	old, current := podStatus{outdated: true, ready: true}, podStatus{ready: true}
+	for name, test := range map[string]struct {
+		replicas, voters int
+		pods             []podStatus
+		behind           string // the member that is not in sync, besides those without a pod
+		unobserved       bool
+
+		deleted []int
+		says    string // once; if it begins with "waiting", the script does not finish
+	}{
+		"all pods are outdated":     {replicas: 3, voters: 3, pods: []podStatus{old, old, old}, deleted: []int{2, 1, 0}, says: "all 3 pods"},
+		"one pod is outdated":       {replicas: 3, voters: 3, pods: []podStatus{current, old, current}, deleted: []int{1}, says: "all 3 pods"},
+		"no pod is outdated":        {replicas: 3, voters: 3, pods: []podStatus{current, current, current}, says: "all 3 pods"},
+		"an old pod does not start": {replicas: 3, voters: 3, pods: []podStatus{{outdated: true}, old, old}, deleted: []int{0, 2, 1}, says: "all 3 pods"},
+		"a new pod does not start":  {replicas: 3, voters: 3, pods: []podStatus{old, old, {}}, says: "waiting for pod skiff-2 to be ready"},
+		"a pod is missing":          {replicas: 3, voters: 3, pods: []podStatus{old, old}, says: "waiting for pod skiff-2 to be ready"},
+		"a pod is being evicted": {
+			replicas: 3, voters: 3, pods: []podStatus{{outdated: true, ready: true, terminating: true}, old, old}, says: "waiting for pod skiff-0 to be ready",
+		},
+		"a ready pod is behind": {
+			replicas: 3, voters: 3, pods: []podStatus{old, old, old}, behind: "skiff-1", says: "waiting for member /dns/skiff-1.skiff/tcp/9490",
+		},
+		"an apply is removing two pods": {replicas: 3, voters: 5, pods: []podStatus{old, old, old, old, old}, says: "waiting for pod skiff-3 to terminate"},
+		"an apply has removed two pods": {replicas: 3, voters: 5, pods: []podStatus{old, old, old}, says: "waiting for member /dns/skiff-3.skiff/tcp/9490"},
+		"the same, with nothing to replace": {
+			replicas: 3, voters: 5, pods: []podStatus{current, current, current}, says: "waiting for member /dns/skiff-3.skiff/tcp/9490",
+		},
+		"the controller lags": {replicas: 3, voters: 3, pods: []podStatus{current, current, current}, unobserved: true, says: "waiting for Kubernetes"},
+		"two voters":          {replicas: 2, voters: 2, pods: []podStatus{old, current}, deleted: []int{0}, says: "warning: with 2 of the 3 voters"},
+		"one voter":           {replicas: 1, voters: 1, pods: []podStatus{old}, deleted: []int{0}, says: "warning: with 1 of the 3 voters"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var deleted []int
+			sleeps := 0
+			k := kubernetes{
+				replicas: test.replicas, unobserved: test.unobserved,
+				pods:   func() []podStatus { return test.pods },
+				delete: func(pod int) { deleted, test.pods[pod] = append(deleted, pod), current },
+				sleep:  func() bool { sleeps++; return sleeps < 3 },
+				exec: func(_ int, args ...string) (string, error) {
+					return fakeSkiff(test.voters, test.pods, test.behind, args)
+				},
+			}
+			output, finished := k.upgrade(t)
+			if !slices.Equal(deleted, test.deleted) || strings.Count(output, test.says) != 1 || finished == strings.HasPrefix(test.says, "waiting") {
+				t.Errorf("deleted %v, want %v; finished: %t; want %q once in:\n%s", deleted, test.deleted, finished, test.says, output)
+			}
+		})
+	}
+}
+
+// fakeSkiff answers "skiff peers" and "skiff wait". TestKubernetesPods uses the real commands.
+func fakeSkiff(voters int, pods []podStatus, behind string, args []string) (string, error) {
+	table := "ADDRESS ROLE SUFFRAGE\n"
+	for i := range voters {
+		name := fmt.Sprint("skiff-", i)
+		address := "/dns/" + name + ".skiff/tcp/9490"
+		table += address + " follower voter\n"
+		if slices.Equal(args, []string{"wait", address}) && i < len(pods) && pods[i].ready && name != behind {
+			return "", nil
+		}
+	}
+	if args[0] == "peers" {
+		return table, nil
+	}
+	return "skiff: timeout\n", errors.New("exit status 6")
+}
