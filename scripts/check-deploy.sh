@@ -62,7 +62,7 @@ start_api_server() {
   token=$(openssl rand -hex 16)
   echo "$token,admin,admin,system:masters" >"$work/tokens"
   openssl ecparam -name prime256v1 -genkey -noout -out "$work/accounts.key"
-  trap 'kill -KILL $(jobs -p) 2>/dev/null; wait 2>/dev/null; rm -rf "$work"' EXIT
+  trap 'kill -KILL $(jobs -p) 2>/dev/null || true; wait 2>/dev/null; rm -rf "$work"' EXIT
   # etcd wants HOST:PORT even for a socket, and takes that as a file name.
   (cd "$work" && exec etcd --data-dir etcd --listen-client-urls unix://localhost:1 --advertise-client-urls unix://localhost:1 \
     --listen-peer-urls unix://localhost:2) >"$work/etcd.log" 2>&1 &
@@ -103,7 +103,7 @@ check_manifests() {
   # The manual's commands that need no kubelet create every secret that a manifest mounts.
   go build -o "$work/bin/" ./cmd/skiff
   cp -r deploy "$work"
-  grep -E '^(skiff cert|kubectl (create|apply)) ' docs/deployment.md >"$work/commands"
+  grep -E '^(skiff cert|kubectl (create|apply)) [^&]*$' docs/deployment.md >"$work/commands"
   (cd "$work" && touch rclone.conf && PATH=$work/bin:$PATH sh -ex commands)
   sed -n 's/^ *secretName: //p' deploy/kubernetes*.yaml | xargs kubectl get secret
 }
