@@ -129,7 +129,7 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 	case errors.Is(err, ErrUnsupported):
 		return session.Receipt{}, err
 	case err != nil:
-		return session.Receipt{}, withCause(ErrNotApplied, err)
+		return session.Receipt{}, beforeWrite(err)
 	}
 	w.Keep = true
 	r, err := db.backend.Write(ctx, w)

@@ -392,7 +392,7 @@ func (a *attempts) begin() (*Tx, error) {
 		return &Tx{tr, a.readOnly}, nil
 	}
 	if !a.readOnly && !protocol.IsLevelDB(err) {
-		err = withCause(ErrNotApplied, err)
+		err = beforeWrite(err)
 	}
 	return nil, a.db.wrap(a.db.ctx, a.op, err)
 }

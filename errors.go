@@ -2,6 +2,7 @@ package skiff
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -34,8 +35,9 @@ import (
 //   - [ErrSessionExpired], of a write with unknown outcome or of [DB.Resolve]: the cluster does
 //     not remember the write. Read what it would have written.
 //
-// If the caller's context ends a call, the error matches both context.Cause(ctx) and ctx.Err(). If it
-// had ended before the call, the error is not ErrNoLeader.
+// If the caller's context ends a call, the error matches both context.Cause(ctx) and ctx.Err(),
+// and errors.As finds the cause. If it had ended before the call, the error is neither ErrNoLeader
+// nor ErrUnreachable.
 //
 // Errors of goleveldb (leveldb.ErrNotFound, ErrClosed, ErrReadOnly, ErrSnapshotReleased,
 // ErrIterReleased, …) are returned unwrapped, so that code written for goleveldb can compare them
@@ -267,7 +269,8 @@ func (e *Error) Unwrap() []error {
 	return errs
 }
 
-// OptionError is the error of an invalid option. Nothing has been opened.
+// OptionError is the error of an invalid option or argument. Nothing has been opened or written. It
+// implies [ErrRejected].
 type OptionError struct {
 	Field  string // the invalid option or argument
 	Reason string
@@ -276,6 +279,9 @@ type OptionError struct {
 func (e *OptionError) Error() string {
 	return fmt.Sprintf("skiff: option %s: %s", e.Field, e.Reason)
 }
+
+// Unwrap returns [ErrRejected].
+func (e *OptionError) Unwrap() error { return ErrRejected }
 
 // divergedError is the ErrDiverged of a node that has applied an entry, at index or before, in whose
 // place a leader has committed another one.
@@ -294,6 +300,15 @@ func (e *divergedError) Unwrap() error { return ErrDiverged }
 func stateError(err error) error { return database.StateError(err) }
 
 func withCause(kind, cause error) error { return errs.WithCause(kind, cause) }
+
+// beforeWrite classifies the error of a request that precedes a write. A retry can help, unless the
+// caller lacks a permission.
+func beforeWrite(err error) error {
+	if errors.Is(err, ErrDenied) {
+		return err
+	}
+	return withCause(ErrNotApplied, err)
+}
 
 func gaveUp(reason, last error) error { return session.GaveUp(reason, last) }
 

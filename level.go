@@ -56,7 +56,7 @@ func (db *DB) require(ctx context.Context, level uint64) error {
 		current, behind, err := db.askLevel(ctx, level)
 		switch {
 		case err != nil:
-			return withCause(ErrNotApplied, err)
+			return beforeWrite(err)
 		case current >= level:
 			db.handle.level.Store(current)
 			return nil

@@ -86,6 +86,9 @@ func (c *Client) askOne(ctx context.Context, node string, method byte, payload [
 // other nodes would return too. It needs no context that ends with the client: Close ends the
 // connections, and so each attempt.
 func (c *Client) repeat(ctx context.Context, attempt func(ctx context.Context, node string) error) error {
+	if ctx.Err() != nil {
+		return errs.ContextError(ctx)
+	}
 	var last error
 	for try := 0; ; try++ {
 		node := c.Node()
@@ -101,6 +104,9 @@ func (c *Client) repeat(ctx context.Context, attempt func(ctx context.Context, n
 			return err
 		case ctx.Err() != nil && !rpc.Answered(err):
 			signal(c.stale) // check whether the node is alive
+			if ctx.Err() == context.Canceled && errors.Is(err, errs.ContextError(ctx)) {
+				err = nil // unlike a timeout, a cancellation says nothing about the node
+			}
 			return session.GaveUp(errs.ContextError(ctx), cmp.Or(last, err))
 		}
 		last = session.BetterError(last, &session.NodeError{Node: node, Err: protocol.NoAnswer(node, protocol.DecodeError(err))})

@@ -69,6 +69,10 @@ func (e *gaveUp) Is(target error) bool {
 	return !errs.IsKind(target) && target != leveldb.ErrNotFound && (errors.Is(e.reason, target) || errors.Is(e.last, target))
 }
 
+// As looks only at the reason, such as the cause of a canceled context. The last attempt's error may
+// be a reply or a conflict, which is not the result of the operation.
+func (e *gaveUp) As(target any) bool { return errors.As(errs.Foreign(e.reason), target) }
+
 // withoutKind returns the text of an error without the kind at its beginning.
 func withoutKind(err error) string {
 	text := err.Error()
