@@ -76,6 +76,8 @@ type source struct {
 	warn     func(err error, msg string, args ...any)
 	expiring ends // see WithTTL
 	leaks    leaks
+
+	warnedOfIn atomic.Bool // see Tx.warnIgnoredOptions
 }
 
 // newSource returns the source of a node or client. background runs a function in a goroutine that

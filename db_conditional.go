@@ -105,6 +105,7 @@ func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (se
 	if err != nil {
 		return session.Receipt{}, db.wrap(ctx, op, err)
 	}
+	own.Conditions = distinct(own.Conditions)
 	// The first condition that does not hold is reported. So a conflict of a transaction cannot hide that one of these has ended.
 	write := session.NewWrite(command.Write{Conditions: slices.Concat(own.Conditions, w.Conditions), Ops: w.Ops})
 	write.Versioned, write.Keep, write.Token, write.Background = w.Versioned, w.Keep, w.Token, w.Background
@@ -116,6 +117,23 @@ func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (se
 		err = &Error{Op: op, Node: db.backend.Node(), Kind: ErrConditionEnded, Err: conflict}
 	}
 	return r, err
+}
+
+// distinct removes repeated conditions. The handles of one transaction often share one, and a write
+// may compare each key's value only once.
+func distinct(conditions []command.Condition) []command.Condition {
+	type identity struct {
+		kind       command.ConditionKind
+		key, value string
+		version    uint64
+	}
+	seen := map[identity]bool{}
+	return slices.DeleteFunc(conditions, func(c command.Condition) bool {
+		id := identity{c.Kind, string(c.Key), string(c.Value), c.Version}
+		repeated := seen[id]
+		seen[id] = true
+		return repeated
+	})
 }
 
 // PutIfAbsent sets the value of key if it does not exist, and returns its version. If it exists,

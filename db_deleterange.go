@@ -55,7 +55,7 @@ func (db *DB) overhead() int {
 	_ = w.add(db.space, db.while) // the write returns the error
 	if db.lease != nil {
 		w.Ops = []command.Op{{Key: db.space.Name(nil)}}
-		return session.Size(attach(session.NewWrite(w.Write), 0).Write)
+		return session.Size(attach(session.NewWrite(w.Write), []attachment{{ops: w.Ops}}).Write)
 	}
 	return session.Size(w.Write)
 }

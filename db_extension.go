@@ -49,7 +49,7 @@ func (tx *Tx) Extension(name string) *Tx { return &Tx{tx.tr.Extension(name), tx.
 // Extension returns a handle of the same transaction for the keys of an extension, see
 // [DB.Extension]. Commit and Discard end the transaction for all its handles.
 func (tr *Transaction) Extension(name string) *Transaction {
-	return &Transaction{tr.db, keyspace.Extension(name), tr.sharedTxn}
+	return &Transaction{tr.db, keyspace.Extension(name), tr.options, tr.sharedTxn}
 }
 
 // Extension returns a handle of the same snapshot for the keys of an extension, see [DB.Extension]. Release

@@ -203,38 +203,84 @@ type given uint64
 func (g given) current(context.Context) (uint64, error) { return uint64(g), nil }
 func (given) another(context.Context, uint64) error     { return ErrLeaseEnded }
 
+// leasedOps are the operations of a write whose keys live as long as a holder's lease.
+type leasedOps struct {
+	holder leaseholder
+	ops    []command.Op
+}
+
+// attachment is the operations of a write whose keys are attached to one lease.
+type attachment struct {
+	lease uint64
+	ops   []command.Op
+}
+
 // proposeLeased applies a write whose keys live as long as the handle's lease.
 func (db *DB) proposeLeased(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
 	plain := *db
 	plain.lease = nil
+	return plain.proposeAttached(ctx, op, w, []leasedOps{{db.lease, w.Ops}})
+}
+
+// proposeAttached applies a write, and attaches some of its keys to leases. It retries if a lease
+// has expired that its holder can replace. db has no lease of its own.
+func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, leased []leasedOps) (session.Receipt, error) {
+	if len(leased) == 0 {
+		return db.propose(ctx, op, w)
+	}
 	for {
-		id, err := db.lease.current(ctx)
-		if err != nil && !errors.Is(err, ErrRejected) && !protocol.IsLevelDB(err) {
-			err = withCause(ErrNotApplied, err)
-		}
+		attachments, err := currentLeases(ctx, leased)
 		if err != nil {
 			return session.Receipt{}, db.wrap(ctx, op, err)
 		}
-		r, err := plain.propose(ctx, op, attach(w, id))
+		r, err := db.propose(ctx, op, attach(w, attachments))
 		conflict := new(session.Conflict)
-		if !errors.As(err, &conflict) || conflict.Key != string(keyspace.Lease(id)) {
+		if !errors.Is(err, ErrConflict) || !errors.As(err, &conflict) {
 			return r, err
 		}
-		if err := db.lease.another(ctx, id); err != nil {
+		expired := slices.IndexFunc(attachments, func(a attachment) bool { return conflict.Key == string(keyspace.Lease(a.lease)) })
+		if expired < 0 {
+			return r, err
+		}
+		if err := leased[expired].holder.another(ctx, attachments[expired].lease); err != nil {
 			return r, &Error{Op: op, Node: db.backend.Node(), Err: err}
 		}
 	}
 }
 
-// attach returns a write that also attaches its keys to a lease, if that has not ended.
-func attach(w *session.Write, id uint64) *session.Write {
-	leased := command.Write{Conditions: w.Conditions[:len(w.Conditions):len(w.Conditions)], Ops: w.Ops[:len(w.Ops):len(w.Ops)]}
-	leased.Conditions = append(leased.Conditions, command.Condition{Kind: command.CondPresent, Key: keyspace.Lease(id)})
-	for _, op := range w.Ops { // what is deleted has no attachment any more
-		leased.Ops = append(leased.Ops, command.Op{Kind: op.Kind, Key: keyspace.Attachment(id, op.Key)})
+// currentLeases returns an attachment for each element of leased, in the same order.
+func currentLeases(ctx context.Context, leased []leasedOps) ([]attachment, error) {
+	attachments := make([]attachment, len(leased))
+	for i, l := range leased {
+		id, err := l.holder.current(ctx)
+		if err != nil && !errors.Is(err, ErrRejected) && !protocol.IsLevelDB(err) {
+			err = withCause(ErrNotApplied, err)
+		}
+		if err != nil {
+			return nil, err
+		}
+		attachments[i] = attachment{id, l.ops}
 	}
-	if len(w.Ops) > 0 {
-		leased.Ops = append(leased.Ops, command.Op{Key: keyspace.LeaseUsed(id)})
+	return attachments, nil
+}
+
+// attach returns a write that also attaches keys to leases, if none of these has expired. Several
+// attachments may have the same lease.
+func attach(w *session.Write, attachments []attachment) *session.Write {
+	leased := command.Write{Conditions: slices.Clip(w.Conditions), Ops: slices.Clip(w.Ops)}
+	checked, used := map[uint64]bool{}, map[uint64]bool{}
+	for _, a := range attachments {
+		if !checked[a.lease] {
+			checked[a.lease] = true
+			leased.Conditions = append(leased.Conditions, command.Condition{Kind: command.CondPresent, Key: keyspace.Lease(a.lease)})
+		}
+		for _, op := range a.ops { // what is deleted has no attachment any more
+			leased.Ops = append(leased.Ops, command.Op{Kind: op.Kind, Key: keyspace.Attachment(a.lease, op.Key)})
+		}
+		if len(a.ops) > 0 && !used[a.lease] {
+			used[a.lease] = true
+			leased.Ops = append(leased.Ops, command.Op{Key: keyspace.LeaseUsed(a.lease)})
+		}
 	}
 	write := session.NewWrite(leased)
 	write.Versioned = true // an attachment is about the version that this write gives its keys, and no other one

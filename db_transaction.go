@@ -30,8 +30,9 @@ import (
 // iterators have covered, was written or deleted since; that makes transactions serializable. A
 // Transaction is safe for concurrent use.
 type Transaction struct {
-	db    *DB
-	space keyspace.Space
+	db      *DB // has begun the transaction
+	space   keyspace.Space
+	options *DB // of writes through this handle: db, or that of Tx.WithDB
 	*sharedTxn
 }
 
@@ -39,6 +40,7 @@ type Transaction struct {
 // it becomes unreachable, so methods keep their receiver alive while they use txn.
 type sharedTxn struct {
 	txn      *txn.Transaction
+	commit   *commitOptions
 	managed  bool // by Update or View, which also release its iterators
 	guard    guard
 	failures uncheckedErrors
@@ -94,7 +96,10 @@ func (db *DB) OpenTransaction() (*Transaction, error) {
 }
 
 func (db *DB) newTransaction(v txn.View, maxReadSet int) *Transaction {
-	return &Transaction{db, db.space, &sharedTxn{txn: txn.New(transactor{db}, v, maxReadSet)}}
+	// Not a part of sharedTxn: txn refers to it, and must not keep a leaked transaction reachable.
+	options := &commitOptions{commit: db.commit}
+	shared := &sharedTxn{txn: txn.New(committer{transactor{db}, options}, v, maxReadSet), commit: options}
+	return &Transaction{db, db.space, db, shared}
 }
 
 // Get returns the value of key as the transaction sees it, or
@@ -152,7 +157,7 @@ func (tr *Transaction) write(ops ...command.Op) error {
 	if err := tr.db.limits.Check(command.Write{Ops: ops}); err != nil && !tr.txn.Done() {
 		return tr.db.tooLarge("write in transaction", err)
 	}
-	return tr.db.wrap(tr.db.ctx, "write in transaction", tr.txn.Write(ops...))
+	return tr.db.wrap(tr.db.ctx, "write in transaction", tr.commit.write(tr, ops))
 }
 
 // Commit applies the transaction's writes atomically and ends it, whatever the result. It returns
@@ -192,11 +197,6 @@ func (t transactor) Writable() error          { return t.db.writable() }
 
 func (t transactor) View(ctx context.Context) (txn.View, error) {
 	return awaitView(ctx, t.db.backend, LinearizableReads)
-}
-
-func (t transactor) Propose(ctx context.Context, w command.Write) error {
-	_, err := t.db.propose(ctx, commitOp, session.NewWrite(w))
-	return err
 }
 
 // commitOp is the operation of a transaction's write, in errors.

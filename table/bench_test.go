@@ -1,6 +1,7 @@
 package table_test
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -45,11 +46,29 @@ func BenchmarkHotKey(b *testing.B) {
 	})
 	run("DB.Update", func(key string) error {
 		return db.Update(b.Context(), func(tx *skiff.Tx) error {
-			n, err := counters.In(tx).Get(key)
+			n, err := counters.WithTx(tx).Get(key)
 			if err != nil {
 				return err
 			}
-			return counters.In(tx).Put(key, n+1)
+			return counters.WithTx(tx).Put(key, n+1)
 		})
+	})
+}
+
+// BenchmarkCount counts 100,000 rows through a client.
+func BenchmarkCount(b *testing.B) {
+	records := table.New[int, record](skifftest.New(b, 1).Client(), "record/")
+	must(b, errorOf(records.PutAll(b.Context(), slices.All(slices.Repeat([]record{someRecord}, 100_000)))))
+	b.Run("Count", func(b *testing.B) {
+		for b.Loop() {
+			must(b, errorOf(records.Count(b.Context(), table.Range[int]{})))
+		}
+	})
+	b.Run("Scan", func(b *testing.B) {
+		for b.Loop() {
+			for _, err := range records.Scan(b.Context(), table.Range[int]{}) {
+				must(b, err)
+			}
+		}
 	})
 }

@@ -2,8 +2,6 @@ package table
 
 import (
 	"bytes"
-	"encoding/json"
-	"errors"
 	"fmt"
 
 	"github.com/skiffdb/skiff"
@@ -16,26 +14,6 @@ type Codec[T any] interface {
 	Decode([]byte) (T, error)
 }
 
-// JSON is the default codec for values. It follows the rules of encoding/json, so a []byte is
-// base64; see [Raw].
-type JSON[T any] struct{}
-
-// Encode implements [Codec].
-func (JSON[T]) Encode(v T) ([]byte, error) {
-	const maxDepth = 10_000    // of the decoder; the encoder has no limit
-	b, err := json.Marshal(&v) // a pointer, so that methods with a pointer receiver apply as in Decode
-	if err == nil && len(b) > 2*maxDepth && !json.Valid(b) {
-		return nil, errors.New("json: the value is nested too deeply to be decoded")
-	}
-	return b, err
-}
-
-// Decode implements [Codec].
-func (JSON[T]) Decode(b []byte) (v T, err error) {
-	err = json.Unmarshal(b, &v)
-	return v, err
-}
-
 // Raw is a codec for keys or values that stores bytes as they are. A table of raw bytes is a
 // sublevel: it only adds and strips its prefix.
 type Raw struct{}
@@ -46,13 +24,14 @@ func (Raw) Encode(b []byte) ([]byte, error) { return b, nil }
 // Decode implements [Codec].
 func (Raw) Decode(b []byte) ([]byte, error) { return b, nil }
 
-// encodeKey returns the key in the database. It is never nil, which in a range means unbounded.
-func (t *Table[K, V]) encodeKey(key K) ([]byte, error) {
+// Key returns the key of a row as the database stores it, with the table's prefix. Use it in
+// conditions such as [skiff.IfAbsent], and with package cache. The caller owns the result.
+func (t *Table[K, V]) Key(key K) ([]byte, error) {
 	k, err := t.keys.Encode(key)
 	if err != nil {
 		return nil, &skiff.Error{Op: fmt.Sprintf("encode a key of table %q", t.prefix), Kind: skiff.ErrRejected, Err: err}
 	}
-	return append([]byte(t.prefix), k...), nil
+	return append([]byte(t.prefix), k...), nil // never nil, which in a range means unbounded
 }
 
 func (t *Table[K, V]) encodeValue(k []byte, value V) ([]byte, error) {
@@ -64,7 +43,7 @@ func (t *Table[K, V]) encodeValue(k []byte, value V) ([]byte, error) {
 }
 
 func (t *Table[K, V]) encodeRow(key K, value V) (k, v []byte, err error) {
-	if k, err = t.encodeKey(key); err == nil {
+	if k, err = t.Key(key); err == nil {
 		v, err = t.encodeValue(k, value)
 	}
 	return k, v, err

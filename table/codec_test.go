@@ -3,14 +3,19 @@ package table_test
 import (
 	"bytes"
 	"cmp"
+	"fmt"
+	"log/slog"
 	"math"
 	"math/big"
 	"math/rand/v2"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
 
@@ -18,7 +23,24 @@ type (
 	userID int32
 	name   string
 	day    time.Time
+	digest [4]byte
+	uuid   [2]byte
+	label  string
+	seat   table.Pair[string, uint8]
 )
+
+func (u uuid) MarshalText() ([]byte, error) { return fmt.Appendf(nil, "%02X-%02X", u[0], u[1]), nil }
+
+func (u *uuid) UnmarshalText(b []byte) error {
+	_, err := fmt.Sscanf(string(b), "%02X-%02X", &u[0], &u[1])
+	return err
+}
+
+func (label) MarshalText() ([]byte, error) { return []byte("not the key"), nil }
+
+func pair[A, B any](first A, second B) table.Pair[A, B] {
+	return table.Pair[A, B]{First: first, Second: second}
+}
 
 // record has each kind of field.
 type record struct {
@@ -70,6 +92,21 @@ func TestGoldenKeys(t *testing.T) {
 		ordered(t, "time", someTime),
 		ordered(t, "zero time", time.Time{}),
 		ordered(t, "named time", day(someTime)),
+		ordered(t, "integer with MarshalText", slog.LevelWarn),
+		ordered(t, "string with MarshalText", label("Ada")),
+		ordered(t, "byte slice", []byte{0, 0xab, 255}),
+		ordered(t, "empty byte slice", []byte{}),
+		ordered(t, "byte array", digest{0, 1, 0xab, 255}),
+		ordered(t, "byte array with MarshalText", uuid{1, 0xab}),
+		ordered(t, "struct with MarshalText", netip.MustParseAddr("10.0.0.1")),
+		ordered(t, "pointer receiver", *big.NewInt(70)),
+		ordered(t, "pair", pair("Ada", 7)),
+		ordered(t, "named pair", seat{"Ada", 7}),
+		ordered(t, "pair with escapes", pair("\x00 !\"#$%&/é\xff", " #%")),
+		ordered(t, "empty pair", pair("", "")),
+		ordered(t, "pair of time and text", pair(someTime, uuid{1, 2})),
+		ordered(t, "pair in second", pair("a b", pair("c d", "e f"))),
+		ordered(t, "pair in first", pair(pair("a b", "c d"), "e f")),
 	})
 }
 
@@ -78,6 +115,7 @@ func TestGoldenValues(t *testing.T) {
 		roundTrip(t, "json", table.JSON[record]{}, someRecord),
 		roundTrip(t, "json number", table.JSON[int64]{}, math.MaxInt64),
 		roundTrip(t, "json pointer methods", table.JSON[big.Int]{}, *big.NewInt(7)),
+		roundTrip(t, "strict json", table.StrictJSON[record]{}, someRecord),
 		roundTrip(t, "msgpack", table.Msgpack[record]{}, someRecord),
 		roundTrip(t, "msgpack number", table.Msgpack[int64]{}, math.MaxInt64),
 		roundTrip(t, "msgpack nil", table.Msgpack[*record]{}, nil),
@@ -89,6 +127,9 @@ func TestGoldenValues(t *testing.T) {
 func TestKeysArePlainText(t *testing.T) {
 	equal(t, "7", string(ordered(t, "", 7).Bytes), "00000000000000000007")
 	equal(t, "-7", string(ordered(t, "", -7).Bytes), "-9999999999999999993")
+	equal(t, "bytes", string(ordered(t, "", []byte{0xca, 0xfe}).Bytes), "cafe")
+	equal(t, "pair", string(ordered(t, "", pair("Ada", 7)).Bytes), "Ada#00000000000000000007")
+	equal(t, "escapes", string(ordered(t, "", pair("Ada L", "a b")).Bytes), "Ada%20L#a b")
 	b, err := table.Ordered[time.Time]{}.Encode(time.Date(2026, 1, 2, 16, 4, 5, 0, time.FixedZone("", 3600)))
 	must(t, err)
 	equal(t, "time", string(b), "2026-01-02T15:04:05.000000000Z")
@@ -113,6 +154,94 @@ func TestKeysSortAsTheirValues(t *testing.T) {
 	})
 }
 
+func TestCompositeKeysSortAsTheirValues(t *testing.T) {
+	rnd := rand.New(rand.NewPCG(9, 10))
+	text := func() string { // short, and of the bytes around the separator, so that prefixes are common
+		const alphabet = "\x00 \"#$%&-/023A\xff"
+		b := make([]byte, rnd.IntN(4))
+		for i := range b {
+			b[i] = alphabet[rnd.IntN(len(alphabet))]
+		}
+		return string(b)
+	}
+	number := func() int { return rnd.IntN(5) - 2 }
+	checkOrder(t, bytes.Compare, func() []byte { return []byte(text()) })
+	checkOrder(t, func(a, b digest) int { return bytes.Compare(a[:], b[:]) }, func() digest { return digest([]byte(text() + "\x00\x00\x00\x00")) })
+	checkOrder(t, func(a, b netip.Addr) int { return cmp.Compare(a.String(), b.String()) }, func() netip.Addr {
+		return netip.AddrFrom4([4]byte{byte(rnd.Uint32()), 0, 0, byte(rnd.Uint32())})
+	})
+	texts := byParts(strings.Compare, strings.Compare)
+	checkOrder(t, texts, func() table.Pair[string, string] { return pair(text(), text()) })
+	checkOrder(t, byParts(cmp.Compare[int], strings.Compare), func() table.Pair[int, string] { return pair(number(), text()) })
+	checkOrder(t, byParts(bytes.Compare, cmp.Compare[int]), func() table.Pair[[]byte, int] { return pair([]byte(text()), number()) })
+	checkOrder(t, byParts(texts, strings.Compare), func() table.Pair[table.Pair[string, string], string] {
+		return pair(pair(text(), text()), text())
+	})
+	checkOrder(t, byParts(strings.Compare, texts), func() table.Pair[string, table.Pair[string, string]] {
+		return pair(text(), pair(text(), text()))
+	})
+}
+
+func byParts[A, B any](first func(A, A) int, second func(B, B) int) func(a, b table.Pair[A, B]) int {
+	return func(a, b table.Pair[A, B]) int { return cmp.Or(first(a.First, b.First), second(a.Second, b.Second)) }
+}
+
+func TestPairRange(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		ctx, index := t.Context(), table.New[table.Pair[string, int], struct{}](c.DB(0), "index/")
+		owners := []string{"", "Ada", "Ada ", "Ada#", "Ada%23", "Ada-x", "Ada/", "Adam"}
+		var all []table.Pair[string, int]
+		for _, owner := range owners {
+			all = append(all, pair(owner, -1), pair(owner, 7))
+		}
+		for _, key := range all {
+			must(t, index.Put(ctx, key, struct{}{}))
+		}
+		equal(t, "all", keysOf(t, index.Scan(ctx, table.Range[table.Pair[string, int]]{})), all)
+		for i, owner := range owners {
+			equal(t, owner, keysOf(t, index.Scan(ctx, table.PairRange[string, int](owner))), all[2*i:2*i+2])
+		}
+
+		byTime := table.New[table.Pair[time.Time, int], int](c.DB(0), "time/")
+		_, err := byTime.DeleteRange(ctx, table.PairRange[time.Time, int](someTime.AddDate(9000, 0, 0)))
+		wantError(t, err, skiff.ErrRejected)
+	})
+}
+
+type (
+	writeOnlyID [2]byte
+	caselessID  struct{ text string }
+)
+
+func (writeOnlyID) MarshalText() ([]byte, error)  { return []byte("id"), nil }
+func (c caselessID) MarshalText() ([]byte, error) { return []byte(c.text), nil }
+
+func (c *caselessID) UnmarshalText(b []byte) error {
+	c.text = strings.ToLower(string(b))
+	return nil
+}
+
+func keyError[K any](key K) error { return errorOf(table.Ordered[K]{}.Encode(key)) }
+
+func TestKeysThatCouldNotBeReadBack(t *testing.T) {
+	type versioned struct {
+		netip.Addr
+		version int
+	}
+	for want, err := range map[string]error{
+		"no UnmarshalText":         keyError(writeOnlyID{}),
+		`decodes it to "ada"`:      keyError(caselessID{"Ada"}),
+		"keys would collide":       keyError(versioned{netip.IPv6Loopback(), 1}),
+		"could not be read back":   keyError(struct{ *big.Int }{big.NewInt(7)}),
+		"float64 is not a string":  keyError(pair("Ada", 0.5)),
+		"*big.Int is not a string": keyError(big.NewInt(7)),
+	} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
 func checkOrder[K any](t *testing.T, compare func(a, b K) int, random func() K) {
 	t.Helper()
 	var c table.Ordered[K]
@@ -134,6 +263,10 @@ func TestInvalidKeys(t *testing.T) {
 	wantInvalid(t, table.Ordered[uint64]{}, "18446744073709551616", "-9999999999999999999")
 	wantInvalid(t, table.Ordered[time.Time]{}, "", "2026-01-02T15:04:05Z", "2026-02-30T15:04:05.000000000Z", "2026-01-02T15:04:05,000000000Z")
 	wantInvalid(t, table.Ordered[any]{}, "k")
+	wantInvalid(t, table.Ordered[[]byte]{}, "a", "AB", "zz")
+	wantInvalid(t, table.Ordered[digest]{}, "", "000102", "0001020304")
+	wantInvalid(t, table.Ordered[uuid]{}, "", "01-ab", "01-AB-")
+	wantInvalid(t, table.Ordered[table.Pair[string, string]]{}, "", "a", "a b#c", "%41#", "%0a#", "%#", "%2#", "%zz#")
 	for _, year := range []int{-1, 10000} {
 		if b, err := (table.Ordered[time.Time]{}).Encode(time.Date(year, 6, 1, 0, 0, 0, 0, time.UTC)); err == nil {
 			t.Errorf("year %d encodes as %q", year, b)
@@ -217,6 +350,18 @@ func FuzzTimeKey(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		wantCanonical[time.Time](t, b)
 		wantCanonical[day](t, b)
+	})
+}
+
+func FuzzCompositeKey(f *testing.F) {
+	for _, seed := range []string{"Ada%20L#00000000000000000007", "a%23b#c", "cafe#01-AB", "0001abff"} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		wantCanonical[table.Pair[string, int]](t, b)
+		wantCanonical[table.Pair[table.Pair[string, string], string]](t, b)
+		wantCanonical[table.Pair[[]byte, uuid]](t, b)
+		wantCanonical[digest](t, b)
 	})
 }
 

@@ -8,6 +8,18 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
+// The function of [Table.Update] returns Remove or Keep as its error, unwrapped, in the way that a
+// function of fs.WalkDir returns fs.SkipDir. Update does not return them.
+//
+//nolint:staticcheck // no Err prefix, since they report no failure
+var (
+	// Remove deletes the row, if it exists. Update returns the zero value.
+	Remove = errors.New("table: Remove is only for the function of Table.Update, and must not be wrapped")
+	// Keep writes nothing, so the row keeps its version and its TTL. Update returns the current
+	// value, or the zero value if there is no row.
+	Keep = errors.New("table: Keep is only for the function of Table.Update, and must not be wrapped")
+)
+
 // DecodeError is the error of a stored row that the table's codecs cannot decode. To repair the
 // row, overwrite or delete it.
 type DecodeError struct {
@@ -44,4 +56,10 @@ func (c cause) Is(target error) bool {
 		return false
 	}
 	return !errors.Is(target, skiff.ErrRejected) && errors.Is(c.error, target)
+}
+
+// As finds everything but a *skiff.Error, whose outcome and token are of the other operation.
+func (c cause) As(target any) bool {
+	_, result := target.(**skiff.Error)
+	return !result && errors.As(c.error, target)
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"strings"
+	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/table"
@@ -63,27 +63,30 @@ func ExampleTable_Update() {
 	// 2
 }
 
-func ExampleTable_In() {
+// Each table keeps its own lifetime: the session expires, and the user does not.
+func ExampleTable_WithTx() {
 	ctx := context.Background()
 	db, stop := openDB(ctx)
 	defer stop()
 
-	orders := table.New[uint64, Order](db, "order/")
-	stock := table.New[string, int](db, "stock/")
-	check(stock.Put(ctx, "gear", 3))
+	logins := table.New[string, int](db, "logins/")
+	sessions := table.New[string, string](db.WithTTL(time.Hour), "session/")
 
 	check(db.Update(ctx, func(tx *skiff.Tx) error {
-		left, err := stock.In(tx).Get("gear")
-		if err != nil {
+		n, err := logins.WithTx(tx).Get("ada")
+		if err != nil && !errors.Is(err, skiff.ErrNotFound) {
 			return err
 		}
-		if err := orders.In(tx).Insert(7, Order{Customer: "Ada", Item: "gear"}); err != nil {
+		if err := sessions.WithTx(tx).Insert("f3a9", "ada"); err != nil {
 			return err
 		}
-		return stock.In(tx).Put("gear", left-1)
+		return logins.WithTx(tx).Put("ada", n+1)
 	}))
-	fmt.Println(stock.Get(ctx, "gear"))
-	// Output: 2 <nil>
+	fmt.Println(sessions.Get(ctx, "f3a9"))
+	fmt.Println(logins.Get(ctx, "ada"))
+	// Output:
+	// ada <nil>
+	// 1 <nil>
 }
 
 func ExampleTable_Watch() {
@@ -111,47 +114,26 @@ func ExampleTable_Watch() {
 	// gear is gone
 }
 
-// CustomerOrder is a composite key.
-type CustomerOrder struct {
-	Customer string
-	Order    uint64
-}
-
-type customerOrderCodec struct{ id table.Ordered[uint64] }
-
-func (c customerOrderCodec) Encode(k CustomerOrder) ([]byte, error) {
-	if strings.Contains(k.Customer, "/") {
-		return nil, fmt.Errorf("customer %q contains a slash", k.Customer)
-	}
-	id, err := c.id.Encode(k.Order)
-	return append([]byte(k.Customer+"/"), id...), err
-}
-
-func (c customerOrderCodec) Decode(b []byte) (CustomerOrder, error) {
-	customer, rest, _ := strings.Cut(string(b), "/")
-	id, err := c.id.Decode([]byte(rest))
-	return CustomerOrder{customer, id}, err
-}
-
 // A secondary index is a second table, written in the same transaction.
-func ExampleTable_WithKeys() {
+func ExamplePair() {
 	ctx := context.Background()
 	db, stop := openDB(ctx)
 	defer stop()
 
+	type customerOrder = table.Pair[string, uint64]
 	orders := table.New[uint64, Order](db, "order/")
-	byCustomer := table.New[CustomerOrder, struct{}](db, "order-by-customer/").WithKeys(customerOrderCodec{})
+	byCustomer := table.New[customerOrder, struct{}](db, "order-by-customer/")
 	for id, customer := range map[uint64]string{9: "Ada", 10: "Ada", 11: "Adam"} {
 		check(db.Update(ctx, func(tx *skiff.Tx) error {
-			if err := orders.In(tx).Insert(id, Order{Customer: customer}); err != nil {
+			if err := orders.WithTx(tx).Insert(id, Order{Customer: customer}); err != nil {
 				return err
 			}
-			return byCustomer.In(tx).Put(CustomerOrder{customer, id}, struct{}{})
+			return byCustomer.WithTx(tx).Put(customerOrder{First: customer, Second: id}, struct{}{})
 		}))
 	}
-	for row, err := range byCustomer.Scan(ctx, table.Range[CustomerOrder]{Prefix: "Ada/"}) {
+	for row, err := range byCustomer.Scan(ctx, table.PairRange[string, uint64]("Ada")) {
 		check(err)
-		fmt.Println(row.Key.Order)
+		fmt.Println(row.Key.Second)
 	}
 	// Output:
 	// 9

@@ -120,7 +120,7 @@ func (g *group) attempt(tx *skiff.Tx) error {
 	case g.ctx.Err() != nil:
 		return updateError(skiff.ErrNotApplied, contextCause(g.ctx))
 	case changed:
-		return tx.Put(g.key, []byte(value.value))
+		return write(tx, g.key, value)
 	case grown:
 		return errStaleRead
 	}

@@ -91,3 +91,5 @@ func keysOf[K, V any](t *testing.T, rows iter.Seq2[table.Row[K, V], error]) (key
 	}
 	return keys
 }
+
+func errorOf[T any](_ T, err error) error { return err }

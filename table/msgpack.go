@@ -14,36 +14,69 @@ import (
 // their `codec` or `json` tags if they have any. Times decode as UTC. Types with MarshalBinary and
 // UnmarshalBinary encode themselves.
 //
-// Encode refuses values that would not decode to the same value: those nested more than 256 levels
-// deep, including cycles, and types such as big.Int that expose their content only as text or JSON.
+// Encode refuses values that would not decode or would lose content, by the rules of [JSON]. It also
+// refuses those nested more than 256 levels deep, including cycles, and types such as big.Int that
+// expose their content only as text or JSON.
 type Msgpack[T any] struct{}
 
-// msgpackFormat is a stored format. This library, unlike the one of Skiff's own messages, limits
+// msgpackHandle is a stored format. This library, unlike the one of Skiff's own messages, limits
 // nesting and does not trust announced lengths, so a corrupt row cannot crash its reader.
-var msgpackFormat = &codec.MsgpackHandle{WriteExt: true} // the current spec, with str, bin and timestamps
+var msgpackHandle = &codec.MsgpackHandle{WriteExt: true} // the current spec, with str, bin and timestamps
 
 // maxDepth is well below the decoder's limit of 1,024.
 const maxDepth = 256
 
 // Encode implements [Codec].
-func (Msgpack[T]) Encode(v T) (b []byte, err error) {
-	if err := checkEncodable(reflect.ValueOf(&v).Elem(), 0); err != nil {
-		return nil, err
-	}
-	err = codec.NewEncoderBytes(&b, msgpackFormat).Encode(&v)
-	return b, err
+func (Msgpack[T]) Encode(v T) ([]byte, error) {
+	return valueCodec{msgpackFormat, marshalMsgpack, unmarshalMsgpack}.encode(&v)
 }
 
 // Decode implements [Codec].
 func (Msgpack[T]) Decode(b []byte) (v T, err error) {
-	if len(b) == 0 {
-		return v, errors.New("msgpack: empty input")
-	}
-	d := codec.NewDecoderBytes(b, msgpackFormat)
-	if err = d.Decode(&v); err == nil && d.NumBytesRead() < len(b) {
-		err = fmt.Errorf("msgpack: %d bytes after the value", len(b)-d.NumBytesRead())
-	}
+	err = unmarshalMsgpack(b, &v)
 	return v, err
+}
+
+var msgpackFormat = &format{
+	name: "msgpack",
+	tags: []string{"codec", "json"},
+	marshalers: []marshaler{{
+		reflect.TypeFor[codec.Selfer](),
+		func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("CodecEncodeSelf") },
+	}, {
+		reflect.TypeFor[binaryCodec](),
+		func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalBinary") },
+	}},
+	skips: func(f reflect.StructField) bool {
+		switch f.Type.Kind() {
+		case reflect.Func, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
+			return true
+		default:
+			return !f.IsExported() && f.Type.Kind() == reflect.Pointer
+		}
+	},
+}
+
+func marshalMsgpack(pointer any) (b []byte, err error) {
+	if err := checkEncodable(reflect.ValueOf(pointer).Elem(), 0); err != nil {
+		return nil, err
+	}
+	err = codec.NewEncoderBytes(&b, msgpackHandle).Encode(pointer)
+	return b, err
+}
+
+func unmarshalMsgpack(b []byte, pointer any) error {
+	if len(b) == 0 {
+		return errors.New("msgpack: empty input")
+	}
+	d := codec.NewDecoderBytes(b, msgpackHandle)
+	if err := d.Decode(pointer); err != nil {
+		return err
+	}
+	if d.NumBytesRead() < len(b) {
+		return fmt.Errorf("msgpack: %d bytes after the value", len(b)-d.NumBytesRead())
+	}
+	return nil
 }
 
 // checkEncodable walks what the encoder would. The library overflows the stack on a cyclic map or
@@ -105,8 +138,4 @@ type binaryCodec interface {
 
 func implements[I any](t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
-}
-
-func isScalar(t reflect.Type) bool {
-	return t.Kind() <= reflect.Complex128 || t.Kind() == reflect.String
 }

@@ -1,6 +1,9 @@
 package table
 
 import (
+	"bytes"
+	"encoding"
+	"encoding/hex"
 	"fmt"
 	"reflect"
 	"strconv"
@@ -9,13 +12,17 @@ import (
 )
 
 // Ordered is the default codec for keys. It encodes these types, and named types based on them, as
-// text that sorts as the values do:
+// text that sorts as the values do. The first rule that fits a type applies:
 //
 //   - A string is stored as it is.
 //   - An integer of any size has 20 characters: 7 is 00000000000000000007. A negative one is a minus
 //     sign and the 19 digits of its ten's complement: -7 is -9999999999999999993.
 //   - A [time.Time] is in UTC with nine decimals: 2026-01-02T15:04:05.000000000Z. The year must be
 //     from 0 to 9999. The time zone is not stored.
+//   - A type with MarshalText, such as a UUID, is stored as its text, and sorts as its text. It
+//     needs UnmarshalText too. So adding MarshalText to a type of the next two kinds changes its keys.
+//   - A byte slice or byte array is lowercase hexadecimal.
+//   - A [Pair] is its two parts.
 //
 // For other types its methods return an error. Decode accepts only what Encode returns.
 type Ordered[K any] struct{}
@@ -29,56 +36,133 @@ var timeType = reflect.TypeFor[time.Time]()
 
 // Encode implements [Codec].
 func (Ordered[K]) Encode(key K) ([]byte, error) {
-	switch v := reflect.ValueOf(&key).Elem(); {
-	case v.Kind() == reflect.String:
-		return []byte(v.String()), nil
-	case v.CanUint():
-		return fmt.Appendf(nil, "%020d", v.Uint()), nil
-	case v.CanInt() && v.Int() >= 0:
-		return fmt.Appendf(nil, "%020d", v.Int()), nil
-	case v.CanInt():
-		return fmt.Appendf(nil, "-%019d", complement+uint64(v.Int())), nil // wraps around
-	case v.Type().ConvertibleTo(timeType):
-		t, _ := reflect.TypeAssert[time.Time](v.Convert(timeType))
-		if t = t.UTC(); t.Year() < 0 || t.Year() > 9999 {
-			return nil, fmt.Errorf("year %d is not from 0 to 9999", t.Year())
-		}
-		return t.AppendFormat(nil, timeLayout), nil
-	}
-	return nil, unsupportedKey[K]()
+	return appendKey([]byte{}, reflect.ValueOf(&key).Elem())
 }
 
 // Decode implements [Codec].
 func (c Ordered[K]) Decode(b []byte) (K, error) {
-	// Parse errors and overflows need no check of their own: the round trip below finds them, and
-	// also second spellings of a key, which Get would never find.
 	var key, zero K
-	switch v, text := reflect.ValueOf(&key).Elem(), string(b); {
-	case v.Kind() == reflect.String:
-		v.SetString(text)
+	v := reflect.ValueOf(&key).Elem()
+	if err := parseKey(b, v); err != nil {
+		return zero, err
+	}
+	if v.Kind() == reflect.String {
 		return key, nil
+	}
+	if again, err := c.Encode(key); err != nil || !bytes.Equal(again, b) {
+		return zero, fmt.Errorf("not an encoded %v; check that no other data shares the table's prefix", v.Type())
+	}
+	return key, nil
+}
+
+// appendKey appends the encoding of v, which has an address. The order of its cases is a stored
+// format, and parseKey has the same.
+func appendKey(dst []byte, v reflect.Value) ([]byte, error) {
+	switch t := v.Type(); {
+	case v.Kind() == reflect.String:
+		return append(dst, v.String()...), nil
 	case v.CanUint():
-		n, _ := strconv.ParseUint(text, 10, 64)
+		return fmt.Appendf(dst, "%020d", v.Uint()), nil
+	case v.CanInt() && v.Int() >= 0:
+		return fmt.Appendf(dst, "%020d", v.Int()), nil
+	case v.CanInt():
+		return fmt.Appendf(dst, "-%019d", complement+uint64(v.Int())), nil // wraps around
+	case t.ConvertibleTo(timeType):
+		at, _ := reflect.TypeAssert[time.Time](v.Convert(timeType))
+		if at = at.UTC(); at.Year() < 0 || at.Year() > 9999 {
+			return nil, fmt.Errorf("year %d is not from 0 to 9999", at.Year())
+		}
+		return at.AppendFormat(dst, timeLayout), nil
+	case implements[encoding.TextMarshaler](t):
+		return appendText(dst, v)
+	case isBytes(t):
+		return hex.AppendEncode(dst, v.Bytes()), nil
+	case isPair(t):
+		return appendPair(dst, v)
+	}
+	return nil, unsupportedKey(v.Type())
+}
+
+// parseKey sets v, which has an address, to the key that b encodes. It ignores most parse errors
+// and overflows: Decode finds them by encoding the key again, and also second spellings of a key,
+// which Get would never find.
+func parseKey(b []byte, v reflect.Value) error {
+	switch t := v.Type(); {
+	case v.Kind() == reflect.String:
+		v.SetString(string(b))
+	case v.CanUint():
+		n, _ := strconv.ParseUint(string(b), 10, 64)
 		v.SetUint(n)
 	case v.CanInt():
-		digits, negative := strings.CutPrefix(text, "-")
+		digits, negative := strings.CutPrefix(string(b), "-")
 		n, _ := strconv.ParseUint(digits, 10, 64)
 		if negative {
 			n -= complement
 		}
 		v.SetInt(int64(n))
-	case v.Type().ConvertibleTo(timeType):
-		t, _ := time.Parse(timeLayout, text)
-		v.Set(reflect.ValueOf(t).Convert(v.Type()))
+	case t.ConvertibleTo(timeType):
+		at, _ := time.Parse(timeLayout, string(b))
+		v.Set(reflect.ValueOf(at).Convert(t))
+	case implements[encoding.TextMarshaler](t):
+		return parseText(b, v)
+	case isBytes(t):
+		decoded, _ := hex.AppendDecode([]byte{}, b)
+		if v.Kind() == reflect.Slice {
+			v.SetBytes(decoded)
+		} else {
+			copy(v.Bytes(), decoded)
+		}
+	case isPair(t):
+		return parsePair(b, v)
 	default:
-		return zero, unsupportedKey[K]()
+		return unsupportedKey(t)
 	}
-	if again, err := c.Encode(key); err != nil || string(again) != string(b) {
-		return zero, fmt.Errorf("not an encoded %v; check that no other data shares the table's prefix", reflect.TypeFor[K]())
-	}
-	return key, nil
+	return nil
 }
 
-func unsupportedKey[K any]() error {
-	return fmt.Errorf("%v is not a string, an integer or a time; give the table a codec with WithKeys", reflect.TypeFor[K]())
+// textFormat finds fields of a key that a promoted MarshalText leaves out.
+var textFormat = &format{name: "text", marshalers: []marshaler{textMarshaler}}
+
+// appendText appends the text of a key, unless a scan could not return the key from it.
+func appendText(dst []byte, v reflect.Value) ([]byte, error) {
+	if l := textFormat.layoutOfValue(v); l.promoted != "" && (v.NumField() > 1 || len(l.dropped) > 0) {
+		return nil, fmt.Errorf("%v has only the MarshalText of its embedded %s, so different keys would collide; use a Pair", v.Type(), l.promoted)
+	}
+	text, err := marshalText(v)
+	if err != nil {
+		return nil, err
+	}
+	decoded := reflect.New(v.Type()).Elem()
+	if err := parseText(bytes.Clone(text), decoded); err != nil {
+		return nil, fmt.Errorf("key %.200q could not be read back: %w", text, err)
+	}
+	if again, err := marshalText(decoded); err != nil || !bytes.Equal(again, text) {
+		return nil, fmt.Errorf("key %.200q could not be read back: %v decodes it to %.200q", text, v.Type(), again)
+	}
+	return append(dst, text...), nil
+}
+
+func marshalText(v reflect.Value) (text []byte, err error) {
+	m, _ := reflect.TypeAssert[encoding.TextMarshaler](v.Addr())
+	err = catchPanic(func() (err error) {
+		text, err = m.MarshalText()
+		return err
+	})
+	return text, err
+}
+
+func parseText(b []byte, v reflect.Value) error {
+	u, ok := reflect.TypeAssert[encoding.TextUnmarshaler](v.Addr())
+	if !ok {
+		return fmt.Errorf("%v has MarshalText but no UnmarshalText; add it, or give the table a codec with WithKeys", v.Type())
+	}
+	return catchPanic(func() error { return u.UnmarshalText(b) })
+}
+
+func isBytes(t reflect.Type) bool {
+	return (t.Kind() == reflect.Slice || t.Kind() == reflect.Array) && t.Elem().Kind() == reflect.Uint8
+}
+
+func unsupportedKey(t reflect.Type) error {
+	return fmt.Errorf("%v is not a string, an integer, a time, bytes, a Pair or a type with MarshalText; give the table a codec with WithKeys", t)
 }

@@ -2,6 +2,7 @@ package table
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -23,8 +24,8 @@ type Range[K any] struct {
 	// From is the inclusive lower bound and To the exclusive upper bound, also with Reverse. nil
 	// means unbounded. Write a bound as new("m") or new(uint64(7)).
 	From, To *K
-	// Prefix selects keys whose encoding begins with it: the start of a string, the first part of a
-	// composite key, or the day of a time. It does not include the table's prefix.
+	// Prefix selects keys whose encoding begins with it: the start of a string, or the day of a
+	// time. It does not include the table's prefix. For the first part of a Pair, see [PairRange].
 	Prefix string
 	// Reverse returns the rows in descending order.
 	Reverse bool
@@ -32,11 +33,28 @@ type Range[K any] struct {
 	Limit int
 }
 
-func (t *Table[K, V]) scan(ctx context.Context, r Range[K], open func(*util.Range) iterator.Iterator) iter.Seq2[Row[K, V], error] {
-	keys, err := t.encodeRange(r)
-	return func(yield func(Row[K, V], error) bool) {
+// refuseLimit returns an error if a range for a deletion has a limit. Ignoring it would delete more
+// than the caller has asked for.
+func (r Range[K]) refuseLimit() error {
+	if r.Limit != 0 {
+		return &skiff.OptionError{Field: "Range.Limit", Reason: "is not supported by DeleteRange; scan the rows and delete each"}
+	}
+	return nil
+}
+
+// cursor is an iterator that stands on a row. The slices are valid until the next step.
+type cursor interface {
+	Key() []byte
+	Value() []byte
+}
+
+// walk visits the stored rows in a range; if after is not nil, only those that follow it. An error
+// is the last item.
+func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(*util.Range) iterator.Iterator) iter.Seq2[cursor, error] {
+	keys, err := t.encodeRange(r, after)
+	return func(yield func(cursor, error) bool) {
 		if err != nil {
-			yield(Row[K, V]{}, err)
+			yield(nil, err)
 			return
 		}
 		it := open(keys)
@@ -45,47 +63,85 @@ func (t *Table[K, V]) scan(ctx context.Context, r Range[K], open func(*util.Rang
 		if r.Reverse {
 			move, next = it.Last, it.Prev
 		}
+		at := cursor(it)
 		for n := 0; (r.Limit == 0 || n < r.Limit) && move(); n, move = n+1, next {
 			if ctx.Err() != nil { // a node's own iterator does not check it
-				yield(Row[K, V]{}, &skiff.Error{Op: "scan", Err: contextCause(ctx)})
+				yield(nil, &skiff.Error{Op: "scan", Err: contextCause(ctx)})
 				return
 			}
-			if !yield(t.decodeRow(bytes.Clone(it.Key()), bytes.Clone(it.Value()))) {
+			if !yield(at, nil) {
 				return
 			}
 		}
 		if err := it.Error(); err != nil {
-			yield(Row[K, V]{}, err)
+			yield(nil, err)
 		}
 	}
 }
 
-// encodeRange returns the intersection of the bounds and the prefix.
-func (t *Table[K, V]) encodeRange(r Range[K]) (*util.Range, error) {
+// rows decodes the rows of a walk.
+func (t *Table[K, V]) rows(walk iter.Seq2[cursor, error]) iter.Seq2[Row[K, V], error] {
+	return func(yield func(Row[K, V], error) bool) {
+		for at, err := range walk {
+			var row Row[K, V]
+			if err == nil {
+				row, err = t.decodeRow(bytes.Clone(at.Key()), bytes.Clone(at.Value()))
+			}
+			if !yield(row, err) {
+				return
+			}
+		}
+	}
+}
+
+func count(walk iter.Seq2[cursor, error]) (n int64, _ error) {
+	for _, err := range walk {
+		if err != nil {
+			return 0, err
+		}
+		n++
+	}
+	return n, nil
+}
+
+// encodeRange returns the intersection of the bounds, the prefix and, if after is not nil, the keys
+// that follow it in the direction of the scan.
+func (t *Table[K, V]) encodeRange(r Range[K], after *K) (*util.Range, error) {
 	if r.Limit < 0 {
 		return nil, &skiff.OptionError{Field: "Range.Limit", Reason: fmt.Sprintf("is %d; use 0 for no limit", r.Limit)}
 	}
 	keys := util.BytesPrefix([]byte(t.prefix + r.Prefix))
-	if r.From != nil {
-		from, err := t.encodeKey(*r.From)
-		if err != nil {
-			return nil, err
-		}
-		if bytes.Compare(from, keys.Start) > 0 {
-			keys.Start = from
-		}
+	from, errFrom := t.encodeBound(r.From)
+	to, errTo := t.encodeBound(r.To)
+	last, errAfter := t.encodeBound(after)
+	if err := cmp.Or(errFrom, errTo, errAfter); err != nil {
+		return nil, err
 	}
-	if r.To != nil {
-		to, err := t.encodeKey(*r.To)
-		if err != nil {
-			return nil, err
-		}
-		if keys.Limit == nil || bytes.Compare(to, keys.Limit) < 0 {
-			keys.Limit = to
-		}
+	narrow(keys, from, to)
+	if r.Reverse {
+		narrow(keys, nil, last)
+	} else if last != nil {
+		narrow(keys, append(last, 0), nil) // the least key that is greater
+	}
+	return keys, nil
+}
+
+func (t *Table[K, V]) encodeBound(key *K) ([]byte, error) {
+	if key == nil {
+		return nil, nil
+	}
+	return t.Key(*key)
+}
+
+// narrow intersects keys with a range whose nil bounds are unbounded.
+func narrow(keys *util.Range, start, limit []byte) {
+	if bytes.Compare(start, keys.Start) > 0 {
+		keys.Start = start
+	}
+	if limit != nil && (keys.Limit == nil || bytes.Compare(limit, keys.Limit) < 0) {
+		keys.Limit = limit
 	}
 	if keys.Limit != nil && bytes.Compare(keys.Start, keys.Limit) > 0 {
 		keys.Limit = keys.Start // empty
 	}
-	return keys, nil
 }

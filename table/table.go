@@ -7,8 +7,8 @@
 //
 // By default keys are text that sorts as their values do ([Ordered]) and values are [JSON], so the
 // CLI and HTTP clients can read the rows. [Table.Update] is an atomic read-modify-write of one row,
-// and [Table.In] uses tables in a transaction. There are no queries and no secondary indexes: keep
-// an index as a second table, and write both in one transaction.
+// and [Table.WithTx] uses tables in a transaction. There are no queries and no secondary indexes:
+// keep an index as a second table with [Pair] keys, and write both in one transaction.
 package table
 
 import (
@@ -25,7 +25,11 @@ import (
 // needs no closing.
 //
 // Its methods return the errors of [skiff.DB], and two more: [skiff.ErrRejected] for a key or value
-// that does not encode, and a [*DecodeError] for a stored row that does not decode.
+// that does not encode or could not be read back, and a [*DecodeError] for a stored row that does
+// not decode.
+//
+// While the cluster has no quorum, its methods wait until their context is done. So give the context
+// a deadline.
 type Table[K, V any] struct {
 	db      *skiff.DB
 	prefix  string
@@ -45,6 +49,18 @@ func New[K, V any](db *skiff.DB, prefix string) *Table[K, V] {
 	return &Table[K, V]{db: db, prefix: prefix, keys: Ordered[K]{}, values: JSON[V]{}, updates: newUpdater(db)}
 }
 
+// WithDB returns a copy of the table that uses another handle, for example to give one row a TTL:
+//
+//	sessions.WithDB(db.WithTTL(time.Hour)).Put(ctx, id, session)
+//
+// The options of db replace those of the table's handle. The copy does not share the group commit
+// of [Table.Update] with the original.
+func (t *Table[K, V]) WithDB(db *skiff.DB) *Table[K, V] {
+	table := *t
+	table.db, table.updates = db, newUpdater(db)
+	return &table
+}
+
 // WithKeys returns a copy of the table with another key codec; nil means [Ordered]. Rows sort by
 // their encoded keys. Equal keys must encode to equal bytes, and different keys to different ones.
 func (t *Table[K, V]) WithKeys(c Codec[K]) *Table[K, V] {
@@ -55,8 +71,8 @@ func (t *Table[K, V]) WithKeys(c Codec[K]) *Table[K, V] {
 	return &table
 }
 
-// WithValues returns a copy of the table with another value codec, such as [Msgpack] or [Raw]; nil
-// means [JSON].
+// WithValues returns a copy of the table with another value codec, such as [StrictJSON], [Msgpack]
+// or [Raw]; nil means [JSON].
 func (t *Table[K, V]) WithValues(c Codec[V]) *Table[K, V] {
 	table := *t
 	if table.values = c; c == nil {
@@ -68,6 +84,15 @@ func (t *Table[K, V]) WithValues(c Codec[V]) *Table[K, V] {
 // Get returns the value of key, or [skiff.ErrNotFound].
 func (t *Table[K, V]) Get(ctx context.Context, key K) (V, error) {
 	return t.get(key, func(k []byte) ([]byte, error) { return t.db.WithContext(ctx).Get(k, nil) })
+}
+
+// Has reports whether key exists. It does not fetch the value.
+func (t *Table[K, V]) Has(ctx context.Context, key K) (bool, error) {
+	k, err := t.Key(key)
+	if err != nil {
+		return false, err
+	}
+	return t.db.WithContext(ctx).Has(k, nil)
 }
 
 // Put sets the value of key.
@@ -91,11 +116,34 @@ func (t *Table[K, V]) Insert(ctx context.Context, key K, value V) error {
 
 // Delete removes key. Deleting a key that does not exist is not an error.
 func (t *Table[K, V]) Delete(ctx context.Context, key K) error {
-	k, err := t.encodeKey(key)
+	k, err := t.Key(key)
 	if err != nil {
 		return err
 	}
 	return t.db.WithContext(ctx).Delete(k, nil)
+}
+
+// DeleteRange removes the rows in a range, and returns their number, also with an error. It refuses
+// r.Limit with [skiff.ErrRejected]. It is atomic only if the deletions fit into one batch, see
+// [skiff.DB.DeleteRange].
+func (t *Table[K, V]) DeleteRange(ctx context.Context, r Range[K]) (deleted int64, err error) {
+	if err := r.refuseLimit(); err != nil {
+		return 0, err
+	}
+	keys, err := t.encodeRange(r, nil)
+	if err != nil {
+		return 0, err
+	}
+	return t.db.DeleteRange(ctx, keys)
+}
+
+// Count returns the number of rows in a range, at most r.Limit if that is set. It reads the keys of
+// one snapshot and decodes nothing, so it is faster than a scan, but its time still grows with the
+// number of rows.
+func (t *Table[K, V]) Count(ctx context.Context, r Range[K]) (int64, error) {
+	return count(t.walk(ctx, r, nil, func(keys *util.Range) iterator.Iterator {
+		return t.db.WithContext(ctx).NewKeyIterator(keys, nil)
+	}))
 }
 
 // Scan returns the rows in a range, in key order. Each loop over the result reads one snapshot,
@@ -105,9 +153,20 @@ func (t *Table[K, V]) Delete(ctx context.Context, key K) error {
 // is invalid. Any other error is the last item. On a client, a loop that stalls for
 // [skiff.Timing.ViewTimeout] can fail with [skiff.ErrViewLost].
 func (t *Table[K, V]) Scan(ctx context.Context, r Range[K]) iter.Seq2[Row[K, V], error] {
-	return t.scan(ctx, r, func(keys *util.Range) iterator.Iterator {
+	return t.scan(ctx, r, nil)
+}
+
+// ScanAfter is [Table.Scan] for the rows that follow key in the direction of the scan: greater
+// keys, or smaller ones with r.Reverse. key itself is excluded, and need not exist. For pagination,
+// pass the last key of a page and the same range to get the next page.
+func (t *Table[K, V]) ScanAfter(ctx context.Context, key K, r Range[K]) iter.Seq2[Row[K, V], error] {
+	return t.scan(ctx, r, &key)
+}
+
+func (t *Table[K, V]) scan(ctx context.Context, r Range[K], after *K) iter.Seq2[Row[K, V], error] {
+	return t.rows(t.walk(ctx, r, after, func(keys *util.Range) iterator.Iterator {
 		return t.db.WithContext(ctx).NewIterator(keys, nil)
-	})
+	}))
 }
 
 // Update atomically replaces the value of key with the result of fn, and returns that result. If
@@ -115,8 +174,11 @@ func (t *Table[K, V]) Scan(ctx context.Context, r Range[K]) iter.Seq2[Row[K, V],
 // call writes nothing and returns that error unchanged. Other errors are those of
 // [skiff.DB.Update]. Like any write, Update removes the key's TTL unless the table's handle has one.
 //
+// fn can return [Remove] to delete the row, or [Keep] to write nothing.
+//
 // fn runs on the caller's goroutine, each time on a freshly decoded value. It may run several
-// times, so it must have no side effects.
+// times, so it must have no side effects. If it calls Delete for its own key and returns nil, both
+// calls succeed, and the row exists afterwards.
 //
 // Concurrent calls for one key through one Table use group commit, which makes hot keys fast. Their
 // functions run in order of arrival, each on the result of the one before, in one transaction:
@@ -128,36 +190,51 @@ func (t *Table[K, V]) Scan(ctx context.Context, r Range[K]) iter.Seq2[Row[K, V],
 //     retried alone.
 //   - If ctx is done after fn has succeeded and before the commit has finished, the error is
 //     [skiff.ErrUnknownOutcome]. It has no [skiff.Token] if other callers still wait for that
-//     commit. If you need [skiff.DB.Resolve], use [skiff.DB.Update] with [Table.In].
+//     commit. If you need [skiff.DB.Resolve], use [skiff.DB.Update] with [Table.WithTx].
 //   - Watches see only the last value of a group.
 //   - A group closes after 1,024 calls, or when its functions have taken 250 ms in total. Further
 //     calls form the next one.
 func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found bool) (V, error)) (V, error) {
 	var zero, result V
-	k, err := t.encodeKey(key)
+	k, err := t.Key(key)
 	if err != nil {
 		return zero, err
 	}
-	applied, err := t.updates.update(ctx, k, func(old stored) (_ []byte, err error) {
-		var value V
-		if old.found {
-			if value, err = t.decodeValue(k, []byte(old.value)); err != nil {
-				return nil, err
-			}
+	var last stored // the input of the last run of fn
+	applied, err := t.updates.update(ctx, k, func(old stored) (stored, error) {
+		last = old
+		value, err := t.decodeStored(k, old)
+		if err != nil {
+			return stored{}, err
 		}
-		if result, err = fn(value, old.found); err != nil {
-			return nil, err
+		switch result, err = fn(value, old.found); {
+		case err == Remove:
+			result = zero
+			return stored{}, nil
+		case err != nil:
+			return stored{}, err
 		}
-		return t.encodeValue(k, result)
+		v, err := t.encodeValue(k, result)
+		return stored{string(v), true}, err
 	})
+	if err == Keep {
+		return t.decodeStored(k, last) // again, since fn may have modified its argument
+	}
 	if !applied {
 		return zero, err
 	}
 	return result, err
 }
 
+func (t *Table[K, V]) decodeStored(k []byte, s stored) (zero V, _ error) {
+	if !s.found {
+		return zero, nil
+	}
+	return t.decodeValue(k, []byte(s.value))
+}
+
 func (t *Table[K, V]) get(key K, read func(k []byte) ([]byte, error)) (zero V, _ error) {
-	k, err := t.encodeKey(key)
+	k, err := t.Key(key)
 	if err != nil {
 		return zero, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/cache"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -69,16 +70,165 @@ func TestScanMatchesModel(t *testing.T) {
 			if r.Reverse {
 				slices.Reverse(want)
 			}
+			last := rnd.IntN(24) - 12
+			rest := slices.DeleteFunc(slices.Clone(want), func(n int) bool { return n == last || n < last != r.Reverse })
 			if r.Limit > 0 {
-				want = want[:min(r.Limit, len(want))]
+				want, rest = want[:min(r.Limit, len(want))], rest[:min(r.Limit, len(rest))]
 			}
 			must(t, db.View(ctx, func(tx *skiff.Tx) error {
-				got, inTx := keysOf(t, numbers.Scan(ctx, r)), keysOf(t, numbers.In(tx).Scan(r))
-				if !slices.Equal(got, want) || !slices.Equal(inTx, want) {
-					t.Errorf("%+v: got %v, in a transaction %v, want %v", r, got, inTx, want)
+				inTx := numbers.WithTx(tx)
+				if got, bound := keysOf(t, numbers.Scan(ctx, r)), keysOf(t, inTx.Scan(r)); !slices.Equal(got, want) || !slices.Equal(bound, want) {
+					t.Errorf("%+v: got %v, in a transaction %v, want %v", r, got, bound, want)
 				}
-				return nil
+				if got, bound := keysOf(t, numbers.ScanAfter(ctx, last, r)), keysOf(t, inTx.ScanAfter(last, r)); !slices.Equal(got, rest) || !slices.Equal(bound, rest) {
+					t.Errorf("%+v after %d: got %v, in a transaction %v, want %v", r, last, got, bound, rest)
+				}
+				n, err := numbers.Count(ctx, r)
+				nInTx, errInTx := inTx.Count(r)
+				equal(t, "counts", []int64{n, nInTx}, []int64{int64(len(want)), int64(len(want))})
+				return errors.Join(err, errInTx)
 			}))
+		}
+	})
+}
+
+func TestPaginationEnds(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, words := t.Context(), table.New[string, int](db, "")
+		all := []string{"", "\x00", "a", "a\x00", "a\x00\x00", "ab", "\xff"}
+		for _, key := range all {
+			must(t, words.Put(ctx, key, 0))
+		}
+		for _, reverse := range []bool{false, true} {
+			r := table.Range[string]{Limit: 1, Reverse: reverse}
+			var got []string
+			for page := keysOf(t, words.Scan(ctx, r)); len(page) > 0 && len(got) <= len(all); page = keysOf(t, words.ScanAfter(ctx, page[0], r)) {
+				got = append(got, page...)
+			}
+			equal(t, "pages", got, all)
+			slices.Reverse(all)
+		}
+	})
+}
+
+func TestHasAndCountDoNotDecode(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, numbers := t.Context(), table.New[string, int](db, "n/")
+		must(t, db.Put([]byte("n/bad"), []byte("{"), nil))
+		must(t, db.View(ctx, func(tx *skiff.Tx) error {
+			for key, want := range map[string]bool{"bad": true, "missing": false} {
+				has, err := numbers.Has(ctx, key)
+				inTx, errInTx := numbers.WithTx(tx).Has(key)
+				must(t, errors.Join(err, errInTx))
+				equal(t, key, []bool{has, inTx}, []bool{want, want})
+			}
+			return nil
+		}))
+		n, err := numbers.Count(ctx, table.Range[string]{})
+		must(t, err)
+		equal(t, "count", n, 1)
+	})
+}
+
+// On a link that needs 8 s for the values, Count returns sooner. The clock is simulated.
+func TestCountFetchesNoValues(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		files := table.New[int, []byte](c.DB(0), "file/").WithValues(table.Raw{})
+		for i := range 8 {
+			value := make([]byte, 100_000)
+			rand.NewChaCha8([32]byte{byte(i)}).Read(value)
+			must(t, files.Put(t.Context(), i, value))
+		}
+		files = files.WithDB(c.Client())
+		c.SetLinks(skifftest.Link{Bandwidth: 100_000})
+		begun := time.Now()
+		n, err := files.Count(t.Context(), table.Range[int]{})
+		if took := time.Since(begun); n != 8 || err != nil || took >= time.Second {
+			t.Errorf("counted %d rows in %v: %v", n, took, err)
+		}
+	})
+}
+
+func TestDeleteRange(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, numbers := t.Context(), table.New[int, int](db, "n/")
+		must(t, errors.Join(db.Put([]byte("n."), nil, nil), db.Put([]byte("n0"), nil, nil))) // neighbours
+		for name, deleteRange := range map[string]func(table.Range[int]) (int64, error){
+			"table": func(r table.Range[int]) (int64, error) { return numbers.DeleteRange(ctx, r) },
+			"transaction": func(r table.Range[int]) (n int64, err error) {
+				err = db.Update(ctx, func(tx *skiff.Tx) error {
+					n, err = numbers.WithTx(tx).DeleteRange(r)
+					return err
+				})
+				return n, err
+			},
+		} {
+			_, err := numbers.PutAll(ctx, slices.All(make([]int, 6)))
+			must(t, err)
+			_, err = deleteRange(table.Range[int]{Limit: 1})
+			wantError(t, err, skiff.ErrRejected)
+			for _, step := range []struct {
+				r       table.Range[int]
+				deleted int64
+				left    []int
+			}{
+				{table.Range[int]{From: new(4), To: new(2)}, 0, []int{0, 1, 2, 3, 4, 5}},
+				{table.Range[int]{From: new(2), To: new(4), Reverse: true}, 2, []int{0, 1, 4, 5}},
+				{table.Range[int]{}, 4, nil},
+			} {
+				deleted, err := deleteRange(step.r)
+				must(t, err)
+				equal(t, name+": deleted", deleted, step.deleted)
+				equal(t, name+": left", keysOf(t, numbers.Scan(ctx, table.Range[int]{})), step.left)
+			}
+		}
+		equal(t, "neighbours", keysOf(t, table.New[string, []byte](db, "").WithValues(table.Raw{}).Scan(ctx, table.Range[string]{})), []string{"n.", "n0"})
+	})
+}
+
+func TestKeyServesConditionsAndCaches(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		ctx, db := t.Context(), c.DB(0)
+		numbers := table.New[int, int](db, "n/")
+		key, err := numbers.Key(7)
+		must(t, err)
+		guarded := numbers.WithDB(db.While(skiff.IfPresent(key)))
+		wantError(t, guarded.Put(ctx, 8, 0), skiff.ErrConditionEnded)
+		must(t, errors.Join(numbers.Put(ctx, 7, 49), guarded.Put(ctx, 8, 0)))
+
+		local, err := cache.Open(ctx, db, nil)
+		must(t, err)
+		defer local.Close()
+		value, _ := local.Get(string(key))
+		equal(t, "cached", value, "49")
+	})
+}
+
+type shutdownError struct{}
+
+func (shutdownError) Error() string { return "shutting down" }
+
+func TestCanceledContext(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		numbers := table.New[int, int](db, "n/")
+		ctx, cancel := context.WithCancelCause(t.Context())
+		_, during := numbers.Update(ctx, 1, func(int, bool) (int, error) {
+			cancel(shutdownError{})
+			return 1, nil
+		})
+		for name, err := range map[string]error{
+			"during Update": during,
+			"Update":        errorOf(numbers.Update(ctx, 1, increment)),
+			"Get":           errorOf(numbers.Get(ctx, 1)),
+			"Has":           errorOf(numbers.Has(ctx, 1)),
+			"Count":         errorOf(numbers.Count(ctx, table.Range[int]{})),
+			"DeleteRange":   errorOf(numbers.DeleteRange(ctx, table.Range[int]{})),
+			"PutAll":        errorOf(numbers.PutAll(ctx, slices.All([]int{1}))),
+			"Put":           numbers.Put(ctx, 1, 1),
+		} {
+			if !errors.Is(err, context.Canceled) || !errors.As(err, new(shutdownError)) || errors.Is(err, skiff.ErrUnreachable) {
+				t.Errorf("%s: %v", name, err)
+			}
 		}
 	})
 }
@@ -132,7 +282,7 @@ func TestScanEndsWithAnError(t *testing.T) {
 		if errs := errorsOf(table.Range[int]{}); len(errs) != 1 || !errors.Is(errs[0], context.Canceled) {
 			t.Errorf("canceled before: %v", errs)
 		}
-		if errs := errorsOf(table.Range[int]{Limit: -1}); len(errs) != 1 || !errors.As(errs[0], new(*skiff.OptionError)) {
+		if errs := errorsOf(table.Range[int]{Limit: -1}); len(errs) != 1 || !errors.As(errs[0], new(*skiff.OptionError)) || !errors.Is(errs[0], skiff.ErrRejected) {
 			t.Errorf("a negative limit: %v", errs)
 		}
 	})
@@ -169,17 +319,19 @@ func TestWhatDoesNotEncodeIsRejected(t *testing.T) {
 		floats := table.New[float64, int](db, "f/").WithKeys(nil).WithValues(nil)
 		_, getErr := floats.Get(ctx, 1)
 		_, updateErr := floats.Update(ctx, 1, increment)
-		errs := []error{getErr, updateErr, floats.Put(ctx, 1, 1), floats.Insert(ctx, 1, 1), floats.Delete(ctx, 1)}
+		_, hasErr := floats.Has(ctx, 1)
+		_, keyErr := floats.Key(1)
+		errs := []error{getErr, updateErr, hasErr, keyErr, floats.Put(ctx, 1, 1), floats.Insert(ctx, 1, 1), floats.Delete(ctx, 1)}
 		for _, r := range []table.Range[float64]{{From: new(1.0)}, {To: new(1.0)}} {
 			for _, err := range floats.Scan(ctx, r) {
 				errs = append(errs, err)
 			}
 		}
 		must(t, db.Update(ctx, func(tx *skiff.Tx) error {
-			errs = append(errs, floats.In(tx).Put(1, 1), floats.In(tx).Insert(1, 1), floats.In(tx).Delete(1))
+			errs = append(errs, floats.WithTx(tx).Put(1, 1), floats.WithTx(tx).Insert(1, 1), floats.WithTx(tx).Delete(1))
 			return nil
 		}))
-		equal(t, "errors", len(errs), 10)
+		equal(t, "errors", len(errs), 12)
 		for _, err := range errs {
 			if wantError(t, err, skiff.ErrRejected); !strings.Contains(err.Error(), "WithKeys") {
 				t.Errorf("%q does not say what to do", err)
@@ -201,11 +353,11 @@ func TestTablesShareATransaction(t *testing.T) {
 		runs := 0
 		move := func(to string) error {
 			return db.Update(ctx, func(tx *skiff.Tx) error {
-				n, err := a.In(tx).Get("k")
+				n, err := a.WithTx(tx).Get("k")
 				if runs++; runs == 2 {
 					must(t, a.Put(ctx, "k", 2)) // a conflict
 				}
-				return errors.Join(err, a.In(tx).Delete("k"), b.In(tx).Insert(to, n))
+				return errors.Join(err, a.WithTx(tx).Delete("k"), b.WithTx(tx).Insert(to, n))
 			})
 		}
 		wantError(t, move("taken"), skiff.ErrConflict)
@@ -217,8 +369,7 @@ func TestTablesShareATransaction(t *testing.T) {
 	})
 }
 
-// A table has the options of its handle, and in a transaction those of the transaction's. Any write
-// without a TTL removes the TTL.
+// A table has the options of its handle, also in a transaction. Any write without a TTL removes it.
 func TestTTL(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, withTTL := t.Context(), db.WithTTL(time.Second)
@@ -229,8 +380,9 @@ func TestTTL(t *testing.T) {
 		}
 		must(t, errors.Join(
 			expiring.Put(ctx, "put", 1), expiring.Insert(ctx, "insert", 1), update(expiring, "update"),
-			withTTL.Update(ctx, func(tx *skiff.Tx) error { return lasting.In(tx).Put("tx", 1) }),
-			db.Update(ctx, func(tx *skiff.Tx) error { return expiring.In(tx).Put("stays: tx", 1) }),
+			withTTL.Update(ctx, func(tx *skiff.Tx) error { return lasting.WithTx(tx).Put("stays: tx", 1) }),
+			db.Update(ctx, func(tx *skiff.Tx) error { return expiring.WithTx(tx).Put("tx", 1) }),
+			lasting.WithDB(withTTL).Put(ctx, "one row", 1), update(lasting.WithDB(withTTL), "one update"),
 			expiring.Put(ctx, "stays: update", 1), update(lasting, "stays: update"),
 		))
 		time.Sleep(5 * time.Second)
@@ -238,11 +390,12 @@ func TestTTL(t *testing.T) {
 	})
 }
 
+// The exception is the hook through which the deprecated In logs its warning.
 func TestUsesOnlyThePublicAPI(t *testing.T) {
 	pkg, err := build.ImportDir(".", 0)
 	must(t, err)
 	for _, path := range pkg.Imports {
-		if strings.Contains(path, "/internal/") {
+		if strings.Contains(path, "/internal/") && !strings.HasSuffix(path, "/internal/kv/txn") {
 			t.Errorf("imports %s", path)
 		}
 	}

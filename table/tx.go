@@ -1,31 +1,69 @@
 package table
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
 
+	"github.com/syndtr/goleveldb/leveldb/iterator"
+	"github.com/syndtr/goleveldb/leveldb/util"
+
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/txn"
 )
 
-// Tx is a table within a transaction, see [Table.In]. It reads the transaction's snapshot with the
-// transaction's own writes on top. Like [skiff.Tx], it is safe for concurrent use.
+// Tx is a table within a transaction, see [Table.WithTx]. It reads the transaction's snapshot with
+// the transaction's own writes on top. Like [skiff.Tx], it is safe for concurrent use.
 type Tx[K, V any] struct {
 	table *Table[K, V]
 	tx    *skiff.Tx
+	err   error // of WithTx; tx is nil then
+}
+
+// WithTx returns the table within a transaction of [skiff.DB.Update] or [skiff.DB.View]. The table
+// keeps its own TTL or lease, condition, commit level and key space; [skiff.Tx.WithDB] has the
+// details. So one transaction can write a row that expires and one that does not.
+//
+// If the table is of another node or client than the transaction, or has another role, each method
+// of the result fails with [skiff.ErrRejected]. See [Table.WithDB].
+func (t *Table[K, V]) WithTx(tx *skiff.Tx) Tx[K, V] {
+	bound, err := tx.WithDB(t.db)
+	return Tx[K, V]{t, bound, err}
 }
 
 // In returns the table within a transaction of [skiff.DB.Update] or [skiff.DB.View]. The context
-// and the options, such as a TTL, are those of the transaction's handle, not of the table's.
-func (t *Table[K, V]) In(tx *skiff.Tx) Tx[K, V] { return Tx[K, V]{t, tx} }
+// and the options, such as a TTL, are those of the transaction's handle, not of the table's. If
+// these differ, it logs a warning, once per node or client.
+//
+// Deprecated: Use [Table.WithTx], which keeps the table's options. With In, a row can lose its TTL
+// or get that of another table.
+func (t *Table[K, V]) In(tx *skiff.Tx) Tx[K, V] {
+	txn.WarnIgnoredOptions(tx, t.db, t.prefix)
+	return Tx[K, V]{table: t, tx: tx}
+}
 
 // Get returns the value of key, or [skiff.ErrNotFound].
-func (t Tx[K, V]) Get(key K) (V, error) { return t.table.get(key, t.tx.Get) }
+func (t Tx[K, V]) Get(key K) (zero V, _ error) {
+	if t.err != nil {
+		return zero, t.err
+	}
+	return t.table.get(key, t.tx.Get)
+}
+
+// Has reports whether key exists. It does not decode the value.
+func (t Tx[K, V]) Has(key K) (bool, error) {
+	k, err := t.table.Key(key)
+	if err = cmp.Or(t.err, err); err != nil {
+		return false, err
+	}
+	return t.tx.Has(k)
+}
 
 // Put sets the value of key.
 func (t Tx[K, V]) Put(key K, value V) error {
 	k, v, err := t.table.encodeRow(key, value)
-	if err != nil {
+	if err = cmp.Or(t.err, err); err != nil {
 		return err
 	}
 	return t.tx.Put(k, v)
@@ -35,7 +73,7 @@ func (t Tx[K, V]) Put(key K, value V) error {
 // [skiff.DB.Update] returns it like any other error of its function, without a retry.
 func (t Tx[K, V]) Insert(key K, value V) error {
 	k, v, err := t.table.encodeRow(key, value)
-	if err != nil {
+	if err = cmp.Or(t.err, err); err != nil {
 		return err
 	}
 	switch exists, err := t.tx.Has(k); {
@@ -49,8 +87,8 @@ func (t Tx[K, V]) Insert(key K, value V) error {
 
 // Delete removes key. Deleting a key that does not exist is not an error.
 func (t Tx[K, V]) Delete(key K) error {
-	k, err := t.table.encodeKey(key)
-	if err != nil {
+	k, err := t.table.Key(key)
+	if err = cmp.Or(t.err, err); err != nil {
 		return err
 	}
 	return t.tx.Delete(k)
@@ -59,5 +97,42 @@ func (t Tx[K, V]) Delete(key K) error {
 // Scan is [Table.Scan] within the transaction. A loop does not see the writes made after it began.
 // Only the part of the range that the loop has covered can cause a conflict.
 func (t Tx[K, V]) Scan(r Range[K]) iter.Seq2[Row[K, V], error] {
-	return t.table.scan(context.Background(), r, t.tx.NewIterator)
+	return t.table.rows(t.table.walk(context.Background(), r, nil, t.open))
+}
+
+// ScanAfter is [Table.ScanAfter] within the transaction.
+func (t Tx[K, V]) ScanAfter(key K, r Range[K]) iter.Seq2[Row[K, V], error] {
+	return t.table.rows(t.table.walk(context.Background(), r, &key, t.open))
+}
+
+// Count returns the number of rows in a range, at most r.Limit if that is set. It decodes nothing,
+// but unlike in [Table.Count], a client receives the values.
+func (t Tx[K, V]) Count(r Range[K]) (int64, error) {
+	return count(t.table.walk(context.Background(), r, nil, t.open))
+}
+
+// DeleteRange removes the rows in a range, and returns their number. It refuses r.Limit with
+// [skiff.ErrRejected]. Unlike [Table.DeleteRange] it is always atomic, so the deletions must fit into
+// [skiff.Limits.MaxBatchSize].
+func (t Tx[K, V]) DeleteRange(r Range[K]) (deleted int64, err error) {
+	if err := r.refuseLimit(); err != nil {
+		return 0, err
+	}
+	for it, err := range t.table.walk(context.Background(), r, nil, t.open) {
+		if err == nil {
+			err = t.tx.Delete(it.Key())
+		}
+		if err != nil {
+			return deleted, err
+		}
+		deleted++
+	}
+	return deleted, nil
+}
+
+func (t Tx[K, V]) open(keys *util.Range) iterator.Iterator {
+	if t.err != nil {
+		return iterator.NewEmptyIterator(t.err)
+	}
+	return t.tx.NewIterator(keys)
 }

@@ -23,7 +23,7 @@ type stored struct {
 }
 
 // modifier decodes a value, calls the user's function and encodes its result.
-type modifier func(stored) ([]byte, error)
+type modifier func(stored) (stored, error)
 
 // updater has the queues of a table.
 type updater struct {
@@ -64,8 +64,8 @@ type reply struct {
 }
 
 func (m modifier) run(from stored) *reply {
-	value, err := m(from)
-	return &reply{from: from, to: stored{string(value), true}, err: err}
+	to, err := m(from)
+	return &reply{from: from, to: to, err: err}
 }
 
 // update applies modify to a key. If it reports that the write was applied, that is the result of
@@ -169,9 +169,16 @@ func (u *updater) updateAlone(ctx context.Context, key []byte, modify modifier, 
 		if modifyErr = run.err; modifyErr != nil {
 			return modifyErr
 		}
-		return tx.Put(key, []byte(run.to.value))
+		return write(tx, key, run.to)
 	})
 	return modifyErr == nil && committed(err), err
+}
+
+func write(tx *skiff.Tx, key []byte, s stored) error {
+	if !s.found {
+		return tx.Delete(key)
+	}
+	return tx.Put(key, []byte(s.value))
 }
 
 func read(tx *skiff.Tx, key []byte) (stored, error) {

@@ -464,3 +464,83 @@ func appendAtRandom(ctx context.Context, tb *table.Table[int, []int], id int, rn
 		return append(ids, id), nil
 	})
 }
+
+func remove(int) error { return table.Remove }
+func keep(int) error   { return table.Keep }
+
+func TestRemoveAndKeepInAGroup(t *testing.T) {
+	onHotKey(t, 1, func(t *testing.T, h hotKey) {
+		a, kept, removed, keptAbsent, b := h.add("a", nil), h.add("x", keep), h.add("y", remove), h.add("z", keep), h.add("b", nil)
+		a.want("a", "")
+		kept.want("a", "a")
+		removed.want("", "a")
+		keptAbsent.want("", "")
+		b.want("b", "")
+		wantValue(t, h.table, "k", "b")
+
+		c, last := h.add("c", nil), h.add("", remove)
+		c.want("bc", "b")
+		last.want("", "bc")
+		wantError(t, errorOf(h.table.Get(t.Context(), "k")), skiff.ErrNotFound)
+		h.add("", remove).want("", "")
+	})
+}
+
+func TestRemoveAndKeepOfASlowFunction(t *testing.T) {
+	onHotKey(t, 1, func(t *testing.T, h hotKey) {
+		slowly := func(result error) func(int) error {
+			return func(int) error { time.Sleep(time.Second); return result }
+		}
+		h.add("a", nil).want("a", "")
+		h.add("x", slowly(table.Keep)).want("a", "a")
+		h.add("y", slowly(table.Remove)).want("", "a")
+		wantError(t, errorOf(h.table.Get(t.Context(), "k")), skiff.ErrNotFound)
+	})
+}
+
+// Remove is decided on the value that the function saw, so it cannot delete a newer one.
+func TestRemoveRetriesAfterAConflict(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, refs := t.Context(), table.New[string, int](db, "refs/")
+		must(t, refs.Put(ctx, "k", 1))
+		left, err := refs.Update(ctx, "k", func(n int, _ bool) (int, error) {
+			if n == 1 {
+				must(t, refs.Put(ctx, "k", 2))
+				return 0, table.Remove
+			}
+			return n - 1, nil
+		})
+		must(t, err)
+		equal(t, "left", left, 1)
+		wantValue(t, refs, "k", 1)
+	})
+}
+
+func TestKeepWritesNothing(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, lists := t.Context(), table.New[string, []int](db, "list/")
+		must(t, lists.WithDB(db.WithTTL(time.Second)).Put(ctx, "k", []int{1}))
+		got, err := lists.Update(ctx, "k", func(list []int, _ bool) ([]int, error) {
+			list[0] = 2
+			return list, table.Keep
+		})
+		must(t, err)
+		equal(t, "result", got, []int{1})
+
+		_, err = lists.Update(ctx, "k", func([]int, bool) ([]int, error) { return nil, errors.Join(table.Remove, errDeclined) })
+		wantError(t, err, errDeclined)
+		wantValue(t, lists, "k", []int{1})
+		time.Sleep(5 * time.Second)
+		wantError(t, errorOf(lists.Get(ctx, "k")), skiff.ErrNotFound) // it has kept its TTL
+	})
+}
+
+// The docs warn of this.
+func TestDeleteInsideUpdateLeavesTheRow(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, refs := t.Context(), table.New[string, int](db, "refs/")
+		must(t, refs.Put(ctx, "k", 1))
+		must(t, errorOf(refs.Update(ctx, "k", func(int, bool) (int, error) { return 0, refs.Delete(ctx, "k") })))
+		wantValue(t, refs, "k", 0)
+	})
+}

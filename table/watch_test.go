@@ -63,7 +63,7 @@ func putRows(t *testing.T, db *skiff.DB, tb *table.Table[int, int], n int) {
 	t.Helper()
 	must(t, db.Update(t.Context(), func(tx *skiff.Tx) (err error) {
 		for i := range n {
-			err = errors.Join(err, tb.In(tx).Put(i, i))
+			err = errors.Join(err, tb.WithTx(tx).Put(i, i))
 		}
 		return err
 	}))

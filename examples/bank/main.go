@@ -79,7 +79,7 @@ func (b *bank) run(ctx context.Context, out io.Writer, dbs []*skiff.DB) error {
 func (b *bank) open(ctx context.Context, db *skiff.DB) error {
 	return db.Update(ctx, func(tx *skiff.Tx) (err error) {
 		for i := 0; i < b.accounts && err == nil; i++ {
-			err = accounts(db).In(tx).Put(i, deposit)
+			err = accounts(db).WithTx(tx).Put(i, deposit)
 		}
 		return err
 	})
@@ -132,7 +132,7 @@ func (b *bank) tell(ctx context.Context, db *skiff.DB) error {
 // balances. If the function returns an error, Update returns it and writes nothing.
 func transfer(ctx context.Context, db *skiff.DB, from, to, amount int) error {
 	return db.Update(ctx, func(tx *skiff.Tx) error {
-		balances := accounts(db).In(tx)
+		balances := accounts(db).WithTx(tx)
 		have, err := balances.Get(from)
 		if err != nil {
 			return err

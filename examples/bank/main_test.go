@@ -80,7 +80,7 @@ func balances(t *testing.T, db *skiff.DB) string {
 	var found [2]int
 	err := db.View(t.Context(), func(tx *skiff.Tx) (err error) {
 		for i := range found {
-			if found[i], err = accounts(db).In(tx).Get(i); err != nil {
+			if found[i], err = accounts(db).WithTx(tx).Get(i); err != nil {
 				return err
 			}
 		}

@@ -209,12 +209,12 @@ func (q queue) add(ctx context.Context, payload string) error {
 // one gets it, and Update calls the function again for the others.
 func (q queue) take(ctx context.Context, worker string) (j job, err error) {
 	err = q.update(ctx, func(tx *skiff.Tx) (err error) {
-		if j, err = q.taken.In(tx).Get(worker); !errors.Is(err, skiff.ErrNotFound) {
+		if j, err = q.taken.WithTx(tx).Get(worker); !errors.Is(err, skiff.ErrNotFound) {
 			return err
 		}
-		for row, err := range q.todo.In(tx).Scan(table.Range[string]{Limit: 1}) {
+		for row, err := range q.todo.WithTx(tx).Scan(table.Range[string]{Limit: 1}) {
 			j = job{row.Key, row.Value}
-			return errors.Join(err, q.todo.In(tx).Delete(j.ID), q.taken.In(tx).Put(worker, j))
+			return errors.Join(err, q.todo.WithTx(tx).Delete(j.ID), q.taken.WithTx(tx).Put(worker, j))
 		}
 		return errEmpty
 	})
@@ -231,34 +231,28 @@ func (q queue) finish(ctx context.Context, worker string, j job, result string) 
 // release moves a job from a worker to a table, or returns errNotAssigned.
 func (q queue) release(ctx context.Context, worker string, j job, to *table.Table[string, string], value string) error {
 	return q.update(ctx, func(tx *skiff.Tx) error {
-		has, err := q.taken.In(tx).Get(worker)
+		has, err := q.taken.WithTx(tx).Get(worker)
 		if err != nil && !errors.Is(err, skiff.ErrNotFound) {
 			return err
 		}
 		if has != j {
 			return errNotAssigned
 		}
-		return errors.Join(q.taken.In(tx).Delete(worker), to.In(tx).Put(j.ID, value))
+		return errors.Join(q.taken.WithTx(tx).Delete(worker), to.WithTx(tx).Put(j.ID, value))
 	})
 }
 
 // count returns the number of jobs in each state, from one snapshot of the database.
-func (q queue) count(ctx context.Context) (n struct{ todo, taken, done int }, err error) {
+func (q queue) count(ctx context.Context) (n struct{ todo, taken, done int64 }, err error) {
 	err = q.db.View(ctx, func(tx *skiff.Tx) error {
-		return errors.Join(count(q.todo.In(tx), &n.todo), count(q.taken.In(tx), &n.taken), count(q.done.In(tx), &n.done))
+		var all table.Range[string]
+		var errs [3]error
+		n.todo, errs[0] = q.todo.WithTx(tx).Count(all)
+		n.taken, errs[1] = q.taken.WithTx(tx).Count(all)
+		n.done, errs[2] = q.done.WithTx(tx).Count(all)
+		return errors.Join(errs[:]...)
 	})
 	return n, err
-}
-
-func count[V any](t table.Tx[string, V], n *int) error {
-	*n = 0 // View may call its function again
-	for _, err := range t.Scan(table.Range[string]{}) {
-		if err != nil {
-			return err
-		}
-		*n++
-	}
-	return nil
 }
 
 // update is like DB.Update, but also retries when only Resolve reports the conflict.

@@ -1,0 +1,241 @@
+package table
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// valueCodec is a built-in codec for values, in a form that also works for their parts.
+type valueCodec struct {
+	*format
+	marshal   func(pointer any) ([]byte, error)
+	unmarshal func(b []byte, pointer any) error
+}
+
+const (
+	// maxWalkDepth exceeds the nesting of any value that a codec accepts. It ends a cycle through
+	// fields that the library ignores for reasons of its own, such as a duplicate name.
+	maxWalkDepth = 50_000
+	// maxPathSteps bounds the length of a field's path in an error.
+	maxPathSteps = 16
+)
+
+// encode returns the encoding of *pointer, unless that would drop content or fail to decode.
+func (c valueCodec) encode(pointer any) ([]byte, error) {
+	b, err := c.marshal(pointer)
+	v := reflect.ValueOf(pointer).Elem()
+	if err != nil || c.shapeOf(v.Type()).plain {
+		return b, err
+	}
+	bad := c.findDropped(v, 0)
+	if bad == nil {
+		if err := c.decodes(b, v.Type()); err != nil {
+			bad = c.findUndecodable(v, err, 0)
+		}
+	}
+	if bad != nil {
+		return nil, fmt.Errorf("%s: %s: %w", c.name, bad.path(v.Type()), bad.err)
+	}
+	return b, nil
+}
+
+// badPart is a part of a value that cannot be stored.
+type badPart struct {
+	steps []step // from the part up to the value
+	err   error
+}
+
+// step leads from a value to one of its parts. The zero step follows a pointer or an interface.
+type step struct {
+	field string
+	key   reflect.Value // of a map
+	index int           // of an element, plus one
+}
+
+func (p *badPart) within(s step) *badPart {
+	if s.field != "" || s.key.IsValid() || s.index > 0 {
+		p.steps = append(p.steps, s)
+	}
+	return p
+}
+
+// path names the part as a Go expression would, such as main.Job.Attempts[2].Err.
+func (p *badPart) path(root reflect.Type) string {
+	var b strings.Builder
+	if root = indirect(root); root.Name() != "" {
+		b.WriteString(root.String())
+	} else {
+		b.WriteString("value")
+	}
+	steps := p.steps
+	if len(steps) > maxPathSteps {
+		b.WriteString("…")
+		steps = steps[:maxPathSteps]
+	}
+	for _, s := range slices.Backward(steps) {
+		switch {
+		case s.field != "":
+			b.WriteString("." + s.field)
+		case s.key.IsValid():
+			fmt.Fprintf(&b, "[%.50s]", fmt.Sprint(s.key))
+		default:
+			fmt.Fprintf(&b, "[%d]", s.index-1)
+		}
+	}
+	return b.String()
+}
+
+func (f *format) layoutOfValue(v reflect.Value) *layout {
+	s := f.shapeOf(v.Type())
+	if v.CanAddr() {
+		return &s.byPointer
+	}
+	return &s.byValue
+}
+
+// parts returns what the library encodes of a value that has no marshaler.
+func (f *format) parts(v reflect.Value, l *layout) iter.Seq2[step, reflect.Value] {
+	return func(yield func(step, reflect.Value) bool) {
+		switch v.Kind() {
+		case reflect.Pointer, reflect.Interface:
+			if !v.IsNil() {
+				yield(step{}, v.Elem())
+			}
+		case reflect.Slice, reflect.Array:
+			for i := 0; i < v.Len() && yield(step{index: i + 1}, v.Index(i)); i++ {
+			}
+		case reflect.Map:
+			for key, value := range v.Seq2() {
+				if !yield(step{key: key}, key) || !yield(step{key: key}, value) {
+					return
+				}
+			}
+		case reflect.Struct:
+			for _, s := range l.stored {
+				// The error means that an embedded pointer is nil.
+				if part, err := v.FieldByIndexErr(s.index); err == nil && !yield(step{field: s.name}, part) {
+					return
+				}
+			}
+		default:
+		}
+	}
+}
+
+// findDropped returns a part of v whose content the library would drop silently, or nil.
+func (f *format) findDropped(v reflect.Value, depth int) *badPart {
+	if depth > maxWalkDepth {
+		return &badPart{err: errors.New("the value is cyclic")}
+	}
+	if f.shapeOf(v.Type()).plain {
+		return nil
+	}
+	l := f.layoutOfValue(v)
+	for _, s := range l.dropped {
+		part, err := v.FieldByIndexErr(s.index)
+		if err == nil && s.embedded && part.Kind() == reflect.Pointer && !part.IsNil() {
+			part = part.Elem()
+		}
+		if err == nil && f.hasContent(part) {
+			return l.explain(v.Type(), s)
+		}
+	}
+	if l.marshaler != nil {
+		return nil
+	}
+	for s, part := range f.parts(v, l) {
+		if bad := f.findDropped(part, depth+1); bad != nil {
+			return bad.within(s)
+		}
+	}
+	return nil
+}
+
+// explain says why a dropped field of t is not stored.
+func (l *layout) explain(t reflect.Type, s field) *badPart {
+	const remedy = `export a field, add marshal and unmarshal methods, or omit it with the tag json:"-"`
+	switch {
+	case l.promoted != "":
+		return &badPart{[]step{{field: s.name}}, fmt.Errorf(
+			"would be lost, because the marshaler of the embedded %s encodes the whole struct; give that field a name", l.promoted)}
+	case len(l.stored) > 0:
+		return &badPart{[]step{{field: s.name}}, fmt.Errorf("would be lost, because no field of the embedded %v is stored; %s", s.typ, remedy)}
+	}
+	return &badPart{err: fmt.Errorf("would be lost, because no field of %v is stored, such as %s; %s", t, s.name, remedy)}
+}
+
+// hasContent reports whether a value differs from its zero value in more than the state of a lock,
+// a field that its tag omits, or the allocation of an empty map or slice.
+func (f *format) hasContent(v reflect.Value) bool {
+	switch {
+	case isLock(v.Type()):
+		return false
+	case v.Kind() == reflect.Map, v.Kind() == reflect.Slice:
+		return v.Len() > 0
+	case v.Kind() == reflect.Struct:
+		for sf, part := range v.Fields() {
+			if _, omitted := f.tagOf(sf); !omitted && f.hasContent(part) {
+				return true
+			}
+		}
+		return false
+	}
+	return !v.IsZero()
+}
+
+// decodes returns the error of decoding b as a t.
+func (c valueCodec) decodes(b []byte, t reflect.Type) error {
+	return catchPanic(func() error { return c.unmarshal(b, reflect.New(t).Interface()) })
+}
+
+// catchPanic calls a decoder. An unmarshaler that is promoted from an embedded pointer panics,
+// because that pointer is nil in a new value.
+func catchPanic(decode func() error) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("panic: %v", p)
+		}
+	}()
+	return decode()
+}
+
+// findUndecodable returns the innermost part of v that does not decode on its own. err is the error
+// of v. The libraries' errors do not always name the field.
+func (c valueCodec) findUndecodable(v reflect.Value, err error, depth int) *badPart {
+	// What is inside an interface is not decoded as its own type, so it is not to blame.
+	if l := c.layoutOfValue(v); l.marshaler == nil && v.Kind() != reflect.Interface && depth < 2*maxPathSteps {
+		for s, part := range c.parts(v, l) {
+			if err := c.roundTrip(part); err != nil {
+				return c.findUndecodable(part, err, depth+1).within(s)
+			}
+		}
+	}
+	remedy := "a type needs both a marshal and an unmarshal method, or neither"
+	if v.Kind() == reflect.Interface {
+		remedy = `use a concrete type, such as string for an error, or omit it with the tag json:"-"`
+	}
+	return &badPart{err: fmt.Errorf("could not be read back: %w; %s", err, remedy)}
+}
+
+// roundTrip returns the error of decoding a part after encoding it on its own.
+func (c valueCodec) roundTrip(part reflect.Value) error {
+	if !part.CanInterface() || c.shapeOf(part.Type()).plain {
+		return nil
+	}
+	if part.CanAddr() {
+		part = part.Addr()
+	} else {
+		copied := reflect.New(part.Type())
+		copied.Elem().Set(part)
+		part = copied
+	}
+	b, err := c.marshal(part.Interface())
+	if err != nil {
+		return err
+	}
+	return c.decodes(b, part.Type().Elem())
+}

@@ -1,0 +1,306 @@
+package table_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/big"
+	"net/netip"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/skifftest"
+	"github.com/skiffdb/skiff/table"
+)
+
+type (
+	Job struct {
+		Name      string
+		LastError error
+	}
+	// Event is what protoc generates for a oneof.
+	Event        struct{ Payload isPayload }
+	isPayload    interface{ isPayload() }
+	EventText    struct{ Text string }
+	Color        int // has only MarshalText
+	Size         int // has only UnmarshalText
+	Day          time.Time
+	Private      struct{ name string }
+	Base         struct{ ID int }
+	base         struct{ ID int }
+	privateState struct{ cache int }
+
+	// Stamped has the marshalers of time.Time.
+	Stamped struct {
+		time.Time
+		Name string
+	}
+	// Date declares its own marshalers, which leave out Layout on purpose.
+	Date[T any] struct {
+		time.Time
+		Layout T
+	}
+	// Secret stores an unexported field by its own marshalers.
+	Secret struct{ text string }
+)
+
+func (*EventText) isPayload()                    {}
+func (Color) MarshalText() ([]byte, error)       { return []byte("red"), nil }
+func (*Size) UnmarshalText([]byte) error         { return nil }
+func (d Date[T]) MarshalJSON() ([]byte, error)   { return d.Time.MarshalJSON() }
+func (d Date[T]) MarshalBinary() ([]byte, error) { return d.Time.MarshalBinary() }
+func (s *Secret) MarshalText() ([]byte, error)   { return []byte(s.text), nil }
+func (s *Secret) MarshalBinary() ([]byte, error) { return s.MarshalText() }
+func (s *Secret) UnmarshalBinary(b []byte) error { return s.UnmarshalText(b) }
+
+func (s *Secret) UnmarshalText(b []byte) error {
+	s.text = string(b)
+	return nil
+}
+
+// results has the errors of storing a value and reading it back, with each built-in codec.
+type results struct{ json, strict, msgpack error }
+
+func store[T any](v T) results {
+	return results{storeWith(table.JSON[T]{}, v), storeWith(table.StrictJSON[T]{}, v), storeWith(table.Msgpack[T]{}, v)}
+}
+
+var errUnreadable = errors.New("stored, but unreadable")
+
+func storeWith[T any](c table.Codec[T], v T) error {
+	b, err := c.Encode(v)
+	if err != nil {
+		return err
+	}
+	if _, err := c.Decode(b); err != nil {
+		return errors.Join(errUnreadable, err)
+	}
+	return nil
+}
+
+func wantRefused(t *testing.T, name string, err error, path string) {
+	t.Helper()
+	if err == nil || errors.Is(err, errUnreadable) || !strings.Contains(err.Error(), path+": ") {
+		t.Errorf("%s: got %v, want a refusal of %s", name, err, path)
+	}
+}
+
+func TestLossyValuesAreRefused(t *testing.T) {
+	var counter struct{ Hits atomic.Int64 }
+	counter.Hits.Store(1)
+	for _, test := range []struct {
+		name string
+		got  results
+		path string
+	}{
+		{"error", store(Job{LastError: errors.New("timeout")}), "Job.LastError"},
+		{"error with fields", store(&Job{LastError: &json.SyntaxError{Offset: 1}}), "Job.LastError"},
+		{"oneof", store(Event{&EventText{"hi"}}), "Event.Payload"},
+		{"in a slice", store([]Event{{}, {&EventText{}}}), "value[1].Payload"},
+		{"in a map", store(map[string]*Event{"a": {&EventText{}}}), "value[a].Payload"},
+		{"in an embedded struct", store(struct{ Event }{Event{&EventText{}}}), "value.Payload"},
+		{"only private fields", store(Private{"Ada"}), "Private"},
+		{"named time", store(struct{ Born Day }{Day(someTime)}), "value.Born"},
+		{"embedded named time", store(struct {
+			Day
+			Name string
+		}{Day: Day(someTime)}), "value.Day"},
+		{"atomic", store(&counter), "value.Hits"},
+		{"in an interface", store(map[string]any{"err": errors.New("timeout")}), "value[err]"},
+		{"promoted marshaler", store(Stamped{someTime, "Ada"}), "Stamped.Name"},
+		{"promoted, behind an interface", store[any](&Stamped{someTime, "Ada"}), "value.Name"},
+		{"promoted twice", store(struct{ Stamped }{Stamped{someTime, "Ada"}}), "value.Name"},
+		{"promoted over an embedded struct", store(struct {
+			netip.Addr
+			base
+		}{netip.IPv6Loopback(), base{7}}), "value.ID"},
+		{"promoted from a pointer", store(struct{ *time.Time }{&someTime}), "value"},
+	} {
+		wantRefused(t, test.name+", JSON", test.got.json, test.path)
+		wantRefused(t, test.name+", StrictJSON", test.got.strict, test.path)
+		wantRefused(t, test.name+", Msgpack", test.got.msgpack, test.path)
+	}
+}
+
+// MessagePack ignores text marshalers, and calls pointer methods on any value.
+func TestValuesThatOnlyJSONRefuses(t *testing.T) {
+	for _, test := range []struct {
+		name string
+		got  results
+		path string
+	}{
+		{"only MarshalText", store(struct{ Paint Color }{}), "value.Paint"},
+		{"only UnmarshalText", store(struct{ Shirt Size }{}), "value.Shirt"},
+		{"map key", store(map[Color]int{1: 1}), "value[1]"},
+		{"pointer method of a map's value", store(map[string]Secret{"a": {"x"}}), "value[a]"},
+		{"embedded private pointer", store(struct {
+			*base
+			Name string
+		}{base: &base{}}), "value"},
+	} {
+		wantRefused(t, test.name+", JSON", test.got.json, test.path)
+		wantRefused(t, test.name+", StrictJSON", test.got.strict, test.path)
+		if test.got.msgpack != nil {
+			t.Errorf("%s, Msgpack: %v", test.name, test.got.msgpack)
+		}
+	}
+}
+
+func TestValuesThatStayValid(t *testing.T) {
+	type guarded struct {
+		sync.Mutex
+		Named  sync.RWMutex
+		Hidden struct{ mu sync.Mutex }
+		N      int
+	}
+	var locked guarded
+	locked.Lock()
+	locked.Named.RLock()
+	locked.Hidden.mu.Lock()
+	type Dated struct{ Born Day }
+	for name, got := range map[string]results{
+		"nil error":            store(Job{Name: "backup"}),
+		"nil oneof":            store(Event{}),
+		"no elements":          store(struct{ Colors []Color }{}),
+		"zero private field":   store(Private{}),
+		"zero named time":      store(struct{ Born Day }{}),
+		"empty private map":    store(struct{ seen map[string]bool }{map[string]bool{}}),
+		"zero sibling":         store(Stamped{Time: someTime}),
+		"embedded alone":       store(struct{ time.Time }{someTime}),
+		"empty struct":         store(struct{}{}),
+		"set":                  store(map[string]struct{}{"a": {}}),
+		"locked mutexes":       store(&locked),
+		"own marshaler":        store(Secret{"x"}),
+		"own marshaler, field": store([]Secret{{"x"}}),
+		"own, not promoted":    store(Date[string]{someTime, time.DateOnly}),
+		"any":                  store(map[string]any{"a": []any{1, Base{2}, someTime, nil}}),
+		"omitted": store(struct {
+			Err error `json:"-"`
+			Day Day   `json:"-"`
+		}{errors.New("timeout"), Day(someTime)}),
+		"omitted sibling": store(struct {
+			time.Time
+			Name string `json:"-"`
+			note string
+		}{someTime, "Ada", "x"}),
+		"some private fields": store(struct {
+			Name string
+			born Day
+			privateState
+		}{"Ada", Day(someTime), privateState{1}}),
+		"empty embedded pointer": store(struct {
+			*Private
+			Name string
+		}{Private: &Private{}}),
+		"nil embedded pointer": store(struct{ *Job }{}),
+		"shadowed field": store(struct {
+			Dated
+			Born string
+		}{Dated{Day(someTime)}, "1815-12-10"}),
+	} {
+		if err := errors.Join(got.json, got.strict, got.msgpack); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	must(t, storeWith(table.JSON[struct{ N *big.Int }]{}, struct{ N *big.Int }{big.NewInt(7)}))
+}
+
+// encoding/json ignores both fields called Next, so it does not notice the cycle.
+func TestCycleThroughIgnoredField(t *testing.T) {
+	type Left struct{ Next any }
+	type Right struct{ Next any }
+	type ring struct {
+		Left
+		Right
+	}
+	var r ring
+	r.Left.Next = &r
+	if err := storeWith(table.JSON[*ring]{}, &r); err == nil || len(err.Error()) > 200 {
+		t.Errorf("got %.300v", err)
+	}
+}
+
+func TestPlainStructsPayForNoCheck(t *testing.T) {
+	plain := testing.AllocsPerRun(100, func() {
+		v := someRecord
+		json.Marshal(&v)
+	})
+	checked := testing.AllocsPerRun(100, func() { table.JSON[record]{}.Encode(someRecord) })
+	if checked > plain+2 { // the race detector drops pooled buffers at random
+		t.Errorf("Encode makes %v allocations, json.Marshal %v", checked, plain)
+	}
+}
+
+func TestEachWriteRefusesLossyValues(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		ctx, db := t.Context(), c.DB(0)
+		jobs, failed := table.New[int, Job](db, "job/"), Job{"backup", errors.New("timeout")}
+		must(t, jobs.Put(ctx, 1, Job{Name: "backup"}))
+		for name, err := range map[string]error{
+			"Put":         jobs.Put(ctx, 1, failed),
+			"Insert":      jobs.Insert(ctx, 2, failed),
+			"Update":      errorOf(jobs.Update(ctx, 1, func(Job, bool) (Job, error) { return failed, nil })),
+			"PutAll":      errorOf(jobs.PutAll(ctx, func(yield func(int, Job) bool) { yield(1, failed) })),
+			"transaction": db.Update(ctx, func(tx *skiff.Tx) error { return jobs.WithTx(tx).Put(1, failed) }),
+		} {
+			wantError(t, err, skiff.ErrRejected)
+			wantRefused(t, name, err, "LastError")
+		}
+		wantValue(t, jobs, 1, Job{Name: "backup"})
+	})
+}
+
+// These are the bytes that version 0.8.0 has stored for values which are refused now.
+func TestStoredRowsStayReadable(t *testing.T) {
+	private, err := table.JSON[Private]{}.Decode([]byte(`{}`))
+	must(t, err)
+	equal(t, "private", private, Private{})
+	stamped, err := table.JSON[Stamped]{}.Decode([]byte(`"2026-01-02T15:04:05.00000006Z"`))
+	must(t, err)
+	equal(t, "stamped", stamped, Stamped{Time: someTime})
+}
+
+// The docs describe both behaviours.
+func TestRollingDeploy(t *testing.T) {
+	type oldUser struct{ Logins int }
+	type newUser struct {
+		Logins int
+		Email  string `json:",omitempty"`
+	}
+	login := func(u oldUser, _ bool) (oldUser, error) { return oldUser{u.Logins + 1}, nil }
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		ctx, users := t.Context(), table.New[string, newUser](c.DB(0), "user/")
+		lenient := table.New[string, oldUser](c.DB(0), "user/")
+		strict := lenient.WithValues(table.StrictJSON[oldUser]{})
+
+		must(t, users.Put(ctx, "ada", newUser{1, "ada@example.com"}))
+		wantDecodeError(t, errorOf(strict.Update(ctx, "ada", login)), "user/ada")
+		wantValue(t, users, "ada", newUser{1, "ada@example.com"})
+		must(t, errorOf(lenient.Update(ctx, "ada", login)))
+		wantValue(t, users, "ada", newUser{Logins: 2})
+
+		must(t, users.Put(ctx, "ada", newUser{Logins: 2})) // deployed, but not set yet
+		must(t, errorOf(strict.Update(ctx, "ada", login)))
+	})
+}
+
+func TestLargeNumbersInAnInterface(t *testing.T) {
+	for want, c := range map[string]table.Codec[map[string]any]{
+		"9007199254740992": table.JSON[map[string]any]{},
+		"9007199254740993": table.StrictJSON[map[string]any]{},
+	} {
+		v, err := c.Decode([]byte(`{"id":9007199254740993}`))
+		must(t, err)
+		b, err := c.Encode(v)
+		must(t, err)
+		equal(t, "rewritten", string(b), fmt.Sprintf(`{"id":%s}`, want))
+	}
+}
+
+func TestInvalidStrictJSON(t *testing.T) {
+	wantInvalid(t, table.StrictJSON[record]{}, "", " ", "{", "{} {}", "{}}", "{}]", `{"Next":{"unknown":1}}`)
+}

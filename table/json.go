@@ -1,0 +1,95 @@
+package table
+
+import (
+	"bytes"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"io"
+	"reflect"
+)
+
+// JSON is the default codec for values. It follows the rules of encoding/json, so a []byte is
+// base64; see [Raw].
+//
+// Encode refuses a value, and names the field, if the value would not decode or would lose content:
+//
+//   - a non-nil interface with methods, such as an error or a protobuf oneof
+//   - a type with MarshalText or MarshalJSON that cannot decode its own output
+//   - a struct with content of which no field is stored, such as struct{ name string }
+//   - an exported field with content beside an embedded type whose marshaler is promoted, such as
+//     Name in struct{ time.Time; Name string }
+//
+// As in encoding/json, unexported fields beside exported ones are not stored, and Decode ignores
+// unknown fields and reads a number in an interface as a float64. See [StrictJSON].
+type JSON[T any] struct{}
+
+// Encode implements [Codec].
+func (JSON[T]) Encode(v T) ([]byte, error) {
+	return valueCodec{jsonFormat, marshalJSON, json.Unmarshal}.encode(&v)
+}
+
+// Decode implements [Codec].
+func (JSON[T]) Decode(b []byte) (v T, err error) {
+	err = json.Unmarshal(b, &v)
+	return v, err
+}
+
+// StrictJSON is [JSON] with a decoder that refuses fields which T does not have, and reads a number
+// in an interface as a [json.Number]. So [Table.Update] fails instead of erasing a field that a
+// newer program has added, and does not round large integers. Neither rule reaches into a type with
+// an UnmarshalJSON method. Both codecs write the same bytes, so a table can switch between them.
+type StrictJSON[T any] struct{}
+
+// Encode implements [Codec].
+func (StrictJSON[T]) Encode(v T) ([]byte, error) {
+	return valueCodec{jsonFormat, marshalJSON, unmarshalStrictJSON}.encode(&v)
+}
+
+// Decode implements [Codec].
+func (StrictJSON[T]) Decode(b []byte) (v T, err error) {
+	err = unmarshalStrictJSON(b, &v)
+	return v, err
+}
+
+var textMarshaler = marshaler{
+	reflect.TypeFor[encoding.TextMarshaler](),
+	func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalText") },
+}
+
+var jsonFormat = &format{
+	name: "json",
+	tags: []string{"json"},
+	marshalers: []marshaler{{
+		reflect.TypeFor[json.Marshaler](),
+		func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalJSON") },
+	}, textMarshaler},
+	unmarshalers: []reflect.Type{reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]()},
+	needsAddress: true,
+}
+
+// marshalJSON takes a pointer, so that methods with a pointer receiver apply as they do in decoding.
+func marshalJSON(pointer any) ([]byte, error) {
+	const maxDepth = 10_000 // of the decoder; the encoder has no limit
+	b, err := json.Marshal(pointer)
+	if err == nil && len(b) > 2*maxDepth && !json.Valid(b) {
+		return nil, errors.New("json: the value is nested too deeply to be decoded")
+	}
+	return b, err
+}
+
+func unmarshalStrictJSON(b []byte, pointer any) error {
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.DisallowUnknownFields()
+	d.UseNumber()
+	switch err := d.Decode(pointer); {
+	case err == io.EOF:
+		return errors.New("json: empty input")
+	case err != nil:
+		return err
+	}
+	if _, err := d.Token(); err != io.EOF {
+		return errors.New("json: data after the value")
+	}
+	return nil
+}

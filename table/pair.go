@@ -1,0 +1,82 @@
+package table
+
+import (
+	"bytes"
+	"encoding/hex"
+	"fmt"
+	"reflect"
+)
+
+// Pair is a composite key, such as a customer and an order number. A and B are key types of
+// [Ordered], including Pair. Pairs sort by First, and then by Second.
+//
+// The encoding is First, a '#', and Second: Ada#00000000000000000007. In First, each byte up to and
+// including '%' is percent-encoded: control characters, space, and ! " # $ %.
+type Pair[A, B any] struct {
+	First  A
+	Second B
+}
+
+// PairRange returns the range of the keys whose First is first, in a table with the default key
+// codec. Set its other fields to narrow, reverse or limit it.
+func PairRange[A, B any](first A) Range[Pair[A, B]] {
+	prefix, err := appendFirst(nil, reflect.ValueOf(&first).Elem())
+	if err != nil {
+		return Range[Pair[A, B]]{From: &Pair[A, B]{First: first}} // using it fails with the same error
+	}
+	return Range[Pair[A, B]]{Prefix: string(prefix)}
+}
+
+// The separator sorts before the escape character, and that before each byte which is not escaped.
+// So a first part sorts before all that begin with it, and escaping keeps the order.
+const (
+	pairSeparator = '#'
+	pairEscape    = '%'
+)
+
+// isPair reports whether t is a Pair, or a named type based on one.
+func isPair(t reflect.Type) bool {
+	return t.Kind() == reflect.Struct && t.NumField() == 2 && t.Field(0).Name == "First" && t.Field(1).Name == "Second"
+}
+
+func appendPair(dst []byte, v reflect.Value) ([]byte, error) {
+	dst, err := appendFirst(dst, v.Field(0))
+	if err != nil {
+		return nil, err
+	}
+	return appendKey(dst, v.Field(1))
+}
+
+// appendFirst appends the first part of a pair and the separator.
+func appendFirst(dst []byte, v reflect.Value) ([]byte, error) {
+	first, err := appendKey(nil, v)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range first {
+		if c <= pairEscape {
+			dst = fmt.Appendf(dst, "%c%02X", pairEscape, c)
+		} else {
+			dst = append(dst, c)
+		}
+	}
+	return append(dst, pairSeparator), nil
+}
+
+// parsePair is parseKey for a pair.
+func parsePair(b []byte, v reflect.Value) error {
+	escaped, second, _ := bytes.Cut(b, []byte{pairSeparator})
+	first := make([]byte, 0, len(escaped))
+	for i := 0; i < len(escaped); i++ {
+		if escaped[i] == pairEscape && i+2 < len(escaped) {
+			first, _ = hex.AppendDecode(first, escaped[i+1:i+3])
+			i += 2
+		} else {
+			first = append(first, escaped[i])
+		}
+	}
+	if err := parseKey(first, v.Field(0)); err != nil {
+		return err
+	}
+	return parseKey(second, v.Field(1))
+}

@@ -1,0 +1,91 @@
+package table
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/syndtr/goleveldb/leveldb"
+
+	"github.com/skiffdb/skiff"
+)
+
+// A batch of PutAll is complete at either limit. Larger ones would delay other writers.
+const (
+	batchRows  = 1000
+	batchBytes = 1 << 20
+)
+
+// PutAll sets the values of many keys, in batches and in the order of rows. It is not atomic. To let
+// other writers go first during a large import, use a handle of [skiff.DB.InBackground].
+//
+// It stops at the first error. written, which the error's text also has, is the number of rows from
+// the start that were written. After [skiff.ErrUnknownOutcome], the next batch may have been written
+// too.
+func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written int64, err error) {
+	w := batchWriter{db: t.db.WithContext(ctx)}
+	for key, value := range rows {
+		k, v, invalid := t.encodeRow(key, value)
+		if err = invalid; err == nil {
+			err = w.add(k, v)
+		}
+		if err != nil {
+			break
+		}
+	}
+	if failed := w.flush(); failed != nil { // also the rows before one that does not encode
+		err = failed
+	}
+	if err != nil {
+		return w.written, fmt.Errorf("table %q: %d rows written: %w", t.prefix, w.written, err)
+	}
+	return w.written, nil
+}
+
+// batchWriter collects encoded rows, and writes them in batches.
+type batchWriter struct {
+	db      *skiff.DB
+	pending []Row[[]byte, []byte]
+	size    int // of pending, in bytes
+	written int64
+}
+
+func (w *batchWriter) add(k, v []byte) error {
+	// Raw returns the caller's own slice, which an iterator may reuse for the next row.
+	w.pending = append(w.pending, Row[[]byte, []byte]{k, bytes.Clone(v)})
+	if w.size += len(k) + len(v); len(w.pending) < batchRows && w.size < batchBytes {
+		return nil
+	}
+	return w.flush()
+}
+
+func (w *batchWriter) flush() error {
+	rows := w.pending
+	w.pending, w.size = nil, 0
+	if len(rows) == 0 {
+		return nil
+	}
+	return w.write(rows)
+}
+
+// write splits a batch that is too large. That adapts to the limits of the handle and of the node,
+// and isolates a row that is too large by itself.
+func (w *batchWriter) write(rows []Row[[]byte, []byte]) error {
+	var batch leveldb.Batch
+	for _, row := range rows {
+		batch.Put(row.Key, row.Value)
+	}
+	err := w.db.Write(&batch, nil)
+	if committed(err) {
+		w.written += int64(len(rows))
+	}
+	if !errors.Is(err, skiff.ErrTooLarge) || len(rows) == 1 {
+		return err
+	}
+	if err := w.write(rows[:len(rows)/2]); err != nil {
+		return err
+	}
+	return w.write(rows[len(rows)/2:])
+}

@@ -1,0 +1,123 @@
+package table_test
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/skifftest"
+	"github.com/skiffdb/skiff/table"
+)
+
+func wantCount[K, V any](t *testing.T, tb *table.Table[K, V], want int64) {
+	t.Helper()
+	n, err := tb.Count(t.Context(), table.Range[K]{})
+	must(t, err)
+	equal(t, "rows", n, want)
+}
+
+func wantWritten(t *testing.T, written int64, err error, want int64, kind error) {
+	t.Helper()
+	wantError(t, err, kind)
+	if written != want || !strings.Contains(fmt.Sprint(err), fmt.Sprintf(" %d rows written", want)) {
+		t.Errorf("got %d, %v; want %d rows written", written, err, want)
+	}
+}
+
+func TestPutAllWritesBatches(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, files := t.Context(), table.New[int, []byte](db, "file/").WithValues(table.Raw{})
+		written, err := files.PutAll(ctx, func(yield func(int, []byte) bool) {
+			var reused []byte
+			for i := range 2500 {
+				if reused = fmt.Append(reused[:0], i); !yield(i, reused) {
+					return
+				}
+			}
+		})
+		must(t, err)
+		equal(t, "written", written, 2500)
+		for row, err := range files.Scan(ctx, table.Range[int]{}) {
+			must(t, err)
+			equal(t, "value", string(row.Value), fmt.Sprint(row.Key))
+		}
+		wantCount(t, files, 2500)
+		versionOf := func(i int) uint64 {
+			key, _ := files.Key(i)
+			_, version, err := db.GetVersioned(ctx, key)
+			must(t, err)
+			return version
+		}
+		if versionOf(0) != versionOf(999) || versionOf(999) >= versionOf(1000) {
+			t.Error("the first batch does not have 1,000 rows")
+		}
+		must(t, errorOf(files.PutAll(ctx, slices.All([][]byte{}))))
+	})
+}
+
+func TestPutAllStopsAtARowThatDoesNotEncode(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		numbers, values := table.New[int, float64](c.DB(0), "n/"), make([]float64, 1500)
+		values[1200] = math.NaN()
+		written, err := numbers.PutAll(t.Context(), slices.All(values))
+		wantWritten(t, written, err, 1200, skiff.ErrRejected)
+		wantCount(t, numbers, 1200)
+	})
+}
+
+// The client does not know the node's lower limits, and a TTL makes each key count twice.
+func TestPutAllAdaptsToLimits(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) {
+			o.MaxKeySize, o.MaxValueSize, o.MaxBatchSize, o.MaxReadSet = 100, 1000, 8000, 1000
+		}))
+		texts, values := table.New[int, string](c.Client().WithTTL(time.Minute), "text/"), make([]string, 500)
+		values[400] = strings.Repeat("x", 1000)
+		written, err := texts.PutAll(t.Context(), slices.All(values))
+		wantWritten(t, written, err, 400, skiff.ErrTooLarge)
+		wantCount(t, texts, 400)
+	})
+}
+
+func TestPutAllDuringAnOutage(t *testing.T) {
+	for name, test := range map[string]struct {
+		fault func(*skifftest.Cluster)
+		want  error
+	}{
+		"no quorum":  {func(c *skifftest.Cluster) { c.Partition([]int{0}, []int{1}, []int{2}) }, skiff.ErrUnknownOutcome},
+		"full disks": {fillDisks, skiff.ErrNotApplied},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 3, func(t *testing.T, c *skifftest.Cluster) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				numbers := table.New[int, int](c.DB(c.WaitLeader()), "n/")
+				written, err := numbers.PutAll(ctx, func(yield func(int, int) bool) {
+					for i := 0; yield(i, i); i++ {
+						if i == 1000 {
+							test.fault(c)
+						}
+					}
+				})
+				wantWritten(t, written, err, 1000, test.want)
+			})
+		})
+	}
+}
+
+// fillDisks returns when the nodes have noticed that their disks are full.
+func fillDisks(c *skifftest.Cluster) {
+	for _, i := range c.Members() {
+		c.SetDiskFree(i, 1<<20)
+	}
+	for c.DB(0).Put([]byte("probe"), nil, nil) == nil {
+		time.Sleep(time.Second) // of the fake clock
+	}
+}

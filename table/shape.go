@@ -1,0 +1,262 @@
+package table
+
+import (
+	"cmp"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// This file describes how an encoding library treats a Go type. check.go applies that to values.
+
+// format has the rules of one encoding library.
+type format struct {
+	name string
+	// tags are the struct tags that name or omit a field. The first that a field has applies.
+	tags []string
+	// marshalers are the methods by which a type encodes itself, in order of precedence.
+	marshalers []marshaler
+	// unmarshalers are interfaces by which a type may decode itself without encoding itself.
+	unmarshalers []reflect.Type
+	// needsAddress means that a pointer method is not called for a value without an address, such
+	// as one in a map.
+	needsAddress bool
+	// skips reports whether the library silently leaves out an exported or embedded field; may be nil.
+	skips func(reflect.StructField) bool
+
+	shapes sync.Map // of *shape, by reflect.Type
+}
+
+// marshaler is an interface with an encoding method.
+type marshaler struct {
+	iface reflect.Type
+	// method calls MethodByName with a constant. With a variable, the linker would have to keep all
+	// methods of all types in the user's program.
+	method func(reflect.Type) (reflect.Method, bool)
+}
+
+// shape is how a format stores one type.
+type shape struct {
+	// plain means that each value decodes and loses nothing that check looks for.
+	plain bool
+	// byValue and byPointer are the layouts of a value without and with an address.
+	byValue, byPointer layout
+}
+
+// layout says what is stored of a value.
+type layout struct {
+	marshaler *marshaler // nil unless a method encodes the value
+	promoted  string     // the embedded field whose method that is, if any
+	stored    []field    // of a struct without a marshaler
+	dropped   []field    // must have no content
+}
+
+// field is a field of a struct, or of a struct that is embedded in it.
+type field struct {
+	name     string
+	index    []int
+	typ      reflect.Type
+	embedded bool
+}
+
+func (f *format) shapeOf(t reflect.Type) *shape {
+	cached, _ := f.shapes.Load(t)
+	if s, ok := cached.(*shape); ok {
+		return s
+	}
+	s := &shape{plain: f.isPlain(t, map[reflect.Type]bool{}), byPointer: f.layoutOf(t, reflect.PointerTo(t))}
+	if s.byValue = s.byPointer; f.needsAddress {
+		s.byValue = f.layoutOf(t, t)
+	}
+	f.shapes.Store(t, s)
+	return s
+}
+
+func (f *format) isPlain(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] || t == timeType {
+		return true
+	}
+	seen[t] = true
+	l := f.layoutOf(t, reflect.PointerTo(t))
+	if l.marshaler != nil || len(l.dropped) > 0 || slices.ContainsFunc(f.unmarshalers, reflect.PointerTo(t).Implements) {
+		return false
+	}
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return f.isPlain(t.Elem(), seen)
+	case reflect.Map:
+		return f.isPlain(t.Key(), seen) && f.isPlain(t.Elem(), seen)
+	case reflect.Struct:
+		return !slices.ContainsFunc(l.stored, func(s field) bool { return behindPrivatePointer(t, s) || !f.isPlain(s.typ, seen) })
+	}
+	return isScalar(t)
+}
+
+// behindPrivatePointer reports whether a field is promoted through an unexported pointer, which a
+// decoder cannot allocate.
+func behindPrivatePointer(t reflect.Type, s field) bool {
+	for n := range s.index {
+		if sf := t.FieldByIndex(s.index[:n+1]); !sf.IsExported() && sf.Type.Kind() == reflect.Pointer {
+			return true
+		}
+	}
+	return false
+}
+
+// layoutOf returns the layout of t when the methods of receiver, t or *t, are available.
+func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
+	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface {
+		return l // its methods are those of the value that it holds
+	}
+	if i := slices.IndexFunc(f.marshalers, func(m marshaler) bool { return receiver.Implements(m.iface) }); i >= 0 {
+		l.marshaler = &f.marshalers[i]
+	}
+	if t.Kind() != reflect.Struct {
+		return l
+	}
+	stored, opaque := f.fieldsOf(t)
+	switch {
+	case l.marshaler != nil:
+		if origin := l.marshaler.origin(t); len(origin) > 0 {
+			l.promoted = t.FieldByIndex(origin).Name
+			l.dropped = slices.DeleteFunc(slices.Concat(stored, opaque), func(s field) bool {
+				n := min(len(s.index), len(origin))
+				return slices.Equal(s.index[:n], origin[:n])
+			})
+		}
+	case len(stored) > 0:
+		l.stored, l.dropped = stored, opaque
+	default:
+		l.dropped = f.unstoredFields(t)
+	}
+	return l
+}
+
+// fieldsOf returns the fields of a struct that the library stores, with embedded structs inlined,
+// and the exported embedded structs that contribute no field.
+func (f *format) fieldsOf(t reflect.Type) (stored, opaque []field) {
+	var keys []string // of stored
+	var collect func(t reflect.Type, at []int, outer []reflect.Type)
+	collect = func(t reflect.Type, at []int, outer []reflect.Type) {
+		for sf := range t.Fields() {
+			key, omitted := f.tagOf(sf)
+			s, inner := field{sf.Name, slices.Concat(at, sf.Index), sf.Type, sf.Anonymous}, indirect(sf.Type)
+			embedsStruct := sf.Anonymous && inner.Kind() == reflect.Struct
+			switch {
+			case omitted, !sf.IsExported() && !embedsStruct, f.skips != nil && f.skips(sf):
+			case !embedsStruct || key != "":
+				stored, keys = append(stored, s), append(keys, cmp.Or(key, sf.Name))
+			case !slices.Contains(outer, inner):
+				before := len(stored) + len(opaque)
+				collect(inner, s.index, append(outer, inner))
+				if len(stored)+len(opaque) == before && sf.IsExported() && len(f.unstoredFields(inner)) > 0 {
+					opaque = append(opaque, s)
+				}
+			}
+		}
+	}
+	collect(t, nil, []reflect.Type{t})
+	return withoutShadowed(stored, keys), opaque
+}
+
+// withoutShadowed removes the fields for whose key there is a less deeply embedded one.
+func withoutShadowed(fields []field, keys []string) (visible []field) {
+	depths := map[string]int{}
+	for i, s := range fields {
+		if depth, known := depths[keys[i]]; !known || len(s.index) < depth {
+			depths[keys[i]] = len(s.index)
+		}
+	}
+	for i, s := range fields {
+		if len(s.index) == depths[keys[i]] {
+			visible = append(visible, s)
+		}
+	}
+	return visible
+}
+
+// unstoredFields returns the fields that can have content, of a struct that stores none.
+func (f *format) unstoredFields(t reflect.Type) (fields []field) {
+	if isLock(t) {
+		return nil
+	}
+	for sf := range t.Fields() {
+		if _, omitted := f.tagOf(sf); !omitted && !isLock(sf.Type) && sf.Type.Size() > 0 {
+			fields = append(fields, field{sf.Name, sf.Index, sf.Type, sf.Anonymous})
+		}
+	}
+	return fields
+}
+
+// tagOf returns the name in a field's tag, and whether the tag omits the field.
+func (f *format) tagOf(sf reflect.StructField) (name string, omitted bool) {
+	for _, key := range f.tags {
+		if tag := sf.Tag.Get(key); tag != "" {
+			name, _, _ = strings.Cut(tag, ",")
+			return name, tag == "-"
+		}
+	}
+	return "", false
+}
+
+// origin returns the index of the embedded field from which a struct gets the method. It is empty
+// if the struct declares the method itself.
+func (m *marshaler) origin(t reflect.Type) []int {
+	seen := map[reflect.Type]bool{}
+	for queue := []field{{typ: t}}; len(queue) > 0; queue = queue[1:] { // the shallowest one wins
+		s := queue[0]
+		if m.declaredBy(s.typ) {
+			return s.index
+		}
+		if s.typ.Kind() != reflect.Struct || seen[s.typ] {
+			continue
+		}
+		seen[s.typ] = true
+		for sf := range s.typ.Fields() {
+			if sf.Anonymous {
+				queue = append(queue, field{index: slices.Concat(s.index, sf.Index), typ: indirect(sf.Type)})
+			}
+		}
+	}
+	return nil
+}
+
+// declaredBy reports whether t has the method, and not by promotion. Package reflect cannot tell,
+// but a promoted method is a wrapper that the compiler has generated, without a source file.
+func (m *marshaler) declaredBy(t reflect.Type) bool {
+	if t.Kind() == reflect.Interface {
+		return t.Implements(m.iface)
+	}
+	return slices.ContainsFunc([]reflect.Type{t, reflect.PointerTo(t)}, func(receiver reflect.Type) bool {
+		method, ok := m.method(receiver)
+		if !ok {
+			return false
+		}
+		pc := method.Func.Pointer()
+		fn := runtime.FuncForPC(pc)
+		if fn == nil {
+			return true
+		}
+		file, _ := fn.FileLine(pc)
+		return file != "<autogenerated>"
+	})
+}
+
+func indirect(t reflect.Type) reflect.Type {
+	if t.Kind() == reflect.Pointer {
+		return t.Elem()
+	}
+	return t
+}
+
+// isLock reports whether a type is a mutex or the like, whose state is not content.
+func isLock(t reflect.Type) bool {
+	t = indirect(t)
+	return t.PkgPath() == "sync" && t != reflect.TypeFor[sync.Map]()
+}
+
+func isScalar(t reflect.Type) bool {
+	return t.Kind() <= reflect.Complex128 || t.Kind() == reflect.String
+}
