@@ -12,6 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/duration"
 	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/client"
 )
@@ -91,7 +92,7 @@ func (q *request) write(w http.ResponseWriter, batch *leveldb.Batch) error {
 		db = db.Leases().DB(id)
 	}
 	if q.query.Has("ttl") {
-		ttl, err := time.ParseDuration(q.query.Get("ttl"))
+		ttl, err := duration.Parse(q.query.Get("ttl"))
 		if err != nil || q.query.Has("lease") {
 			return badRequest(errors.New("ttl is a time such as 30s, and stands alone"))
 		}

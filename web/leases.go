@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
-	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/duration"
 )
 
 // lease is a lease as clients see it. Times are in seconds.
@@ -38,7 +38,7 @@ func leaseError(err error) error {
 }
 
 func (q *request) grantLease(w http.ResponseWriter) error {
-	ttl, err := time.ParseDuration(q.query.Get("ttl"))
+	ttl, err := duration.Parse(q.query.Get("ttl"))
 	if err != nil {
 		return badRequest(errors.New("ttl is a time such as 30s"))
 	}

@@ -119,7 +119,7 @@ func DecodeFields(line []byte) (Fields, error) {
 		}
 	}
 	if _, err := d.Token(); err != nil {
-		return nil, fmt.Errorf("not a JSON object: %w", err)
+		return nil, fmt.Errorf("not a JSON object: not valid JSON: %w", err)
 	}
 	if len(bytes.TrimSpace(line[d.InputOffset():])) > 0 {
 		return nil, errors.New("more follows the JSON object, which needs a line of its own")
@@ -130,7 +130,7 @@ func DecodeFields(line []byte) (Fields, error) {
 func (f Fields) decodeNext(d *json.Decoder) error {
 	token, err := d.Token()
 	if err != nil {
-		return fmt.Errorf("not a JSON object: %w", err)
+		return fmt.Errorf("not a JSON object: not valid JSON: %w", err)
 	}
 	name, isString := token.(string)
 	if !isString {
@@ -141,7 +141,7 @@ func (f Fields) decodeNext(d *json.Decoder) error {
 	}
 	var raw json.RawMessage
 	if err := d.Decode(&raw); err != nil {
-		return fmt.Errorf("%q: %w", name, err)
+		return fmt.Errorf("%q: not valid JSON: %w", name, err)
 	}
 	f[name] = raw
 	return nil
@@ -181,11 +181,31 @@ func (f Fields) Record() (Record, error) {
 	if err != nil {
 		return Record{}, err
 	}
-	value, err := f.Take("value")
+	value, err := f.Value()
 	if err != nil {
 		return Record{}, err
 	}
 	return Record{Key: key, Value: value}, f.Empty()
+}
+
+// Value removes and returns the field "value". Besides a string it can be an object, an array, a
+// number or a boolean, as the rows of tables are. That is returned as compact JSON, with numbers and
+// the order of fields unchanged.
+func (f Fields) Value() ([]byte, error) {
+	raw, found := f["value"]
+	_, coded := f["value_b64"]
+	switch {
+	case !found || raw[0] == '"':
+		return f.Take("value")
+	case coded:
+		return nil, errors.New(`both "value" and "value_b64"`)
+	case raw[0] == 'n': // jq writes null for a missing field, so storing it would hide a mistake
+		return nil, errors.New(`"value" is null: write "" for an empty value, or "null" for the JSON text`)
+	}
+	delete(f, "value")
+	var compact bytes.Buffer
+	err := json.Compact(&compact, raw)
+	return compact.Bytes(), err
 }
 
 // Take removes and returns a field, which may be in base64.

@@ -69,7 +69,7 @@ func (t *Transaction) decodeJSONCondition(fields Fields) error {
 	case "present":
 		c = skiff.IfPresent(key)
 	case "value":
-		value, err := fields.Take("value")
+		value, err := fields.Value()
 		if err != nil {
 			return err
 		}

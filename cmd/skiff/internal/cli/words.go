@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"unicode/utf8"
 
@@ -23,22 +24,38 @@ func SplitWords(line string) ([]string, error) {
 	return new(splitter).split(line)
 }
 
-// BackslashWarning returns a warning if SplitWords drops a backslash that escapes nothing, as in a
-// Windows path. Otherwise it returns "".
-func BackslashWarning(line string) string {
-	if !strings.Contains(line, `\`) {
+// LineWarning returns a warning if SplitWords probably misreads a line: it takes invalid JSON for
+// quoted words, or drops a backslash that escapes nothing, as in a Windows path. Otherwise it
+// returns "".
+func LineWarning(line string) string {
+	if !strings.ContainsAny(line, `\{[`) {
 		return ""
 	}
 	var s splitter
-	if _, err := s.split(line); err != nil || s.needless == "" {
+	switch _, err := s.split(line); {
+	case err != nil:
 		return ""
+	case s.badJSON != nil:
+		return s.badJSON.Error() + "; it is read as in a shell, which drops quotes and splits at spaces; correct it, or put it into single quotes"
+	case s.needless != "":
+		return "the backslash in " + s.needless + " is dropped, as in a shell; to keep it, put the word into single quotes"
 	}
-	return "the backslash in " + s.needless + " is dropped, as in a shell; to keep it, put the word into single quotes"
+	return ""
+}
+
+// ExplainJSON adds the likely cause to the error of a line that has invalid JSON as a word.
+func ExplainJSON(line string, err error) error {
+	var s splitter
+	if _, failed := s.split(line); failed != nil || s.badJSON == nil { // SplitWords explains its own errors
+		return err
+	}
+	return fmt.Errorf("%w; %w", s.badJSON, err)
 }
 
 // splitter divides one line into words.
 type splitter struct {
 	needless string // the first escape sequence whose character needs no backslash
+	badJSON  error  // about the first word that begins like JSON, is none, and is not taken as typed
 }
 
 func (s *splitter) split(line string) ([]string, error) {
@@ -54,16 +71,30 @@ func (s *splitter) split(line string) ([]string, error) {
 		case line[0] == '#':
 			return words, nil
 		}
-		size := jsonSize(line)
-		word := line[:size]
-		if size == 0 {
-			var err error
-			if word, size, err = s.unquote(line); err != nil {
-				return nil, err
-			}
+		word, size, err := s.firstWord(line)
+		if err != nil && s.badJSON != nil {
+			err = fmt.Errorf("%w; %w", s.badJSON, err)
+		}
+		if err != nil {
+			return nil, err
 		}
 		words, line = append(words, word), line[size:]
 	}
+}
+
+// firstWord returns the first word of a line, and how many bytes of the line it takes.
+func (s *splitter) firstWord(line string) (word string, size int, err error) {
+	size, invalid := jsonSize(line)
+	if size > 0 {
+		return line[:size], size, nil
+	}
+	word, size, err = s.unquote(line)
+	// Words such as {user}:1 and [INFO] are complete, and lose nothing.
+	asTyped := err == nil && word == line[:size] && strings.ContainsAny(word, "}]")
+	if invalid != nil && !asTyped && s.badJSON == nil {
+		s.badJSON = fmt.Errorf("the text that begins with %c is not valid JSON: %w", line[0], invalid)
+	}
+	return word, size, err
 }
 
 // noteEscape takes the text after a backslash.
@@ -73,22 +104,22 @@ func (s *splitter) noteEscape(rest string) {
 	}
 }
 
-// jsonSize returns the size of the JSON object or array with which a line begins, or 0 if that is none, or not
-// a word of its own.
-func jsonSize(line string) int {
+// jsonSize returns the size of the JSON object or array that is the first word of a line, or 0 if
+// there is none. The error says why, if the line begins like one.
+func jsonSize(line string) (int, error) {
 	if line[0] != '{' && line[0] != '[' {
-		return 0
+		return 0, nil
 	}
 	d := json.NewDecoder(strings.NewReader(line))
 	var value json.RawMessage
-	if d.Decode(&value) != nil {
-		return 0
+	if err := d.Decode(&value); err != nil {
+		return 0, err
 	}
 	size := int(d.InputOffset())
 	if size < len(line) && !strings.ContainsRune(blanks, rune(line[size])) {
-		return 0
+		return 0, fmt.Errorf("%.10q follows its end", line[size:])
 	}
-	return size
+	return size, nil
 }
 
 // unquote returns the first word of a line without its quotes, and its size with them.

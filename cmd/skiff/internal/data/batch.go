@@ -33,7 +33,7 @@ line in a file or on standard input:
   {"op": "del", "key": "k"}
 
 Outside quotes, a backslash escapes the next character and is dropped: write
-'C:\temp' in quotes.
+'C:\temp' in quotes. Invalid JSON is read as shell words, with a warning.
 
 For conditional writes, use 'skiff txn'.`,
 		Example: `  skiff batch 'put from 90' 'put to 110' 'del lock'
@@ -94,7 +94,7 @@ func (t *transaction) decode(in *cli.Lines, warnings io.Writer) error {
 		if err := t.decodeLine(bytes.TrimSpace(line)); err != nil {
 			return in.Fail(err)
 		}
-		in.Warn(warnings, cli.BackslashWarning(string(line)))
+		in.Warn(warnings, cli.LineWarning(string(line)))
 	}
 }
 
@@ -117,9 +117,12 @@ func (t *transaction) decodeLine(line []byte) error {
 	case words[0] == "del" && len(words) == 2:
 		t.Batch.Delete([]byte(words[1]))
 	case words[0] == "if":
-		return t.decodeCondition(words[1:])
+		err = t.decodeCondition(words[1:])
 	default:
-		return errors.New("want 'put KEY VALUE', 'del KEY' or a JSON object")
+		err = errors.New("want 'put KEY VALUE', 'del KEY' or a JSON object")
+	}
+	if err != nil {
+		return cli.ExplainJSON(string(line), err)
 	}
 	return nil
 }

@@ -2,9 +2,11 @@ package data_test
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 	"unicode/utf16"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
@@ -62,5 +64,45 @@ func TestInputOfWindows(t *testing.T) {
 	c.OK(t, "put", "c", "--file", file) // a value stays as it is
 	if got := c.OK(t, "scan"); got != "a\t1\nb\t2\nc\t\\xef\\xbb\\xbfvalue\n" {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestValuesInJSON(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	for _, command := range []string{"load -", "batch", "txn"} {
+		for value, want := range map[string]string{
+			`{ "z": "a <b>", "id": 9007199254740993 }`: `{"z":"a <b>","id":9007199254740993}`,
+			`[1.0, null]`: `[1.0,null]`,
+			`7`:           `7`,
+			`false`:       `false`,
+			`"text"`:      `text`,
+		} {
+			c.With(`{"key": "k", "value": `+value+"}\n").OK(t, strings.Fields(command)...)
+			if got := c.OK(t, "get", "k"); got != want {
+				t.Errorf("%s stores %s as %s, want %s", command, value, got, want)
+			}
+			c.OK(t, "txn", `{"if": "value", "key": "k", "value": `+value+"}")
+		}
+		for fields, want := range map[string]string{`"value": null`: `write ""`, `"value": {}, "value_b64": ""`: "both"} {
+			if r := c.With(`{"key": "k", `+fields+"}\n").Run(t, strings.Fields(command)...); r.Code == 0 || !strings.Contains(r.Stderr, want) {
+				t.Errorf("%s of %s: %+v", command, fields, r)
+			}
+		}
+	}
+}
+
+func TestDurationsInDays(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	c.Getenv["SKIFF_TIMEOUT"] = "1d"
+	c.OK(t, "put", "k", "v", "--ttl", "7d")
+	var lease struct{ TTL time.Duration }
+	if err := json.Unmarshal([]byte(c.OK(t, "lease", "list", "-o", "jsonl")), &lease); err != nil || lease.TTL/(24*time.Hour) != 7 {
+		t.Errorf("the lease lasts %v: %v", lease.TTL, err)
+	}
+	c.With("put k v --ttl 1d12h\n").OK(t, "shell")
+	if help := c.OK(t, "lock", "--once", "1d", "--help"); strings.Contains(help, "(default 0") {
+		t.Errorf("the help shows a default of zero:\n%s", help)
 	}
 }

@@ -46,7 +46,8 @@ func NewLoadCmd(e *cli.Env) *cobra.Command {
 		Long: `Import records from a file, one per line, plain or gzipped. "-" is standard
 input.
 
-  jsonl   {"key": "k", "value": "v"}, or key_b64 and value_b64 in base64
+  jsonl   {"key": "k", "value": "v"}, or key_b64 and value_b64 in base64; a value
+          that is an object, array, number or boolean is stored as compact JSON
   tsv     key, tab, value; escapes are \\, \t, \n, \r, and \xHH for any byte
   csv     as spreadsheets write it, in UTF-8, with the header key,value or
           key;value

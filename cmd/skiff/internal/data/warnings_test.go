@@ -1,6 +1,7 @@
 package data_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -59,5 +60,57 @@ func TestRepeatedHeaderWarning(t *testing.T) {
 			t.Errorf("%s: stored %q, want %q", test.name, got, test.stored)
 		}
 		deleteAll(t, c)
+	}
+}
+
+func TestInvalidJSONWarning(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	for _, command := range []string{"txn", "batch", "shell"} {
+		for _, test := range []struct {
+			word, stored string
+			warns        bool
+		}{
+			{`{"item":"gear",}`, `{item:gear,}`, true},
+			{`{'item':1}`, `{item:1}`, true},
+			{`["a","b"`, `[a,b`, true},
+			{`{"a":1},`, `{a:1},`, true},
+			{`{"item": "gear"}`, `{"item": "gear"}`, false},
+			{`'{"item":"gear",}'`, `{"item":"gear",}`, false},
+			{`{user}:1`, `{user}:1`, false},
+			{`[INFO]`, `[INFO]`, false},
+		} {
+			r := c.With("put first 1\nput k "+test.word+"\n").Run(t, command)
+			warned := strings.HasPrefix(r.Stderr, "warning: standard input:2: ") && strings.Contains(r.Stderr, "not valid JSON")
+			if r.Code != 0 || warned != test.warns || !test.warns && r.Stderr != "" {
+				t.Errorf("%s of %s: %+v", command, test.word, r)
+			}
+			if got := c.OK(t, "get", "k"); got != test.stored {
+				t.Errorf("%s stores %s as %s, want %s", command, test.word, got, test.stored)
+			}
+		}
+	}
+}
+
+func TestRefusalNamesInvalidJSON(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	words := []string{`put k {"item": "gear",}`, `put k {item: 1}`, `put k {"item":"gear}`}
+	objects := []string{`{"key":"k","value":"v",}`, `{"key":"k","value":{"a":1,}}`, `{"key":"k" "value":"v"}`}
+	for command, lines := range map[string][]string{
+		"shell":  words,
+		"batch":  slices.Concat(words, objects),
+		"txn":    slices.Concat(words, objects, []string{`if k value {"a": 1,}`}),
+		"load -": objects,
+	} {
+		for _, line := range lines {
+			r := c.With(line+"\n").Run(t, strings.Fields(command)...)
+			if r.Code == 0 || !strings.Contains(r.Stderr, "standard input:1: ") || strings.Count(r.Stderr, "not valid JSON") != 1 {
+				t.Errorf("%s of %s: %+v", command, line, r)
+			}
+		}
+	}
+	if got := c.OK(t, "scan"); got != "" {
+		t.Errorf("stored %q", got)
 	}
 }

@@ -133,7 +133,7 @@ func runScript(ctx context.Context, e *cli.Env, r runner, in *cli.Lines, keepGoi
 		case err != nil:
 			return err
 		}
-		in.Warn(e.Stderr, cli.BackslashWarning(string(line)))
+		in.Warn(e.Stderr, cli.LineWarning(string(line)))
 		err = r.run(ctx, string(line))
 		switch {
 		case errors.Is(err, errQuit):

@@ -49,6 +49,8 @@ override variables, and variables override the file.
 access token. There is no flag for the token itself; --token-file reads it from
 a file. In address lists, lines that start with # are comments.
 
+Durations have the units d (24 hours), h, m, s and ms, as in 7d or 1m30s.
+
 The file is plain JSON, without comments or trailing commas. It uses the same
 names:
 

@@ -36,6 +36,7 @@ func TestHints(t *testing.T) {
 		"relocate a":                           "got 1 arguments, want: skiff relocate ",
 		"access grant":                         "got 0 arguments, want: skiff access grant ROLE",
 		"put k v --ttl 5":                      "a duration needs a unit, as in 5s",
+		"put k v --ttl 2w":                     "use the units d, h, m, s and ms, as in 7d",
 		"set a 1":                              "\tput\n\tget\n",
 		"serve 127.0.0.1:1 --dir d --nonvoter": "--nonvoter needs --join; for a node with --await-join, the one who adds it says so, with 'skiff join --nonvoter'",
 		"serve 127.0.0.1:1":                    "--dir is empty; name a data directory, or set --in-memory",

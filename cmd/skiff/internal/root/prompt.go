@@ -52,7 +52,7 @@ func converse(ctx context.Context, e *cli.Env, r runner) error {
 			return err
 		}
 		terminal.AppendHistory(line)
-		if warning := cli.BackslashWarning(line); warning != "" {
+		if warning := cli.LineWarning(line); warning != "" {
 			fmt.Fprintln(e.Stderr, "warning:", warning)
 		}
 		err = runUntilInterrupt(ctx, r, line)

@@ -50,6 +50,7 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	root.SetErr(e.Stderr)
 	root.SetArgs(args)
 	checkTopics(root)
+	cli.AcceptDays(root)
 	cmd, err := root.ExecuteContextC(ctx)
 	var invalid *skiff.OptionError
 	switch {

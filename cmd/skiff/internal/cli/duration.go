@@ -1,0 +1,37 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/skiffdb/skiff/internal/base/duration"
+)
+
+// AcceptDays makes all duration flags of a command and its subcommands accept days, as in 7d. That
+// includes their values from the environment and the config file.
+func AcceptDays(cmd *cobra.Command) {
+	wrap := func(f *pflag.Flag) {
+		if _, wrapped := f.Value.(withDays); wrapped || f.Value.Type() != "duration" {
+			return
+		}
+		if f.Value = (withDays{f.Value}); f.DefValue == "0s" {
+			f.DefValue = "0" // so that the help still omits it; pflag knows "0s" only for its own type
+		}
+	}
+	cmd.Flags().VisitAll(wrap)
+	cmd.PersistentFlags().VisitAll(wrap)
+	for _, sub := range cmd.Commands() {
+		AcceptDays(sub)
+	}
+}
+
+// withDays is the value of a duration flag.
+type withDays struct{ pflag.Value }
+
+func (v withDays) Set(text string) error {
+	d, err := duration.Parse(text)
+	if err != nil {
+		return err
+	}
+	return v.Value.Set(d.String())
+}

@@ -1,0 +1,33 @@
+// Package duration parses the durations that users type, in flags, settings and URLs.
+package duration
+
+import (
+	"fmt"
+	"math"
+	"regexp"
+	"strconv"
+	"time"
+)
+
+var days = regexp.MustCompile(`[0-9.]+d`)
+
+// Parse is [time.ParseDuration] with the further unit d, a day of 24 hours: 7d, 1.5d, 1d12h.
+func Parse(text string) (time.Duration, error) {
+	if _, err := strconv.ParseFloat(text, 64); err == nil {
+		return time.ParseDuration(text) // 0, or its error for a missing unit
+	}
+	d, err := time.ParseDuration(days.ReplaceAllStringFunc(text, inHours))
+	if err != nil {
+		return 0, fmt.Errorf("invalid duration %q; use the units d, h, m, s and ms, as in 7d or 1h30m, up to 292 years", text)
+	}
+	return d, nil
+}
+
+// inHours converts a number of days. It leaves an invalid one as it is, for the caller to refuse.
+func inHours(days string) string {
+	d, err := time.ParseDuration(days[:len(days)-1] + "h")
+	if err != nil || d > math.MaxInt64/24 {
+		return days
+	}
+	return (24 * d).String()
+}
