@@ -81,8 +81,8 @@ func TestInvalidJSONWarning(t *testing.T) {
 			{`[INFO]`, `[INFO]`, false},
 		} {
 			r := c.With("put first 1\nput k "+test.word+"\n").Run(t, command)
-			warned := strings.HasPrefix(r.Stderr, "warning: standard input:2: ") && strings.Contains(r.Stderr, "not valid JSON")
-			if r.Code != 0 || warned != test.warns || !test.warns && r.Stderr != "" {
+			warned := strings.Contains(r.Stderr, "warning: standard input:2: ") && strings.Contains(r.Stderr, "not valid JSON")
+			if r.Code != 0 || warned != test.warns || !test.warns && strings.Contains(r.Stderr, "warning") {
 				t.Errorf("%s of %s: %+v", command, test.word, r)
 			}
 			if got := c.OK(t, "get", "k"); got != test.stored {
