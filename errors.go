@@ -87,7 +87,8 @@ var (
 
 	// ErrNoSpace means that the cluster is read-only because its disks are full: fewer than a majority
 	// of the voters have more free space than their [Storage.DiskReserve]. Reads, deletions, leases,
-	// locks and membership changes go on, and writes resume when space has been freed. It comes with
+	// locks and membership changes go on, unless a disk has almost no space at all. Writes resume
+	// when space has been freed. It comes with
 	// [ErrNotApplied], or with [ErrUnknownOutcome] if an earlier attempt may have been applied.
 	// [DB.CompactRange] returns it if one step of the compaction does not fit on the disk.
 	ErrNoSpace = errs.ErrNoSpace
@@ -172,7 +173,7 @@ var (
 	ErrRolledBack = errs.ErrRolledBack
 
 	// ErrReadFailed means that a node could not read its disk. The wrapped error is the cause.
-	// Other nodes have the data. Damaged data is [ErrCorrupt].
+	// Other nodes have the data. Damaged data is [ErrCorrupt]; a bad sector matches both.
 	ErrReadFailed = errs.ErrReadFailed
 
 	// ErrViewLost means that the node that held a remote snapshot, iterator or transaction is

@@ -39,7 +39,7 @@ type TLS struct {
 
 	// AllowPlain accepts connections without TLS, too. A node or client with AllowPlain tries TLS
 	// first, and connects without it to nodes that have none. [Stats.TLS] shows which members
-	// still do so.
+	// still do so. The repair of a damaged state never falls back to plaintext.
 	AllowPlain bool
 }
 

@@ -309,6 +309,9 @@ type Storage struct {
 	// log segment, plus twice the size of the state up to 256 MiB. Negative: none, and the node stops
 	// when its disk is full. There is none either where the free space is unknown: with InMemory, and on
 	// systems other than Linux.
+	//
+	// Nodes of one process on one file system add up their reserves. Below the reserve, a node
+	// truncates its log regardless of TrailingLogs, TrailingBytes and TrailingTime.
 	DiskReserve int64
 
 	// ScrubInterval is about how often the node reads each table of its state in the background, to find

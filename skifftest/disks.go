@@ -17,7 +17,7 @@ func (c *Cluster) FillDisk(i int) {
 
 // SetDiskFree makes a node's disk report so many free bytes, until [Cluster.HealDisk]. If a majority
 // of the voters has less than its reserve, which is 1 MiB at least, writes fail with
-// [skiff.ErrNoSpace]. A leader notices that within a second.
+// [skiff.ErrNoSpace]. Below about 256 KiB, deletions fail too. A leader notices that within a second.
 func (c *Cluster) SetDiskFree(i int, bytes int64) {
 	c.t.Helper()
 	c.known(i).disk.ReportFree(max(bytes, 1))
