@@ -89,7 +89,7 @@ func (s *splitter) firstWord(line string) (word string, size int, err error) {
 		return line[:size], size, nil
 	}
 	word, size, err = s.unquote(line)
-	// Words such as {user}:1 and [INFO] are complete, and lose nothing.
+	// Words such as {user}:1 and [info] are complete, and lose nothing.
 	asTyped := err == nil && word == line[:size] && strings.ContainsAny(word, "}]")
 	if invalid != nil && !asTyped && s.badJSON == nil {
 		s.badJSON = fmt.Errorf("the text that begins with %c is not valid JSON: %w", line[0], invalid)
