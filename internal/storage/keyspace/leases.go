@@ -65,4 +65,3 @@ func Attached(attachment []byte) (name []byte, ok bool) {
 	}
 	return rest[leaseIDLen:], true
 }
-
