@@ -1,9 +1,11 @@
 package skiff
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"fmt"
+	"iter"
 	"runtime"
 	"sync/atomic"
 
@@ -515,6 +517,52 @@ func (s *Snapshot) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterat
 	}
 	defer runtime.KeepAlive(s)
 	return s.db.newIterator(s.db.space, s.view.Keys(s.db.callContext, s.db.space.Range(slice), ro), true).withoutValues()
+}
+
+// Version returns the index of the last log entry that the snapshot includes. No key in the
+// snapshot has a greater version, and every later write has.
+func (s *Snapshot) Version() (uint64, error) {
+	if err := s.ok(); err != nil {
+		return 0, err
+	}
+	defer runtime.KeepAlive(s)
+	version, err := s.view.Version()
+	return version, s.db.wrap(s.db.ctx, "get version of snapshot", err)
+}
+
+// GetVersioned is [DB.GetVersioned] for the snapshot. Use it to read several keys consistently,
+// and then write on the condition that some of them are unchanged, see [IfVersion].
+func (s *Snapshot) GetVersioned(ctx context.Context, key []byte) (value []byte, version uint64, err error) {
+	if err := s.ok(); err != nil {
+		return nil, 0, err
+	}
+	defer runtime.KeepAlive(s)
+	value, version, err = s.view.Get(ctx, s.db.space.Name(key), nil)
+	return value, version, s.db.wrap(ctx, "get from snapshot", err)
+}
+
+// ScanVersioned returns the keys in slice, or all keys if it is nil, in ascending order. Each
+// [Change] has the key, its value and its version; the caller owns the slices. An error ends the
+// sequence.
+func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Seq2[Change, error] {
+	return func(yield func(Change, error) bool) {
+		if err := s.ok(); err != nil {
+			yield(Change{}, err)
+			return
+		}
+		defer runtime.KeepAlive(s)
+		it := s.view.Iterator(func() context.Context { return ctx }, s.db.space.Range(slice), nil)
+		defer it.Release()
+		for it.Next() {
+			key, value := bytes.Clone(s.db.space.Key(it.Key())), append([]byte{}, it.Value()...)
+			if !yield(Change{Key: key, Value: value, Version: it.Version()}, nil) {
+				return
+			}
+		}
+		if err := it.Error(); err != nil {
+			yield(Change{}, err)
+		}
+	}
 }
 
 // Cursor returns the place of the snapshot in the cluster's history. A [DB.Watch] after it returns what has
