@@ -19,7 +19,7 @@ func (l *link) compareAll(ctx context.Context, unknown ...*side) error {
 	begun := make([]skiff.Commit, len(unknown))
 	for i, s := range unknown {
 		var err error
-		if begun[i], err = s.present(ctx, l.options.Prefix); err != nil {
+		if begun[i], err = s.currentPosition(ctx, l.options.Prefix); err != nil {
 			return err
 		}
 	}
@@ -35,7 +35,7 @@ func (l *link) compareAll(ctx context.Context, unknown ...*side) error {
 }
 
 // present returns a progress mark of the cluster.
-func (s *side) present(ctx context.Context, prefix []byte) (skiff.Commit, error) {
+func (s *side) currentPosition(ctx context.Context, prefix []byte) (skiff.Commit, error) {
 	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(prefix), skiff.ProgressEvery(0)) {
 		if err != nil || commit.Cursor != "" {
 			return commit, err

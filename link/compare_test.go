@@ -51,7 +51,7 @@ func TestDeletionsDuringComparison(t *testing.T) {
 		clustertest.NoErr(t, <-synced)
 		b.SetLinks(skifftest.Link{})
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
-		same(t, dbs, contentOf(t, dbs[0]))
+		wantContent(t, dbs, contentOf(t, dbs[0]))
 	})
 }
 
@@ -74,7 +74,7 @@ func TestComparisonOfSeveralRanges(t *testing.T) {
 					put(t, dbs[0], key+"\x00", "next")
 				}
 				clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], link.Options{}))
-				same(t, dbs, want)
+				wantContent(t, dbs, want)
 			})
 		})
 	}

@@ -26,7 +26,7 @@ const (
 const (
 	maxConflicts     = 10_000
 	maxConflictBytes = 256 << 20
-	ownPlaces        = 10
+	conflictsPerUnit = 10
 )
 
 // Lost is a version that has lost a conflict.
@@ -58,19 +58,19 @@ func (s *side) logConflict(ctx context.Context, u unit, lost []state, kept state
 		if err != nil {
 			return err
 		}
-		id := timed("", time.UnixMicro(kept.Time), sumOf(slices.Concat(same, l.value)))
+		id := timeKey("", time.UnixMicro(kept.Time), hashOf(slices.Concat(same, l.value)))
 		entry.At = time.Now()
 		encoded, err := json.Marshal(&entry)
 		if err != nil {
 			return err
 		}
-		own := s.own.WithContext(ctx)
+		own := s.meta.WithContext(ctx)
 		if err := own.Put(slices.Concat([]byte(lostPrefix), id), l.value, nil); err != nil {
-			return s.refusal(err)
+			return s.asRefusal(err)
 		}
-		switch _, err := s.own.PutIfAbsent(ctx, slices.Concat([]byte(conflictPrefix), id), encoded); {
+		switch _, err := s.meta.PutIfAbsent(ctx, slices.Concat([]byte(conflictPrefix), id), encoded); {
 		case err == nil:
-			s.lost.Add(1)
+			s.conflicts.Add(1)
 		case !errors.Is(err, skiff.ErrConflict):
 			return err
 		}
@@ -151,17 +151,17 @@ func (s *site) cleanConflicts(ctx context.Context, old time.Time) error {
 		count, size = count+n, size+n*l.Size
 		places[hash(l)] += n
 	}
-	err := s.eachConflict(ctx, func(l *Lost) bool { add(l, 1); return false })
+	err := s.deleteConflictsIf(ctx, func(l *Lost) bool { add(l, 1); return false })
 	tooMany := func() bool { return count > maxConflicts || size > maxConflictBytes }
 	for i, goes := range []func(l *Lost) bool{
 		func(l *Lost) bool { return !l.At.After(old) },
-		func(l *Lost) bool { return tooMany() && places[hash(l)] > ownPlaces },
+		func(l *Lost) bool { return tooMany() && places[hash(l)] > conflictsPerUnit },
 		func(*Lost) bool { return tooMany() },
 	} {
 		if err != nil || i > 0 && !tooMany() {
 			return err
 		}
-		err = s.eachConflict(ctx, func(l *Lost) bool {
+		err = s.deleteConflictsIf(ctx, func(l *Lost) bool {
 			if !goes(l) {
 				return false
 			}
@@ -173,9 +173,9 @@ func (s *site) cleanConflicts(ctx context.Context, old time.Time) error {
 }
 
 // eachConflict removes the entries for which goes returns true, from the oldest on. Their size includes that of the entry.
-func (s *site) eachConflict(ctx context.Context, goes func(*Lost) bool) error {
+func (s *site) deleteConflictsIf(ctx context.Context, goes func(*Lost) bool) error {
 	b := new(leveldb.Batch)
-	err := s.each(ctx, conflictPrefix, func(rest, value []byte) error {
+	err := s.scan(ctx, conflictPrefix, func(rest, value []byte) error {
 		var l Lost
 		if err := json.Unmarshal(value, &l); err != nil {
 			return err
@@ -189,10 +189,10 @@ func (s *site) eachConflict(ctx context.Context, goes func(*Lost) bool) error {
 			return nil
 		}
 		defer b.Reset()
-		return s.own.WithContext(ctx).Write(b, nil)
+		return s.meta.WithContext(ctx).Write(b, nil)
 	})
 	if err == nil && b.Len() > 0 {
-		err = s.own.WithContext(ctx).Write(b, nil)
+		err = s.meta.WithContext(ctx).Write(b, nil)
 	}
 	return err
 }

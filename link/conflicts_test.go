@@ -30,10 +30,10 @@ func TestHotKeyLeavesOtherConflicts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			b.Put(timed(conflictPrefix, time.UnixMicro(int64(i)), nil), entry)
+			b.Put(timeKey(conflictPrefix, time.UnixMicro(int64(i)), nil), entry)
 		}
-		s := &site{db: db, own: db.Extension(extension)}
-		if err := errors.Join(s.own.Write(b, nil), s.cleanConflicts(t.Context(), time.Now().Add(-time.Hour))); err != nil {
+		s := &site{db: db, meta: db.Extension(extension)}
+		if err := errors.Join(s.meta.Write(b, nil), s.cleanConflicts(t.Context(), time.Now().Add(-time.Hour))); err != nil {
 			t.Fatal(err)
 		}
 		left := map[string]int{}

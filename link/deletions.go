@@ -15,9 +15,9 @@ import (
 
 // deletedPrefix is that of a list of deletions by the time when they were stored, so that the oldest ones are found.
 // A time and the id of a unit follow; the value is the unit's name, or its beginning.
-const deletedPrefix = "deleted/"
+const tombstonePrefix = "deleted/"
 
-func timed(prefix string, at time.Time, rest []byte) []byte {
+func timeKey(prefix string, at time.Time, rest []byte) []byte {
 	return append(binary.BigEndian.AppendUint64([]byte(prefix), uint64(at.UnixMicro())), rest...)
 }
 
@@ -30,10 +30,10 @@ const (
 	maxCounted = 100_000 // for the status
 )
 
-var errEnough = errors.New("the rest can wait")
+var errStopScan = errors.New("the rest can wait")
 
-func (s *site) eachUntilEnough(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
-	if err := s.each(ctx, prefix, do); !errors.Is(err, errEnough) {
+func (s *site) scanUntil(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
+	if err := s.scan(ctx, prefix, do); !errors.Is(err, errStopScan) {
 		return err
 	}
 	return nil
@@ -43,9 +43,9 @@ func (s *site) eachUntilEnough(ctx context.Context, prefix string, do func(rest,
 func (l *link) clean(ctx context.Context, s *side) error {
 	limited, cancel := context.WithTimeout(ctx, cleanInterval)
 	defer cancel()
-	left, err := s.cleanDeletions(limited, l.options)
+	left, err := s.cleanTombstones(limited, l.options)
 	if err == nil {
-		s.deletions.Store(int64(left))
+		s.tombstones.Store(int64(left))
 		err = s.cleanConflicts(limited, time.Now().Add(-l.options.KeepDeletions))
 	}
 	if limited.Err() != nil {
@@ -56,24 +56,24 @@ func (l *link) clean(ctx context.Context, s *side) error {
 
 // cleanDeletions removes deletions that all linked clusters have, and what is older than KeepDeletions. It returns how
 // many are left, up to maxCounted.
-func (s *side) cleanDeletions(ctx context.Context, o Options) (left int, err error) {
+func (s *side) cleanTombstones(ctx context.Context, o Options) (left int, err error) {
 	s.mu.Lock()
-	known := s.known
+	known := s.knowledge
 	s.mu.Unlock()
 	old := time.Now().Add(-o.KeepDeletions)
-	err = s.eachUntilEnough(ctx, deletedPrefix, func(rest, name []byte) error {
+	err = s.scanUntil(ctx, tombstonePrefix, func(rest, name []byte) error {
 		if !bytes.HasPrefix(name, o.Prefix[:min(len(o.Prefix), maxPlainID)]) {
 			return nil // it is another link's
 		}
 		if left++; left <= maxUnknown {
-			forgotten, err := s.forgetDeletion(ctx, rest, known, old)
+			forgotten, err := s.removeTombstone(ctx, rest, known, old)
 			if forgotten {
 				left--
 			}
 			return err
 		}
 		if left == maxCounted {
-			return errEnough
+			return errStopScan
 		}
 		return nil
 	})
@@ -81,7 +81,7 @@ func (s *side) cleanDeletions(ctx context.Context, o Options) (left int, err err
 }
 
 // timeIn returns the time with which the rest of a key begins, see timed.
-func timeIn(rest []byte) time.Time {
+func timeOfKey(rest []byte) time.Time {
 	if len(rest) < 8 {
 		return time.Time{}
 	}
@@ -90,11 +90,11 @@ func timeIn(rest []byte) time.Time {
 
 // forgetDeletion removes the record of a deletion if nobody needs it any more. rest is that of the key of its entry
 // in the list. The entry goes, too, if the record is of something else by now.
-func (s *side) forgetDeletion(ctx context.Context, rest []byte, known knowledge, old time.Time) (forgotten bool, err error) {
+func (s *side) removeTombstone(ctx context.Context, rest []byte, known versionMatrix, old time.Time) (forgotten bool, err error) {
 	b := new(leveldb.Batch)
-	b.Delete(slices.Concat([]byte(deletedPrefix), rest))
+	b.Delete(slices.Concat([]byte(tombstonePrefix), rest))
 	key := slices.Concat([]byte(recordPrefix), rest[min(8, len(rest)):])
-	encoded, version, err := s.own.GetVersioned(ctx, key)
+	encoded, version, err := s.meta.GetVersioned(ctx, key)
 	if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
 		return false, err
 	}
@@ -104,12 +104,12 @@ func (s *side) forgetDeletion(ctx context.Context, rest []byte, known knowledge,
 			return false, err
 		}
 		if r.Deleted {
-			if !known.all(r.Writes) && (timeIn(rest).After(old) || time.UnixMicro(r.Time).After(old)) {
+			if !known.allInclude(r.Writes) && (timeOfKey(rest).After(old) || time.UnixMicro(r.Time).After(old)) {
 				return false, nil
 			}
 			b.Delete(key)
 		}
 	}
-	_, err = s.own.WriteIf(ctx, b, skiff.IfVersion(key, version))
+	_, err = s.meta.WriteIf(ctx, b, skiff.IfVersion(key, version))
 	return err == nil, ignoreConflict(err) // the next pass sees what has changed
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // ofPast has the prefixes of what a cluster remembers of its links, besides partners, their status, and conflicts.
-var ofPast = []string{"progress/", "met/", "knowledge/", recordPrefix, deletedPrefix, refusedPrefix}
+var metadataPrefixes = []string{"progress/", "met/", "knowledge/", recordPrefix, tombstonePrefix, refusedPrefix}
 
 // Detach pauses all partners of a cluster, and makes it one that was never linked. Call it after the cluster was restored from a
 // backup, and before it takes writes. The links that partners have with it stop with [ErrStranger], so nothing is written to either
@@ -32,7 +32,7 @@ func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
 		paused = append(paused, p.Name)
 	}
 	own := db.Extension(extension)
-	for _, prefix := range ofPast {
+	for _, prefix := range metadataPrefixes {
 		if _, err := own.DeleteRange(ctx, util.BytesPrefix([]byte(prefix))); err != nil {
 			return paused, wrap("detach", err)
 		}

@@ -19,22 +19,22 @@ import (
 // side is one cluster of a link.
 type side struct {
 	*site
-	other     *side
+	peer      *side
 	lookahead *lookahead
 
-	met       atomic.Uint64 // the cluster's version at the last meeting
-	deletions atomic.Int64  // that the cluster remembers
-	lost      atomic.Int64  // entries of this run in the conflict log
+	checkedAt  atomic.Uint64 // the cluster's version at the last meeting
+	tombstones atomic.Int64  // that the cluster remembers
+	conflicts  atomic.Int64  // entries of this run in the conflict log
 
-	mu       sync.Mutex
-	recent   map[string]uint64 // by key: version of the link's latest write there
-	progress progress          // as it is stored
-	reached  position          // up to where this run has come
-	saved    time.Time         // when the progress was stored
-	unsaved  bool              // there were changes since
-	latest   uint64            // version, as far as known
-	known    knowledge         // as the cluster had it at version knownAt
-	knownAt  uint64
+	mu          sync.Mutex
+	ownWrites   map[string]uint64 // by key: version of the link's latest write there
+	progress    progress          // as it is stored
+	reached     position          // up to where this run has come
+	saved       time.Time         // when the progress was stored
+	unsaved     bool              // there were changes since
+	latest      uint64            // version, as far as known
+	knowledge   versionMatrix     // as the cluster had it at version knownAt
+	knowledgeAt uint64
 }
 
 // Bounds for changes that wait for the other cluster, in bytes.
@@ -78,7 +78,7 @@ func (l *link) follow(ctx context.Context, s *side, goal uint64) error {
 		case errors.Is(err, errReached):
 			return nil
 		case errors.Is(err, skiff.ErrCursor): // the cluster lacks what the link has received from it
-			return renewed(ctx, s.site)
+			return renewAndRestart(ctx, s.site)
 		case errors.Is(err, skiff.ErrCompacted):
 			err = l.compareAll(ctx, s)
 		}
@@ -101,7 +101,7 @@ func (l *link) followOnce(ctx context.Context, s *side, goal uint64) error {
 				return err
 			}
 			changes := l.changesOf(commits)
-			if first := slices.IndexFunc(commits, hasChanges); first >= 0 && catchUp.Includes(time.UnixMicro(s.corrected(commits[first].Time))) {
+			if first := slices.IndexFunc(commits, hasChanges); first >= 0 && catchUp.Includes(time.UnixMicro(s.timestamp(commits[first].Time))) {
 				for _, c := range changes {
 					c.backlog = true
 				}

@@ -21,8 +21,8 @@ import (
 // What a release has stored, later ones read. Add cases, and never change one.
 func TestStoredRecords(t *testing.T) {
 	for stored, want := range map[string]record{
-		`{"Writes":{"A":3,"B":12},"Time":1797740408011667,"Sum":"AQI="}`: {Writes: writes{"A": 3, "B": 12}, Time: 1797740408011667, Sum: []byte{1, 2}},
-		`{"Writes":{"A":3},"Time":5,"Deleted":true,"Version":3}`:         {Writes: writes{"A": 3}, Time: 5, Deleted: true, Version: 3},
+		`{"Writes":{"A":3,"B":12},"Time":1797740408011667,"Sum":"AQI="}`: {Writes: versionVector{"A": 3, "B": 12}, Time: 1797740408011667, Sum: []byte{1, 2}},
+		`{"Writes":{"A":3},"Time":5,"Deleted":true,"Version":3}`:         {Writes: versionVector{"A": 3}, Time: 5, Deleted: true, Version: 3},
 	} {
 		got, err := decodeRecord([]byte(stored))
 		if err != nil || !reflect.DeepEqual(got, want) {
@@ -74,7 +74,7 @@ func FuzzRecord(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if again, err := decodeRecord(encoded); err != nil || relate(&r, &again) != same {
+		if again, err := decodeRecord(encoded); err != nil || compareRecords(&r, &again) != identical {
 			t.Errorf("%s became %s: %v", stored, encoded, err)
 		}
 	})
@@ -102,9 +102,9 @@ func FuzzPairs(f *testing.F) {
 }
 
 func FuzzValues(f *testing.F) {
-	f.Add([]byte(counterMark+`{"Added":{"A":1}}`), []byte(counterMark+`{"Taken":{"A":1}}`))
-	f.Add([]byte(setMark+`{"a":{"Time":1}}`), []byte(setMark+`{"a":{"Time":2,"Removed":true}}`))
-	f.Add([]byte(severalMark+"\x01a"), []byte(`x`))
+	f.Add([]byte(counterMarker+`{"Added":{"A":1}}`), []byte(counterMarker+`{"Taken":{"A":1}}`))
+	f.Add([]byte(setMarker+`{"a":{"Time":1}}`), []byte(setMarker+`{"a":{"Time":2,"Removed":true}}`))
+	f.Add([]byte(siblingsMarker+"\x01a"), []byte(`x`))
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		c := Conflict{A: Version{Value: a}, B: Version{Value: b}}
 		swapped := Conflict{A: c.B, B: c.A}
@@ -132,8 +132,8 @@ func TestWrongClockOfAThird(t *testing.T) {
 		}
 		err = errors.Join(a.Put([]byte("k"), []byte("earlier"), nil))
 		time.Sleep(10 * time.Minute)
-		err = errors.Join(err, c.Put([]byte("k"), []byte("later"), nil), l.meet(ctx))
-		l.b.ahead.Store(int64(2 * time.Hour))
+		err = errors.Join(err, c.Put([]byte("k"), []byte("later"), nil), l.checkRestore(ctx))
+		l.b.clockOffset.Store(int64(2 * time.Hour))
 		err = errors.Join(err, l.catchUp(ctx), Sync(ctx, a, c, Options{Accept: true}))
 		if v, getErr := a.Get([]byte("k"), nil); string(v) != "later" {
 			t.Errorf("got %q, %v", v, errors.Join(err, getErr))
@@ -153,10 +153,10 @@ func TestWrongClockIsMeasuredAgain(t *testing.T) {
 		ended := make(chan error)
 		go func() { ended <- l.run(ctx) }()
 		time.Sleep(time.Minute) // until nothing changes
-		l.b.ahead.Store(int64(2 * time.Hour))
-		time.Sleep(2 * meetInterval)
-		if l.b.isWrong() {
-			t.Errorf("the clock is still ahead by %v", time.Duration(l.b.ahead.Load()))
+		l.b.clockOffset.Store(int64(2 * time.Hour))
+		time.Sleep(2 * restoreCheckInterval)
+		if l.b.clockIsSkewed() {
+			t.Errorf("the clock is still ahead by %v", time.Duration(l.b.clockOffset.Load()))
 		}
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {

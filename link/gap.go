@@ -23,7 +23,7 @@ import (
 
 // loadTarget is load for the cluster s that is about to receive a change. If it has an unrecorded
 // change that its watch will not deliver, loadTarget records it as a comparison would.
-func (l *link) loadTarget(ctx context.Context, s *side, u unit, c *change) (held, error) {
+func (l *link) loadTarget(ctx context.Context, s *side, u unit, c *change) (storedState, error) {
 	if c != nil && !c.recent {
 		return s.load(ctx, u, c)
 	}
@@ -45,7 +45,7 @@ func (l *link) loadTarget(ctx context.Context, s *side, u unit, c *change) (held
 
 // loadStable is load without a change. It returns errNotReceived only for a value that was read between two
 // reads of the same record. Otherwise the link's own write, between the two reads of load, would look like a user's.
-func (s *site) loadStable(ctx context.Context, u unit) (held, error) {
+func (s *site) loadStable(ctx context.Context, u unit) (storedState, error) {
 	h, err := s.load(ctx, u, nil)
 	for errors.Is(err, errNotReceived) {
 		before := h.stored
@@ -62,13 +62,13 @@ const noVersion = 1
 // reserve makes sure that a unit has a record that does not expire, before a change for it is postponed. The
 // link's knowledge moves past that change. If the unit were then deleted and had no record, the cluster
 // would count as having received and deleted the change, see assumeDeleted.
-func (s *site) reserve(ctx context.Context, u unit, h held) error {
+func (s *site) reserve(ctx context.Context, u unit, h storedState) error {
 	if h.stored != 0 && !h.Deleted {
 		return nil
 	}
 	placeholder := record{Writes: h.Writes, Time: h.Time, Version: noVersion, Gone: h.gone()}
 	_, err := s.put(ctx, recordKey(u), &placeholder, skiff.IfVersion(recordKey(u), h.stored))
-	return s.refusal(err)
+	return s.asRefusal(err)
 }
 
 // expect is reserve for a change that waits for a later one of its own cluster. If the cluster s has
@@ -79,23 +79,23 @@ func (s *site) expect(ctx context.Context, u unit) error {
 		return err
 	}
 	_, err = s.put(ctx, recordKey(u), &record{Deleted: true, Version: noVersion}, skiff.IfVersion(recordKey(u), 0))
-	return s.refusal(ignoreConflict(err))
+	return s.asRefusal(ignoreConflict(err))
 }
 
 // dropPlaceholder removes the record that expect has stored for a unit that was deleted before it arrived.
-func (s *site) dropPlaceholder(ctx context.Context, u unit, h held) error {
+func (s *site) dropPlaceholder(ctx context.Context, u unit, h storedState) error {
 	if !h.Deleted || h.Version != noVersion {
 		return nil
 	}
 	b := new(leveldb.Batch)
 	b.Delete(recordKey(u))
-	_, err := s.own.WriteIf(ctx, b, skiff.IfVersion(recordKey(u), h.stored))
-	return s.refusal(err)
+	_, err := s.meta.WriteIf(ctx, b, skiff.IfVersion(recordKey(u), h.stored))
+	return s.asRefusal(err)
 }
 
 // willDeliver reports whether the link is certain to reconcile the unit again: the cluster's watch delivers a
 // change after the position, or finds a gap there and compares all keys. h is what the cluster has.
-func (l *link) willDeliver(ctx context.Context, s *side, u unit, h held, from position) (bool, error) {
+func (l *link) willDeliver(ctx context.Context, s *side, u unit, h storedState, from position) (bool, error) {
 	switch {
 	case h.version > from.Version:
 		return true, nil
@@ -154,7 +154,7 @@ func (l *link) deletedAfter(ctx context.Context, s *side, u unit, from position)
 	found := func() bool { return a.deleted[maphash.Comparable(a.seed, u)] != 0 }
 	if !found() && !a.asked.After(called) { // callers that waited for the lock share one request
 		asked := time.Now()
-		mark, err := s.present(ctx, l.options.Prefix)
+		mark, err := s.currentPosition(ctx, l.options.Prefix)
 		if err != nil {
 			return false, err
 		}

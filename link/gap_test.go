@@ -66,7 +66,7 @@ func TestWriteAfterBothDeletedDuringAGap(t *testing.T) {
 
 				put(t, dbs[1], "k", "new")
 				clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
-				same(t, dbs, map[string]string{"k": "new", "other": "119"})
+				wantContent(t, dbs, map[string]string{"k": "new", "other": "119"})
 			})
 		})
 	}
@@ -125,7 +125,7 @@ func TestPendingDeletionWins(t *testing.T) {
 					}
 					return group(key)
 				}})
-				same(t, dbs, map[string]string{"slow": ""})
+				wantContent(t, dbs, map[string]string{"slow": ""})
 			})
 		})
 	}
@@ -143,7 +143,7 @@ func TestSyncWithWriteDuringComparison(t *testing.T) {
 			}
 			return nil
 		}}))
-		same(t, dbs, map[string]string{"k": "9"})
+		wantContent(t, dbs, map[string]string{"k": "9"})
 	})
 }
 
@@ -179,7 +179,7 @@ func TestWriteMeetsMissedValue(t *testing.T) {
 		time.Sleep(time.Minute)
 		put(t, dbs[1], "k", "later")
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
-		same(t, dbs, map[string]string{"k": "later"})
+		wantContent(t, dbs, map[string]string{"k": "later"})
 	})
 }
 
@@ -234,7 +234,7 @@ func TestDeletionWhileAWriteIsPostponed(t *testing.T) {
 			}
 			return nil
 		}})
-		same(t, dbs, map[string]string{"k": "9", "slow": ""})
+		wantContent(t, dbs, map[string]string{"k": "9", "slow": ""})
 	})
 }
 

@@ -61,7 +61,7 @@ func TestHotKeyIsReplicated(t *testing.T) {
 					received = n
 				}
 				running.Wait()
-				same(t, []*skiff.DB{a, b}, map[string]string{"hot": "200"})
+				wantContent(t, []*skiff.DB{a, b}, map[string]string{"hot": "200"})
 			})
 		})
 	}
@@ -95,7 +95,7 @@ func TestHotNewKeyInARing(t *testing.T) {
 				runFor(t, 30*time.Second, b, c, hot) // until b has passed on its knowledge
 				clustertest.NoErr(t, link.Sync(ctx, a, c, o))
 				syncRing()
-				same(t, dbs, map[string]string{"hot": "greatest"})
+				wantContent(t, dbs, map[string]string{"hot": "greatest"})
 			})
 		})
 	}
@@ -172,7 +172,7 @@ func TestComparisonWithAHotConflict(t *testing.T) {
 		}})
 		writer.Wait()
 		clustertest.NoErr(t, err)
-		same(t, []*skiff.DB{a, b}, map[string]string{"hot": "200"})
+		wantContent(t, []*skiff.DB{a, b}, map[string]string{"hot": "200"})
 		if conflicts.Load() != 1 {
 			t.Errorf("the resolver was called %d times", conflicts.Load())
 		}

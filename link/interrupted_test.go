@@ -20,7 +20,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-func same(t *testing.T, dbs []*skiff.DB, want map[string]string) {
+func wantContent(t *testing.T, dbs []*skiff.DB, want map[string]string) {
 	t.Helper()
 	for i, db := range dbs {
 		if got := contentOf(t, db); !maps.Equal(got, want) {
@@ -61,7 +61,7 @@ func TestOtherRangeForgetsDeletions(t *testing.T) {
 		}
 		it.Release()
 		clustertest.NoErr(t, link.Sync(ctx, a, b, o))
-		same(t, dbs[:2], map[string]string{})
+		wantContent(t, dbs[:2], map[string]string{})
 	})
 }
 

@@ -31,16 +31,16 @@ type position struct {
 // knowledge says which writes each cluster has received: all of each other one up to a version. The one for the
 // cluster that has it is exact, the others lag. It is what tells a key that was deleted from one that is new
 // when nobody remembers the deletion, and when a deletion can be forgotten.
-type knowledge map[string]writes
+type versionMatrix map[string]versionVector
 
-func (k knowledge) learn(other knowledge) {
+func (k versionMatrix) merge(other versionMatrix) {
 	for site, w := range other {
 		k[site] = k[site].union(w)
 	}
 }
 
 // all reports whether all clusters have received some writes.
-func (k knowledge) all(w writes) bool {
+func (k versionMatrix) allInclude(w versionVector) bool {
 	for site, seen := range k {
 		if !seen.with(site, math.MaxUint64).includes(w) {
 			return false
@@ -50,31 +50,31 @@ func (k knowledge) all(w writes) bool {
 }
 
 // key returns the key for something that a cluster stores about the other one.
-func (s *side) key(kind string, prefix []byte) []byte {
-	return []byte(strings.Join([]string{kind, s.other.id, string(prefix)}, "/"))
+func (s *side) peerKey(kind string, prefix []byte) []byte {
+	return []byte(strings.Join([]string{kind, s.peer.id, string(prefix)}, "/"))
 }
 
 func knowledgeKey(prefix []byte) []byte { return []byte("knowledge/" + string(prefix)) }
 
 // loadKnowledge reads the cluster's knowledge, and the version at which it had that.
 func (s *side) loadKnowledge(ctx context.Context, prefix []byte) error {
-	k := knowledge{}
+	k := versionMatrix{}
 	version, err := s.get(ctx, knowledgeKey(prefix), &k)
 	if err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.known, s.knownAt = k, version
+	s.knowledge, s.knowledgeAt = k, version
 	return nil
 }
 
 // was reports whether the cluster has an id, or has received the writes of the one that had it, as after it was renewed. A
 // cluster that was installed anew has received nothing.
-func (s *side) was(id string) bool {
+func (s *side) hadID(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, before := s.known[s.id][id]
+	_, before := s.knowledge[s.id][id]
 	return s.id == id || before
 }
 
@@ -87,10 +87,10 @@ func (s *side) at() position {
 
 // seen returns the writes that the cluster has received or made. To tell whether it has deleted something, get them
 // first and then read what it has: otherwise a new write can come in between.
-func (s *side) seen() writes {
+func (s *side) seen() versionVector {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.known[s.id].with(s.id, math.MaxUint64)
+	return s.knowledge[s.id].with(s.id, math.MaxUint64)
 }
 
 // Progress is written at these intervals, while there are changes and while there are none.
@@ -116,19 +116,19 @@ func (l *link) advance(ctx context.Context, s *side, c skiff.Commit, changed, no
 	if due {
 		s.unsaved, s.saved = false, time.Now()
 	}
-	p, known, at := s.progress, s.known, s.knownAt
+	p, known, at := s.progress, s.knowledge, s.knowledgeAt
 	s.mu.Unlock()
 	if !due {
 		return nil
 	}
-	if _, err := s.put(ctx, s.key("progress", prefix), &p); err != nil {
+	if _, err := s.put(ctx, s.peerKey("progress", prefix), &p); err != nil {
 		return err
 	}
 	if !refused && c.Version >= at { // the other cluster has all that this one had when it had this knowledge
-		next := knowledge{}
-		next.learn(known)
-		next[s.other.id] = next[s.other.id].union(known[s.id]).with(s.id, c.Version)
-		if err := s.other.learn(ctx, prefix, next); err != nil {
+		next := versionMatrix{}
+		next.merge(known)
+		next[s.peer.id] = next[s.peer.id].union(known[s.id]).with(s.id, c.Version)
+		if err := s.peer.addKnowledge(ctx, prefix, next); err != nil {
 			return err
 		}
 	}
@@ -136,14 +136,14 @@ func (l *link) advance(ctx context.Context, s *side, c skiff.Commit, changed, no
 }
 
 // learn adds to what a cluster knows.
-func (s *side) learn(ctx context.Context, prefix []byte, more knowledge) error {
+func (s *side) addKnowledge(ctx context.Context, prefix []byte, more versionMatrix) error {
 	for {
-		k := knowledge{}
+		k := versionMatrix{}
 		version, err := s.get(ctx, knowledgeKey(prefix), &k)
 		if err != nil {
 			return err
 		}
-		k.learn(more)
+		k.merge(more)
 		if _, err = s.put(ctx, knowledgeKey(prefix), k, skiff.IfVersion(knowledgeKey(prefix), version)); !errors.Is(err, skiff.ErrConflict) {
 			return err
 		}

@@ -47,7 +47,7 @@ type Options struct {
 	KeepDeletions time.Duration
 
 	// last has the ids of a and b in the last run, "" for one that is not known.
-	last [2]string
+	lastIDs [2]string
 
 	// OnProgress is called each second, and at the end of [Sync].
 	OnProgress func(Status)
@@ -94,17 +94,17 @@ func wrap(op string, err error) error {
 
 // Run keeps two clusters in step until ctx ends. While one of them cannot be reached, it waits.
 func Run(ctx context.Context, a, b *skiff.DB, o Options) error {
-	return wrap("run", begin(ctx, a, b, o, (*link).run))
+	return wrap("run", withLink(ctx, a, b, o, (*link).run))
 }
 
 // Sync returns when each cluster has all that the other one had at the start. A site can call it before it opens. If one
 // cluster refuses something of that, the error is [ErrRefused], and each has everything else.
 func Sync(ctx context.Context, a, b *skiff.DB, o Options) error {
-	return wrap("sync", begin(ctx, a, b, o, (*link).sync))
+	return wrap("sync", withLink(ctx, a, b, o, (*link).sync))
 }
 
 // begin opens a link for do, and again if one of the clusters was restored from a copy.
-func begin(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, context.Context) error) error {
+func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, context.Context) error) error {
 	for {
 		l, err := open(ctx, a, b, o)
 		if err == nil {
@@ -117,10 +117,10 @@ func begin(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, contex
 			return err
 		}
 		if l.linked { // so that nobody has to accept that again, if these are still the same clusters
-			o.Accept, o.last = true, [2]string{l.a.id, l.b.id}
+			o.Accept, o.lastIDs = true, [2]string{l.a.id, l.b.id}
 		}
 		old := new(leveldb.Batch)
-		if err := errors.Join(l.a.forgetRefused(ctx, o.Prefix, old), l.a.own.WithContext(ctx).Write(old, nil)); err != nil {
+		if err := errors.Join(l.a.deleteRefusals(ctx, o.Prefix, old), l.a.meta.WithContext(ctx).Write(old, nil)); err != nil {
 			return err
 		}
 	}
@@ -137,15 +137,15 @@ func (l *link) run(ctx context.Context) error {
 		if err := l.retryRefused(ctx); err != nil {
 			return err
 		}
-		return every(ctx, retryRefusals, func() error { return l.retryRefused(ctx) })
+		return every(ctx, refusalRetryInterval, func() error { return l.retryRefused(ctx) })
 	})
 	group.Go(func() error { return every(ctx, time.Second, func() error { l.report(ctx); return nil }) })
 	group.Go(func() error {
-		return every(ctx, meetInterval, func() error {
-			if !l.active.Swap(false) && !l.a.isWrong() && !l.b.isWrong() {
+		return every(ctx, restoreCheckInterval, func() error {
+			if !l.active.Swap(false) && !l.a.clockIsSkewed() && !l.b.clockIsSkewed() {
 				return nil
 			}
-			return l.meet(ctx)
+			return l.checkRestore(ctx)
 		})
 	})
 	return group.Wait()
@@ -169,10 +169,10 @@ func (l *link) sync(ctx context.Context) error {
 		if !l.postponed.Swap(false) {
 			err := l.retryRefused(ctx)
 			l.report(ctx)
-			return errors.Join(err, l.refusedError())
+			return errors.Join(err, l.refusalsError())
 		}
 		l.hurries.Store(true)
-		if err := l.meet(ctx); err != nil {
+		if err := l.checkRestore(ctx); err != nil {
 			return err
 		}
 	}
@@ -180,7 +180,7 @@ func (l *link) sync(ctx context.Context) error {
 
 // catchUp returns when both clusters have what the other one had at the last meeting.
 func (l *link) catchUp(ctx context.Context) error {
-	return l.followBoth(ctx, func(s *side) uint64 { return s.met.Load() })
+	return l.followBoth(ctx, func(s *side) uint64 { return s.checkedAt.Load() })
 }
 
 // link is a link that runs.
@@ -195,7 +195,7 @@ type link struct {
 	postponed atomic.Bool // some changes wait for later ones
 	hurries   atomic.Bool // they do not: otherwise Sync would not end while somebody writes all the time
 	reporting sync.Mutex
-	refused   refused
+	refused   refusalList
 }
 
 func open(ctx context.Context, a, b *skiff.DB, o Options) (*link, error) {
@@ -217,7 +217,7 @@ func open(ctx context.Context, a, b *skiff.DB, o Options) (*link, error) {
 		return nil, errors.New("the partner is this cluster itself, or one was made from a copy of the other: 'skiff link renew' gives a copy an identity of its own")
 	}
 	l := &link{a: side{site: x}, b: side{site: y}, options: o, comparing: semaphore.NewWeighted(maxComparing)}
-	l.a.other, l.b.other = &l.b, &l.a
+	l.a.peer, l.b.peer = &l.b, &l.a
 	l.maxValue = math.MaxInt
 	for _, s := range []*side{&l.a, &l.b} {
 		s.lookahead = newLookahead()
@@ -237,7 +237,7 @@ func (l *link) load(ctx context.Context) error {
 	}
 	sides := []*side{&l.a, &l.b}
 	for _, s := range sides {
-		if _, err := s.get(ctx, s.key("progress", l.options.Prefix), &s.progress); err != nil {
+		if _, err := s.get(ctx, s.peerKey("progress", l.options.Prefix), &s.progress); err != nil {
 			return err
 		}
 		if err := s.loadKnowledge(ctx, l.options.Prefix); err != nil {
@@ -248,13 +248,13 @@ func (l *link) load(ctx context.Context) error {
 		}
 	}
 	l.linked = l.a.progress.Linked || l.b.progress.Linked // one of them may have a new id
-	if err := l.meet(ctx); err != nil {                   // later than what they know of each other
+	if err := l.checkRestore(ctx); err != nil {           // later than what they know of each other
 		return err
 	}
 	for _, s := range sides {
-		for _, received := range s.other.known {
-			if received[s.id] > s.met.Load() {
-				return renewed(ctx, s.site) // others have what it lacks
+		for _, received := range s.peer.knowledge {
+			if received[s.id] > s.checkedAt.Load() {
+				return renewAndRestart(ctx, s.site) // others have what it lacks
 			}
 		}
 	}
@@ -262,7 +262,7 @@ func (l *link) load(ctx context.Context) error {
 		return nil
 	}
 	for i, s := range sides {
-		if last := l.options.last[i]; !l.linked && last != "" && !s.was(last) {
+		if last := l.options.lastIDs[i]; !l.linked && last != "" && !s.hadID(last) {
 			return fmt.Errorf("%w: %s, before %s", ErrStranger, s.id, last)
 		}
 	}
@@ -277,7 +277,7 @@ func (l *link) load(ctx context.Context) error {
 	}
 	for _, s := range sides {
 		s.progress.Linked = true
-		if _, err := s.put(ctx, s.key("progress", l.options.Prefix), &s.progress); err != nil {
+		if _, err := s.put(ctx, s.peerKey("progress", l.options.Prefix), &s.progress); err != nil {
 			return err
 		}
 	}

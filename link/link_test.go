@@ -389,6 +389,6 @@ func TestRenew(t *testing.T) {
 		restored.Restart(0)
 		clustertest.NoErr(t, link.Renew(ctx, dbs[0]))
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
-		same(t, dbs, map[string]string{"k": "2"})
+		wantContent(t, dbs, map[string]string{"k": "2"})
 	})
 }

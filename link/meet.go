@@ -21,72 +21,72 @@ import (
 //	done at the first <= done at the second <= begun at the first
 //
 // unless one of them has an older copy.
-type meeting struct {
+type restoreCheck struct {
 	Begun, Done uint64
 }
 
 // meetInterval is the interval of the meetings while there are changes, or a clock is wrong: after a clock that was
 // ahead is mended, the cluster's time stands still until that is over, so that the difference shrinks all the time.
 // A copy that is younger is not noticed.
-const meetInterval = 10 * time.Second
+const restoreCheckInterval = 10 * time.Second
 
 // errRestored means that a cluster has a new id, and the link has to begin again.
 var errRestored = errors.New("a cluster was restored from a copy")
 
 // meet confirms that no cluster was restored since the last meeting, and counts one more.
-func (l *link) meet(ctx context.Context) error {
+func (l *link) checkRestore(ctx context.Context) error {
 	first, second := &l.a, &l.b
 	if first.id > second.id {
 		first, second = second, first
 	}
-	var before, there, after meeting // in this order, since numbers only grow
+	var before, there, after restoreCheck // in this order, since numbers only grow
 	for _, r := range []struct {
 		*side
-		to *meeting
+		to *restoreCheck
 	}{{first, &before}, {second, &there}, {first, &after}} {
-		if _, err := r.get(ctx, r.key("met", l.options.Prefix), r.to); err != nil {
+		if _, err := r.get(ctx, r.peerKey("met", l.options.Prefix), r.to); err != nil {
 			return err
 		}
 	}
 	switch {
 	case there.Done < before.Done:
-		return renewed(ctx, second.site)
+		return renewAndRestart(ctx, second.site)
 	case after.Begun < there.Done:
-		return renewed(ctx, first.site)
+		return renewAndRestart(ctx, first.site)
 	}
 	n := after.Begun + 1
 	return errors.Join(
-		first.raise(ctx, l.options.Prefix, meeting{Begun: n}),
-		second.raise(ctx, l.options.Prefix, meeting{Done: n}),
-		first.raise(ctx, l.options.Prefix, meeting{Done: n}),
+		first.raiseCheck(ctx, l.options.Prefix, restoreCheck{Begun: n}),
+		second.raiseCheck(ctx, l.options.Prefix, restoreCheck{Done: n}),
+		first.raiseCheck(ctx, l.options.Prefix, restoreCheck{Done: n}),
 	)
 }
 
 // raise raises the numbers of meetings to at least those of m. It also notes the cluster's latest version, and
 // measures its clock, unless the answer takes long.
-func (s *side) raise(ctx context.Context, prefix []byte, m meeting) error {
-	key := s.key("met", prefix)
+func (s *side) raiseCheck(ctx context.Context, prefix []byte, m restoreCheck) error {
+	key := s.peerKey("met", prefix)
 	for {
-		var now meeting
+		var now restoreCheck
 		version, err := s.get(ctx, key, &now)
 		if err != nil {
 			return err
 		}
 		begun := time.Now()
-		version, err = s.put(ctx, key, meeting{max(now.Begun, m.Begun), max(now.Done, m.Done)}, skiff.IfVersion(key, version))
+		version, err = s.put(ctx, key, restoreCheck{max(now.Begun, m.Begun), max(now.Done, m.Done)}, skiff.IfVersion(key, version))
 		if errors.Is(err, skiff.ErrConflict) {
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		s.met.Store(version)
+		s.checkedAt.Store(version)
 		if time.Since(begun) > time.Second {
 			return nil
 		}
 		written, err := s.db.TimeOf(ctx, version)
 		if err == nil {
-			s.ahead.Store(int64(written.Sub(begun)))
+			s.clockOffset.Store(int64(written.Sub(begun)))
 		} else if errors.Is(err, leveldb.ErrNotFound) {
 			return nil
 		}
@@ -95,16 +95,18 @@ func (s *side) raise(ctx context.Context, prefix []byte, m meeting) error {
 }
 
 // clockPrecision is more than the error of a cluster's measured clock.
-const clockPrecision = 3 * time.Second
+const clockTolerance = 3 * time.Second
 
 // isWrong reports whether the cluster's clock is wrong, compared with that of this process.
-func (s *site) isWrong() bool { return time.Duration(s.ahead.Load()).Abs() > clockPrecision }
+func (s *site) clockIsSkewed() bool {
+	return time.Duration(s.clockOffset.Load()).Abs() > clockTolerance
+}
 
 // corrected returns a time of the cluster in microseconds since 1970. If its clock is wrong, the time is that of this
 // process.
-func (s *site) corrected(t time.Time) int64 {
-	if s.isWrong() {
-		t = t.Add(-time.Duration(s.ahead.Load()))
+func (s *site) timestamp(t time.Time) int64 {
+	if s.clockIsSkewed() {
+		t = t.Add(-time.Duration(s.clockOffset.Load()))
 	}
 	return t.UnixMicro()
 }
@@ -122,7 +124,7 @@ func Renew(ctx context.Context, db *skiff.DB) error {
 }
 
 // renewed is renew for a link, which has to begin again.
-func renewed(ctx context.Context, s *site) error {
+func renewAndRestart(ctx context.Context, s *site) error {
 	if err := renew(ctx, s); err != nil && !errors.Is(err, skiff.ErrConflict) { // somebody else has noticed it too
 		return err
 	}
@@ -134,7 +136,7 @@ func renew(ctx context.Context, s *site) error {
 	b := new(leveldb.Batch)
 	b.Put([]byte(identityKey), identity(next))
 	upTo := map[string]uint64{} // version until which the old id was in use for certain, by prefix
-	err := s.each(ctx, "progress/", func(key, value []byte) error {
+	err := s.scan(ctx, "progress/", func(key, value []byte) error {
 		var p progress
 		if err := json.Unmarshal(value, &p); err != nil {
 			return err
@@ -145,11 +147,11 @@ func renew(ctx context.Context, s *site) error {
 		b.Put(slices.Concat([]byte("progress/"), key), linked)
 		return err
 	})
-	err = errors.Join(err, s.each(ctx, "met/", func(key, _ []byte) error {
+	err = errors.Join(err, s.scan(ctx, "met/", func(key, _ []byte) error {
 		b.Delete(slices.Concat([]byte("met/"), key))
 		return nil
-	}), s.each(ctx, "knowledge/", func(prefix, value []byte) error {
-		k := knowledge{}
+	}), s.scan(ctx, "knowledge/", func(prefix, value []byte) error {
+		k := versionMatrix{}
 		if err := json.Unmarshal(value, &k); err != nil {
 			return err
 		}
@@ -162,6 +164,6 @@ func renew(ctx context.Context, s *site) error {
 	if err != nil {
 		return err
 	}
-	_, err = s.own.WriteIf(ctx, b, skiff.IfValue([]byte(identityKey), identity(old)))
+	_, err = s.meta.WriteIf(ctx, b, skiff.IfValue([]byte(identityKey), identity(old)))
 	return err
 }

@@ -57,12 +57,12 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 		return wrap("set partner", fmt.Errorf("there is no resolver %q", p.Resolve))
 	}
 	if slices.ContainsFunc(p.Nodes, address.IsSource) {
-		if err := allResolve(ctx, db); err != nil {
+		if err := checkSourcesSupported(ctx, db); err != nil {
 			return wrap("set partner", err)
 		}
 	}
-	s := &site{own: db.Extension(extension)}
-	err := s.each(ctx, "partner/", func(_, value []byte) error {
+	s := &site{meta: db.Extension(extension)}
+	err := s.scan(ctx, "partner/", func(_, value []byte) error {
 		var other Partner
 		if err := json.Unmarshal(value, &other); err != nil {
 			return err
@@ -80,7 +80,7 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 
 // allResolve returns an error unless all members can look up what a source of addresses names. Any of them may have to run
 // the link.
-func allResolve(ctx context.Context, db *skiff.DB) error {
+func checkSourcesSupported(ctx context.Context, db *skiff.DB) error {
 	stats, err := db.NodeStats(ctx)
 	if err == nil && stats.FeatureLevel < command.LevelSources {
 		err = fmt.Errorf("%w: some members run a version that takes only addresses; upgrade them, or name addresses", skiff.ErrUnsupported)
@@ -108,14 +108,14 @@ func (s *site) setPartner(ctx context.Context, p Partner) error {
 	if before.Paused == p.Paused && (moved || strings.Contains(status.Error, ErrStranger.Error())) {
 		b.Delete(statusKey(p.Name))
 	}
-	return s.own.WithContext(ctx).Write(b, nil)
+	return s.meta.WithContext(ctx).Write(b, nil)
 }
 
 // RemovePartner removes a partner. What both clusters have stays.
 func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
 	var p Partner
 	var status PartnerStatus
-	s := &site{own: db.Extension(extension)}
+	s := &site{meta: db.Extension(extension)}
 	_, err := s.get(ctx, partnerKey(name), &p)
 	if err == nil {
 		_, err = s.get(ctx, statusKey(name), &status)
@@ -124,10 +124,10 @@ func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
 	b.Delete(partnerKey(name))
 	b.Delete(statusKey(name))
 	if there := status.Status.B.Site; err == nil && there != "" {
-		err = (&side{site: s, other: &side{site: &site{id: there}}}).forgetRefused(ctx, p.Prefix, b)
+		err = (&side{site: s, peer: &side{site: &site{id: there}}}).deleteRefusals(ctx, p.Prefix, b)
 	}
 	if err == nil {
-		_, err = s.own.WriteIf(ctx, b, skiff.IfPresent(partnerKey(name)))
+		_, err = s.meta.WriteIf(ctx, b, skiff.IfPresent(partnerKey(name)))
 	}
 	if errors.Is(err, skiff.ErrConflict) {
 		err = ErrNoPartner
@@ -148,11 +148,11 @@ type PartnerStatus struct {
 }
 
 // silence is the time after which a link that writes no status does not run.
-const silence = 30 * time.Second
+const statusTimeout = 30 * time.Second
 
 // Running reports whether the link with the partner runs.
 func (p *PartnerStatus) Running() bool {
-	return !p.Paused && p.Error == "" && time.Since(p.At) < silence
+	return !p.Paused && p.Error == "" && time.Since(p.At) < statusTimeout
 }
 
 // Delay returns how old the copy of a progress is, 0 if that is not known.
@@ -168,9 +168,9 @@ func (p *PartnerStatus) Delay(of Progress) time.Duration {
 
 // Partners returns all partners, in the order of their names.
 func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
-	s := &site{db: db, own: db.Extension(extension)} // the cluster may have no links
+	s := &site{db: db, meta: db.Extension(extension)} // the cluster may have no links
 	var all []PartnerStatus
-	err := s.each(ctx, "partner/", func(_, value []byte) error {
+	err := s.scan(ctx, "partner/", func(_, value []byte) error {
 		var p PartnerStatus
 		if err := json.Unmarshal(value, &p.Partner); err != nil {
 			return err
@@ -181,7 +181,7 @@ func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
 	})
 	if err == nil && len(all) > 0 {
 		var now uint64
-		now, err = s.now(ctx)
+		now, err = s.commitIndex(ctx)
 		for i := range all {
 			all[i].Status.A.Latest = max(all[i].Status.A.Latest, now)
 		}
@@ -290,8 +290,8 @@ func (r *runner) run(ctx context.Context, p Partner) error {
 // options returns those of a link of db with the partner.
 func (p *Partner) options(ctx context.Context, db *skiff.DB) (Options, error) {
 	var last PartnerStatus
-	_, err := (&site{own: db.Extension(extension)}).get(ctx, statusKey(p.Name), &last)
-	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, last: [2]string{"", last.Status.B.Site}}, err
+	_, err := (&site{meta: db.Extension(extension)}).get(ctx, statusKey(p.Name), &last)
+	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, lastIDs: [2]string{"", last.Status.B.Site}}, err
 }
 
 // SyncPartner is [Sync] with a partner that is stored in the cluster of db; there is a handle on the partner's cluster.
@@ -304,10 +304,10 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	met := ""
 	o.OnProgress = func(s Status) { met = s.B.Site }
 	synced := Sync(ctx, db, there, o)
-	if met == "" || met == o.last[1] {
+	if met == "" || met == o.lastIDs[1] {
 		return synced
 	}
-	s, status := &site{own: db.Extension(extension)}, PartnerStatus{}
+	s, status := &site{meta: db.Extension(extension)}, PartnerStatus{}
 	version, err := s.get(ctx, statusKey(p.Name), &status)
 	if err == nil {
 		status.Status.B.Site = met
@@ -320,8 +320,8 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 func (r *runner) mustCompare(ctx context.Context, p Partner, there string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	s := side{site: &site{db: r.db, own: r.db.Extension(extension)}, other: &side{site: &site{id: there}}}
-	if _, err := s.get(ctx, s.key("progress", p.Prefix), &s.progress); err != nil {
+	s := side{site: &site{db: r.db, meta: r.db.Extension(extension)}, peer: &side{site: &site{id: there}}}
+	if _, err := s.get(ctx, s.peerKey("progress", p.Prefix), &s.progress); err != nil {
 		return false
 	}
 	if s.reached = s.progress.position; s.progress.Ahead != nil {
@@ -346,7 +346,7 @@ func (r *runner) mustCompare(ctx context.Context, p Partner, there string) bool 
 func (r *runner) save(ctx context.Context, p Partner, status *Status, trouble error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	s := &site{own: r.db.Extension(extension)}
+	s := &site{meta: r.db.Extension(extension)}
 	var stored Partner
 	var last PartnerStatus
 	set, err := s.get(ctx, partnerKey(p.Name), &stored)

@@ -197,7 +197,7 @@ func TestStranger(t *testing.T) {
 		}
 		clustertest.NoErr(t, link.SetPartner(ctx, db, p))
 		time.Sleep(time.Minute)
-		same(t, []*skiff.DB{db, second.Client()}, map[string]string{"a": "1", "b": "1"})
+		wantContent(t, []*skiff.DB{db, second.Client()}, map[string]string{"a": "1", "b": "1"})
 		cancel()
 		<-ended
 	})
@@ -228,12 +228,12 @@ func TestPartnerWithRights(t *testing.T) {
 		put(t, db, "stock/lamp", "3")
 		put(t, db, "price/lamp", "10")
 		time.Sleep(20 * time.Second)
-		same(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3"})
+		wantContent(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3"})
 		wantRefused(t, db, "denied", "price/lamp")
 		clustertest.NoErr(t, admin.Grant(ctx, "ship", skiff.Rights{Write: [][]byte{[]byte("price/")}}))
 		here.Transfer((here.Leader() + 1) % 3) // which tries at once what waits
 		time.Sleep(20 * time.Second)
-		same(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3", "price/lamp": "10"})
+		wantContent(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3", "price/lamp": "10"})
 		wantRefused(t, db, "")
 		cancel()
 		for range 3 {

@@ -30,7 +30,7 @@ func (l *link) reconcileAll(ctx context.Context, s *side, changes map[unit]*chan
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxPassing)
 	for u, c := range changes {
-		if !c.compared && s.wrote(u, c) { // in a comparison, the other cluster may have changed it since
+		if !c.compared && s.isOwnWrite(u, c) { // in a comparison, the other cluster may have changed it since
 			continue
 		}
 		l.active.Store(true)
@@ -38,7 +38,7 @@ func (l *link) reconcileAll(ctx context.Context, s *side, changes map[unit]*chan
 			before := l.refused.entry(u)
 			passed, err := l.pass(ctx, u, s, c)
 			if err != nil || passed {
-				return l.settle(ctx, u, before, err)
+				return l.updateRefusals(ctx, u, before, err)
 			}
 			return l.exchange(ctx, u, s, c)
 		})
@@ -53,7 +53,7 @@ func (l *link) exchange(ctx context.Context, u unit, s *side, c *change) error {
 	}
 	defer l.comparing.Release(1)
 	before := l.refused.entry(u)
-	return l.settle(ctx, u, before, l.reconcile(ctx, u, s, c))
+	return l.updateRefusals(ctx, u, before, l.reconcile(ctx, u, s, c))
 }
 
 // pass writes a change to the other cluster if that has no write which the change does not include. Nearly all
@@ -63,7 +63,7 @@ func (l *link) pass(ctx context.Context, u unit, s *side, c *change) (passed boo
 	if u.group || c.deletion != nil && !c.deleted {
 		return false, nil
 	}
-	seen := s.other.seen()
+	seen := s.peer.seen()
 	x, err := s.readRecord(ctx, u)
 	if err != nil || x.described() > c.version {
 		return false, err
@@ -74,22 +74,22 @@ func (l *link) pass(ctx context.Context, u unit, s *side, c *change) (passed boo
 			return false, ignoreConflict(err)
 		}
 	}
-	y, err := s.other.readRecord(ctx, u)
-	if err == nil && relate(&from.record, &y.record) == same {
+	y, err := s.peer.readRecord(ctx, u)
+	if err == nil && compareRecords(&from.record, &y.record) == identical {
 		if c.compared { // somebody may have changed it there, and the history that says so is gone
-			y.value, y.version, err = s.other.readValue(ctx, u)
+			y.value, y.version, err = s.peer.readValue(ctx, u)
 			return err == nil && y.value != nil && y.recorded(nil), err
 		}
 		return true, nil
 	}
-	if err != nil || relate(&from.record, &y.record) != first || y.unknown() && seen.includes(from.Writes) {
+	if err != nil || compareRecords(&from.record, &y.record) != newer || y.unknown() && seen.includes(from.Writes) {
 		return false, err
 	}
 	if !y.Deleted {
 		y.version = y.described()
 	}
 	y.canWait = c.canWait()
-	if err := s.other.replace(ctx, u, y, from); err != nil {
+	if err := s.peer.replace(ctx, u, y, from); err != nil {
 		return false, ignoreConflict(err)
 	}
 	return true, nil
@@ -98,7 +98,7 @@ func (l *link) pass(ctx context.Context, u unit, s *side, c *change) (passed boo
 // signChange stores the record of a change of a single key. x has the key's record, which describes an earlier
 // version. A put is recorded even if a user has overwritten it since, or a key that is rewritten faster than
 // that would never be replicated. A backlog skips such puts.
-func (l *link) signChange(ctx context.Context, u unit, s *side, x held, c *change) (state, error) {
+func (l *link) signChange(ctx context.Context, u unit, s *side, x storedState, c *change) (state, error) {
 	x.value = c.value
 	if !c.deleted {
 		x.version = c.version
@@ -154,10 +154,10 @@ func (l *link) reconcile(ctx context.Context, u unit, s *side, c *change) error 
 }
 
 func (l *link) reconcileOnce(ctx context.Context, u unit, s *side, c, there *change) error {
-	seen, seenThere := s.seen(), s.other.seen()
+	seen, seenThere := s.seen(), s.peer.seen()
 	x, err := s.load(ctx, u, c)
 	if errors.Is(err, errNotReceived) {
-		return cmp.Or(s.other.expect(ctx, u), err)
+		return cmp.Or(s.peer.expect(ctx, u), err)
 	}
 	if err != nil {
 		return err
@@ -175,14 +175,14 @@ func (l *link) reconcileOnce(ctx context.Context, u unit, s *side, c, there *cha
 		}
 		return skiff.ErrConflict // with what was just written, begin again
 	}
-	y, err := l.loadTarget(ctx, s.other, u, there)
+	y, err := l.loadTarget(ctx, s.peer, u, there)
 	if err != nil {
 		return err
 	}
 	y.canWait = x.canWait
 	x.assumeDeleted(s.id, seen, &y)
-	y.assumeDeleted(s.other.id, seenThere, &x)
-	if r := relate(&x.record, &y.record); r != same && (x.overwritten && r != first || y.overwritten && r != second) {
+	y.assumeDeleted(s.peer.id, seenThere, &x)
+	if r := compareRecords(&x.record, &y.record); r != identical && (x.overwritten && r != newer || y.overwritten && r != older) {
 		return skiff.ErrConflict
 	}
 	next, lost, err := l.decide(ctx, u, x.state, y.state)
@@ -192,12 +192,12 @@ func (l *link) reconcileOnce(ctx context.Context, u unit, s *side, c, there *cha
 	if err := l.logConflict(ctx, u, lost, next); err != nil {
 		return err
 	}
-	return errors.Join(s.replace(ctx, u, x, next), s.other.replace(ctx, u, y, next))
+	return errors.Join(s.replace(ctx, u, x, next), s.peer.replace(ctx, u, y, next))
 }
 
 // assumeDeleted makes h a deletion if the cluster has seen what the other one has, and neither has it any more nor
 // remembers that it was deleted.
-func (h *held) assumeDeleted(id string, seen writes, there *held) {
+func (h *storedState) assumeDeleted(id string, seen versionVector, there *storedState) {
 	if h.unknown() && there.value != nil && seen.includes(there.Writes) {
 		h.state = state{record: record{Writes: there.Writes.with(id, there.Writes[id]+1), Time: there.Time + 1, Deleted: true}}
 		h.forgotten = true
@@ -206,30 +206,30 @@ func (h *held) assumeDeleted(id string, seen writes, there *held) {
 
 // overwrittenDeletion returns a deletion that a link did not know when it wrote what is there now, nil if there is none.
 // Nothing else is overwritten so: a missing key has no version that could be a condition.
-func (s *site) overwrittenDeletion(u unit, h *held, c *change) *state {
+func (s *site) overwrittenDeletion(u unit, h *storedState, c *change) *state {
 	d := c.deletion
 	if u.group || d == nil || d.version <= max(h.Writes[s.id], h.Gone) || d.version >= h.described() {
 		return nil
 	}
-	return &state{record: record{Writes: writes{s.id: d.version}, Time: s.corrected(d.time), Deleted: true}}
+	return &state{record: record{Writes: versionVector{s.id: d.version}, Time: s.timestamp(d.time), Deleted: true}}
 }
 
 // decide returns what both clusters should have, and which states lose a conflict.
 func (l *link) decide(ctx context.Context, u unit, x, y state) (next state, lost []state, err error) {
-	switch relate(&x.record, &y.record) {
-	case same, first:
+	switch compareRecords(&x.record, &y.record) {
+	case identical, newer:
 		return x, nil, nil
-	case second:
+	case older:
 		return y, nil, nil
 	}
 	if x.sameValue(&y.record) {
-		return verdict(x, y, x), nil, nil
+		return supersede(x, y, x), nil, nil
 	}
 	v, err := l.resolve(ctx, Conflict{[]byte(u.name), u.group, versionOf(x), versionOf(y)})
 	if err != nil {
 		return state{}, nil, err
 	}
-	next = verdict(x, y, stateOf(v))
+	next = supersede(x, y, stateOf(v))
 	if v.Merged {
 		return next, nil, nil
 	}
@@ -242,41 +242,41 @@ func (l *link) decide(ctx context.Context, u unit, x, y state) (next state, lost
 }
 
 // replace stores a state unless the cluster has it.
-func (s *side) replace(ctx context.Context, u unit, h held, next state) error {
+func (s *side) replace(ctx context.Context, u unit, h storedState, next state) error {
 	switch {
 	case len(next.Writes) == 0: // neither cluster has anything
 		return s.dropPlaceholder(ctx, u, h)
-	case relate(&h.record, &next.record) == same && !h.forgotten && (h.stored != 0 || h.value != nil):
+	case compareRecords(&h.record, &next.record) == identical && !h.forgotten && (h.stored != 0 || h.value != nil):
 		return nil
 	}
 	next.Version = 0
 	version, err := s.store(ctx, u, h, next)
 	if err == nil && version != 0 {
-		s.remember(u, version)
+		s.noteOwnWrite(u, version)
 	}
 	return err
 }
 
 // maxRecent bounds the memory for the link's own writes.
-const maxRecent = 1 << 16
+const maxOwnWrites = 1 << 16
 
 // remember notes a write of the link, which the cluster's watch returns too.
-func (s *side) remember(u unit, version uint64) {
+func (s *side) noteOwnWrite(u unit, version uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.recent == nil || len(s.recent) >= maxRecent {
-		s.recent = map[string]uint64{}
+	if s.ownWrites == nil || len(s.ownWrites) >= maxOwnWrites {
+		s.ownWrites = map[string]uint64{}
 	}
-	s.recent[u.name] = version
+	s.ownWrites[u.name] = version
 }
 
 // wrote reports whether a change is the link's own latest write of a key.
-func (s *side) wrote(u unit, c *change) bool {
+func (s *side) isOwnWrite(u unit, c *change) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if u.group || s.recent[u.name] != c.version {
+	if u.group || s.ownWrites[u.name] != c.version {
 		return false
 	}
-	delete(s.recent, u.name)
+	delete(s.ownWrites, u.name)
 	return !c.replaces // the earlier change may be a user's, for which a change of the other cluster was postponed
 }

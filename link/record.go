@@ -14,7 +14,7 @@ import (
 )
 
 // held is what a cluster has, with what is needed to replace it.
-type held struct {
+type storedState struct {
 	state
 	version uint64 // of the key, 0 if it does not exist; not used for groups
 	stored  uint64 // of the record, 0 if there is none
@@ -26,10 +26,10 @@ type held struct {
 }
 
 // unknown reports whether the cluster has never had anything there, as far as it remembers.
-func (h *held) unknown() bool { return h.value == nil && h.stored == 0 }
+func (h *storedState) unknown() bool { return h.value == nil && h.stored == 0 }
 
 // described returns the version of what the record describes.
-func (h *held) described() uint64 {
+func (h *storedState) described() uint64 {
 	if h.Version != 0 {
 		return h.Version
 	}
@@ -37,7 +37,7 @@ func (h *held) described() uint64 {
 }
 
 // gone returns the version of the latest deletion that a link has made.
-func (h *held) gone() uint64 {
+func (h *storedState) gone() uint64 {
 	if h.Deleted && h.Version == 0 {
 		return h.stored
 	}
@@ -46,12 +46,12 @@ func (h *held) gone() uint64 {
 
 // recorded reports whether the record is that of what the cluster has. If it is not, somebody else than a link
 // has written there. c is the latest change that a watch has returned, or nil.
-func (h *held) recorded(c *change) bool {
+func (h *storedState) recorded(c *change) bool {
 	switch exists := h.value != nil; {
 	case h.Deleted == exists:
 		return false
 	case exists:
-		return h.described() >= h.version && bytes.Equal(h.Sum, sumOf(h.value))
+		return h.described() >= h.version && bytes.Equal(h.Sum, hashOf(h.value))
 	}
 	return c == nil || c.compared || !c.deleted || c.version <= h.described()
 }
@@ -74,7 +74,7 @@ type change struct {
 func (c *change) canWait() bool { return c != nil && (c.compared || c.backlog) && !c.recent }
 
 // isLatest reports whether nothing was written after the change, as far as that can be seen.
-func (c *change) isLatest(h *held) bool {
+func (c *change) isLatest(h *storedState) bool {
 	if h.value == nil {
 		return c.deleted
 	}
@@ -89,7 +89,7 @@ func recordKey(u unit) []byte { return slices.Concat([]byte(recordPrefix), u.id(
 // load returns what the cluster has. If somebody else than a link has written it, load stores its record first:
 // from then on the write's time is fixed. It is that of c, which may be nil. If c is not the latest change, the
 // error is errNotReceived. A comparison does not wait for a hot key: it can get an overwritten value.
-func (s *site) load(ctx context.Context, u unit, c *change) (held, error) {
+func (s *site) load(ctx context.Context, u unit, c *change) (storedState, error) {
 	for {
 		h, err := s.read(ctx, u)
 		h.canWait = c.canWait()
@@ -110,10 +110,10 @@ func (s *site) load(ctx context.Context, u unit, c *change) (held, error) {
 }
 
 // sign stores the record of what somebody else than a link has written, and returns the state with it.
-func (s *site) sign(ctx context.Context, u unit, h held, c *change) (state, error) {
+func (s *site) sign(ctx context.Context, u unit, h storedState, c *change) (state, error) {
 	version, at, err := s.timeOf(ctx, &h, c)
 	if err == nil && u.group && c.compared && h.value != nil {
-		version, err = s.now(ctx) // the latest change may be a deletion, and the other cluster may have seen the versions of all keys left
+		version, err = s.commitIndex(ctx) // the latest change may be a deletion, and the other cluster may have seen the versions of all keys left
 	}
 	if err != nil {
 		return state{}, err
@@ -121,7 +121,7 @@ func (s *site) sign(ctx context.Context, u unit, h held, c *change) (state, erro
 	next := state{value: h.value, record: record{
 		Writes:  h.Writes.with(s.id, max(version, h.Writes[s.id]+1)),
 		Time:    max(at, h.Time+1),
-		Deleted: h.value == nil, Sum: sumOf(h.value), Version: version,
+		Deleted: h.value == nil, Sum: hashOf(h.value), Version: version,
 	}}
 	h.canWait = c.canWait()
 	_, err = s.store(ctx, u, h, next)
@@ -129,14 +129,14 @@ func (s *site) sign(ctx context.Context, u unit, h held, c *change) (state, erro
 }
 
 // timeOf returns the version and the time, in microseconds since 1970, of what somebody has written.
-func (s *site) timeOf(ctx context.Context, h *held, c *change) (version uint64, at int64, err error) {
+func (s *site) timeOf(ctx context.Context, h *storedState, c *change) (version uint64, at int64, err error) {
 	switch {
 	case c == nil, !c.compared && !c.isLatest(h):
 		return 0, 0, errNotReceived
 	case !c.compared:
-		return c.version, s.corrected(c.time), nil
+		return c.version, s.timestamp(c.time), nil
 	case h.value == nil:
-		version, err = s.now(ctx)
+		version, err = s.commitIndex(ctx)
 		if c.recent {
 			return version, time.Now().UnixMicro(), err
 		}
@@ -146,11 +146,11 @@ func (s *site) timeOf(ctx context.Context, h *held, c *change) (version uint64, 
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return h.version, 0, nil // longer ago than anybody remembers
 	}
-	return h.version, s.corrected(written), err
+	return h.version, s.timestamp(written), err
 }
 
 // read returns the value and the record. The value is nil if there is none.
-func (s *site) read(ctx context.Context, u unit) (h held, err error) {
+func (s *site) read(ctx context.Context, u unit) (h storedState, err error) {
 	value, version, err := s.readValue(ctx, u)
 	if err == nil {
 		h, err = s.readRecord(ctx, u)
@@ -182,10 +182,10 @@ func (s *site) readValue(ctx context.Context, u unit) (value []byte, version uin
 }
 
 // readRecord returns the record only.
-func (s *site) readRecord(ctx context.Context, u unit) (h held, err error) {
-	h.encoded, h.stored, err = s.own.GetVersioned(ctx, recordKey(u))
+func (s *site) readRecord(ctx context.Context, u unit) (h storedState, err error) {
+	h.encoded, h.stored, err = s.meta.GetVersioned(ctx, recordKey(u))
 	if errors.Is(err, leveldb.ErrNotFound) {
-		return held{}, nil
+		return storedState{}, nil
 	}
 	if err == nil {
 		h.record, err = decodeRecord(h.encoded)
@@ -195,12 +195,12 @@ func (s *site) readRecord(ctx context.Context, u unit) (h held, err error) {
 
 // store replaces what load has returned, on condition that nothing has changed; otherwise the error is
 // skiff.ErrConflict, or a refusedError. It returns the version of the write, 0 for a group.
-func (s *site) store(ctx context.Context, u unit, h held, next state) (uint64, error) {
+func (s *site) store(ctx context.Context, u unit, h storedState, next state) (uint64, error) {
 	version, err := s.tryStore(ctx, u, h, next)
-	return version, s.refusal(err)
+	return version, s.asRefusal(err)
 }
 
-func (s *site) tryStore(ctx context.Context, u unit, h held, next state) (uint64, error) {
+func (s *site) tryStore(ctx context.Context, u unit, h storedState, next state) (uint64, error) {
 	next.Gone = h.gone()
 	unchanged := h.value != nil && !next.Deleted && bytes.Equal(h.value, next.value)
 	if unchanged { // it keeps its version
@@ -217,14 +217,14 @@ func (s *site) tryStore(ctx context.Context, u unit, h held, next state) (uint64
 	own := new(leveldb.Batch)
 	own.Put(recordKey(u), encoded)
 	if next.Deleted {
-		own.Put(timed(deletedPrefix, time.Now(), u.id()), []byte(u.name[:min(len(u.name), maxPlainID)]))
+		own.Put(timeKey(tombstonePrefix, time.Now(), u.id()), []byte(u.name[:min(len(u.name), maxPlainID)]))
 	}
 	if u.group {
 		return 0, storeGroup(ctx, db, u, h, next, own)
 	}
 	recordUnchanged := skiff.IfVersion(recordKey(u), h.stored)
 	if h.overwritten {
-		return s.own.WriteIf(ctx, own, recordUnchanged)
+		return s.meta.WriteIf(ctx, own, recordUnchanged)
 	}
 	data, key := new(leveldb.Batch), []byte(u.name)
 	switch {
@@ -233,14 +233,14 @@ func (s *site) tryStore(ctx context.Context, u unit, h held, next state) (uint64
 	case !next.Deleted && !unchanged:
 		data.Put(key, next.value)
 	}
-	return db.WriteIf(ctx, data, skiff.IfVersion(key, h.version), s.own.Also(own, recordUnchanged))
+	return db.WriteIf(ctx, data, skiff.IfVersion(key, h.version), s.meta.Also(own, recordUnchanged))
 }
 
 // errChanged means that a group has changed since it was read.
 var errChanged = errors.New("changed since it was read")
 
 // storeGroup is store for a group. A transaction fails if a key is added meanwhile, too.
-func storeGroup(ctx context.Context, db *skiff.DB, u unit, h held, next state, own *leveldb.Batch) error {
+func storeGroup(ctx context.Context, db *skiff.DB, u unit, h storedState, next state, own *leveldb.Batch) error {
 	data := new(leveldb.Batch)
 	if !bytes.Equal(h.value, next.value) {
 		err := errors.Join(decodePairs(h.value, func(key, _ []byte) { data.Delete(key) }), decodePairs(next.value, data.Put))

@@ -39,7 +39,7 @@ func TestOwnWriteDuringALoad(t *testing.T) {
 			h, err := s.read(t.Context(), u)
 			clustertest.NoErr(t, err)
 			value := fmt.Append(nil, i)
-			_, err = s.store(t.Context(), u, h, state{record{Writes: writes{"other": i + 1}, Sum: sumOf(value)}, value})
+			_, err = s.store(t.Context(), u, h, state{record{Writes: versionVector{"other": i + 1}, Sum: hashOf(value)}, value})
 			clustertest.NoErr(t, err)
 		}
 	})
@@ -60,8 +60,8 @@ func TestOwnWriteIsSkippedOnlyAlone(t *testing.T) {
 		"before a put":     {[]skiff.Commit{commit(6, false), commit(7, false)}, false},
 	} {
 		l, u := new(link), unit{name: "k"}
-		l.a.remember(u, 6)
-		if got := l.a.wrote(u, l.changesOf(c.batch)[u]); got != c.skipped {
+		l.a.noteOwnWrite(u, 6)
+		if got := l.a.isOwnWrite(u, l.changesOf(c.batch)[u]); got != c.skipped {
 			t.Errorf("%s: skipped is %v", name, got)
 		}
 	}
@@ -84,7 +84,7 @@ func TestOverwrittenPutIsRecorded(t *testing.T) {
 			}
 			clustertest.NoErr(t, a.Put(key, []byte("new"), nil))
 			c := &change{version: version, time: time.Now(), value: []byte("old")}
-			if _, err := l.signChange(ctx, unit{name: name}, &l.a, held{}, c); !errors.Is(err, want) {
+			if _, err := l.signChange(ctx, unit{name: name}, &l.a, storedState{}, c); !errors.Is(err, want) {
 				t.Errorf("%s: got %v, want %v", name, err, want)
 			}
 		}

@@ -28,9 +28,9 @@ import (
 const refusedPrefix = "refused/"
 
 const (
-	maxRefused    = 10_000      // in the list; the next one stops the link
-	maxRetried    = 100         // that are refused again, in one pass
-	retryRefusals = time.Minute // interval of the passes
+	maxRefused           = 10_000      // in the list; the next one stops the link
+	maxRetried           = 100         // that are refused again, in one pass
+	refusalRetryInterval = time.Minute // interval of the passes
 )
 
 // ErrRefused means that a cluster refuses keys of the other one, see [Refusal].
@@ -51,7 +51,7 @@ type Refusal struct {
 // for each partner.
 func Refusals(ctx context.Context, db *skiff.DB) ([]Refusal, error) {
 	var all []Refusal
-	err := (&site{own: db.Extension(extension)}).each(ctx, refusedPrefix, func(_, value []byte) error {
+	err := (&site{meta: db.Extension(extension)}).scan(ctx, refusedPrefix, func(_, value []byte) error {
 		var r Refusal
 		err := json.Unmarshal(value, &r)
 		all = append(all, r)
@@ -71,7 +71,7 @@ func (e *refusedError) Error() string { return e.err.Error() }
 func (e *refusedError) Unwrap() error { return e.err }
 
 // refusal returns the error of a write to the cluster, as a refusedError if it is one.
-func (s *site) refusal(err error) error {
+func (s *site) asRefusal(err error) error {
 	if errors.Is(err, skiff.ErrReadOnly) || errors.Is(err, skiff.ErrTooLarge) || errors.Is(err, skiff.ErrDenied) {
 		return &refusedError{s, err}
 	}
@@ -79,29 +79,29 @@ func (s *site) refusal(err error) error {
 }
 
 // refused is the list of a link, as far as this process knows it.
-type refused struct {
-	changing [64]*semaphore.Weighted // by the first byte of an id: held while its entry changes, here and in the cluster
+type refusalList struct {
+	locks [64]*semaphore.Weighted // by the first byte of an id: held while its entry changes, here and in the cluster
 
 	mu     sync.Mutex
-	ids    map[string]refusedEntry // by unit.hash
+	ids    map[string]refusalEntry // by unit.hash
 	latest *Refusal                // nil if nothing was refused yet
 }
 
 // refusedEntry is what is known of a unit in the list; the zero value means that it is not there.
-type refusedEntry struct {
-	reason string
-	times  int // that it was refused
+type refusalEntry struct {
+	reason   string
+	attempts int // that it was refused
 }
 
-func (r *refused) count() int {
+func (r *refusalList) count() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.ids)
 }
 
-func (r *refused) entry(u unit) refusedEntry {
+func (r *refusalList) entry(u unit) refusalEntry {
 	if r.count() == 0 { // nearly always, and saves the hash
-		return refusedEntry{}
+		return refusalEntry{}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -109,31 +109,31 @@ func (r *refused) entry(u unit) refusedEntry {
 }
 
 // lock keeps others from changing an entry until the returned function is called.
-func (r *refused) lock(ctx context.Context, id string) (unlock func(), err error) {
-	changing := r.changing[int(id[0])%len(r.changing)]
+func (r *refusalList) lock(ctx context.Context, id string) (unlock func(), err error) {
+	changing := r.locks[int(id[0])%len(r.locks)]
 	return func() { changing.Release(1) }, changing.Acquire(ctx, 1)
 }
 
 // add adds a refusal. full means that there is no room.
-func (r *refused) add(id string, refusal *Refusal) (known, full bool) {
+func (r *refusalList) add(id string, refusal *Refusal) (known, full bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e, known := r.ids[id]
 	if !known && len(r.ids) >= maxRefused {
 		return false, true
 	}
-	r.ids[id], r.latest = refusedEntry{refusal.Reason, e.times + 1}, refusal
+	r.ids[id], r.latest = refusalEntry{refusal.Reason, e.attempts + 1}, refusal
 	return known, false
 }
 
-func (r *refused) drop(id string) {
+func (r *refusalList) remove(id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.ids, id)
 }
 
 // some returns a few units of the list at random, so that each has its turn.
-func (r *refused) some(n int) (ids []string) {
+func (r *refusalList) sample(n int) (ids []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id := range r.ids {
@@ -147,14 +147,14 @@ func (r *refused) some(n int) (ids []string) {
 
 // refusedKey returns the key in the cluster's list. An empty id gives the beginning of all of them.
 func (s *side) refusedKey(prefix []byte, id string) []byte {
-	return slices.Concat(s.key("refused", prefix), []byte("/"), []byte(id))
+	return slices.Concat(s.peerKey("refused", prefix), []byte("/"), []byte(id))
 }
 
 // forgetRefused adds the deletion of the cluster's whole list to a batch. What it had is found again: without a list, a
 // link begins before that.
-func (s *side) forgetRefused(ctx context.Context, prefix []byte, b *leveldb.Batch) error {
+func (s *side) deleteRefusals(ctx context.Context, prefix []byte, b *leveldb.Batch) error {
 	list := s.refusedKey(prefix, "")
-	return s.each(ctx, string(list), func(id, _ []byte) error {
+	return s.scan(ctx, string(list), func(id, _ []byte) error {
 		b.Delete(slices.Concat(list, id))
 		return nil
 	})
@@ -162,36 +162,36 @@ func (s *side) forgetRefused(ctx context.Context, prefix []byte, b *leveldb.Batc
 
 // loadRefused reads the list.
 func (l *link) loadRefused(ctx context.Context) error {
-	l.refused.ids = map[string]refusedEntry{}
-	for i := range l.refused.changing {
-		l.refused.changing[i] = semaphore.NewWeighted(1)
+	l.refused.ids = map[string]refusalEntry{}
+	for i := range l.refused.locks {
+		l.refused.locks[i] = semaphore.NewWeighted(1)
 	}
-	return l.a.each(ctx, string(l.a.refusedKey(l.options.Prefix, "")), func(id, value []byte) error {
+	return l.a.scan(ctx, string(l.a.refusedKey(l.options.Prefix, "")), func(id, value []byte) error {
 		if len(id) != len(unit{}.hash()) {
 			return nil // it is of a link whose prefix begins with this one
 		}
 		l.refused.latest = new(Refusal)
 		err := json.Unmarshal(value, l.refused.latest)
-		l.refused.ids[string(id)] = refusedEntry{reason: l.refused.latest.Reason}
+		l.refused.ids[string(id)] = refusalEntry{reason: l.refused.latest.Reason}
 		return err
 	})
 }
 
 // settle notes in the list how the exchange of a unit has ended. before is its entry at the beginning. It returns nil if the
 // link can go on.
-func (l *link) settle(ctx context.Context, u unit, before refusedEntry, err error) error {
+func (l *link) updateRefusals(ctx context.Context, u unit, before refusalEntry, err error) error {
 	var refused *refusedError
 	switch {
 	case errors.As(err, &refused):
-		return l.putAside(ctx, u, refused)
-	case err == nil && before != refusedEntry{}:
-		return l.accepted(ctx, u, before)
+		return l.addRefusal(ctx, u, refused)
+	case err == nil && before != refusalEntry{}:
+		return l.removeRefusal(ctx, u, before)
 	}
 	return err
 }
 
 // accepted removes a unit from the list, and from that of links which run the other way round, unless it was refused again.
-func (l *link) accepted(ctx context.Context, u unit, before refusedEntry) error {
+func (l *link) removeRefusal(ctx context.Context, u unit, before refusalEntry) error {
 	id := u.hash()
 	unlock, err := l.refused.lock(ctx, id)
 	if err != nil {
@@ -202,15 +202,15 @@ func (l *link) accepted(ctx context.Context, u unit, before refusedEntry) error 
 		return nil
 	}
 	for _, s := range []*side{&l.b, &l.a} {
-		if err := s.own.WithContext(ctx).Delete(s.refusedKey(l.options.Prefix, id), nil); err != nil {
+		if err := s.meta.WithContext(ctx).Delete(s.refusedKey(l.options.Prefix, id), nil); err != nil {
 			return err
 		}
 	}
-	l.refused.drop(id)
+	l.refused.remove(id)
 	return nil
 }
 
-func (l *link) putAside(ctx context.Context, u unit, why *refusedError) error {
+func (l *link) addRefusal(ctx context.Context, u unit, why *refusedError) error {
 	id := u.hash()
 	unlock, err := l.refused.lock(ctx, id)
 	if err != nil {
@@ -232,10 +232,10 @@ func (l *link) putAside(ctx context.Context, u unit, why *refusedError) error {
 // retryRefused tries again what was put aside. While most of it is accepted, it goes on.
 func (l *link) retryRefused(ctx context.Context) error {
 	for {
-		ids, left := l.refused.some(maxRetried), l.refused.count()
+		ids, left := l.refused.sample(maxRetried), l.refused.count()
 		group, each := errgroup.WithContext(ctx)
 		for _, id := range ids {
-			group.Go(func() error { return l.retry(each, id) })
+			group.Go(func() error { return l.retryRefusal(each, id) })
 		}
 		if err := group.Wait(); err != nil || 2*(left-l.refused.count()) <= len(ids) {
 			return err
@@ -243,7 +243,7 @@ func (l *link) retryRefused(ctx context.Context) error {
 	}
 }
 
-func (l *link) retry(ctx context.Context, id string) error {
+func (l *link) retryRefusal(ctx context.Context, id string) error {
 	var r Refusal
 	key := l.a.refusedKey(l.options.Prefix, id)
 	version, err := l.a.get(ctx, key, &r)
@@ -251,7 +251,7 @@ func (l *link) retry(ctx context.Context, id string) error {
 		return err
 	}
 	if version == 0 { // another run of the link had success
-		l.refused.drop(id)
+		l.refused.remove(id)
 		return nil
 	}
 	u := unit{string(r.Key), r.Group}
@@ -266,7 +266,7 @@ func (l *link) retry(ctx context.Context, id string) error {
 }
 
 // refusedError returns an error if anything is refused, nil otherwise.
-func (l *link) refusedError() error {
+func (l *link) refusalsError() error {
 	l.refused.mu.Lock()
 	defer l.refused.mu.Unlock()
 	if len(l.refused.ids) == 0 {

@@ -103,12 +103,12 @@ func TestRefusedForMissingRight(t *testing.T) {
 		stop := runLink(t, a, b.As("ship"), link.Options{})
 		defer stop()
 		time.Sleep(10 * time.Second)
-		same(t, []*skiff.DB{b}, map[string]string{"stock/1": "x"})
+		wantContent(t, []*skiff.DB{b}, map[string]string{"stock/1": "x"})
 		wantRefused(t, a, "right", "orders/1")
 		ship.Write = clustertest.Prefixes("")
 		clustertest.NoErr(t, b.Cluster().Grant(t.Context(), "ship", ship))
 		time.Sleep(2 * time.Minute)
-		same(t, []*skiff.DB{b}, map[string]string{"stock/1": "x", "orders/1": "x"})
+		wantContent(t, []*skiff.DB{b}, map[string]string{"stock/1": "x", "orders/1": "x"})
 		wantRefused(t, a, "")
 	})
 }
@@ -138,15 +138,15 @@ func TestRefusedInRing(t *testing.T) {
 		sync(c, a, false)
 		sync(b, c, true)
 		for _, db := range []*skiff.DB{a, c} {
-			same(t, []*skiff.DB{db}, map[string]string{"grows": large, "new": large, "later": "x"})
+			wantContent(t, []*skiff.DB{db}, map[string]string{"grows": large, "new": large, "later": "x"})
 		}
-		same(t, []*skiff.DB{b}, map[string]string{"grows": "small", "later": "x"})
+		wantContent(t, []*skiff.DB{b}, map[string]string{"grows": "small", "later": "x"})
 		put(t, c, "grows", "small again")
 		clustertest.NoErr(t, a.Delete([]byte("new"), nil))
 		sync(c, a, false)
 		sync(a, b, false)
 		sync(b, c, false)
-		same(t, []*skiff.DB{a, b, c}, map[string]string{"grows": "small again", "later": "x"})
+		wantContent(t, []*skiff.DB{a, b, c}, map[string]string{"grows": "small again", "later": "x"})
 		wantRefused(t, a, "")
 		wantRefused(t, b, "")
 	})
@@ -168,11 +168,11 @@ func TestRefusedGroup(t *testing.T) {
 		if err := link.Sync(t.Context(), a, b, o); !errors.Is(err, link.ErrRefused) {
 			t.Error(err)
 		}
-		same(t, []*skiff.DB{b}, map[string]string{"order2/sum": "2"})
+		wantContent(t, []*skiff.DB{b}, map[string]string{"order2/sum": "2"})
 		wantRefused(t, a, "read-only", "order1/")
 		clustertest.NoErr(t, b.Owners().Delete([]byte("order1/item"), nil))
 		clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
-		same(t, dbs, map[string]string{"order1/item": "pear", "order1/sum": "3", "order2/sum": "2"})
+		wantContent(t, dbs, map[string]string{"order1/item": "pear", "order1/sum": "3", "order2/sum": "2"})
 	})
 }
 
@@ -186,7 +186,7 @@ func TestLargeValueLosesConflict(t *testing.T) {
 		time.Sleep(time.Minute)
 		put(t, b, "k", "later")
 		clustertest.NoErr(t, link.Sync(t.Context(), a, b, link.Options{Accept: true}))
-		same(t, []*skiff.DB{a, b}, map[string]string{"k": "later"})
+		wantContent(t, []*skiff.DB{a, b}, map[string]string{"k": "later"})
 		for lost, err := range link.Conflicts(t.Context(), a, false) {
 			clustertest.NoErr(t, err)
 			if len(lost.Lost.Value) != 2000 {

@@ -45,7 +45,7 @@ func Greatest(_ context.Context, c Conflict) (Version, error) {
 }
 
 func stateOf(v Version) state {
-	return state{record{Time: v.Time.UnixMicro(), Deleted: v.Deleted, Sum: sumOf(v.Value)}, v.Value}
+	return state{record{Time: v.Time.UnixMicro(), Deleted: v.Deleted, Sum: hashOf(v.Value)}, v.Value}
 }
 
 func versionOf(s state) Version {

@@ -37,7 +37,7 @@ func TestRestoredAfterOneRun(t *testing.T) {
 		for range 3 {
 			clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], o))
 		}
-		same(t, dbs, map[string]string{"old": "1", "lost": "1", "there": "1", "after": "1"})
+		wantContent(t, dbs, map[string]string{"old": "1", "lost": "1", "there": "1", "after": "1"})
 	})
 }
 
@@ -80,7 +80,7 @@ func TestRestoredWhileRunning(t *testing.T) {
 		for i := range 5 {
 			want[fmt.Sprint("lost", i)], want[fmt.Sprint("there", i)] = "1", "1"
 		}
-		same(t, dbs, want)
+		wantContent(t, dbs, want)
 	})
 }
 

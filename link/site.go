@@ -25,10 +25,10 @@ const (
 
 // site is one of the two clusters of a link.
 type site struct {
-	db    *skiff.DB
-	own   *skiff.DB // the keys of the extension
-	id    string
-	ahead atomic.Int64 // the cluster's clock, compared with that of this process, in nanoseconds
+	db          *skiff.DB
+	meta        *skiff.DB // the keys of the extension
+	id          string
+	clockOffset atomic.Int64 // the cluster's clock, compared with that of this process, in nanoseconds
 }
 
 // format is that of what links store. A release that changes it reads the earlier one too, and writes that until
@@ -45,9 +45,9 @@ func newID() string { return rand.Text()[:16] } // 80 random bits
 
 func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
 	db = db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum)
-	s := &site{db: db, own: db.Extension(extension)}
+	s := &site{db: db, meta: db.Extension(extension)}
 	for {
-		stored, _, err := s.own.GetVersioned(ctx, []byte(identityKey))
+		stored, _, err := s.meta.GetVersioned(ctx, []byte(identityKey))
 		if err == nil {
 			speaks, id, _ := strings.Cut(string(stored), "/")
 			if s.id = id; speaks != format {
@@ -58,7 +58,7 @@ func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
 		if !errors.Is(err, leveldb.ErrNotFound) {
 			return nil, err
 		}
-		if _, err := s.own.PutIfAbsent(ctx, []byte(identityKey), identity(newID())); err != nil && !errors.Is(err, skiff.ErrConflict) {
+		if _, err := s.meta.PutIfAbsent(ctx, []byte(identityKey), identity(newID())); err != nil && !errors.Is(err, skiff.ErrConflict) {
 			return nil, err
 		}
 	}
@@ -66,7 +66,7 @@ func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
 
 // get reads a value of the extension, which stays as it is if there is none.
 func (s *site) get(ctx context.Context, key []byte, value any) (version uint64, err error) {
-	encoded, version, err := s.own.GetVersioned(ctx, key)
+	encoded, version, err := s.meta.GetVersioned(ctx, key)
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return 0, nil
 	}
@@ -87,21 +87,21 @@ func (s *site) put(ctx context.Context, key []byte, value any, conditions ...ski
 	}
 	b := new(leveldb.Batch)
 	b.Put(key, encoded)
-	return s.own.WriteIf(ctx, b, conditions...)
+	return s.meta.WriteIf(ctx, b, conditions...)
 }
 
 // now returns the cluster's latest version.
-func (s *site) now(ctx context.Context) (uint64, error) {
+func (s *site) commitIndex(ctx context.Context) (uint64, error) {
 	stats, err := s.db.NodeStats(ctx)
 	return stats.CommitIndex, err
 }
 
 // each calls do with the rest of each key of the extension that begins with a prefix. If the node is lost that it reads from,
 // it goes on at another one.
-func (s *site) each(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
+func (s *site) scan(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
 	keys := util.BytesPrefix([]byte(prefix))
 	for {
-		err := s.eachIn(ctx, keys, func(key, value []byte) error {
+		err := s.scanRange(ctx, keys, func(key, value []byte) error {
 			keys.Start = append(slices.Clone(key), 0)
 			return do(slices.Clone(key[len(prefix):]), slices.Clone(value))
 		})
@@ -116,8 +116,8 @@ func isViewLost(err error) bool {
 	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected) // rejected: the client has too many open
 }
 
-func (s *site) eachIn(ctx context.Context, keys *util.Range, do func(key, value []byte) error) error {
-	it := s.own.WithContext(ctx).NewIterator(keys, nil)
+func (s *site) scanRange(ctx context.Context, keys *util.Range, do func(key, value []byte) error) error {
+	it := s.meta.WithContext(ctx).NewIterator(keys, nil)
 	defer it.Release()
 	for it.Next() {
 		if err := do(it.Key(), it.Value()); err != nil {

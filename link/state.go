@@ -10,13 +10,15 @@ import (
 
 // writes says which writes to a key a state includes: of each site, all up to a version. It is a version vector
 // (Parker et al., Detection of Mutual Inconsistency in Distributed Systems, 1983). It is never changed in place.
-type writes map[string]uint64
+type versionVector map[string]uint64
 
 // with returns the writes with those of a site up to a version.
-func (w writes) with(site string, version uint64) writes { return w.union(writes{site: version}) }
+func (w versionVector) with(site string, version uint64) versionVector {
+	return w.union(versionVector{site: version})
+}
 
-func (w writes) union(other writes) writes {
-	all := make(writes, len(w)+len(other))
+func (w versionVector) union(other versionVector) versionVector {
+	all := make(versionVector, len(w)+len(other))
 	maps.Copy(all, w)
 	for site, version := range other {
 		all[site] = max(all[site], version)
@@ -25,7 +27,7 @@ func (w writes) union(other writes) writes {
 }
 
 // includes reports whether all of other are in w.
-func (w writes) includes(other writes) bool {
+func (w versionVector) includes(other versionVector) bool {
 	for site, version := range other {
 		if w[site] < version {
 			return false
@@ -42,7 +44,7 @@ type state struct {
 
 // record is what is stored about a state. The first part is the same in all clusters that have the state.
 type record struct {
-	Writes  writes
+	Writes  versionVector
 	Time    int64  `json:",omitempty"` // microseconds since 1970; fixed by the cluster that made the write
 	Deleted bool   `json:",omitempty"`
 	Sum     []byte `json:",omitempty"` // of the value
@@ -56,7 +58,7 @@ type record struct {
 }
 
 // sumOf returns a hash of a value, nil for a deletion.
-func sumOf(value []byte) []byte {
+func hashOf(value []byte) []byte {
 	if value == nil {
 		return nil
 	}
@@ -90,35 +92,35 @@ func (r *record) later(other *record) bool {
 }
 
 // relation says what two states know of each other.
-type relation int
+type order int
 
 const (
-	same     relation = iota
-	first             // the first state includes the second one
-	second            // the second state includes the first one
-	conflict          // neither includes the other one
+	identical  order = iota
+	newer            // the first state includes the second one
+	older            // the second state includes the first one
+	concurrent       // neither includes the other one
 )
 
-func relate(a, b *record) relation {
+func compareRecords(a, b *record) order {
 	x, y := a.Writes.includes(b.Writes), b.Writes.includes(a.Writes)
 	switch {
 	case x && y && a.Time == b.Time && a.sameValue(b):
-		return same
+		return identical
 	case x && y: // two verdicts about one conflict: all clusters pick the same
 		if a.later(b) {
-			return first
+			return newer
 		}
-		return second
+		return older
 	case x:
-		return first
+		return newer
 	case y:
-		return second
+		return older
 	}
-	return conflict
+	return concurrent
 }
 
 // verdict returns a state that includes both, with the value, or the deletion, of the given one.
-func verdict(a, b, chosen state) state {
+func supersede(a, b, chosen state) state {
 	chosen.Writes = a.Writes.union(b.Writes)
 	chosen.Time = max(a.Time, b.Time)
 	return chosen

@@ -21,7 +21,7 @@ type modelSite struct {
 func (s *modelSite) write(key string, now int64, value []byte) state {
 	s.version++
 	old := s.states[key]
-	next := state{record{Writes: old.Writes.with(s.name, s.version), Time: max(now+s.skew, old.Time+1), Deleted: value == nil, Sum: sumOf(value)}, value}
+	next := state{record{Writes: old.Writes.with(s.name, s.version), Time: max(now+s.skew, old.Time+1), Deleted: value == nil, Sum: hashOf(value)}, value}
 	s.states[key] = next
 	return next
 }
@@ -88,7 +88,7 @@ func checkModel(t *rapid.T, l *link, resolver string) {
 	for _, key := range keys {
 		got, want := sites[0].states[key], latest[key]
 		for _, s := range sites[1:] {
-			if other := s.states[key]; relate(&got.record, &other.record) != same || !bytes.Equal(other.value, got.value) {
+			if other := s.states[key]; compareRecords(&got.record, &other.record) != identical || !bytes.Equal(other.value, got.value) {
 				t.Errorf("%s has %q under %s, and %s has %q", s.name, other.value, key, sites[0].name, got.value)
 			}
 		}

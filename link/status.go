@@ -13,7 +13,7 @@ func (l *link) report(ctx context.Context) {
 	}
 	l.reporting.Lock()
 	defer l.reporting.Unlock()
-	status := Status{Conflicts: max(l.a.lost.Load(), l.b.lost.Load()), Clocks: time.Duration(l.b.ahead.Load() - l.a.ahead.Load())}
+	status := Status{Conflicts: max(l.a.conflicts.Load(), l.b.conflicts.Load()), Clocks: time.Duration(l.b.clockOffset.Load() - l.a.clockOffset.Load())}
 	l.refused.mu.Lock()
 	if status.Refused = int64(len(l.refused.ids)); status.Refused > 0 {
 		status.Refusal = l.refused.latest
@@ -35,7 +35,7 @@ func (l *link) report(ctx context.Context) {
 		case stats.Leader == "": // a node answers without quorum, too
 			status.Trouble = fmt.Errorf("cluster %s has no leader: %s", side.id, stats.WaitingFor)
 		}
-		*side.to = Progress{side.id, side.reached.Version, side.latest, side.reached.Current, side.deletions.Load()}
+		*side.to = Progress{side.id, side.reached.Version, side.latest, side.reached.Current, side.tombstones.Load()}
 		side.mu.Unlock()
 	}
 	l.options.OnProgress(status)

@@ -25,7 +25,7 @@ func (u unit) id() []byte {
 		kind = "g"
 	}
 	if len(name) > maxPlainID {
-		kind, name = kind+"#", name[:maxPlainID]+string(sumOf([]byte(name)))
+		kind, name = kind+"#", name[:maxPlainID]+string(hashOf([]byte(name)))
 	} else {
 		kind += "="
 	}
@@ -33,7 +33,7 @@ func (u unit) id() []byte {
 }
 
 // hash returns a hash of the id, which has 16 bytes.
-func (u unit) hash() string { return string(sumOf(u.id())) }
+func (u unit) hash() string { return string(hashOf(u.id())) }
 
 // The value of a group has all its pairs, in the order of their keys: for each key and value its length as a
 // uvarint, and its bytes.

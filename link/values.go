@@ -22,9 +22,9 @@ import (
 // functions that change them, and resolvers that merge them. Each begins with a mark, so that nothing else is taken for
 // one.
 const (
-	counterMark = "\x00skiff/link: counter\x00"
-	setMark     = "\x00skiff/link: set\x00"
-	severalMark = "\x00skiff/link: several values\x00"
+	counterMarker  = "\x00skiff/link: counter\x00"
+	setMarker      = "\x00skiff/link: set\x00"
+	siblingsMarker = "\x00skiff/link: several values\x00"
 )
 
 func encodeMarked(mark string, value any) ([]byte, error) {
@@ -88,7 +88,7 @@ func addTo(value []byte, site string, n int64) (next []byte, sum int64, err erro
 	} else {
 		c.Taken[entry] -= n
 	}
-	next, err = encodeMarked(counterMark, c)
+	next, err = encodeMarked(counterMarker, c)
 	return next, c.sum(), err
 }
 
@@ -99,7 +99,7 @@ func Sum(value []byte) (int64, error) {
 }
 
 func decodeCounter(value []byte) (c counter, err error) {
-	err = decodeMarked(counterMark, value, &c)
+	err = decodeMarked(counterMarker, value, &c)
 	if c.Added == nil {
 		c.Added = map[string]int64{}
 	}
@@ -122,7 +122,7 @@ func (c counter) sum() (sum int64) {
 // Counters merges counters: their sum has everything that was added in each cluster. A deletion loses. Of values that are
 // no counters, it keeps the later one.
 func Counters(ctx context.Context, c Conflict) (Version, error) {
-	if v, one := onlyOne(c); one {
+	if v, one := survivor(c); one {
 		return v, nil
 	}
 	a, err := decodeCounter(c.A.Value)
@@ -135,12 +135,12 @@ func Counters(ctx context.Context, c Conflict) (Version, error) {
 			m.to[site] = max(m.to[site], n)
 		}
 	}
-	value, err := encodeMarked(counterMark, a)
+	value, err := encodeMarked(counterMarker, a)
 	return Version{Value: value, Merged: true}, err
 }
 
 // onlyOne returns the version that was not deleted, if the other one was.
-func onlyOne(c Conflict) (Version, bool) {
+func survivor(c Conflict) (Version, bool) {
 	if c.A.Deleted {
 		return c.B, true
 	}
@@ -174,7 +174,7 @@ func changeSet(ctx context.Context, db *skiff.DB, key []byte, removed bool, elem
 		for _, e := range elements {
 			s[e] = member{max(time.Now().UnixMicro(), s[e].Time+1), removed}
 		}
-		return encodeMarked(setMark, s)
+		return encodeMarked(setMarker, s)
 	})
 }
 
@@ -187,7 +187,7 @@ func Elements(value []byte) ([]string, error) {
 
 func decodeSet(value []byte) (set, error) {
 	s := set{}
-	err := decodeMarked(setMark, value, &s)
+	err := decodeMarked(setMarker, value, &s)
 	if s == nil {
 		s = set{}
 	}
@@ -197,7 +197,7 @@ func decodeSet(value []byte) (set, error) {
 // Sets merges sets: for each element, the later addition or removal counts. A deletion of the whole set loses. Of values
 // that are no sets, it keeps the later one.
 func Sets(ctx context.Context, c Conflict) (Version, error) {
-	if v, one := onlyOne(c); one {
+	if v, one := survivor(c); one {
 		return v, nil
 	}
 	a, err := decodeSet(c.A.Value)
@@ -210,19 +210,19 @@ func Sets(ctx context.Context, c Conflict) (Version, error) {
 			a[e] = m
 		}
 	}
-	value, err := encodeMarked(setMark, a)
+	value, err := encodeMarked(setMarker, a)
 	return Version{Value: value, Merged: true}, err
 }
 
 // KeepBoth keeps both values in one, ascending and each after its length as a uvarint, for a program or a person to decide
 // later. See [Values].
 func KeepBoth(_ context.Context, c Conflict) (Version, error) {
-	if v, one := onlyOne(c); one {
+	if v, one := survivor(c); one {
 		return v, nil
 	}
 	all := slices.Concat(Values(c.A.Value), Values(c.B.Value))
 	slices.SortFunc(all, bytes.Compare)
-	value := []byte(severalMark)
+	value := []byte(siblingsMarker)
 	for _, v := range slices.CompactFunc(all, bytes.Equal) {
 		value = append(binary.AppendUvarint(value, uint64(len(v))), v...)
 	}
@@ -231,7 +231,7 @@ func KeepBoth(_ context.Context, c Conflict) (Version, error) {
 
 // Values returns the values that [KeepBoth] has kept, or the value itself. Write one of them to decide.
 func Values(value []byte) (all [][]byte) {
-	rest, has := bytes.CutPrefix(value, []byte(severalMark))
+	rest, has := bytes.CutPrefix(value, []byte(siblingsMarker))
 	if !has {
 		return [][]byte{value}
 	}

@@ -113,7 +113,7 @@ func TestOddResolver(t *testing.T) {
 			put(t, db, "k", fmt.Sprint(i))
 		}
 		syncAll(t, ctx, dbs, o)
-		same(t, dbs, map[string]string{})
+		wantContent(t, dbs, map[string]string{})
 	})
 }
 

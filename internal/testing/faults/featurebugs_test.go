@@ -92,8 +92,8 @@ var featureBugs = []bug{
 		name: "a link takes new keys for deleted ones",
 		edits: []edit{{
 			file: "link/knowledge.go",
-			old:  "	return s.known[s.id].with(s.id, math.MaxUint64)\n",
-			new:  "	return s.known[s.id].with(s.id, math.MaxUint64).with(s.other.id, math.MaxUint64)\n",
+			old:  "	return s.knowledge[s.id].with(s.id, math.MaxUint64)\n",
+			new:  "	return s.knowledge[s.id].with(s.id, math.MaxUint64).with(s.peer.id, math.MaxUint64)\n",
 		}},
 		says: `and the last write was`,
 		test: "TestLinksUnderFaults",
