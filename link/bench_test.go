@@ -1,8 +1,11 @@
 package link_test
 
 import (
+	"context"
 	"flag"
 	"fmt"
+	"math/rand/v2"
+	"sync"
 	"testing"
 	"time"
 
@@ -44,4 +47,36 @@ func BenchmarkCompare(b *testing.B) {
 		}
 		measure("gap", compare)
 	}
+}
+
+// BenchmarkReplicate measures a put of 256 bytes with its replication. In each cluster, 64 callers
+// write 10,000 keys of that cluster's own, as fast as they can. Its CPU time is more stable than
+// the lag that the module bench measures.
+func BenchmarkReplicate(b *testing.B) {
+	const callers = 128
+	dbs := []*skiff.DB{clustertest.DialOnDisk(b, "a"), clustertest.DialOnDisk(b, "b")}
+	ctx, cancel := context.WithCancel(b.Context())
+	var running, writers sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	clustertest.NoErr(b, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+	running.Go(func() {
+		if err := link.Run(ctx, dbs[0], dbs[1], link.Options{}); ctx.Err() == nil {
+			b.Error(err)
+		}
+	})
+	b.ResetTimer()
+	for w := range callers {
+		writers.Go(func() {
+			for i := w; i < b.N; i += callers {
+				if err := dbs[w%2].Put(fmt.Appendf(nil, "%d/%05d", w%2, rand.IntN(10_000)), fmt.Appendf(nil, "%0256d", i), nil); err != nil {
+					b.Error(err)
+				}
+			}
+		})
+	}
+	writers.Wait()
+	cancel()
+	running.Wait()
+	clustertest.NoErr(b, link.Sync(b.Context(), dbs[0], dbs[1], link.Options{}))
 }

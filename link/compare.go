@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -22,12 +23,13 @@ func (l *link) compareAll(ctx context.Context, unknown ...*side) error {
 		if begun[i], err = s.currentPosition(ctx, l.options.Prefix); err != nil {
 			return err
 		}
+		l.index(s, begun[i]) // the lookahead skips the gap
 	}
 	if err := l.compareKeys(ctx); err != nil {
 		return err
 	}
 	for i, s := range unknown {
-		if err := l.advance(ctx, s, begun[i], true, true); err != nil {
+		if err := l.advance(ctx, s, positionOf(begun[i]), true, 0); err != nil {
 			return err
 		}
 	}
@@ -36,8 +38,9 @@ func (l *link) compareAll(ctx context.Context, unknown ...*side) error {
 
 // present returns a progress mark of the cluster.
 func (s *side) currentPosition(ctx context.Context, prefix []byte) (skiff.Commit, error) {
+	asked := time.Now()
 	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(prefix), skiff.ProgressEvery(0)) {
-		if err != nil || commit.Cursor != "" {
+		if commit.Time = asked; err != nil || commit.Cursor != "" {
 			return commit, err
 		}
 	}
@@ -55,9 +58,9 @@ func (l *link) compareKeys(ctx context.Context) error {
 	rest := *util.BytesPrefix(l.options.Prefix)
 	for {
 		done := map[unit]bool{}
-		limit, err := l.compareFirstOfB(ctx, rest, done)
+		limit, err := l.compareRange(ctx, &l.b, rest, done)
 		if err == nil {
-			err = l.compareRemainingOfA(ctx, util.Range{Start: rest.Start, Limit: limit}, done)
+			_, err = l.compareRange(ctx, &l.a, util.Range{Start: rest.Start, Limit: limit}, done)
 		}
 		if err != nil || bytes.Equal(limit, rest.Limit) {
 			return err
@@ -72,16 +75,21 @@ const (
 	maxLimit      = 64 << 10 // bytes of its limit: a key can be longer than a watch allows for its range
 )
 
-// compareFirstOfB reconciles the units of b from the start of a range up to the limit that it returns, and adds them to done.
-func (l *link) compareFirstOfB(ctx context.Context, keys util.Range, done map[unit]bool) (limit []byte, err error) {
+// compareRange merges the units of s in a range that are not done. For b, it adds them to done, and
+// can stop early. It returns the limit that it has reached.
+func (l *link) compareRange(ctx context.Context, s *side, keys util.Range, done map[unit]bool) (limit []byte, err error) {
 	parts := 0
-	for part, err := range l.b.db.Watch(ctx, &keys, skiff.WithState()) {
+	for part, err := range s.db.Watch(ctx, &keys, skiff.WithState()) {
 		if err != nil || !part.Copy {
 			return keys.Limit, err
 		}
-		changes := l.changesOf([]skiff.Commit{part})
-		if err := l.reconcileAll(ctx, &l.b, changes); err != nil {
+		changes := l.changesOf([]skiff.Commit{part}, true)
+		maps.DeleteFunc(changes, func(u unit, _ *change) bool { return done[u] })
+		if err := l.mergeBatch(ctx, s, changes); err != nil {
 			return nil, err
+		}
+		if s == &l.a {
+			continue
 		}
 		for u := range changes {
 			done[u] = true
@@ -94,19 +102,4 @@ func (l *link) compareFirstOfB(ctx context.Context, keys util.Range, done map[un
 		}
 	}
 	return nil, errs.Ended(ctx)
-}
-
-// compareRemainingOfA reconciles the units of a in a range, except those that are done.
-func (l *link) compareRemainingOfA(ctx context.Context, keys util.Range, done map[unit]bool) error {
-	for part, err := range l.a.db.Watch(ctx, &keys, skiff.WithState()) {
-		if err != nil || !part.Copy {
-			return err
-		}
-		changes := l.changesOf([]skiff.Commit{part})
-		maps.DeleteFunc(changes, func(u unit, _ *change) bool { return done[u] })
-		if err := l.reconcileAll(ctx, &l.a, changes); err != nil {
-			return err
-		}
-	}
-	return errs.Ended(ctx)
 }

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -68,10 +69,9 @@ func (s *side) logConflict(ctx context.Context, u unit, lost []state, kept state
 		if err := own.Put(slices.Concat([]byte(lostPrefix), id), l.value, nil); err != nil {
 			return s.asRefusal(err)
 		}
-		switch _, err := s.meta.PutIfAbsent(ctx, slices.Concat([]byte(conflictPrefix), id), encoded); {
-		case err == nil:
+		if _, err := s.meta.PutIfAbsent(ctx, slices.Concat([]byte(conflictPrefix), id), encoded); err == nil {
 			s.conflicts.Add(1)
-		case !errors.Is(err, skiff.ErrConflict):
+		} else if !errors.Is(err, skiff.ErrConflict) {
 			return err
 		}
 	}
@@ -119,26 +119,21 @@ func readLost(ctx context.Context, own *skiff.DB, key, entry []byte) (l Lost, er
 
 // TakeBack makes the lost version the latest one, as a new write.
 func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
-	if !l.Group {
-		b := new(leveldb.Batch)
-		if l.Lost.Deleted {
-			b.Delete(l.Key)
-		} else {
-			b.Put(l.Key, l.Lost.Value)
+	return wrap("take back", db.Update(ctx, func(tx *skiff.Tx) (err error) {
+		switch {
+		case !l.Group && l.Lost.Deleted:
+			return tx.Delete(l.Key)
+		case !l.Group:
+			return tx.Put(l.Key, l.Lost.Value)
 		}
-		_, err := db.WriteIf(ctx, b)
-		return wrap("take back", err)
-	}
-	err := db.Update(ctx, func(tx *skiff.Tx) error {
-		b := new(leveldb.Batch)
 		it := tx.NewIterator(util.BytesPrefix(l.Key))
 		defer it.Release()
 		for it.Next() {
-			b.Delete(it.Key())
+			err = cmp.Or(err, tx.Delete(it.Key()))
 		}
-		return errors.Join(it.Error(), decodePairs(l.Lost.Value, b.Put), replay(b, tx))
-	})
-	return wrap("take back", err)
+		malformed := decodePairs(l.Lost.Value, func(key, value []byte) { err = cmp.Or(err, tx.Put(key, value)) })
+		return errors.Join(it.Error(), malformed, err)
+	}))
 }
 
 // cleanConflicts removes entries that are older than a time. If there are too many, it also removes the oldest ones of units

@@ -32,7 +32,7 @@ func TestHotKeyLeavesOtherConflicts(t *testing.T) {
 			}
 			b.Put(timeKey(conflictPrefix, time.UnixMicro(int64(i)), nil), entry)
 		}
-		s := &site{db: db, meta: db.Extension(extension)}
+		s := siteOf(db)
 		if err := errors.Join(s.meta.Write(b, nil), s.cleanConflicts(t.Context(), time.Now().Add(-time.Hour))); err != nil {
 			t.Fatal(err)
 		}

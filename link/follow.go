@@ -3,6 +3,7 @@ package link
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,28 +17,30 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// side is one cluster of a link.
+// side is one cluster of a link, and the state of the direction from it to its peer.
 type side struct {
 	*site
 	peer      *side
 	lookahead *lookahead
+	cleanFrom []byte // where the next pass over the tombstones starts; only the cleaner uses it
 
-	checkedAt  atomic.Uint64 // the cluster's version at the last meeting
-	tombstones atomic.Int64  // that the cluster remembers
-	conflicts  atomic.Int64  // entries of this run in the conflict log
+	checkedAt  atomic.Uint64 // the cluster's version at the last restore check
+	tombstones atomic.Int64  // as last counted
+	conflicts  atomic.Int64  // entries that this run has added to the conflict log
 
 	mu          sync.Mutex
-	ownWrites   map[string]uint64 // by key: version of the link's latest write there
-	progress    progress          // as it is stored
-	reached     position          // up to where this run has come
-	saved       time.Time         // when the progress was stored
-	unsaved     bool              // there were changes since
-	latest      uint64            // version, as far as known
-	knowledge   versionMatrix     // as the cluster had it at version knownAt
-	knowledgeAt uint64
+	ownWrites   map[unit]uint64 // versions of the link's copies that the feed has not returned yet
+	waiting     map[unit]*waitingUnit
+	reached     position  // each change up to here is merged, waiting or refused
+	progress    progress  // the latest one, which may not be stored yet
+	saved       time.Time // when the progress was last stored
+	unsaved     bool      // there were changes since then
+	latest      uint64    // the cluster's latest known version
+	knowledge   versionMatrix
+	knowledgeAt uint64 // the version at which the cluster had that knowledge
 }
 
-// Bounds for changes that wait for the other cluster, in bytes.
+// Limits for the changes that are queued for the peer, and for one batch of them, in bytes.
 const (
 	maxQueued = 16 << 20
 	maxBatch  = 1 << 20
@@ -50,119 +53,117 @@ func sizeOf(c skiff.Commit) (size int) {
 	return size
 }
 
-// followBoth reconciles what changes in both clusters. It returns when it has reached the version that goal returns for
-// each, if that is not 0.
+// forever is the goal of a direction that runs until it is canceled.
+const forever = math.MaxUint64
+
+// followBoth replicates in both directions, until each cluster's changes up to its goal are merged.
 func (l *link) followBoth(ctx context.Context, goal func(*side) uint64) error {
-	var unknown []*side
-	for _, s := range []*side{&l.a, &l.b} {
-		if s.at().Cursor == "" {
-			unknown = append(unknown, s)
-		}
-	}
+	unknown := slices.DeleteFunc(l.sides(), func(s *side) bool { return s.at().Cursor != "" })
 	if len(unknown) > 0 {
 		if err := l.compareAll(ctx, unknown...); err != nil {
 			return err
 		}
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	for _, s := range []*side{&l.a, &l.b} {
+	for _, s := range l.sides() {
 		group.Go(func() error { return l.follow(ctx, s, goal(s)) })
 	}
 	return group.Wait()
 }
 
+var errReached = errors.New("the goal is reached")
+
 func (l *link) follow(ctx context.Context, s *side, goal uint64) error {
 	for {
-		err := l.followOnce(ctx, s, goal)
-		switch {
+		group, following := errgroup.WithContext(ctx)
+		q := backlog.New(maxQueued, sizeOf)
+		group.Go(func() error { return l.watch(following, s, q, goal != forever) })
+		group.Go(func() error { return l.drain(following, s, q, goal) })
+		switch err := group.Wait(); {
 		case errors.Is(err, errReached):
 			return nil
-		case errors.Is(err, skiff.ErrCursor): // the cluster lacks what the link has received from it
+		case errors.Is(err, skiff.ErrCursor): // the cluster was restored, and lacks the cursor
 			return renewAndRestart(ctx, s.site)
-		case errors.Is(err, skiff.ErrCompacted):
-			err = l.compareAll(ctx, s)
+		case !errors.Is(err, skiff.ErrCompacted):
+			return err
 		}
-		if err != nil {
+		if err := l.compareAll(ctx, s); err != nil {
 			return err
 		}
 	}
 }
 
-var errReached = errors.New("the goal is reached")
-
-func (l *link) followOnce(ctx context.Context, s *side, goal uint64) error {
-	group, ctx := errgroup.WithContext(ctx)
-	q, catchUp := backlog.New(maxQueued, sizeOf), backlog.NewCatchUp()
-	group.Go(func() error { return l.watch(ctx, s, q, goal != 0) })
-	group.Go(func() error {
-		for {
-			commits, err := q.Take(ctx, maxBatch)
-			if err != nil {
-				return err
-			}
-			changes := l.changesOf(commits)
-			if first := slices.IndexFunc(commits, hasChanges); first >= 0 && catchUp.Includes(time.UnixMicro(s.timestamp(commits[first].Time))) {
-				for _, c := range changes {
-					c.backlog = true
-				}
-			}
-			if err := l.reconcileAll(ctx, s, changes); err != nil {
-				return err
-			}
-			if last := commits[len(commits)-1]; !last.Copy {
-				reached := goal != 0 && last.Version >= goal
-				if err := l.advance(ctx, s, last, len(changes) > 0, reached); err != nil {
-					return err
-				}
-				if reached {
-					return errReached
-				}
-			}
+// drain merges the queued commits in batches, and retries waiting units.
+func (l *link) drain(ctx context.Context, s *side, q *backlog.Queue[skiff.Commit], goal uint64) error {
+	for catchUp := backlog.NewCatchUp(); ; {
+		limited, cancel := ctx, func() {}
+		if _, waiting, _ := s.merged(); waiting > 0 {
+			limited, cancel = context.WithTimeout(ctx, retryInterval)
 		}
-	})
-	return group.Wait()
+		commits, _ := q.Take(limited, maxBatch) // it fails only if the context is done
+		if cancel(); ctx.Err() != nil {
+			return errs.Ended(ctx)
+		}
+		first, reached := slices.IndexFunc(commits, hasChanges), s.at()
+		changes := l.changesOf(commits, first >= 0 && catchUp.Includes(time.UnixMicro(s.timestamp(commits[first].Time))))
+		s.addRetries(changes)
+		if err := l.mergeBatch(ctx, s, changes); err != nil {
+			return err
+		}
+		if len(commits) > 0 {
+			reached = positionOf(commits[len(commits)-1])
+		}
+		if err := l.advance(ctx, s, reached, len(changes) > 0, goal); err != nil {
+			return err
+		}
+		if merged, _, _ := s.merged(); merged.Version >= goal {
+			return errReached
+		}
+	}
 }
 
 func hasChanges(c skiff.Commit) bool { return len(c.Changes) > 0 }
 
-func (l *link) watch(ctx context.Context, s *side, q *backlog.Queue[skiff.Commit], soon bool) error {
-	options := []skiff.WatchOption{skiff.After(s.at().Cursor), skiff.ProgressEvery(time.Second)}
-	if soon {
-		options = append(options, skiff.ProgressEvery(0))
+// watch queues the feed of s. eager asks for frequent progress notifications.
+func (l *link) watch(ctx context.Context, s *side, q *backlog.Queue[skiff.Commit], eager bool) error {
+	interval, received := time.Second, time.Time{}
+	if eager {
+		interval = time.Second / 10
 	}
-	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), options...) {
-		switch {
-		case err != nil:
-			return err
-		case commit.Stale:
-			continue
-		case len(commit.Changes) == 0 && !commit.Copy:
-			commit.Time = time.Now()
-		}
-		if err := q.Put(ctx, commit); err != nil {
+	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(s.at().Cursor), skiff.ProgressEvery(interval)) {
+		if err != nil {
 			return err
 		}
+		// The first notification only repeats the cursor. Each later one was due an interval after
+		// its predecessor, and is no more recent than that if the network has delayed it.
+		if !hasChanges(commit) {
+			commit.Time = time.Now().Add(min(0, time.Until(received.Add(interval))))
+		}
+		if !commit.Stale && !received.IsZero() {
+			l.index(s, commit)
+			if err := q.Put(ctx, commit); err != nil {
+				return err
+			}
+		}
+		received = time.Now()
 	}
 	return errs.Ended(ctx)
 }
 
 // changesOf returns the latest change of each unit.
-func (l *link) changesOf(commits []skiff.Commit) map[unit]*change {
+func (l *link) changesOf(commits []skiff.Commit, lowPriority bool) map[unit]*change {
 	changes := map[unit]*change{}
 	for _, commit := range commits {
 		for _, ch := range commit.Changes {
-			c := &change{version: ch.Version, time: commit.Time, deleted: ch.Deleted, compared: commit.Copy}
-			if !ch.Deleted {
-				c.value = append([]byte{}, ch.Value...) // not nil
-			}
-			u := l.unitOf(ch.Key)
+			u, c := l.unitOf(ch.Key), &change{version: ch.Version, time: commit.Time, compared: commit.Copy, lowPriority: lowPriority}
 			if earlier := changes[u]; earlier != nil {
 				c.replaces, c.deletion = true, earlier.deletion
 			}
-			if c.deleted {
+			if changes[u] = c; ch.Deleted {
 				c.deletion = c
+			} else {
+				c.value = append([]byte{}, ch.Value...) // not nil
 			}
-			changes[u] = c
 		}
 	}
 	return changes

@@ -18,6 +18,13 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
+func (r *record) encode() ([]byte, error) { return json.Marshal(r) }
+
+func decodeRecord(stored []byte) (r record, err error) {
+	err = json.Unmarshal(stored, &r)
+	return r, err
+}
+
 // What a release has stored, later ones read. Add cases, and never change one.
 func TestStoredRecords(t *testing.T) {
 	for stored, want := range map[string]record{
@@ -134,7 +141,7 @@ func TestWrongClockOfAThird(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		err = errors.Join(err, c.Put([]byte("k"), []byte("later"), nil), l.checkRestore(ctx))
 		l.b.clockOffset.Store(int64(2 * time.Hour))
-		err = errors.Join(err, l.catchUp(ctx), Sync(ctx, a, c, Options{Accept: true}))
+		err = errors.Join(err, l.sync(ctx), Sync(ctx, a, c, Options{Accept: true}))
 		if v, getErr := a.Get([]byte("k"), nil); string(v) != "later" {
 			t.Errorf("got %q, %v", v, errors.Join(err, getErr))
 		}

@@ -215,29 +215,6 @@ func TestNewGroupShrinksDuringAGap(t *testing.T) {
 	})
 }
 
-// Both clusters create a key, and b deletes it while the link postpones the write of a. That is a conflict, and the resolver decides it.
-func TestDeletionWhileAWriteIsPostponed(t *testing.T) {
-	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
-		a, b := dbs[0], dbs[1]
-		clustertest.NoErr(t, link.Sync(ctx, a, b, link.Options{}))
-		put(t, b, "slow", "")
-		var delayed, postponed atomic.Bool
-		runFor(t, 20*time.Second, a, b, link.Options{Resolve: link.Greatest, Group: func(key []byte) []byte {
-			if string(key) == "slow" && !delayed.Swap(true) { // delays the changes of b
-				time.Sleep(2 * time.Second)
-				put(t, b, "k", "1")
-				put(t, a, "k", "9")
-				time.Sleep(3 * time.Second)
-				postponed.Store(true)
-			} else if string(key) == "k" && postponed.Swap(false) {
-				clustertest.NoErr(t, b.Delete([]byte("k"), nil))
-			}
-			return nil
-		}})
-		wantContent(t, dbs, map[string]string{"k": "9", "slow": ""})
-	})
-}
-
 // a changes a group while b deletes it, and b's tombstone expires. b never received that change, so the group counts as new.
 func TestGroupShrinksAfterItsTombstoneExpired(t *testing.T) {
 	testmode.OnlyFull(t)

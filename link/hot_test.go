@@ -3,8 +3,8 @@ package link_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,21 +18,194 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// withHotKey returns options with which db rewrites the key "hot" before each of its changes is reconciled. The values count from 1.
-func withHotKey(t *testing.T, db *skiff.DB, o link.Options) link.Options {
-	var n atomic.Int64
-	group := o.Group
-	o.Group = func(key []byte) []byte {
-		if string(key) == "hot" {
-			time.Sleep(200 * time.Millisecond)
-			put(t, db, "hot", fmt.Sprint(n.Add(1)))
+// wanDelay is the one-way delay between a link and a remote cluster.
+const wanDelay = 40 * time.Millisecond
+
+// remoteCluster returns a cluster whose Client is a delay away. Its DB is local.
+func remoteCluster(t *testing.T, delay time.Duration) *skifftest.Cluster {
+	c := skifftest.New(t, 1)
+	c.SetLinks(skifftest.Link{Delay: delay})
+	return c
+}
+
+// keepWriting calls write with 1, 2, and so on at an interval, until stop is called or the test ends.
+func keepWriting(t *testing.T, interval time.Duration, write func(n int)) (stop func()) {
+	var stopped atomic.Bool
+	var writer sync.WaitGroup
+	write(1)
+	writer.Go(func() {
+		for n := 2; ; n++ {
+			if time.Sleep(interval); stopped.Load() {
+				return
+			}
+			write(n)
 		}
-		if group == nil {
-			return nil
-		}
-		return group(key)
+	})
+	stop = func() { stopped.Store(true); writer.Wait() }
+	t.Cleanup(stop)
+	return stop
+}
+
+// keepPutting rewrites a key 20 times a second.
+func keepPutting(t *testing.T, db *skiff.DB, key string) (stop func()) {
+	return keepWriting(t, time.Second/20, func(n int) { put(t, db, key, fmt.Sprintf("%04d", n)) })
+}
+
+func add(t *testing.T, db *skiff.DB, key string, n int64) {
+	t.Helper()
+	_, err := link.Add(context.WithoutCancel(t.Context()), db, []byte(key), n)
+	clustertest.NoErr(t, err)
+}
+
+func sumOf(t *testing.T, db *skiff.DB, key string) int64 {
+	t.Helper()
+	sum, err := link.Sum([]byte(contentOf(t, db)[key]))
+	clustertest.NoErr(t, err)
+	return sum
+}
+
+// million separates the additions of two clusters in one sum.
+const million = 1_000_000
+
+// Two clusters add to one counter without a pause, and each receives the other's additions.
+func TestHotCounterInBothClusters(t *testing.T) {
+	for delay, interval := range map[time.Duration]time.Duration{wanDelay: time.Second / 10, 150 * time.Millisecond: time.Second / 2} {
+		t.Run(delay.String(), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				a, b, o := skifftest.New(t, 1).DB(0), remoteCluster(t, delay), link.Options{Resolve: link.Counters}
+				clustertest.NoErr(t, link.Sync(t.Context(), a, b.Client(), o))
+				stopA := keepWriting(t, interval, func(int) { add(t, a, "k", 1) })
+				stopB := keepWriting(t, interval, func(int) { add(t, b.DB(0), "k", million) })
+				runFor(t, 20*time.Second, a, b.Client(), o)
+				x, y := sumOf(t, a, "k"), sumOf(t, b.DB(0), "k")
+				if fromA, fromB := y%million, x/million; 2*fromA < x%million || 2*fromB < y/million {
+					t.Errorf("%d of %d additions have reached b, and %d of %d have reached a", fromA, x%million, fromB, y/million)
+				}
+				stopA()
+				stopB()
+				want := sumOf(t, a, "k")%million + sumOf(t, b.DB(0), "k")/million*million
+				clustertest.NoErr(t, link.Sync(t.Context(), a, b.Client(), o))
+				if x, y := sumOf(t, a, "k"), sumOf(t, b.DB(0), "k"); x != want || y != want {
+					t.Errorf("the sums are %d and %d, want %d", x, y, want)
+				}
+			})
+		})
 	}
-	return o
+}
+
+// One cluster rewrites a group without a pause. The first Sync ends, and later writes arrive too.
+func TestHotGroupInOneCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, b, o := skifftest.New(t, 1).DB(0), remoteCluster(t, wanDelay), link.Options{Group: byFirstByte}
+		put(t, b.DB(0), "cold", "v")
+		keepPutting(t, b.DB(0), "hot")
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		clustertest.NoErr(t, link.Sync(ctx, a, b.Client(), o))
+		synced := contentOf(t, a)
+		runFor(t, 10*time.Second, a, b.Client(), o)
+		if got := contentOf(t, a)["hot"]; synced["cold"] != "v" || synced["hot"] == "" || got < "0150" {
+			t.Errorf("a has %q after Sync, and write %q ten seconds later", synced, got)
+		}
+	})
+}
+
+// a adds to a counter that is hot in b. Then b deletes the counter in a gap of its history, and
+// passes its knowledge to c. The addition is concurrent with the deletion, so it survives.
+func TestAdditionSurvivesDeletionOfHotCounter(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		remote := withShortHistory(t)
+		remote.SetLinks(skifftest.Link{Delay: wanDelay})
+		a, b, c := skifftest.New(t, 1).DB(0), remote.DB(0), skifftest.New(t, 1).DB(0)
+		o := link.Options{Prefix: []byte("k"), Resolve: link.Counters}
+		syncAll(t, t.Context(), []*skiff.DB{a, b, c}, o)
+		add(t, b, "k", 1)
+		counter := string(value(t, b, "k"))
+		stop := keepWriting(t, time.Second/20, func(int) { put(t, b, "k", counter) }) // takes no offers
+		add(t, a, "k", million)
+		runFor(t, 5*time.Second, a, remote.Client(), o)
+		stop()
+		clustertest.NoErr(t, b.Delete([]byte("k"), nil))
+		loseHistory(t, b)
+		for _, pair := range [][2]*skiff.DB{{b, c}, {c, a}, {a, b}, {b, c}} {
+			clustertest.NoErr(t, link.Sync(t.Context(), pair[0], pair[1], o))
+		}
+		for i, db := range []*skiff.DB{a, b, c} {
+			if sum := sumOf(t, db, "k"); sum < million {
+				t.Errorf("an acknowledged addition is lost: cluster %d has the sum %d", i, sum)
+			}
+		}
+	})
+}
+
+// In a ring of four, a creates a group that is hot in b. The knowledge goes round the ring before
+// the group does. Nobody has deleted the group, so no link may delete it.
+func TestRingWithHotGroupDeletesNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		remote := remoteCluster(t, wanDelay)
+		a, b, c, d := skifftest.New(t, 1).DB(0), remote.DB(0), skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0)
+		ring, o := []*skiff.DB{a, b, c, d}, link.Options{Resolve: link.Greatest, Group: byFirstByte}
+		syncAll(t, t.Context(), ring, o)
+		stop := keepPutting(t, b, "k")
+		put(t, a, "k", "9999")
+		runFor(t, 5*time.Second, a, remote.Client(), o)
+		runFor(t, 5*time.Second, c, remote.Client(), o)
+		clustertest.NoErr(t, link.Sync(t.Context(), c, d, o))
+		clustertest.NoErr(t, link.Sync(t.Context(), d, a, o))
+		if _, exists := contentOf(t, a)["k"]; !exists {
+			t.Error("a link has deleted the group")
+		}
+		stop()
+		syncAll(t, t.Context(), ring, o)
+		wantContent(t, ring, map[string]string{"k": "9999"})
+	})
+}
+
+// Both clusters write one unit 20 times a second, 40 ms apart. The first Sync ends, each direction
+// lags by less than five seconds, and the reported lag is never less than the true one.
+func TestLagOfHotUnits(t *testing.T) {
+	testmode.OnlyFull(t)
+	for name, kind := range map[string]byte{"counter": counter, "set": set, "key": latest, "group": latestGroup} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := &world{t: t, options: randomOptions, clusters: []*skifftest.Cluster{skifftest.New(t, 1), skifftest.New(t, 1)}}
+				w.setDelay(1, skifftest.Link{Delay: wanDelay})
+				w.history = newHistory(t, w.clusters, false)
+				a, b, unit := w.clusters[0].Client(), handleOn(t, w.clusters[1]), fmt.Sprintf("%s%c0", randomPrefix, kind)
+				for i := range 2 {
+					r := rand.New(rand.NewPCG(uint64(i), 0))
+					defer keepWriting(t, time.Second/20, func(int) { w.write(r, i, unit, false) })()
+					time.Sleep(time.Second / 50)
+				}
+				synced := time.Now()
+				ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+				defer cancel()
+				clustertest.NoErr(t, link.Sync(ctx, a, b, w.options))
+				for i := range 2 {
+					w.history.checkMerged("first Sync", i, 1-i, w.history.versionAt(i, synced))
+				}
+				var worst time.Duration
+				begun := time.Now()
+				w.options.OnProgress = func(s link.Status) {
+					for i, p := range []link.Progress{s.A, s.B} {
+						w.history.checkMerged("reported lag", i, 1-i, w.history.versionAt(i, p.Current))
+						if time.Since(begun) > 5*time.Second { // until the link has caught up with Sync's own time
+							worst = max(worst, time.Since(p.Current))
+						}
+					}
+				}
+				runFor(t, 20*time.Second, a, b, w.options)
+				if t.Log("the worst lag is", worst); worst == 0 || worst >= 5*time.Second {
+					t.Error("that is not less than five seconds")
+				}
+			})
+		})
+	}
 }
 
 // A key that is rewritten without a pause is replicated meanwhile, in order and without conflicts.
@@ -74,47 +247,20 @@ func noConflicts(t *testing.T) link.Resolver {
 	}
 }
 
-// In a ring, a and b create a key, and b keeps rewriting it. c does not count as having deleted it, even if it never received it.
-func TestHotNewKeyInARing(t *testing.T) {
-	testmode.OnlyFull(t)
-	for name, group := range map[string]func([]byte) []byte{"key": nil, "group": byFirstByte} {
-		t.Run(name, func(t *testing.T) {
-			clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
-				a, b, c := dbs[0], dbs[1], dbs[2]
-				o := link.Options{Resolve: link.Greatest, Group: group}
-				syncRing := func() {
-					for i := range 6 {
-						clustertest.NoErr(t, link.Sync(ctx, dbs[i%3], dbs[(i+1)%3], o))
-					}
-				}
-				syncRing()
-				put(t, b, "hot", "0")
-				put(t, a, "hot", "greatest")
-				hot := withHotKey(t, b, o)
-				runFor(t, 3*time.Second, a, b, hot)
-				runFor(t, 30*time.Second, b, c, hot) // until b has passed on its knowledge
-				clustertest.NoErr(t, link.Sync(ctx, a, c, o))
-				syncRing()
-				wantContent(t, dbs, map[string]string{"hot": "greatest"})
-			})
-		})
-	}
-}
-
-// A group that stays postponed does not keep the tombstones of other keys.
+// A hot group does not keep the tombstones of other keys.
 func TestTombstonesExpireBesideAHotGroup(t *testing.T) {
-	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
-		a, b := dbs[0], dbs[1]
-		var left atomic.Int64
-		o := link.Options{Group: byFirstByte, OnProgress: func(s link.Status) { left.Store(s.A.Deletions + s.B.Deletions) }}
+		a, b, o := dbs[0], dbs[1], link.Options{Group: byFirstByte, KeepDeletions: time.Hour}
 		put(t, a, "k", "v")
-		clustertest.NoErr(t, link.Sync(ctx, a, b, o))
-		put(t, a, "hot", "0")
+		syncPairs(t, o, a, b)
+		defer keepPutting(t, a, "hot")()
 		clustertest.NoErr(t, a.Delete([]byte("k"), nil))
-		runFor(t, 190*time.Second, a, b, withHotKey(t, a, o))
-		if left.Load() != 0 {
-			t.Errorf("%d tombstones are left", left.Load())
+		syncPairs(t, o, a, b, a, b, a, b)
+		for i, db := range dbs {
+			clustertest.NoErr(t, link.CleanTombstones(ctx, db, o))
+			if left := metadata(t, db, "deleted/"); len(left) != 0 {
+				t.Errorf("cluster %d still has %q", i, left)
+			}
 		}
 	})
 }
@@ -150,7 +296,7 @@ func TestComparisonWithAHotKey(t *testing.T) {
 	}
 }
 
-// A comparison resolves the conflict of a hot key once, when the key can be replaced.
+// A comparison resolves the conflict of a hot key only once.
 func TestComparisonWithAHotConflict(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -172,6 +318,7 @@ func TestComparisonWithAHotConflict(t *testing.T) {
 		}})
 		writer.Wait()
 		clustertest.NoErr(t, err)
+		clustertest.NoErr(t, link.Sync(t.Context(), a, b, link.Options{Resolve: noConflicts(t)}))
 		wantContent(t, []*skiff.DB{a, b}, map[string]string{"hot": "200"})
 		if conflicts.Load() != 1 {
 			t.Errorf("the resolver was called %d times", conflicts.Load())
@@ -179,26 +326,34 @@ func TestComparisonWithAHotConflict(t *testing.T) {
 	})
 }
 
-// A group that is deleted while it is postponed leaves no record.
-func TestShortLivedGroupLeavesNoRecord(t *testing.T) {
+// A comparison starts from b, where the counter is too hot for the write-back. It must still
+// deliver the addition of a, which no feed will name.
+func TestComparisonDeliversBothDirections(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, b := skifftest.New(t, 1).DB(0), remoteCluster(t, wanDelay)
+		add(t, a, "k", million)
+		keepWriting(t, time.Second/20, func(int) { add(t, b.DB(0), "k", 1) })
+		clustertest.NoErr(t, link.Sync(t.Context(), a, b.Client(), link.Options{Accept: true, Resolve: link.Counters}))
+		if x, y := sumOf(t, a, "k"), sumOf(t, b.DB(0), "k"); x <= million || y <= million {
+			t.Errorf("after Sync, the sums are %d and %d", x, y)
+		}
+	})
+}
+
+// A group is rewritten with the same content while a link replaces it. The rewrite is the later write.
+func TestRewriteOfGroupIsNotOverwritten(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		a, b := dbs[0], dbs[1]
-		clustertest.NoErr(t, link.Sync(ctx, a, b, link.Options{}))
-		put(t, a, "k", "1")
-		var calls atomic.Int64
-		runFor(t, 10*time.Second, a, b, link.Options{Group: func(key []byte) []byte {
-			switch calls.Add(1) {
-			case 1:
-				put(t, a, "k", "2")
-			case 2:
-				clustertest.NoErr(t, a.Delete(key, nil))
-			}
-			return key
+		put(t, a, "g1", "a")
+		time.Sleep(5 * time.Second)
+		put(t, b, "g1", "b")
+		time.Sleep(5 * time.Second)
+		var once sync.Once
+		syncAll(t, ctx, dbs, link.Options{Group: byFirstByte, Resolve: func(ctx context.Context, c link.Conflict) (link.Version, error) {
+			once.Do(func() { put(t, a, "g1", "a") })
+			return link.Latest(ctx, c)
 		}})
-		for key := range contentOf(t, b.Extension("link")) {
-			if strings.HasPrefix(key, "record/") {
-				t.Errorf("b has %q", key)
-			}
-		}
+		wantContent(t, dbs, map[string]string{"g1": "a"})
 	})
 }

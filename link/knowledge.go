@@ -2,75 +2,84 @@ package link
 
 import (
 	"context"
-	"errors"
+	"maps"
 	"math"
-	"strings"
 	"time"
 
 	"github.com/skiffdb/skiff"
 )
 
-// progress says up to where the other cluster has the changes of this one.
+// progress is the stored cursor of one direction. The peer has merged every change up to it.
 type progress struct {
 	position
 	Linked bool // the first run of the link was accepted
 
-	// Ahead is up to where the other cluster has all but what is in the list of refusals of the cluster By. It is nil if
-	// nothing is refused. Who does not know the list begins at the position.
+	// While keys are refused, the position stays, and Ahead moves instead. The peer has merged all
+	// changes up to Ahead except those in the refusal list of the cluster By. A link that does not
+	// use that list starts at the position.
 	Ahead *position `json:",omitempty"`
 	By    string    `json:",omitempty"`
 }
 
-// position is a place in a cluster's history.
+// position is a point in a cluster's history.
 type position struct {
 	Cursor  skiff.Cursor
 	Version uint64
-	Current time.Time // everything before it was written earlier
+	Current time.Time // all writes before this time are at or before the position
 }
 
-// knowledge says which writes each cluster has received: all of each other one up to a version. The one for the
-// cluster that has it is exact, the others lag. It is what tells a key that was deleted from one that is new
-// when nobody remembers the deletion, and when a deletion can be forgotten.
+func positionOf(c skiff.Commit) position { return position{c.Cursor, c.Version, c.Time} }
+
+// versionMatrix is a cluster's knowledge: for each site, the writes that this site has merged. In
+// cluster B, {B: {A: 70}, C: {A: 50}} means that B has merged all writes of A up to version 70, and
+// C at least those up to 50. If B has neither value nor record for a key with the dot (A, 60), B
+// has deleted that key. With the dot (A, 80), the key is new to B.
 type versionMatrix map[string]versionVector
 
-func (k versionMatrix) merge(other versionMatrix) {
+func (k versionMatrix) union(other versionMatrix) versionMatrix {
+	all := versionMatrix{}
+	maps.Copy(all, k)
 	for site, w := range other {
-		k[site] = k[site].union(w)
+		all[site] = all[site].union(w)
 	}
+	return all
 }
 
-// all reports whether all clusters have received some writes.
+// includes reports whether a site has made or merged some writes.
+func (k versionMatrix) includes(site string, w versionVector) bool {
+	return k[site].with(site, math.MaxUint64).includes(w)
+}
+
 func (k versionMatrix) allInclude(w versionVector) bool {
-	for site, seen := range k {
-		if !seen.with(site, math.MaxUint64).includes(w) {
+	for site := range k {
+		if !k.includes(site, w) {
 			return false
 		}
 	}
 	return true
 }
 
-// key returns the key for something that a cluster stores about the other one.
-func (s *side) peerKey(kind string, prefix []byte) []byte {
-	return []byte(strings.Join([]string{kind, s.peer.id, string(prefix)}, "/"))
+// peerKey returns the key under which a cluster stores something about its peer.
+func peerKey(kind, peer string, prefix []byte) []byte {
+	return []byte(kind + "/" + peer + "/" + string(prefix))
 }
 
 func knowledgeKey(prefix []byte) []byte { return []byte("knowledge/" + string(prefix)) }
 
-// loadKnowledge reads the cluster's knowledge, and the version at which it had that.
+// loadKnowledge reads the knowledge that the cluster passes on next.
 func (s *side) loadKnowledge(ctx context.Context, prefix []byte) error {
 	k := versionMatrix{}
 	version, err := s.get(ctx, knowledgeKey(prefix), &k)
-	if err != nil {
-		return err
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.knowledge, s.knowledgeAt = k, version
-	return nil
+	if err == nil {
+		s.knowledge, s.knowledgeAt = k, version
+	}
+	return err
 }
 
-// was reports whether the cluster has an id, or has received the writes of the one that had it, as after it was renewed. A
-// cluster that was installed anew has received nothing.
+// hadID reports whether the cluster has an id, or has merged the writes of that id, as after
+// [Renew]. A reinstalled cluster has merged nothing.
 func (s *side) hadID(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,74 +87,57 @@ func (s *side) hadID(id string) bool {
 	return s.id == id || before
 }
 
-// at returns the position up to which the link has reconciled the cluster's changes.
+// at returns the position up to which the link has read the cluster's feed.
 func (s *side) at() position {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.reached
 }
 
-// seen returns the writes that the cluster has received or made. To tell whether it has deleted something, get them
-// first and then read what it has: otherwise a new write can come in between.
-func (s *side) seen() versionVector {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.knowledge[s.id].with(s.id, math.MaxUint64)
-}
-
-// Progress is written at these intervals, while there are changes and while there are none.
+// Intervals at which progress is stored, with and without changes.
 const (
 	saveInterval = time.Second
 	idleInterval = time.Minute
 )
 
-// advance notes that the other cluster has everything up to a commit, but for what is refused. changed reports whether
-// that had to receive anything since the last call.
-func (l *link) advance(ctx context.Context, s *side, c skiff.Commit, changed, now bool) error {
+// advance notes that each change of s up to a position is merged, waiting or refused. It stores
+// progress and knowledge when that is due, or the goal is reached. Nothing else stores either, and
+// neither may pass a change that the peer has not merged: that would read as a deletion.
+func (l *link) advance(ctx context.Context, s *side, reached position, changed bool, goal uint64) error {
+	s.mu.Lock()
+	s.reached, s.latest = reached, max(s.latest, reached.Version)
+	s.mu.Unlock()
+	merged, _, _ := s.merged()
 	prefix, refused := l.options.Prefix, l.refused.count() > 0
 	s.mu.Lock()
-	s.reached, s.latest = position{c.Cursor, c.Version, c.Time}, max(s.latest, c.Version)
 	if refused {
-		s.progress.Ahead, s.progress.By = new(s.reached), l.a.id
+		s.progress.Ahead, s.progress.By = &merged, l.a.id
 	} else {
-		s.progress.position, s.progress.Ahead, s.progress.By = s.reached, nil, ""
+		s.progress.position, s.progress.Ahead, s.progress.By = merged, nil, ""
 	}
 	s.unsaved = s.unsaved || changed
 	since := time.Since(s.saved)
-	due := now || since >= idleInterval || s.unsaved && since >= saveInterval
+	due := merged.Version >= goal || since >= idleInterval || s.unsaved && since >= saveInterval
 	if due {
 		s.unsaved, s.saved = false, time.Now()
 	}
-	p, known, at := s.progress, s.knowledge, s.knowledgeAt
+	p, known, knownAt := s.progress, s.knowledge, s.knowledgeAt
 	s.mu.Unlock()
 	if !due {
 		return nil
 	}
-	if _, err := s.put(ctx, s.peerKey("progress", prefix), &p); err != nil {
+	s.lookahead.dropUpTo(reached.Version)
+	if _, err := s.put(ctx, peerKey("progress", s.peer.id, prefix), &p); err != nil {
 		return err
 	}
-	if !refused && c.Version >= at { // the other cluster has all that this one had when it had this knowledge
-		next := versionMatrix{}
-		next.merge(known)
-		next[s.peer.id] = next[s.peer.id].union(known[s.id]).with(s.id, c.Version)
-		if err := s.peer.addKnowledge(ctx, prefix, next); err != nil {
-			return err
-		}
+	// The peer inherits the knowledge of s once it has all that s had with it. Until then the link
+	// keeps that copy, because a lagging direction would never catch up with the latest one.
+	if refused || merged.Version < knownAt {
+		return nil
+	}
+	learned := known.union(versionMatrix{s.peer.id: known[s.id].with(s.id, merged.Version)})
+	if _, err := modify(ctx, s.peer.site, knowledgeKey(prefix), learned.union); err != nil {
+		return err
 	}
 	return s.loadKnowledge(ctx, prefix)
-}
-
-// learn adds to what a cluster knows.
-func (s *side) addKnowledge(ctx context.Context, prefix []byte, more versionMatrix) error {
-	for {
-		k := versionMatrix{}
-		version, err := s.get(ctx, knowledgeKey(prefix), &k)
-		if err != nil {
-			return err
-		}
-		k.merge(more)
-		if _, err = s.put(ctx, knowledgeKey(prefix), k, skiff.IfVersion(knowledgeKey(prefix), version)); !errors.Is(err, skiff.ErrConflict) {
-			return err
-		}
-	}
 }

@@ -9,17 +9,16 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -74,7 +73,21 @@ type Progress struct {
 	// Deletions is how many deletions this one remembers, because another cluster may not have them yet, up to
 	// 100,000. It is counted each minute.
 	Deletions int64
+
+	// Waiting counts the keys whose changes the other cluster has not merged, because they are
+	// written too often. Version and Current do not pass those changes. Hot has waited longest.
+	Waiting int64   `json:",omitempty"`
+	Hot     *HotKey `json:",omitempty"`
 }
+
+// HotKey is a key or group whose replication waits for a pause in its writes.
+type HotKey struct {
+	Key   []byte // at most its first 256 bytes
+	Group bool   // Key is the prefix of a group
+	Since time.Time
+}
+
+const maxHotKey = 256
 
 // Error is the error of a link.
 type Error struct {
@@ -90,6 +103,14 @@ func wrap(op string, err error) error {
 		return nil
 	}
 	return &Error{op, err}
+}
+
+// ignore returns err, or nil if it is the expected error.
+func ignore(err, expected error) error {
+	if errors.Is(err, expected) {
+		return nil
+	}
+	return err
 }
 
 // Run keeps two clusters in step until ctx ends. While one of them cannot be reached, it waits.
@@ -120,7 +141,7 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 			o.Accept, o.lastIDs = true, [2]string{l.a.id, l.b.id}
 		}
 		old := new(leveldb.Batch)
-		if err := errors.Join(l.a.deleteRefusals(ctx, o.Prefix, old), l.a.meta.WithContext(ctx).Write(old, nil)); err != nil {
+		if err := errors.Join(l.a.deleteRefusals(ctx, l.b.id, o.Prefix, old), l.a.meta.WithContext(ctx).Write(old, nil)); err != nil {
 			return err
 		}
 	}
@@ -129,10 +150,10 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 func (l *link) run(ctx context.Context) error {
 	l.report(ctx)
 	group, ctx := errgroup.WithContext(ctx)
-	for _, s := range []*side{&l.a, &l.b} {
+	for _, s := range l.sides() {
 		group.Go(func() error { return every(ctx, cleanInterval, func() error { return l.clean(ctx, s) }) })
 	}
-	group.Go(func() error { return l.followBoth(ctx, func(*side) uint64 { return 0 }) })
+	group.Go(func() error { return l.followBoth(ctx, func(*side) uint64 { return forever }) })
 	group.Go(func() error {
 		if err := l.retryRefused(ctx); err != nil {
 			return err
@@ -151,7 +172,7 @@ func (l *link) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// every calls do at an interval until ctx ends.
+// every calls do at an interval until ctx is done.
 func every(ctx context.Context, interval time.Duration, do func() error) error {
 	for range syncutil.Every(ctx, interval) {
 		if err := do(); err != nil {
@@ -162,25 +183,59 @@ func every(ctx context.Context, interval time.Duration, do func() error) error {
 }
 
 func (l *link) sync(ctx context.Context) error {
-	for {
-		if err := l.catchUp(ctx); err != nil {
+	group, running := errgroup.WithContext(ctx)
+	group.Go(func() error { return every(running, time.Second, func() error { l.report(running); return nil }) })
+	group.Go(func() error {
+		if err := l.followBoth(running, func(s *side) uint64 { return s.checkedAt.Load() }); err != nil {
 			return err
 		}
-		if !l.postponed.Swap(false) {
-			err := l.retryRefused(ctx)
-			l.report(ctx)
-			return errors.Join(err, l.refusalsError())
+		return cmp.Or(l.retryRefused(running), errReached)
+	})
+	if err := group.Wait(); err != errReached {
+		for _, s := range l.sides() {
+			if _, _, hot := s.merged(); hot != nil {
+				return fmt.Errorf("%w; hot key %.100q is not merged yet, pause its writes", err, hot.Key)
+			}
 		}
-		l.hurries.Store(true)
-		if err := l.checkRestore(ctx); err != nil {
-			return err
-		}
+		return err
 	}
+	l.report(ctx)
+	if some, total := l.refused.sample(1); total > 0 {
+		return fmt.Errorf("%w: %d keys, such as %.100q: %s", ErrRefused, total, some[0].Key, some[0].Reason)
+	}
+	return nil
 }
 
-// catchUp returns when both clusters have what the other one had at the last meeting.
-func (l *link) catchUp(ctx context.Context) error {
-	return l.followBoth(ctx, func(s *side) uint64 { return s.checkedAt.Load() })
+// report passes the status on.
+func (l *link) report(ctx context.Context) {
+	if l.options.OnProgress == nil {
+		return
+	}
+	status := Status{Conflicts: max(l.a.conflicts.Load(), l.b.conflicts.Load()), Clocks: time.Duration(l.b.clockOffset.Load() - l.a.clockOffset.Load())}
+	if some, total := l.refused.sample(1); total > 0 {
+		status.Refused, status.Refusal = int64(total), &some[0]
+	}
+	progress := []*Progress{&status.A, &status.B}
+	for i, side := range l.sides() {
+		limited, cancel := context.WithTimeout(ctx, 5*time.Second)
+		stats, err := side.db.NodeStats(limited)
+		cancel()
+		merged, waiting, hot := side.merged()
+		side.mu.Lock()
+		side.latest = max(side.latest, stats.CommitIndex)
+		switch {
+		case status.Trouble != nil:
+		case err != nil:
+			status.Trouble = fmt.Errorf("cluster %s does not answer: %w", side.id, err)
+		case stats.Leader == "": // a node answers without quorum, too
+			status.Trouble = fmt.Errorf("cluster %s has no leader: %s", side.id, stats.WaitingFor)
+		}
+		*progress[i] = Progress{side.id, merged.Version, side.latest, merged.Current, side.tombstones.Load(), int64(waiting), hot}
+		side.mu.Unlock()
+	}
+	if ctx.Err() == nil { // otherwise the clusters only seem not to answer
+		l.options.OnProgress(status)
+	}
 }
 
 // link is a link that runs.
@@ -188,44 +243,33 @@ type link struct {
 	a, b    side
 	options Options
 
-	linked    bool // the clusters were linked before, or that was accepted
-	maxValue  int  // that both clusters take
-	comparing *semaphore.Weighted
-	active    atomic.Bool // there were changes since the last meeting
-	postponed atomic.Bool // some changes wait for later ones
-	hurries   atomic.Bool // they do not: otherwise Sync would not end while somebody writes all the time
-	reporting sync.Mutex
-	refused   refusalList
+	linked   bool        // the clusters were linked before, or that was accepted
+	maxValue int         // that both clusters take
+	active   atomic.Bool // there were changes since the last meeting
+	refused  refusalList
 }
 
-func open(ctx context.Context, a, b *skiff.DB, o Options) (*link, error) {
+func (l *link) sides() []*side { return []*side{&l.a, &l.b} }
+
+func open(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err error) {
 	if o.Resolve == nil {
 		o.Resolve = Latest
 	}
-	if o.KeepDeletions == 0 {
-		o.KeepDeletions = 30 * 24 * time.Hour
-	}
-	x, err := openSite(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	y, err := openSite(ctx, b)
-	if err != nil {
-		return nil, err
-	}
-	if x.id == y.id {
-		return nil, errors.New("the partner is this cluster itself, or one was made from a copy of the other: 'skiff link renew' gives a copy an identity of its own")
-	}
-	l := &link{a: side{site: x}, b: side{site: y}, options: o, comparing: semaphore.NewWeighted(maxComparing)}
+	o.KeepDeletions = cmp.Or(o.KeepDeletions, 30*24*time.Hour)
+	l = &link{options: o, maxValue: math.MaxInt}
 	l.a.peer, l.b.peer = &l.b, &l.a
-	l.maxValue = math.MaxInt
-	for _, s := range []*side{&l.a, &l.b} {
-		s.lookahead = newLookahead()
-		limits, err := s.db.Cluster().Limits(ctx)
+	for i, db := range []*skiff.DB{a, b} {
+		if l.sides()[i].site, err = openSite(ctx, db); err != nil {
+			return nil, err
+		}
+		limits, err := db.Cluster().Limits(ctx)
 		if err != nil {
 			return nil, err
 		}
 		l.maxValue = min(l.maxValue, limits.MaxValueSize)
+	}
+	if l.a.id == l.b.id {
+		return nil, errors.New("the partner is this cluster itself, or one was made from a copy of the other: 'skiff link renew' gives a copy an identity of its own")
 	}
 	return l, l.load(ctx)
 }
@@ -235,9 +279,8 @@ func (l *link) load(ctx context.Context) error {
 	if err := l.loadRefused(ctx); err != nil {
 		return err
 	}
-	sides := []*side{&l.a, &l.b}
-	for _, s := range sides {
-		if _, err := s.get(ctx, s.peerKey("progress", l.options.Prefix), &s.progress); err != nil {
+	for _, s := range l.sides() {
+		if _, err := s.get(ctx, peerKey("progress", s.peer.id, l.options.Prefix), &s.progress); err != nil {
 			return err
 		}
 		if err := s.loadKnowledge(ctx, l.options.Prefix); err != nil {
@@ -246,12 +289,13 @@ func (l *link) load(ctx context.Context) error {
 		if s.reached = s.progress.position; s.progress.Ahead != nil && s.progress.By == l.a.id && l.refused.count() > 0 {
 			s.reached = *s.progress.Ahead
 		}
+		s.lookahead, s.waiting = newLookahead(s.reached), map[unit]*waitingUnit{}
 	}
 	l.linked = l.a.progress.Linked || l.b.progress.Linked // one of them may have a new id
 	if err := l.checkRestore(ctx); err != nil {           // later than what they know of each other
 		return err
 	}
-	for _, s := range sides {
+	for _, s := range l.sides() {
 		for _, received := range s.peer.knowledge {
 			if received[s.id] > s.checkedAt.Load() {
 				return renewAndRestart(ctx, s.site) // others have what it lacks
@@ -261,7 +305,7 @@ func (l *link) load(ctx context.Context) error {
 	if l.a.progress.Linked && l.b.progress.Linked {
 		return nil
 	}
-	for i, s := range sides {
+	for i, s := range l.sides() {
 		if last := l.options.lastIDs[i]; !l.linked && last != "" && !s.hadID(last) {
 			return fmt.Errorf("%w: %s, before %s", ErrStranger, s.id, last)
 		}
@@ -275,9 +319,9 @@ func (l *link) load(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, s := range sides {
+	for _, s := range l.sides() {
 		s.progress.Linked = true
-		if _, err := s.put(ctx, s.peerKey("progress", l.options.Prefix), &s.progress); err != nil {
+		if _, err := s.put(ctx, peerKey("progress", s.peer.id, l.options.Prefix), &s.progress); err != nil {
 			return err
 		}
 	}

@@ -2,6 +2,7 @@ package link
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -48,6 +49,14 @@ var ErrNoPartner = errors.New("there is no such partner")
 func partnerKey(name string) []byte { return []byte("partner/" + name) }
 func statusKey(name string) []byte  { return []byte("status/" + name) }
 
+// partner returns a stored partner with its status, and the partner's version.
+func (s *site) partner(ctx context.Context, name string) (p PartnerStatus, version uint64, err error) {
+	if version, err = s.get(ctx, partnerKey(name), &p.Partner); err == nil {
+		_, err = s.get(ctx, statusKey(name), &p)
+	}
+	return p, version, err
+}
+
 // SetPartner stores a partner. It replaces the one with the same name.
 func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	if p.Name == "" || len(p.Nodes) == 0 {
@@ -57,11 +66,15 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 		return wrap("set partner", fmt.Errorf("there is no resolver %q", p.Resolve))
 	}
 	if slices.ContainsFunc(p.Nodes, address.IsSource) {
-		if err := checkSourcesSupported(ctx, db); err != nil {
+		stats, err := db.NodeStats(ctx)
+		if err == nil && stats.FeatureLevel < command.LevelSources { // any member may have to run the link
+			err = fmt.Errorf("%w: some members run a version that takes only addresses; upgrade them, or name addresses", skiff.ErrUnsupported)
+		}
+		if err != nil {
 			return wrap("set partner", err)
 		}
 	}
-	s := &site{meta: db.Extension(extension)}
+	s := siteOf(db)
 	err := s.scan(ctx, "partner/", func(_, value []byte) error {
 		var other Partner
 		if err := json.Unmarshal(value, &other); err != nil {
@@ -72,30 +85,16 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 		}
 		return nil
 	})
-	if err != nil {
-		return wrap("set partner", err)
+	if err == nil {
+		err = s.setPartner(ctx, p)
 	}
-	return wrap("set partner", s.setPartner(ctx, p))
-}
-
-// allResolve returns an error unless all members can look up what a source of addresses names. Any of them may have to run
-// the link.
-func checkSourcesSupported(ctx context.Context, db *skiff.DB) error {
-	stats, err := db.NodeStats(ctx)
-	if err == nil && stats.FeatureLevel < command.LevelSources {
-		err = fmt.Errorf("%w: some members run a version that takes only addresses; upgrade them, or name addresses", skiff.ErrUnsupported)
-	}
-	return err
+	return wrap("set partner", err)
 }
 
 // setPartner stores a partner. That decides about a stranger: the status goes, which has the id of the cluster before.
 func (s *site) setPartner(ctx context.Context, p Partner) error {
-	var before Partner
-	if _, err := s.get(ctx, partnerKey(p.Name), &before); err != nil {
-		return err
-	}
-	var status PartnerStatus
-	if _, err := s.get(ctx, statusKey(p.Name), &status); err != nil {
+	before, _, err := s.partner(ctx, p.Name)
+	if err != nil {
 		return err
 	}
 	encoded, err := json.Marshal(&p)
@@ -105,7 +104,7 @@ func (s *site) setPartner(ctx context.Context, p Partner) error {
 	b := new(leveldb.Batch)
 	b.Put(partnerKey(p.Name), encoded)
 	moved := !bytes.Equal(before.Prefix, p.Prefix) || !slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
-	if before.Paused == p.Paused && (moved || strings.Contains(status.Error, ErrStranger.Error())) {
+	if before.Paused == p.Paused && (moved || strings.Contains(before.Error, ErrStranger.Error())) {
 		b.Delete(statusKey(p.Name))
 	}
 	return s.meta.WithContext(ctx).Write(b, nil)
@@ -113,18 +112,13 @@ func (s *site) setPartner(ctx context.Context, p Partner) error {
 
 // RemovePartner removes a partner. What both clusters have stays.
 func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
-	var p Partner
-	var status PartnerStatus
-	s := &site{meta: db.Extension(extension)}
-	_, err := s.get(ctx, partnerKey(name), &p)
-	if err == nil {
-		_, err = s.get(ctx, statusKey(name), &status)
-	}
+	s := siteOf(db)
+	p, _, err := s.partner(ctx, name)
 	b := new(leveldb.Batch)
 	b.Delete(partnerKey(name))
 	b.Delete(statusKey(name))
-	if there := status.Status.B.Site; err == nil && there != "" {
-		err = (&side{site: s, peer: &side{site: &site{id: there}}}).deleteRefusals(ctx, p.Prefix, b)
+	if there := p.Status.B.Site; err == nil && there != "" {
+		err = s.deleteRefusals(ctx, there, p.Prefix, b)
 	}
 	if err == nil {
 		_, err = s.meta.WriteIf(ctx, b, skiff.IfPresent(partnerKey(name)))
@@ -168,7 +162,7 @@ func (p *PartnerStatus) Delay(of Progress) time.Duration {
 
 // Partners returns all partners, in the order of their names.
 func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
-	s := &site{db: db, meta: db.Extension(extension)} // the cluster may have no links
+	s := siteOf(db) // the cluster may have no links
 	var all []PartnerStatus
 	err := s.scan(ctx, "partner/", func(_, value []byte) error {
 		var p PartnerStatus
@@ -180,10 +174,10 @@ func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
 		return err
 	})
 	if err == nil && len(all) > 0 {
-		var now uint64
-		now, err = s.commitIndex(ctx)
+		var stats skiff.Stats
+		stats, err = db.NodeStats(ctx)
 		for i := range all {
-			all[i].Status.A.Latest = max(all[i].Status.A.Latest, now)
+			all[i].Status.A.Latest = max(all[i].Status.A.Latest, stats.CommitIndex)
 		}
 	}
 	return all, wrap("list partners", err)
@@ -228,7 +222,7 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 // call it. It follows changes of the partners within a second, and waits for those that cannot be reached. It logs when a
 // link begins, and why one ends; a nil logger logs nothing.
 func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logger *slog.Logger) error {
-	r := runner{node.DB(), dial}
+	r := runner{siteOf(node.DB()), dial}
 	links := jobs.Runner[Partner]{
 		Kind: "link", Logger: logger,
 		Leads: func() bool { return node.State() == skiff.StateLeader },
@@ -240,7 +234,7 @@ func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logg
 
 // runner runs the links of a cluster.
 type runner struct {
-	db   *skiff.DB
+	*site
 	dial DialPartner
 }
 
@@ -290,7 +284,7 @@ func (r *runner) run(ctx context.Context, p Partner) error {
 // options returns those of a link of db with the partner.
 func (p *Partner) options(ctx context.Context, db *skiff.DB) (Options, error) {
 	var last PartnerStatus
-	_, err := (&site{meta: db.Extension(extension)}).get(ctx, statusKey(p.Name), &last)
+	_, err := siteOf(db).get(ctx, statusKey(p.Name), &last)
 	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, lastIDs: [2]string{"", last.Status.B.Site}}, err
 }
 
@@ -307,35 +301,28 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	if met == "" || met == o.lastIDs[1] {
 		return synced
 	}
-	s, status := &site{meta: db.Extension(extension)}, PartnerStatus{}
+	s, status := siteOf(db), PartnerStatus{}
 	version, err := s.get(ctx, statusKey(p.Name), &status)
 	if err == nil {
 		status.Status.B.Site = met
 		_, err = s.put(ctx, statusKey(p.Name), &status, skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
 	}
-	return errors.Join(synced, wrap("sync", ignoreConflict(err))) // on a conflict, the link that runs has stored it
+	return errors.Join(synced, wrap("sync", ignore(err, skiff.ErrConflict))) // on a conflict, the link that runs has stored it
 }
 
 // mustCompare reports whether the history of this cluster does not go back to what a partner has.
 func (r *runner) mustCompare(ctx context.Context, p Partner, there string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	s := side{site: &site{db: r.db, meta: r.db.Extension(extension)}, peer: &side{site: &site{id: there}}}
-	if _, err := s.get(ctx, s.peerKey("progress", p.Prefix), &s.progress); err != nil {
+	var stored progress
+	_, err := r.get(ctx, peerKey("progress", there, p.Prefix), &stored)
+	from := cmp.Or(stored.Ahead, &stored.position)
+	if err != nil || from.Cursor == "" {
 		return false
 	}
-	if s.reached = s.progress.position; s.progress.Ahead != nil {
-		s.reached = *s.progress.Ahead
-	}
-	if s.reached.Cursor == "" {
-		return false
-	}
-	for commit, err := range r.db.Watch(ctx, util.BytesPrefix(p.Prefix), skiff.After(s.reached.Cursor), skiff.ProgressEvery(0)) {
-		if err != nil {
+	for commit, err := range r.db.Watch(ctx, util.BytesPrefix(p.Prefix), skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
+		if err != nil || commit.Version > from.Version {
 			return errors.Is(err, skiff.ErrCompacted)
-		}
-		if commit.Version > s.reached.Version {
-			break
 		}
 	}
 	return false
@@ -346,14 +333,8 @@ func (r *runner) mustCompare(ctx context.Context, p Partner, there string) bool 
 func (r *runner) save(ctx context.Context, p Partner, status *Status, trouble error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	s := &site{meta: r.db.Extension(extension)}
-	var stored Partner
-	var last PartnerStatus
-	set, err := s.get(ctx, partnerKey(p.Name), &stored)
-	if err == nil {
-		_, err = s.get(ctx, statusKey(p.Name), &last)
-	}
-	if err != nil || !reflect.DeepEqual(stored, p) {
+	last, set, err := r.partner(ctx, p.Name)
+	if err != nil || !reflect.DeepEqual(last.Partner, p) {
 		return // the next one may come through; if the partner was changed, this link ends
 	}
 	if status != nil {
@@ -363,5 +344,5 @@ func (r *runner) save(ctx context.Context, p Partner, status *Status, trouble er
 	if trouble != nil {
 		last.Error, last.Compare = trouble.Error(), r.mustCompare(ctx, p, last.Status.B.Site)
 	}
-	_, _ = s.put(ctx, statusKey(p.Name), &last, skiff.IfVersion(partnerKey(p.Name), set))
+	_, _ = r.put(ctx, statusKey(p.Name), &last, skiff.IfVersion(partnerKey(p.Name), set))
 }

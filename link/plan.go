@@ -2,6 +2,7 @@ package link
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,14 +47,11 @@ func plan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 	y := b.WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
 	defer y.Release()
 	for hasX, hasY := x.Next(), y.Next(); hasX || hasY; {
-		order := 0
-		switch {
-		case !hasX:
+		order := bytes.Compare(x.Key(), y.Key())
+		if !hasX {
 			order = 1
-		case !hasY:
+		} else if !hasY {
 			order = -1
-		default:
-			order = bytes.Compare(x.Key(), y.Key())
 		}
 		switch {
 		case order < 0:
@@ -78,10 +76,10 @@ func plan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 			hasY = y.Next()
 		}
 	}
-	if err := x.Error(); err != nil {
+	if err := cmp.Or(x.Error(), y.Error()); err != nil {
 		return nil, err
 	}
-	return p, y.Error()
+	return p, nil
 }
 
 // check adds the ranges that have an owner in a cluster. It returns a function that adds what is too large there.

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,7 +12,6 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/skiffdb/skiff"
@@ -51,7 +51,7 @@ type Refusal struct {
 // for each partner.
 func Refusals(ctx context.Context, db *skiff.DB) ([]Refusal, error) {
 	var all []Refusal
-	err := (&site{meta: db.Extension(extension)}).scan(ctx, refusedPrefix, func(_, value []byte) error {
+	err := siteOf(db).scan(ctx, refusedPrefix, func(_, value []byte) error {
 		var r Refusal
 		err := json.Unmarshal(value, &r)
 		all = append(all, r)
@@ -70,6 +70,11 @@ type refusedError struct {
 func (e *refusedError) Error() string { return e.err.Error() }
 func (e *refusedError) Unwrap() error { return e.err }
 
+func isRefusal(err error) bool {
+	_, refused := errors.AsType[*refusedError](err)
+	return refused
+}
+
 // refusal returns the error of a write to the cluster, as a refusedError if it is one.
 func (s *site) asRefusal(err error) error {
 	if errors.Is(err, skiff.ErrReadOnly) || errors.Is(err, skiff.ErrTooLarge) || errors.Is(err, skiff.ErrDenied) {
@@ -78,199 +83,128 @@ func (s *site) asRefusal(err error) error {
 	return err
 }
 
-// refused is the list of a link, as far as this process knows it.
+// refusalList is a link's copy of its stored refusals.
 type refusalList struct {
-	locks [64]*semaphore.Weighted // by the first byte of an id: held while its entry changes, here and in the cluster
+	locks [64]*semaphore.Weighted // by a unit's hash; held while its entry changes here and in the cluster
 
-	mu     sync.Mutex
-	ids    map[string]refusalEntry // by unit.hash
-	latest *Refusal                // nil if nothing was refused yet
-}
-
-// refusedEntry is what is known of a unit in the list; the zero value means that it is not there.
-type refusalEntry struct {
-	reason   string
-	attempts int // that it was refused
+	mu      sync.Mutex
+	entries map[unit]*Refusal // each refusal replaces the pointer
 }
 
 func (r *refusalList) count() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.ids)
+	return len(r.entries)
 }
 
-func (r *refusalList) entry(u unit) refusalEntry {
-	if r.count() == 0 { // nearly always, and saves the hash
-		return refusalEntry{}
+func (r *refusalList) entry(u unit) *Refusal {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.entries[u]
+}
+
+// set replaces a unit's entry, or removes it if refusal is nil. It fails if the list is full.
+func (r *refusalList) set(u unit, refusal *Refusal) (ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if delete(r.entries, u); refusal != nil && len(r.entries) < maxRefused {
+		r.entries[u] = refusal
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.ids[u.hash()]
+	return r.entries[u] == refusal
 }
 
-// lock keeps others from changing an entry until the returned function is called.
-func (r *refusalList) lock(ctx context.Context, id string) (unlock func(), err error) {
-	changing := r.locks[int(id[0])%len(r.locks)]
-	return func() { changing.Release(1) }, changing.Acquire(ctx, 1)
-}
-
-// add adds a refusal. full means that there is no room.
-func (r *refusalList) add(id string, refusal *Refusal) (known, full bool) {
+// sample returns up to n entries at random, and the length of the list.
+func (r *refusalList) sample(n int) (some []Refusal, total int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	e, known := r.ids[id]
-	if !known && len(r.ids) >= maxRefused {
-		return false, true
-	}
-	r.ids[id], r.latest = refusalEntry{refusal.Reason, e.attempts + 1}, refusal
-	return known, false
-}
-
-func (r *refusalList) remove(id string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.ids, id)
-}
-
-// some returns a few units of the list at random, so that each has its turn.
-func (r *refusalList) sample(n int) (ids []string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for id := range r.ids {
-		if len(ids) == n {
+	for _, refusal := range r.entries {
+		if some = append(some, *refusal); len(some) == n {
 			break
 		}
-		ids = append(ids, id)
 	}
-	return ids
+	return some, len(r.entries)
 }
 
-// refusedKey returns the key in the cluster's list. An empty id gives the beginning of all of them.
-func (s *side) refusedKey(prefix []byte, id string) []byte {
-	return slices.Concat(s.peerKey("refused", prefix), []byte("/"), []byte(id))
+// refusedKey returns the key of a stored refusal. An empty hash gives the prefix of a link's list.
+func refusedKey(peer string, prefix []byte, hash string) []byte {
+	return []byte(refusedPrefix + peer + "/" + string(prefix) + "/" + hash)
 }
 
-// forgetRefused adds the deletion of the cluster's whole list to a batch. What it had is found again: without a list, a
-// link begins before that.
-func (s *side) deleteRefusals(ctx context.Context, prefix []byte, b *leveldb.Batch) error {
-	list := s.refusedKey(prefix, "")
-	return s.scan(ctx, string(list), func(id, _ []byte) error {
-		b.Delete(slices.Concat(list, id))
+// deleteRefusals adds the deletion of a link's list to a batch. Nothing is lost: without a list, a
+// link starts before the refused changes.
+func (s *site) deleteRefusals(ctx context.Context, peer string, prefix []byte, b *leveldb.Batch) error {
+	return s.scan(ctx, string(refusedKey(peer, prefix, "")), func(hash, _ []byte) error {
+		b.Delete(refusedKey(peer, prefix, string(hash)))
 		return nil
 	})
 }
 
-// loadRefused reads the list.
 func (l *link) loadRefused(ctx context.Context) error {
-	l.refused.ids = map[string]refusalEntry{}
+	l.refused.entries = map[unit]*Refusal{}
 	for i := range l.refused.locks {
 		l.refused.locks[i] = semaphore.NewWeighted(1)
 	}
-	return l.a.scan(ctx, string(l.a.refusedKey(l.options.Prefix, "")), func(id, value []byte) error {
-		if len(id) != len(unit{}.hash()) {
-			return nil // it is of a link whose prefix begins with this one
+	return l.a.scan(ctx, string(refusedKey(l.b.id, l.options.Prefix, "")), func(id, value []byte) error {
+		r := new(Refusal)
+		err := json.Unmarshal(value, r)
+		if u := (unit{string(r.Key), r.Group}); u.hash() == string(id) { // otherwise its link has a longer prefix
+			l.refused.entries[u] = r
 		}
-		l.refused.latest = new(Refusal)
-		err := json.Unmarshal(value, l.refused.latest)
-		l.refused.ids[string(id)] = refusalEntry{reason: l.refused.latest.Reason}
 		return err
 	})
 }
 
-// settle notes in the list how the exchange of a unit has ended. before is its entry at the beginning. It returns nil if the
-// link can go on.
-func (l *link) updateRefusals(ctx context.Context, u unit, before refusalEntry, err error) error {
-	var refused *refusedError
-	switch {
-	case errors.As(err, &refused):
-		return l.addRefusal(ctx, u, refused)
-	case err == nil && before != refusalEntry{}:
-		return l.removeRefusal(ctx, u, before)
-	}
-	return err
-}
-
-// accepted removes a unit from the list, and from that of links which run the other way round, unless it was refused again.
-func (l *link) removeRefusal(ctx context.Context, u unit, before refusalEntry) error {
-	id := u.hash()
-	unlock, err := l.refused.lock(ctx, id)
-	if err != nil {
+// updateRefusals records the result of an exchange that began when the unit's entry was before. It
+// returns nil if the link can continue.
+func (l *link) updateRefusals(ctx context.Context, u unit, before *Refusal, err error) error {
+	why, refused := errors.AsType[*refusedError](err)
+	if !refused && (err != nil || before == nil) {
 		return err
 	}
-	defer unlock()
-	if l.refused.entry(u) != before {
+	id := u.hash()
+	lock := l.refused.locks[int(id[0])%len(l.refused.locks)]
+	if err := lock.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer lock.Release(1)
+	if refused {
+		return l.addRefusal(ctx, u, why)
+	}
+	if l.refused.entry(u) != before { // it was refused again
 		return nil
 	}
-	for _, s := range []*side{&l.b, &l.a} {
-		if err := s.meta.WithContext(ctx).Delete(s.refusedKey(l.options.Prefix, id), nil); err != nil {
+	for _, s := range []*side{&l.b, &l.a} { // b lists it if a link runs the other way round
+		if err := s.meta.WithContext(ctx).Delete(refusedKey(s.peer.id, l.options.Prefix, id), nil); err != nil {
 			return err
 		}
 	}
-	l.refused.remove(id)
+	l.refused.set(u, nil)
 	return nil
 }
 
 func (l *link) addRefusal(ctx context.Context, u unit, why *refusedError) error {
-	id := u.hash()
-	unlock, err := l.refused.lock(ctx, id)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	r := &Refusal{Key: []byte(u.name), Group: u.group, There: why.by.id == l.b.id, Site: l.b.id, Reason: strings.TrimPrefix(why.Error(), "skiff: "), Since: time.Now()}
-	known, full := l.refused.add(id, r)
-	switch {
-	case full:
+	old := cmp.Or(l.refused.entry(u), &Refusal{Since: time.Now()})
+	r := &Refusal{[]byte(u.name), u.group, why.by == l.b.site, l.b.id, strings.TrimPrefix(why.Error(), "skiff: "), old.Since}
+	if !l.refused.set(u, r) {
 		return fmt.Errorf("%w, and more than %d, such as %.100q: %w", ErrRefused, maxRefused, u.name, why)
-	case known:
+	}
+	if r.Reason == old.Reason {
 		return nil
 	}
-	_, err = l.a.put(ctx, l.a.refusedKey(l.options.Prefix, id), r)
+	_, err := l.a.put(ctx, refusedKey(l.b.id, l.options.Prefix, u.hash()), r)
 	return err
 }
 
-// retryRefused tries again what was put aside. While most of it is accepted, it goes on.
+// retryRefused retries samples of the refused units, until at most half of a sample is accepted.
 func (l *link) retryRefused(ctx context.Context) error {
 	for {
-		ids, left := l.refused.sample(maxRetried), l.refused.count()
-		group, each := errgroup.WithContext(ctx)
-		for _, id := range ids {
-			group.Go(func() error { return l.retryRefusal(each, id) })
+		some, total := l.refused.sample(maxRetried)
+		changes := map[unit]*change{}
+		for _, r := range some {
+			changes[unit{string(r.Key), r.Group}] = &change{compared: true, lowPriority: true}
 		}
-		if err := group.Wait(); err != nil || 2*(left-l.refused.count()) <= len(ids) {
+		if err := l.exchangeAll(ctx, &l.a, changes); err != nil || 2*(total-l.refused.count()) <= len(some) {
 			return err
 		}
 	}
-}
-
-func (l *link) retryRefusal(ctx context.Context, id string) error {
-	var r Refusal
-	key := l.a.refusedKey(l.options.Prefix, id)
-	version, err := l.a.get(ctx, key, &r)
-	if err != nil {
-		return err
-	}
-	if version == 0 { // another run of the link had success
-		l.refused.remove(id)
-		return nil
-	}
-	u := unit{string(r.Key), r.Group}
-	if err := l.exchange(ctx, u, &l.a, &change{compared: true}); err != nil {
-		return err
-	}
-	if now := l.refused.entry(u).reason; now != "" && now != r.Reason {
-		r.Reason = now
-		_, err = l.a.put(ctx, key, &r, skiff.IfVersion(key, version))
-	}
-	return ignoreConflict(err)
-}
-
-// refusedError returns an error if anything is refused, nil otherwise.
-func (l *link) refusalsError() error {
-	l.refused.mu.Lock()
-	defer l.refused.mu.Unlock()
-	if len(l.refused.ids) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%w: %d keys, such as %.100q: %s", ErrRefused, len(l.refused.ids), l.refused.latest.Key, l.refused.latest.Reason)
 }

@@ -68,28 +68,26 @@ func (l *link) resolve(ctx context.Context, c Conflict) (Version, error) {
 func resolve(ctx context.Context, r Resolver, c Conflict) (Version, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolverTimeout)
 	defer cancel()
-	type answer struct {
-		Version
-		error
-	}
-	answered := make(chan answer, 1)
+	var v Version
+	answered := make(chan error, 1)
 	go func() {
 		defer func() {
 			if p := recover(); p != nil {
-				answered <- answer{error: fmt.Errorf("the resolver panics for key %.100q: %v", c.Key, p)}
+				answered <- fmt.Errorf("the resolver panics for key %.100q: %v", c.Key, p)
 			}
 		}()
-		v, err := r(ctx, c)
-		answered <- answer{v, err}
+		var err error
+		v, err = r(ctx, c)
+		answered <- err
 	}()
 	select {
-	case a := <-answered:
-		if a.Deleted {
-			a.Value = nil
-		} else if a.Value == nil {
-			a.Value = []byte{}
+	case err := <-answered:
+		if v.Deleted {
+			v.Value = nil
+		} else if v.Value == nil {
+			v.Value = []byte{}
 		}
-		return a.Version, a.error
+		return v, err
 	case <-ctx.Done():
 		return Version{}, fmt.Errorf("the resolver has not decided about key %.100q: %w", c.Key, errs.Ended(ctx))
 	}

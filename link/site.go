@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -16,11 +17,13 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// extension is the name of the key space for what links store. Its keys:
+// extension is the name of the key space for link metadata. docs/internals/links.md lists its keys.
 const (
-	extension    = "link"
-	identityKey  = "site"    // see identity
-	recordPrefix = "record/" // followed by the id of a unit
+	extension       = "link"
+	identityKey     = "site"
+	recordPrefix    = "record/"  // followed by a unit's id
+	offerPrefix     = "offer/"   // followed by a unit's id
+	tombstonePrefix = "deleted/" // index of tombstones: followed by a time and a unit's id
 )
 
 // site is one of the two clusters of a link.
@@ -43,9 +46,11 @@ func identity(id string) []byte { return []byte(format + "/" + id) }
 
 func newID() string { return rand.Text()[:16] } // 80 random bits
 
+// siteOf returns a site without an id.
+func siteOf(db *skiff.DB) *site { return &site{db: db, meta: db.Extension(extension)} }
+
 func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
-	db = db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum)
-	s := &site{db: db, meta: db.Extension(extension)}
+	s := siteOf(db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum))
 	for {
 		stored, _, err := s.meta.GetVersioned(ctx, []byte(identityKey))
 		if err == nil {
@@ -66,14 +71,15 @@ func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
 
 // get reads a value of the extension, which stays as it is if there is none.
 func (s *site) get(ctx context.Context, key []byte, value any) (version uint64, err error) {
-	encoded, version, err := s.meta.GetVersioned(ctx, key)
-	if errors.Is(err, leveldb.ErrNotFound) {
-		return 0, nil
-	}
+	return readJSON(ctx, s.meta, key, value)
+}
+
+func readJSON(ctx context.Context, from reader, key []byte, value any) (version uint64, err error) {
+	encoded, version, err := from.GetVersioned(ctx, key)
 	if err == nil {
 		err = json.Unmarshal(encoded, value)
 	}
-	if err != nil {
+	if ignore(err, leveldb.ErrNotFound) != nil {
 		return 0, fmt.Errorf("%s: %w", key, err)
 	}
 	return version, nil
@@ -90,22 +96,37 @@ func (s *site) put(ctx context.Context, key []byte, value any, conditions ...ski
 	return s.meta.WriteIf(ctx, b, conditions...)
 }
 
-// now returns the cluster's latest version.
-func (s *site) commitIndex(ctx context.Context) (uint64, error) {
-	stats, err := s.db.NodeStats(ctx)
-	return stats.CommitIndex, err
+// modify changes a metadata value with a compare-and-swap, and returns its new version.
+func modify[T any](ctx context.Context, s *site, key []byte, change func(T) T) (uint64, error) {
+	for {
+		var value T
+		version, err := s.get(ctx, key, &value)
+		if err == nil {
+			version, err = s.put(ctx, key, change(value), skiff.IfVersion(key, version))
+		}
+		if !errors.Is(err, skiff.ErrConflict) {
+			return version, err
+		}
+	}
 }
 
 // each calls do with the rest of each key of the extension that begins with a prefix. If the node is lost that it reads from,
 // it goes on at another one.
 func (s *site) scan(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
+	return s.scanFrom(ctx, prefix, nil, do)
+}
+
+func (s *site) scanFrom(ctx context.Context, prefix string, from []byte, do func(rest, value []byte) error) (err error) {
 	keys := util.BytesPrefix([]byte(prefix))
+	keys.Start = append(keys.Start, from...)
 	for {
-		err := s.scanRange(ctx, keys, func(key, value []byte) error {
-			keys.Start = append(slices.Clone(key), 0)
-			return do(slices.Clone(key[len(prefix):]), slices.Clone(value))
-		})
-		if !isViewLost(err) {
+		it := s.meta.WithContext(ctx).NewIterator(keys, nil)
+		for err = nil; err == nil && it.Next(); {
+			keys = &util.Range{Start: append(slices.Clone(it.Key()), 0), Limit: keys.Limit}
+			err = do(slices.Clone(it.Key()[len(prefix):]), slices.Clone(it.Value()))
+		}
+		err = cmp.Or(err, it.Error())
+		if it.Release(); !isViewLost(err) {
 			return err
 		}
 	}
@@ -114,15 +135,4 @@ func (s *site) scan(ctx context.Context, prefix string, do func(rest, value []by
 // isViewLost reports whether the node is lost that served an iterator, so that another one can go on.
 func isViewLost(err error) bool {
 	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected) // rejected: the client has too many open
-}
-
-func (s *site) scanRange(ctx context.Context, keys *util.Range, do func(key, value []byte) error) error {
-	it := s.meta.WithContext(ctx).NewIterator(keys, nil)
-	defer it.Release()
-	for it.Next() {
-		if err := do(it.Key(), it.Value()); err != nil {
-			return err
-		}
-	}
-	return it.Error()
 }

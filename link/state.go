@@ -3,16 +3,13 @@ package link
 import (
 	"bytes"
 	"crypto/sha256"
-	"encoding/json"
-	"fmt"
 	"maps"
 )
 
-// writes says which writes to a key a state includes: of each site, all up to a version. It is a version vector
-// (Parker et al., Detection of Mutual Inconsistency in Distributed Systems, 1983). It is never changed in place.
+// versionVector maps a site to a version, and stands for all of that site's writes up to it (Parker
+// et al., Detection of Mutual Inconsistency in Distributed Systems, 1983). It is immutable.
 type versionVector map[string]uint64
 
-// with returns the writes with those of a site up to a version.
 func (w versionVector) with(site string, version uint64) versionVector {
 	return w.union(versionVector{site: version})
 }
@@ -26,7 +23,6 @@ func (w versionVector) union(other versionVector) versionVector {
 	return all
 }
 
-// includes reports whether all of other are in w.
 func (w versionVector) includes(other versionVector) bool {
 	for site, version := range other {
 		if w[site] < version {
@@ -36,28 +32,32 @@ func (w versionVector) includes(other versionVector) bool {
 	return true
 }
 
-// state is what a cluster has under a key, or that it was deleted.
+// state is a unit's value, or its deletion, with the record that describes it.
 type state struct {
 	record
 	value []byte // nil if deleted
 }
 
-// record is what is stored about a state. The first part is the same in all clusters that have the state.
+// record is the stored metadata of a unit. The record of a deletion is a tombstone.
 type record struct {
 	Writes  versionVector
-	Time    int64  `json:",omitempty"` // microseconds since 1970; fixed by the cluster that made the write
+	Time    int64  `json:",omitempty"` // of the write, in microseconds since 1970
 	Deleted bool   `json:",omitempty"`
-	Sum     []byte `json:",omitempty"` // of the value
+	Sum     []byte `json:",omitempty"` // hash of the value
 
-	// The rest is about one cluster. Version is that of the value or deletion that the record describes, 0 if it is
-	// the record's own: a link writes both together. After any other write, the record describes a version that
-	// there is no more. Gone is the version of the latest deletion that a link has made. A placeholder
-	// describes nothing: it has noVersion and no Sum, see site.reserve and site.expect.
+	// These two are local to a cluster. The record describes the unit as it was at Version, so any
+	// later change is a user's. 0 stands for the record's own version: a link wrote both together.
+	// Gone is the version of the latest deletion that a link made.
 	Version uint64 `json:",omitempty"`
 	Gone    uint64 `json:",omitempty"`
 }
 
-// sumOf returns a hash of a value, nil for a deletion.
+// noVersion is the Version of a record that describes no change in its own cluster. No key has it:
+// the first log entry is the initial configuration. Releases up to 0.8 also use it in placeholders,
+// which are a tombstone without writes, or a live record without a Sum that matches no value.
+const noVersion = 1
+
+// hashOf returns the hash of a value, or nil for a deletion.
 func hashOf(value []byte) []byte {
 	if value == nil {
 		return nil
@@ -66,21 +66,28 @@ func hashOf(value []byte) []byte {
 	return sum[:16]
 }
 
-func (r *record) encode() ([]byte, error) { return json.Marshal(r) }
-
-func decodeRecord(b []byte) (r record, err error) {
-	if err := json.Unmarshal(b, &r); err != nil {
-		return r, fmt.Errorf("record of a link: %w", err)
-	}
-	return r, nil
+// describes reports whether r is the record of a value that was written at a version. An absent
+// unit has a nil value and version 0.
+func (r *record) describes(value []byte, version uint64) bool {
+	return r.Deleted == (value == nil) && version <= r.Version && bytes.Equal(r.Sum, hashOf(value))
 }
 
-// sameValue reports whether two records are of the same value, or both of deletions.
+// next returns the state after a site's write that follows r. The write's dot is (site, version).
+// Dots and timestamps always increase, even if a clock or a restored cluster has gone back.
+func (r *record) next(site string, value []byte, version uint64, timestamp int64) state {
+	return state{value: value, record: record{
+		Writes:  r.Writes.with(site, max(version, r.Writes[site]+1)),
+		Time:    max(timestamp, r.Time+1),
+		Deleted: value == nil, Sum: hashOf(value), Version: version, Gone: r.Gone,
+	}}
+}
+
+// sameValue reports whether two records describe equal values, or are both tombstones.
 func (r *record) sameValue(other *record) bool {
 	return r.Deleted == other.Deleted && bytes.Equal(r.Sum, other.Sum)
 }
 
-// later orders versions by time. All clusters have the same order, also for equal times.
+// later is the last-writer-wins order. It breaks ties in the same way in all clusters.
 func (r *record) later(other *record) bool {
 	switch {
 	case r.Time != other.Time:
@@ -91,14 +98,14 @@ func (r *record) later(other *record) bool {
 	return bytes.Compare(r.Sum, other.Sum) > 0
 }
 
-// relation says what two states know of each other.
+// order is the causal order of one state relative to another.
 type order int
 
 const (
-	identical  order = iota
-	newer            // the first state includes the second one
-	older            // the second state includes the first one
-	concurrent       // neither includes the other one
+	identical order = iota
+	newer
+	older
+	concurrent
 )
 
 func compareRecords(a, b *record) order {
@@ -106,22 +113,10 @@ func compareRecords(a, b *record) order {
 	switch {
 	case x && y && a.Time == b.Time && a.sameValue(b):
 		return identical
-	case x && y: // two verdicts about one conflict: all clusters pick the same
-		if a.later(b) {
-			return newer
-		}
-		return older
-	case x:
+	case x && (!y || a.later(b)): // equal vectors are two verdicts on one conflict
 		return newer
 	case y:
 		return older
 	}
 	return concurrent
-}
-
-// verdict returns a state that includes both, with the value, or the deletion, of the given one.
-func supersede(a, b, chosen state) state {
-	chosen.Writes = a.Writes.union(b.Writes)
-	chosen.Time = max(a.Time, b.Time)
-	return chosen
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"math"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -21,18 +20,19 @@ type modelSite struct {
 func (s *modelSite) write(key string, now int64, value []byte) state {
 	s.version++
 	old := s.states[key]
-	next := state{record{Writes: old.Writes.with(s.name, s.version), Time: max(now+s.skew, old.Time+1), Deleted: value == nil, Sum: hashOf(value)}, value}
-	s.states[key] = next
-	return next
+	s.states[key] = old.next(s.name, value, s.version, now+s.skew)
+	return s.states[key]
 }
 
-// exchange is what a link does with a key.
-func exchange(t *rapid.T, l *link, a, b *modelSite, key string) {
-	next, _, err := l.decide(context.Background(), unit{name: key}, a.states[key], b.states[key])
+// mergeKey does to a key what a link does.
+func mergeKey(t *rapid.T, r Resolver, a, b *modelSite, key string) {
+	v, err := merge(a.states[key], b.states[key], func(x, y Version) (Version, error) {
+		return r(context.Background(), Conflict{A: x, B: y})
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.states[key], b.states[key] = next, next
+	a.states[key], b.states[key] = v.state, v.state
 }
 
 // Any schedule of writes, deletions and exchanges between three clusters, on lines that are cut for any time and with
@@ -40,15 +40,14 @@ func exchange(t *rapid.T, l *link, a, b *modelSite, key string) {
 // never one that another write had seen. Counters have everything that was added. With any resolver the content is
 // something that was written.
 func TestModelOfThreeClusters(t *testing.T) {
-	for name, resolver := range map[string]Resolver{"latest": Latest, "greatest": Greatest, "counters": Counters} {
+	for _, name := range []string{"latest", "greatest", "counters"} {
 		t.Run(name, func(t *testing.T) {
-			l := &link{options: Options{Resolve: resolver}, maxValue: math.MaxInt}
-			rapid.Check(t, func(t *rapid.T) { checkModel(t, l, name) })
+			rapid.Check(t, func(t *rapid.T) { checkModel(t, name) })
 		})
 	}
 }
 
-func checkModel(t *rapid.T, l *link, resolver string) {
+func checkModel(t *rapid.T, resolver string) {
 	var sites []*modelSite
 	for i := range 3 {
 		sites = append(sites, &modelSite{name: fmt.Sprint("site", i), skew: int64(rapid.IntRange(-50, 50).Draw(t, "skew")), states: map[string]state{}})
@@ -59,7 +58,7 @@ func checkModel(t *rapid.T, l *link, resolver string) {
 		key := rapid.SampledFrom(keys).Draw(t, "key")
 		i := rapid.IntRange(0, 2).Draw(t, "site")
 		if rapid.Bool().Draw(t, "exchange") {
-			exchange(t, l, sites[i], sites[(i+1)%3], key)
+			mergeKey(t, Resolvers[resolver], sites[i], sites[(i+1)%3], key)
 			continue
 		}
 		value := fmt.Appendf(nil, "%d", now)
@@ -81,7 +80,7 @@ func checkModel(t *rapid.T, l *link, resolver string) {
 	for range 2 {
 		for i := range 3 {
 			for _, key := range keys {
-				exchange(t, l, sites[i], sites[(i+1)%3], key)
+				mergeKey(t, Resolvers[resolver], sites[i], sites[(i+1)%3], key)
 			}
 		}
 	}

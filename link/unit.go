@@ -15,6 +15,15 @@ type unit struct {
 	group bool
 }
 
+func (l *link) unitOf(key []byte) unit {
+	if l.options.Group != nil {
+		if prefix := l.options.Group(key); prefix != nil {
+			return unit{string(prefix), true}
+		}
+	}
+	return unit{string(key), false}
+}
+
 // maxPlainID bounds the ids of units, since a key of the extension cannot be longer than one of the user.
 const maxPlainID = 1 << 10
 
@@ -42,11 +51,15 @@ func (u unit) hash() string { return string(hashOf(u.id())) }
 func encodePairs(it iterator.Iterator) (value []byte, err error) {
 	defer it.Release()
 	for it.Next() {
-		for _, part := range [][]byte{it.Key(), it.Value()} {
-			value = append(binary.AppendUvarint(value, uint64(len(part))), part...)
-		}
+		value = appendPair(value, it.Key(), it.Value())
 	}
 	return value, it.Error()
+}
+
+func appendPair(pairs, key, value []byte) []byte { return appendPart(appendPart(pairs, key), value) }
+
+func appendPart(to, part []byte) []byte {
+	return append(binary.AppendUvarint(to, uint64(len(part))), part...)
 }
 
 var errPairs = errors.New("malformed value of a group")

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -100,13 +99,14 @@ func Sum(value []byte) (int64, error) {
 
 func decodeCounter(value []byte) (c counter, err error) {
 	err = decodeMarked(counterMarker, value, &c)
-	if c.Added == nil {
-		c.Added = map[string]int64{}
+	return counter{orEmpty(c.Added), orEmpty(c.Taken)}, err
+}
+
+func orEmpty[M ~map[string]V, V any](m M) M {
+	if m == nil {
+		return M{}
 	}
-	if c.Taken == nil {
-		c.Taken = map[string]int64{}
-	}
-	return c, err
+	return m
 }
 
 func (c counter) sum() (sum int64) {
@@ -185,13 +185,9 @@ func Elements(value []byte) ([]string, error) {
 	return slices.Sorted(maps.Keys(s)), wrap("read set", err)
 }
 
-func decodeSet(value []byte) (set, error) {
-	s := set{}
-	err := decodeMarked(setMarker, value, &s)
-	if s == nil {
-		s = set{}
-	}
-	return s, err
+func decodeSet(value []byte) (s set, err error) {
+	err = decodeMarked(setMarker, value, &s)
+	return orEmpty(s), err
 }
 
 // Sets merges sets: for each element, the later addition or removal counts. A deletion of the whole set loses. Of values
@@ -224,7 +220,7 @@ func KeepBoth(_ context.Context, c Conflict) (Version, error) {
 	slices.SortFunc(all, bytes.Compare)
 	value := []byte(siblingsMarker)
 	for _, v := range slices.CompactFunc(all, bytes.Equal) {
-		value = append(binary.AppendUvarint(value, uint64(len(v))), v...)
+		value = appendPart(value, v)
 	}
 	return Version{Value: value, Merged: true}, nil
 }
@@ -245,16 +241,76 @@ func Values(value []byte) (all [][]byte) {
 	return all
 }
 
-// update changes a value, and begins again if somebody else has changed it meanwhile.
-func update(ctx context.Context, db *skiff.DB, key []byte, change func(value []byte) ([]byte, error)) error {
-	return db.Update(ctx, func(tx *skiff.Tx) error {
-		value, err := tx.Get(key)
-		if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
-			return err
+// offer is another cluster's counter or set that a link could not merge, because local writers were
+// faster. The next local writer merges it, and the link then has to change only the record. Offers
+// only help hot keys to make progress, so it is safe to skip, overwrite or delete one.
+type offer struct {
+	Writes versionVector
+	Value  []byte
+}
+
+func offerKey(id []byte) []byte { return slices.Concat([]byte(offerPrefix), id) }
+
+// offer stores an offer, unless it is too large for the cluster.
+func (s *site) offer(ctx context.Context, u unit, x state) error {
+	_, err := s.put(ctx, offerKey(u.id()), offer{x.Writes, x.value})
+	return ignore(err, skiff.ErrTooLarge)
+}
+
+// mergeCRDTs merges two counters or two sets. It returns nil for any other values.
+func mergeCRDTs(a, b []byte) []byte {
+	for marker, resolve := range map[string]Resolver{counterMarker: Counters, setMarker: Sets} {
+		if bytes.HasPrefix(a, []byte(marker)) && bytes.HasPrefix(b, []byte(marker)) {
+			if v, err := resolve(context.Background(), Conflict{A: Version{Value: a}, B: Version{Value: b}}); err == nil && v.Merged {
+				return v.Value
+			}
 		}
-		if value, err = change(value); err != nil {
-			return err
+	}
+	return nil
+}
+
+// takeOffer deletes the offer for an existing key, and returns the key's value merged with it. If
+// the record includes the offer, the value stays: a user may have reset the key since.
+func takeOffer(meta *skiff.Tx, key, value []byte) ([]byte, error) {
+	u := unit{name: string(key)}
+	encoded, err := meta.Get(offerKey(u.id()))
+	if err != nil {
+		return value, ignore(err, leveldb.ErrNotFound)
+	}
+	stored, err := meta.Get(recordKey(u))
+	if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
+		return nil, err
+	}
+	o, r := offer{}, record{}
+	_ = json.Unmarshal(stored, &r) // a missing record includes nothing
+	if json.Unmarshal(encoded, &o) == nil && !r.Writes.includes(o.Writes) {
+		if merged := mergeCRDTs(value, o.Value); merged != nil {
+			value = merged
 		}
-		return tx.Put(key, value)
-	})
+	}
+	return value, meta.Delete(offerKey(u.id()))
+}
+
+// update changes a counter or set in a transaction, which also merges the key's offer. It does
+// without the offer if the caller may not read it, or if the result would be too large.
+func update(ctx context.Context, db *skiff.DB, key []byte, change func(value []byte) ([]byte, error)) (err error) {
+	for _, withOffer := range []bool{true, false} {
+		err = db.Update(ctx, func(tx *skiff.Tx) error {
+			value, err := tx.Get(key)
+			if err == nil && withOffer {
+				value, err = takeOffer(tx.Extension(extension), key, value)
+			}
+			if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
+				return err
+			}
+			if value, err = change(value); err != nil {
+				return err
+			}
+			return tx.Put(key, value)
+		})
+		if !errors.Is(err, skiff.ErrDenied) && !errors.Is(err, skiff.ErrTooLarge) {
+			break
+		}
+	}
+	return err
 }

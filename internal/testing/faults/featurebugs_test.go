@@ -70,8 +70,8 @@ var featureBugs = []bug{
 		name: "a link writes its position before it has copied the changes",
 		edits: []edit{{
 			file: "link/follow.go",
-			old:  "			if err := l.reconcileAll(ctx, s, changes); err != nil {\n",
-			new:  "			if err := l.advance(ctx, s, commits[len(commits)-1], true, true); err != nil {\n				return err\n			}\n			time.Sleep(300 * time.Millisecond)\n			if err := l.reconcileAll(ctx, s, changes); err != nil {\n",
+			old:  "		s.addRetries(changes)\n",
+			new:  "		if len(commits) > 0 {\n			_ = l.advance(ctx, s, positionOf(commits[len(commits)-1]), true, 0)\n			time.Sleep(300 * time.Millisecond)\n		}\n		s.addRetries(changes)\n",
 		}},
 		says: `differ|and the last write was`,
 		test: "TestLinksUnderFaults",
@@ -91,9 +91,9 @@ var featureBugs = []bug{
 	{
 		name: "a link takes new keys for deleted ones",
 		edits: []edit{{
-			file: "link/knowledge.go",
-			old:  "	return s.knowledge[s.id].with(s.id, math.MaxUint64)\n",
-			new:  "	return s.knowledge[s.id].with(s.id, math.MaxUint64).with(s.peer.id, math.MaxUint64)\n",
+			file: "link/stored.go",
+			old:  "known[s.id].with(s.id, h.index)",
+			new:  "known[s.id].with(s.id, h.index)\n		for site := range h.seen {\n			h.seen[site] = 1 << 62\n		}",
 		}},
 		says: `and the last write was`,
 		test: "TestLinksUnderFaults",
@@ -103,12 +103,39 @@ var featureBugs = []bug{
 		name: "a link says that a cluster has what it refuses",
 		edits: []edit{{
 			file: "link/knowledge.go",
-			old:  "	if !refused && c.Version >= at {",
-			new:  "	if c.Version >= at {",
+			old:  "	if refused || merged.Version < knownAt {",
+			new:  "	if merged.Version < knownAt {",
 		}},
 		says: `and the last write was`,
 		test: "TestLinksUnderFaults",
 		late: true,
+	},
+	{
+		name: "a link's cursor passes a key that the other cluster has not merged",
+		edits: []edit{{
+			file: "link/waiting.go",
+			old:  "			at = w.from\n",
+			new:  "			continue\n",
+		}},
+		says: `the invariant is broken`, of: "link", test: "TestRandomHistories", alone: true,
+	},
+	{
+		name: "a link does not write the result of a merge back",
+		edits: []edit{{
+			file: "link/exchange.go",
+			old:  "			err = e.store(ctx, e.source, &x, merged, true)\n",
+			new:  "			_ = merged\n",
+		}},
+		says: `the clusters differ|the invariant is broken`, of: "link", test: "TestRandomHistories", alone: true,
+	},
+	{
+		name: "a tombstone expires although the knowledge lacks its writes",
+		edits: []edit{{
+			file: "link/tombstones.go",
+			old:  " || !known.includes(s.id, r.Writes) {",
+			new:  " {",
+		}},
+		says: `tombstones_test.go`, of: "link", test: "TestTombstoneOutlivesItsAge", alone: true,
 	},
 	{
 		name: "a mirror writes its position before the data",

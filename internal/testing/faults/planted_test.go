@@ -53,6 +53,7 @@ func TestPlantedBugsMatchSource(t *testing.T) {
 	if testmode.Deep {
 		build(t, "", overlay)
 		build(t, "outbox", overlay)
+		build(t, "link", overlay)
 		build(t, "lock", overlay)
 		build(t, "leveldb", overlay)
 		build(t, "internal/kv/lease", overlay)

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
 )
@@ -39,15 +41,13 @@ func (l *link) checkRestore(ctx context.Context) error {
 	if first.id > second.id {
 		first, second = second, first
 	}
-	var before, there, after restoreCheck // in this order, since numbers only grow
-	for _, r := range []struct {
-		*side
-		to *restoreCheck
-	}{{first, &before}, {second, &there}, {first, &after}} {
-		if _, err := r.get(ctx, r.peerKey("met", l.options.Prefix), r.to); err != nil {
+	var read [3]restoreCheck
+	for i, s := range []*side{first, second, first} { // in this order, since the counters only grow
+		if _, err := s.get(ctx, peerKey("met", s.peer.id, l.options.Prefix), &read[i]); err != nil {
 			return err
 		}
 	}
+	before, there, after := read[0], read[1], read[2]
 	switch {
 	case there.Done < before.Done:
 		return renewAndRestart(ctx, second.site)
@@ -65,33 +65,22 @@ func (l *link) checkRestore(ctx context.Context) error {
 // raise raises the numbers of meetings to at least those of m. It also notes the cluster's latest version, and
 // measures its clock, unless the answer takes long.
 func (s *side) raiseCheck(ctx context.Context, prefix []byte, m restoreCheck) error {
-	key := s.peerKey("met", prefix)
-	for {
-		var now restoreCheck
-		version, err := s.get(ctx, key, &now)
-		if err != nil {
-			return err
-		}
-		begun := time.Now()
-		version, err = s.put(ctx, key, restoreCheck{max(now.Begun, m.Begun), max(now.Done, m.Done)}, skiff.IfVersion(key, version))
-		if errors.Is(err, skiff.ErrConflict) {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		s.checkedAt.Store(version)
-		if time.Since(begun) > time.Second {
-			return nil
-		}
-		written, err := s.db.TimeOf(ctx, version)
-		if err == nil {
-			s.clockOffset.Store(int64(written.Sub(begun)))
-		} else if errors.Is(err, leveldb.ErrNotFound) {
-			return nil
-		}
+	var begun time.Time
+	version, err := modify(ctx, s.site, peerKey("met", s.peer.id, prefix), func(old restoreCheck) restoreCheck {
+		begun = time.Now()
+		return restoreCheck{max(old.Begun, m.Begun), max(old.Done, m.Done)}
+	})
+	if err != nil {
 		return err
 	}
+	if s.checkedAt.Store(version); time.Since(begun) > time.Second {
+		return nil
+	}
+	written, err := s.db.TimeOf(ctx, version)
+	if err == nil {
+		s.clockOffset.Store(int64(written.Sub(begun)))
+	}
+	return ignore(err, leveldb.ErrNotFound)
 }
 
 // clockPrecision is more than the error of a cluster's measured clock.
@@ -125,10 +114,7 @@ func Renew(ctx context.Context, db *skiff.DB) error {
 
 // renewed is renew for a link, which has to begin again.
 func renewAndRestart(ctx context.Context, s *site) error {
-	if err := renew(ctx, s); err != nil && !errors.Is(err, skiff.ErrConflict) { // somebody else has noticed it too
-		return err
-	}
-	return errRestored
+	return cmp.Or(ignore(renew(ctx, s), skiff.ErrConflict), errRestored) // conflict: another link was faster
 }
 
 func renew(ctx context.Context, s *site) error {
@@ -166,4 +152,36 @@ func renew(ctx context.Context, s *site) error {
 	}
 	_, err = s.meta.WriteIf(ctx, b, skiff.IfValue([]byte(identityKey), identity(old)))
 	return err
+}
+
+// ofPast has the prefixes of what a cluster remembers of its links, besides partners, their status, and conflicts.
+var metadataPrefixes = []string{"progress/", "met/", "knowledge/", recordPrefix, offerPrefix, tombstonePrefix, refusedPrefix}
+
+// Detach pauses all partners of a cluster, and makes it one that was never linked. Call it after the cluster was restored from a
+// backup, and before it takes writes. The links that partners have with it stop with [ErrStranger], so nothing is written to either
+// side until somebody adds the partner again. Then the later of two changes counts, also if it is a deletion.
+//
+// It returns the names of the partners that were not paused before.
+func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
+	partners, err := Partners(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range partners {
+		if p.Paused {
+			continue
+		}
+		p.Paused = true
+		if err := SetPartner(ctx, db, p.Partner); err != nil {
+			return paused, err
+		}
+		paused = append(paused, p.Name)
+	}
+	own := db.Extension(extension)
+	for _, prefix := range metadataPrefixes {
+		if _, err := own.DeleteRange(ctx, util.BytesPrefix([]byte(prefix))); err != nil {
+			return paused, wrap("detach", err)
+		}
+	}
+	return paused, wrap("detach", own.WithContext(ctx).Delete([]byte(identityKey), nil))
 }

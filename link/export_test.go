@@ -1,0 +1,17 @@
+package link
+
+import (
+	"context"
+	"time"
+
+	"github.com/skiffdb/skiff"
+)
+
+// CleanTombstones makes one pass over a cluster's tombstones now. A link does so each minute.
+func CleanTombstones(ctx context.Context, db *skiff.DB, o Options) error {
+	s, err := openSite(ctx, db)
+	if err != nil {
+		return err
+	}
+	return (&side{site: s}).cleanTombstones(ctx, o.Prefix, time.Now().Add(-o.KeepDeletions))
+}

@@ -1,0 +1,109 @@
+package link
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skiffdb/skiff"
+)
+
+func timeKey(prefix string, at time.Time, rest []byte) []byte {
+	return append(binary.BigEndian.AppendUint64([]byte(prefix), uint64(at.UnixMicro())), rest...)
+}
+
+const (
+	cleanInterval = time.Minute // between passes over tombstones and conflicts
+	maxRetained   = 10_000      // tombstones that one pass reads in vain; the next pass continues
+	maxCounted    = 100_000     // tombstones that the status counts
+)
+
+var errStopScan = errors.New("scan stopped")
+
+// clean removes obsolete tombstones and conflicts. If it times out, the next pass continues.
+func (l *link) clean(ctx context.Context, s *side) error {
+	limited, cancel := context.WithTimeout(ctx, cleanInterval)
+	defer cancel()
+	left, expiry := int64(0), time.Now().Add(-l.options.KeepDeletions)
+	err := s.cleanTombstones(limited, l.options.Prefix, expiry)
+	if err == nil {
+		err = s.scanTombstones(limited, l.options.Prefix, nil, func([]byte) bool { left++; return left < maxCounted })
+	}
+	if err == nil {
+		s.tombstones.Store(left)
+		err = s.cleanConflicts(limited, expiry)
+	}
+	if limited.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// scanTombstones calls do with the index entries of a link's tombstones, until it returns false.
+func (s *site) scanTombstones(ctx context.Context, prefix, from []byte, do func(entry []byte) bool) error {
+	return ignore(s.scanFrom(ctx, tombstonePrefix, from, func(entry, name []byte) error {
+		if len(entry) > 8 && bytes.HasPrefix(name, prefix[:min(len(prefix), maxPlainID)]) && !do(entry) {
+			return errStopScan
+		}
+		return nil
+	}), errStopScan)
+}
+
+// cleanTombstones makes one pass. It starts where the last one stopped, so that retained tombstones
+// do not block the removal of others.
+func (s *side) cleanTombstones(ctx context.Context, prefix []byte, expiry time.Time) error {
+	var known versionMatrix
+	if _, err := s.get(ctx, knowledgeKey(prefix), &known); err != nil {
+		return err
+	}
+	var retained atomic.Int64
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(maxExchanges)
+	err := s.scanTombstones(ctx, prefix, s.cleanFrom, func(entry []byte) bool {
+		s.cleanFrom = entry
+		group.Go(func() error {
+			removed, err := s.removeTombstone(ctx, entry, known, expiry)
+			if !removed {
+				retained.Add(1)
+			}
+			return err
+		})
+		return retained.Load() < maxRetained && ctx.Err() == nil
+	})
+	stopped := retained.Load() >= maxRetained
+	if err = cmp.Or(group.Wait(), err); err == nil && !stopped {
+		s.cleanFrom = nil
+	}
+	return err
+}
+
+// removeTombstone removes an index entry with its tombstone and offer, if the tombstone is obsolete.
+// If the unit has a live record again, it removes only the entry.
+func (s *side) removeTombstone(ctx context.Context, entry []byte, known versionMatrix, expiry time.Time) (removed bool, err error) {
+	stored, id := time.UnixMicro(int64(binary.BigEndian.Uint64(entry))), entry[8:]
+	key, b := slices.Concat([]byte(recordPrefix), id), new(leveldb.Batch)
+	r, version, err := readRecord(ctx, s.meta, key)
+	if err != nil {
+		return false, err
+	}
+	if b.Delete(slices.Concat([]byte(tombstonePrefix), entry)); r.Deleted {
+		received := known.allInclude(r.Writes.with(s.id, r.Gone)) // Gone: see exchange.isExpired
+		expired := !stored.After(expiry) && !time.UnixMicro(r.Time).After(expiry)
+		// Only the cluster's own knowledge can replace a tombstone, however old that is.
+		if !received && !expired || !known.includes(s.id, r.Writes) {
+			return false, nil
+		}
+		b.Delete(key)
+		b.Delete(offerKey(id))
+	}
+	_, err = s.meta.WriteIf(ctx, b, skiff.IfVersion(key, version))
+	return err == nil, ignore(err, skiff.ErrConflict)
+}

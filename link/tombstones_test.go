@@ -1,0 +1,163 @@
+package link_test
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/link"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// syncPairs syncs the first cluster with the second, the third with the fourth, and so on.
+func syncPairs(t *testing.T, o link.Options, dbs ...*skiff.DB) {
+	t.Helper()
+	for i := 0; i < len(dbs); i += 2 {
+		clustertest.NoErr(t, link.Sync(t.Context(), dbs[i], dbs[i+1], o))
+	}
+}
+
+// expireTombstones removes tombstones with a KeepDeletions of one second. No record may be left.
+func expireTombstones(t *testing.T, db *skiff.DB) {
+	t.Helper()
+	time.Sleep(2 * time.Second)
+	clustertest.NoErr(t, link.CleanTombstones(t.Context(), db, link.Options{KeepDeletions: time.Second}))
+	if records := metadata(t, db, "record/"); len(records) != 0 {
+		t.Errorf("%q is left", records)
+	}
+}
+
+// A refused key holds back the knowledge of b. So b keeps a tombstone however old it is, or the copy
+// of the key in c would look new.
+func TestTombstoneOutlivesItsAge(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, b, c, o := skifftest.New(t, 1).DB(0), withShortHistory(t).DB(0), skifftest.New(t, 1).DB(0), link.Options{Prefix: []byte("k")}
+		syncPairs(t, o, a, b, b, c)
+		put(t, b.Owners(), "k-refused", "a mirror")
+		put(t, a, "k-refused", "v")
+		put(t, a, "k", "v")
+		if err := link.Sync(t.Context(), a, b, o); !errors.Is(err, link.ErrRefused) {
+			t.Fatal(err)
+		}
+		syncPairs(t, o, b, c)
+		clustertest.NoErr(t, b.Delete([]byte("k"), nil))
+		if err := link.Sync(t.Context(), a, b, o); !errors.Is(err, link.ErrRefused) {
+			t.Fatal(err)
+		}
+		clustertest.NoErr(t, link.CleanTombstones(t.Context(), b, link.Options{Prefix: o.Prefix}))
+		loseHistory(t, b)
+		syncPairs(t, o, b, c)
+		clustertest.WantAbsent(t, b, "k")
+		clustertest.WantAbsent(t, c, "k")
+	})
+}
+
+// More tombstones must be retained than one pass reads. A later one is removed all the same.
+func TestRetainedTombstonesDoNotBlockOthers(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const retained = 10_500
+		a, b, batch := skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0), new(leveldb.Batch)
+		for i := range retained {
+			name := fmt.Sprint("old", i)
+			batch.Put([]byte("record/k="+name), []byte(`{"Writes":{"X":5},"Deleted":true}`))
+			batch.Put(fmt.Append(binary.BigEndian.AppendUint64([]byte("deleted/"), uint64(i)), "k="+name), []byte(name))
+		}
+		clustertest.NoErr(t, a.Extension("link").Write(batch, nil))
+		put(t, a, "k", "v")
+		syncPairs(t, link.Options{}, a, b)
+		clustertest.NoErr(t, a.Delete([]byte("k"), nil))
+		stop := runLink(t, a, b, link.Options{KeepDeletions: time.Second})
+		time.Sleep(125 * time.Second)
+		if s := stop(); s.A.Deletions != retained || len(metadata(t, a, "record/")) != retained {
+			t.Errorf("%d tombstones are left, want %d", s.A.Deletions, retained)
+		}
+	})
+}
+
+// b has removed a tombstone. It does not store it again when c, which still has it, names the key.
+func TestRemovedTombstoneIsNotStoredAgain(t *testing.T) {
+	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{KeepDeletions: time.Second}
+		put(t, a, "k", "v")
+		syncAll(t, ctx, dbs, o)
+		clustertest.NoErr(t, a.Delete([]byte("k"), nil))
+		syncPairs(t, o, a, b, a, c)
+		expireTombstones(t, b)
+		syncPairs(t, o, c, b)
+		if records := metadata(t, b, "record/"); len(records) != 0 {
+			t.Errorf("b has %q again", records)
+		}
+	})
+}
+
+// A link has deleted a key in b, and the tombstone is gone. Another link finds that deletion in the
+// feed of b. It is not a new deletion, so it does not win against a later write in c.
+func TestReplayedDeletionIsNotNew(t *testing.T) {
+	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{}
+		put(t, a, "k", "old")
+		syncAll(t, ctx, dbs, o)
+		clustertest.NoErr(t, a.Delete([]byte("k"), nil))
+		syncPairs(t, o, a, c, a, c)
+		put(t, c, "k", "new")
+		time.Sleep(5 * time.Second)
+		syncPairs(t, o, a, b)
+		clustertest.NoErr(t, link.CleanTombstones(ctx, b, link.Options{KeepDeletions: time.Hour}))
+		syncPairs(t, o, b, c, a, b)
+		wantContent(t, dbs, map[string]string{"k": "new"})
+	})
+}
+
+// b receives a key through c, deletes it, and removes the tombstone. Only then does the direct link
+// find the key in the feed of a. The knowledge of b shows that the key is not new.
+func TestLateCopyDoesNotRestoreKey(t *testing.T) {
+	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{}
+		syncAll(t, ctx, dbs, o)
+		resume := make(chan struct{})
+		defer runLink(t, a, b, link.Options{KeepDeletions: time.Second, Group: func([]byte) []byte { <-resume; return nil }})()
+		time.Sleep(time.Second) // until the link has read the knowledge of b
+		put(t, a, "k", "v")
+		syncPairs(t, o, a, c, c, b)
+		clustertest.NoErr(t, b.Delete([]byte("k"), nil))
+		syncPairs(t, o, b, c)
+		expireTombstones(t, b)
+		close(resume)
+		time.Sleep(2 * time.Second)
+		wantContent(t, dbs, map[string]string{})
+	})
+}
+
+// Releases up to 0.8 stored placeholders in a cluster whose knowledge had passed a postponed write.
+// A placeholder still keeps that knowledge from reading as a deletion.
+func TestPlaceholdersOfReleasedLinks(t *testing.T) {
+	for name, placeholder := range map[string]string{
+		"tombstone without writes": `{"Writes":null,"Deleted":true,"Version":1}`,
+		"record without a hash":    `{"Writes":null,"Version":1}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+				a, b := dbs[0], dbs[1]
+				put(t, a, "k", "v")
+				syncAll(t, ctx, dbs, link.Options{})
+				clustertest.NoErr(t, b.Delete([]byte("k"), nil))
+				put(t, b.Extension("link"), "record/k=k", placeholder)
+				clustertest.NoErr(t, b.Extension("link").Delete([]byte(metadata(t, b, "progress/")[0]), nil))
+				syncAll(t, ctx, dbs, link.Options{})
+				wantContent(t, dbs, map[string]string{"k": "v"})
+			})
+		})
+	}
+}

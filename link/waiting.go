@@ -1,0 +1,69 @@
+package link
+
+import (
+	"cmp"
+	"time"
+)
+
+// retryInterval is the pause before a waiting unit is tried again. The retry can take as long again
+// to start.
+const retryInterval = 400 * time.Millisecond
+
+// waitingUnit is a unit whose change the peer has not merged, because it kept losing the
+// compare-and-swap. The list is not stored: the stored cursor stays before the change instead. The
+// write rate bounds its length, since a unit stays only if it is written during each attempt.
+type waitingUnit struct {
+	from         position // the last position before the change
+	change       change
+	since, tried time.Time
+}
+
+// updateWaiting records the result of an exchange from s. Only a retry ends the wait: any other
+// exchange may have read the source before the waiting change.
+func (s *side) updateWaiting(u unit, c *change, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch w := s.waiting[u]; {
+	case err == errHot && w == nil:
+		s.waiting[u] = &waitingUnit{s.reached, *c, time.Now(), time.Now()}
+		s.waiting[u].change.value = nil
+	case err == errHot && c.retry:
+		w.tried, w.change.offeredTo = time.Now(), c.offeredTo
+	case c.retry && (err == nil || isRefusal(err)):
+		delete(s.waiting, u)
+	}
+}
+
+// addRetries adds the waiting units that are due to a batch. New changes of waiting units join
+// their entries instead, so that a hot source does not slow down every batch.
+func (s *side) addRetries(changes map[unit]*change) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for u, w := range s.waiting {
+		if c := changes[u]; c != nil {
+			w.change.version, w.change.time, w.change.deletion = c.version, c.time, cmp.Or(c.deletion, w.change.deletion)
+			delete(changes, u)
+		}
+		if time.Since(w.tried) >= retryInterval {
+			w.change.retry, w.change.lowPriority = true, false
+			changes[u] = new(w.change)
+		}
+	}
+}
+
+// merged returns the position up to which the peer has merged all changes of s, except refused
+// ones. It also returns how many units wait, and the one that holds the position back.
+func (s *side) merged() (at position, waiting int, oldest *HotKey) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	at = s.reached
+	for u, w := range s.waiting {
+		if oldest == nil || w.since.Before(oldest.Since) {
+			oldest = &HotKey{[]byte(u.name[:min(len(u.name), maxHotKey)]), u.group, w.since}
+		}
+		if w.from.Version <= at.Version {
+			at = w.from
+		}
+	}
+	return at, len(s.waiting), oldest
+}
