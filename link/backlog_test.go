@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// What has piled up in one cluster lets the writes of others in the other one go first.
+// A backlog replicates with low priority: other writes to the target go first.
 func TestBacklogLetsOthersGoFirst(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -19,8 +19,8 @@ import (
 
 var benchKeys = flag.Int("keys", 100_000, "number of keys in BenchmarkCompare")
 
-// BenchmarkCompare measures what two clusters cost that have the same keys: the plan, the first comparison, which stores what each
-// cluster knows of them, and one after a gap in the history.
+// BenchmarkCompare measures three steps for two clusters with equal keys: the dry run, the first
+// comparison, which stores the records, and a comparison after a gap in the history.
 func BenchmarkCompare(b *testing.B) {
 	dbs := []*skiff.DB{clustertest.DialOnDisk(b, "a"), clustertest.DialOnDisk(b, "b")}
 	for first := 0; first < *benchKeys; first += 1000 {
@@ -41,7 +41,7 @@ func BenchmarkCompare(b *testing.B) {
 		compare := func() error { return link.Sync(b.Context(), dbs[0], dbs[1], link.Options{Accept: true}) }
 		measure("plan", func() error { _, err := link.Compare(b.Context(), dbs[0], dbs[1], nil); return err })
 		measure("first", compare)
-		for _, db := range dbs { // as if the history did not go back to there
+		for _, db := range dbs { // simulates a gap
 			_, err := db.Extension("link").DeleteRange(b.Context(), util.BytesPrefix([]byte("progress/")))
 			clustertest.NoErr(b, err)
 		}

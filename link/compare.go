@@ -13,9 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// compareAll compares all keys of both clusters, since the link has no history of some of them. These are followed from a
-// cursor that is taken before, so that no deletion falls between, and stored after, so that an interrupted comparison
-// begins again.
+// compareAll is anti-entropy for sides without a usable cursor. It takes their new cursors first,
+// so that no deletion is missed, and stores them last, so that an interrupted comparison restarts.
 func (l *link) compareAll(ctx context.Context, unknown ...*side) error {
 	begun := make([]skiff.Commit, len(unknown))
 	for i, s := range unknown {
@@ -36,7 +35,7 @@ func (l *link) compareAll(ctx context.Context, unknown ...*side) error {
 	return nil
 }
 
-// present returns a progress mark of the cluster.
+// currentPosition returns a progress notification for the cluster's latest version.
 func (s *side) currentPosition(ctx context.Context, prefix []byte) (skiff.Commit, error) {
 	asked := time.Now()
 	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(prefix), skiff.ProgressEvery(0)) {
@@ -47,13 +46,10 @@ func (s *side) currentPosition(ctx context.Context, prefix []byte) (skiff.Commit
 	return skiff.Commit{}, errs.Ended(ctx)
 }
 
-// compareKeys reconciles each unit that either cluster has, one range at a time: first those of b,
-// then the remaining ones of a. A unit of a is skipped only if it was reconciled as one of b. That b
-// has it by now is not enough, because b may have written it since.
-//
-// It does not compare hashes of ranges, as mirrors do. Two clusters with equal values can still have to learn who has written them,
-// or a later change would pass for a conflict, or for one that is not the latest. Their records say so, but have versions of their
-// own cluster, which make the hashes differ.
+// compareKeys merges each unit that either cluster has, range by range: first those of b, then the
+// rest of a. That b has a unit by now is no reason to skip it, since b may have just written it.
+// Range hashes would not help: clusters with equal values must still merge their version vectors,
+// and records contain local versions, so their hashes always differ.
 func (l *link) compareKeys(ctx context.Context) error {
 	rest := *util.BytesPrefix(l.options.Prefix)
 	for {
@@ -69,10 +65,10 @@ func (l *link) compareKeys(ctx context.Context) error {
 	}
 }
 
-// Bounds for one range of a comparison.
+// Limits for one range of a comparison.
 const (
-	partsPerRange = 16       // parts of a copy (see [skiff.Commit]), whose units are held in memory
-	maxLimit      = 64 << 10 // bytes of its limit: a key can be longer than a watch allows for its range
+	partsPerRange = 16       // parts of a snapshot (see [skiff.Commit]) whose units stay in memory
+	maxLimit      = 64 << 10 // bytes of the end key: a watch's range cannot take the longest keys
 )
 
 // compareRange merges the units of s in a range that are not done. For b, it adds them to done, and

@@ -15,7 +15,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Keys are deleted before and while all keys are compared, since the history is gone, and the link is interrupted meanwhile.
+// Keys are deleted before and during the comparison after a gap, and the link is interrupted once.
 func TestDeletionsDuringComparison(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -55,11 +55,12 @@ func TestDeletionsDuringComparison(t *testing.T) {
 	})
 }
 
-// A comparison goes through b in ranges. Keys that only a has are copied from before, between and after them.
+// A comparison scans b in ranges. It copies the keys that only a has before, between and after
+// them.
 func TestComparisonOfSeveralRanges(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	large := strings.Repeat("x", 1<<20) // fills a part of a copy
+	large := strings.Repeat("x", 1<<20) // fills one part of a snapshot
 	for name, c := range map[string]struct{ suffix, value string }{"large values": {value: large}, "large keys": {suffix: large}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -15,15 +15,14 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// What has lost a conflict is stored under two keys, since a value can have the greatest size that a cluster allows. Both
-// end with the time of what was kept and a hash.
+// A losing value has a key of its own, because it can have the maximum size. Both keys end with the
+// winner's time and a hash.
 const (
 	conflictPrefix = "conflict/"
-	lostPrefix     = "lost/" // of the value
+	lostPrefix     = "lost/"
 )
 
-// Bounds for the conflict log. Each unit has a few places of its own, so that a key with many conflicts does not push those
-// of all others out.
+// Limits for the conflict log. conflictsPerUnit keeps a hot key from evicting all other entries.
 const (
 	maxConflicts     = 10_000
 	maxConflictBytes = 256 << 20
@@ -33,14 +32,14 @@ const (
 // Lost is a version that has lost a conflict.
 type Lost struct {
 	Key   []byte
-	Group bool // the value has all pairs of the group
+	Group bool // the value encodes all keys of the group
 	Lost  Version
 	Kept  Version   // without its value
 	Size  int       // of the lost value
-	At    time.Time // when the conflict was decided
+	At    time.Time // when the conflict was resolved
 }
 
-// logConflict stores what loses a conflict, in both clusters. One of them may not take a value that is too large for it.
+// logConflict logs the losers in both clusters. A value may be too large for one of them.
 func (l *link) logConflict(ctx context.Context, u unit, lost []state, kept state) error {
 	a, b := l.a.logConflict(ctx, u, lost, kept), l.b.logConflict(ctx, u, lost, kept)
 	if errors.Is(a, skiff.ErrTooLarge) && b == nil || errors.Is(b, skiff.ErrTooLarge) && a == nil {
@@ -49,8 +48,7 @@ func (l *link) logConflict(ctx context.Context, u unit, lost []state, kept state
 	return errors.Join(a, b)
 }
 
-// logConflict stores what loses a conflict, before it is replaced. If the conflict is decided again, as when both
-// clusters' changes arrive at once, that is no other entry.
+// logConflict logs the losers in one cluster. Resolving the same conflict again adds no entry.
 func (s *side) logConflict(ctx context.Context, u unit, lost []state, kept state) error {
 	for _, l := range lost {
 		entry := Lost{[]byte(u.name), u.group, versionOf(l), versionOf(kept), len(l.value), time.Time{}}
@@ -78,10 +76,10 @@ func (s *side) logConflict(ctx context.Context, u unit, lost []state, kept state
 	return nil
 }
 
-// Conflicts returns the versions that have lost conflicts, from the oldest on, and then each further one until ctx
-// ends, or only those that there are if follow is false. They are listed in the two clusters between which the
-// conflict was found, and kept for [Options.KeepDeletions], but no more than 10,000 with 256 MiB. If there are more, the
-// latest ten of each key stay longest.
+// Conflicts returns the versions that have lost conflicts, oldest first. With follow, it then
+// returns new ones until ctx is done. Both clusters of the link keep them for
+// [Options.KeepDeletions], up to 10,000 entries and 256 MiB. At that limit, the latest ten of each
+// key stay longest.
 func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, error] {
 	return func(yield func(Lost, error) bool) {
 		own, keys := db.Extension(extension), util.BytesPrefix([]byte(conflictPrefix))
@@ -96,7 +94,7 @@ func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, e
 				}
 				l, err := readLost(ctx, own, ch.Key, ch.Value)
 				if errors.Is(err, leveldb.ErrNotFound) {
-					continue // it was removed meanwhile
+					continue // the cleaner has removed it
 				}
 				if !yield(l, wrap("read conflict", err)) || err != nil {
 					return
@@ -117,7 +115,7 @@ func readLost(ctx context.Context, own *skiff.DB, key, entry []byte) (l Lost, er
 	return l, err
 }
 
-// TakeBack makes the lost version the latest one, as a new write.
+// TakeBack writes the lost version again, as a new write.
 func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 	return wrap("take back", db.Update(ctx, func(tx *skiff.Tx) (err error) {
 		switch {
@@ -136,8 +134,8 @@ func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 	}))
 }
 
-// cleanConflicts removes entries that are older than a time. If there are too many, it also removes the oldest ones of units
-// that have more than their own places, and then the oldest ones of all.
+// cleanConflicts removes the entries before a time. While the log is too large, it then removes the
+// oldest ones: first of units with more than conflictsPerUnit, then of all.
 func (s *site) cleanConflicts(ctx context.Context, old time.Time) error {
 	var count, size int
 	places := map[string]int{} // entries by the hash of a unit
@@ -167,7 +165,8 @@ func (s *site) cleanConflicts(ctx context.Context, old time.Time) error {
 	return err
 }
 
-// eachConflict removes the entries for which goes returns true, from the oldest on. Their size includes that of the entry.
+// deleteConflictsIf removes the selected entries, oldest first. Their Size includes the entry's
+// own.
 func (s *site) deleteConflictsIf(ctx context.Context, goes func(*Lost) bool) error {
 	b := new(leveldb.Batch)
 	err := s.scan(ctx, conflictPrefix, func(rest, value []byte) error {

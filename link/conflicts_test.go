@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// One key has more conflicts than the list has room for. Those of other keys stay, although they are older, and its own latest
-// ones.
+// One key has more conflicts than the log holds. Its latest entries stay, and so do the older
+// entries of other keys.
 func TestHotKeyLeavesOtherConflicts(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

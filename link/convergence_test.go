@@ -17,7 +17,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Both clusters write and delete the same few keys while the link runs, is interrupted, and finds gaps.
+// Both clusters write and delete the same few keys while the link runs, is interrupted, and finds
+// gaps.
 func TestConvergenceAcrossGaps(t *testing.T) {
 	testmode.OnlyDeep(t)
 	t.Parallel()

@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// maxAttempts bounds the compare-and-swaps that a unit may lose in a row before it waits. A hot
-// counter can need all four: one finds the conflict, one leaves the offer, and one loses to the Add
-// that merges the offer.
+// maxAttempts is how often a unit may lose its compare-and-swap to users before it waits. A hot
+// counter can need four: to meet a conflict, make the offer, lose to the Add that takes it, and
+// win.
 const maxAttempts = 4
 
 // errHot means that a unit kept losing its compare-and-swap to other writers.
@@ -27,7 +27,7 @@ type exchange struct {
 	unit      unit
 	change    *change
 	snapshots map[*side]*skiff.Snapshot // of the batch; they serve the first read of each cluster
-	logged    record                    // the last loser; logging it again would only lengthen the race of a retry
+	logged    record                    // the last logged loser; a retry saves the round trips to log it again
 }
 
 // run returns nil if the target has merged the change. equal means that the source also has merged
@@ -77,7 +77,7 @@ func (e *exchange) read(ctx context.Context, s *side) (storedState, error) {
 // latest change from the feed of s, or nil.
 func (e *exchange) observe(ctx context.Context, s *side, h *storedState, c *change) error {
 	if h.seen != nil || h.describes(h.value, h.version) {
-		// Only the feed shows that an absent unit was put and deleted in the meantime.
+		// Only the feed shows that an absent unit was put and deleted since its record.
 		if h.value != nil || c == nil || c.version <= h.Version {
 			return nil
 		}
@@ -150,7 +150,7 @@ func (e *exchange) restoreDeletion(ctx context.Context, x *storedState) error {
 	return cmp.Or(err, skiff.ErrConflict)
 }
 
-// deliver merges x into the target, and returns what the target has then. x stays fixed, because a
+// deliver merges x into the target, and returns the target's new state. x stays fixed, because a
 // hot source would otherwise invalidate each attempt.
 func (e *exchange) deliver(ctx context.Context, x *storedState) (state, error) {
 	target := e.source.peer

@@ -25,7 +25,7 @@ func decodeRecord(stored []byte) (r record, err error) {
 	return r, err
 }
 
-// What a release has stored, later ones read. Add cases, and never change one.
+// Later releases read the records of earlier ones. Add cases, and never change one.
 func TestStoredRecords(t *testing.T) {
 	for stored, want := range map[string]record{
 		`{"Writes":{"A":3,"B":12},"Time":1797740408011667,"Sum":"AQI="}`: {Writes: versionVector{"A": 3, "B": 12}, Time: 1797740408011667, Sum: []byte{1, 2}},
@@ -41,7 +41,7 @@ func TestStoredRecords(t *testing.T) {
 	}
 }
 
-// Releases that know no refusals read and write the progress without them.
+// Releases without refusals read and write progress without Ahead and By.
 func TestStoredProgress(t *testing.T) {
 	old := `{"Cursor":"c:7","Version":7,"Current":"2026-01-02T03:04:05Z","Linked":true}`
 	ahead := strings.TrimSuffix(old, "}") + `,"Ahead":{"Cursor":"c:9","Version":9,"Current":"2026-01-02T03:04:06Z"},"By":"A"}`
@@ -56,7 +56,7 @@ func TestStoredProgress(t *testing.T) {
 	}
 }
 
-// A cluster that a newer release has linked is left as it is.
+// A link refuses a cluster whose metadata has a newer format.
 func TestNewerFormat(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -125,7 +125,7 @@ func FuzzValues(f *testing.F) {
 	})
 }
 
-// Cluster b's clock is two hours ahead; those of a and c are right, and decide between their writes.
+// The clock of b is two hours ahead. That does not affect a conflict between a and c.
 func TestWrongClockOfAThird(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -148,7 +148,7 @@ func TestWrongClockOfAThird(t *testing.T) {
 	})
 }
 
-// While a clock is mended, the difference shrinks, also while nobody writes. The next write has its right time.
+// A link measures a skewed clock again even without writes, so it notices a correction.
 func TestWrongClockIsMeasuredAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -159,7 +159,7 @@ func TestWrongClockIsMeasuredAgain(t *testing.T) {
 		}
 		ended := make(chan error)
 		go func() { ended <- l.run(ctx) }()
-		time.Sleep(time.Minute) // until nothing changes
+		time.Sleep(time.Minute) // until the link is idle
 		l.b.clockOffset.Store(int64(2 * time.Hour))
 		time.Sleep(2 * restoreCheckInterval)
 		if l.b.clockIsSkewed() {

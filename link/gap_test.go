@@ -91,7 +91,7 @@ func TestWriteDuringComparison(t *testing.T) {
 				var written atomic.Bool
 				o.Group = func(key []byte) []byte { // the comparison calls it for each key
 					if string(key) == "k" && !written.Swap(true) {
-						time.Sleep(time.Second) // the copy of b is complete
+						time.Sleep(time.Second) // the snapshot of b is read
 						put(t, b, "k", "later")
 						time.Sleep(time.Second) // a link that follows b has received the write
 					}
@@ -106,7 +106,7 @@ func TestWriteDuringComparison(t *testing.T) {
 	}
 }
 
-// A deletion that the link has not received yet is no gap: it keeps its time, and wins over an earlier write.
+// A deletion that is still in the feed keeps its time, and wins against an earlier write.
 func TestPendingDeletionWins(t *testing.T) {
 	for name, group := range map[string]func([]byte) []byte{"key": func([]byte) []byte { return nil }, "group": byFirstByte} {
 		t.Run(name, func(t *testing.T) {
@@ -131,14 +131,14 @@ func TestPendingDeletionWins(t *testing.T) {
 	}
 }
 
-// Sync gives b what a had at the start, also if b writes the same key during the comparison.
+// Sync delivers the initial state of a, even if b writes the same key during the comparison.
 func TestSyncWithWriteDuringComparison(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "9")
 		var written atomic.Bool
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Resolve: link.Greatest, Group: func([]byte) []byte {
 			if !written.Swap(true) {
-				time.Sleep(time.Second) // the copy of b is complete
+				time.Sleep(time.Second) // the snapshot of b is read
 				put(t, dbs[1], "k", "1")
 			}
 			return nil
@@ -147,13 +147,14 @@ func TestSyncWithWriteDuringComparison(t *testing.T) {
 	})
 }
 
-// The link copies a key to b, and a overwrites it in a gap. The comparison does not skip it as the link's own write.
+// The link copies a key to b, and a overwrites it in a gap. The comparison does not skip it as the
+// link's own write.
 func TestOverwriteDuringAGap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := withShortHistory(t).Client(), withShortHistory(t).Client()
 		put(t, a, "k", "old")
-		for i := range 3 { // three parts of the copy, so that k is copied before the last one
+		for i := range 3 { // three parts of the snapshot, so that k is copied before the last one
 			put(t, a, fmt.Sprint("k", i), strings.Repeat("x", 1<<20))
 		}
 		var written atomic.Bool
@@ -170,7 +171,8 @@ func TestOverwriteDuringAGap(t *testing.T) {
 	})
 }
 
-// An earlier release has left a value without a record. A write of the other cluster does not wait for it.
+// An earlier release has left a value without a record. A write of the other cluster does not wait
+// for it.
 func TestWriteMeetsMissedValue(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "missed")
@@ -183,7 +185,8 @@ func TestWriteMeetsMissedValue(t *testing.T) {
 	})
 }
 
-// a writes two keys of a new group, and deletes the second one in a gap. b never had the group, so it has not deleted it.
+// a writes two keys of a new group, and deletes the second one in a gap. b never had the group, so
+// it has not deleted it.
 func TestNewGroupShrinksDuringAGap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -199,7 +202,7 @@ func TestNewGroupShrinksDuringAGap(t *testing.T) {
 				stop()
 			} else if !written.Swap(true) {
 				time.Sleep(2 * time.Second)
-				put(t, a, "k2", "temporary") // the link postpones k1 for this change
+				put(t, a, "k2", "temporary") // the group changes before the link has read it
 			}
 			return byFirstByte(key)
 		}})
@@ -215,7 +218,8 @@ func TestNewGroupShrinksDuringAGap(t *testing.T) {
 	})
 }
 
-// a changes a group while b deletes it, and b's tombstone expires. b never received that change, so the group counts as new.
+// a changes a group while b deletes it, and b's tombstone expires. b never received that change, so
+// the group counts as new.
 func TestGroupShrinksAfterItsTombstoneExpired(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -28,7 +28,8 @@ func remoteCluster(t *testing.T, delay time.Duration) *skifftest.Cluster {
 	return c
 }
 
-// keepWriting calls write with 1, 2, and so on at an interval, until stop is called or the test ends.
+// keepWriting calls write with 1, 2, and so on at an interval, until stop is called or the test
+// ends.
 func keepWriting(t *testing.T, interval time.Duration, write func(n int)) (stop func()) {
 	var stopped atomic.Bool
 	var writer sync.WaitGroup
@@ -341,7 +342,8 @@ func TestComparisonDeliversBothDirections(t *testing.T) {
 	})
 }
 
-// A group is rewritten with the same content while a link replaces it. The rewrite is the later write.
+// A group is rewritten with the same content while a link replaces it. The rewrite is the later
+// write.
 func TestRewriteOfGroupIsNotOverwritten(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		a, b := dbs[0], dbs[1]

@@ -29,7 +29,7 @@ func wantContent(t *testing.T, dbs []*skiff.DB, want map[string]string) {
 	}
 }
 
-// shortened returns a tenth of a time under the race detector, which is many times slower, and a third unless tests are deep.
+// shortened divides a duration by ten under the race detector, and by three unless tests are deep.
 func shortened(d time.Duration) time.Duration {
 	switch {
 	case testmode.Race:
@@ -42,7 +42,7 @@ func shortened(d time.Duration) time.Duration {
 
 func brief(err error) string { return fmt.Sprintf("%.300v", err) }
 
-// A link of another range forgets deletions that this one's partner does not have.
+// A link does not remove the tombstones of another link's prefix.
 func TestOtherRangeForgetsDeletions(t *testing.T) {
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		o := link.Options{Prefix: []byte("a/"), Resolve: link.Greatest}
@@ -51,7 +51,7 @@ func TestOtherRangeForgetsDeletions(t *testing.T) {
 		clustertest.NoErr(t, link.Sync(ctx, a, b, o))
 		clustertest.NoErr(t, link.Sync(ctx, a, d, o))
 		clustertest.NoErr(t, a.Delete([]byte("a/x"), nil))
-		clustertest.NoErr(t, link.Sync(ctx, a, d, o)) // signs the deletion
+		clustertest.NoErr(t, link.Sync(ctx, a, d, o)) // stamps the deletion
 		run, stop := context.WithTimeout(ctx, 3*time.Minute)
 		defer stop()
 		_ = link.Run(run, a, b, link.Options{Prefix: []byte("b/")}) // the link for a/ is paused
@@ -65,7 +65,7 @@ func TestOtherRangeForgetsDeletions(t *testing.T) {
 	})
 }
 
-// The first run is interrupted while it copies, and then a key changes that was copied.
+// A link resumes after its initial sync was interrupted and a copied key has changed.
 func TestFirstCopyInterrupted(t *testing.T) {
 	testmode.OnlyDeep(t)
 	if testmode.Race {
@@ -93,7 +93,7 @@ func TestFirstCopyInterrupted(t *testing.T) {
 	})
 }
 
-// Both clusters' histories are gone when the line is back, and the link is interrupted once.
+// A link resumes after a gap in both histories, even if the comparison is interrupted.
 func TestAwayThenInterrupted(t *testing.T) {
 	testmode.OnlyDeep(t)
 	if testmode.Race {
@@ -127,7 +127,7 @@ func TestAwayThenInterrupted(t *testing.T) {
 	})
 }
 
-// A later deletion of a key that was made and deleted while the line was down.
+// A key is created and deleted during a partition. The deletion wins against an earlier write.
 func TestLaterDeletionLost(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
@@ -148,7 +148,7 @@ func TestLaterDeletionLost(t *testing.T) {
 	})
 }
 
-// A link without any writes of users.
+// An idle link writes little.
 func TestIdleLinkWrites(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
@@ -167,7 +167,7 @@ func TestIdleLinkWrites(t *testing.T) {
 	})
 }
 
-// An old deletion's entry makes the link forget a new deletion of the same key.
+// The index entry of an old deletion does not remove the tombstone of a newer one.
 func TestSecondDeletionForgotten(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
@@ -222,7 +222,7 @@ func TestSyncWithHotKey(t *testing.T) {
 	})
 }
 
-// The node that the client reads from is behind.
+// Sync delivers an acknowledged write even if the client reads from a lagging node.
 func TestSyncMissesAcknowledgedWrite(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -252,7 +252,7 @@ func TestSyncMissesAcknowledgedWrite(t *testing.T) {
 	})
 }
 
-// The other cluster does not answer for a while when the link starts.
+// A cluster that is unresponsive while the link starts does not distort the measured clock offset.
 func TestSlowStartShiftsClocks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -285,7 +285,7 @@ func TestSlowStartShiftsClocks(t *testing.T) {
 	})
 }
 
-// A partner that cannot be reached for ten minutes.
+// A link keeps reporting while its partner is unreachable for ten minutes.
 func TestStatusStopsDuringOutage(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -318,7 +318,7 @@ func TestStatusStopsDuringOutage(t *testing.T) {
 	})
 }
 
-// Links in both directions between one pair, which begin again and again.
+// Two links between the same clusters, one from each side, restart repeatedly.
 func TestBothDirections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -400,7 +400,7 @@ func TestBothDirections(t *testing.T) {
 	})
 }
 
-// Many deletions that a partner does not have yet, and a slow line.
+// Cleaning many tombstones over a slow network does not delay status reports.
 func TestManyDeletionsStopStatus(t *testing.T) {
 	testmode.OnlyDeep(t)
 	if testmode.Race {
@@ -433,7 +433,7 @@ func TestManyDeletionsStopStatus(t *testing.T) {
 	})
 }
 
-// Only fails with -race: follow decodes progress while housekeeping reads it.
+// With -race, this checks that replication and status reports share progress safely.
 func TestProgressRace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -447,7 +447,7 @@ func TestProgressRace(t *testing.T) {
 	})
 }
 
-// A ring of three on bad lines in which links begin again. Keys are only added.
+// Three clusters in a ring have slow networks and restarting links. No new key is lost.
 func TestRingLosesNewKeys(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -499,7 +499,7 @@ func TestRingLosesNewKeys(t *testing.T) {
 	})
 }
 
-// The same for two deletions of a key.
+// If a key is deleted twice, the time of the second deletion counts.
 func TestDeletionGetsTimeOfOlderOne(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "0")

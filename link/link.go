@@ -1,11 +1,9 @@
 // Package link provides asynchronous active-active replication between Skiff clusters. Each cluster
 // accepts writes, even during a network partition, and the clusters converge when it heals.
 //
-// Inside a cluster everything stays as it is: reads are linearizable, and writes are applied at most once. Between
-// linked clusters a write arrives later. Two writes to a key conflict only if neither had seen the other; then the
-// later one wins, or what a [Resolver] decides. Each key remembers which writes of each cluster it includes, so it
-// does not matter by which way, how often or in which order changes come: clusters can be linked in a ring, a star
-// or a chain.
+// Reads within a cluster stay linearizable. Each key has a version vector, so clusters can form a
+// ring, a star or a chain. Concurrent writes conflict: the later one wins, or a [Resolver] decides.
+// docs/internals/links.md in the repository has the protocol and the convergence argument.
 package link
 
 import (
@@ -27,51 +25,48 @@ import (
 
 // Options configures a link. All links between the same clusters must agree on them.
 type Options struct {
-	// Prefix selects the linked keys, those that begin with it. Ranges of other links must be the same or
-	// separate.
+	// Prefix selects the linked keys. It must equal the prefixes of other links, or not overlap.
 	Prefix []byte
 	// Resolve decides conflicts. Default: Latest.
 	Resolve Resolver
-	// Group returns the beginning of a key if all keys with that beginning win or lose a conflict together, and
-	// nil for a key of its own. Groups must be small: a change sends all of one.
+	// Group returns the prefix of a key's group, or nil. The keys of a group replicate atomically,
+	// and win or lose a conflict together. Groups must be small: each change sends the whole group.
 	Group func(key []byte) []byte
 
-	// Accept lets the first run begin although both clusters have other values for some keys. Otherwise it
-	// returns a [*PlanError]. Set it for the first run only: with it, a later one also begins with a cluster that was
-	// installed anew.
+	// Accept lets the first run start although the clusters have different values for some keys;
+	// otherwise it returns a [*PlanError]. Unset it afterwards: it also accepts a reinstalled
+	// cluster.
 	Accept bool
 
-	// KeepDeletions is how long deletions are remembered that a linked cluster may not have yet, and conflicts.
-	// Default 30 days.
+	// KeepDeletions is how long conflicts, and tombstones that a cluster lacks, stay. Default 30
+	// days.
 	KeepDeletions time.Duration
 
-	// last has the ids of a and b in the last run, "" for one that is not known.
-	lastIDs [2]string
+	lastIDs [2]string // the site ids of a and b in the last run; "" if unknown
 
 	// OnProgress is called each second, and at the end of [Sync].
 	OnProgress func(Status)
 }
 
-// Status describes a link that runs.
+// Status describes a running link.
 type Status struct {
 	A, B      Progress
-	Trouble   error         `json:"-"` // why the link waits, nil if it does not
+	Trouble   error         `json:"-"` // why a cluster is unavailable, or nil
 	Conflicts int64         // entries that this run has added to the conflict log
-	Clocks    time.Duration // by which the clock of B is ahead of that of A, about; it should be less than a second
+	Clocks    time.Duration // estimated clock offset of B from A; it should be under a second
 
 	Refused int64    // keys that one of the clusters refuses, see [Refusals]
-	Refusal *Refusal // one of them, nil if there is none
+	Refusal *Refusal // one of them, or nil
 }
 
-// Progress says up to where the other cluster has the changes of this one.
+// Progress is the state of one direction: from this cluster to the other one.
 type Progress struct {
-	Site    string    // id of the cluster among linked ones
-	Version uint64    // the other cluster has everything up to this version
-	Latest  uint64    // the cluster's latest version, as far as known
-	Current time.Time // the other cluster has everything that was written before
+	Site    string    // this cluster's site id
+	Version uint64    // the other cluster has merged all changes up to this version
+	Latest  uint64    // this cluster's latest known version
+	Current time.Time // the other cluster has merged all writes before this time
 
-	// Deletions is how many deletions this one remembers, because another cluster may not have them yet, up to
-	// 100,000. It is counted each minute.
+	// Deletions counts this cluster's tombstones, up to 100,000. It is updated each minute.
 	Deletions int64
 
 	// Waiting counts the keys whose changes the other cluster has not merged, because they are
@@ -89,9 +84,9 @@ type HotKey struct {
 
 const maxHotKey = 256
 
-// Error is the error of a link.
+// Error wraps the errors of this package.
 type Error struct {
-	Op  string // what was tried
+	Op  string // the operation that failed
 	Err error
 }
 
@@ -113,18 +108,18 @@ func ignore(err, expected error) error {
 	return err
 }
 
-// Run keeps two clusters in step until ctx ends. While one of them cannot be reached, it waits.
+// Run replicates between two clusters until ctx is done. It waits while a cluster is unreachable.
 func Run(ctx context.Context, a, b *skiff.DB, o Options) error {
 	return wrap("run", withLink(ctx, a, b, o, (*link).run))
 }
 
-// Sync returns when each cluster has all that the other one had at the start. A site can call it before it opens. If one
-// cluster refuses something of that, the error is [ErrRefused], and each has everything else.
+// Sync returns when each cluster has merged all that the other had at the start. While a [HotKey]
+// waits, Sync waits too, until ctx is done. [ErrRefused] means that only refused keys are missing.
 func Sync(ctx context.Context, a, b *skiff.DB, o Options) error {
 	return wrap("sync", withLink(ctx, a, b, o, (*link).sync))
 }
 
-// begin opens a link for do, and again if one of the clusters was restored from a copy.
+// withLink opens a link and calls do. It starts over if a cluster turns out to be restored.
 func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, context.Context) error) error {
 	for {
 		l, err := open(ctx, a, b, o)
@@ -137,7 +132,7 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 		if !errors.Is(err, errRestored) {
 			return err
 		}
-		if l.linked { // so that nobody has to accept that again, if these are still the same clusters
+		if l.linked { // the same clusters need no second acceptance
 			o.Accept, o.lastIDs = true, [2]string{l.a.id, l.b.id}
 		}
 		old := new(leveldb.Batch)
@@ -206,7 +201,7 @@ func (l *link) sync(ctx context.Context) error {
 	return nil
 }
 
-// report passes the status on.
+// report calls OnProgress. Only one goroutine calls it at a time.
 func (l *link) report(ctx context.Context) {
 	if l.options.OnProgress == nil {
 		return
@@ -238,14 +233,14 @@ func (l *link) report(ctx context.Context) {
 	}
 }
 
-// link is a link that runs.
+// link is a running link.
 type link struct {
 	a, b    side
 	options Options
 
-	linked   bool        // the clusters were linked before, or that was accepted
-	maxValue int         // that both clusters take
-	active   atomic.Bool // there were changes since the last meeting
+	linked   bool        // the clusters were linked before, or linking them was accepted
+	maxValue int         // size limit of the stricter cluster
+	active   atomic.Bool // there were changes since the last restore check
 	refused  refusalList
 }
 
@@ -274,7 +269,7 @@ func open(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err error) {
 	return l, l.load(ctx)
 }
 
-// load reads what the clusters remember of each other.
+// load reads the link's stored state, and checks that the clusters may be linked.
 func (l *link) load(ctx context.Context) error {
 	if err := l.loadRefused(ctx); err != nil {
 		return err
@@ -292,13 +287,13 @@ func (l *link) load(ctx context.Context) error {
 		s.lookahead, s.waiting = newLookahead(s.reached), map[unit]*waitingUnit{}
 	}
 	l.linked = l.a.progress.Linked || l.b.progress.Linked // one of them may have a new id
-	if err := l.checkRestore(ctx); err != nil {           // later than what they know of each other
+	if err := l.checkRestore(ctx); err != nil {           // its versions are later than the loaded knowledge
 		return err
 	}
 	for _, s := range l.sides() {
 		for _, received := range s.peer.knowledge {
 			if received[s.id] > s.checkedAt.Load() {
-				return renewAndRestart(ctx, s.site) // others have what it lacks
+				return renewAndRestart(ctx, s.site) // other clusters have writes that it has lost
 			}
 		}
 	}
@@ -329,13 +324,12 @@ func (l *link) load(ctx context.Context) error {
 	return nil
 }
 
-// ErrStranger means that another cluster answers than before, and was never linked with this one: it was installed
-// anew, or the addresses are wrong. No key was copied. To link it, add the [Partner] again, or call [Run] with a new
-// handle.
+// ErrStranger means that an unknown cluster answers, such as a reinstalled one. No key was copied.
+// To link it, add the [Partner] again, or call [Run] with a new handle.
 var ErrStranger = errors.New("another cluster answers there; to link it, add the partner again")
 
-// PlanError means that two clusters that were not linked before have other values for some keys. Nothing was
-// changed.
+// PlanError means that two unlinked clusters have different values for some keys. Nothing was
+// copied.
 type PlanError struct{ Plan Plan }
 
 func (e *PlanError) Error() string {

@@ -81,14 +81,14 @@ func TestSync(t *testing.T) {
 		want["a"] = "3"
 		delete(want, "own0")
 		check(want)
-		put(t, dbs[0], "a", "4") // it has seen the others
+		put(t, dbs[0], "a", "4") // it follows the others causally
 		sync()
 		want["a"] = "4"
 		check(want)
 	})
 }
 
-// Sync ends although others write all the time.
+// Sync returns although both clusters keep writing.
 func TestSyncWhileOthersWrite(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		writing, stop := context.WithCancel(ctx)
@@ -117,7 +117,7 @@ func TestSyncWhileOthersWrite(t *testing.T) {
 	})
 }
 
-// syncAll links three clusters in a ring, until all have the same.
+// syncAll syncs clusters in a ring, and checks that they are equal.
 func syncAll(t *testing.T, ctx context.Context, dbs []*skiff.DB, o link.Options) {
 	t.Helper()
 	o.Accept = true
@@ -216,7 +216,7 @@ func TestGroups(t *testing.T) {
 	})
 }
 
-// What lost a conflict is listed in all clusters, and can be taken back in any.
+// Both clusters log the loser of a conflict, and either can restore it.
 func TestConflictLog(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "first")
@@ -265,7 +265,7 @@ func TestFirstStartAsks(t *testing.T) {
 	})
 }
 
-// A faulty resolver ends its link, and nothing else.
+// A resolver that panics or hangs stops only its link.
 func TestFaultyResolver(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "1")
@@ -286,7 +286,8 @@ func TestFaultyResolver(t *testing.T) {
 	})
 }
 
-// After the deletion is forgotten, a cluster that was away learns of it, and its new keys are kept.
+// A cluster is offline for longer than a tombstone lives. It still loses the deleted key, and keeps
+// its new ones.
 func TestAwayForLongerThanDeletionsAreKept(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
@@ -314,7 +315,7 @@ func TestAwayForLongerThanDeletionsAreKept(t *testing.T) {
 	})
 }
 
-// A cluster that was restored from an older copy gets back what it lacks, and deletes nothing elsewhere.
+// A rolled-back cluster receives its missing keys again, and deletes nothing elsewhere.
 func TestRestoredCluster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -345,7 +346,7 @@ func TestRestoredCluster(t *testing.T) {
 	})
 }
 
-// Values that are no counters or sets stay as they are.
+// The CRDT resolvers treat other values as last-writer-wins, and do not alter them.
 func TestValuesOfOthers(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
@@ -369,7 +370,7 @@ func TestValuesOfOthers(t *testing.T) {
 	})
 }
 
-// After Renew, a link goes on without being asked, and the cluster gets what it lacks.
+// After Renew, a link continues without Accept, and the cluster receives its missing keys.
 func TestRenew(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -2,8 +2,6 @@ package link
 
 import "bytes"
 
-// This file has the merge decision. It does no I/O, and reads no clock.
-
 // verdict is the result of a merge.
 type verdict struct {
 	state
@@ -12,7 +10,7 @@ type verdict struct {
 }
 
 // merge returns the state that supersedes both x and y. It calls resolve only if they are
-// concurrent and have different values.
+// concurrent and have different values. Like all of this file, it does no I/O and reads no clock.
 func merge(x, y state, resolve func(a, b Version) (Version, error)) (verdict, error) {
 	switch compareRecords(&x.record, &y.record) {
 	case identical, newer:

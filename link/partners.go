@@ -23,22 +23,22 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Partner is another cluster that a cluster is linked with. The cluster stores it, and the node that leads runs
-// the link, see [Serve]. One of the two clusters has to have the other one as a partner.
+// Partner is the stored configuration of a link with another cluster. The leader runs the link, see
+// [Serve]. Only one of the two clusters needs the other as a partner.
 type Partner struct {
 	Name    string
-	Nodes   []string // addresses of some of its nodes, or sources of them, see package discover
+	Nodes   []string // addresses of some of its nodes, or sources of addresses, see package discover
 	Prefix  []byte   // as in [Options]
 	Resolve string   // a name in Resolvers; "" is "latest"
 	Accept  bool     // as in [Options]
 	Paused  bool
 
-	// TLS has the files for connections to the partner, on each node that may run the link, if it is not the certificate of
-	// the node itself that the partner accepts. All nodes then have one role there.
+	// TLS names the client certificate for the partner. Each node needs these files, and all nodes
+	// then share one role there. If it is nil, each node presents its own certificate.
 	TLS *skiff.TLS `json:",omitempty"`
 }
 
-// Resolvers are those that a [Partner] can have.
+// Resolvers maps the names that a [Partner] can use to resolvers.
 var Resolvers = map[string]Resolver{
 	"": Latest, "latest": Latest, "greatest": Greatest, "both": KeepBoth, "counters": Counters, "sets": Sets,
 }
@@ -57,7 +57,7 @@ func (s *site) partner(ctx context.Context, name string) (p PartnerStatus, versi
 	return p, version, err
 }
 
-// SetPartner stores a partner. It replaces the one with the same name.
+// SetPartner adds a partner, or replaces the one with the same name.
 func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	if p.Name == "" || len(p.Nodes) == 0 {
 		return wrap("set partner", errors.New("it needs a name and an address"))
@@ -91,7 +91,7 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	return wrap("set partner", err)
 }
 
-// setPartner stores a partner. That decides about a stranger: the status goes, which has the id of the cluster before.
+// setPartner stores a partner. To accept a new cluster, it deletes the status with the old site id.
 func (s *site) setPartner(ctx context.Context, p Partner) error {
 	before, _, err := s.partner(ctx, p.Name)
 	if err != nil {
@@ -110,7 +110,7 @@ func (s *site) setPartner(ctx context.Context, p Partner) error {
 	return s.meta.WithContext(ctx).Write(b, nil)
 }
 
-// RemovePartner removes a partner. What both clusters have stays.
+// RemovePartner removes a partner. Both clusters keep their data.
 func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
 	s := siteOf(db)
 	p, _, err := s.partner(ctx, name)
@@ -131,25 +131,24 @@ func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
 
 // PartnerStatus is a partner with the latest status of its link.
 type PartnerStatus struct {
-	Partner `json:"-"` // is stored separately
+	Partner `json:"-"` // stored separately
 
-	Status Status    // A is the cluster that has the partner; of a link that has stopped, the last one
-	At     time.Time // of the status; a link that runs writes one every ten seconds
-	Error  string    // why the link waits, or has stopped; it begins again by itself
-	// Compare is set while there is an Error if the cluster's history does not go back to what the partner has
-	// any more. When that is back, all keys are compared.
+	Status Status    // the latest one, also of a stopped link; A is the local cluster
+	At     time.Time // time of the status; a running link stores one every ten seconds
+	Error  string    // why the link waits or has stopped; it restarts automatically
+	// Compare is set with an Error if the partner's cursor has expired: all keys will be compared.
 	Compare bool
 }
 
-// silence is the time after which a link that writes no status does not run.
+// statusTimeout is the age of a status after which the link counts as not running.
 const statusTimeout = 30 * time.Second
 
-// Running reports whether the link with the partner runs.
+// Running reports whether the link with the partner is running.
 func (p *PartnerStatus) Running() bool {
 	return !p.Paused && p.Error == "" && time.Since(p.At) < statusTimeout
 }
 
-// Delay returns how old the copy of a progress is, 0 if that is not known.
+// Delay returns the replication lag of one direction, or 0 if it is unknown.
 func (p *PartnerStatus) Delay(of Progress) time.Duration {
 	switch {
 	case of.Current.IsZero():
@@ -160,9 +159,9 @@ func (p *PartnerStatus) Delay(of Progress) time.Duration {
 	return max(time.Since(of.Current), 0)
 }
 
-// Partners returns all partners, in the order of their names.
+// Partners returns all partners, sorted by name.
 func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
-	s := siteOf(db) // the cluster may have no links
+	s := siteOf(db) // creates no id: the cluster may have no links
 	var all []PartnerStatus
 	err := s.scan(ctx, "partner/", func(_, value []byte) error {
 		var p PartnerStatus
@@ -183,8 +182,7 @@ func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
 	return all, wrap("list partners", err)
 }
 
-// Linked returns the prefixes of the keys that two clusters link. One of them has the other one as a [Partner]. Links that are
-// paused are among them.
+// Linked returns the prefixes for which either cluster has the other as a [Partner], paused or not.
 func Linked(ctx context.Context, a, b *skiff.DB) (prefixes [][]byte, err error) {
 	for _, dbs := range [][2]*skiff.DB{{a, b}, {b, a}} {
 		stored, _, err := dbs[1].Extension(extension).GetVersioned(ctx, []byte(identityKey))
@@ -218,9 +216,9 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 	return ServePartners(ctx, node, func(ctx context.Context, p Partner) (*skiff.DB, error) { return dial(ctx, p.Nodes) }, logger)
 }
 
-// ServePartners runs the links with all partners of a node's cluster while the node leads, until ctx ends. All nodes should
-// call it. It follows changes of the partners within a second, and waits for those that cannot be reached. It logs when a
-// link begins, and why one ends; a nil logger logs nothing.
+// ServePartners runs the links with all partners while the node is the leader, until ctx is done.
+// All nodes should call it. It applies changes to the partners within a second, and waits for
+// unreachable ones. It logs when a link starts, and why it stops; a nil logger logs nothing.
 func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logger *slog.Logger) error {
 	r := runner{siteOf(node.DB()), dial}
 	links := jobs.Runner[Partner]{
@@ -232,13 +230,12 @@ func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logg
 	return links.Serve(ctx)
 }
 
-// runner runs the links of a cluster.
 type runner struct {
 	*site
 	dial DialPartner
 }
 
-// list returns the partners whose links should run.
+// list returns the partners that are not paused.
 func (r *runner) list(ctx context.Context) (map[string]Partner, error) {
 	all, err := Partners(ctx, r.db)
 	active := map[string]Partner{}
@@ -258,7 +255,7 @@ func (r *runner) run(ctx context.Context, p Partner) error {
 		if err != nil {
 			return nil, err
 		}
-		if _, err := openSite(ctx, there); err != nil { // Run would wait, and report nothing before it has begun
+		if _, err := openSite(ctx, there); err != nil { // Run would wait here without reporting why
 			return nil, errors.Join(err, there.Close())
 		}
 		return there, nil
@@ -266,7 +263,7 @@ func (r *runner) run(ctx context.Context, p Partner) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = there.Close() }() // nothing is left to do with it
+	defer func() { _ = there.Close() }() // the link has stopped
 	o, err := p.options(ctx, r.db)
 	if err != nil {
 		return err
@@ -281,15 +278,14 @@ func (r *runner) run(ctx context.Context, p Partner) error {
 	return Run(ctx, r.db, there, o)
 }
 
-// options returns those of a link of db with the partner.
 func (p *Partner) options(ctx context.Context, db *skiff.DB) (Options, error) {
 	var last PartnerStatus
 	_, err := siteOf(db).get(ctx, statusKey(p.Name), &last)
 	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, lastIDs: [2]string{"", last.Status.B.Site}}, err
 }
 
-// SyncPartner is [Sync] with a partner that is stored in the cluster of db; there is a handle on the partner's cluster.
-// Like [Serve], it returns [ErrStranger] if that is another one than before.
+// SyncPartner is [Sync] with a partner that is stored in db. there is a handle on the partner's
+// cluster. Like [Serve], it returns [ErrStranger] if that cluster has been replaced.
 func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	o, err := p.options(ctx, db)
 	if err != nil {
@@ -307,10 +303,10 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 		status.Status.B.Site = met
 		_, err = s.put(ctx, statusKey(p.Name), &status, skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
 	}
-	return errors.Join(synced, wrap("sync", ignore(err, skiff.ErrConflict))) // on a conflict, the link that runs has stored it
+	return errors.Join(synced, wrap("sync", ignore(err, skiff.ErrConflict))) // on a conflict, the running link has stored the id
 }
 
-// mustCompare reports whether the history of this cluster does not go back to what a partner has.
+// mustCompare reports whether this cluster's history no longer reaches the partner's cursor.
 func (r *runner) mustCompare(ctx context.Context, p Partner, there string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -328,14 +324,13 @@ func (r *runner) mustCompare(ctx context.Context, p Partner, there string) bool 
 	return false
 }
 
-// save stores the status of a link, if that is possible now. It keeps the last one if status is nil. trouble is why the
-// link waits or has stopped.
+// save tries to store a link's status and why it waits or has stopped. A nil status keeps the last.
 func (r *runner) save(ctx context.Context, p Partner, status *Status, trouble error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	last, set, err := r.partner(ctx, p.Name)
 	if err != nil || !reflect.DeepEqual(last.Partner, p) {
-		return // the next one may come through; if the partner was changed, this link ends
+		return // the next save may succeed; a changed partner stops this link
 	}
 	if status != nil {
 		last.Status = *status

@@ -19,8 +19,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// A partner that has lost its quorum still answers, and nothing arrives there any more. The status says why, also if the link
-// begins meanwhile.
+// A partner without quorum still responds, but accepts no writes. The status says why, even if the
+// link starts during the outage.
 func TestPartnerWithoutQuorum(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -57,7 +57,7 @@ func TestPartnerWithoutQuorum(t *testing.T) {
 	})
 }
 
-// The node that leads runs the links of its cluster, whoever that is.
+// The current leader runs the cluster's links.
 func TestServe(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -113,7 +113,7 @@ func TestServe(t *testing.T) {
 	})
 }
 
-// While a partner is away, its status tells how far it is behind, and that its keys will have to be compared.
+// While a partner is offline, the status shows its lag, and that all keys will be compared.
 func TestPartnerThatIsAway(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -165,8 +165,8 @@ func TestPartnerThatIsAway(t *testing.T) {
 	})
 }
 
-// If another cluster answers at a partner's address, its data are not mixed with the other ones, until somebody adds the
-// partner again.
+// If an unknown cluster answers at a partner's address, nothing replicates until the partner is
+// added again.
 func TestStranger(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -203,8 +203,8 @@ func TestStranger(t *testing.T) {
 	})
 }
 
-// All nodes of a cluster have one role at a partner with TLS, that of the certificate for it. What the role may not write there
-// waits until it may.
+// With Partner.TLS, all nodes share the role of that certificate. Keys that the role may not write
+// are refused until it gets the permission.
 func TestPartnerWithRights(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -231,7 +231,7 @@ func TestPartnerWithRights(t *testing.T) {
 		wantContent(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3"})
 		wantRefused(t, db, "denied", "price/lamp")
 		clustertest.NoErr(t, admin.Grant(ctx, "ship", skiff.Rights{Write: [][]byte{[]byte("price/")}}))
-		here.Transfer((here.Leader() + 1) % 3) // which tries at once what waits
+		here.Transfer((here.Leader() + 1) % 3) // the new link retries refused keys at once
 		time.Sleep(20 * time.Second)
 		wantContent(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3", "price/lamp": "10"})
 		wantRefused(t, db, "")

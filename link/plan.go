@@ -12,21 +12,21 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Plan is what linking two clusters would do that were not linked before.
+// Plan describes what a first link between two clusters would do.
 type Plan struct {
 	OnlyA, OnlyB int64    // keys that would be copied to the other cluster
 	Same         int64    // keys with the same value
-	Different    int64    // keys with two values, of which the later one would win
-	Examples     [][]byte // the first ones of these
+	Different    int64    // keys with different values, of which the later one would win
+	Examples     [][]byte // the first few of those keys
 
-	// Refusals is what one of the clusters would refuse, as far as its limits and the owners of its keys show: the first
-	// values that are too large, and ranges that are copies of mirrors. The link would go on without them.
+	// Refusals lists the ranges that a mirror owns, and the first few values that are too large for
+	// a cluster. The link would skip them.
 	Refusals []Refusal
 }
 
 const maxExamples = 5
 
-// Compare returns what linking two clusters would do. It changes nothing.
+// Compare is a dry run of linking two clusters. It changes nothing.
 func Compare(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 	p, err := plan(ctx, a, b, prefix)
 	return p, wrap("compare", err)
@@ -82,7 +82,8 @@ func plan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 	return p, nil
 }
 
-// check adds the ranges that have an owner in a cluster. It returns a function that adds what is too large there.
+// check adds a cluster's owned ranges to the refusals, and returns a function that adds large
+// values.
 func (p *Plan) check(ctx context.Context, db *skiff.DB, prefix []byte, there bool) (tooLarge func(key, value []byte), err error) {
 	limits, err := db.Cluster().Limits(ctx)
 	if err != nil {
@@ -95,7 +96,7 @@ func (p *Plan) check(ctx context.Context, db *skiff.DB, prefix []byte, there boo
 			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(it.Key()), Group: true, There: there, Reason: "read-only: only a mirror can write keys that begin so"})
 		}
 	}
-	if err := it.Error(); err != nil && !errors.Is(err, skiff.ErrDenied) { // who may only read gets a plan, too
+	if err := it.Error(); err != nil && !errors.Is(err, skiff.ErrDenied) { // a read-only caller gets a plan too
 		return nil, err
 	}
 	left := maxExamples

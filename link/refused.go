@@ -17,38 +17,32 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// One cluster can refuse what the other one has: it is too large there, a mirror owns the key, or a right is missing. Such
-// a unit is put aside, and the link goes on. It is listed in cluster a, by a hash of its id, without what it had: a later
-// try reads what the clusters have then.
-//
-// Until all units are accepted, no progress and no knowledge may say that the other cluster has received everything, or it
-// would be taken for one that has deleted them. See progress.Ahead.
+// A cluster refuses a write if it is too large, a mirror owns the key, or a permission is missing.
+// The link lists the unit in cluster a and continues; a retry reads both clusters again. While the
+// list has entries, neither direction advances its cursor or the knowledge, see progress.Ahead.
 
-// refusedPrefix is followed by the id of the other cluster, the link's prefix and the hash.
-const refusedPrefix = "refused/"
+const refusedPrefix = "refused/" // see refusedKey
 
 const (
-	maxRefused           = 10_000      // in the list; the next one stops the link
-	maxRetried           = 100         // that are refused again, in one pass
-	refusalRetryInterval = time.Minute // interval of the passes
+	maxRefused           = 10_000      // one more stops the link
+	maxRetried           = 100         // size of the sample that a pass retries
+	refusalRetryInterval = time.Minute // between passes
 )
 
-// ErrRefused means that a cluster refuses keys of the other one, see [Refusal].
+// ErrRefused means that a cluster refuses some keys of the other one, see [Refusal].
 var ErrRefused = errors.New("a cluster refuses keys")
 
-// Refusal is a key, or a group, that one cluster refuses to have as the other one has it. The link goes on without it, and
-// tries it again each minute.
+// Refusal is a key or group that a cluster refuses. The link skips it, and retries it each minute.
 type Refusal struct {
 	Key    []byte
-	Group  bool   // Key is the beginning of all keys of the group
-	There  bool   // the other cluster refuses it, not the one that lists it
-	Site   string // id of the other cluster among linked ones, as in [Progress]
+	Group  bool   // Key is the prefix of a group
+	There  bool   // the partner refuses it, not the cluster that lists it
+	Site   string // the partner's site id, as in [Progress]
 	Reason string
 	Since  time.Time
 }
 
-// Refusals returns what is refused by the partners of a cluster, or by itself, from the oldest on. There are up to 10,000
-// for each partner.
+// Refusals returns the refusals of a cluster's links, oldest first. Each link has at most 10,000.
 func Refusals(ctx context.Context, db *skiff.DB) ([]Refusal, error) {
 	var all []Refusal
 	err := siteOf(db).scan(ctx, refusedPrefix, func(_, value []byte) error {
@@ -61,7 +55,7 @@ func Refusals(ctx context.Context, db *skiff.DB) ([]Refusal, error) {
 	return all, wrap("list refusals", err)
 }
 
-// refusedError is the error of a write that a cluster refuses until somebody changes the cluster or the write.
+// refusedError is a write's error that persists until an operator changes the cluster or the data.
 type refusedError struct {
 	by  *site
 	err error
@@ -75,7 +69,6 @@ func isRefusal(err error) bool {
 	return refused
 }
 
-// refusal returns the error of a write to the cluster, as a refusedError if it is one.
 func (s *site) asRefusal(err error) error {
 	if errors.Is(err, skiff.ErrReadOnly) || errors.Is(err, skiff.ErrTooLarge) || errors.Is(err, skiff.ErrDenied) {
 		return &refusedError{s, err}

@@ -18,8 +18,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// runLink runs a link until the returned function is called, which also checks that it has not ended before. The status is
-// the latest one after that.
+// runLink runs a link until stop is called. stop checks that the link was still running, and
+// returns its last status.
 func runLink(t *testing.T, a, b *skiff.DB, o link.Options) (stop func() link.Status) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended, status := make(chan error, 1), link.Status{}
@@ -52,8 +52,8 @@ func wantRefused(t *testing.T, db *skiff.DB, reason string, keys ...string) {
 	}
 }
 
-// A mirror owns a prefix in one of the clusters. A key that it refuses waits, also while the link does not run, and all
-// others arrive.
+// A mirror owns a prefix in one cluster. A key there stays refused across restarts of the link, and
+// all other keys replicate.
 func TestRefusedKeyWaits(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
 		a, b := dbs[0], dbs[1]
@@ -71,7 +71,7 @@ func TestRefusedKeyWaits(t *testing.T) {
 		if status := stop(); status.Refused != 1 || status.Refusal == nil || string(status.Refusal.Key) != "conf/1" || status.Refusal.There {
 			t.Errorf("%+v", status)
 		}
-		for _, dbs := range [][]*skiff.DB{{a, b}, {b, a}} { // each with a list of its own
+		for _, dbs := range [][]*skiff.DB{{a, b}, {b, a}} { // each has its own list
 			if err := link.Sync(t.Context(), dbs[0], dbs[1], link.Options{}); !errors.Is(err, link.ErrRefused) || !strings.Contains(err.Error(), "conf/1") {
 				t.Error("sync:", err)
 			}
@@ -91,7 +91,7 @@ func TestRefusedKeyWaits(t *testing.T) {
 	})
 }
 
-// The role of a linked cluster may not write all keys at its partner. Those wait until it may, and all others arrive.
+// Keys that the link's role may not write are refused until it may. All other keys replicate.
 func TestRefusedForMissingRight(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -113,8 +113,8 @@ func TestRefusedForMissingRight(t *testing.T) {
 	})
 }
 
-// In a ring, one cluster takes only small values. It lacks a large one, which is therefore neither taken for deleted by
-// clusters that are reached through it, nor replaced by the older value that it has.
+// One cluster in a ring refuses a large value. The clusters behind it neither take the key as
+// deleted, nor accept that cluster's older value.
 func TestRefusedInRing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestRefusedInRing(t *testing.T) {
 	})
 }
 
-// If one key of a group is refused, all of it waits.
+// If one key of a group is refused, the whole group is.
 func TestRefusedGroup(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
 		a, b := dbs[0], dbs[1]
@@ -176,7 +176,7 @@ func TestRefusedGroup(t *testing.T) {
 	})
 }
 
-// A large value that loses a conflict is listed where it was.
+// A losing value that is too large for one cluster is logged in the other.
 func TestLargeValueLosesConflict(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -198,7 +198,7 @@ func TestLargeValueLosesConflict(t *testing.T) {
 	})
 }
 
-// Too many keys stop the link. It says why.
+// Too many refusals stop the link, with the reason.
 func TestTooManyRefusals(t *testing.T) {
 	testmode.OnlyDeep(t)
 	clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
@@ -223,7 +223,7 @@ func TestTooManyRefusals(t *testing.T) {
 	})
 }
 
-// A plan says what would be refused, on both sides.
+// A plan lists the refusals of both clusters.
 func TestPlanShowsRefusals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

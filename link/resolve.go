@@ -8,27 +8,28 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// Version is what one cluster has under a key.
+// Version is one cluster's value of a key, or its deletion.
 type Version struct {
 	Value   []byte // nil if Deleted
 	Deleted bool
 	Time    time.Time // when it was written
-	// Merged can be set by a resolver: the version has what both others say, and none of them is lost.
+	// Merged is set by a resolver that has combined both versions, so that neither counts as lost.
 	Merged bool `json:"-"`
 }
 
-// Conflict is two versions of a key, or of a group, that were written without knowledge of each other.
+// Conflict is two concurrent versions of a key or group: neither writer had seen the other's.
 type Conflict struct {
 	Key   []byte
-	Group bool // the values have all pairs of the group; choose one of them
+	Group bool // the values encode all keys of the group; choose one of them
 	A, B  Version
 }
 
-// Resolver returns what to keep after a conflict: A, B or something else. It may be called again for a conflict, and
-// in several clusters at the same time. If they decide differently, all keep the same one of the verdicts.
+// Resolver returns the version to keep: A, B or a new one. It can be called repeatedly and
+// concurrently for one conflict, by several links. If their verdicts differ, all clusters keep the
+// same.
 type Resolver func(ctx context.Context, c Conflict) (Version, error)
 
-// Latest keeps the later version. It is the default.
+// Latest keeps the later version (last-writer-wins). It is the default.
 func Latest(_ context.Context, c Conflict) (Version, error) {
 	if a, b := stateOf(c.A), stateOf(c.B); b.later(&a.record) {
 		return c.B, nil
@@ -36,7 +37,7 @@ func Latest(_ context.Context, c Conflict) (Version, error) {
 	return c.A, nil
 }
 
-// Greatest keeps the greater value, in the order of bytes. A deletion is less than any value.
+// Greatest keeps the bytewise greater value. A deletion is less than any value.
 func Greatest(_ context.Context, c Conflict) (Version, error) {
 	if c.A.Deleted || !c.B.Deleted && string(c.B.Value) > string(c.A.Value) {
 		return c.B, nil
@@ -52,10 +53,10 @@ func versionOf(s state) Version {
 	return Version{Value: s.value, Deleted: s.Deleted, Time: time.UnixMicro(s.Time)}
 }
 
-// resolverTimeout bounds a call of a resolver.
 const resolverTimeout = 10 * time.Second
 
-// resolve returns what to keep. If that is too large for one of the clusters, the later version is kept.
+// resolve calls the link's resolver. If the result is too large for a cluster, the later version
+// wins.
 func (l *link) resolve(ctx context.Context, c Conflict) (Version, error) {
 	v, err := resolve(ctx, l.options.Resolve, c)
 	if err == nil && !c.Group && len(v.Value) > l.maxValue {
@@ -64,7 +65,7 @@ func (l *link) resolve(ctx context.Context, c Conflict) (Version, error) {
 	return v, err
 }
 
-// resolve calls a resolver. One that panics or does not return is an error.
+// resolve calls a resolver, and turns a panic or a timeout into an error.
 func resolve(ctx context.Context, r Resolver, c Conflict) (Version, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolverTimeout)
 	defer cancel()

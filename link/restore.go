@@ -15,27 +15,22 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// A cluster that was restored from an older copy of its data gives versions to other writes than before, and lacks keys
-// that others would take for deleted. It needs a new id. Links notice that by meetings, which both clusters number.
-// The cluster with the smaller id stores that a meeting begins, then the other one stores its number, and then the
-// first one that it is done. Whoever else counts at the same time, it always holds that
-//
-//	done at the first <= done at the second <= begun at the first
-//
-// unless one of them has an older copy.
+// restoreCheck detects a cluster that was rolled back. Such a cluster reuses versions, and lacks
+// keys that others would take as deleted, so it needs a new id. The cluster with the smaller id
+// stores Begun, then the second stores Done, then the first does. Even with concurrent checks, only
+// a rollback can break first.Done <= second.Done <= first.Begun.
 type restoreCheck struct {
 	Begun, Done uint64
 }
 
-// meetInterval is the interval of the meetings while there are changes, or a clock is wrong: after a clock that was
-// ahead is mended, the cluster's time stands still until that is over, so that the difference shrinks all the time.
-// A copy that is younger is not noticed.
+// restoreCheckInterval applies while there are changes; a shorter rollback goes unnoticed. It also
+// applies while a clock is skewed, because the offset keeps shrinking after the clock is corrected.
 const restoreCheckInterval = 10 * time.Second
 
-// errRestored means that a cluster has a new id, and the link has to begin again.
+// errRestored means that a cluster has a new id, and the link must restart.
 var errRestored = errors.New("a cluster was restored from a copy")
 
-// meet confirms that no cluster was restored since the last meeting, and counts one more.
+// checkRestore verifies that neither cluster was rolled back since the last check.
 func (l *link) checkRestore(ctx context.Context) error {
 	first, second := &l.a, &l.b
 	if first.id > second.id {
@@ -62,8 +57,8 @@ func (l *link) checkRestore(ctx context.Context) error {
 	)
 }
 
-// raise raises the numbers of meetings to at least those of m. It also notes the cluster's latest version, and
-// measures its clock, unless the answer takes long.
+// raiseCheck raises the counters to m. It also measures the cluster's clock, unless the write is
+// slow.
 func (s *side) raiseCheck(ctx context.Context, prefix []byte, m restoreCheck) error {
 	var begun time.Time
 	version, err := modify(ctx, s.site, peerKey("met", s.peer.id, prefix), func(old restoreCheck) restoreCheck {
@@ -83,16 +78,14 @@ func (s *side) raiseCheck(ctx context.Context, prefix []byte, m restoreCheck) er
 	return ignore(err, leveldb.ErrNotFound)
 }
 
-// clockPrecision is more than the error of a cluster's measured clock.
+// clockTolerance exceeds the error of a measured clock offset.
 const clockTolerance = 3 * time.Second
 
-// isWrong reports whether the cluster's clock is wrong, compared with that of this process.
 func (s *site) clockIsSkewed() bool {
 	return time.Duration(s.clockOffset.Load()).Abs() > clockTolerance
 }
 
-// corrected returns a time of the cluster in microseconds since 1970. If its clock is wrong, the time is that of this
-// process.
+// timestamp converts a cluster's time to microseconds since 1970, and corrects a skewed clock.
 func (s *site) timestamp(t time.Time) int64 {
 	if s.clockIsSkewed() {
 		t = t.Add(-time.Duration(s.clockOffset.Load()))
@@ -100,10 +93,10 @@ func (s *site) timestamp(t time.Time) int64 {
 	return t.UnixMicro()
 }
 
-// Renew gives a cluster a new identity among linked ones. Call it after the cluster was restored from an older copy of
-// its data, or made from a copy of another one's, and before it takes writes. What it lacks is then not deleted
-// elsewhere. Links notice most restored clusters by themselves, but only when they meet a partner again, and writes from
-// before that can lose a conflict to older ones. For one that was restored from a backup, see [Detach].
+// Renew gives a cluster a new site id. Call it after restoring or cloning the cluster's data
+// directories, before it accepts writes. Links then copy its missing keys back instead of deleting
+// them elsewhere. Links detect most rollbacks, but only when they reconnect; until then, new writes
+// can lose conflicts to older ones. After restoring a backup, use [Detach].
 func Renew(ctx context.Context, db *skiff.DB) error {
 	s, err := openSite(ctx, db)
 	if err == nil {
@@ -112,7 +105,6 @@ func Renew(ctx context.Context, db *skiff.DB) error {
 	return wrap("renew", err)
 }
 
-// renewed is renew for a link, which has to begin again.
 func renewAndRestart(ctx context.Context, s *site) error {
 	return cmp.Or(ignore(renew(ctx, s), skiff.ErrConflict), errRestored) // conflict: another link was faster
 }
@@ -121,7 +113,7 @@ func renew(ctx context.Context, s *site) error {
 	old, next := s.id, newID()
 	b := new(leveldb.Batch)
 	b.Put([]byte(identityKey), identity(next))
-	upTo := map[string]uint64{} // version until which the old id was in use for certain, by prefix
+	upTo := map[string]uint64{} // by prefix: the last version that certainly belongs to the old id
 	err := s.scan(ctx, "progress/", func(key, value []byte) error {
 		var p progress
 		if err := json.Unmarshal(value, &p); err != nil {
@@ -154,14 +146,13 @@ func renew(ctx context.Context, s *site) error {
 	return err
 }
 
-// ofPast has the prefixes of what a cluster remembers of its links, besides partners, their status, and conflicts.
+// metadataPrefixes covers all link metadata except the id, partners, their status and conflicts.
 var metadataPrefixes = []string{"progress/", "met/", "knowledge/", recordPrefix, offerPrefix, tombstonePrefix, refusedPrefix}
 
-// Detach pauses all partners of a cluster, and makes it one that was never linked. Call it after the cluster was restored from a
-// backup, and before it takes writes. The links that partners have with it stop with [ErrStranger], so nothing is written to either
-// side until somebody adds the partner again. Then the later of two changes counts, also if it is a deletion.
-//
-// It returns the names of the partners that were not paused before.
+// Detach pauses all partners of a cluster, returns the names of those that were not paused yet, and
+// deletes its replication metadata. Call it after restoring a backup, before the cluster accepts
+// writes. Other clusters' links with it stop with [ErrStranger], and write nothing until the
+// partner is added again. Then the later change of each key wins, even if it is a deletion.
 func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
 	partners, err := Partners(ctx, db)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Restored from a copy that was made during the latest run but one of the link.
+// A link detects a rollback to a copy from before its previous run.
 func TestRestoredAfterOneRun(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -41,7 +41,7 @@ func TestRestoredAfterOneRun(t *testing.T) {
 	})
 }
 
-// Restored while the link runs elsewhere.
+// A link that runs in another process detects a rollback.
 func TestRestoredWhileRunning(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -84,7 +84,7 @@ func TestRestoredWhileRunning(t *testing.T) {
 	})
 }
 
-// In a ring, a restored cluster first meets a partner that it has not met since the copy was made.
+// In a ring, a rolled-back cluster first syncs with a partner that cannot detect the rollback.
 func TestRestoredInRing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -119,7 +119,7 @@ func TestRestoredInRing(t *testing.T) {
 	})
 }
 
-// An addition in a restored cluster, before a link notices that it was restored.
+// An addition after Renew does not replace one that the rollback has lost.
 func TestRestoredCounter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -29,19 +29,19 @@ const (
 // site is one of the two clusters of a link.
 type site struct {
 	db          *skiff.DB
-	meta        *skiff.DB // the keys of the extension
+	meta        *skiff.DB // the link metadata
 	id          string
-	clockOffset atomic.Int64 // the cluster's clock, compared with that of this process, in nanoseconds
+	clockOffset atomic.Int64 // of the cluster from this process, in nanoseconds
 }
 
-// format is that of what links store. A release that changes it reads the earlier one too, and writes that until
-// it has raised the cluster's format, so that neighbouring releases work together.
+// format is the version of the stored metadata. A release that changes it must read the previous
+// one, and keep writing that until it has raised the cluster's format.
 const format = "1"
 
-// ErrFormat means that a newer release of this package has linked a cluster, in a format that this one does not know.
+// ErrFormat means that a newer release has stored a cluster's link metadata in an unknown format.
 var ErrFormat = errors.New("the cluster was linked by a newer release: upgrade this program")
 
-// identity is stored in a cluster: the format of its records, and its id among linked ones.
+// identity returns the value of identityKey.
 func identity(id string) []byte { return []byte(format + "/" + id) }
 
 func newID() string { return rand.Text()[:16] } // 80 random bits
@@ -69,7 +69,7 @@ func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
 	}
 }
 
-// get reads a value of the extension, which stays as it is if there is none.
+// get decodes a metadata value, and returns its version. If it is absent, value stays unchanged.
 func (s *site) get(ctx context.Context, key []byte, value any) (version uint64, err error) {
 	return readJSON(ctx, s.meta, key, value)
 }
@@ -85,7 +85,6 @@ func readJSON(ctx context.Context, from reader, key []byte, value any) (version 
 	return version, nil
 }
 
-// put writes a value of the extension, and returns its version.
 func (s *site) put(ctx context.Context, key []byte, value any, conditions ...skiff.Condition) (uint64, error) {
 	encoded, err := json.Marshal(value)
 	if err != nil {
@@ -110,8 +109,8 @@ func modify[T any](ctx context.Context, s *site, key []byte, change func(T) T) (
 	}
 }
 
-// each calls do with the rest of each key of the extension that begins with a prefix. If the node is lost that it reads from,
-// it goes on at another one.
+// scan calls do for each metadata key with a prefix, without the prefix. It survives a node
+// failure.
 func (s *site) scan(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
 	return s.scanFrom(ctx, prefix, nil, do)
 }
@@ -132,7 +131,7 @@ func (s *site) scanFrom(ctx context.Context, prefix string, from []byte, do func
 	}
 }
 
-// isViewLost reports whether the node is lost that served an iterator, so that another one can go on.
+// isViewLost reports whether a snapshot or iterator has lost its node, so that a new one can work.
 func isViewLost(err error) bool {
-	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected) // rejected: the client has too many open
+	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected) // rejected: too many are open
 }

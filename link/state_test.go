@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// site is a cluster in the model: its states by key, and its clock.
+// modelSite is a cluster in the model.
 type modelSite struct {
 	name    string
 	version uint64
@@ -24,7 +24,7 @@ func (s *modelSite) write(key string, now int64, value []byte) state {
 	return s.states[key]
 }
 
-// mergeKey does to a key what a link does.
+// mergeKey merges a key between two sites, as a link does.
 func mergeKey(t *rapid.T, r Resolver, a, b *modelSite, key string) {
 	v, err := merge(a.states[key], b.states[key], func(x, y Version) (Version, error) {
 		return r(context.Background(), Conflict{A: x, B: y})
@@ -35,10 +35,9 @@ func mergeKey(t *rapid.T, r Resolver, a, b *modelSite, key string) {
 	a.states[key], b.states[key] = v.state, v.state
 }
 
-// Any schedule of writes, deletions and exchanges between three clusters, on lines that are cut for any time and with
-// clocks that say anything, ends with the same content in all. Without a resolver each key has the last write by time, and
-// never one that another write had seen. Counters have everything that was added. With any resolver the content is
-// something that was written.
+// Three clusters converge under any schedule of writes, deletions and merges, with skewed clocks.
+// Latest keeps the last write, and never one that another write follows. Counters keep all
+// additions. Greatest keeps a value that was written.
 func TestModelOfThreeClusters(t *testing.T) {
 	for _, name := range []string{"latest", "greatest", "counters"} {
 		t.Run(name, func(t *testing.T) {

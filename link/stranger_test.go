@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// handleOn returns a new handle on a cluster, as a link opens it. It is closed at the end of the test.
+// handleOn dials a cluster from the host of a link. The handle is closed at the end of the test.
 func handleOn(t *testing.T, c *skifftest.Cluster) *skiff.DB {
 	t.Helper()
 	db, err := skiff.Dial(t.Context(), []string{c.Address(0)}, skiff.DialOptions{Transport: c.Transport("link")})
@@ -25,7 +25,7 @@ func handleOn(t *testing.T, c *skifftest.Cluster) *skiff.DB {
 	return db
 }
 
-// serve runs the links of a cluster of one node with clusters that are all in one place, until the returned function is called.
+// serve runs the links of a single-node cluster until stop is called. All partners are in there.
 func serve(t *testing.T, here, there *skifftest.Cluster) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended, node := make(chan error), here.Node(0)
@@ -63,8 +63,7 @@ func reinstall(c *skifftest.Cluster) {
 	c.Restart(0)
 }
 
-// A partner is installed anew, and its installation writes default settings. They do not replace the tuned ones,
-// whenever that happens.
+// A reinstalled partner writes default settings. They never replace the tuned ones.
 func TestPartnerIsInstalledAnew(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -78,7 +77,7 @@ func TestPartnerIsInstalledAnew(t *testing.T) {
 
 		there.Kill(0)
 		p.Resolve = "greatest"
-		clustertest.NoErr(t, link.SetPartner(t.Context(), db, p)) // which is no decision about another cluster
+		clustertest.NoErr(t, link.SetPartner(t.Context(), db, p)) // an update does not accept a new cluster
 		there.Wipe(0)
 		there.Restart(0)
 		time.Sleep(time.Minute)
@@ -146,8 +145,7 @@ func TestInstalledAnewDuringRun(t *testing.T) {
 	})
 }
 
-// The clusters have met, and nobody has accepted that settings are lost. That one of them is restored from a copy
-// decides nothing.
+// The rollback of a cluster does not count as accepting a link that was never accepted.
 func TestRestoredBeforeDecision(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -85,8 +85,8 @@ func (s *side) cleanTombstones(ctx context.Context, prefix []byte, expiry time.T
 	return err
 }
 
-// removeTombstone removes an index entry with its tombstone and offer, if the tombstone is obsolete.
-// If the unit has a live record again, it removes only the entry.
+// removeTombstone removes an obsolete tombstone with its index entry and offer. If the unit has a
+// live record again, it removes only the entry.
 func (s *side) removeTombstone(ctx context.Context, entry []byte, known versionMatrix, expiry time.Time) (removed bool, err error) {
 	stored, id := time.UnixMicro(int64(binary.BigEndian.Uint64(entry))), entry[8:]
 	key, b := slices.Concat([]byte(recordPrefix), id), new(leveldb.Batch)

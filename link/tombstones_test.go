@@ -36,8 +36,8 @@ func expireTombstones(t *testing.T, db *skiff.DB) {
 	}
 }
 
-// A refused key holds back the knowledge of b. So b keeps a tombstone however old it is, or the copy
-// of the key in c would look new.
+// A refused key holds back the knowledge of b. So b keeps a tombstone however old it is, or the
+// copy of the key in c would look new.
 func TestTombstoneOutlivesItsAge(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 )
 
-// unit is what wins or loses a conflict as a whole: a key, or a group of all keys with a prefix.
+// unit is the unit of replication and conflicts: a key, or a group of all keys with a prefix.
 type unit struct {
 	name  string
 	group bool
@@ -24,10 +24,10 @@ func (l *link) unitOf(key []byte) unit {
 	return unit{string(key), false}
 }
 
-// maxPlainID bounds the ids of units, since a key of the extension cannot be longer than one of the user.
+// maxPlainID is the length beyond which an id hashes the name, to stay within the key size limit.
 const maxPlainID = 1 << 10
 
-// id returns the key of a unit's record, without a prefix. No two units have the same one.
+// id returns the unit's unique name in metadata keys.
 func (u unit) id() []byte {
 	kind, name := "k", u.name
 	if u.group {
@@ -41,13 +41,10 @@ func (u unit) id() []byte {
 	return []byte(kind + name)
 }
 
-// hash returns a hash of the id, which has 16 bytes.
 func (u unit) hash() string { return string(hashOf(u.id())) }
 
-// The value of a group has all its pairs, in the order of their keys: for each key and value its length as a
-// uvarint, and its bytes.
-
-// encodePairs returns the value of a group; nil if there are none. It releases the iterator.
+// encodePairs returns the value of a group, or nil if it is empty, and releases the iterator. The
+// value has each key and value, in key order, each after its length as a uvarint.
 func encodePairs(it iterator.Iterator) (value []byte, err error) {
 	defer it.Release()
 	for it.Next() {
@@ -64,17 +61,17 @@ func appendPart(to, part []byte) []byte {
 
 var errPairs = errors.New("malformed value of a group")
 
-// cutPart returns the bytes after a length, and what follows.
+// cutPart splits a length-prefixed part from the rest.
 func cutPart(value []byte) (part, rest []byte, err error) {
 	n, width := binary.Uvarint(value)
-	if width <= 0 || width > 1 && value[width-1] == 0 || n > uint64(len(value)-width) { // one encoding for each length
+	if width <= 0 || width > 1 && value[width-1] == 0 || n > uint64(len(value)-width) { // only the shortest encoding is valid
 		return nil, nil, errPairs
 	}
 	end := width + int(n)
 	return value[width:end:end], value[end:], nil
 }
 
-// decodePairs calls do with each pair in the value of a group.
+// decodePairs calls do with each key and value of a group.
 func decodePairs(value []byte, do func(key, value []byte)) error {
 	for last := []byte(nil); len(value) > 0; {
 		k, rest, err := cutPart(value)

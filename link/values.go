@@ -17,9 +17,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Two plain numbers do not say what was added to them. So counters and sets have an encoding of their own, with
-// functions that change them, and resolvers that merge them. Each begins with a mark, so that nothing else is taken for
-// one.
+// Counters, sets and siblings begin with a marker, so that no other value is mistaken for one.
 const (
 	counterMarker  = "\x00skiff/link: counter\x00"
 	setMarker      = "\x00skiff/link: set\x00"
@@ -31,7 +29,7 @@ func encodeMarked(mark string, value any) ([]byte, error) {
 	return append([]byte(mark), encoded...), err
 }
 
-// decodeMarked decodes what encodeMarked returns. An empty value is no error, and changes nothing.
+// decodeMarked reverses encodeMarked. Empty input leaves value unchanged.
 func decodeMarked(mark string, encoded []byte, value any) error {
 	if len(encoded) == 0 {
 		return nil
@@ -43,14 +41,14 @@ func decodeMarked(mark string, encoded []byte, value any) error {
 	return json.Unmarshal(rest, value)
 }
 
-// counter has what was added in each cluster (a PN-counter: Shapiro et al., A comprehensive study of Convergent and
-// Commutative Replicated Data Types, 2011).
+// counter is a PN-counter (Shapiro et al., A comprehensive study of Convergent and Commutative
+// Replicated Data Types, 2011).
 type counter struct {
-	Added, Taken map[string]int64 // by entry of a site; each only grows
+	Added, Taken map[string]int64 // by entry, see entryOf; each only grows
 }
 
-// entryOf returns the entry of a site. If the counter has none, such as after a deletion, it is a new one: an old one
-// would go back.
+// entryOf returns a site's entry. After a deletion it is a new one, since the old one must not
+// shrink.
 func (c counter) entryOf(site string) string {
 	for _, entries := range []map[string]int64{c.Added, c.Taken} {
 		for entry := range entries {
@@ -62,8 +60,8 @@ func (c counter) entryOf(site string) string {
 	return site + "." + rand.Text()[:8]
 }
 
-// Add adds to a counter, which is 0 if the key does not exist, and returns the sum. n can be negative. Use
-// [Counters] as the resolver.
+// Add adds n, which can be negative, to a CRDT counter, and returns the sum. An absent key counts
+// as 0. Use [Counters] as the resolver. The caller needs the admin permission.
 func Add(ctx context.Context, db *skiff.DB, key []byte, n int64) (sum int64, err error) {
 	s, err := openSite(ctx, db)
 	if err != nil {
@@ -76,7 +74,6 @@ func Add(ctx context.Context, db *skiff.DB, key []byte, n int64) (sum int64, err
 	return sum, wrap("add", err)
 }
 
-// addTo adds to a counter in the name of a site.
 func addTo(value []byte, site string, n int64) (next []byte, sum int64, err error) {
 	c, err := decodeCounter(value)
 	if err != nil {
@@ -91,7 +88,7 @@ func addTo(value []byte, site string, n int64) (next []byte, sum int64, err erro
 	return next, c.sum(), err
 }
 
-// Sum returns the sum of a counter. value is what the cluster has under its key; nil is 0.
+// Sum returns the sum of a counter, given the value of its key. The sum of nil is 0.
 func Sum(value []byte) (int64, error) {
 	c, err := decodeCounter(value)
 	return c.sum(), wrap("read counter", err)
@@ -119,8 +116,8 @@ func (c counter) sum() (sum int64) {
 	return sum
 }
 
-// Counters merges counters: their sum has everything that was added in each cluster. A deletion loses. Of values that are
-// no counters, it keeps the later one.
+// Counters merges counters, so that the sum includes the additions of all clusters. A concurrent
+// deletion loses. For other values, it keeps the later one.
 func Counters(ctx context.Context, c Conflict) (Version, error) {
 	if v, one := survivor(c); one {
 		return v, nil
@@ -139,7 +136,7 @@ func Counters(ctx context.Context, c Conflict) (Version, error) {
 	return Version{Value: value, Merged: true}, err
 }
 
-// onlyOne returns the version that was not deleted, if the other one was.
+// survivor returns the other version if one is a deletion.
 func survivor(c Conflict) (Version, bool) {
 	if c.A.Deleted {
 		return c.B, true
@@ -147,7 +144,7 @@ func survivor(c Conflict) (Version, bool) {
 	return c.A, c.B.Deleted
 }
 
-// set has when each element was added or removed last.
+// set is a last-writer-wins element set: it has each element's last addition or removal.
 type set map[string]member
 
 type member struct {
@@ -155,12 +152,13 @@ type member struct {
 	Removed bool  `json:",omitempty"`
 }
 
-// AddTo adds elements to a set, which is empty if the key does not exist. Use [Sets] as the resolver.
+// AddTo adds elements to a CRDT set. An absent key is an empty set. Use [Sets] as the resolver. If
+// the caller lacks the admin permission, a set that it changes without a pause is a [HotKey].
 func AddTo(ctx context.Context, db *skiff.DB, key []byte, elements ...string) error {
 	return wrap("add to set", changeSet(ctx, db, key, false, elements))
 }
 
-// RemoveFrom removes elements from a set.
+// RemoveFrom removes elements from a set, see [AddTo].
 func RemoveFrom(ctx context.Context, db *skiff.DB, key []byte, elements ...string) error {
 	return wrap("remove from set", changeSet(ctx, db, key, true, elements))
 }
@@ -178,7 +176,7 @@ func changeSet(ctx context.Context, db *skiff.DB, key []byte, removed bool, elem
 	})
 }
 
-// Elements returns the elements of a set, ascending. value is what the cluster has under its key.
+// Elements returns the sorted elements of a set, given the value of its key.
 func Elements(value []byte) ([]string, error) {
 	s, err := decodeSet(value)
 	maps.DeleteFunc(s, func(_ string, m member) bool { return m.Removed })
@@ -190,8 +188,8 @@ func decodeSet(value []byte) (s set, err error) {
 	return orEmpty(s), err
 }
 
-// Sets merges sets: for each element, the later addition or removal counts. A deletion of the whole set loses. Of values
-// that are no sets, it keeps the later one.
+// Sets merges sets: for each element, the later addition or removal wins. A concurrent deletion of
+// the whole set loses. For other values, it keeps the later one.
 func Sets(ctx context.Context, c Conflict) (Version, error) {
 	if v, one := survivor(c); one {
 		return v, nil
@@ -210,8 +208,8 @@ func Sets(ctx context.Context, c Conflict) (Version, error) {
 	return Version{Value: value, Merged: true}, err
 }
 
-// KeepBoth keeps both values in one, ascending and each after its length as a uvarint, for a program or a person to decide
-// later. See [Values].
+// KeepBoth keeps both values as siblings, for the application to decide later, see [Values]. It
+// encodes them in ascending order, each after its length as a uvarint.
 func KeepBoth(_ context.Context, c Conflict) (Version, error) {
 	if v, one := survivor(c); one {
 		return v, nil
@@ -225,7 +223,7 @@ func KeepBoth(_ context.Context, c Conflict) (Version, error) {
 	return Version{Value: value, Merged: true}, nil
 }
 
-// Values returns the values that [KeepBoth] has kept, or the value itself. Write one of them to decide.
+// Values returns the siblings that [KeepBoth] has kept, or the value itself. Write one to decide.
 func Values(value []byte) (all [][]byte) {
 	rest, has := bytes.CutPrefix(value, []byte(siblingsMarker))
 	if !has {

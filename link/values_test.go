@@ -48,7 +48,7 @@ func TestLongKey(t *testing.T) {
 	})
 }
 
-// One plain value under a range of counters.
+// A plain value among counters does not stop the link.
 func TestOneBadCounterStopsAll(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
@@ -95,7 +95,7 @@ func TestCounterDeletedAndAddedAgain(t *testing.T) {
 	})
 }
 
-// A resolver that says a group is deleted, and returns a value, too.
+// A resolver returns a deletion together with a value. The deletion counts.
 func TestOddResolver(t *testing.T) {
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		o := link.Options{Resolve: func(_ context.Context, c link.Conflict) (link.Version, error) {
@@ -117,7 +117,7 @@ func TestOddResolver(t *testing.T) {
 	})
 }
 
-// A user's own JSON that looks like a value of KeepBoth.
+// KeepBoth does not mistake a user's JSON for siblings.
 func TestKeepBothOfUsersJSON(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", `{"Both":["left","gone"],"More":"x"}`)
@@ -134,7 +134,7 @@ func TestKeepBothOfUsersJSON(t *testing.T) {
 	})
 }
 
-// Changes of more than a batch lie between two writes of a group: the later one gets the time of the earlier one.
+// A group gets the time of its last write, even if that is in a later batch than its first.
 func TestGroupGetsTimeOfOlderWrite(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		o := link.Options{Group: func(key []byte) []byte {

@@ -18,7 +18,7 @@ type waitingUnit struct {
 	since, tried time.Time
 }
 
-// updateWaiting records the result of an exchange from s. Only a retry ends the wait: any other
+// updateWaiting records the result of an exchange from s. Only a retry removes an entry: any other
 // exchange may have read the source before the waiting change.
 func (s *side) updateWaiting(u unit, c *change, err error) {
 	s.mu.Lock()

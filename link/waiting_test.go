@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// waitingPair is two linked clusters. a has written "9999" to a key that is hot in b, so the verdict
-// of Greatest cannot be stored in b.
+// waitingPair is two linked clusters. a has written "9999" to a key that is hot in b, so the
+// verdict of Greatest cannot be stored in b.
 type waitingPair struct {
 	a, b, remote *skiff.DB // remote is b, as the link reaches it
 	options      link.Options
@@ -106,7 +106,8 @@ func TestDeletionOfWaitingKey(t *testing.T) {
 	})
 }
 
-// A key that starts to wait in the first comparison keeps that comparison from counting as complete.
+// A key that starts to wait in the first comparison keeps that comparison from counting as
+// complete.
 func TestWaitingKeyInFirstComparison(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
