@@ -41,7 +41,7 @@ func TestBacklogLetsOthersGoFirst(t *testing.T) {
 			}
 		}()
 		if d := catchUp(); d < 5*alone {
-			t.Errorf("it is copied in %v while others write, and in %v alone", d, alone)
+			t.Errorf("the backlog takes %v beside other writes, and %v without them", d, alone)
 		}
 		cancel()
 		<-ended

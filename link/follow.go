@@ -71,7 +71,7 @@ func (l *link) followBoth(ctx context.Context, goal func(*side) uint64) error {
 	return group.Wait()
 }
 
-var errReached = errors.New("the goal is reached")
+var errReached = errors.New("goal reached")
 
 func (l *link) follow(ctx context.Context, s *side, goal uint64) error {
 	for {

@@ -57,7 +57,7 @@ func TestOtherRangeForgetsDeletions(t *testing.T) {
 		_ = link.Run(run, a, b, link.Options{Prefix: []byte("b/")}) // the link for a/ is paused
 		it := a.Extension("link").NewIterator(util.BytesPrefix([]byte("record/k=a/x")), nil)
 		if !it.Next() {
-			t.Error("the deletion is forgotten after minutes, and b does not have it")
+			t.Error("the tombstone was removed, although b lacks it")
 		}
 		it.Release()
 		clustertest.NoErr(t, link.Sync(ctx, a, b, o))
@@ -69,7 +69,7 @@ func TestOtherRangeForgetsDeletions(t *testing.T) {
 func TestFirstCopyInterrupted(t *testing.T) {
 	testmode.OnlyDeep(t)
 	if testmode.Race {
-		t.Skip("it takes long")
+		t.Skip("too slow with -race")
 	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -88,7 +88,7 @@ func TestFirstCopyInterrupted(t *testing.T) {
 		t.Log(brief(err), len(contentOf(t, dbs[1])))
 		put(t, dbs[0], "k000", "changed")
 		if err := link.Sync(ctx, dbs[0], dbs[1], link.Options{}); err != nil {
-			t.Error("the link never starts again:", brief(err))
+			t.Error("the link does not resume:", brief(err))
 		}
 	})
 }
@@ -97,7 +97,7 @@ func TestFirstCopyInterrupted(t *testing.T) {
 func TestAwayThenInterrupted(t *testing.T) {
 	testmode.OnlyDeep(t)
 	if testmode.Race {
-		t.Skip("it takes long")
+		t.Skip("too slow with -race")
 	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -120,7 +120,7 @@ func TestAwayThenInterrupted(t *testing.T) {
 			run, stop := context.WithTimeout(ctx, d)
 			err := link.Run(run, dbs[0], dbs[1], link.Options{})
 			if run.Err() == nil {
-				t.Fatalf("after an interruption, the link never starts again: %s", brief(err))
+				t.Fatalf("after an interruption, the link does not resume: %s", brief(err))
 			}
 			stop()
 		}
@@ -143,7 +143,7 @@ func TestLaterDeletionLost(t *testing.T) {
 		}
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		if n := len(contentOf(t, dbs[0])); n != 0 {
-			t.Errorf("%d of 50 keys are back that were deleted a minute after the other cluster wrote them", n)
+			t.Errorf("%d of 50 keys were restored, although their deletion was a minute later than the write", n)
 		}
 	})
 }
@@ -186,7 +186,7 @@ func TestSecondDeletionForgotten(t *testing.T) {
 		_ = link.Run(run, dbs[0], dbs[1], o)
 		it := dbs[0].Extension("link").NewIterator(util.BytesPrefix([]byte("record/k=k")), nil)
 		if !it.Next() {
-			t.Error("a deletion is forgotten after 2 minutes of 10, and a partner does not have it")
+			t.Error("a tombstone was removed after 2 of 10 minutes, although a partner lacks it")
 		}
 		it.Release()
 	})
@@ -214,7 +214,7 @@ func TestSyncWithHotKey(t *testing.T) {
 		defer cancel()
 		begun := time.Now()
 		if err := link.Sync(limited, dbs[0], dbs[1], link.Options{}); err != nil {
-			t.Error("a single busy key keeps Sync from returning:", brief(err))
+			t.Error("a hot key keeps Sync from returning:", brief(err))
 		}
 		t.Log(time.Since(begun))
 		stop()
@@ -280,7 +280,7 @@ func TestSlowStartShiftsClocks(t *testing.T) {
 		var status link.Status
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, OnProgress: func(s link.Status) { status = s }}))
 		if got := value(t, dbs[0], "k"); string(got) != "later" || status.Clocks.Abs() > time.Second {
-			t.Errorf("%s wins; the clocks are said to differ by %v", got, status.Clocks)
+			t.Errorf("%s wins; the reported clock offset is %v", got, status.Clocks)
 		}
 	})
 }
@@ -309,7 +309,7 @@ func TestStatusStopsDuringOutage(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		mu.Lock()
 		if silent := time.Since(last); silent > time.Minute {
-			t.Errorf("a link that runs has reported nothing for %v", silent)
+			t.Errorf("a running link has reported nothing for %v", silent)
 		}
 		mu.Unlock()
 		b.Resume(0)
@@ -347,7 +347,7 @@ func TestBothDirections(t *testing.T) {
 				for run.Err() == nil {
 					once, stop := context.WithTimeout(run, time.Duration(r.IntN(3000))*time.Millisecond)
 					if err := link.Run(once, dbs[i], dbs[1-i], link.Options{Accept: true}); once.Err() == nil {
-						t.Errorf("link %d ended: %s", i, brief(err))
+						t.Errorf("link %d stopped: %s", i, brief(err))
 					}
 					stop()
 				}
@@ -404,7 +404,7 @@ func TestBothDirections(t *testing.T) {
 func TestManyDeletionsStopStatus(t *testing.T) {
 	testmode.OnlyDeep(t)
 	if testmode.Race {
-		t.Skip("it takes a minute")
+		t.Skip("too slow with -race")
 	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -471,7 +471,7 @@ func TestRingLosesNewKeys(t *testing.T) {
 				for run.Err() == nil {
 					once, stop := context.WithTimeout(run, time.Duration(r.IntN(20000))*time.Millisecond)
 					if err := link.Run(once, dbs[i%3], dbs[(i+1+i/3)%3], link.Options{Accept: true}); once.Err() == nil {
-						t.Errorf("link %d ended: %s", i, brief(err))
+						t.Errorf("link %d stopped: %s", i, brief(err))
 					}
 					stop()
 				}
@@ -515,7 +515,7 @@ func TestDeletionGetsTimeOfOlderOne(t *testing.T) {
 		clustertest.NoErr(t, dbs[0].Delete([]byte("k"), nil))
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		if got, err := dbs[0].Get([]byte("k"), nil); err == nil {
-			t.Errorf("%q is back, and was written a minute before the deletion", got)
+			t.Errorf("%q was restored, although it is a minute older than the deletion", got)
 		}
 	})
 }

@@ -189,7 +189,7 @@ func (l *link) sync(ctx context.Context) error {
 	if err := group.Wait(); err != errReached {
 		for _, s := range l.sides() {
 			if _, _, hot := s.merged(); hot != nil {
-				return fmt.Errorf("%w; hot key %.100q is not merged yet, pause its writes", err, hot.Key)
+				return fmt.Errorf("%w; hot key %.100q is not merged yet: pause the writes to it", err, hot.Key)
 			}
 		}
 		return err
@@ -221,7 +221,7 @@ func (l *link) report(ctx context.Context) {
 		switch {
 		case status.Trouble != nil:
 		case err != nil:
-			status.Trouble = fmt.Errorf("cluster %s does not answer: %w", side.id, err)
+			status.Trouble = fmt.Errorf("cluster %s is unreachable: %w", side.id, err)
 		case stats.Leader == "": // a node answers without quorum, too
 			status.Trouble = fmt.Errorf("cluster %s has no leader: %s", side.id, stats.WaitingFor)
 		}
@@ -264,7 +264,7 @@ func open(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err error) {
 		l.maxValue = min(l.maxValue, limits.MaxValueSize)
 	}
 	if l.a.id == l.b.id {
-		return nil, errors.New("the partner is this cluster itself, or one was made from a copy of the other: 'skiff link renew' gives a copy an identity of its own")
+		return nil, errors.New("both clusters have the same site id: they are one cluster, or one is a clone; run 'skiff link renew' on a clone")
 	}
 	return l, l.load(ctx)
 }
@@ -302,7 +302,7 @@ func (l *link) load(ctx context.Context) error {
 	}
 	for i, s := range l.sides() {
 		if last := l.options.lastIDs[i]; !l.linked && last != "" && !s.hadID(last) {
-			return fmt.Errorf("%w: %s, before %s", ErrStranger, s.id, last)
+			return fmt.Errorf("%w: its site id is %s, expected %s", ErrStranger, s.id, last)
 		}
 	}
 	if !l.linked && !l.options.Accept {
@@ -333,6 +333,6 @@ var ErrStranger = errors.New("another cluster answers there; to link it, add the
 type PlanError struct{ Plan Plan }
 
 func (e *PlanError) Error() string {
-	return fmt.Sprintf("%d keys differ between the clusters, such as %q; linking keeps only one value of each; to accept that, use Options.Accept, 'skiff link add NAME ADDRESS --accept'",
+	return fmt.Sprintf("%d keys differ between the clusters, such as %q; linking keeps only one value of each; to accept that, set Options.Accept or run 'skiff link add NAME ADDRESS --accept'",
 		e.Plan.Different, e.Plan.Examples)
 }

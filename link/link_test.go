@@ -305,7 +305,7 @@ func TestAwayForLongerThanDeletionsAreKept(t *testing.T) {
 		}
 		it := dbs[0].Extension("link").NewIterator(util.BytesPrefix([]byte("deleted/")), nil)
 		if it.Next() {
-			t.Errorf("%q is still remembered", it.Key())
+			t.Errorf("tombstone %q is still there", it.Key())
 		}
 		it.Release()
 		syncAll(t, ctx, dbs, link.Options{})

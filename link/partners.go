@@ -60,15 +60,15 @@ func (s *site) partner(ctx context.Context, name string) (p PartnerStatus, versi
 // SetPartner adds a partner, or replaces the one with the same name.
 func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	if p.Name == "" || len(p.Nodes) == 0 {
-		return wrap("set partner", errors.New("it needs a name and an address"))
+		return wrap("set partner", errors.New("a partner needs a name and an address"))
 	}
 	if _, ok := Resolvers[p.Resolve]; !ok {
-		return wrap("set partner", fmt.Errorf("there is no resolver %q", p.Resolve))
+		return wrap("set partner", fmt.Errorf("unknown resolver %q", p.Resolve))
 	}
 	if slices.ContainsFunc(p.Nodes, address.IsSource) {
 		stats, err := db.NodeStats(ctx)
 		if err == nil && stats.FeatureLevel < command.LevelSources { // any member may have to run the link
-			err = fmt.Errorf("%w: some members run a version that takes only addresses; upgrade them, or name addresses", skiff.ErrUnsupported)
+			err = fmt.Errorf("%w: some members run a version without address discovery; upgrade them, or list plain addresses", skiff.ErrUnsupported)
 		}
 		if err != nil {
 			return wrap("set partner", err)
@@ -81,7 +81,7 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 			return err
 		}
 		if !bytes.Equal(other.Prefix, p.Prefix) && (bytes.HasPrefix(other.Prefix, p.Prefix) || bytes.HasPrefix(p.Prefix, other.Prefix)) && other.Name != p.Name {
-			return fmt.Errorf("its keys %q... overlap with those of %s, %q..., and are not the same", p.Prefix, other.Name, other.Prefix)
+			return fmt.Errorf("prefix %q overlaps with the prefix of partner %s, %q; use the same prefix or a disjoint one", p.Prefix, other.Name, other.Prefix)
 		}
 		return nil
 	})

@@ -48,7 +48,7 @@ func TestPartnerWithoutQuorum(t *testing.T) {
 		clustertest.NoErr(t, link.SetPartner(t.Context(), db, link.Partner{Name: "paris", Nodes: []string{there.Address(2)}, Prefix: []byte("new/")}))
 		defer serve(t, here, there)()
 		if got := trouble(); !strings.Contains(got, "no leader") {
-			t.Errorf("when it begins: %q", got)
+			t.Errorf("when it starts: %q", got)
 		}
 		there.Restart(0)
 		if got := trouble(); got != "" {
@@ -133,7 +133,7 @@ func TestPartnerThatIsAway(t *testing.T) {
 		clustertest.NoErr(t, link.SetPartner(ctx, db, link.Partner{Name: "paris", Nodes: []string{there.Address(0)}}))
 		time.Sleep(9 * time.Second)
 		if partners, err := link.Partners(ctx, db); err != nil || partners[0].Error == "" {
-			t.Errorf("before it was ever there: %+v, %v", partners, err)
+			t.Errorf("before the first contact: %+v, %v", partners, err)
 		}
 		there.Restart(0)
 		put(t, db, "a", "1")
@@ -154,7 +154,7 @@ func TestPartnerThatIsAway(t *testing.T) {
 			put(t, db, fmt.Sprint(i), "1")
 		}
 		if p := status(); p.Running() || !p.Compare || p.Status.A.Latest < p.Status.A.Version+250 {
-			t.Errorf("while it is away: %+v", p)
+			t.Errorf("while it is offline: %+v", p)
 		}
 		there.Restart(0)
 		if p := status(); !p.Running() || p.Compare || p.Status.A.Latest > p.Status.A.Version+250 {

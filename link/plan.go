@@ -93,7 +93,7 @@ func (p *Plan) check(ctx context.Context, db *skiff.DB, prefix []byte, there boo
 	defer it.Release()
 	for it.Next() {
 		if bytes.HasPrefix(it.Key(), prefix) || bytes.HasPrefix(prefix, it.Key()) {
-			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(it.Key()), Group: true, There: there, Reason: "read-only: only a mirror can write keys that begin so"})
+			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(it.Key()), Group: true, There: there, Reason: "read-only: a mirror owns the keys with this prefix"})
 		}
 	}
 	if err := it.Error(); err != nil && !errors.Is(err, skiff.ErrDenied) { // a read-only caller gets a plan too
@@ -103,7 +103,7 @@ func (p *Plan) check(ctx context.Context, db *skiff.DB, prefix []byte, there boo
 	return func(key, value []byte) {
 		if left > 0 && (len(key) > limits.MaxKeySize || len(value) > limits.MaxValueSize) {
 			left--
-			reason := fmt.Sprintf("too large: the key has %d bytes of %d, and the value %d of %d", len(key), limits.MaxKeySize, len(value), limits.MaxValueSize)
+			reason := fmt.Sprintf("too large: the key has %d bytes (limit %d), and the value %d (limit %d)", len(key), limits.MaxKeySize, len(value), limits.MaxValueSize)
 			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(key), There: there, Reason: reason})
 		}
 	}, nil

@@ -179,7 +179,7 @@ func (l *link) addRefusal(ctx context.Context, u unit, why *refusedError) error 
 	old := cmp.Or(l.refused.entry(u), &Refusal{Since: time.Now()})
 	r := &Refusal{[]byte(u.name), u.group, why.by == l.b.site, l.b.id, strings.TrimPrefix(why.Error(), "skiff: "), old.Since}
 	if !l.refused.set(u, r) {
-		return fmt.Errorf("%w, and more than %d, such as %.100q: %w", ErrRefused, maxRefused, u.name, why)
+		return fmt.Errorf("%w: more than %d, such as %.100q: %w", ErrRefused, maxRefused, u.name, why)
 	}
 	if r.Reason == old.Reason {
 		return nil

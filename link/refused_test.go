@@ -29,7 +29,7 @@ func runLink(t *testing.T, a, b *skiff.DB, o link.Options) (stop func() link.Sta
 		t.Helper()
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {
-			t.Error("the link has ended:", brief(err))
+			t.Error("the link has stopped:", brief(err))
 		}
 		return status
 	}
@@ -48,7 +48,7 @@ func wantRefused(t *testing.T, db *skiff.DB, reason string, keys ...string) {
 		}
 	}
 	if fmt.Sprint(got) != fmt.Sprint(keys) {
-		t.Errorf("refused are %q, want %q", got, keys)
+		t.Errorf("the refused keys are %q, want %q", got, keys)
 	}
 }
 

@@ -56,7 +56,7 @@ func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
 		if err == nil {
 			speaks, id, _ := strings.Cut(string(stored), "/")
 			if s.id = id; speaks != format {
-				return nil, fmt.Errorf("%w: it has format %q, and this is %q", ErrFormat, speaks, format)
+				return nil, fmt.Errorf("%w: the cluster has format %q, this program supports %q", ErrFormat, speaks, format)
 			}
 			return s, nil
 		}

@@ -93,7 +93,7 @@ func checkModel(t *rapid.T, resolver string) {
 		switch resolver {
 		case "latest":
 			if got.Deleted != want.Deleted || !bytes.Equal(got.value, want.value) {
-				t.Errorf("%q is under %s, want %q", got.value, key, want.value)
+				t.Errorf("%q is the value of %s, want %q", got.value, key, want.value)
 			}
 		case "counters":
 			if sum, err := Sum(got.value); err != nil || sum != sums[key] {
@@ -101,7 +101,7 @@ func checkModel(t *rapid.T, resolver string) {
 			}
 		default:
 			if !written[string(got.value)] {
-				t.Errorf("%q is under %s, and nobody wrote it", got.value, key)
+				t.Errorf("%q is the value of %s, but was never written", got.value, key)
 			}
 		}
 	}

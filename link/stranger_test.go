@@ -51,7 +51,7 @@ func wantTuned(t *testing.T, db *skiff.DB) {
 	t.Helper()
 	for key, value := range contentOf(t, db) {
 		if value != "tuned" {
-			t.Fatalf("%s is %s, and nobody has accepted that", key, value)
+			t.Fatalf("%s is %s, although the link was not accepted", key, value)
 		}
 	}
 }

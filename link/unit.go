@@ -59,7 +59,7 @@ func appendPart(to, part []byte) []byte {
 	return append(binary.AppendUvarint(to, uint64(len(part))), part...)
 }
 
-var errPairs = errors.New("malformed value of a group")
+var errPairs = errors.New("malformed group value")
 
 // cutPart splits a length-prefixed part from the rest.
 func cutPart(value []byte) (part, rest []byte, err error) {

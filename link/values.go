@@ -36,7 +36,7 @@ func decodeMarked(mark string, encoded []byte, value any) error {
 	}
 	rest, marked := bytes.CutPrefix(encoded, []byte(mark))
 	if !marked {
-		return fmt.Errorf("the value %.20q is not one of package link", encoded)
+		return fmt.Errorf("the value %.20q is not a counter or set of the expected type", encoded)
 	}
 	return json.Unmarshal(rest, value)
 }
