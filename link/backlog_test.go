@@ -14,7 +14,7 @@ import (
 )
 
 // A backlog replicates with low priority: other writes to the target go first.
-func TestBacklogLetsOthersGoFirst(t *testing.T) {
+func TestBacklogHasLowPriority(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -138,24 +138,24 @@ func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 // oldest ones: first of units with more than conflictsPerUnit, then of all.
 func (s *site) cleanConflicts(ctx context.Context, old time.Time) error {
 	var count, size int
-	places := map[string]int{} // entries by the hash of a unit
+	perUnit := map[string]int{} // entries by the hash of a unit
 	hash := func(l *Lost) string { return unit{string(l.Key), l.Group}.hash() }
 	add := func(l *Lost, n int) {
 		count, size = count+n, size+n*l.Size
-		places[hash(l)] += n
+		perUnit[hash(l)] += n
 	}
 	err := s.deleteConflictsIf(ctx, func(l *Lost) bool { add(l, 1); return false })
 	tooMany := func() bool { return count > maxConflicts || size > maxConflictBytes }
-	for i, goes := range []func(l *Lost) bool{
+	for i, selected := range []func(l *Lost) bool{
 		func(l *Lost) bool { return !l.At.After(old) },
-		func(l *Lost) bool { return tooMany() && places[hash(l)] > conflictsPerUnit },
+		func(l *Lost) bool { return tooMany() && perUnit[hash(l)] > conflictsPerUnit },
 		func(*Lost) bool { return tooMany() },
 	} {
 		if err != nil || i > 0 && !tooMany() {
 			return err
 		}
 		err = s.deleteConflictsIf(ctx, func(l *Lost) bool {
-			if !goes(l) {
+			if !selected(l) {
 				return false
 			}
 			add(l, -1)
@@ -167,14 +167,14 @@ func (s *site) cleanConflicts(ctx context.Context, old time.Time) error {
 
 // deleteConflictsIf removes the selected entries, oldest first. Their Size includes the entry's
 // own.
-func (s *site) deleteConflictsIf(ctx context.Context, goes func(*Lost) bool) error {
+func (s *site) deleteConflictsIf(ctx context.Context, selected func(*Lost) bool) error {
 	b := new(leveldb.Batch)
 	err := s.scan(ctx, conflictPrefix, func(rest, value []byte) error {
 		var l Lost
 		if err := json.Unmarshal(value, &l); err != nil {
 			return err
 		}
-		if l.Size += len(value); !goes(&l) {
+		if l.Size += len(value); !selected(&l) {
 			return nil
 		}
 		b.Delete(slices.Concat([]byte(conflictPrefix), rest))

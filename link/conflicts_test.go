@@ -16,7 +16,7 @@ import (
 
 // One key has more conflicts than the log holds. Its latest entries stay, and so do the older
 // entries of other keys.
-func TestHotKeyLeavesOtherConflicts(t *testing.T) {
+func TestHotKeyEvictsOnlyItsOwnConflicts(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

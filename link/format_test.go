@@ -126,7 +126,7 @@ func FuzzValues(f *testing.F) {
 }
 
 // The clock of b is two hours ahead. That does not affect a conflict between a and c.
-func TestWrongClockOfAThird(t *testing.T) {
+func TestSkewedClockOfThirdCluster(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -149,7 +149,7 @@ func TestWrongClockOfAThird(t *testing.T) {
 }
 
 // A link measures a skewed clock again even without writes, so it notices a correction.
-func TestWrongClockIsMeasuredAgain(t *testing.T) {
+func TestSkewedClockIsMeasuredAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -43,7 +43,7 @@ func shortened(d time.Duration) time.Duration {
 func brief(err error) string { return fmt.Sprintf("%.300v", err) }
 
 // A link does not remove the tombstones of another link's prefix.
-func TestOtherRangeForgetsDeletions(t *testing.T) {
+func TestLinkKeepsTombstonesOfOtherPrefix(t *testing.T) {
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		o := link.Options{Prefix: []byte("a/"), Resolve: link.Greatest}
 		a, b, d := dbs[0], dbs[1], dbs[2]
@@ -94,7 +94,7 @@ func TestFirstCopyInterrupted(t *testing.T) {
 }
 
 // A link resumes after a gap in both histories, even if the comparison is interrupted.
-func TestAwayThenInterrupted(t *testing.T) {
+func TestComparisonInterrupted(t *testing.T) {
 	testmode.OnlyDeep(t)
 	if testmode.Race {
 		t.Skip("too slow with -race")
@@ -128,7 +128,7 @@ func TestAwayThenInterrupted(t *testing.T) {
 }
 
 // A key is created and deleted during a partition. The deletion wins against an earlier write.
-func TestLaterDeletionLost(t *testing.T) {
+func TestDeletionOfNewKeyWins(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		for i := range 50 {
@@ -149,7 +149,7 @@ func TestLaterDeletionLost(t *testing.T) {
 }
 
 // An idle link writes little.
-func TestIdleLinkWrites(t *testing.T) {
+func TestIdleLinkWritesLittle(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		commit := func() uint64 {
@@ -168,7 +168,7 @@ func TestIdleLinkWrites(t *testing.T) {
 }
 
 // The index entry of an old deletion does not remove the tombstone of a newer one.
-func TestSecondDeletionForgotten(t *testing.T) {
+func TestSecondTombstoneIsKept(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		k := []byte("k")
@@ -223,7 +223,7 @@ func TestSyncWithHotKey(t *testing.T) {
 }
 
 // Sync delivers an acknowledged write even if the client reads from a lagging node.
-func TestSyncMissesAcknowledgedWrite(t *testing.T) {
+func TestSyncWithLaggingNode(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -253,7 +253,7 @@ func TestSyncMissesAcknowledgedWrite(t *testing.T) {
 }
 
 // A cluster that is unresponsive while the link starts does not distort the measured clock offset.
-func TestSlowStartShiftsClocks(t *testing.T) {
+func TestSlowStartKeepsClockOffset(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -286,7 +286,7 @@ func TestSlowStartShiftsClocks(t *testing.T) {
 }
 
 // A link keeps reporting while its partner is unreachable for ten minutes.
-func TestStatusStopsDuringOutage(t *testing.T) {
+func TestStatusDuringOutage(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -401,7 +401,7 @@ func TestBothDirections(t *testing.T) {
 }
 
 // Cleaning many tombstones over a slow network does not delay status reports.
-func TestManyDeletionsStopStatus(t *testing.T) {
+func TestStatusWithManyTombstones(t *testing.T) {
 	testmode.OnlyDeep(t)
 	if testmode.Race {
 		t.Skip("too slow with -race")
@@ -448,7 +448,7 @@ func TestProgressRace(t *testing.T) {
 }
 
 // Three clusters in a ring have slow networks and restarting links. No new key is lost.
-func TestRingLosesNewKeys(t *testing.T) {
+func TestRingKeepsNewKeys(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -500,7 +500,7 @@ func TestRingLosesNewKeys(t *testing.T) {
 }
 
 // If a key is deleted twice, the time of the second deletion counts.
-func TestDeletionGetsTimeOfOlderOne(t *testing.T) {
+func TestSecondDeletionKeepsItsTime(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "0")
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))

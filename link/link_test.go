@@ -245,7 +245,7 @@ func TestConflictLog(t *testing.T) {
 	})
 }
 
-func TestFirstStartAsks(t *testing.T) {
+func TestFirstRunNeedsAccept(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "a", "1")
 		put(t, dbs[0], "b", "1")
@@ -288,7 +288,7 @@ func TestFaultyResolver(t *testing.T) {
 
 // A cluster is offline for longer than a tombstone lives. It still loses the deleted key, and keeps
 // its new ones.
-func TestAwayForLongerThanDeletionsAreKept(t *testing.T) {
+func TestOfflineLongerThanKeepDeletions(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		for _, key := range []string{"deleted", "kept"} {
@@ -347,7 +347,7 @@ func TestRestoredCluster(t *testing.T) {
 }
 
 // The CRDT resolvers treat other values as last-writer-wins, and do not alter them.
-func TestValuesOfOthers(t *testing.T) {
+func TestResolversWithPlainValues(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		for name, r := range link.Resolvers {

@@ -291,16 +291,16 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	if err != nil {
 		return wrap("sync", err)
 	}
-	met := ""
-	o.OnProgress = func(s Status) { met = s.B.Site }
+	peerID := ""
+	o.OnProgress = func(s Status) { peerID = s.B.Site }
 	synced := Sync(ctx, db, there, o)
-	if met == "" || met == o.lastIDs[1] {
+	if peerID == "" || peerID == o.lastIDs[1] {
 		return synced
 	}
 	s, status := siteOf(db), PartnerStatus{}
 	version, err := s.get(ctx, statusKey(p.Name), &status)
 	if err == nil {
-		status.Status.B.Site = met
+		status.Status.B.Site = peerID
 		_, err = s.put(ctx, statusKey(p.Name), &status, skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
 	}
 	return errors.Join(synced, wrap("sync", ignore(err, skiff.ErrConflict))) // on a conflict, the running link has stored the id

@@ -114,7 +114,7 @@ func TestServe(t *testing.T) {
 }
 
 // While a partner is offline, the status shows its lag, and that all keys will be compared.
-func TestPartnerThatIsAway(t *testing.T) {
+func TestOfflinePartner(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -205,7 +205,7 @@ func TestStranger(t *testing.T) {
 
 // With Partner.TLS, all nodes share the role of that certificate. Keys that the role may not write
 // are refused until it gets the permission.
-func TestPartnerWithRights(t *testing.T) {
+func TestPartnerWithPermissions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

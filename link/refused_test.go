@@ -54,7 +54,7 @@ func wantRefused(t *testing.T, db *skiff.DB, reason string, keys ...string) {
 
 // A mirror owns a prefix in one cluster. A key there stays refused across restarts of the link, and
 // all other keys replicate.
-func TestRefusedKeyWaits(t *testing.T) {
+func TestRefusedKeyIsRetried(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
 		a, b := dbs[0], dbs[1]
 		put(t, a.Owners(), "conf/", "a mirror")
@@ -92,7 +92,7 @@ func TestRefusedKeyWaits(t *testing.T) {
 }
 
 // Keys that the link's role may not write are refused until it may. All other keys replicate.
-func TestRefusedForMissingRight(t *testing.T) {
+func TestRefusedForMissingPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		ship := skiff.Rights{Administer: true, Read: clustertest.Prefixes(""), Write: clustertest.Prefixes("stock/")}

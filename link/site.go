@@ -54,9 +54,9 @@ func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
 	for {
 		stored, _, err := s.meta.GetVersioned(ctx, []byte(identityKey))
 		if err == nil {
-			speaks, id, _ := strings.Cut(string(stored), "/")
-			if s.id = id; speaks != format {
-				return nil, fmt.Errorf("%w: the cluster has format %q, this program supports %q", ErrFormat, speaks, format)
+			storedFormat, id, _ := strings.Cut(string(stored), "/")
+			if s.id = id; storedFormat != format {
+				return nil, fmt.Errorf("%w: the cluster has format %q, this program supports %q", ErrFormat, storedFormat, format)
 			}
 			return s, nil
 		}

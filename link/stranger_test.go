@@ -64,7 +64,7 @@ func reinstall(c *skifftest.Cluster) {
 }
 
 // A reinstalled partner writes default settings. They never replace the tuned ones.
-func TestPartnerIsInstalledAnew(t *testing.T) {
+func TestReinstalledPartner(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -105,7 +105,7 @@ func TestPartnerIsInstalledAnew(t *testing.T) {
 	})
 }
 
-func TestSyncWithPartnerThatIsInstalledAnew(t *testing.T) {
+func TestSyncWithReinstalledPartner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db, there := skifftest.New(t, 1).Client(), skifftest.New(t, 1)
@@ -123,7 +123,7 @@ func TestSyncWithPartnerThatIsInstalledAnew(t *testing.T) {
 	})
 }
 
-func TestInstalledAnewDuringRun(t *testing.T) {
+func TestReinstallDuringRun(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db, there := skifftest.New(t, 1).Client(), skifftest.New(t, 1)
@@ -146,7 +146,7 @@ func TestInstalledAnewDuringRun(t *testing.T) {
 }
 
 // The rollback of a cluster does not count as accepting a link that was never accepted.
-func TestRestoredBeforeDecision(t *testing.T) {
+func TestRestoredBeforeAccept(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		here, there := skifftest.New(t, 1).Client(), skifftest.New(t, 1)

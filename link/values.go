@@ -24,17 +24,17 @@ const (
 	siblingsMarker = "\x00skiff/link: several values\x00"
 )
 
-func encodeMarked(mark string, value any) ([]byte, error) {
+func encodeMarked(marker string, value any) ([]byte, error) {
 	encoded, err := json.Marshal(value)
-	return append([]byte(mark), encoded...), err
+	return append([]byte(marker), encoded...), err
 }
 
 // decodeMarked reverses encodeMarked. Empty input leaves value unchanged.
-func decodeMarked(mark string, encoded []byte, value any) error {
+func decodeMarked(marker string, encoded []byte, value any) error {
 	if len(encoded) == 0 {
 		return nil
 	}
-	rest, marked := bytes.CutPrefix(encoded, []byte(mark))
+	rest, marked := bytes.CutPrefix(encoded, []byte(marker))
 	if !marked {
 		return fmt.Errorf("the value %.20q is not a counter or set of the expected type", encoded)
 	}

@@ -49,7 +49,7 @@ func TestLongKey(t *testing.T) {
 }
 
 // A plain value among counters does not stop the link.
-func TestOneBadCounterStopsAll(t *testing.T) {
+func TestPlainValueAmongCounters(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "5")
@@ -96,7 +96,7 @@ func TestCounterDeletedAndAddedAgain(t *testing.T) {
 }
 
 // A resolver returns a deletion together with a value. The deletion counts.
-func TestOddResolver(t *testing.T) {
+func TestResolverReturnsDeletionWithValue(t *testing.T) {
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		o := link.Options{Resolve: func(_ context.Context, c link.Conflict) (link.Version, error) {
 			v := c.A
@@ -135,7 +135,7 @@ func TestKeepBothOfUsersJSON(t *testing.T) {
 }
 
 // A group gets the time of its last write, even if that is in a later batch than its first.
-func TestGroupGetsTimeOfOlderWrite(t *testing.T) {
+func TestGroupGetsTimeOfLastWrite(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		o := link.Options{Group: func(key []byte) []byte {
 			if key[0] == 'g' {
