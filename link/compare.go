@@ -15,10 +15,9 @@ import (
 
 // compareAll is anti-entropy for sides without a usable cursor. It takes their new cursors first,
 // so that no deletion is missed, and stores them last, so that an interrupted comparison restarts.
-func (l *link) compareAll(ctx context.Context, unknown ...*side) error {
+func (l *link) compareAll(ctx context.Context, unknown ...*side) (err error) {
 	begun := make([]skiff.Commit, len(unknown))
 	for i, s := range unknown {
-		var err error
 		if begun[i], err = s.currentPosition(ctx, l.options.Prefix); err != nil {
 			return err
 		}

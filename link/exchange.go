@@ -11,9 +11,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// maxAttempts is how often a unit may lose its compare-and-swap to users before it waits. A hot
-// counter can need four: to meet a conflict, make the offer, lose to the Add that takes it, and
-// win.
+// maxAttempts is how often a unit may lose to users before it waits. A hot counter can need four:
+// to find the conflict, make the offer, lose to the Add that takes it, and change the record.
 const maxAttempts = 4
 
 // errHot means that a unit kept losing its compare-and-swap to other writers.
@@ -198,10 +197,9 @@ func (e *exchange) merge(ctx context.Context, x, y state) (verdict, error) {
 // store writes next to s unless s has it. isCopy means that the peer of s has stored exactly next.
 // Only then may the link skip this write in the feed of s.
 func (e *exchange) store(ctx context.Context, s *side, old *storedState, next state, isCopy bool) error {
-	if old.has(&next) {
-		if e.change.offeredTo == s.site { // another exchange has merged the offer
-			return s.meta.WithContext(ctx).Delete(offerKey(e.unit.id()), nil)
-		}
+	if has := old.has(&next); has && e.change.offeredTo == s.site { // another exchange was faster
+		return s.meta.WithContext(ctx).Delete(offerKey(e.unit.id()), nil)
+	} else if has {
 		return nil
 	}
 	version, err := s.write(ctx, e.unit, old, next, e.change)

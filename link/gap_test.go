@@ -243,3 +243,19 @@ func TestGroupShrinksAfterItsTombstoneExpired(t *testing.T) {
 		}
 	})
 }
+
+// b deletes a key before its first comparison with c, which misses it because c lacks the key too.
+// When c then receives the key from a, equal records must not hide that b has deleted it.
+func TestDeletionThatAComparisonMissed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, b, c, o := skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0), link.Options{Prefix: []byte("k")}
+		put(t, a, "k", "v")
+		syncPairs(t, o, a, b)
+		clustertest.NoErr(t, b.Delete([]byte("k"), nil))
+		syncPairs(t, o, b, c)
+		clustertest.NoErr(t, c.Extension("link").Delete([]byte("knowledge/k"), nil)) // as if the key had arrived first
+		syncPairs(t, o, a, c, c, b)
+		clustertest.WantAbsent(t, c, "k")
+	})
+}

@@ -38,7 +38,7 @@ type operation struct {
 	remove       bool
 	begun, ended time.Time
 	version      uint64 // 0 until it is acknowledged; for a counter or set, that of crdt
-	value        string
+	value        string // empty if it only rewrote a counter or set
 	crdt         []byte // the counter or set after the operation
 }
 
@@ -210,8 +210,9 @@ func (h *history) checkResult() {
 		got := h.get(h.dbs[0], unit)
 		switch last := ops[len(ops)-1]; kindOf(unit) {
 		case counter:
-			if sum, err := link.Sum(got); !h.mayBeDeleted(unit, *ops[0]) && !ops[0].remove && (err != nil || sum != int64(len(ops))) {
-				h.t.Errorf("counter %s is %d after %d additions: %v", unit, sum, len(ops), err)
+			additions := len(slices.DeleteFunc(slices.Clone(ops), func(op *operation) bool { return op.value == "" }))
+			if sum, err := link.Sum(got); !isDeletable(unit) && (err != nil || sum != int64(additions)) {
+				h.t.Errorf("counter %s is %d after %d additions: %v", unit, sum, additions, err)
 			}
 		case singleWriter:
 			if last.remove != (got == nil) || !last.remove && string(got) != last.value {

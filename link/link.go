@@ -82,8 +82,6 @@ type HotKey struct {
 	Since time.Time
 }
 
-const maxHotKey = 256
-
 // Error wraps the errors of this package.
 type Error struct {
 	Op  string // the operation that failed
@@ -333,6 +331,6 @@ var ErrStranger = errors.New("another cluster answers there; to link it, add the
 type PlanError struct{ Plan Plan }
 
 func (e *PlanError) Error() string {
-	return fmt.Sprintf("%d keys differ between the clusters, such as %q; linking keeps only one value of each; to accept that, set Options.Accept or run 'skiff link add NAME ADDRESS --accept'",
+	return fmt.Sprintf("%d keys differ between the clusters, such as %q; linking keeps only one value of each; to accept that, use Options.Accept, 'skiff link add NAME ADDRESS --accept'",
 		e.Plan.Different, e.Plan.Examples)
 }

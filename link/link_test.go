@@ -7,6 +7,7 @@ import (
 	"maps"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -391,5 +392,39 @@ func TestRenew(t *testing.T) {
 		clustertest.NoErr(t, link.Renew(ctx, dbs[0]))
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		wantContent(t, dbs, map[string]string{"k": "2"})
+	})
+}
+
+// Both directions resolve one conflict at the same time, with opposite verdicts. Each verdict
+// arrives before the other direction's write-back, and the clusters still converge.
+func TestOppositeVerdicts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, dbs := t.Context(), []*skiff.DB{remoteCluster(t, wanDelay).Client(), remoteCluster(t, wanDelay).Client()}
+		syncAll(t, ctx, dbs, link.Options{})
+		put(t, dbs[0], "k", "a")
+		put(t, dbs[1], "k", "b")
+		var verdicts atomic.Int64
+		syncAll(t, ctx, dbs, link.Options{Resolve: func(context.Context, link.Conflict) (link.Version, error) {
+			n := verdicts.Add(1)
+			time.Sleep(time.Until(time.Now().Truncate(5 * time.Second).Add(5 * time.Second))) // aligns both directions
+			return link.Version{Value: fmt.Append(nil, "verdict ", n), Merged: true}, nil
+		}})
+	})
+}
+
+// b has resolved a conflict without changing its value, so no feed has told c. The next write in c
+// loses at b, and only the write-back tells c.
+func TestVerdictIsWrittenBack(t *testing.T) {
+	clusters(t, 3, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
+		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{Resolve: link.Greatest}
+		syncPairs(t, o, a, b, b, c)
+		put(t, b, "k", "5")
+		syncPairs(t, o, b, c)
+		put(t, a, "k", "1")
+		syncPairs(t, o, a, b)
+		put(t, c, "k", "3")
+		syncPairs(t, o, b, c, a, b)
+		wantContent(t, dbs, contentOf(t, b))
 	})
 }

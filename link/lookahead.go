@@ -83,8 +83,8 @@ func (a *lookahead) dropUpTo(version uint64) {
 	}
 }
 
-// lastChange returns the time of a put, or of a later deletion in the unit up to a version.
-func (a *lookahead) lastChange(u unit, put, upTo uint64) (at time.Time, found bool) {
+// lastChange returns the time of a put, or of a later deletion up to a version. It is 0 if unknown.
+func (a *lookahead) lastChange(u unit, put, upTo uint64) time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	deletions := a.deletions[maphash.Comparable(a.seed, u)]
@@ -92,9 +92,9 @@ func (a *lookahead) lastChange(u unit, put, upTo uint64) (at time.Time, found bo
 		put = max(put, deletions[n-1])
 	}
 	if i, found := a.search(put); found {
-		return time.UnixMicro(a.commits[i].micros), true
+		return time.UnixMicro(a.commits[i].micros)
 	}
-	return time.Time{}, false
+	return time.Time{}
 }
 
 func (a *lookahead) position() position {
@@ -133,11 +133,9 @@ func (l *link) timestampOf(ctx context.Context, s *side, u unit, put, upTo uint6
 	case err != nil && !errors.Is(err, skiff.ErrCompacted):
 		return 0, err
 	}
-	if at, found := s.lookahead.lastChange(u, put, upTo); found {
-		return s.timestamp(at), nil
-	} else if put == 0 {
-		return 0, nil
+	at, err := s.lookahead.lastChange(u, put, upTo), error(nil)
+	if at.IsZero() && put != 0 {
+		at, err = s.db.TimeOf(ctx, put)
 	}
-	at, err := s.db.TimeOf(ctx, put)
 	return max(s.timestamp(at), 0), ignore(err, leveldb.ErrNotFound)
 }

@@ -68,6 +68,8 @@ const (
 
 func kindOf(unit string) byte { return unit[len(randomPrefix)] }
 
+func isDeletable(unit string) bool { return unit[len(unit)-1]%2 == 1 }
+
 func isGroup(unit string) bool { return kindOf(unit) == latestGroup || kindOf(unit) == greatGroup }
 
 func groupByKind(key []byte) []byte {
@@ -112,7 +114,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 	n, shape := 2+w.rand.IntN(3), w.rand.IntN(3)
 	for i := range n {
 		w.clusters = append(w.clusters, skifftest.New(t, 1, shortLog, skifftest.WithSeed(w.rand.Uint64())))
-		w.setDelay(i, skifftest.Link{Delay: w.duration(time.Millisecond, wanDelay), Jitter: 10 * time.Millisecond})
+		w.setDelay(i, skifftest.Link{Delay: w.duration(5*time.Millisecond, 2*wanDelay), Jitter: 10 * time.Millisecond})
 		if i > 0 {
 			w.connect((i-1)*min(shape, 1), i) // shape 0 is a star, 1 a chain, 2 a ring
 		}
@@ -186,17 +188,36 @@ func (w *world) step(writers *sync.WaitGroup) {
 		clustertest.NoErr(w.t, c.Node(0).Snapshot(w.t.Context()))
 	case p < 30:
 		clustertest.NoErr(w.t, link.CleanTombstones(w.t.Context(), c.Client(), w.expiry()))
-	case p < 35 && kind != singleWriter:
-		writers.Go(func() {
-			for range 10 + r.IntN(100) {
-				w.write(r, i, unit, digit%2 == 1 && r.IntN(40) == 0)
-				time.Sleep(30 * time.Millisecond)
-			}
-		})
+	case p < 38 && kind != singleWriter:
+		rival := (i + 1 + r.IntN(len(w.clusters)-1)) % len(w.clusters)
+		writers.Go(func() { w.writeBurst(r, i, rival, unit) })
 	default:
 		for range 1 + r.IntN(2) {
-			w.write(r, i, unit, digit%2 == 1 && r.IntN(5) < 2)
+			w.write(r, i, unit, isDeletable(unit) && r.IntN(5) < 2)
 		}
+	}
+}
+
+// writeBurst keeps a unit hot for some seconds. A rival cluster writes it once at the start, and
+// the burst can end in a deletion. Half of the bursts on a counter or set take no offers.
+func (w *world) writeBurst(r *rand.Rand, i, rival int, unit string) {
+	db, kind := w.clusters[i].Client(), kindOf(unit)
+	rewrite := (kind == counter || kind == set) && r.IntN(2) == 0
+	w.write(r, i, unit, false)
+	w.write(r, rival, unit, false)
+	for range 20 + r.IntN(80) {
+		if time.Sleep(40 * time.Millisecond); !rewrite {
+			w.write(r, i, unit, false)
+		} else if value, version, err := db.GetVersioned(w.t.Context(), []byte(unit)); err == nil {
+			op := w.history.begin(i, unit, false)
+			if version, err = db.CompareAndSwap(w.t.Context(), []byte(unit), version, value); err != nil {
+				version = 0 // another write was faster
+			}
+			w.history.acknowledge(op, version, "", value)
+		}
+	}
+	if isDeletable(unit) && r.IntN(2) == 0 {
+		w.write(r, i, unit, true)
 	}
 }
 
@@ -213,7 +234,7 @@ func (w *world) expiry() link.Options {
 func (w *world) write(r *rand.Rand, i int, unit string, remove bool) {
 	ctx, db, batch := w.t.Context(), w.clusters[i].Client(), new(leveldb.Batch)
 	op := w.history.begin(i, unit, remove)
-	value := fmt.Sprintf("%03d-%d", r.IntN(1000), w.values.Add(1))
+	value := fmt.Sprintf("%d-%d", i, w.values.Add(1)) // under Greatest, the last cluster wins
 	var version uint64
 	var err error
 	switch kind := kindOf(unit); {

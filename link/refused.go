@@ -21,8 +21,6 @@ import (
 // The link lists the unit in cluster a and continues; a retry reads both clusters again. While the
 // list has entries, neither direction advances its cursor or the knowledge, see progress.Ahead.
 
-const refusedPrefix = "refused/" // see refusedKey
-
 const (
 	maxRefused           = 10_000      // one more stops the link
 	maxRetried           = 100         // size of the sample that a pass retries

@@ -24,6 +24,7 @@ const (
 	recordPrefix    = "record/"  // followed by a unit's id
 	offerPrefix     = "offer/"   // followed by a unit's id
 	tombstonePrefix = "deleted/" // index of tombstones: followed by a time and a unit's id
+	refusedPrefix   = "refused/" // see refusedKey
 )
 
 // site is one of the two clusters of a link.

@@ -26,16 +26,6 @@ func syncPairs(t *testing.T, o link.Options, dbs ...*skiff.DB) {
 	}
 }
 
-// expireTombstones removes tombstones with a KeepDeletions of one second. No record may be left.
-func expireTombstones(t *testing.T, db *skiff.DB) {
-	t.Helper()
-	time.Sleep(2 * time.Second)
-	clustertest.NoErr(t, link.CleanTombstones(t.Context(), db, link.Options{KeepDeletions: time.Second}))
-	if records := metadata(t, db, "record/"); len(records) != 0 {
-		t.Errorf("%q is left", records)
-	}
-}
-
 // A refused key holds back the knowledge of b. So b keeps a tombstone however old it is, or the
 // copy of the key in c would look new.
 func TestTombstoneOutlivesItsAge(t *testing.T) {
@@ -86,24 +76,32 @@ func TestRetainedTombstonesDoNotBlockOthers(t *testing.T) {
 	})
 }
 
-// b has removed a tombstone. It does not store it again when c, which still has it, names the key.
+// b has removed a tombstone. It does not store it again when the link with c finds the deletion in
+// both feeds.
 func TestRemovedTombstoneIsNotStoredAgain(t *testing.T) {
-	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
-		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{KeepDeletions: time.Second}
-		put(t, a, "k", "v")
-		syncAll(t, ctx, dbs, o)
-		clustertest.NoErr(t, a.Delete([]byte("k"), nil))
-		syncPairs(t, o, a, b, a, c)
-		expireTombstones(t, b)
-		syncPairs(t, o, c, b)
-		if records := metadata(t, b, "record/"); len(records) != 0 {
-			t.Errorf("b has %q again", records)
-		}
-	})
+	for name, keep := range map[string]time.Duration{"expired": time.Second, "received by all": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+				a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{KeepDeletions: keep}
+				put(t, a, "k", "v")
+				syncAll(t, ctx, dbs, o)
+				clustertest.NoErr(t, a.Delete([]byte("k"), nil))
+				if syncPairs(t, o, a, b, a, c); keep == time.Hour {
+					syncPairs(t, o, a, b, a, c, a, c, a, b)
+				}
+				time.Sleep(2 * time.Second)
+				clustertest.NoErr(t, link.CleanTombstones(ctx, b, o))
+				syncPairs(t, o, c, b)
+				if records := metadata(t, b, "record/"); len(records) != 0 {
+					t.Errorf("b has %q", records)
+				}
+			})
+		})
+	}
 }
 
-// A link has deleted a key in b, and the tombstone is gone. Another link finds that deletion in the
-// feed of b. It is not a new deletion, so it does not win against a later write in c.
+// A link deletes a key in b, later than c has rewritten it. The link with c finds that deletion in
+// the feed of b. It must not count as a new deletion, so b keeps the tombstone until then.
 func TestReplayedDeletionIsNotNew(t *testing.T) {
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{}
@@ -133,7 +131,8 @@ func TestLateCopyDoesNotRestoreKey(t *testing.T) {
 		syncPairs(t, o, a, c, c, b)
 		clustertest.NoErr(t, b.Delete([]byte("k"), nil))
 		syncPairs(t, o, b, c)
-		expireTombstones(t, b)
+		time.Sleep(2 * time.Second)
+		clustertest.NoErr(t, link.CleanTombstones(ctx, b, link.Options{KeepDeletions: time.Second}))
 		close(resume)
 		time.Sleep(2 * time.Second)
 		wantContent(t, dbs, map[string]string{})

@@ -276,7 +276,7 @@ func takeOffer(meta *skiff.Tx, key, value []byte) ([]byte, error) {
 		return value, ignore(err, leveldb.ErrNotFound)
 	}
 	stored, err := meta.Get(recordKey(u))
-	if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
+	if ignore(err, leveldb.ErrNotFound) != nil {
 		return nil, err
 	}
 	o, r := offer{}, record{}

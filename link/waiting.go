@@ -5,9 +5,10 @@ import (
 	"time"
 )
 
-// retryInterval is the pause before a waiting unit is tried again. The retry can take as long again
-// to start.
-const retryInterval = 400 * time.Millisecond
+const (
+	retryInterval = 400 * time.Millisecond // before a retry; its timer can add as much again
+	maxHotKey     = 256                    // bytes of HotKey.Key, to keep the stored status small
+)
 
 // waitingUnit is a unit whose change the peer has not merged, because it kept losing the
 // compare-and-swap. The list is not stored: the stored cursor stays before the change instead. The
@@ -34,20 +35,18 @@ func (s *side) updateWaiting(u unit, c *change, err error) {
 	}
 }
 
-// addRetries adds the waiting units that are due to a batch. New changes of waiting units join
-// their entries instead, so that a hot source does not slow down every batch.
+// addRetries turns a batch's changes of waiting units into retries, and adds those that are due.
 func (s *side) addRetries(changes map[unit]*change) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for u, w := range s.waiting {
 		if c := changes[u]; c != nil {
 			w.change.version, w.change.time, w.change.deletion = c.version, c.time, cmp.Or(c.deletion, w.change.deletion)
-			delete(changes, u)
+		} else if time.Since(w.tried) < retryInterval {
+			continue
 		}
-		if time.Since(w.tried) >= retryInterval {
-			w.change.retry, w.change.lowPriority = true, false
-			changes[u] = new(w.change)
-		}
+		w.change.retry, w.change.lowPriority = true, false
+		changes[u] = new(w.change)
 	}
 }
 

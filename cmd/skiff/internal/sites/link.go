@@ -139,7 +139,8 @@ func newLinkStatusCmd(e *cli.Env) *cobra.Command {
 		Short:   "List partners and their replication lag",
 		Long: `List partners and their replication lag. SENT is the lag from this cluster to
 the partner, and RECEIVED the lag from the partner to this cluster. A second or
-two is normal. CONFLICTS counts conflicts since the link started running.
+two is normal. CONFLICTS counts conflicts since the link started running. STATE
+names a key that is refused, or that is written too often to be merged.
 
 A link that another cluster added is listed on that cluster.`,
 		Example: `  skiff link status -o jsonl`,
@@ -181,6 +182,7 @@ type LinkRow struct {
 	Received  *float64 `json:"received"`  // seconds, nil if not known
 	Conflicts int64    `json:"conflicts"` // since the link has begun to run
 	Refused   int64    `json:"refused"`   // keys
+	Waiting   int64    `json:"waiting"`   // hot keys, in both directions
 	State     string   `json:"state"`
 }
 
@@ -194,6 +196,7 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 		return &s
 	}
 	r.Sent, r.Received = seconds(p.Status.A), seconds(p.Status.B)
+	r.Waiting = p.Status.A.Waiting + p.Status.B.Waiting
 	reason := strings.Join(cli.Messages(errors.New(p.Error)), "; ")
 	switch {
 	case p.Paused:
@@ -204,6 +207,10 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 		r.State = reason
 	case !p.Running():
 		r.State = "not running"
+	case p.Status.A.Hot != nil:
+		r.State = waitingState(r.Waiting, p.Status.A.Hot, "sent")
+	case p.Status.B.Hot != nil:
+		r.State = waitingState(r.Waiting, p.Status.B.Hot, "received")
 	case r.Refused > 0 && p.Status.Refusal != nil:
 		refusal := *p.Status.Refusal
 		r.State = fmt.Sprintf("running, but keys are refused: %d, such as %.100q %s: %s", r.Refused, refusal.Key, sideOf(refusal), refusal.Reason)
@@ -211,6 +218,10 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 		r.State = fmt.Sprintf("running, but the clocks differ by %v", p.Status.Clocks.Abs().Round(time.Second))
 	}
 	return r
+}
+
+func waitingState(count int64, hot *link.HotKey, direction string) string {
+	return fmt.Sprintf("running, but hot keys wait for a pause in their writes: %d, such as %.100q, which cannot be %s", count, hot.Key, direction)
 }
 
 // age prints seconds as a duration.
@@ -344,7 +355,8 @@ func newLinkSyncCmd(e *cli.Env) *cobra.Command {
 		Use:   "sync NAME",
 		Short: "Catch up with a partner in both directions",
 		Long: `Catch up with a partner. When the command exits, each cluster has all writes
-that the other had when it started.`,
+that the other had when it started. It waits for keys that are written too often
+to be merged; 'skiff link status' names them.`,
 		Example: `  skiff link sync paris`,
 		Args:    cobra.ExactArgs(1),
 	}

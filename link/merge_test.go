@@ -1,0 +1,69 @@
+package link
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// stateAt returns a state with a timestamp. An empty value is a deletion.
+func stateAt(time int64, value string, writes versionVector) state {
+	s := state{record: record{Writes: writes, Time: time, Deleted: value == ""}}
+	if value != "" {
+		s.value, s.Sum = []byte(value), hashOf([]byte(value))
+	}
+	return s
+}
+
+func TestMerge(t *testing.T) {
+	type v = versionVector
+	absent := func(knowledge v) storedState { return storedState{site: "B", index: 50, seen: knowledge.with("B", 50)} }
+	stored := func(s state) storedState { return storedState{site: "B", state: s} }
+	x := stateAt(20, "x", v{"A": 7})
+	for name, c := range map[string]struct {
+		target storedState
+		want   state
+		lost   int
+	}{
+		"older target":                       {stored(stateAt(30, "y", v{"A": 5})), x, 0},
+		"newer target with an earlier time":  {stored(stateAt(10, "y", v{"A": 7, "B": 2})), stateAt(10, "y", v{"A": 7, "B": 2}), 0},
+		"concurrent later value":             {stored(stateAt(30, "y", v{"B": 2})), stateAt(30, "y", v{"A": 7, "B": 2}), 1},
+		"concurrent earlier deletion":        {stored(stateAt(10, "", v{"B": 2})), stateAt(20, "x", v{"A": 7, "B": 2}), 1},
+		"concurrent equal value":             {stored(stateAt(30, "x", v{"B": 2})), stateAt(30, "x", v{"A": 7, "B": 2}), 0},
+		"later verdict with the same vector": {stored(stateAt(30, "y", v{"A": 7})), stateAt(30, "y", v{"A": 7}), 0},
+		"absent, and never received":         {absent(v{"A": 6}), x, 0},
+		"absent, but received":               {absent(v{"A": 7}), stateAt(21, "", v{"A": 7, "B": 50}), 0},
+	} {
+		source := storedState{site: "A", state: x}
+		a, b := source.versus(&c.target), c.target.versus(&source)
+		for _, inputs := range [][2]state{{a, b}, {b, a}} {
+			got, err := merge(inputs[0], inputs[1], func(a, b Version) (Version, error) { return Latest(t.Context(), Conflict{A: a, B: b}) })
+			if err != nil || compareRecords(&got.record, &c.want.record) != identical || string(got.value) != string(c.want.value) || len(got.lost) != c.lost {
+				t.Errorf("%s: got %+v, %v, want %+v with %d lost", name, got, err, c.want, c.lost)
+			}
+		}
+	}
+}
+
+// A key is created after a snapshot, and another link delivers it before the exchange reads the
+// target. The snapshot lacks the key, but that is no deletion.
+func TestSnapshotHasNotSeenLaterWrites(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, err := openSite(t.Context(), skifftest.New(t, 1).Client())
+		clustertest.NoErr(t, err)
+		snapshot, err := s.db.GetSnapshot()
+		clustertest.NoErr(t, err)
+		defer snapshot.Release()
+		version, err := s.db.PutIfAbsent(t.Context(), []byte("k"), []byte("v"))
+		clustertest.NoErr(t, err)
+		source, err := s.read(t.Context(), snapshot, unit{name: "k"}, nil)
+		clustertest.NoErr(t, err)
+		target := storedState{state: stateAt(1, "v", versionVector{s.id: version})}
+		if got := source.versus(&target); got.Deleted || len(got.Writes) != 0 {
+			t.Errorf("the source counts as %+v", got)
+		}
+	})
+}
