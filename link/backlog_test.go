@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// What has piled up in one cluster lets the writes of others in the other one go first.
-func TestBacklogLetsOthersGoFirst(t *testing.T) {
+// A backlog replicates with low priority: other writes to the target go first.
+func TestBacklogHasLowPriority(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -41,7 +41,7 @@ func TestBacklogLetsOthersGoFirst(t *testing.T) {
 			}
 		}()
 		if d := catchUp(); d < 5*alone {
-			t.Errorf("it is copied in %v while others write, and in %v alone", d, alone)
+			t.Errorf("the backlog takes %v beside other writes, and %v without them", d, alone)
 		}
 		cancel()
 		<-ended

@@ -1,8 +1,11 @@
 package link_test
 
 import (
+	"context"
 	"flag"
 	"fmt"
+	"math/rand/v2"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,8 +19,8 @@ import (
 
 var benchKeys = flag.Int("keys", 100_000, "number of keys in BenchmarkCompare")
 
-// BenchmarkCompare measures what two clusters cost that have the same keys: the plan, the first comparison, which stores what each
-// cluster knows of them, and one after a gap in the history.
+// BenchmarkCompare measures three steps for two clusters with equal keys: the dry run, the first
+// comparison, which stores the records, and a comparison after a gap in the history.
 func BenchmarkCompare(b *testing.B) {
 	dbs := []*skiff.DB{clustertest.DialOnDisk(b, "a"), clustertest.DialOnDisk(b, "b")}
 	for first := 0; first < *benchKeys; first += 1000 {
@@ -38,10 +41,42 @@ func BenchmarkCompare(b *testing.B) {
 		compare := func() error { return link.Sync(b.Context(), dbs[0], dbs[1], link.Options{Accept: true}) }
 		measure("plan", func() error { _, err := link.Compare(b.Context(), dbs[0], dbs[1], nil); return err })
 		measure("first", compare)
-		for _, db := range dbs { // as if the history did not go back to there
+		for _, db := range dbs { // simulates a gap
 			_, err := db.Extension("link").DeleteRange(b.Context(), util.BytesPrefix([]byte("progress/")))
 			clustertest.NoErr(b, err)
 		}
 		measure("gap", compare)
 	}
+}
+
+// BenchmarkReplicate measures a put of 256 bytes with its replication. In each cluster, 64 callers
+// write 10,000 keys of that cluster's own, as fast as they can. Its CPU time is more stable than
+// the lag that the module bench measures.
+func BenchmarkReplicate(b *testing.B) {
+	const callers = 128
+	dbs := []*skiff.DB{clustertest.DialOnDisk(b, "a"), clustertest.DialOnDisk(b, "b")}
+	ctx, cancel := context.WithCancel(b.Context())
+	var running, writers sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	clustertest.NoErr(b, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+	running.Go(func() {
+		if err := link.Run(ctx, dbs[0], dbs[1], link.Options{}); ctx.Err() == nil {
+			b.Error(err)
+		}
+	})
+	b.ResetTimer()
+	for w := range callers {
+		writers.Go(func() {
+			for i := w; i < b.N; i += callers {
+				if err := dbs[w%2].Put(fmt.Appendf(nil, "%d/%05d", w%2, rand.IntN(10_000)), fmt.Appendf(nil, "%0256d", i), nil); err != nil {
+					b.Error(err)
+				}
+			}
+		})
+	}
+	writers.Wait()
+	cancel()
+	running.Wait()
+	clustertest.NoErr(b, link.Sync(b.Context(), dbs[0], dbs[1], link.Options{}))
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -12,52 +13,49 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// compareAll compares all keys of both clusters, since the link has no history of some of them. These are followed from a
-// cursor that is taken before, so that no deletion falls between, and stored after, so that an interrupted comparison
-// begins again.
-func (l *link) compareAll(ctx context.Context, unknown ...*side) error {
+// compareAll is anti-entropy for sides without a usable cursor. It takes their new cursors first,
+// so that no deletion is missed, and stores them last, so that an interrupted comparison restarts.
+func (l *link) compareAll(ctx context.Context, unknown ...*side) (err error) {
 	begun := make([]skiff.Commit, len(unknown))
 	for i, s := range unknown {
-		var err error
-		if begun[i], err = s.present(ctx, l.options.Prefix); err != nil {
+		if begun[i], err = s.currentPosition(ctx, l.options.Prefix); err != nil {
 			return err
 		}
+		l.index(s, begun[i]) // the lookahead skips the gap
 	}
 	if err := l.compareKeys(ctx); err != nil {
 		return err
 	}
 	for i, s := range unknown {
-		if err := l.advance(ctx, s, begun[i], true, true); err != nil {
+		if err := l.advance(ctx, s, positionOf(begun[i]), true, 0); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// present returns a progress mark of the cluster.
-func (s *side) present(ctx context.Context, prefix []byte) (skiff.Commit, error) {
+// currentPosition returns a progress notification for the cluster's latest version.
+func (s *side) currentPosition(ctx context.Context, prefix []byte) (skiff.Commit, error) {
+	asked := time.Now()
 	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(prefix), skiff.ProgressEvery(0)) {
-		if err != nil || commit.Cursor != "" {
+		if commit.Time = asked; err != nil || commit.Cursor != "" {
 			return commit, err
 		}
 	}
 	return skiff.Commit{}, errs.Ended(ctx)
 }
 
-// compareKeys reconciles each unit that either cluster has, one range at a time: first those of b,
-// then the remaining ones of a. A unit of a is skipped only if it was reconciled as one of b. That b
-// has it by now is not enough, because b may have written it since.
-//
-// It does not compare hashes of ranges, as mirrors do. Two clusters with equal values can still have to learn who has written them,
-// or a later change would pass for a conflict, or for one that is not the latest. Their records say so, but have versions of their
-// own cluster, which make the hashes differ.
+// compareKeys merges each unit that either cluster has, range by range: first those of b, then the
+// rest of a. That b has a unit by now is no reason to skip it, since b may have just written it.
+// Range hashes would not help: clusters with equal values must still merge their version vectors,
+// and records contain local versions, so their hashes always differ.
 func (l *link) compareKeys(ctx context.Context) error {
 	rest := *util.BytesPrefix(l.options.Prefix)
 	for {
 		done := map[unit]bool{}
-		limit, err := l.compareFirstOfB(ctx, rest, done)
+		limit, err := l.compareRange(ctx, &l.b, rest, done)
 		if err == nil {
-			err = l.compareRemainingOfA(ctx, util.Range{Start: rest.Start, Limit: limit}, done)
+			_, err = l.compareRange(ctx, &l.a, util.Range{Start: rest.Start, Limit: limit}, done)
 		}
 		if err != nil || bytes.Equal(limit, rest.Limit) {
 			return err
@@ -66,22 +64,27 @@ func (l *link) compareKeys(ctx context.Context) error {
 	}
 }
 
-// Bounds for one range of a comparison.
+// Limits for one range of a comparison.
 const (
-	partsPerRange = 16       // parts of a copy (see [skiff.Commit]), whose units are held in memory
-	maxLimit      = 64 << 10 // bytes of its limit: a key can be longer than a watch allows for its range
+	partsPerRange = 16       // parts of a snapshot (see [skiff.Commit]) whose units stay in memory
+	maxLimit      = 64 << 10 // bytes of the end key: a watch's range cannot take the longest keys
 )
 
-// compareFirstOfB reconciles the units of b from the start of a range up to the limit that it returns, and adds them to done.
-func (l *link) compareFirstOfB(ctx context.Context, keys util.Range, done map[unit]bool) (limit []byte, err error) {
+// compareRange merges the units of s in a range that are not done. For b, it adds them to done, and
+// can stop early. It returns the limit that it has reached.
+func (l *link) compareRange(ctx context.Context, s *side, keys util.Range, done map[unit]bool) (limit []byte, err error) {
 	parts := 0
-	for part, err := range l.b.db.Watch(ctx, &keys, skiff.WithState()) {
+	for part, err := range s.db.Watch(ctx, &keys, skiff.WithState()) {
 		if err != nil || !part.Copy {
 			return keys.Limit, err
 		}
-		changes := l.changesOf([]skiff.Commit{part})
-		if err := l.reconcileAll(ctx, &l.b, changes); err != nil {
+		changes := l.changesOf([]skiff.Commit{part}, true)
+		maps.DeleteFunc(changes, func(u unit, _ *change) bool { return done[u] })
+		if err := l.mergeBatch(ctx, s, changes); err != nil {
 			return nil, err
+		}
+		if s == &l.a {
+			continue
 		}
 		for u := range changes {
 			done[u] = true
@@ -94,19 +97,4 @@ func (l *link) compareFirstOfB(ctx context.Context, keys util.Range, done map[un
 		}
 	}
 	return nil, errs.Ended(ctx)
-}
-
-// compareRemainingOfA reconciles the units of a in a range, except those that are done.
-func (l *link) compareRemainingOfA(ctx context.Context, keys util.Range, done map[unit]bool) error {
-	for part, err := range l.a.db.Watch(ctx, &keys, skiff.WithState()) {
-		if err != nil || !part.Copy {
-			return err
-		}
-		changes := l.changesOf([]skiff.Commit{part})
-		maps.DeleteFunc(changes, func(u unit, _ *change) bool { return done[u] })
-		if err := l.reconcileAll(ctx, &l.a, changes); err != nil {
-			return err
-		}
-	}
-	return errs.Ended(ctx)
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// One key has more conflicts than the list has room for. Those of other keys stay, although they are older, and its own latest
-// ones.
-func TestHotKeyLeavesOtherConflicts(t *testing.T) {
+// One key has more conflicts than the log holds. Its latest entries stay, and so do the older
+// entries of other keys.
+func TestHotKeyEvictsOnlyItsOwnConflicts(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -30,10 +30,10 @@ func TestHotKeyLeavesOtherConflicts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			b.Put(timed(conflictPrefix, time.UnixMicro(int64(i)), nil), entry)
+			b.Put(timeKey(conflictPrefix, time.UnixMicro(int64(i)), nil), entry)
 		}
-		s := &site{db: db, own: db.Extension(extension)}
-		if err := errors.Join(s.own.Write(b, nil), s.cleanConflicts(t.Context(), time.Now().Add(-time.Hour))); err != nil {
+		s := siteOf(db)
+		if err := errors.Join(s.meta.Write(b, nil), s.cleanConflicts(t.Context(), time.Now().Add(-time.Hour))); err != nil {
 			t.Fatal(err)
 		}
 		left := map[string]int{}

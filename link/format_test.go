@@ -18,11 +18,18 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// What a release has stored, later ones read. Add cases, and never change one.
+func (r *record) encode() ([]byte, error) { return json.Marshal(r) }
+
+func decodeRecord(stored []byte) (r record, err error) {
+	err = json.Unmarshal(stored, &r)
+	return r, err
+}
+
+// Later releases read the records of earlier ones. Add cases, and never change one.
 func TestStoredRecords(t *testing.T) {
 	for stored, want := range map[string]record{
-		`{"Writes":{"A":3,"B":12},"Time":1797740408011667,"Sum":"AQI="}`: {Writes: writes{"A": 3, "B": 12}, Time: 1797740408011667, Sum: []byte{1, 2}},
-		`{"Writes":{"A":3},"Time":5,"Deleted":true,"Version":3}`:         {Writes: writes{"A": 3}, Time: 5, Deleted: true, Version: 3},
+		`{"Writes":{"A":3,"B":12},"Time":1797740408011667,"Sum":"AQI="}`: {Writes: versionVector{"A": 3, "B": 12}, Time: 1797740408011667, Sum: []byte{1, 2}},
+		`{"Writes":{"A":3},"Time":5,"Deleted":true,"Version":3}`:         {Writes: versionVector{"A": 3}, Time: 5, Deleted: true, Version: 3},
 	} {
 		got, err := decodeRecord([]byte(stored))
 		if err != nil || !reflect.DeepEqual(got, want) {
@@ -34,7 +41,7 @@ func TestStoredRecords(t *testing.T) {
 	}
 }
 
-// Releases that know no refusals read and write the progress without them.
+// Releases without refusals read and write progress without Ahead and By.
 func TestStoredProgress(t *testing.T) {
 	old := `{"Cursor":"c:7","Version":7,"Current":"2026-01-02T03:04:05Z","Linked":true}`
 	ahead := strings.TrimSuffix(old, "}") + `,"Ahead":{"Cursor":"c:9","Version":9,"Current":"2026-01-02T03:04:06Z"},"By":"A"}`
@@ -49,7 +56,7 @@ func TestStoredProgress(t *testing.T) {
 	}
 }
 
-// A cluster that a newer release has linked is left as it is.
+// A link refuses a cluster whose metadata has a newer format.
 func TestNewerFormat(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -74,7 +81,7 @@ func FuzzRecord(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if again, err := decodeRecord(encoded); err != nil || relate(&r, &again) != same {
+		if again, err := decodeRecord(encoded); err != nil || compareRecords(&r, &again) != identical {
 			t.Errorf("%s became %s: %v", stored, encoded, err)
 		}
 	})
@@ -102,9 +109,9 @@ func FuzzPairs(f *testing.F) {
 }
 
 func FuzzValues(f *testing.F) {
-	f.Add([]byte(counterMark+`{"Added":{"A":1}}`), []byte(counterMark+`{"Taken":{"A":1}}`))
-	f.Add([]byte(setMark+`{"a":{"Time":1}}`), []byte(setMark+`{"a":{"Time":2,"Removed":true}}`))
-	f.Add([]byte(severalMark+"\x01a"), []byte(`x`))
+	f.Add([]byte(counterMarker+`{"Added":{"A":1}}`), []byte(counterMarker+`{"Taken":{"A":1}}`))
+	f.Add([]byte(setMarker+`{"a":{"Time":1}}`), []byte(setMarker+`{"a":{"Time":2,"Removed":true}}`))
+	f.Add([]byte(siblingsMarker+"\x01a"), []byte(`x`))
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		c := Conflict{A: Version{Value: a}, B: Version{Value: b}}
 		swapped := Conflict{A: c.B, B: c.A}
@@ -118,8 +125,8 @@ func FuzzValues(f *testing.F) {
 	})
 }
 
-// Cluster b's clock is two hours ahead; those of a and c are right, and decide between their writes.
-func TestWrongClockOfAThird(t *testing.T) {
+// The clock of b is two hours ahead. That does not affect a conflict between a and c.
+func TestSkewedClockOfThirdCluster(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -132,17 +139,17 @@ func TestWrongClockOfAThird(t *testing.T) {
 		}
 		err = errors.Join(a.Put([]byte("k"), []byte("earlier"), nil))
 		time.Sleep(10 * time.Minute)
-		err = errors.Join(err, c.Put([]byte("k"), []byte("later"), nil), l.meet(ctx))
-		l.b.ahead.Store(int64(2 * time.Hour))
-		err = errors.Join(err, l.catchUp(ctx), Sync(ctx, a, c, Options{Accept: true}))
+		err = errors.Join(err, c.Put([]byte("k"), []byte("later"), nil), l.checkRestore(ctx))
+		l.b.clockOffset.Store(int64(2 * time.Hour))
+		err = errors.Join(err, l.sync(ctx), Sync(ctx, a, c, Options{Accept: true}))
 		if v, getErr := a.Get([]byte("k"), nil); string(v) != "later" {
 			t.Errorf("got %q, %v", v, errors.Join(err, getErr))
 		}
 	})
 }
 
-// While a clock is mended, the difference shrinks, also while nobody writes. The next write has its right time.
-func TestWrongClockIsMeasuredAgain(t *testing.T) {
+// A link measures a skewed clock again even without writes, so it notices a correction.
+func TestSkewedClockIsMeasuredAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -152,11 +159,11 @@ func TestWrongClockIsMeasuredAgain(t *testing.T) {
 		}
 		ended := make(chan error)
 		go func() { ended <- l.run(ctx) }()
-		time.Sleep(time.Minute) // until nothing changes
-		l.b.ahead.Store(int64(2 * time.Hour))
-		time.Sleep(2 * meetInterval)
-		if l.b.isWrong() {
-			t.Errorf("the clock is still ahead by %v", time.Duration(l.b.ahead.Load()))
+		time.Sleep(time.Minute) // until the link is idle
+		l.b.clockOffset.Store(int64(2 * time.Hour))
+		time.Sleep(2 * restoreCheckInterval)
+		if l.b.clockIsSkewed() {
+			t.Errorf("the clock is still ahead by %v", time.Duration(l.b.clockOffset.Load()))
 		}
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {

@@ -66,7 +66,7 @@ func TestWriteAfterBothDeletedDuringAGap(t *testing.T) {
 
 				put(t, dbs[1], "k", "new")
 				clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
-				same(t, dbs, map[string]string{"k": "new", "other": "119"})
+				wantContent(t, dbs, map[string]string{"k": "new", "other": "119"})
 			})
 		})
 	}
@@ -91,7 +91,7 @@ func TestWriteDuringComparison(t *testing.T) {
 				var written atomic.Bool
 				o.Group = func(key []byte) []byte { // the comparison calls it for each key
 					if string(key) == "k" && !written.Swap(true) {
-						time.Sleep(time.Second) // the copy of b is complete
+						time.Sleep(time.Second) // the snapshot of b is read
 						put(t, b, "k", "later")
 						time.Sleep(time.Second) // a link that follows b has received the write
 					}
@@ -106,7 +106,7 @@ func TestWriteDuringComparison(t *testing.T) {
 	}
 }
 
-// A deletion that the link has not received yet is no gap: it keeps its time, and wins over an earlier write.
+// A deletion that is still in the feed keeps its time, and wins against an earlier write.
 func TestPendingDeletionWins(t *testing.T) {
 	for name, group := range map[string]func([]byte) []byte{"key": func([]byte) []byte { return nil }, "group": byFirstByte} {
 		t.Run(name, func(t *testing.T) {
@@ -125,35 +125,36 @@ func TestPendingDeletionWins(t *testing.T) {
 					}
 					return group(key)
 				}})
-				same(t, dbs, map[string]string{"slow": ""})
+				wantContent(t, dbs, map[string]string{"slow": ""})
 			})
 		})
 	}
 }
 
-// Sync gives b what a had at the start, also if b writes the same key during the comparison.
+// Sync delivers the initial state of a, even if b writes the same key during the comparison.
 func TestSyncWithWriteDuringComparison(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "9")
 		var written atomic.Bool
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Resolve: link.Greatest, Group: func([]byte) []byte {
 			if !written.Swap(true) {
-				time.Sleep(time.Second) // the copy of b is complete
+				time.Sleep(time.Second) // the snapshot of b is read
 				put(t, dbs[1], "k", "1")
 			}
 			return nil
 		}}))
-		same(t, dbs, map[string]string{"k": "9"})
+		wantContent(t, dbs, map[string]string{"k": "9"})
 	})
 }
 
-// The link copies a key to b, and a overwrites it in a gap. The comparison does not skip it as the link's own write.
+// The link copies a key to b, and a overwrites it in a gap. The comparison does not skip it as the
+// link's own write.
 func TestOverwriteDuringAGap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := withShortHistory(t).Client(), withShortHistory(t).Client()
 		put(t, a, "k", "old")
-		for i := range 3 { // three parts of the copy, so that k is copied before the last one
+		for i := range 3 { // three parts of the snapshot, so that k is copied before the last one
 			put(t, a, fmt.Sprint("k", i), strings.Repeat("x", 1<<20))
 		}
 		var written atomic.Bool
@@ -170,7 +171,8 @@ func TestOverwriteDuringAGap(t *testing.T) {
 	})
 }
 
-// An earlier release has left a value without a record. A write of the other cluster does not wait for it.
+// An earlier release has left a value without a record. A write of the other cluster does not wait
+// for it.
 func TestWriteMeetsMissedValue(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "missed")
@@ -179,11 +181,12 @@ func TestWriteMeetsMissedValue(t *testing.T) {
 		time.Sleep(time.Minute)
 		put(t, dbs[1], "k", "later")
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
-		same(t, dbs, map[string]string{"k": "later"})
+		wantContent(t, dbs, map[string]string{"k": "later"})
 	})
 }
 
-// a writes two keys of a new group, and deletes the second one in a gap. b never had the group, so it has not deleted it.
+// a writes two keys of a new group, and deletes the second one in a gap. b never had the group, so
+// it has not deleted it.
 func TestNewGroupShrinksDuringAGap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -199,7 +202,7 @@ func TestNewGroupShrinksDuringAGap(t *testing.T) {
 				stop()
 			} else if !written.Swap(true) {
 				time.Sleep(2 * time.Second)
-				put(t, a, "k2", "temporary") // the link postpones k1 for this change
+				put(t, a, "k2", "temporary") // the group changes before the link has read it
 			}
 			return byFirstByte(key)
 		}})
@@ -215,30 +218,8 @@ func TestNewGroupShrinksDuringAGap(t *testing.T) {
 	})
 }
 
-// Both clusters create a key, and b deletes it while the link postpones the write of a. That is a conflict, and the resolver decides it.
-func TestDeletionWhileAWriteIsPostponed(t *testing.T) {
-	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
-		a, b := dbs[0], dbs[1]
-		clustertest.NoErr(t, link.Sync(ctx, a, b, link.Options{}))
-		put(t, b, "slow", "")
-		var delayed, postponed atomic.Bool
-		runFor(t, 20*time.Second, a, b, link.Options{Resolve: link.Greatest, Group: func(key []byte) []byte {
-			if string(key) == "slow" && !delayed.Swap(true) { // delays the changes of b
-				time.Sleep(2 * time.Second)
-				put(t, b, "k", "1")
-				put(t, a, "k", "9")
-				time.Sleep(3 * time.Second)
-				postponed.Store(true)
-			} else if string(key) == "k" && postponed.Swap(false) {
-				clustertest.NoErr(t, b.Delete([]byte("k"), nil))
-			}
-			return nil
-		}})
-		same(t, dbs, map[string]string{"k": "9", "slow": ""})
-	})
-}
-
-// a changes a group while b deletes it, and b's tombstone expires. b never received that change, so the group counts as new.
+// a changes a group while b deletes it, and b's tombstone expires. b never received that change, so
+// the group counts as new.
 func TestGroupShrinksAfterItsTombstoneExpired(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -260,5 +241,21 @@ func TestGroupShrinksAfterItsTombstoneExpired(t *testing.T) {
 		if x, y := contentOf(t, a)["k1"], contentOf(t, b)["k1"]; x != "kept" || y != "kept" {
 			t.Errorf("the clusters have %q and %q", x, y)
 		}
+	})
+}
+
+// b deletes a key before its first comparison with c, which misses it because c lacks the key too.
+// When c then receives the key from a, equal records must not hide that b has deleted it.
+func TestDeletionThatAComparisonMissed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, b, c, o := skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0), link.Options{Prefix: []byte("k")}
+		put(t, a, "k", "v")
+		syncPairs(t, o, a, b)
+		clustertest.NoErr(t, b.Delete([]byte("k"), nil))
+		syncPairs(t, o, b, c)
+		clustertest.NoErr(t, c.Extension("link").Delete([]byte("knowledge/k"), nil)) // as if the key had arrived first
+		syncPairs(t, o, a, c, c, b)
+		clustertest.WantAbsent(t, c, "k")
 	})
 }

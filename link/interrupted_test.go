@@ -20,7 +20,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-func same(t *testing.T, dbs []*skiff.DB, want map[string]string) {
+func wantContent(t *testing.T, dbs []*skiff.DB, want map[string]string) {
 	t.Helper()
 	for i, db := range dbs {
 		if got := contentOf(t, db); !maps.Equal(got, want) {
@@ -29,7 +29,7 @@ func same(t *testing.T, dbs []*skiff.DB, want map[string]string) {
 	}
 }
 
-// shortened returns a tenth of a time under the race detector, which is many times slower, and a third unless tests are deep.
+// shortened divides a duration by ten under the race detector, and by three unless tests are deep.
 func shortened(d time.Duration) time.Duration {
 	switch {
 	case testmode.Race:
@@ -42,8 +42,8 @@ func shortened(d time.Duration) time.Duration {
 
 func brief(err error) string { return fmt.Sprintf("%.300v", err) }
 
-// A link of another range forgets deletions that this one's partner does not have.
-func TestOtherRangeForgetsDeletions(t *testing.T) {
+// A link does not remove the tombstones of another link's prefix.
+func TestLinkKeepsTombstonesOfOtherPrefix(t *testing.T) {
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		o := link.Options{Prefix: []byte("a/"), Resolve: link.Greatest}
 		a, b, d := dbs[0], dbs[1], dbs[2]
@@ -51,25 +51,25 @@ func TestOtherRangeForgetsDeletions(t *testing.T) {
 		clustertest.NoErr(t, link.Sync(ctx, a, b, o))
 		clustertest.NoErr(t, link.Sync(ctx, a, d, o))
 		clustertest.NoErr(t, a.Delete([]byte("a/x"), nil))
-		clustertest.NoErr(t, link.Sync(ctx, a, d, o)) // signs the deletion
+		clustertest.NoErr(t, link.Sync(ctx, a, d, o)) // stamps the deletion
 		run, stop := context.WithTimeout(ctx, 3*time.Minute)
 		defer stop()
 		_ = link.Run(run, a, b, link.Options{Prefix: []byte("b/")}) // the link for a/ is paused
 		it := a.Extension("link").NewIterator(util.BytesPrefix([]byte("record/k=a/x")), nil)
 		if !it.Next() {
-			t.Error("the deletion is forgotten after minutes, and b does not have it")
+			t.Error("the tombstone was removed, although b lacks it")
 		}
 		it.Release()
 		clustertest.NoErr(t, link.Sync(ctx, a, b, o))
-		same(t, dbs[:2], map[string]string{})
+		wantContent(t, dbs[:2], map[string]string{})
 	})
 }
 
-// The first run is interrupted while it copies, and then a key changes that was copied.
+// A link resumes after its initial sync was interrupted and a copied key has changed.
 func TestFirstCopyInterrupted(t *testing.T) {
 	testmode.OnlyDeep(t)
 	if testmode.Race {
-		t.Skip("it takes long")
+		t.Skip("too slow with -race")
 	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -88,16 +88,16 @@ func TestFirstCopyInterrupted(t *testing.T) {
 		t.Log(brief(err), len(contentOf(t, dbs[1])))
 		put(t, dbs[0], "k000", "changed")
 		if err := link.Sync(ctx, dbs[0], dbs[1], link.Options{}); err != nil {
-			t.Error("the link never starts again:", brief(err))
+			t.Error("the link does not resume:", brief(err))
 		}
 	})
 }
 
-// Both clusters' histories are gone when the line is back, and the link is interrupted once.
-func TestAwayThenInterrupted(t *testing.T) {
+// A link resumes after a gap in both histories, even if the comparison is interrupted.
+func TestComparisonInterrupted(t *testing.T) {
 	testmode.OnlyDeep(t)
 	if testmode.Race {
-		t.Skip("it takes long")
+		t.Skip("too slow with -race")
 	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -120,15 +120,15 @@ func TestAwayThenInterrupted(t *testing.T) {
 			run, stop := context.WithTimeout(ctx, d)
 			err := link.Run(run, dbs[0], dbs[1], link.Options{})
 			if run.Err() == nil {
-				t.Fatalf("after an interruption, the link never starts again: %s", brief(err))
+				t.Fatalf("after an interruption, the link does not resume: %s", brief(err))
 			}
 			stop()
 		}
 	})
 }
 
-// A later deletion of a key that was made and deleted while the line was down.
-func TestLaterDeletionLost(t *testing.T) {
+// A key is created and deleted during a partition. The deletion wins against an earlier write.
+func TestDeletionOfNewKeyWins(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		for i := range 50 {
@@ -143,13 +143,13 @@ func TestLaterDeletionLost(t *testing.T) {
 		}
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		if n := len(contentOf(t, dbs[0])); n != 0 {
-			t.Errorf("%d of 50 keys are back that were deleted a minute after the other cluster wrote them", n)
+			t.Errorf("%d of 50 keys were restored, although their deletion was a minute later than the write", n)
 		}
 	})
 }
 
-// A link without any writes of users.
-func TestIdleLinkWrites(t *testing.T) {
+// An idle link writes little.
+func TestIdleLinkWritesLittle(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		commit := func() uint64 {
@@ -167,8 +167,8 @@ func TestIdleLinkWrites(t *testing.T) {
 	})
 }
 
-// An old deletion's entry makes the link forget a new deletion of the same key.
-func TestSecondDeletionForgotten(t *testing.T) {
+// The index entry of an old deletion does not remove the tombstone of a newer one.
+func TestSecondTombstoneIsKept(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		k := []byte("k")
@@ -186,7 +186,7 @@ func TestSecondDeletionForgotten(t *testing.T) {
 		_ = link.Run(run, dbs[0], dbs[1], o)
 		it := dbs[0].Extension("link").NewIterator(util.BytesPrefix([]byte("record/k=k")), nil)
 		if !it.Next() {
-			t.Error("a deletion is forgotten after 2 minutes of 10, and a partner does not have it")
+			t.Error("a tombstone was removed after 2 of 10 minutes, although a partner lacks it")
 		}
 		it.Release()
 	})
@@ -214,7 +214,7 @@ func TestSyncWithHotKey(t *testing.T) {
 		defer cancel()
 		begun := time.Now()
 		if err := link.Sync(limited, dbs[0], dbs[1], link.Options{}); err != nil {
-			t.Error("a single busy key keeps Sync from returning:", brief(err))
+			t.Error("a hot key keeps Sync from returning:", brief(err))
 		}
 		t.Log(time.Since(begun))
 		stop()
@@ -222,8 +222,8 @@ func TestSyncWithHotKey(t *testing.T) {
 	})
 }
 
-// The node that the client reads from is behind.
-func TestSyncMissesAcknowledgedWrite(t *testing.T) {
+// Sync delivers an acknowledged write even if the client reads from a lagging node.
+func TestSyncWithLaggingNode(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -252,8 +252,8 @@ func TestSyncMissesAcknowledgedWrite(t *testing.T) {
 	})
 }
 
-// The other cluster does not answer for a while when the link starts.
-func TestSlowStartShiftsClocks(t *testing.T) {
+// A cluster that is unresponsive while the link starts does not distort the measured clock offset.
+func TestSlowStartKeepsClockOffset(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -280,13 +280,13 @@ func TestSlowStartShiftsClocks(t *testing.T) {
 		var status link.Status
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, OnProgress: func(s link.Status) { status = s }}))
 		if got := value(t, dbs[0], "k"); string(got) != "later" || status.Clocks.Abs() > time.Second {
-			t.Errorf("%s wins; the clocks are said to differ by %v", got, status.Clocks)
+			t.Errorf("%s wins; the reported clock offset is %v", got, status.Clocks)
 		}
 	})
 }
 
-// A partner that cannot be reached for ten minutes.
-func TestStatusStopsDuringOutage(t *testing.T) {
+// A link keeps reporting while its partner is unreachable for ten minutes.
+func TestStatusDuringOutage(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -309,7 +309,7 @@ func TestStatusStopsDuringOutage(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		mu.Lock()
 		if silent := time.Since(last); silent > time.Minute {
-			t.Errorf("a link that runs has reported nothing for %v", silent)
+			t.Errorf("a running link has reported nothing for %v", silent)
 		}
 		mu.Unlock()
 		b.Resume(0)
@@ -318,7 +318,7 @@ func TestStatusStopsDuringOutage(t *testing.T) {
 	})
 }
 
-// Links in both directions between one pair, which begin again and again.
+// Two links between the same clusters, one from each side, restart repeatedly.
 func TestBothDirections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -347,7 +347,7 @@ func TestBothDirections(t *testing.T) {
 				for run.Err() == nil {
 					once, stop := context.WithTimeout(run, time.Duration(r.IntN(3000))*time.Millisecond)
 					if err := link.Run(once, dbs[i], dbs[1-i], link.Options{Accept: true}); once.Err() == nil {
-						t.Errorf("link %d ended: %s", i, brief(err))
+						t.Errorf("link %d stopped: %s", i, brief(err))
 					}
 					stop()
 				}
@@ -400,11 +400,11 @@ func TestBothDirections(t *testing.T) {
 	})
 }
 
-// Many deletions that a partner does not have yet, and a slow line.
-func TestManyDeletionsStopStatus(t *testing.T) {
+// Cleaning many tombstones over a slow network does not delay status reports.
+func TestStatusWithManyTombstones(t *testing.T) {
 	testmode.OnlyDeep(t)
 	if testmode.Race {
-		t.Skip("it takes a minute")
+		t.Skip("too slow with -race")
 	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -433,7 +433,7 @@ func TestManyDeletionsStopStatus(t *testing.T) {
 	})
 }
 
-// Only fails with -race: follow decodes progress while housekeeping reads it.
+// With -race, this checks that replication and status reports share progress safely.
 func TestProgressRace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -447,8 +447,8 @@ func TestProgressRace(t *testing.T) {
 	})
 }
 
-// A ring of three on bad lines in which links begin again. Keys are only added.
-func TestRingLosesNewKeys(t *testing.T) {
+// Three clusters in a ring have slow networks and restarting links. No new key is lost.
+func TestRingKeepsNewKeys(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -471,7 +471,7 @@ func TestRingLosesNewKeys(t *testing.T) {
 				for run.Err() == nil {
 					once, stop := context.WithTimeout(run, time.Duration(r.IntN(20000))*time.Millisecond)
 					if err := link.Run(once, dbs[i%3], dbs[(i+1+i/3)%3], link.Options{Accept: true}); once.Err() == nil {
-						t.Errorf("link %d ended: %s", i, brief(err))
+						t.Errorf("link %d stopped: %s", i, brief(err))
 					}
 					stop()
 				}
@@ -499,8 +499,8 @@ func TestRingLosesNewKeys(t *testing.T) {
 	})
 }
 
-// The same for two deletions of a key.
-func TestDeletionGetsTimeOfOlderOne(t *testing.T) {
+// If a key is deleted twice, the time of the second deletion counts.
+func TestSecondDeletionKeepsItsTime(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "0")
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
@@ -515,7 +515,7 @@ func TestDeletionGetsTimeOfOlderOne(t *testing.T) {
 		clustertest.NoErr(t, dbs[0].Delete([]byte("k"), nil))
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		if got, err := dbs[0].Get([]byte("k"), nil); err == nil {
-			t.Errorf("%q is back, and was written a minute before the deletion", got)
+			t.Errorf("%q was restored, although it is a minute older than the deletion", got)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -81,14 +82,14 @@ func TestSync(t *testing.T) {
 		want["a"] = "3"
 		delete(want, "own0")
 		check(want)
-		put(t, dbs[0], "a", "4") // it has seen the others
+		put(t, dbs[0], "a", "4") // it follows the others causally
 		sync()
 		want["a"] = "4"
 		check(want)
 	})
 }
 
-// Sync ends although others write all the time.
+// Sync returns although both clusters keep writing.
 func TestSyncWhileOthersWrite(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		writing, stop := context.WithCancel(ctx)
@@ -117,7 +118,7 @@ func TestSyncWhileOthersWrite(t *testing.T) {
 	})
 }
 
-// syncAll links three clusters in a ring, until all have the same.
+// syncAll syncs clusters in a ring, and checks that they are equal.
 func syncAll(t *testing.T, ctx context.Context, dbs []*skiff.DB, o link.Options) {
 	t.Helper()
 	o.Accept = true
@@ -216,7 +217,7 @@ func TestGroups(t *testing.T) {
 	})
 }
 
-// What lost a conflict is listed in all clusters, and can be taken back in any.
+// Both clusters log the loser of a conflict, and either can restore it.
 func TestConflictLog(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "first")
@@ -245,7 +246,7 @@ func TestConflictLog(t *testing.T) {
 	})
 }
 
-func TestFirstStartAsks(t *testing.T) {
+func TestFirstRunNeedsAccept(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "a", "1")
 		put(t, dbs[0], "b", "1")
@@ -265,7 +266,7 @@ func TestFirstStartAsks(t *testing.T) {
 	})
 }
 
-// A faulty resolver ends its link, and nothing else.
+// A resolver that panics or hangs stops only its link.
 func TestFaultyResolver(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "1")
@@ -286,8 +287,9 @@ func TestFaultyResolver(t *testing.T) {
 	})
 }
 
-// After the deletion is forgotten, a cluster that was away learns of it, and its new keys are kept.
-func TestAwayForLongerThanDeletionsAreKept(t *testing.T) {
+// A cluster is offline for longer than a tombstone lives. It still loses the deleted key, and keeps
+// its new ones.
+func TestOfflineLongerThanKeepDeletions(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		for _, key := range []string{"deleted", "kept"} {
@@ -304,7 +306,7 @@ func TestAwayForLongerThanDeletionsAreKept(t *testing.T) {
 		}
 		it := dbs[0].Extension("link").NewIterator(util.BytesPrefix([]byte("deleted/")), nil)
 		if it.Next() {
-			t.Errorf("%q is still remembered", it.Key())
+			t.Errorf("tombstone %q is still there", it.Key())
 		}
 		it.Release()
 		syncAll(t, ctx, dbs, link.Options{})
@@ -314,7 +316,7 @@ func TestAwayForLongerThanDeletionsAreKept(t *testing.T) {
 	})
 }
 
-// A cluster that was restored from an older copy gets back what it lacks, and deletes nothing elsewhere.
+// A rolled-back cluster receives its missing keys again, and deletes nothing elsewhere.
 func TestRestoredCluster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -345,8 +347,8 @@ func TestRestoredCluster(t *testing.T) {
 	})
 }
 
-// Values that are no counters or sets stay as they are.
-func TestValuesOfOthers(t *testing.T) {
+// The CRDT resolvers treat other values as last-writer-wins, and do not alter them.
+func TestResolversWithPlainValues(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		for name, r := range link.Resolvers {
@@ -369,7 +371,7 @@ func TestValuesOfOthers(t *testing.T) {
 	})
 }
 
-// After Renew, a link goes on without being asked, and the cluster gets what it lacks.
+// After Renew, a link continues without Accept, and the cluster receives its missing keys.
 func TestRenew(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -389,6 +391,40 @@ func TestRenew(t *testing.T) {
 		restored.Restart(0)
 		clustertest.NoErr(t, link.Renew(ctx, dbs[0]))
 		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
-		same(t, dbs, map[string]string{"k": "2"})
+		wantContent(t, dbs, map[string]string{"k": "2"})
+	})
+}
+
+// Both directions resolve one conflict at the same time, with opposite verdicts. Each verdict
+// arrives before the other direction's write-back, and the clusters still converge.
+func TestOppositeVerdicts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, dbs := t.Context(), []*skiff.DB{remoteCluster(t, wanDelay).Client(), remoteCluster(t, wanDelay).Client()}
+		syncAll(t, ctx, dbs, link.Options{})
+		put(t, dbs[0], "k", "a")
+		put(t, dbs[1], "k", "b")
+		var verdicts atomic.Int64
+		syncAll(t, ctx, dbs, link.Options{Resolve: func(context.Context, link.Conflict) (link.Version, error) {
+			n := verdicts.Add(1)
+			time.Sleep(time.Until(time.Now().Truncate(5 * time.Second).Add(5 * time.Second))) // aligns both directions
+			return link.Version{Value: fmt.Append(nil, "verdict ", n), Merged: true}, nil
+		}})
+	})
+}
+
+// b has resolved a conflict without changing its value, so no feed has told c. The next write in c
+// loses at b, and only the write-back tells c.
+func TestVerdictIsWrittenBack(t *testing.T) {
+	clusters(t, 3, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
+		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{Resolve: link.Greatest}
+		syncPairs(t, o, a, b, b, c)
+		put(t, b, "k", "5")
+		syncPairs(t, o, b, c)
+		put(t, a, "k", "1")
+		syncPairs(t, o, a, b)
+		put(t, c, "k", "3")
+		syncPairs(t, o, b, c, a, b)
+		wantContent(t, dbs, contentOf(t, b))
 	})
 }

@@ -2,6 +2,7 @@ package link
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -22,22 +23,22 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Partner is another cluster that a cluster is linked with. The cluster stores it, and the node that leads runs
-// the link, see [Serve]. One of the two clusters has to have the other one as a partner.
+// Partner is the stored configuration of a link with another cluster. The leader runs the link, see
+// [Serve]. Only one of the two clusters needs the other as a partner.
 type Partner struct {
 	Name    string
-	Nodes   []string // addresses of some of its nodes, or sources of them, see package discover
+	Nodes   []string // addresses of some of its nodes, or sources of addresses, see package discover
 	Prefix  []byte   // as in [Options]
 	Resolve string   // a name in Resolvers; "" is "latest"
 	Accept  bool     // as in [Options]
 	Paused  bool
 
-	// TLS has the files for connections to the partner, on each node that may run the link, if it is not the certificate of
-	// the node itself that the partner accepts. All nodes then have one role there.
+	// TLS names the client certificate for the partner. Each node needs these files, and all nodes
+	// then share one role there. If it is nil, each node presents its own certificate.
 	TLS *skiff.TLS `json:",omitempty"`
 }
 
-// Resolvers are those that a [Partner] can have.
+// Resolvers maps the names that a [Partner] can use to resolvers.
 var Resolvers = map[string]Resolver{
 	"": Latest, "latest": Latest, "greatest": Greatest, "both": KeepBoth, "counters": Counters, "sets": Sets,
 }
@@ -48,54 +49,52 @@ var ErrNoPartner = errors.New("there is no such partner")
 func partnerKey(name string) []byte { return []byte("partner/" + name) }
 func statusKey(name string) []byte  { return []byte("status/" + name) }
 
-// SetPartner stores a partner. It replaces the one with the same name.
+// partner returns a stored partner with its status, and the partner's version.
+func (s *site) partner(ctx context.Context, name string) (p PartnerStatus, version uint64, err error) {
+	if version, err = s.get(ctx, partnerKey(name), &p.Partner); err == nil {
+		_, err = s.get(ctx, statusKey(name), &p)
+	}
+	return p, version, err
+}
+
+// SetPartner adds a partner, or replaces the one with the same name.
 func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	if p.Name == "" || len(p.Nodes) == 0 {
-		return wrap("set partner", errors.New("it needs a name and an address"))
+		return wrap("set partner", errors.New("a partner needs a name and an address"))
 	}
 	if _, ok := Resolvers[p.Resolve]; !ok {
-		return wrap("set partner", fmt.Errorf("there is no resolver %q", p.Resolve))
+		return wrap("set partner", fmt.Errorf("unknown resolver %q", p.Resolve))
 	}
 	if slices.ContainsFunc(p.Nodes, address.IsSource) {
-		if err := allResolve(ctx, db); err != nil {
+		stats, err := db.NodeStats(ctx)
+		if err == nil && stats.FeatureLevel < command.LevelSources { // any member may have to run the link
+			err = fmt.Errorf("%w: some members run a version without address discovery; upgrade them, or list plain addresses", skiff.ErrUnsupported)
+		}
+		if err != nil {
 			return wrap("set partner", err)
 		}
 	}
-	s := &site{own: db.Extension(extension)}
-	err := s.each(ctx, "partner/", func(_, value []byte) error {
+	s := siteOf(db)
+	err := s.scan(ctx, "partner/", func(_, value []byte) error {
 		var other Partner
 		if err := json.Unmarshal(value, &other); err != nil {
 			return err
 		}
 		if !bytes.Equal(other.Prefix, p.Prefix) && (bytes.HasPrefix(other.Prefix, p.Prefix) || bytes.HasPrefix(p.Prefix, other.Prefix)) && other.Name != p.Name {
-			return fmt.Errorf("its keys %q... overlap with those of %s, %q..., and are not the same", p.Prefix, other.Name, other.Prefix)
+			return fmt.Errorf("prefix %q overlaps with the prefix of partner %s, %q; use the same prefix or a disjoint one", p.Prefix, other.Name, other.Prefix)
 		}
 		return nil
 	})
-	if err != nil {
-		return wrap("set partner", err)
+	if err == nil {
+		err = s.setPartner(ctx, p)
 	}
-	return wrap("set partner", s.setPartner(ctx, p))
+	return wrap("set partner", err)
 }
 
-// allResolve returns an error unless all members can look up what a source of addresses names. Any of them may have to run
-// the link.
-func allResolve(ctx context.Context, db *skiff.DB) error {
-	stats, err := db.NodeStats(ctx)
-	if err == nil && stats.FeatureLevel < command.LevelSources {
-		err = fmt.Errorf("%w: some members run a version that takes only addresses; upgrade them, or name addresses", skiff.ErrUnsupported)
-	}
-	return err
-}
-
-// setPartner stores a partner. That decides about a stranger: the status goes, which has the id of the cluster before.
+// setPartner stores a partner. To accept a new cluster, it deletes the status with the old site id.
 func (s *site) setPartner(ctx context.Context, p Partner) error {
-	var before Partner
-	if _, err := s.get(ctx, partnerKey(p.Name), &before); err != nil {
-		return err
-	}
-	var status PartnerStatus
-	if _, err := s.get(ctx, statusKey(p.Name), &status); err != nil {
+	before, _, err := s.partner(ctx, p.Name)
+	if err != nil {
 		return err
 	}
 	encoded, err := json.Marshal(&p)
@@ -105,29 +104,24 @@ func (s *site) setPartner(ctx context.Context, p Partner) error {
 	b := new(leveldb.Batch)
 	b.Put(partnerKey(p.Name), encoded)
 	moved := !bytes.Equal(before.Prefix, p.Prefix) || !slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
-	if before.Paused == p.Paused && (moved || strings.Contains(status.Error, ErrStranger.Error())) {
+	if before.Paused == p.Paused && (moved || strings.Contains(before.Error, ErrStranger.Error())) {
 		b.Delete(statusKey(p.Name))
 	}
-	return s.own.WithContext(ctx).Write(b, nil)
+	return s.meta.WithContext(ctx).Write(b, nil)
 }
 
-// RemovePartner removes a partner. What both clusters have stays.
+// RemovePartner removes a partner. Both clusters keep their data.
 func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
-	var p Partner
-	var status PartnerStatus
-	s := &site{own: db.Extension(extension)}
-	_, err := s.get(ctx, partnerKey(name), &p)
-	if err == nil {
-		_, err = s.get(ctx, statusKey(name), &status)
-	}
+	s := siteOf(db)
+	p, _, err := s.partner(ctx, name)
 	b := new(leveldb.Batch)
 	b.Delete(partnerKey(name))
 	b.Delete(statusKey(name))
-	if there := status.Status.B.Site; err == nil && there != "" {
-		err = (&side{site: s, other: &side{site: &site{id: there}}}).forgetRefused(ctx, p.Prefix, b)
+	if there := p.Status.B.Site; err == nil && there != "" {
+		err = s.deleteRefusals(ctx, there, p.Prefix, b)
 	}
 	if err == nil {
-		_, err = s.own.WriteIf(ctx, b, skiff.IfPresent(partnerKey(name)))
+		_, err = s.meta.WriteIf(ctx, b, skiff.IfPresent(partnerKey(name)))
 	}
 	if errors.Is(err, skiff.ErrConflict) {
 		err = ErrNoPartner
@@ -137,25 +131,24 @@ func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
 
 // PartnerStatus is a partner with the latest status of its link.
 type PartnerStatus struct {
-	Partner `json:"-"` // is stored separately
+	Partner `json:"-"` // stored separately
 
-	Status Status    // A is the cluster that has the partner; of a link that has stopped, the last one
-	At     time.Time // of the status; a link that runs writes one every ten seconds
-	Error  string    // why the link waits, or has stopped; it begins again by itself
-	// Compare is set while there is an Error if the cluster's history does not go back to what the partner has
-	// any more. When that is back, all keys are compared.
+	Status Status    // the latest one, also of a stopped link; A is the local cluster
+	At     time.Time // time of the status; a running link stores one every ten seconds
+	Error  string    // why the link waits or has stopped; it restarts automatically
+	// Compare is set with an Error if the partner's cursor has expired: all keys will be compared.
 	Compare bool
 }
 
-// silence is the time after which a link that writes no status does not run.
-const silence = 30 * time.Second
+// statusTimeout is the age of a status after which the link counts as not running.
+const statusTimeout = 30 * time.Second
 
-// Running reports whether the link with the partner runs.
+// Running reports whether the link with the partner is running.
 func (p *PartnerStatus) Running() bool {
-	return !p.Paused && p.Error == "" && time.Since(p.At) < silence
+	return !p.Paused && p.Error == "" && time.Since(p.At) < statusTimeout
 }
 
-// Delay returns how old the copy of a progress is, 0 if that is not known.
+// Delay returns the replication lag of one direction, or 0 if it is unknown.
 func (p *PartnerStatus) Delay(of Progress) time.Duration {
 	switch {
 	case of.Current.IsZero():
@@ -166,11 +159,11 @@ func (p *PartnerStatus) Delay(of Progress) time.Duration {
 	return max(time.Since(of.Current), 0)
 }
 
-// Partners returns all partners, in the order of their names.
+// Partners returns all partners, sorted by name.
 func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
-	s := &site{db: db, own: db.Extension(extension)} // the cluster may have no links
+	s := siteOf(db) // creates no id: the cluster may have no links
 	var all []PartnerStatus
-	err := s.each(ctx, "partner/", func(_, value []byte) error {
+	err := s.scan(ctx, "partner/", func(_, value []byte) error {
 		var p PartnerStatus
 		if err := json.Unmarshal(value, &p.Partner); err != nil {
 			return err
@@ -180,17 +173,16 @@ func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
 		return err
 	})
 	if err == nil && len(all) > 0 {
-		var now uint64
-		now, err = s.now(ctx)
+		var stats skiff.Stats
+		stats, err = db.NodeStats(ctx)
 		for i := range all {
-			all[i].Status.A.Latest = max(all[i].Status.A.Latest, now)
+			all[i].Status.A.Latest = max(all[i].Status.A.Latest, stats.CommitIndex)
 		}
 	}
 	return all, wrap("list partners", err)
 }
 
-// Linked returns the prefixes of the keys that two clusters link. One of them has the other one as a [Partner]. Links that are
-// paused are among them.
+// Linked returns the prefixes for which either cluster has the other as a [Partner], paused or not.
 func Linked(ctx context.Context, a, b *skiff.DB) (prefixes [][]byte, err error) {
 	for _, dbs := range [][2]*skiff.DB{{a, b}, {b, a}} {
 		stored, _, err := dbs[1].Extension(extension).GetVersioned(ctx, []byte(identityKey))
@@ -224,11 +216,11 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 	return ServePartners(ctx, node, func(ctx context.Context, p Partner) (*skiff.DB, error) { return dial(ctx, p.Nodes) }, logger)
 }
 
-// ServePartners runs the links with all partners of a node's cluster while the node leads, until ctx ends. All nodes should
-// call it. It follows changes of the partners within a second, and waits for those that cannot be reached. It logs when a
-// link begins, and why one ends; a nil logger logs nothing.
+// ServePartners runs the links with all partners while the node is the leader, until ctx is done.
+// All nodes should call it. It applies changes to the partners within a second, and waits for
+// unreachable ones. It logs when a link starts, and why it stops; a nil logger logs nothing.
 func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logger *slog.Logger) error {
-	r := runner{node.DB(), dial}
+	r := runner{siteOf(node.DB()), dial}
 	links := jobs.Runner[Partner]{
 		Kind: "link", Logger: logger,
 		Leads: func() bool { return node.State() == skiff.StateLeader },
@@ -238,13 +230,12 @@ func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logg
 	return links.Serve(ctx)
 }
 
-// runner runs the links of a cluster.
 type runner struct {
-	db   *skiff.DB
+	*site
 	dial DialPartner
 }
 
-// list returns the partners whose links should run.
+// list returns the partners that are not paused.
 func (r *runner) list(ctx context.Context) (map[string]Partner, error) {
 	all, err := Partners(ctx, r.db)
 	active := map[string]Partner{}
@@ -264,7 +255,7 @@ func (r *runner) run(ctx context.Context, p Partner) error {
 		if err != nil {
 			return nil, err
 		}
-		if _, err := openSite(ctx, there); err != nil { // Run would wait, and report nothing before it has begun
+		if _, err := openSite(ctx, there); err != nil { // Run would wait here without reporting why
 			return nil, errors.Join(err, there.Close())
 		}
 		return there, nil
@@ -272,7 +263,7 @@ func (r *runner) run(ctx context.Context, p Partner) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = there.Close() }() // nothing is left to do with it
+	defer func() { _ = there.Close() }() // the link has stopped
 	o, err := p.options(ctx, r.db)
 	if err != nil {
 		return err
@@ -287,74 +278,59 @@ func (r *runner) run(ctx context.Context, p Partner) error {
 	return Run(ctx, r.db, there, o)
 }
 
-// options returns those of a link of db with the partner.
 func (p *Partner) options(ctx context.Context, db *skiff.DB) (Options, error) {
 	var last PartnerStatus
-	_, err := (&site{own: db.Extension(extension)}).get(ctx, statusKey(p.Name), &last)
-	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, last: [2]string{"", last.Status.B.Site}}, err
+	_, err := siteOf(db).get(ctx, statusKey(p.Name), &last)
+	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, lastIDs: [2]string{"", last.Status.B.Site}}, err
 }
 
-// SyncPartner is [Sync] with a partner that is stored in the cluster of db; there is a handle on the partner's cluster.
-// Like [Serve], it returns [ErrStranger] if that is another one than before.
+// SyncPartner is [Sync] with a partner that is stored in db. there is a handle on the partner's
+// cluster. Like [Serve], it returns [ErrStranger] if that cluster has been replaced.
 func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	o, err := p.options(ctx, db)
 	if err != nil {
 		return wrap("sync", err)
 	}
-	met := ""
-	o.OnProgress = func(s Status) { met = s.B.Site }
+	peerID := ""
+	o.OnProgress = func(s Status) { peerID = s.B.Site }
 	synced := Sync(ctx, db, there, o)
-	if met == "" || met == o.last[1] {
+	if peerID == "" || peerID == o.lastIDs[1] {
 		return synced
 	}
-	s, status := &site{own: db.Extension(extension)}, PartnerStatus{}
+	s, status := siteOf(db), PartnerStatus{}
 	version, err := s.get(ctx, statusKey(p.Name), &status)
 	if err == nil {
-		status.Status.B.Site = met
+		status.Status.B.Site = peerID
 		_, err = s.put(ctx, statusKey(p.Name), &status, skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
 	}
-	return errors.Join(synced, wrap("sync", ignoreConflict(err))) // on a conflict, the link that runs has stored it
+	return errors.Join(synced, wrap("sync", ignore(err, skiff.ErrConflict))) // on a conflict, the running link has stored the id
 }
 
-// mustCompare reports whether the history of this cluster does not go back to what a partner has.
+// mustCompare reports whether this cluster's history no longer reaches the partner's cursor.
 func (r *runner) mustCompare(ctx context.Context, p Partner, there string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	s := side{site: &site{db: r.db, own: r.db.Extension(extension)}, other: &side{site: &site{id: there}}}
-	if _, err := s.get(ctx, s.key("progress", p.Prefix), &s.progress); err != nil {
+	var stored progress
+	_, err := r.get(ctx, peerKey("progress", there, p.Prefix), &stored)
+	from := cmp.Or(stored.Ahead, &stored.position)
+	if err != nil || from.Cursor == "" {
 		return false
 	}
-	if s.reached = s.progress.position; s.progress.Ahead != nil {
-		s.reached = *s.progress.Ahead
-	}
-	if s.reached.Cursor == "" {
-		return false
-	}
-	for commit, err := range r.db.Watch(ctx, util.BytesPrefix(p.Prefix), skiff.After(s.reached.Cursor), skiff.ProgressEvery(0)) {
-		if err != nil {
+	for commit, err := range r.db.Watch(ctx, util.BytesPrefix(p.Prefix), skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
+		if err != nil || commit.Version > from.Version {
 			return errors.Is(err, skiff.ErrCompacted)
-		}
-		if commit.Version > s.reached.Version {
-			break
 		}
 	}
 	return false
 }
 
-// save stores the status of a link, if that is possible now. It keeps the last one if status is nil. trouble is why the
-// link waits or has stopped.
+// save tries to store a link's status and why it waits or has stopped. A nil status keeps the last.
 func (r *runner) save(ctx context.Context, p Partner, status *Status, trouble error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	s := &site{own: r.db.Extension(extension)}
-	var stored Partner
-	var last PartnerStatus
-	set, err := s.get(ctx, partnerKey(p.Name), &stored)
-	if err == nil {
-		_, err = s.get(ctx, statusKey(p.Name), &last)
-	}
-	if err != nil || !reflect.DeepEqual(stored, p) {
-		return // the next one may come through; if the partner was changed, this link ends
+	last, set, err := r.partner(ctx, p.Name)
+	if err != nil || !reflect.DeepEqual(last.Partner, p) {
+		return // the next save may succeed; a changed partner stops this link
 	}
 	if status != nil {
 		last.Status = *status
@@ -363,5 +339,5 @@ func (r *runner) save(ctx context.Context, p Partner, status *Status, trouble er
 	if trouble != nil {
 		last.Error, last.Compare = trouble.Error(), r.mustCompare(ctx, p, last.Status.B.Site)
 	}
-	_, _ = s.put(ctx, statusKey(p.Name), &last, skiff.IfVersion(partnerKey(p.Name), set))
+	_, _ = r.put(ctx, statusKey(p.Name), &last, skiff.IfVersion(partnerKey(p.Name), set))
 }

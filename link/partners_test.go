@@ -19,8 +19,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// A partner that has lost its quorum still answers, and nothing arrives there any more. The status says why, also if the link
-// begins meanwhile.
+// A partner without quorum still responds, but accepts no writes. The status says why, even if the
+// link starts during the outage.
 func TestPartnerWithoutQuorum(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -48,7 +48,7 @@ func TestPartnerWithoutQuorum(t *testing.T) {
 		clustertest.NoErr(t, link.SetPartner(t.Context(), db, link.Partner{Name: "paris", Nodes: []string{there.Address(2)}, Prefix: []byte("new/")}))
 		defer serve(t, here, there)()
 		if got := trouble(); !strings.Contains(got, "no leader") {
-			t.Errorf("when it begins: %q", got)
+			t.Errorf("when it starts: %q", got)
 		}
 		there.Restart(0)
 		if got := trouble(); got != "" {
@@ -57,7 +57,7 @@ func TestPartnerWithoutQuorum(t *testing.T) {
 	})
 }
 
-// The node that leads runs the links of its cluster, whoever that is.
+// The current leader runs the cluster's links.
 func TestServe(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -113,8 +113,8 @@ func TestServe(t *testing.T) {
 	})
 }
 
-// While a partner is away, its status tells how far it is behind, and that its keys will have to be compared.
-func TestPartnerThatIsAway(t *testing.T) {
+// While a partner is offline, the status shows its lag, and that all keys will be compared.
+func TestOfflinePartner(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -133,7 +133,7 @@ func TestPartnerThatIsAway(t *testing.T) {
 		clustertest.NoErr(t, link.SetPartner(ctx, db, link.Partner{Name: "paris", Nodes: []string{there.Address(0)}}))
 		time.Sleep(9 * time.Second)
 		if partners, err := link.Partners(ctx, db); err != nil || partners[0].Error == "" {
-			t.Errorf("before it was ever there: %+v, %v", partners, err)
+			t.Errorf("before the first contact: %+v, %v", partners, err)
 		}
 		there.Restart(0)
 		put(t, db, "a", "1")
@@ -154,7 +154,7 @@ func TestPartnerThatIsAway(t *testing.T) {
 			put(t, db, fmt.Sprint(i), "1")
 		}
 		if p := status(); p.Running() || !p.Compare || p.Status.A.Latest < p.Status.A.Version+250 {
-			t.Errorf("while it is away: %+v", p)
+			t.Errorf("while it is offline: %+v", p)
 		}
 		there.Restart(0)
 		if p := status(); !p.Running() || p.Compare || p.Status.A.Latest > p.Status.A.Version+250 {
@@ -165,8 +165,8 @@ func TestPartnerThatIsAway(t *testing.T) {
 	})
 }
 
-// If another cluster answers at a partner's address, its data are not mixed with the other ones, until somebody adds the
-// partner again.
+// If an unknown cluster answers at a partner's address, nothing replicates until the partner is
+// added again.
 func TestStranger(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -197,15 +197,15 @@ func TestStranger(t *testing.T) {
 		}
 		clustertest.NoErr(t, link.SetPartner(ctx, db, p))
 		time.Sleep(time.Minute)
-		same(t, []*skiff.DB{db, second.Client()}, map[string]string{"a": "1", "b": "1"})
+		wantContent(t, []*skiff.DB{db, second.Client()}, map[string]string{"a": "1", "b": "1"})
 		cancel()
 		<-ended
 	})
 }
 
-// All nodes of a cluster have one role at a partner with TLS, that of the certificate for it. What the role may not write there
-// waits until it may.
-func TestPartnerWithRights(t *testing.T) {
+// With Partner.TLS, all nodes share the role of that certificate. Keys that the role may not write
+// are refused until it gets the permission.
+func TestPartnerWithPermissions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -228,12 +228,12 @@ func TestPartnerWithRights(t *testing.T) {
 		put(t, db, "stock/lamp", "3")
 		put(t, db, "price/lamp", "10")
 		time.Sleep(20 * time.Second)
-		same(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3"})
+		wantContent(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3"})
 		wantRefused(t, db, "denied", "price/lamp")
 		clustertest.NoErr(t, admin.Grant(ctx, "ship", skiff.Rights{Write: [][]byte{[]byte("price/")}}))
-		here.Transfer((here.Leader() + 1) % 3) // which tries at once what waits
+		here.Transfer((here.Leader() + 1) % 3) // the new link retries refused keys at once
 		time.Sleep(20 * time.Second)
-		same(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3", "price/lamp": "10"})
+		wantContent(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3", "price/lamp": "10"})
 		wantRefused(t, db, "")
 		cancel()
 		for range 3 {

@@ -2,6 +2,7 @@ package link
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,21 +12,21 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Plan is what linking two clusters would do that were not linked before.
+// Plan describes what a first link between two clusters would do.
 type Plan struct {
 	OnlyA, OnlyB int64    // keys that would be copied to the other cluster
 	Same         int64    // keys with the same value
-	Different    int64    // keys with two values, of which the later one would win
-	Examples     [][]byte // the first ones of these
+	Different    int64    // keys with different values, of which the later one would win
+	Examples     [][]byte // the first few of those keys
 
-	// Refusals is what one of the clusters would refuse, as far as its limits and the owners of its keys show: the first
-	// values that are too large, and ranges that are copies of mirrors. The link would go on without them.
+	// Refusals lists the ranges that a mirror owns, and the first few values that are too large for
+	// a cluster. The link would skip them.
 	Refusals []Refusal
 }
 
 const maxExamples = 5
 
-// Compare returns what linking two clusters would do. It changes nothing.
+// Compare is a dry run of linking two clusters. It changes nothing.
 func Compare(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 	p, err := plan(ctx, a, b, prefix)
 	return p, wrap("compare", err)
@@ -46,14 +47,11 @@ func plan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 	y := b.WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
 	defer y.Release()
 	for hasX, hasY := x.Next(), y.Next(); hasX || hasY; {
-		order := 0
-		switch {
-		case !hasX:
+		order := bytes.Compare(x.Key(), y.Key())
+		if !hasX {
 			order = 1
-		case !hasY:
+		} else if !hasY {
 			order = -1
-		default:
-			order = bytes.Compare(x.Key(), y.Key())
 		}
 		switch {
 		case order < 0:
@@ -78,13 +76,14 @@ func plan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 			hasY = y.Next()
 		}
 	}
-	if err := x.Error(); err != nil {
+	if err := cmp.Or(x.Error(), y.Error()); err != nil {
 		return nil, err
 	}
-	return p, y.Error()
+	return p, nil
 }
 
-// check adds the ranges that have an owner in a cluster. It returns a function that adds what is too large there.
+// check adds a cluster's owned ranges to the refusals, and returns a function that adds large
+// values.
 func (p *Plan) check(ctx context.Context, db *skiff.DB, prefix []byte, there bool) (tooLarge func(key, value []byte), err error) {
 	limits, err := db.Cluster().Limits(ctx)
 	if err != nil {
@@ -94,17 +93,17 @@ func (p *Plan) check(ctx context.Context, db *skiff.DB, prefix []byte, there boo
 	defer it.Release()
 	for it.Next() {
 		if bytes.HasPrefix(it.Key(), prefix) || bytes.HasPrefix(prefix, it.Key()) {
-			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(it.Key()), Group: true, There: there, Reason: "read-only: only a mirror can write keys that begin so"})
+			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(it.Key()), Group: true, There: there, Reason: "read-only: a mirror owns the keys with this prefix"})
 		}
 	}
-	if err := it.Error(); err != nil && !errors.Is(err, skiff.ErrDenied) { // who may only read gets a plan, too
+	if err := it.Error(); err != nil && !errors.Is(err, skiff.ErrDenied) { // a read-only caller gets a plan too
 		return nil, err
 	}
 	left := maxExamples
 	return func(key, value []byte) {
 		if left > 0 && (len(key) > limits.MaxKeySize || len(value) > limits.MaxValueSize) {
 			left--
-			reason := fmt.Sprintf("too large: the key has %d bytes of %d, and the value %d of %d", len(key), limits.MaxKeySize, len(value), limits.MaxValueSize)
+			reason := fmt.Sprintf("too large: the key has %d bytes (limit %d), and the value %d (limit %d)", len(key), limits.MaxKeySize, len(value), limits.MaxValueSize)
 			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(key), There: there, Reason: reason})
 		}
 	}, nil

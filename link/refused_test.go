@@ -18,8 +18,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// runLink runs a link until the returned function is called, which also checks that it has not ended before. The status is
-// the latest one after that.
+// runLink runs a link until stop is called. stop checks that the link was still running, and
+// returns its last status.
 func runLink(t *testing.T, a, b *skiff.DB, o link.Options) (stop func() link.Status) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended, status := make(chan error, 1), link.Status{}
@@ -29,7 +29,7 @@ func runLink(t *testing.T, a, b *skiff.DB, o link.Options) (stop func() link.Sta
 		t.Helper()
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {
-			t.Error("the link has ended:", brief(err))
+			t.Error("the link has stopped:", brief(err))
 		}
 		return status
 	}
@@ -48,13 +48,13 @@ func wantRefused(t *testing.T, db *skiff.DB, reason string, keys ...string) {
 		}
 	}
 	if fmt.Sprint(got) != fmt.Sprint(keys) {
-		t.Errorf("refused are %q, want %q", got, keys)
+		t.Errorf("the refused keys are %q, want %q", got, keys)
 	}
 }
 
-// A mirror owns a prefix in one of the clusters. A key that it refuses waits, also while the link does not run, and all
-// others arrive.
-func TestRefusedKeyWaits(t *testing.T) {
+// A mirror owns a prefix in one cluster. A key there stays refused across restarts of the link, and
+// all other keys replicate.
+func TestRefusedKeyIsRetried(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
 		a, b := dbs[0], dbs[1]
 		put(t, a.Owners(), "conf/", "a mirror")
@@ -71,7 +71,7 @@ func TestRefusedKeyWaits(t *testing.T) {
 		if status := stop(); status.Refused != 1 || status.Refusal == nil || string(status.Refusal.Key) != "conf/1" || status.Refusal.There {
 			t.Errorf("%+v", status)
 		}
-		for _, dbs := range [][]*skiff.DB{{a, b}, {b, a}} { // each with a list of its own
+		for _, dbs := range [][]*skiff.DB{{a, b}, {b, a}} { // each has its own list
 			if err := link.Sync(t.Context(), dbs[0], dbs[1], link.Options{}); !errors.Is(err, link.ErrRefused) || !strings.Contains(err.Error(), "conf/1") {
 				t.Error("sync:", err)
 			}
@@ -91,8 +91,8 @@ func TestRefusedKeyWaits(t *testing.T) {
 	})
 }
 
-// The role of a linked cluster may not write all keys at its partner. Those wait until it may, and all others arrive.
-func TestRefusedForMissingRight(t *testing.T) {
+// Keys that the link's role may not write are refused until it may. All other keys replicate.
+func TestRefusedForMissingPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		ship := skiff.Rights{Administer: true, Read: clustertest.Prefixes(""), Write: clustertest.Prefixes("stock/")}
@@ -103,18 +103,18 @@ func TestRefusedForMissingRight(t *testing.T) {
 		stop := runLink(t, a, b.As("ship"), link.Options{})
 		defer stop()
 		time.Sleep(10 * time.Second)
-		same(t, []*skiff.DB{b}, map[string]string{"stock/1": "x"})
+		wantContent(t, []*skiff.DB{b}, map[string]string{"stock/1": "x"})
 		wantRefused(t, a, "right", "orders/1")
 		ship.Write = clustertest.Prefixes("")
 		clustertest.NoErr(t, b.Cluster().Grant(t.Context(), "ship", ship))
 		time.Sleep(2 * time.Minute)
-		same(t, []*skiff.DB{b}, map[string]string{"stock/1": "x", "orders/1": "x"})
+		wantContent(t, []*skiff.DB{b}, map[string]string{"stock/1": "x", "orders/1": "x"})
 		wantRefused(t, a, "")
 	})
 }
 
-// In a ring, one cluster takes only small values. It lacks a large one, which is therefore neither taken for deleted by
-// clusters that are reached through it, nor replaced by the older value that it has.
+// One cluster in a ring refuses a large value. The clusters behind it neither take the key as
+// deleted, nor accept that cluster's older value.
 func TestRefusedInRing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -138,21 +138,21 @@ func TestRefusedInRing(t *testing.T) {
 		sync(c, a, false)
 		sync(b, c, true)
 		for _, db := range []*skiff.DB{a, c} {
-			same(t, []*skiff.DB{db}, map[string]string{"grows": large, "new": large, "later": "x"})
+			wantContent(t, []*skiff.DB{db}, map[string]string{"grows": large, "new": large, "later": "x"})
 		}
-		same(t, []*skiff.DB{b}, map[string]string{"grows": "small", "later": "x"})
+		wantContent(t, []*skiff.DB{b}, map[string]string{"grows": "small", "later": "x"})
 		put(t, c, "grows", "small again")
 		clustertest.NoErr(t, a.Delete([]byte("new"), nil))
 		sync(c, a, false)
 		sync(a, b, false)
 		sync(b, c, false)
-		same(t, []*skiff.DB{a, b, c}, map[string]string{"grows": "small again", "later": "x"})
+		wantContent(t, []*skiff.DB{a, b, c}, map[string]string{"grows": "small again", "later": "x"})
 		wantRefused(t, a, "")
 		wantRefused(t, b, "")
 	})
 }
 
-// If one key of a group is refused, all of it waits.
+// If one key of a group is refused, the whole group is.
 func TestRefusedGroup(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
 		a, b := dbs[0], dbs[1]
@@ -168,15 +168,15 @@ func TestRefusedGroup(t *testing.T) {
 		if err := link.Sync(t.Context(), a, b, o); !errors.Is(err, link.ErrRefused) {
 			t.Error(err)
 		}
-		same(t, []*skiff.DB{b}, map[string]string{"order2/sum": "2"})
+		wantContent(t, []*skiff.DB{b}, map[string]string{"order2/sum": "2"})
 		wantRefused(t, a, "read-only", "order1/")
 		clustertest.NoErr(t, b.Owners().Delete([]byte("order1/item"), nil))
 		clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
-		same(t, dbs, map[string]string{"order1/item": "pear", "order1/sum": "3", "order2/sum": "2"})
+		wantContent(t, dbs, map[string]string{"order1/item": "pear", "order1/sum": "3", "order2/sum": "2"})
 	})
 }
 
-// A large value that loses a conflict is listed where it was.
+// A losing value that is too large for one cluster is logged in the other.
 func TestLargeValueLosesConflict(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -186,7 +186,7 @@ func TestLargeValueLosesConflict(t *testing.T) {
 		time.Sleep(time.Minute)
 		put(t, b, "k", "later")
 		clustertest.NoErr(t, link.Sync(t.Context(), a, b, link.Options{Accept: true}))
-		same(t, []*skiff.DB{a, b}, map[string]string{"k": "later"})
+		wantContent(t, []*skiff.DB{a, b}, map[string]string{"k": "later"})
 		for lost, err := range link.Conflicts(t.Context(), a, false) {
 			clustertest.NoErr(t, err)
 			if len(lost.Lost.Value) != 2000 {
@@ -198,7 +198,7 @@ func TestLargeValueLosesConflict(t *testing.T) {
 	})
 }
 
-// Too many keys stop the link. It says why.
+// Too many refusals stop the link, with the reason.
 func TestTooManyRefusals(t *testing.T) {
 	testmode.OnlyDeep(t)
 	clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
@@ -223,7 +223,7 @@ func TestTooManyRefusals(t *testing.T) {
 	})
 }
 
-// A plan says what would be refused, on both sides.
+// A plan lists the refusals of both clusters.
 func TestPlanShowsRefusals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -16,70 +17,75 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// extension is the name of the key space for what links store. Its keys:
+// extension is the name of the key space for link metadata. docs/internals/links.md lists its keys.
 const (
-	extension    = "link"
-	identityKey  = "site"    // see identity
-	recordPrefix = "record/" // followed by the id of a unit
+	extension       = "link"
+	identityKey     = "site"
+	recordPrefix    = "record/"  // followed by a unit's id
+	offerPrefix     = "offer/"   // followed by a unit's id
+	tombstonePrefix = "deleted/" // index of tombstones: followed by a time and a unit's id
+	refusedPrefix   = "refused/" // see refusedKey
 )
 
 // site is one of the two clusters of a link.
 type site struct {
-	db    *skiff.DB
-	own   *skiff.DB // the keys of the extension
-	id    string
-	ahead atomic.Int64 // the cluster's clock, compared with that of this process, in nanoseconds
+	db          *skiff.DB
+	meta        *skiff.DB // the link metadata
+	id          string
+	clockOffset atomic.Int64 // of the cluster from this process, in nanoseconds
 }
 
-// format is that of what links store. A release that changes it reads the earlier one too, and writes that until
-// it has raised the cluster's format, so that neighbouring releases work together.
+// format is the version of the stored metadata. A release that changes it must read the previous
+// one, and keep writing that until it has raised the cluster's format.
 const format = "1"
 
-// ErrFormat means that a newer release of this package has linked a cluster, in a format that this one does not know.
+// ErrFormat means that a newer release has stored a cluster's link metadata in an unknown format.
 var ErrFormat = errors.New("the cluster was linked by a newer release: upgrade this program")
 
-// identity is stored in a cluster: the format of its records, and its id among linked ones.
+// identity returns the value of identityKey.
 func identity(id string) []byte { return []byte(format + "/" + id) }
 
 func newID() string { return rand.Text()[:16] } // 80 random bits
 
+// siteOf returns a site without an id.
+func siteOf(db *skiff.DB) *site { return &site{db: db, meta: db.Extension(extension)} }
+
 func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
-	db = db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum)
-	s := &site{db: db, own: db.Extension(extension)}
+	s := siteOf(db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum))
 	for {
-		stored, _, err := s.own.GetVersioned(ctx, []byte(identityKey))
+		stored, _, err := s.meta.GetVersioned(ctx, []byte(identityKey))
 		if err == nil {
-			speaks, id, _ := strings.Cut(string(stored), "/")
-			if s.id = id; speaks != format {
-				return nil, fmt.Errorf("%w: it has format %q, and this is %q", ErrFormat, speaks, format)
+			storedFormat, id, _ := strings.Cut(string(stored), "/")
+			if s.id = id; storedFormat != format {
+				return nil, fmt.Errorf("%w: the cluster has format %q, this program supports %q", ErrFormat, storedFormat, format)
 			}
 			return s, nil
 		}
 		if !errors.Is(err, leveldb.ErrNotFound) {
 			return nil, err
 		}
-		if _, err := s.own.PutIfAbsent(ctx, []byte(identityKey), identity(newID())); err != nil && !errors.Is(err, skiff.ErrConflict) {
+		if _, err := s.meta.PutIfAbsent(ctx, []byte(identityKey), identity(newID())); err != nil && !errors.Is(err, skiff.ErrConflict) {
 			return nil, err
 		}
 	}
 }
 
-// get reads a value of the extension, which stays as it is if there is none.
+// get decodes a metadata value, and returns its version. If it is absent, value stays unchanged.
 func (s *site) get(ctx context.Context, key []byte, value any) (version uint64, err error) {
-	encoded, version, err := s.own.GetVersioned(ctx, key)
-	if errors.Is(err, leveldb.ErrNotFound) {
-		return 0, nil
-	}
+	return readJSON(ctx, s.meta, key, value)
+}
+
+func readJSON(ctx context.Context, from reader, key []byte, value any) (version uint64, err error) {
+	encoded, version, err := from.GetVersioned(ctx, key)
 	if err == nil {
 		err = json.Unmarshal(encoded, value)
 	}
-	if err != nil {
+	if ignore(err, leveldb.ErrNotFound) != nil {
 		return 0, fmt.Errorf("%s: %w", key, err)
 	}
 	return version, nil
 }
 
-// put writes a value of the extension, and returns its version.
 func (s *site) put(ctx context.Context, key []byte, value any, conditions ...skiff.Condition) (uint64, error) {
 	encoded, err := json.Marshal(value)
 	if err != nil {
@@ -87,42 +93,46 @@ func (s *site) put(ctx context.Context, key []byte, value any, conditions ...ski
 	}
 	b := new(leveldb.Batch)
 	b.Put(key, encoded)
-	return s.own.WriteIf(ctx, b, conditions...)
+	return s.meta.WriteIf(ctx, b, conditions...)
 }
 
-// now returns the cluster's latest version.
-func (s *site) now(ctx context.Context) (uint64, error) {
-	stats, err := s.db.NodeStats(ctx)
-	return stats.CommitIndex, err
-}
-
-// each calls do with the rest of each key of the extension that begins with a prefix. If the node is lost that it reads from,
-// it goes on at another one.
-func (s *site) each(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
-	keys := util.BytesPrefix([]byte(prefix))
+// modify changes a metadata value with a compare-and-swap, and returns its new version.
+func modify[T any](ctx context.Context, s *site, key []byte, change func(T) T) (uint64, error) {
 	for {
-		err := s.eachIn(ctx, keys, func(key, value []byte) error {
-			keys.Start = append(slices.Clone(key), 0)
-			return do(slices.Clone(key[len(prefix):]), slices.Clone(value))
-		})
-		if !isViewLost(err) {
+		var value T
+		version, err := s.get(ctx, key, &value)
+		if err == nil {
+			version, err = s.put(ctx, key, change(value), skiff.IfVersion(key, version))
+		}
+		if !errors.Is(err, skiff.ErrConflict) {
+			return version, err
+		}
+	}
+}
+
+// scan calls do for each metadata key with a prefix, without the prefix. It survives a node
+// failure.
+func (s *site) scan(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
+	return s.scanFrom(ctx, prefix, nil, do)
+}
+
+func (s *site) scanFrom(ctx context.Context, prefix string, from []byte, do func(rest, value []byte) error) (err error) {
+	keys := util.BytesPrefix([]byte(prefix))
+	keys.Start = append(keys.Start, from...)
+	for {
+		it := s.meta.WithContext(ctx).NewIterator(keys, nil)
+		for err = nil; err == nil && it.Next(); {
+			keys = &util.Range{Start: append(slices.Clone(it.Key()), 0), Limit: keys.Limit}
+			err = do(slices.Clone(it.Key()[len(prefix):]), slices.Clone(it.Value()))
+		}
+		err = cmp.Or(err, it.Error())
+		if it.Release(); !isViewLost(err) {
 			return err
 		}
 	}
 }
 
-// isViewLost reports whether the node is lost that served an iterator, so that another one can go on.
+// isViewLost reports whether a snapshot or iterator has lost its node, so that a new one can work.
 func isViewLost(err error) bool {
-	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected) // rejected: the client has too many open
-}
-
-func (s *site) eachIn(ctx context.Context, keys *util.Range, do func(key, value []byte) error) error {
-	it := s.own.WithContext(ctx).NewIterator(keys, nil)
-	defer it.Release()
-	for it.Next() {
-		if err := do(it.Key(), it.Value()); err != nil {
-			return err
-		}
-	}
-	return it.Error()
+	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected) // rejected: too many are open
 }

@@ -9,59 +9,69 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 )
 
-// unit is what wins or loses a conflict as a whole: a key, or a group of all keys with a prefix.
+// unit is the unit of replication and conflicts: a key, or a group of all keys with a prefix.
 type unit struct {
 	name  string
 	group bool
 }
 
-// maxPlainID bounds the ids of units, since a key of the extension cannot be longer than one of the user.
+func (l *link) unitOf(key []byte) unit {
+	if l.options.Group != nil {
+		if prefix := l.options.Group(key); prefix != nil {
+			return unit{string(prefix), true}
+		}
+	}
+	return unit{string(key), false}
+}
+
+// maxPlainID is the length beyond which an id hashes the name, to stay within the key size limit.
 const maxPlainID = 1 << 10
 
-// id returns the key of a unit's record, without a prefix. No two units have the same one.
+// id returns the unit's unique name in metadata keys.
 func (u unit) id() []byte {
 	kind, name := "k", u.name
 	if u.group {
 		kind = "g"
 	}
 	if len(name) > maxPlainID {
-		kind, name = kind+"#", name[:maxPlainID]+string(sumOf([]byte(name)))
+		kind, name = kind+"#", name[:maxPlainID]+string(hashOf([]byte(name)))
 	} else {
 		kind += "="
 	}
 	return []byte(kind + name)
 }
 
-// hash returns a hash of the id, which has 16 bytes.
-func (u unit) hash() string { return string(sumOf(u.id())) }
+func (u unit) hash() string { return string(hashOf(u.id())) }
 
-// The value of a group has all its pairs, in the order of their keys: for each key and value its length as a
-// uvarint, and its bytes.
-
-// encodePairs returns the value of a group; nil if there are none. It releases the iterator.
+// encodePairs returns the value of a group, or nil if it is empty, and releases the iterator. The
+// value has each key and value, in key order, each after its length as a uvarint.
 func encodePairs(it iterator.Iterator) (value []byte, err error) {
 	defer it.Release()
 	for it.Next() {
-		for _, part := range [][]byte{it.Key(), it.Value()} {
-			value = append(binary.AppendUvarint(value, uint64(len(part))), part...)
-		}
+		value = appendPair(value, it.Key(), it.Value())
 	}
 	return value, it.Error()
 }
 
-var errPairs = errors.New("malformed value of a group")
+func appendPair(pairs, key, value []byte) []byte { return appendPart(appendPart(pairs, key), value) }
 
-// cutPart returns the bytes after a length, and what follows.
+func appendPart(to, part []byte) []byte {
+	return append(binary.AppendUvarint(to, uint64(len(part))), part...)
+}
+
+var errPairs = errors.New("malformed group value")
+
+// cutPart splits a length-prefixed part from the rest.
 func cutPart(value []byte) (part, rest []byte, err error) {
 	n, width := binary.Uvarint(value)
-	if width <= 0 || width > 1 && value[width-1] == 0 || n > uint64(len(value)-width) { // one encoding for each length
+	if width <= 0 || width > 1 && value[width-1] == 0 || n > uint64(len(value)-width) { // only the shortest encoding is valid
 		return nil, nil, errPairs
 	}
 	end := width + int(n)
 	return value[width:end:end], value[end:], nil
 }
 
-// decodePairs calls do with each pair in the value of a group.
+// decodePairs calls do with each key and value of a group.
 func decodePairs(value []byte, do func(key, value []byte)) error {
 	for last := []byte(nil); len(value) > 0; {
 		k, rest, err := cutPart(value)

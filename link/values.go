@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,40 +17,38 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Two plain numbers do not say what was added to them. So counters and sets have an encoding of their own, with
-// functions that change them, and resolvers that merge them. Each begins with a mark, so that nothing else is taken for
-// one.
+// Counters, sets and siblings begin with a marker, so that no other value is mistaken for one.
 const (
-	counterMark = "\x00skiff/link: counter\x00"
-	setMark     = "\x00skiff/link: set\x00"
-	severalMark = "\x00skiff/link: several values\x00"
+	counterMarker  = "\x00skiff/link: counter\x00"
+	setMarker      = "\x00skiff/link: set\x00"
+	siblingsMarker = "\x00skiff/link: several values\x00"
 )
 
-func encodeMarked(mark string, value any) ([]byte, error) {
+func encodeMarked(marker string, value any) ([]byte, error) {
 	encoded, err := json.Marshal(value)
-	return append([]byte(mark), encoded...), err
+	return append([]byte(marker), encoded...), err
 }
 
-// decodeMarked decodes what encodeMarked returns. An empty value is no error, and changes nothing.
-func decodeMarked(mark string, encoded []byte, value any) error {
+// decodeMarked reverses encodeMarked. Empty input leaves value unchanged.
+func decodeMarked(marker string, encoded []byte, value any) error {
 	if len(encoded) == 0 {
 		return nil
 	}
-	rest, marked := bytes.CutPrefix(encoded, []byte(mark))
+	rest, marked := bytes.CutPrefix(encoded, []byte(marker))
 	if !marked {
-		return fmt.Errorf("the value %.20q is not one of package link", encoded)
+		return fmt.Errorf("the value %.20q is not a counter or set of the expected type", encoded)
 	}
 	return json.Unmarshal(rest, value)
 }
 
-// counter has what was added in each cluster (a PN-counter: Shapiro et al., A comprehensive study of Convergent and
-// Commutative Replicated Data Types, 2011).
+// counter is a PN-counter (Shapiro et al., A comprehensive study of Convergent and Commutative
+// Replicated Data Types, 2011).
 type counter struct {
-	Added, Taken map[string]int64 // by entry of a site; each only grows
+	Added, Taken map[string]int64 // by entry, see entryOf; each only grows
 }
 
-// entryOf returns the entry of a site. If the counter has none, such as after a deletion, it is a new one: an old one
-// would go back.
+// entryOf returns a site's entry. After a deletion it is a new one, since the old one must not
+// shrink.
 func (c counter) entryOf(site string) string {
 	for _, entries := range []map[string]int64{c.Added, c.Taken} {
 		for entry := range entries {
@@ -63,8 +60,8 @@ func (c counter) entryOf(site string) string {
 	return site + "." + rand.Text()[:8]
 }
 
-// Add adds to a counter, which is 0 if the key does not exist, and returns the sum. n can be negative. Use
-// [Counters] as the resolver.
+// Add adds n, which can be negative, to a CRDT counter, and returns the sum. An absent key counts
+// as 0. Use [Counters] as the resolver. The caller needs the admin permission.
 func Add(ctx context.Context, db *skiff.DB, key []byte, n int64) (sum int64, err error) {
 	s, err := openSite(ctx, db)
 	if err != nil {
@@ -77,7 +74,6 @@ func Add(ctx context.Context, db *skiff.DB, key []byte, n int64) (sum int64, err
 	return sum, wrap("add", err)
 }
 
-// addTo adds to a counter in the name of a site.
 func addTo(value []byte, site string, n int64) (next []byte, sum int64, err error) {
 	c, err := decodeCounter(value)
 	if err != nil {
@@ -88,25 +84,26 @@ func addTo(value []byte, site string, n int64) (next []byte, sum int64, err erro
 	} else {
 		c.Taken[entry] -= n
 	}
-	next, err = encodeMarked(counterMark, c)
+	next, err = encodeMarked(counterMarker, c)
 	return next, c.sum(), err
 }
 
-// Sum returns the sum of a counter. value is what the cluster has under its key; nil is 0.
+// Sum returns the sum of a counter, given the value of its key. The sum of nil is 0.
 func Sum(value []byte) (int64, error) {
 	c, err := decodeCounter(value)
 	return c.sum(), wrap("read counter", err)
 }
 
 func decodeCounter(value []byte) (c counter, err error) {
-	err = decodeMarked(counterMark, value, &c)
-	if c.Added == nil {
-		c.Added = map[string]int64{}
+	err = decodeMarked(counterMarker, value, &c)
+	return counter{orEmpty(c.Added), orEmpty(c.Taken)}, err
+}
+
+func orEmpty[M ~map[string]V, V any](m M) M {
+	if m == nil {
+		return M{}
 	}
-	if c.Taken == nil {
-		c.Taken = map[string]int64{}
-	}
-	return c, err
+	return m
 }
 
 func (c counter) sum() (sum int64) {
@@ -119,10 +116,10 @@ func (c counter) sum() (sum int64) {
 	return sum
 }
 
-// Counters merges counters: their sum has everything that was added in each cluster. A deletion loses. Of values that are
-// no counters, it keeps the later one.
+// Counters merges counters, so that the sum includes the additions of all clusters. A concurrent
+// deletion loses. For other values, it keeps the later one.
 func Counters(ctx context.Context, c Conflict) (Version, error) {
-	if v, one := onlyOne(c); one {
+	if v, one := survivor(c); one {
 		return v, nil
 	}
 	a, err := decodeCounter(c.A.Value)
@@ -135,19 +132,19 @@ func Counters(ctx context.Context, c Conflict) (Version, error) {
 			m.to[site] = max(m.to[site], n)
 		}
 	}
-	value, err := encodeMarked(counterMark, a)
+	value, err := encodeMarked(counterMarker, a)
 	return Version{Value: value, Merged: true}, err
 }
 
-// onlyOne returns the version that was not deleted, if the other one was.
-func onlyOne(c Conflict) (Version, bool) {
+// survivor returns the other version if one is a deletion.
+func survivor(c Conflict) (Version, bool) {
 	if c.A.Deleted {
 		return c.B, true
 	}
 	return c.A, c.B.Deleted
 }
 
-// set has when each element was added or removed last.
+// set is a last-writer-wins element set: it has each element's last addition or removal.
 type set map[string]member
 
 type member struct {
@@ -155,12 +152,13 @@ type member struct {
 	Removed bool  `json:",omitempty"`
 }
 
-// AddTo adds elements to a set, which is empty if the key does not exist. Use [Sets] as the resolver.
+// AddTo adds elements to a CRDT set. An absent key is an empty set. Use [Sets] as the resolver. If
+// the caller lacks the admin permission, a set that it changes without a pause is a [HotKey].
 func AddTo(ctx context.Context, db *skiff.DB, key []byte, elements ...string) error {
 	return wrap("add to set", changeSet(ctx, db, key, false, elements))
 }
 
-// RemoveFrom removes elements from a set.
+// RemoveFrom removes elements from a set, see [AddTo].
 func RemoveFrom(ctx context.Context, db *skiff.DB, key []byte, elements ...string) error {
 	return wrap("remove from set", changeSet(ctx, db, key, true, elements))
 }
@@ -174,30 +172,26 @@ func changeSet(ctx context.Context, db *skiff.DB, key []byte, removed bool, elem
 		for _, e := range elements {
 			s[e] = member{max(time.Now().UnixMicro(), s[e].Time+1), removed}
 		}
-		return encodeMarked(setMark, s)
+		return encodeMarked(setMarker, s)
 	})
 }
 
-// Elements returns the elements of a set, ascending. value is what the cluster has under its key.
+// Elements returns the sorted elements of a set, given the value of its key.
 func Elements(value []byte) ([]string, error) {
 	s, err := decodeSet(value)
 	maps.DeleteFunc(s, func(_ string, m member) bool { return m.Removed })
 	return slices.Sorted(maps.Keys(s)), wrap("read set", err)
 }
 
-func decodeSet(value []byte) (set, error) {
-	s := set{}
-	err := decodeMarked(setMark, value, &s)
-	if s == nil {
-		s = set{}
-	}
-	return s, err
+func decodeSet(value []byte) (s set, err error) {
+	err = decodeMarked(setMarker, value, &s)
+	return orEmpty(s), err
 }
 
-// Sets merges sets: for each element, the later addition or removal counts. A deletion of the whole set loses. Of values
-// that are no sets, it keeps the later one.
+// Sets merges sets: for each element, the later addition or removal wins. A concurrent deletion of
+// the whole set loses. For other values, it keeps the later one.
 func Sets(ctx context.Context, c Conflict) (Version, error) {
-	if v, one := onlyOne(c); one {
+	if v, one := survivor(c); one {
 		return v, nil
 	}
 	a, err := decodeSet(c.A.Value)
@@ -210,28 +204,28 @@ func Sets(ctx context.Context, c Conflict) (Version, error) {
 			a[e] = m
 		}
 	}
-	value, err := encodeMarked(setMark, a)
+	value, err := encodeMarked(setMarker, a)
 	return Version{Value: value, Merged: true}, err
 }
 
-// KeepBoth keeps both values in one, ascending and each after its length as a uvarint, for a program or a person to decide
-// later. See [Values].
+// KeepBoth keeps both values as siblings, for the application to decide later, see [Values]. It
+// encodes them in ascending order, each after its length as a uvarint.
 func KeepBoth(_ context.Context, c Conflict) (Version, error) {
-	if v, one := onlyOne(c); one {
+	if v, one := survivor(c); one {
 		return v, nil
 	}
 	all := slices.Concat(Values(c.A.Value), Values(c.B.Value))
 	slices.SortFunc(all, bytes.Compare)
-	value := []byte(severalMark)
+	value := []byte(siblingsMarker)
 	for _, v := range slices.CompactFunc(all, bytes.Equal) {
-		value = append(binary.AppendUvarint(value, uint64(len(v))), v...)
+		value = appendPart(value, v)
 	}
 	return Version{Value: value, Merged: true}, nil
 }
 
-// Values returns the values that [KeepBoth] has kept, or the value itself. Write one of them to decide.
+// Values returns the siblings that [KeepBoth] has kept, or the value itself. Write one to decide.
 func Values(value []byte) (all [][]byte) {
-	rest, has := bytes.CutPrefix(value, []byte(severalMark))
+	rest, has := bytes.CutPrefix(value, []byte(siblingsMarker))
 	if !has {
 		return [][]byte{value}
 	}
@@ -245,16 +239,76 @@ func Values(value []byte) (all [][]byte) {
 	return all
 }
 
-// update changes a value, and begins again if somebody else has changed it meanwhile.
-func update(ctx context.Context, db *skiff.DB, key []byte, change func(value []byte) ([]byte, error)) error {
-	return db.Update(ctx, func(tx *skiff.Tx) error {
-		value, err := tx.Get(key)
-		if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
-			return err
+// offer is another cluster's counter or set that a link could not merge, because local writers were
+// faster. The next local writer merges it, and the link then has to change only the record. Offers
+// only help hot keys to make progress, so it is safe to skip, overwrite or delete one.
+type offer struct {
+	Writes versionVector
+	Value  []byte
+}
+
+func offerKey(id []byte) []byte { return slices.Concat([]byte(offerPrefix), id) }
+
+// offer stores an offer, unless it is too large for the cluster.
+func (s *site) offer(ctx context.Context, u unit, x state) error {
+	_, err := s.put(ctx, offerKey(u.id()), offer{x.Writes, x.value})
+	return ignore(err, skiff.ErrTooLarge)
+}
+
+// mergeCRDTs merges two counters or two sets. It returns nil for any other values.
+func mergeCRDTs(a, b []byte) []byte {
+	for marker, resolve := range map[string]Resolver{counterMarker: Counters, setMarker: Sets} {
+		if bytes.HasPrefix(a, []byte(marker)) && bytes.HasPrefix(b, []byte(marker)) {
+			if v, err := resolve(context.Background(), Conflict{A: Version{Value: a}, B: Version{Value: b}}); err == nil && v.Merged {
+				return v.Value
+			}
 		}
-		if value, err = change(value); err != nil {
-			return err
+	}
+	return nil
+}
+
+// takeOffer deletes the offer for an existing key, and returns the key's value merged with it. If
+// the record includes the offer, the value stays: a user may have reset the key since.
+func takeOffer(meta *skiff.Tx, key, value []byte) ([]byte, error) {
+	u := unit{name: string(key)}
+	encoded, err := meta.Get(offerKey(u.id()))
+	if err != nil {
+		return value, ignore(err, leveldb.ErrNotFound)
+	}
+	stored, err := meta.Get(recordKey(u))
+	if ignore(err, leveldb.ErrNotFound) != nil {
+		return nil, err
+	}
+	o, r := offer{}, record{}
+	_ = json.Unmarshal(stored, &r) // a missing record includes nothing
+	if json.Unmarshal(encoded, &o) == nil && !r.Writes.includes(o.Writes) {
+		if merged := mergeCRDTs(value, o.Value); merged != nil {
+			value = merged
 		}
-		return tx.Put(key, value)
-	})
+	}
+	return value, meta.Delete(offerKey(u.id()))
+}
+
+// update changes a counter or set in a transaction, which also merges the key's offer. It does
+// without the offer if the caller may not read it, or if the result would be too large.
+func update(ctx context.Context, db *skiff.DB, key []byte, change func(value []byte) ([]byte, error)) (err error) {
+	for _, withOffer := range []bool{true, false} {
+		err = db.Update(ctx, func(tx *skiff.Tx) error {
+			value, err := tx.Get(key)
+			if err == nil && withOffer {
+				value, err = takeOffer(tx.Extension(extension), key, value)
+			}
+			if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
+				return err
+			}
+			if value, err = change(value); err != nil {
+				return err
+			}
+			return tx.Put(key, value)
+		})
+		if !errors.Is(err, skiff.ErrDenied) && !errors.Is(err, skiff.ErrTooLarge) {
+			break
+		}
+	}
+	return err
 }

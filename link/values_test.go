@@ -48,8 +48,8 @@ func TestLongKey(t *testing.T) {
 	})
 }
 
-// One plain value under a range of counters.
-func TestOneBadCounterStopsAll(t *testing.T) {
+// A plain value among counters does not stop the link.
+func TestPlainValueAmongCounters(t *testing.T) {
 	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "5")
@@ -95,8 +95,8 @@ func TestCounterDeletedAndAddedAgain(t *testing.T) {
 	})
 }
 
-// A resolver that says a group is deleted, and returns a value, too.
-func TestOddResolver(t *testing.T) {
+// A resolver returns a deletion together with a value. The deletion counts.
+func TestResolverReturnsDeletionWithValue(t *testing.T) {
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		o := link.Options{Resolve: func(_ context.Context, c link.Conflict) (link.Version, error) {
 			v := c.A
@@ -113,11 +113,11 @@ func TestOddResolver(t *testing.T) {
 			put(t, db, "k", fmt.Sprint(i))
 		}
 		syncAll(t, ctx, dbs, o)
-		same(t, dbs, map[string]string{})
+		wantContent(t, dbs, map[string]string{})
 	})
 }
 
-// A user's own JSON that looks like a value of KeepBoth.
+// KeepBoth does not mistake a user's JSON for siblings.
 func TestKeepBothOfUsersJSON(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", `{"Both":["left","gone"],"More":"x"}`)
@@ -134,8 +134,8 @@ func TestKeepBothOfUsersJSON(t *testing.T) {
 	})
 }
 
-// Changes of more than a batch lie between two writes of a group: the later one gets the time of the earlier one.
-func TestGroupGetsTimeOfOlderWrite(t *testing.T) {
+// A group gets the time of its last write, even if that is in a later batch than its first.
+func TestGroupGetsTimeOfLastWrite(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		o := link.Options{Group: func(key []byte) []byte {
 			if key[0] == 'g' {

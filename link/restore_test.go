@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Restored from a copy that was made during the latest run but one of the link.
+// A link detects a rollback to a copy from before its previous run.
 func TestRestoredAfterOneRun(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -37,11 +37,11 @@ func TestRestoredAfterOneRun(t *testing.T) {
 		for range 3 {
 			clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], o))
 		}
-		same(t, dbs, map[string]string{"old": "1", "lost": "1", "there": "1", "after": "1"})
+		wantContent(t, dbs, map[string]string{"old": "1", "lost": "1", "there": "1", "after": "1"})
 	})
 }
 
-// Restored while the link runs elsewhere.
+// A link that runs in another process detects a rollback.
 func TestRestoredWhileRunning(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -80,11 +80,11 @@ func TestRestoredWhileRunning(t *testing.T) {
 		for i := range 5 {
 			want[fmt.Sprint("lost", i)], want[fmt.Sprint("there", i)] = "1", "1"
 		}
-		same(t, dbs, want)
+		wantContent(t, dbs, want)
 	})
 }
 
-// In a ring, a restored cluster first meets a partner that it has not met since the copy was made.
+// In a ring, a rolled-back cluster first syncs with a partner that cannot detect the rollback.
 func TestRestoredInRing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -119,7 +119,7 @@ func TestRestoredInRing(t *testing.T) {
 	})
 }
 
-// An addition in a restored cluster, before a link notices that it was restored.
+// An addition after Renew does not replace one that the rollback has lost.
 func TestRestoredCounter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

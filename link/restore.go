@@ -1,0 +1,178 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
+)
+
+// restoreCheck detects a cluster that was rolled back. Such a cluster reuses versions, and lacks
+// keys that others would take as deleted, so it needs a new id. The cluster with the smaller id
+// stores Begun, then the second stores Done, then the first does. Even with concurrent checks, only
+// a rollback can break first.Done <= second.Done <= first.Begun.
+type restoreCheck struct {
+	Begun, Done uint64
+}
+
+// restoreCheckInterval applies while there are changes; a shorter rollback goes unnoticed. It also
+// applies while a clock is skewed, because the offset keeps shrinking after the clock is corrected.
+const restoreCheckInterval = 10 * time.Second
+
+// errRestored means that a cluster has a new id, and the link must restart.
+var errRestored = errors.New("a cluster was restored from a copy")
+
+// checkRestore verifies that neither cluster was rolled back since the last check.
+func (l *link) checkRestore(ctx context.Context) error {
+	first, second := &l.a, &l.b
+	if first.id > second.id {
+		first, second = second, first
+	}
+	var read [3]restoreCheck
+	for i, s := range []*side{first, second, first} { // in this order, since the counters only grow
+		if _, err := s.get(ctx, peerKey("met", s.peer.id, l.options.Prefix), &read[i]); err != nil {
+			return err
+		}
+	}
+	before, there, after := read[0], read[1], read[2]
+	switch {
+	case there.Done < before.Done:
+		return renewAndRestart(ctx, second.site)
+	case after.Begun < there.Done:
+		return renewAndRestart(ctx, first.site)
+	}
+	n := after.Begun + 1
+	return errors.Join(
+		first.raiseCheck(ctx, l.options.Prefix, restoreCheck{Begun: n}),
+		second.raiseCheck(ctx, l.options.Prefix, restoreCheck{Done: n}),
+		first.raiseCheck(ctx, l.options.Prefix, restoreCheck{Done: n}),
+	)
+}
+
+// raiseCheck raises the counters to m. It also measures the cluster's clock, unless the write is
+// slow.
+func (s *side) raiseCheck(ctx context.Context, prefix []byte, m restoreCheck) error {
+	var begun time.Time
+	version, err := modify(ctx, s.site, peerKey("met", s.peer.id, prefix), func(old restoreCheck) restoreCheck {
+		begun = time.Now()
+		return restoreCheck{max(old.Begun, m.Begun), max(old.Done, m.Done)}
+	})
+	if err != nil {
+		return err
+	}
+	if s.checkedAt.Store(version); time.Since(begun) > time.Second {
+		return nil
+	}
+	written, err := s.db.TimeOf(ctx, version)
+	if err == nil {
+		s.clockOffset.Store(int64(written.Sub(begun)))
+	}
+	return ignore(err, leveldb.ErrNotFound)
+}
+
+// clockTolerance exceeds the error of a measured clock offset.
+const clockTolerance = 3 * time.Second
+
+func (s *site) clockIsSkewed() bool {
+	return time.Duration(s.clockOffset.Load()).Abs() > clockTolerance
+}
+
+// timestamp converts a cluster's time to microseconds since 1970, and corrects a skewed clock.
+func (s *site) timestamp(t time.Time) int64 {
+	if s.clockIsSkewed() {
+		t = t.Add(-time.Duration(s.clockOffset.Load()))
+	}
+	return t.UnixMicro()
+}
+
+// Renew gives a cluster a new site id. Call it after restoring or cloning the cluster's data
+// directories, before it accepts writes. Links then copy its missing keys back instead of deleting
+// them elsewhere. Links detect most rollbacks, but only when they reconnect; until then, new writes
+// can lose conflicts to older ones. After restoring a backup, use [Detach].
+func Renew(ctx context.Context, db *skiff.DB) error {
+	s, err := openSite(ctx, db)
+	if err == nil {
+		err = renew(ctx, s)
+	}
+	return wrap("renew", err)
+}
+
+func renewAndRestart(ctx context.Context, s *site) error {
+	return cmp.Or(ignore(renew(ctx, s), skiff.ErrConflict), errRestored) // conflict: another link was faster
+}
+
+func renew(ctx context.Context, s *site) error {
+	old, next := s.id, newID()
+	b := new(leveldb.Batch)
+	b.Put([]byte(identityKey), identity(next))
+	upTo := map[string]uint64{} // by prefix: the last version that certainly belongs to the old id
+	err := s.scan(ctx, "progress/", func(key, value []byte) error {
+		var p progress
+		if err := json.Unmarshal(value, &p); err != nil {
+			return err
+		}
+		_, prefix, _ := strings.Cut(string(key), "/")
+		upTo[prefix] = max(upTo[prefix], p.Version)
+		linked, err := json.Marshal(&progress{Linked: p.Linked}) // the partner may not know the new id yet
+		b.Put(slices.Concat([]byte("progress/"), key), linked)
+		return err
+	})
+	err = errors.Join(err, s.scan(ctx, "met/", func(key, _ []byte) error {
+		b.Delete(slices.Concat([]byte("met/"), key))
+		return nil
+	}), s.scan(ctx, "knowledge/", func(prefix, value []byte) error {
+		k := versionMatrix{}
+		if err := json.Unmarshal(value, &k); err != nil {
+			return err
+		}
+		k[next] = k[old].with(old, upTo[string(prefix)])
+		delete(k, old)
+		encoded, err := json.Marshal(k)
+		b.Put(knowledgeKey(prefix), encoded)
+		return err
+	}))
+	if err != nil {
+		return err
+	}
+	_, err = s.meta.WriteIf(ctx, b, skiff.IfValue([]byte(identityKey), identity(old)))
+	return err
+}
+
+// metadataPrefixes covers all link metadata except the id, partners, their status and conflicts.
+var metadataPrefixes = []string{"progress/", "met/", "knowledge/", recordPrefix, offerPrefix, tombstonePrefix, refusedPrefix}
+
+// Detach pauses all partners of a cluster, returns the names of those that were not paused yet, and
+// deletes its replication metadata. Call it after restoring a backup, before the cluster accepts
+// writes. Other clusters' links with it stop with [ErrStranger], and write nothing until the
+// partner is added again. Then the later change of each key wins, even if it is a deletion.
+func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
+	partners, err := Partners(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range partners {
+		if p.Paused {
+			continue
+		}
+		p.Paused = true
+		if err := SetPartner(ctx, db, p.Partner); err != nil {
+			return paused, err
+		}
+		paused = append(paused, p.Name)
+	}
+	own := db.Extension(extension)
+	for _, prefix := range metadataPrefixes {
+		if _, err := own.DeleteRange(ctx, util.BytesPrefix([]byte(prefix))); err != nil {
+			return paused, wrap("detach", err)
+		}
+	}
+	return paused, wrap("detach", own.WithContext(ctx).Delete([]byte(identityKey), nil))
+}
