@@ -32,7 +32,16 @@ func Compare(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) 
 	return p, wrap("compare", err)
 }
 
+// plan scans both clusters. It starts over if a scan loses its node.
 func plan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
+	for {
+		if p, err := tryPlan(ctx, a, b, prefix); !isViewLost(err) {
+			return p, err
+		}
+	}
+}
+
+func tryPlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 	p := &Plan{}
 	tooLargeHere, err := p.check(ctx, a, prefix, false)
 	if err != nil {
