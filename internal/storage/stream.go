@@ -9,7 +9,6 @@ import (
 	"io"
 
 	"github.com/golang/snappy"
-	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
@@ -139,11 +138,8 @@ func (s *Store) fill(r io.Reader) error {
 		if err != nil {
 			return err
 		}
-		b, n, err := decodeChunk(content)
+		n, err := eachPair(content, func(key, value []byte) error { return tr.Put(key, value, nil) })
 		if err != nil {
-			return err
-		}
-		if err := tr.Write(b, nil); err != nil {
 			return err
 		}
 		pairs += n
@@ -222,12 +218,6 @@ func noEOF(err error) error {
 		return io.ErrUnexpectedEOF
 	}
 	return err
-}
-
-func decodeChunk(b []byte) (batch *leveldb.Batch, pairs uint64, err error) {
-	batch = new(leveldb.Batch)
-	pairs, err = eachPair(b, func(key, value []byte) error { batch.Put(key, value); return nil })
-	return batch, pairs, err
 }
 
 // eachPair calls fn with each pair in the content of a chunk, and returns their number.

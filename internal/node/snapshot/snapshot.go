@@ -24,6 +24,7 @@ package snapshot
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -86,7 +87,10 @@ func New(c Config) *Transfers {
 	if c.OnProgress == nil {
 		c.OnProgress = func(Transfer) {}
 	}
-	return &Transfers{config: c, limiter: rate.NewLimiter(rate.Limit(c.Rate), MinRate)}
+	// The sender pauses to read each chunk, and the receiver to sync each table. A burst of 1/8 s lets
+	// a transfer make up for those pauses.
+	burst := int(min(max(c.Rate/8, MinRate), math.MaxInt32))
+	return &Transfers{config: c, limiter: rate.NewLimiter(rate.Limit(c.Rate), burst)}
 }
 
 // Close removes a received state that was not restored, and closes those that were replaced, which
