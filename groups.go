@@ -217,7 +217,7 @@ func (o *Options) checkGroup(addr string) error {
 // smallState returns the options for the state of a node that is one of many in its process.
 func smallState() *opt.Options {
 	o := storage.Defaults()
-	o.WriteBuffer, o.BlockCacheCapacity = 1<<20, 8<<20
+	o.WriteBuffer, o.BlockCacheCapacity, o.OpenFilesCacheCapacity = 1<<20, 8<<20, 0
 	o.CompactionTableSize, o.CompactionTotalSize = o.CompactionTableSize/8, o.CompactionTotalSize/8
 	return o
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/sockets"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
@@ -282,6 +283,12 @@ type Storage struct {
 	// together may need too many.
 	StateOptions *opt.Options
 
+	// BlockCache fixes the capacity of the state's block cache, in bytes, and overrides StateOptions.
+	// If it is 0 and StateOptions is nil, the cache grows to 1/64 of the state's size. The growing caches
+	// of a process together take at most 256 MiB, and at most an eighth of GOMEMLIMIT, of the
+	// container's memory limit or of the physical memory. They never shrink below their initial size.
+	BlockCache int
+
 	// A snapshot syncs the state and truncates the log. It copies no data. SnapshotThreshold is the
 	// number of log entries after which the node takes one, SnapshotInterval the interval at which
 	// it checks that (the actual interval is random between one and two times this value), and
@@ -361,6 +368,9 @@ func (o Options) withDefaults(addr string) Options {
 	setDefault(&o.ScrubInterval, 7*24*time.Hour)
 	setDefault(&o.TransferChunkSize, 1<<20)
 	setDefault(&o.TransferRate, 64<<20)
+	if o.BlockCache > 0 {
+		o.StateOptions = storage.WithBlockCache(o.StateOptions, o.BlockCache)
+	}
 	o.Tags = maps.Clone(o.Tags)
 	if o.Transport == nil {
 		o.Transport = sockets.Transport{}
@@ -396,6 +406,8 @@ func (o *Options) validateStorage() error {
 		return &OptionError{"Dir", "is empty; name a data directory, or set InMemory"}
 	case o.Dir != "" && o.InMemory:
 		return &OptionError{"InMemory", "contradicts Dir; set one of them"}
+	case o.BlockCache < 0:
+		return &OptionError{"BlockCache", "is negative; set a size in bytes, or 0 for the default"}
 	case o.LogStore != "" && o.LogStore != LogStoreBolt && o.LogStore != LogStoreWAL:
 		return &OptionError{"LogStore", fmt.Sprintf("%q is not one of %q, %q", o.LogStore, LogStoreBolt, LogStoreWAL)}
 	}

@@ -30,6 +30,7 @@ func (s *Store) look() {
 	if s.merging.reads.Add(1)%readsPerLook == 0 && s.merging.busy.CompareAndSwap(false, true) {
 		s.background.Go(func() {
 			defer s.merging.busy.Store(false)
+			blockCaches.resize(s.blocks, s.Size())
 			s.mergeIfReadsPay()
 		})
 	}

@@ -48,6 +48,7 @@ type Store struct {
 	free      func() (bytes int64, known bool) // on its disk
 	unflushed *atomic.Int64                    // bytes in the current journal
 	tableSize int64
+	blocks    *growingCache // nil if the block cache has a fixed size
 
 	onDamage *damageHook
 	failure  *failure
@@ -97,14 +98,18 @@ func OpenDir(path string, o *opt.Options) (*Store, error) {
 
 func openFiles(files Files, place string, o *opt.Options) (*Store, error) {
 	stor := &prefixSafe{Files: files, place: place}
+	o = options(o)
+	blocks := newGrowingCache(o)
 	db, err := openDB(stor, o)
 	if err != nil {
 		return nil, damaged(place, stor.failure.explain(err))
 	}
 	s := wrap(db, files)
-	s.place, s.cut, s.failure, s.pace = place, stor.cut, &stor.failure, newPace(options(o))
+	s.blocks = blocks
+	blockCaches.resize(blocks, s.Size())
+	s.place, s.cut, s.failure, s.pace = place, stor.cut, &stor.failure, newPace(o)
 	s.onDamage = &stor.onDamage
-	s.unflushed, s.tableSize = &stor.unflushed, int64(options(o).GetCompactionTableSize(0))
+	s.unflushed, s.tableSize = &stor.unflushed, int64(o.GetCompactionTableSize(0))
 	return s, nil
 }
 
@@ -178,16 +183,21 @@ const (
 	// can have twice its size. Until then level 0 has to wait, and so should not the writes.
 	slowFlushes = flushes * 4
 	stopFlushes = flushes * 6
+	// openTables is how many tables stay open if the process has enough descriptors, which covers
+	// 32 GiB. Opening a table costs as much as a get.
+	openTables = 4096
 )
 
 // Defaults returns the options for a state whose user sets none.
 func Defaults() *opt.Options {
 	return &opt.Options{
-		Filter:              filter.NewBloomFilter(10),
-		WriteBuffer:         writeBuffer,
-		BlockCacheCapacity:  blockCache,
-		BlockSize:           block,
-		CompactionTotalSize: firstLevel / levelRatio, CompactionTotalSizeMultiplier: levelRatio,
+		Filter:                 filter.NewBloomFilter(10),
+		WriteBuffer:            writeBuffer,
+		BlockCacher:            growingCacher,
+		BlockCacheCapacity:     blockCache,
+		OpenFilesCacheCapacity: min(openTables, descriptors.Plan().Tables),
+		BlockSize:              block,
+		CompactionTotalSize:    firstLevel / levelRatio, CompactionTotalSizeMultiplier: levelRatio,
 		CompactionTableSize: tableSize,
 		CompactionL0Trigger: flushes, WriteL0SlowdownTrigger: slowFlushes, WriteL0PauseTrigger: stopFlushes,
 		// Pooled buffers are up to twice as large as the blocks in them, and the cache
@@ -247,6 +257,7 @@ func (s *Store) Close() error {
 	err := s.damaged(s.failure.explain(s.db.Close()))
 	s.compacting.Unlock()
 	s.background.Wait()
+	blockCaches.remove(s.blocks)
 	return errors.Join(err, s.files.Close())
 }
 

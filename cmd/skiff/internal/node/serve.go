@@ -109,6 +109,7 @@ Until then, warnings name the nodes that this node is waiting for.`,
 	flags.DurationVar(&o.TrailingTime, "trailing-time", 0, "also keep log entries younger than this, up to --trailing-bytes")
 	flags.DurationVar(&o.ScrubInterval, "scrub-interval", 0, "how often each table is read in the background to find corruption (default 168h; negative: never)")
 	flags.Int64Var(&o.DiskReserve, "disk-reserve", 0, "free bytes below which this node counts as full; negative: none (default: by the size of the data, up to 320 MiB)")
+	flags.IntVar(&o.BlockCache, "block-cache", 0, "size of the block cache in bytes, per group (default: 1/64 of the data, up to 256 MiB per process)")
 	flags.Int64Var(&o.TransferRate, "transfer-rate", 0, "rate limit of snapshot transfers in bytes per second (default 64 MiB)")
 	flags.Int64Var(&o.ClientMemory, "client-memory", 0, "memory budget for client requests in bytes; plan for three times as much (default 256 MiB)")
 	flags.StringVar(&o.Administrator, "administrator", "", "`role` that grants the first permissions (RBAC), see \"skiff access\"")

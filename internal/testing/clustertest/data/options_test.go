@@ -80,6 +80,7 @@ var wrongOptions = []struct {
 	{"negative read set", "MaxReadSet", func(o *skiff.Options) { o.MaxReadSet = -1 }},
 	{"negative key", "MaxKeySize", func(o *skiff.Options) { o.MaxKeySize = -1 }},
 	{"chunk too large", "TransferChunkSize", func(o *skiff.Options) { o.TransferChunkSize = 16<<20 + 1 }},
+	{"negative block cache", "BlockCache", func(o *skiff.Options) { o.BlockCache = -1 }},
 	{"transfer rate too low", "TransferRate", func(o *skiff.Options) { o.TransferRate = 1 }},
 	{"negative transfer rate", "TransferRate", func(o *skiff.Options) { o.TransferRate = -1 }},
 	{"negative growth", "SnapshotBytes", func(o *skiff.Options) { o.SnapshotBytes = -1 }},

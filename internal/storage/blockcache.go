@@ -1,0 +1,113 @@
+package storage
+
+import (
+	"math"
+	"runtime/debug"
+	"sync"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+	"github.com/syndtr/goleveldb/leveldb/cache"
+	"github.com/syndtr/goleveldb/leveldb/opt"
+)
+
+// A get needs the index and the bloom filter of a table. They take about 1% of the tables, and
+// share the block cache with the data. If they do not fit, each get reads about 70 kB of them again.
+// So the default cache grows with the state.
+const (
+	// statePerCache is the ratio of table bytes to cache bytes. It leaves a third of the cache to data
+	// blocks, which would otherwise evict the indexes and filters.
+	statePerCache = 64
+	// The growing caches of a process together take at most maxBlockCaches, which is enough for 16 GiB
+	// of tables, and at most 1/memoryPerCache of the process's memory limit.
+	maxBlockCaches = 256 << 20
+	memoryPerCache = 8
+)
+
+// growingCacher marks options whose BlockCacheCapacity is only the initial capacity. Outside a
+// [Store], it is goleveldb's LRU cache.
+var growingCacher = opt.CacherFunc(cache.NewLRU)
+
+// WithBlockCache returns a copy of o, or of the defaults if o is nil, whose block cache has a fixed
+// capacity in bytes.
+func WithBlockCache(o *opt.Options, capacity int) *opt.Options {
+	fixed := Defaults()
+	if o != nil {
+		*fixed = *o
+	}
+	fixed.BlockCacher, fixed.BlockCacheCapacity = nil, capacity
+	return fixed
+}
+
+// growingCache is the block cache of a store with default options.
+type growingCache struct {
+	cache.Cacher
+	initial int64 // its least capacity
+}
+
+// newGrowingCache makes o use a new growing cache, if o asks for one. Otherwise it returns nil.
+func newGrowingCache(o *opt.Options) *growingCache {
+	if o.BlockCacher != growingCacher {
+		return nil
+	}
+	c := &growingCache{cache.NewLRU(o.GetBlockCacheCapacity()), int64(o.GetBlockCacheCapacity())}
+	o.BlockCacher = opt.PassthroughCacher(c.Cacher)
+	return c
+}
+
+// cacheBudget divides memory among growing caches. It is safe for concurrent use.
+type cacheBudget struct {
+	limit func() int64 // bytes for all caches together
+
+	mu     sync.Mutex
+	growth map[*growingCache]int64 // bytes that each cache wants beyond its initial capacity
+}
+
+// blockCaches is the budget of this process.
+var blockCaches = cacheBudget{limit: cacheLimit, growth: map[*growingCache]int64{}}
+
+func cacheLimit() int64 {
+	return min(maxBlockCaches, min(debug.SetMemoryLimit(-1), machineMemory())/memoryPerCache)
+}
+
+// machineMemory returns the memory limit of the process's cgroup, or else the physical memory.
+var machineMemory = sync.OnceValue(func() int64 {
+	limit, err := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)()
+	if err != nil {
+		return math.MaxInt64
+	}
+	return int64(min(limit, math.MaxInt64))
+})
+
+// resize adapts c to a state with tables of the given size in bytes. It ignores a nil cache.
+func (b *cacheBudget) resize(c *growingCache, tables int64) {
+	if c == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.growth[c] = max(tables/statePerCache-c.initial, 0)
+	b.divide()
+}
+
+// remove gives the share of c to the other caches.
+func (b *cacheBudget) remove(c *growingCache) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.growth, c)
+	b.divide()
+}
+
+// divide gives each cache its initial capacity, and the same fraction of the growth that it wants.
+func (b *cacheBudget) divide() {
+	var initial, wanted int64
+	for c, growth := range b.growth {
+		initial, wanted = initial+c.initial, wanted+growth
+	}
+	granted := 0.0
+	if wanted > 0 { // small states never read the cgroup's files
+		granted = min(float64(max(b.limit()-initial, 0))/float64(wanted), 1)
+	}
+	for c, growth := range b.growth {
+		c.SetCapacity(int(c.initial + int64(granted*float64(growth))))
+	}
+}

@@ -1,0 +1,91 @@
+package storage
+
+import (
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"testing"
+
+	"github.com/syndtr/goleveldb/leveldb/opt"
+	"github.com/syndtr/goleveldb/leveldb/util"
+)
+
+func TestCacheBudget(t *testing.T) {
+	for _, test := range []struct {
+		name           string
+		limit, initial int     // MiB
+		states, want   []int64 // MiB
+	}{
+		{"a small state keeps the initial size", 256, 32, []int64{1024}, []int64{32}},
+		{"a large state gets 1/64 of its size", 256, 32, []int64{8192}, []int64{128}},
+		{"the limit caps the cache", 256, 32, []int64{100_000}, []int64{256}},
+		{"a low limit does not shrink the cache", 16, 32, []int64{8192}, []int64{32}},
+		{"groups share the limit", 256, 8, []int64{32768, 32768, 1}, []int64{124, 124, 8}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			b := cacheBudget{limit: func() int64 { return int64(test.limit) << 20 }, growth: map[*growingCache]int64{}}
+			var caches []*growingCache
+			for _, size := range test.states {
+				c := newGrowingCache(&opt.Options{BlockCacher: growingCacher, BlockCacheCapacity: test.initial << 20})
+				b.resize(c, size<<20)
+				caches = append(caches, c)
+			}
+			var got []int64
+			for _, c := range caches {
+				got = append(got, int64(c.Capacity()+1)>>20) // the division rounds down
+			}
+			if !slices.Equal(got, test.want) {
+				t.Errorf("the caches have %v MiB, want %v", got, test.want)
+			}
+			for _, c := range caches[1:] {
+				b.remove(c)
+			}
+			if got := caches[0].Capacity() + 1; len(caches) > 1 && got>>20 != test.limit {
+				t.Errorf("the only remaining cache has %d bytes, want the whole limit", got)
+			}
+		})
+	}
+}
+
+func TestCacheLimitRespectsGOMEMLIMIT(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(512 << 20))
+	if got := cacheLimit(); got > 64<<20 {
+		t.Errorf("the caches may take %d bytes of 512 MiB", got)
+	}
+}
+
+func TestDefaultCacheGrowsWithTheState(t *testing.T) {
+	o := Defaults()
+	o.BlockCacheCapacity, o.Compression = 1<<10, opt.NoCompression
+	s, err := OpenMemory(o)
+	must(t, err)
+	defer s.Close()
+	var b Batch
+	for i := range 256 {
+		b.Put(fmt.Appendf(nil, "k%d", i), make([]byte, 4<<10), 1)
+	}
+	must(t, s.Write(&b))
+	must(t, s.CompactRange(util.Range{}))
+	for range readsPerLook {
+		_, err := s.Has([]byte("k"), nil)
+		must(t, err)
+	}
+	s.background.Wait()
+	if got, want := s.blocks.Capacity(), int(s.Size()/statePerCache); got != want || want < 16<<10 {
+		t.Errorf("the cache has %d bytes, want %d", got, want)
+	}
+	must(t, s.Close())
+	blockCaches.mu.Lock()
+	defer blockCaches.mu.Unlock()
+	if _, counted := blockCaches.growth[s.blocks]; counted {
+		t.Error("the cache of a closed store still counts")
+	}
+}
+
+func TestExplicitCacheSizeIsFixed(t *testing.T) {
+	for _, o := range []*opt.Options{WithBlockCache(nil, 1<<20), WithBlockCache(Defaults(), 1<<20), {BlockCacheCapacity: 1 << 20}} {
+		if o = options(o); newGrowingCache(o) != nil || o.GetBlockCacheCapacity() != 1<<20 {
+			t.Errorf("the cache is not fixed at 1 MiB: %+v", o)
+		}
+	}
+}
