@@ -14,7 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// port is that of a machine whose address has none, as for [skiff.NewNetwork].
+// port is the default port of a machine's address, as in [skiff.NewNetwork].
 const port = "9163"
 
 // Check returns the canonical address of a machine, and a copy of its options in which all addresses are canonical.
@@ -47,10 +47,12 @@ func canonical(text string) (string, error) {
 	return machine, nil
 }
 
-// ErrOneNode means that a directory is no folder for groups.
+// ErrOneNode means that a directory is the data directory of a single node, and cannot be the
+// parent directory for groups.
 var ErrOneNode = errors.New("has the data of one node")
 
-// CheckDir refuses the data directory of a node: its data would stay unused, and the groups would begin empty.
+// CheckDir returns ErrOneNode if dir is the data directory of a single node. That node's data would
+// be ignored, and the groups would start empty.
 func CheckDir(dir string) error {
 	id, err := datadir.ReadIdentity(dir)
 	if errors.Is(err, datadir.ErrNone) {
@@ -67,7 +69,7 @@ func Network(o skiff.Options) skiff.NetworkOptions {
 	return skiff.NetworkOptions{Listen: o.Listen, TLS: o.TLS, Transport: o.Transport, Logger: o.Logger, MaxClients: o.MaxClients, ClientMemory: o.ClientMemory}
 }
 
-// Group returns the options of a group's node. Its data is in a folder of o.Dir.
+// Group returns the options of a group's node. Its data is in a subdirectory of o.Dir.
 func Group(o skiff.Options, network *skiff.Network, group string) skiff.Options {
 	inGroup := func(machines []string) (all []string) {
 		for _, m := range machines {

@@ -1,3 +1,3 @@
-// Package httputil has HTTP middleware that package web and the command share: CORS origins, and
-// decompression of request bodies.
+// Package httputil provides HTTP middleware that package web and the CLI share: CORS origins, Host
+// checks, and decompression of request bodies.
 package httputil

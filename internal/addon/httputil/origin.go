@@ -16,12 +16,13 @@ var (
 	defaultPort = map[string]string{"http": "80", "https": "443"}
 )
 
-// NormalizeOrigin returns an origin as browsers send it: in lower case, without the default port, and without a slash at its end. If no browser sends one
-// like it, NormalizeOrigin returns it in lower case, and an error.
+// NormalizeOrigin returns an origin as browsers send it: in lower case, without the default port,
+// and without a trailing slash. If no browser could send this origin, NormalizeOrigin returns it in
+// lower case, with an error.
 func NormalizeOrigin(origin string) (string, error) {
 	origin = strings.ToLower(origin)
 	u, _ := url.Parse(origin)
-	if u == nil || u.Host == "" || defaultPort[u.Scheme] == "" { // no origin, or one of an app, which can have any form
+	if u == nil || u.Host == "" || defaultPort[u.Scheme] == "" { // not an origin, or an app's origin, which can have any form
 		return origin, nil
 	}
 	host := u.Hostname()
@@ -37,7 +38,8 @@ func NormalizeOrigin(origin string) (string, error) {
 	return u.String(), nil
 }
 
-// AllowOrigin lets a page of one of the origins read the answer to its request, which browsers ask for. The origins are as [NormalizeOrigin] returns them.
+// AllowOrigin sets the CORS headers that let a page read the response, if the request's origin is
+// in origins. The origins must be normalized with [NormalizeOrigin].
 func AllowOrigin(w http.ResponseWriter, r *http.Request, origins []string) {
 	w.Header().Add("Vary", "Origin")
 	w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
@@ -50,7 +52,8 @@ func AllowOrigin(w http.ResponseWriter, r *http.Request, origins []string) {
 	w.Header().Set("Access-Control-Allow-Credentials", "true")
 	w.Header().Set("Access-Control-Expose-Headers", "ETag, Retry-After")
 	w.Header().Set("Access-Control-Allow-Methods", "GET, HEAD, PUT, POST, DELETE")
-	// A library can add others, such as traceparent, and a browser then refuses the whole request unless they are allowed.
+	// Allow all requested headers. A library can add headers such as traceparent, and the browser
+	// refuses the whole request unless they are allowed.
 	asked := strings.Join(r.Header.Values("Access-Control-Request-Headers"), ", ")
 	w.Header().Set("Access-Control-Allow-Headers", cmp.Or(asked, "Authorization, Content-Type, If-Match, If-None-Match, Last-Event-ID"))
 }

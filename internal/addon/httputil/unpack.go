@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// Gzipped reports whether the body of a request with this header is compressed with gzip. The error is about other encodings.
+// Gzipped reports whether the body of a request with this header is compressed with gzip. It
+// returns an error for an unsupported Content-Encoding.
 func Gzipped(h http.Header) (gzipped bool, err error) {
 	all := strings.Join(h.Values("Content-Encoding"), ",")
 	for coding := range strings.SplitSeq(all, ",") {
@@ -24,7 +25,8 @@ func Gzipped(h http.Header) (gzipped bool, err error) {
 	return gzipped, nil
 }
 
-// Decompress returns a handler that passes requests on with an unpacked body, or answers 415.
+// Decompress returns a handler that decompresses gzip request bodies for h. It responds with status
+// 415 to unsupported encodings.
 func Decompress(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		gzipped, err := Gzipped(r.Header)
@@ -45,7 +47,8 @@ func Decompress(h http.Handler) http.Handler {
 	})
 }
 
-// body unpacks a body when it is read, since a client can send it later.
+// gzipBody decompresses a request body. It creates the gzip reader on the first Read, because the
+// client may send the body later than the header.
 type body struct {
 	io.ReadCloser
 	unpacked *gzip.Reader

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// A handler gets what the client has compressed, and an error for a body that broke off.
+// A handler reads the decompressed body, and gets an error for a truncated body.
 func TestHandler(t *testing.T) {
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)

@@ -1,4 +1,4 @@
 package importleveldb
 
-// Tests have many batches without many megabytes.
+// Small limits give the tests many batches with little data.
 func init() { batchSize, maxPending = 4<<10, 32<<10 }

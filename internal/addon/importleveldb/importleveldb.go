@@ -11,53 +11,58 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// ErrNotPlain means that a directory does not have the keys of a program in a goleveldb, in the order of their bytes. The text says
-// what it has.
+// ErrNotPlain means that a directory is not an application's own goleveldb with the default
+// bytewise key order. The error text describes the actual contents.
 var ErrNotPlain = errors.New("not a plain goleveldb")
 
 // Options of [Load]. The zero value is usable.
 type Options struct {
-	// Name names the load in the cluster. One that was interrupted goes on if the next one has the same name and the same
-	// files. Two at the same time need two names. The default is the absolute path of the directory.
+	// Name identifies the load in the cluster. An interrupted load resumes if it is run again with
+	// the same name and unchanged files. Concurrent loads need different names. The default is the
+	// absolute path of the directory.
 	Name string
-	// Timeout is how long the cluster may take for a batch, and for the start. 0 means no limit: Load then waits for a cluster
-	// without a leader until its context ends.
+	// Timeout limits the setup and each batch. 0 means no limit: if the cluster has no leader, Load
+	// then waits until its context is done.
 	Timeout time.Duration
-	// Progress is called at the start, about once a second while keys are written, and at the end. It may be nil. Load waits
-	// for it.
+	// Progress is called at the start, about once a second while keys are written, and at the end.
+	// It may be nil. Load blocks while it runs.
 	Progress func(Progress)
 }
 
-// Progress is how far a [Load] has got. What an interrupted one has written before counts, too.
+// Progress reports how far a [Load] has got. It includes the keys that were written before an
+// interruption.
 type Progress struct {
-	Keys, Bytes int64 // written; the bytes are those of keys and values
-	Total       int64 // what Bytes will be at the end: an estimate from the sizes of files, which gets better on the way
+	Keys, Bytes int64 // written so far; Bytes counts keys and values
+	Total       int64 // final value of Bytes, estimated from file sizes and refined over time
 
-	Resumed bool // the load goes on where an earlier one was interrupted
-	// Changed means that an interrupted load of the same name had other files, and that this one began again. Keys that the
-	// earlier one has written are still in the cluster, also if they are no longer in the directory.
+	Resumed bool // the load has resumed after an interruption
+	// Changed means that the files have changed since an interrupted load of the same name, so this
+	// load started over. The keys from the interrupted load remain in the cluster, even if they are
+	// no longer in the directory.
 	Changed bool
 }
 
-// Load copies all keys of the goleveldb in a directory into db, and keeps other keys there. It opens the directory for reading
-// only. When it returns nil, each key has been written. Of the directory, only a missing LOCK file is created.
+// Load copies all keys of the goleveldb in dir into db, and leaves other keys in db untouched. When
+// it returns nil, every key has been written. It opens the directory read-only, except that it
+// creates a missing LOCK file.
 //
-// Load can be interrupted at any time, also by a crash. Run again, it goes on near the place where it was, or begins again if
-// the files have changed. For that, it keeps its place in an extension of the cluster until it is complete, so it needs
-// the right to administer.
+// Load can be interrupted at any time, even by a crash. When it is run again, it resumes from its
+// last checkpoint, or starts over if the files have changed. It stores the checkpoint in an
+// extension key space of the cluster until it completes, so it requires the admin permission.
 //
-// Load needs memory for the largest value a few times, for 4 MiB of batches, and for the program's latest writes, which goleveldb keeps
-// in a journal of about the size of its write buffer.
+// Load needs memory for a few copies of the largest value, for 4 MiB of batches, and for the
+// source's journal, which is about as large as the source's write buffer.
 //
-// To let the writes of others go first, pass the handle of [skiff.DB.InBackground].
+// To load at low priority, pass the handle from [skiff.DB.InBackground].
 //
 // Besides the errors of writes, errors.Is finds:
 //   - [skiff.ErrInUse]: a program has the directory open. Stop it first.
 //   - [skiff.ErrCorrupt]: a file is damaged. The text names it.
-//   - [skiff.ErrTooLarge]: a pair exceeds a limit of the cluster. The text names the key and the limit.
-//   - [skiff.ErrConflict]: another load with the same name has begun.
-//   - [ErrNotPlain]: the directory has something else, such as the data of a node.
-//   - fs.ErrNotExist: there is no directory.
+//   - [skiff.ErrTooLarge]: a pair exceeds a limit of the cluster. The text names the key and the
+//     limit.
+//   - [skiff.ErrConflict]: another load with the same name has started.
+//   - [ErrNotPlain]: the directory contains something else, such as the data of a node.
+//   - fs.ErrNotExist: the directory does not exist.
 func Load(ctx context.Context, db *skiff.DB, dir string, o Options) (Progress, error) {
 	path, err := filepath.Abs(dir)
 	if err != nil {

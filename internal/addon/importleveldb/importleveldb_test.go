@@ -45,7 +45,7 @@ func put(t testing.TB, db *leveldb.DB, pairs map[string]string) {
 	clustertest.NoErr(t, db.Write(b, nil))
 }
 
-// pairs returns what an iterator has, and releases it.
+// pairs returns an iterator's contents, and releases the iterator.
 func pairs(t testing.TB, it iterator.Iterator) map[string]string {
 	t.Helper()
 	defer it.Release()
@@ -64,7 +64,7 @@ func wantPairs(t testing.TB, db *skiff.DB, want map[string]string) {
 	}
 }
 
-// Whatever a program has written is in the cluster, beside what was there.
+// Load copies every key of the source, and keeps the keys that the cluster already had.
 func TestLoad(t *testing.T) {
 	testmode.OnlyFull(t)
 	many := map[string]string{}

@@ -2,13 +2,13 @@ package importleveldb
 
 import "context"
 
-// Found is what [Inspect] finds in a directory.
+// Found is the result of [Inspect].
 type Found struct {
-	Keys  bool   // it has any
-	Files string // differs if a file has changed
+	Keys  bool   // the database has at least one key
+	Files string // fingerprint of the files; differs if a file has changed
 }
 
-// Inspect opens a goleveldb as [Load] does, with the same errors, and returns what it has.
+// Inspect opens a goleveldb as [Load] does, with the same errors, and describes its contents.
 func Inspect(ctx context.Context, dir string) (Found, error) {
 	source, err := openSource(ctx, dir)
 	if err != nil {

@@ -20,7 +20,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// interrupted runs a load, and cancels it when the cluster has made so many commits. It reports whether the load was complete before.
+// interrupted runs a load, and cancels it after the given number of commits. It reports whether the
+// load completed first.
 func interrupted(t *testing.T, db *skiff.DB, dir string, commits int) (importleveldb.Progress, bool) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -28,7 +29,7 @@ func interrupted(t *testing.T, db *skiff.DB, dir string, commits int) (importlev
 	begun := make(chan struct{})
 	watching.Go(func() {
 		defer cancel()
-		seen := -1 // the first one has no changes
+		seen := -1 // the first commit has no changes
 		for _, err := range db.Watch(ctx, nil, skiff.ProgressEvery(0)) {
 			if seen++; seen == 0 {
 				close(begun)
@@ -48,8 +49,8 @@ func interrupted(t *testing.T, db *skiff.DB, dir string, commits int) (importlev
 	return p, err == nil
 }
 
-// A load is interrupted again and again, and the directory changes now and then. In the end nothing is missing, and the cluster has
-// forgotten how far the load was.
+// A load is interrupted repeatedly, and the source changes occasionally. At the end, no key is
+// missing, and the load's record has been deleted.
 func TestInterruptedLoad(t *testing.T) {
 	testmode.OnlyFull(t)
 	var resumed atomic.Int64
@@ -73,7 +74,7 @@ func TestInterruptedLoad(t *testing.T) {
 				}
 				dir := directory(t, nil, change)
 				c := skifftest.New(t, 1, skifftest.WithSeed(seed))
-				changed := false // since a run has reported it
+				changed := false // the source has changed, and no run has reported that yet
 				for runs := 1; ; runs++ {
 					p, complete := interrupted(t, c.Client(), dir, 1+r.IntN(30))
 					if p.Changed && !changed {
@@ -106,7 +107,8 @@ func TestInterruptedLoad(t *testing.T) {
 	}
 }
 
-// Of two loads with the same name, the one that has begun last goes on. Nothing is missing.
+// Of several concurrent loads with the same name, at least one completes, and the rest fail with
+// ErrConflict. No key is missing.
 func TestTwoLoads(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		want := map[string]string{}
@@ -136,7 +138,8 @@ func TestTwoLoads(t *testing.T) {
 	})
 }
 
-// If the directory has changed since an interrupted load, the next one begins again and says so.
+// If the directory has changed since an interrupted load, the next load starts over and reports
+// Changed.
 func TestChangedDirectory(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		dir := directory(t, nil, func(db *leveldb.DB) { put(t, db, map[string]string{"a": "1", "b": "2"}) })

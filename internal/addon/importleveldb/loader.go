@@ -11,17 +11,18 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Variables for tests.
+// These are variables so that tests can change them.
 var (
-	// batchSize is the size of a batch, if it has more than one pair.
+	// batchSize limits the bytes of a batch. A single pair may exceed it.
 	batchSize = 256 << 10
-	// maxPending is the size of the batches that are written at the same time, if there is more than one. Each key occurs once, so
-	// their order does not matter.
+	// maxPending limits the bytes of the batches in flight. A single batch may exceed it. Each key
+	// occurs once, so the order of the batches does not matter.
 	maxPending = 4 << 20
 )
 
 const (
-	// pairOverhead is what a pair counts in the size of a batch, besides its key and value, see skiff.Limits.
+	// pairOverhead is the number of bytes that each pair adds to a batch's size, besides its key
+	// and value, see skiff.Limits.
 	pairOverhead = 16
 
 	reportInterval = time.Second
@@ -34,18 +35,18 @@ type loader struct {
 	limits   skiff.Limits
 	progress func(Progress)
 
-	pending     []*batch // in the order of their keys
+	pending     []*batch // batches in flight, in key order
 	pendingSize int
-	written     written // everything before the first pending batch
+	written     written // covers everything before the first pending batch
 	reported    time.Time
 }
 
 // batch is a batch that is being written.
 type batch struct {
 	leveldb.Batch
-	size  int    // as the cluster counts it
-	bytes int64  // of keys and values
-	last  []byte // key
+	size  int    // bytes, as the cluster's limit counts them
+	bytes int64  // bytes of keys and values
+	last  []byte // last key
 
 	done chan struct{} // closed when the batch is written, or has failed with err
 	err  error
@@ -62,13 +63,13 @@ func (b *batch) add(key, value []byte, size int) {
 	b.last = append(b.last[:0], key...)
 }
 
-// copy writes everything after l.written. When it returns, no write is on its way.
+// copy writes all pairs after l.written. When it returns, no write is in flight.
 func (l *loader) copy(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
 		cancel()
 		for _, b := range l.pending {
-			<-b.done // the first error is returned already
+			<-b.done // ignore b.err; the first error is already being returned
 		}
 	}()
 	l.report()
@@ -110,7 +111,7 @@ func (l *loader) copy(ctx context.Context) error {
 	return nil
 }
 
-// room is how large the pairs of a batch can be together.
+// capacity returns the maximum total size of the pairs in one batch.
 func (l *loader) room() int { return l.limits.MaxBatchSize - l.record.keySize() }
 
 // checkSize returns an error if a pair does not fit into a batch of its own.
@@ -132,7 +133,7 @@ func (l *loader) checkSize(key, value []byte, size int) error {
 	return nil
 }
 
-// write begins to write a batch, as soon as few enough are pending.
+// write waits until the batch fits within maxPending, and then writes it asynchronously.
 func (l *loader) write(ctx context.Context, b *batch) error {
 	for len(l.pending) > 0 && l.pendingSize+b.size > maxPending {
 		if err := l.await(); err != nil {

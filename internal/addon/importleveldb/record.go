@@ -12,12 +12,15 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// extension has the records of loads that are not complete.
+// extension is the name of the extension key space that holds the records of incomplete loads.
 const extension = "load"
 
-// record is what a cluster stores about a load, under two keys: the files that this run reads, and how far it has got. The place
-// changes with each batch. Several are on their way at once, and each has the condition that the run is still the same one. So a
-// batch that is late changes nothing after the load was completed, or taken over by the next run.
+// record manages the state of a load in the cluster, which consists of two keys. runKey holds the
+// fingerprint of the files that the current run reads. checkpointKey holds the progress, and is
+// updated together with the batches.
+//
+// Several batches are in flight at once, and each is conditional on the version of runKey. So a
+// delayed batch has no effect after the load has completed, or after another run has taken over.
 type record struct {
 	db      *skiff.DB
 	timeout time.Duration
@@ -25,24 +28,25 @@ type record struct {
 	files   string
 
 	runKey, placeKey []byte
-	version          uint64 // of runKey, different for each run
+	version          uint64 // version of runKey, unique to this run
 }
 
-// run is stored when a load begins or goes on. New fields can be added.
+// run is stored as JSON when a load starts or resumes. New fields can be added.
 type run struct {
-	Files string // see files
+	Files string // see files.fingerprint
 }
 
-// place is how far a load has got: everything up to the key After is written. New fields can be added.
+// checkpoint is the stored progress of a load: all keys up to and including After are written. New
+// fields can be added.
 type place struct {
 	After       []byte
 	Keys, Bytes int64
 }
 
-// written is a place, and what to report there.
+// position is the in-memory progress of a load.
 type written struct {
 	Progress
-	after []byte // nil at the beginning
+	after []byte // last key written; nil before the first batch
 }
 
 func newRecord(db *skiff.DB, o Options, files string) *record {
@@ -55,7 +59,7 @@ func newRecord(db *skiff.DB, o Options, files string) *record {
 
 func (r *record) own() *skiff.DB { return r.db.Extension(extension) }
 
-// begin takes over from an earlier run, and returns how far that got.
+// begin takes over from any earlier run, and returns the position from which to resume.
 func (r *record) begin(ctx context.Context) (written, error) {
 	changed := false
 	for {
@@ -64,7 +68,7 @@ func (r *record) begin(ctx context.Context) (written, error) {
 			changed = changed || version != 0 && last.Files != r.files
 			err = r.takeOver(ctx, last, version)
 		}
-		if errors.Is(err, skiff.ErrConflict) { // another run has begun at the same time
+		if errors.Is(err, skiff.ErrConflict) { // another run has started concurrently
 			continue
 		}
 		if errors.Is(err, skiff.ErrDenied) {
@@ -79,7 +83,7 @@ func (r *record) begin(ctx context.Context) (written, error) {
 	}
 }
 
-// lastRun returns the run before. Its version is 0 if there was none.
+// lastRun returns the previous run. version is 0 if there is no previous run.
 func (r *record) lastRun(ctx context.Context) (last run, version uint64, err error) {
 	stored, version, err := r.own().GetVersioned(ctx, r.runKey)
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -105,7 +109,7 @@ func (r *record) takeOver(ctx context.Context, last run, version uint64) error {
 	return err
 }
 
-// place returns how far the runs before have got.
+// readCheckpoint returns the progress of earlier runs.
 func (r *record) place(ctx context.Context) (w written, err error) {
 	stored, _, err := r.own().GetVersioned(ctx, r.placeKey)
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -119,7 +123,8 @@ func (r *record) place(ctx context.Context) (w written, err error) {
 	return w, err
 }
 
-// add writes a batch of the source's keys. w is what was written before, and is stored with them if it fits.
+// add writes a batch of the source's keys. w is the position up to which all batches have
+// completed. It is stored as the checkpoint in the same write, if it fits within maxSize.
 func (r *record) add(ctx context.Context, b *batch, w written, maxSize int) error {
 	own := new(leveldb.Batch)
 	if w.after != nil {
@@ -138,24 +143,24 @@ func (r *record) add(ctx context.Context, b *batch, w written, maxSize int) erro
 	return err
 }
 
-// keySize bounds what a key of the record counts in the size of a batch.
+// keySize returns an upper bound for the bytes that one key of the record adds to a batch.
 func (r *record) keySize() int { return len(r.placeKey) + len(extension) + 3*pairOverhead }
 
-// end removes the record.
+// remove deletes the record of a completed load.
 func (r *record) end(ctx context.Context) error {
 	own := new(leveldb.Batch)
 	own.Delete(r.runKey)
 	own.Delete(r.placeKey)
 	_, err := r.write(ctx, nil, own, r.version)
 	if errors.Is(err, skiff.ErrConflict) {
-		if _, _, gone := r.own().GetVersioned(ctx, r.runKey); errors.Is(gone, leveldb.ErrNotFound) { // by an earlier attempt
+		if _, _, gone := r.own().GetVersioned(ctx, r.runKey); errors.Is(gone, leveldb.ErrNotFound) { // deleted by an earlier attempt
 			return nil
 		}
 	}
 	return err
 }
 
-// limit returns a context that also ends after the time that the cluster may take.
+// withTimeout derives a context that expires after Options.Timeout, if that is set.
 func (r *record) limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	if r.timeout > 0 {
 		return context.WithTimeout(ctx, r.timeout)
@@ -163,8 +168,10 @@ func (r *record) limit(ctx context.Context) (context.Context, context.CancelFunc
 	return context.WithCancel(ctx)
 }
 
-// write writes batches if runKey has a version, and returns the next one. It repeats the write while the cluster has forgotten the
-// result. The condition is cheap, unlike one on a value, for which each node would index all keys of the batch.
+// write atomically writes the user keys in data and the record's keys in own, if runKey has the
+// given version. It returns the version of the write. It retries after ErrUnknownOutcome, unless
+// the timeout has expired. A version condition is cheap, whereas a value condition would make every
+// node index all keys of the batch.
 func (r *record) write(ctx context.Context, data, own *leveldb.Batch, version uint64) (uint64, error) {
 	for {
 		limited, cancel := r.limit(ctx)

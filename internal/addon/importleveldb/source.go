@@ -24,9 +24,9 @@ import (
 // source is a plain goleveldb that is open for reading.
 type source struct {
 	dir   string
-	lock  ldbstorage.Storage // the files, with the lock on their directory
+	lock  ldbstorage.Storage // the storage, which holds the directory lock
 	db    *leveldb.DB
-	files files // when it was opened
+	files files // state of the files when the source was opened
 }
 
 func openSource(ctx context.Context, dir string) (*source, error) {
@@ -51,7 +51,8 @@ func openSource(ctx context.Context, dir string) (*source, error) {
 	return s, nil
 }
 
-// checkDir returns an error unless a directory seems to have a goleveldb, before its lock is touched.
+// checkDir returns an error unless dir appears to contain a goleveldb. It runs before the lock file
+// is touched.
 func checkDir(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, syscall.ENOTDIR) {
@@ -88,7 +89,7 @@ func explainLock(dir string, err error) error {
 	return err
 }
 
-// explain returns an error that says what to do about damage, and about keys in another order.
+// explain adds advice to the errors for a damaged database and for a non-default comparer.
 func explain(err error) error {
 	var manifest *leveldb.ErrManifestCorrupted
 	var damage *storage.DamageError
@@ -101,7 +102,8 @@ func explain(err error) error {
 	return err
 }
 
-// refuse returns an error if the keys are not those of a program.
+// checkPlain returns ErrNotPlain if the database is the state store of a Skiff node, or the target
+// of a mirror.
 func (s *source) refuse(ctx context.Context) error {
 	if state, err := storage.IsState(s.db); err != nil || state {
 		if state {
@@ -119,10 +121,10 @@ func (s *source) refuse(ctx context.Context) error {
 	return nil
 }
 
-// explain also names the damaged file in an error of a read.
+// explain is like the function explain, but also names the damaged file in a read error.
 func (s *source) explain(err error) error { return explain(storage.Damaged(s.dir, err)) }
 
-// unchanged returns an error if the files are others than when the source was opened.
+// unchanged returns an error if the files have changed since the source was opened.
 func (s *source) unchanged() error {
 	now, err := listFiles(s.dir)
 	if err == nil && now.print != s.files.print {
@@ -131,7 +133,8 @@ func (s *source) unchanged() error {
 	return err
 }
 
-// estimate returns how many bytes the whole source has if those up to a key are so many.
+// estimate extrapolates the total bytes of all keys and values, given that the pairs up to key add
+// up to bytes.
 func (s *source) estimate(bytes int64, key []byte) int64 {
 	before, err := s.db.SizeOf([]util.Range{{Limit: key}})
 	if err != nil || before.Sum() == 0 {
@@ -147,12 +150,12 @@ func (s *source) close() {
 
 // files describes the files of a goleveldb.
 type files struct {
-	print            string // differs if a file has changed
-	tables, journals int64  // bytes
+	print            string // hash that differs if a file has changed
+	tables, journals int64  // total sizes in bytes
 }
 
-// listFiles compares files by name, size and time: tables never change, but those of another database can have the same names
-// and sizes.
+// listFiles fingerprints the files by name, size and modification time. The time is needed although
+// tables are immutable, because another database can have tables with the same names and sizes.
 func listFiles(dir string) (f files, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -171,7 +174,7 @@ func listFiles(dir string) (f files, err error) {
 			f.journals += info.Size()
 		default:
 			if !strings.HasPrefix(e.Name(), "CURRENT") && !strings.HasPrefix(e.Name(), "MANIFEST-") {
-				continue // the lock, and the log for people
+				continue // LOCK, and goleveldb's diagnostic LOG
 			}
 		}
 		fmt.Fprintf(hash, "%q %d %d\n", e.Name(), info.Size(), info.ModTime().UnixNano())

@@ -24,7 +24,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// backwards is an order of keys that Skiff does not have.
+// backwards is a comparer that Skiff does not support.
 type backwards struct{ comparer.Comparer }
 
 func (backwards) Name() string            { return "backwards" }
@@ -47,7 +47,7 @@ func damage(t *testing.T, dir, pattern string) (file string) {
 	return files[0]
 }
 
-// What cannot be loaded is refused, with the reason, and stays as it is.
+// A directory that cannot be loaded is refused, with the reason.
 func TestRefusedDirectories(t *testing.T) {
 	testmode.OnlyFull(t)
 	fill := func(db *leveldb.DB) {
@@ -159,10 +159,11 @@ func TestDataOfNode(t *testing.T) {
 	refused(states[0], importleveldb.ErrNotPlain)
 }
 
-// writerDir has the directory of the process that TestKilledWriter starts.
+// writerDir is the environment variable that passes the directory to TestKilledWriter's child
+// process.
 const writerDir = "TAKEIN_WRITER_DIR"
 
-// TestWriter writes until it is killed. It is a process of TestKilledWriter.
+// TestWriter writes until it is killed. It runs only as the child process of TestKilledWriter.
 func TestWriter(t *testing.T) {
 	dir := os.Getenv(writerDir)
 	if dir == "" {
@@ -176,7 +177,8 @@ func TestWriter(t *testing.T) {
 	}
 }
 
-// While another process writes, the directory is in use. When that is killed, everything is loaded that it has written.
+// While another process writes, the directory is in use. After that process is killed, all its
+// writes are loaded.
 func TestKilledWriter(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "db")
@@ -206,7 +208,7 @@ func TestKilledWriter(t *testing.T) {
 	}
 }
 
-// slowTables is a storage whose tables are not created before it is released.
+// slowTables is a storage that blocks the creation of tables until released is closed.
 type slowTables struct {
 	storage.Storage
 	released chan struct{}
@@ -247,7 +249,7 @@ func TestTwoJournals(t *testing.T) {
 	})
 }
 
-// A directory without a lock can be loaded, and on a read-only file system the error says what to do.
+// A directory without a LOCK file can be loaded.
 func TestMissingLock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		dir := directory(t, nil, func(db *leveldb.DB) { put(t, db, map[string]string{"a": "1"}) })

@@ -10,18 +10,19 @@ import (
 	"time"
 )
 
-// Runner runs the jobs of one kind. J is what the cluster stores about a job. All nodes should have a Runner.
+// Runner runs the jobs of one kind. J is the job's description, as the cluster stores it. Every
+// node should have a Runner.
 type Runner[J any] struct {
-	Kind   string       // for the log
+	Kind   string       // name of the job type in log messages
 	Logger *slog.Logger // nil logs nothing
 
 	// Leads reports whether this node leads the cluster.
 	Leads func() bool
-	// List returns the jobs that should run, by name. A job that changes ends, and begins again.
+	// List returns the jobs that should run, by name. A job whose description changes is restarted.
 	List func(ctx context.Context) (map[string]J, error)
-	// Run runs a job until ctx ends. A job that ends before begins again after a while.
+	// Run runs a job until ctx is done. If it returns earlier, the job is restarted after a delay.
 	Run func(ctx context.Context, job J) error
-	// Failed stores the error with which a job has ended.
+	// Failed stores the error with which a job has exited.
 	Failed func(ctx context.Context, job J, err error)
 
 	running map[string]*running[J]
@@ -34,15 +35,16 @@ type running[J any] struct {
 }
 
 const (
-	// listInterval is about the time after which a change is noticed.
+	// listInterval is how often the list of jobs is polled.
 	listInterval = time.Second
-	// listTimeout bounds the time for which jobs go on unseen.
+	// listTimeout limits one call of List. Leadership is not checked during that call.
 	listTimeout = 5 * time.Second
-	// retryInterval is the time after which a job begins again that has ended.
+	// retryInterval is the delay before a job that has exited is restarted.
 	retryInterval = 5 * time.Second
 )
 
-// Serve runs the jobs while the node leads, until ctx ends. It returns when all of them have ended. Call it once.
+// Serve runs the jobs whenever the node is the leader, until ctx is done. It returns after all jobs
+// have exited. Call it once.
 func (r *Runner[J]) Serve(ctx context.Context) error {
 	if r.Logger == nil {
 		r.Logger = slog.New(slog.DiscardHandler)
@@ -54,7 +56,7 @@ func (r *Runner[J]) Serve(ctx context.Context) error {
 	for {
 		if !r.Leads() {
 			r.update(ctx, nil)
-		} else if jobs, err := r.list(ctx); err == nil { // otherwise those that run go on
+		} else if jobs, err := r.list(ctx); err == nil { // on error, the current jobs keep running
 			r.update(ctx, jobs)
 		}
 		select {
@@ -95,7 +97,7 @@ func (r *Runner[J]) update(ctx context.Context, jobs map[string]J) {
 	}
 }
 
-// keep runs a job again and again.
+// supervise runs a job, and restarts it whenever it exits, until ctx is done.
 func (r *Runner[J]) keep(ctx context.Context, name string, job J) {
 	r.Logger.Info(r.Kind+" begins", "name", name)
 	logged := ""

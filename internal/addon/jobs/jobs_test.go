@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// stored is what a cluster stores, as a node sees it.
+// fakeCluster is one node's view of the stored jobs, with a record of the running jobs.
 type stored struct {
 	sync.Mutex
 	leads   bool
@@ -48,7 +48,7 @@ func (s *stored) runner() *Runner[string] {
 	}
 }
 
-// What is stored runs on the node that leads, and follows changes.
+// The stored jobs run only on the leader, and are restarted or stopped when they change.
 func TestServe(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -15,8 +15,9 @@ import (
 
 // Encoder appends JSON. The zero value is ready to use.
 type Encoder struct {
-	// Spill gets what was appended whenever that is much, also within a value, and returns the slice to go on with. So what is sent need
-	// not be in memory as JSON, too. Nil keeps everything.
+	// Spill is called with the buffer whenever the buffer has grown large, even in the middle of a
+	// value. It returns the slice to continue appending to. This lets a caller stream large values
+	// without holding their whole JSON in memory. If Spill is nil, the buffer keeps growing.
 	Spill func(dst []byte) []byte
 }
 
@@ -27,7 +28,8 @@ func (e Encoder) spill(dst []byte) []byte {
 	return e.Spill(dst)
 }
 
-// partSize is a multiple of three, so that parts in base64 follow each other without padding.
+// partSize is the chunk size for large values. It is a multiple of three, so that base64 chunks can
+// be concatenated without padding.
 const partSize = 48 << 10
 
 // AppendJSON appends a record as [Encoder.AppendJSON] does.
@@ -81,7 +83,8 @@ func appendText(dst, content []byte) []byte {
 	return append(dst, text.Bytes()[1:text.Len()-len("\"\n")]...)
 }
 
-// lastRune returns where the last character begins that does not fit into a part as a whole.
+// lastRune returns the largest offset up to partSize at which content can be cut without splitting
+// a UTF-8 character.
 func lastRune(content []byte) int {
 	n := partSize
 	for !utf8.RuneStart(content[n]) {
@@ -90,8 +93,8 @@ func lastRune(content []byte) int {
 	return n
 }
 
-// DecodeJSON is the inverse of appendJSON. It is strict, so that a line with an error does not
-// become wrong data.
+// DecodeJSON is the inverse of [AppendJSON] for a key and a value. It is strict, so that a
+// malformed line does not become wrong data.
 func DecodeJSON(line []byte) (Record, error) {
 	fields, err := DecodeFields(line)
 	if err != nil {
@@ -100,7 +103,8 @@ func DecodeJSON(line []byte) (Record, error) {
 	return fields.Record()
 }
 
-// Fields are the fields of a JSON object. The methods that take one check its type.
+// Fields are the fields of a JSON object. The methods that extract a field check its type, and
+// remove it.
 type Fields map[string]json.RawMessage
 
 // DecodeFields decodes a JSON object.
@@ -147,8 +151,8 @@ func (f Fields) decodeNext(d *json.Decoder) error {
 	return nil
 }
 
-// hasLoneSurrogate reports whether a JSON string has an escape without a character, which
-// encoding/json would replace silently.
+// hasLoneSurrogate reports whether a JSON string contains an unpaired UTF-16 surrogate escape,
+// which encoding/json would silently replace.
 func hasLoneSurrogate(raw []byte) bool {
 	unit := func(at int) rune {
 		if at+6 > len(raw) || raw[at] != '\\' || raw[at+1] != 'u' {
@@ -188,9 +192,9 @@ func (f Fields) Record() (Record, error) {
 	return Record{Key: key, Value: value}, f.Empty()
 }
 
-// Value removes and returns the field "value". Besides a string it can be an object, an array, a
-// number or a boolean, as the rows of tables are. That is returned as compact JSON, with numbers and
-// the order of fields unchanged.
+// Value removes and returns the field "value". The field can be a string, or else an object, an
+// array, a number or a boolean, as in the rows of package table. Such a value is returned as
+// compact JSON, with its numbers and field order unchanged.
 func (f Fields) Value() ([]byte, error) {
 	raw, found := f["value"]
 	_, coded := f["value_b64"]
@@ -208,7 +212,7 @@ func (f Fields) Value() ([]byte, error) {
 	return compact.Bytes(), err
 }
 
-// Take removes and returns a field, which may be in base64.
+// Take removes and returns the string field name, or its base64 variant with the suffix _b64.
 func (f Fields) Take(name string) ([]byte, error) {
 	text, plain, err := f.Text(name)
 	if err != nil {
@@ -250,7 +254,7 @@ func (f Fields) Text(name string) (text string, found bool, err error) {
 	return text, true, nil
 }
 
-// Number removes and returns a field with a whole Number.
+// Number removes and returns a field that holds an unsigned integer.
 func (f Fields) Number(name string) (uint64, error) {
 	raw, found := f[name]
 	delete(f, name)

@@ -1,4 +1,4 @@
-// Package records defines the JSON format of keys and values for the command and for HTTP.
+// Package records defines the JSON format of keys and values for the CLI and the HTTP API.
 package records
 
 import (

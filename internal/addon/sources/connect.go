@@ -8,9 +8,13 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Connect connects to another cluster, which a cluster stores as a list of addresses and sources, within half a minute. dial has to
-// use the connection, so that a cluster without quorum counts as one that does not answer. If it is not done after five seconds,
-// late gets the reason so far, since somebody may look at the status of what has just been set up.
+// Connect connects to a remote cluster, given as a list of addresses and discovery sources. It
+// gives up after 30 seconds. dial must make a request on the connection, so that a cluster without
+// a quorum counts as unreachable.
+//
+// If the first attempt times out after five seconds, Connect calls late with the error, and tries
+// again. This gives early feedback to an operator who checks the status of a job that was just set
+// up.
 func Connect(ctx context.Context, list []string, dial func(ctx context.Context, nodes []string) (*skiff.DB, error), late func(error)) (*skiff.DB, error) {
 	db, inTime, err := connect(ctx, 5*time.Second, list, dial)
 	if err != nil && !inTime && ctx.Err() == nil {

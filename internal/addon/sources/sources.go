@@ -14,7 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// Split returns the addresses in a list, and what finds those of its sources, nil if there are none.
+// Split returns the plain addresses in list, and a Discoverer that queries the discovery sources in
+// list. The Discoverer is nil if list contains no sources.
 func Split(list []string) (addresses []string, d skiff.Discoverer, err error) {
 	var found all
 	for _, item := range list {
@@ -34,7 +35,7 @@ func Split(list []string) (addresses []string, d skiff.Discoverer, err error) {
 	return addresses, &found, nil
 }
 
-// Resolve returns the addresses in a list, with those that its sources find.
+// Resolve returns the plain addresses in list, plus the addresses that its discovery sources find.
 func Resolve(ctx context.Context, list []string) ([]string, error) {
 	addresses, d, err := Split(list)
 	if err != nil || d == nil {
@@ -42,16 +43,18 @@ func Resolve(ctx context.Context, list []string) ([]string, error) {
 	}
 	more, err := d.Discover(ctx)
 	if len(addresses) > 0 {
-		err = nil // they may be enough
+		err = nil // the plain addresses may be enough
 	}
 	return append(addresses, more...), err
 }
 
-// all is several sources. A pointer to it is a skiff.Discoverer, which can be compared.
+// multiSource combines several discovery sources. Its pointer type implements skiff.Discoverer, so
+// that the interface value is comparable.
 type all []skiff.Discoverer
 
-// Discover implements skiff.Discoverer. It fails only if all sources do. One that hangs leaves the others a tenth of the time to be
-// used.
+// Discover implements skiff.Discoverer. It queries all sources concurrently, and fails only if no
+// source returns an address. It uses at most 90% of the time until the deadline, so that the caller
+// can still use the other results if a source hangs.
 func (a *all) Discover(ctx context.Context) ([]string, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc

@@ -10,7 +10,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// One source has no answer until the time is over, like a name server that is down, and the next one is never used.
+// One source hangs until its deadline, like a name server that is down. The node still joins
+// through the other source.
 func TestOneSourceHangs(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)

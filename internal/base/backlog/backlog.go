@@ -1,5 +1,6 @@
-// Package backlog has a bounded buffer between a goroutine that receives changes and one that
-// applies them in batches, and decides which batches are background writes.
+// Package backlog provides a bounded buffer between a goroutine that receives changes and a
+// goroutine that applies them in batches. It also decides which batches are written at background
+// priority.
 package backlog
 
 import (
@@ -7,7 +8,8 @@ import (
 	"sync"
 )
 
-// Queue holds items up to a total size. It is safe for concurrent use.
+// Queue is a FIFO queue that is bounded by the total size of its items. It is safe for concurrent
+// use.
 type Queue[T any] struct {
 	most int
 	size func(T) int
@@ -18,12 +20,14 @@ type Queue[T any] struct {
 	changed chan struct{} // closed when items changes
 }
 
-// New returns a queue for items whose sizes add up to most. One item may exceed it.
+// New returns a queue with the given capacity, in the unit of size. An empty queue accepts an item
+// of any size.
 func New[T any](most int, size func(T) int) *Queue[T] {
 	return &Queue[T]{most: most, size: size, changed: make(chan struct{})}
 }
 
-// Put waits until there is room. An item replaces the last one if both have size 0.
+// Put blocks until the item fits, or ctx is done. If both the item and the last queued item have
+// size 0, the new item replaces the queued item.
 func (q *Queue[T]) Put(ctx context.Context, item T) error {
 	size := q.size(item)
 	return q.when(ctx, func() bool {
@@ -38,7 +42,7 @@ func (q *Queue[T]) Put(ctx context.Context, item T) error {
 	})
 }
 
-// HasRoom reports whether Put would not wait.
+// HasRoom reports whether Put would accept item without blocking.
 func (q *Queue[T]) HasRoom(item T) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -47,7 +51,7 @@ func (q *Queue[T]) HasRoom(item T) bool {
 
 func (q *Queue[T]) hasRoom(size int) bool { return q.total == 0 || q.total+size <= q.most }
 
-// TakeAll returns all items, perhaps none, without waiting.
+// TakeAll removes and returns all items, without blocking. The result may be empty.
 func (q *Queue[T]) TakeAll() (items []T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -56,7 +60,8 @@ func (q *Queue[T]) TakeAll() (items []T) {
 	return items
 }
 
-// Take waits for items, and returns those whose sizes add up to most, at least one.
+// Take blocks until the queue is not empty. It removes and returns the first items, up to a total
+// size of most, but at least one item.
 func (q *Queue[T]) Take(ctx context.Context, most int) (items []T, err error) {
 	err = q.when(ctx, func() bool {
 		n, total := 0, 0
@@ -73,13 +78,14 @@ func (q *Queue[T]) Take(ctx context.Context, most int) (items []T, err error) {
 	return items, err
 }
 
-// notify wakes all that wait. The caller holds mu.
+// notify wakes all waiters. The caller holds mu.
 func (q *Queue[T]) notify() {
 	close(q.changed)
 	q.changed = make(chan struct{})
 }
 
-// when waits until change returns true.
+// waitUntil calls change with mu held, and again after each change to the queue, until change
+// returns true or ctx is done.
 func (q *Queue[T]) when(ctx context.Context, change func() bool) error {
 	for {
 		q.mu.Lock()

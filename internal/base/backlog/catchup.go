@@ -2,25 +2,30 @@ package backlog
 
 import "time"
 
-// Late is how far a copy may be behind before the changes that it lacks count as a backlog.
+// Late is the replication lag from which the missing changes count as a backlog.
 const Late = 10 * time.Second
 
-// CatchUp decides which changes are a backlog, whose writes can let those of others go first: all that were made before
-// the copying began, and, after an interruption of more than [Late], all up to the moment when it is over. What is made
-// later never belongs to that backlog, however long it takes, and only a copy that has been up to date since can get
-// another one. So a copy does not fall behind for ever, and does not go back and forth between the two.
+// CatchUp decides which replicated changes belong to a backlog, and can be written at background
+// priority. A backlog consists of all changes up to a cutoff time:
+//   - Initially, the cutoff is the start of replication.
+//   - When a replica that was up to date sees a change that is at least [Late] old, as after an
+//     outage, the cutoff moves to the current time.
 //
-// If the clock that gives the changes their times is wrong, backlogs end earlier or later.
+// The cutoff does not move again until the replica has been up to date, however long the backlog
+// takes. So a slow replica does not stay at background priority and fall behind forever, and does
+// not flap between the two priorities.
+//
+// If the clock that timestamps the changes is wrong, a backlog is shorter or longer than intended.
 type CatchUp struct {
-	end     time.Time // of the backlog
-	current bool      // the copy has been up to date since it ended
+	end     time.Time // cutoff time of the backlog
+	current bool      // the replica has been up to date since the cutoff was set
 }
 
-// NewCatchUp returns the CatchUp of a copying that begins now.
+// NewCatchUp returns the CatchUp for a replication that starts now.
 func NewCatchUp() *CatchUp { return &CatchUp{end: time.Now(), current: true} }
 
-// Includes reports whether a change belongs to a backlog. It must be called for all changes, in their order, when they
-// are about to be written.
+// Includes reports whether a change with the timestamp made belongs to a backlog. It must be called
+// for every change, in order, just before the change is written.
 func (c *CatchUp) Includes(made time.Time) bool {
 	switch now := time.Now(); {
 	case now.Sub(made) < Late:

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// follow copies the changes of a source that makes one each second. Each takes some time to write. It returns for how many
-// seconds of changes others went first.
+// follow replicates a source that makes one change per second. Writing a change takes the time
+// takes. follow returns how many changes belonged to a backlog.
 func follow(c *CatchUp, made time.Time, changes int, takes time.Duration) (polite int) {
 	for range changes {
 		made = made.Add(time.Second)
@@ -41,7 +41,7 @@ func TestCatchUp(t *testing.T) {
 	})
 }
 
-// A copy that is slower than its source does not begin to let others go first again and again.
+// A replica that is slower than its source does not fall back to background priority repeatedly.
 func TestSlowCopyHasOneBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewCatchUp()

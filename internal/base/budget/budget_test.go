@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// One party gets no more than its share, and small messages do not wait for large ones.
+// One client gets no more than its share, and small messages do not wait for large messages.
 func TestMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(64<<20, 10<<20)
@@ -32,7 +32,7 @@ func TestMemory(t *testing.T) {
 		for range taken {
 			greedy.Release(1 << 20)
 		}
-		if err := greedy.Acquire(t.Context(), 1<<30); err != nil { // all that it may have
+		if err := greedy.Acquire(t.Context(), 1<<30); err != nil { // is reduced to the whole share
 			t.Error(err)
 		}
 		greedy.Release(1 << 30)
@@ -42,7 +42,7 @@ func TestMemory(t *testing.T) {
 	})
 }
 
-// However many parties there are, each has room for one small message.
+// Every client can hold one small message, however many clients there are.
 func TestSmallMessagesDoNotWait(t *testing.T) {
 	m := NewMemory(1<<20, 1<<20)
 	shares := make([]*MemoryShare, 10_000)
@@ -73,7 +73,7 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 	}
 }
 
-// Nodes that share a budget leave half of it to each other, however many parties use one of them.
+// A node can use at most half of a shared budget, however many clients it has.
 func TestHalf(t *testing.T) {
 	const all = 64 << 20
 	m := NewMemory(all, 1<<20)

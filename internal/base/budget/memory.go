@@ -8,48 +8,51 @@ import (
 const (
 	// Small is the size up to which a message counts as small.
 	Small = 64 << 10
-	// perMessage is what a message costs besides its bytes: a goroutine and its stack.
+	// perMessage is the fixed overhead of a message in bytes, for a goroutine and its stack.
 	perMessage = 4 << 10
-	// maxOwn is the size of the largest message that each party may have outside the budget, one at
-	// a time, so that thousands of parties with small messages do not wait for each other.
+	// maxExempt is the size limit for exempt messages. Each client may hold one exempt message at a
+	// time, outside the budget, so that thousands of clients with small messages do not wait for
+	// each other.
 	maxOwn = 4 << 10
 )
 
-// Memory limits the bytes of messages that are held at a time. A quarter is for small messages,
-// which therefore never wait for large ones.
+// Memory limits the total bytes of the messages in memory. A quarter is reserved for small
+// messages, so they never wait for large messages.
 type Memory struct{ small, large *Pool }
 
-// NewMemory returns a budget of total bytes. One party may use an eighth, or one message of the
-// largest size.
+// NewMemory returns a budget of total bytes. One client may use an eighth of it, or one message of
+// largest bytes if that is more.
 func NewMemory(total, largest int64) *Memory {
 	small := total / 4
 	large := total - small
 	return &Memory{small: NewPool(small, small/8), large: NewPool(large, max(large/8, largest))}
 }
 
-// Half returns the budget of one node of several that share m. It gives what m has, but never more than half of that
-// at a time. One party may use an eighth of the half, or one message of the largest size.
+// Half returns a child budget for one of several nodes that share m. The child draws from m, and is
+// limited to half of m. One client may use an eighth of that half, or one message of largest bytes
+// if that is more.
 func (m *Memory) Half(largest int64) *Memory {
 	return &Memory{small: m.small.Half(m.small.total / 16), large: m.large.Half(max(m.large.total/16, largest))}
 }
 
-// Held returns how many bytes all parties use together.
+// Held returns the bytes in use by all clients, without exempt messages.
 func (m *Memory) Held() int64 { return m.small.Held() + m.large.Held() }
 
-// MemoryShare is one party's access to a Memory. It is safe for concurrent use.
+// MemoryShare is one client's quota of a Memory. It is safe for concurrent use.
 type MemoryShare struct {
 	small, large *Share
 
 	mu  sync.Mutex
-	own int // size of the message that the party has outside the budget; -1 if none
+	own int // size of the client's exempt message, or -1
 }
 
-// NewShare returns the share of a new party.
+// NewShare returns the quota for a new client.
 func (m *Memory) NewShare() *MemoryShare {
 	return &MemoryShare{small: m.small.NewShare(), large: m.large.NewShare(), own: -1}
 }
 
-// Acquire waits until there is room for a message of n bytes, or ctx ends.
+// Acquire reserves memory for a message of n bytes. It blocks until the memory is available, or ctx
+// is done.
 func (s *MemoryShare) Acquire(ctx context.Context, n int) error {
 	if s.takeOwn(n) {
 		return nil
@@ -57,12 +60,12 @@ func (s *MemoryShare) Acquire(ctx context.Context, n int) error {
 	return s.of(n).Acquire(ctx, n+perMessage)
 }
 
-// TryAcquire acquires room for a message of n bytes if it need not wait.
+// TryAcquire is like Acquire, but returns false instead of blocking.
 func (s *MemoryShare) TryAcquire(n int) bool {
 	return s.takeOwn(n) || s.of(n).TryAcquire(n+perMessage)
 }
 
-// Release releases the room of a message of n bytes.
+// Release releases the memory of a message of n bytes.
 func (s *MemoryShare) Release(n int) {
 	if !s.releaseOwn(n) {
 		s.of(n).Release(n + perMessage)
@@ -79,7 +82,8 @@ func (s *MemoryShare) takeOwn(n int) bool {
 	return true
 }
 
-// releaseOwn need not know which message it was, since those of one size are alike.
+// releaseExempt frees the exempt slot if it holds a message of n bytes. Messages of the same size
+// are interchangeable, so it need not be the same message.
 func (s *MemoryShare) releaseOwn(n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

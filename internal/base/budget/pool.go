@@ -1,7 +1,7 @@
-// Package budget has weighted semaphores with a quota per client, for bytes of memory or slots of
-// work. A request for more than is free waits, in order of arrival. One party can use only its
-// share, so no single party can exhaust a budget, and a party that waits for its own share does not
-// block others.
+// Package budget provides weighted semaphores with a quota per client, for bytes of memory or slots
+// of work. Requests that do not fit wait in FIFO order. A client can use only its share, so a
+// single client cannot exhaust a budget. A client that waits for its own share does not block other
+// clients.
 package budget
 
 import (
@@ -11,42 +11,43 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// Pool is an amount that parties acquire and release. It is safe for concurrent use.
+// Pool is a weighted semaphore that clients use through their shares. It is safe for concurrent
+// use.
 type Pool struct {
 	total, share int64
-	free         []*semaphore.Weighted // of the pool, and of those that it is a part of
+	free         []*semaphore.Weighted // this pool's semaphore, followed by its parents' semaphores
 	held         atomic.Int64
 }
 
-// NewPool returns a pool of total, of which one party may have share at a time.
+// NewPool returns a pool with the capacity total, of which one client may hold at most share.
 func NewPool(total, share int64) *Pool {
 	return &Pool{total: total, share: min(share, total), free: []*semaphore.Weighted{semaphore.NewWeighted(total)}}
 }
 
-// Half returns a pool for one of several groups of parties. It gives what p has, but never more than half of that
-// at a time. One party may have share.
+// Half returns a child pool for one of several groups of clients. The child draws from p, and is
+// limited to half of p. One client may hold at most share.
 func (p *Pool) Half(share int64) *Pool {
 	half := NewPool((p.total+1)/2, share)
 	half.free = append(half.free, p.free...)
 	return half
 }
 
-// Held returns how much all parties use together.
+// Held returns the amount that is held through this pool's shares.
 func (p *Pool) Held() int64 { return p.held.Load() }
 
-// Share is one party's access to a pool. It is safe for concurrent use.
+// Share is one client's quota of a pool. It is safe for concurrent use.
 type Share struct {
 	pool *Pool
-	free []*semaphore.Weighted // what the party may still take, and what is in the pool
+	free []*semaphore.Weighted // the client's semaphore, followed by the pools' semaphores
 }
 
-// NewShare returns the share of a new party.
+// NewShare returns the quota for a new client.
 func (p *Pool) NewShare() *Share {
 	return &Share{pool: p, free: append([]*semaphore.Weighted{semaphore.NewWeighted(p.share)}, p.free...)}
 }
 
-// Acquire acquires n, and waits until they are free or ctx ends. A request for more than the whole
-// share gets the whole share: it waits until the party holds nothing else.
+// Acquire acquires n units, and blocks until they are free or ctx is done. A request for more than
+// the share is reduced to the whole share, so it waits until the client holds nothing else.
 func (s *Share) Acquire(ctx context.Context, n int) error {
 	c := s.clamp(n)
 	for i, free := range s.free {
@@ -59,7 +60,7 @@ func (s *Share) Acquire(ctx context.Context, n int) error {
 	return nil
 }
 
-// TryAcquire acquires n if it need not wait.
+// TryAcquire is like Acquire, but returns false instead of blocking.
 func (s *Share) TryAcquire(n int) bool {
 	c := s.clamp(n)
 	for i, free := range s.free {
@@ -72,14 +73,15 @@ func (s *Share) TryAcquire(n int) bool {
 	return true
 }
 
-// Release releases what Acquire or TryAcquire acquired for n.
+// Release undoes a successful Acquire or TryAcquire with the same n.
 func (s *Share) Release(n int) {
 	c := s.clamp(n)
 	s.pool.held.Add(-c)
 	release(s.free, c)
 }
 
-// release releases the widest first, so that a caller that its party's own share admits also finds room in the pool.
+// release releases the outermost pool first, so that a waiter that is woken by its own share also
+// finds capacity in the pool.
 func release(free []*semaphore.Weighted, n int64) {
 	for i := len(free) - 1; i >= 0; i-- {
 		free[i].Release(n)

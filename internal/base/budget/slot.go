@@ -2,11 +2,12 @@ package budget
 
 import "context"
 
-// Slot is one read's claim on a pool. The node in this process takes it only when its state is
-// recent enough, so reads that wait for a leader hold none. It is not safe for concurrent use.
+// Slot is one read's claim on one unit of a pool. The local node takes the slot only once its state
+// is recent enough, so a read that waits for a leader does not hold a slot. It is not safe for
+// concurrent use.
 //
-// The claim is part of the request, like its deadline: it crosses the public API in the context,
-// and holds in every context that is derived from that.
+// The claim belongs to the request, like its deadline: it crosses the public API in the context,
+// and applies to every derived context.
 type Slot struct {
 	share *Share
 	taken bool
@@ -21,7 +22,7 @@ func (p *Pool) WithSlot(ctx context.Context) (context.Context, *Slot) {
 	return context.WithValue(ctx, slotKey{}, s), s
 }
 
-// SlotOf returns the slot of a read, or nil if it needs none.
+// SlotOf returns the slot in ctx, or nil if the read needs no slot.
 func SlotOf(ctx context.Context) *Slot {
 	s, _ := ctx.Value(slotKey{}).(*Slot)
 	return s

@@ -1,8 +1,8 @@
-// Package clock returns cluster time: the latest time that the clocks of a majority of the voters
-// have reached. With three voters, a single wrong clock does not change it.
+// Package clock provides cluster time: the latest time that a majority of the voters' clocks have
+// reached. With three voters, a single wrong clock does not affect it.
 //
-// Only the leader needs it, to stamp log entries. No decision may depend on it, because the clocks of
-// all members can be wrong.
+// Only the leader needs cluster time, to stamp log entries. No decision may depend on it, because
+// all members' clocks can be wrong.
 package clock
 
 import (
@@ -21,42 +21,42 @@ func Wall() int64 { return time.Now().UnixMicro() }
 
 type contextKey struct{}
 
-// With returns a context for the start of a node whose clock is wall, in place of [Wall]. It is for
-// tests, as disk.With is.
+// With returns a context for Node.Start that makes the node use wall instead of [Wall]. Like
+// disk.With, it is only for tests.
 func With(ctx context.Context, wall func() int64) context.Context {
 	return context.WithValue(ctx, contextKey{}, wall)
 }
 
-// From returns the clock that With has put into ctx, nil if there is none.
+// From returns the clock that With has stored in ctx, or nil.
 func From(ctx context.Context) func() int64 {
 	wall, _ := ctx.Value(contextKey{}).(func() int64)
 	return wall
 }
 
-// Cluster is the time of a cluster, as one voter has measured it. It is safe for concurrent use.
+// Cluster is one voter's estimate of cluster time. It is safe for concurrent use.
 type Cluster struct {
 	wall  func() int64
-	began time.Time // with a monotonic reading, which goes on evenly when the clock is set
+	began time.Time // has a monotonic reading, which clock adjustments do not affect
 
-	offset atomic.Int64 // the cluster's time when began was, or unknown
+	offset atomic.Int64 // cluster time at start, in microseconds, or unknown
 
 	mu     sync.Mutex
-	others map[string]int64 // the same of each of the other voters' clocks, as measured last
+	others map[string]int64 // each other voter's clock at start, from its last measurement
 }
 
-// unknown is a clock that is behind all others.
+// unknown stands for an unmeasured clock. It sorts before all other clocks.
 const unknown = math.MinInt64
 
-// New returns the time of a cluster of which no clock is known yet. wall is this member's
-// clock, [Wall] but in tests.
+// New returns a Cluster without any measurements. wall is this member's clock, which is [Wall]
+// except in tests.
 func New(wall func() int64) *Cluster {
 	c := &Cluster{wall: wall, began: time.Now(), others: map[string]int64{}}
 	c.offset.Store(unknown)
 	return c
 }
 
-// Now returns the cluster's time in microseconds since 1970, 0 until the clocks of a majority
-// are known. It does not wait. It can go back when clocks are measured anew.
+// Now returns cluster time in microseconds since 1970, or 0 until a majority of the clocks are
+// known. It does not block. The time can jump backwards after a new measurement.
 func (c *Cluster) Now() int64 {
 	if offset := c.offset.Load(); offset != unknown {
 		return offset + c.elapsed()
@@ -66,9 +66,9 @@ func (c *Cluster) Now() int64 {
 
 func (c *Cluster) elapsed() int64 { return time.Since(c.began).Microseconds() }
 
-// Measure compares this member's clock with those of the other voters, which ask returns in
-// microseconds since 1970. It asks all at once, and returns when all calls of ask have. A clock
-// that does not answer counts as it was measured last.
+// Measure reads the other voters' clocks, and updates cluster time. ask returns a voter's clock in
+// microseconds since 1970. Measure calls ask concurrently for all voters, and returns when all
+// calls have returned. If a call fails, that voter's previous measurement stays in use.
 func (c *Cluster) Measure(others []string, ask func(voter string) (int64, error)) {
 	c.settle(others)
 	var asking sync.WaitGroup
@@ -90,7 +90,7 @@ func (c *Cluster) note(voter string, offset int64) {
 	c.others[voter] = offset
 }
 
-// settle sets the cluster's time by the clocks that are known.
+// update recomputes cluster time from the known clocks, and forgets former voters.
 func (c *Cluster) settle(others []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -108,9 +108,9 @@ func (c *Cluster) settle(others []string) {
 	}
 }
 
-// reached returns the latest time that a majority of clocks have reached, which is the median of
-// an odd number. Those that are not known count as behind: a time that is too early does no
-// harm, but one that is too late stays in the state until it has come.
+// majorityTime returns the latest time that a majority of the clocks have reached. For an odd
+// number of clocks, that is the median. Unknown clocks count as being behind. A time that is too
+// early is harmless, but a time in the future stays in the state until real time catches up.
 func reached(clocks []int64) int64 {
 	slices.Sort(clocks)
 	return clocks[(len(clocks)-1)/2]

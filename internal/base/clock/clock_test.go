@@ -10,12 +10,13 @@ import (
 
 const hour = int64(time.Hour / time.Microsecond)
 
-// The clocks are wrong by so many hours; the first one is this member's. One of 99 does not answer.
+// Each case lists the clocks' errors in hours, starting with this member's clock. The value 99
+// stands for a voter that does not respond.
 func TestMinorityOfWrongClocks(t *testing.T) {
 	const silent = 99
 	for _, test := range []struct {
 		hours []int64
-		want  int64 // silent: the time is not known
+		want  int64 // error of cluster time in hours; silent if it is unknown
 	}{
 		{[]int64{0}, 0},
 		{[]int64{1, 0, 0}, 0},
@@ -26,7 +27,7 @@ func TestMinorityOfWrongClocks(t *testing.T) {
 		{[]int64{1, 0}, 0},
 		{[]int64{0, 1}, 0},
 		{[]int64{1, 0, silent}, 0},
-		{[]int64{1, 1, 0, silent, silent}, 0}, // the silent ones could be right
+		{[]int64{1, 1, 0, silent, silent}, 0}, // the unresponsive voters' clocks could be right
 		{[]int64{0, silent, silent}, silent},
 		{[]int64{0, 0, silent, silent}, silent},
 	} {
@@ -45,7 +46,7 @@ func TestMinorityOfWrongClocks(t *testing.T) {
 				if hours == silent {
 					return 0, errors.New("no answer")
 				}
-				time.Sleep(10 * time.Millisecond) // there and back
+				time.Sleep(10 * time.Millisecond) // network delay in each direction
 				defer time.Sleep(10 * time.Millisecond)
 				return Wall() + hours*hour, nil
 			})
@@ -61,8 +62,8 @@ func TestMinorityOfWrongClocks(t *testing.T) {
 	}
 }
 
-// What is known of a voter that has gone silent counts on. When this member's own clock is set, the
-// time goes on evenly.
+// The last measurement of an unresponsive voter stays in use. Cluster time does not jump when this
+// member's own clock is adjusted.
 func TestRepeatedMeasurement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		own, silent := int64(0), error(nil)

@@ -20,7 +20,7 @@ var losesMonotonic = []string{
 	"Hour", "Minute", "Second", "Nanosecond", "MarshalBinary", "GobEncode",
 }
 
-// readsWallClock has the exceptions, with the reason.
+// readsWallClock lists the files that may read the wall clock, each with the reason.
 var readsWallClock = map[string]string{
 	"internal/membership/alone.go":           "how long a directory was not in use: a wrong clock costs the only member an election timeout",
 	"internal/node/repair/record.go":         "repairs within a day, across restarts: a wrong clock allows one more, or one less",

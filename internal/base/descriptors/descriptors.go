@@ -1,5 +1,6 @@
-// Package descriptors divides the file descriptors that the process may have open among their uses. If there
-// are none left, it waits: the disk is not broken then, and a node need not stop.
+// Package descriptors divides the process's file descriptor limit among a node's uses. It also
+// retries operations that fail for lack of descriptors: that is not a disk failure, so the node
+// need not stop.
 package descriptors
 
 import (
@@ -9,19 +10,19 @@ import (
 	"time"
 )
 
-// Limits are the numbers of descriptors that a node may have open for uses without a limit of their own.
+// Limits are a node's file descriptor quotas, for the uses that have no other limit.
 type Limits struct {
 	Clients  int // connections from clients
-	Arriving int // connections whose other side is not known yet
-	HTTP     int // connections of an HTTP server that reports on the node
-	Tables   int // files of the state that stay open for the next read
+	Arriving int // connections that have not completed the handshake
+	HTTP     int // connections to the node's monitoring HTTP server
+	Tables   int // table files that the state store keeps open
 }
 
 // reserve is for the files that a node always has open, and for its connections with other members.
 const reserve = 40
 
-// maxArriving is the limit where the process may open very many files: each such connection costs
-// memory, too.
+// maxArriving caps Limits.Arriving when the descriptor limit is very high, because each such
+// connection also costs memory.
 const maxArriving = 1 << 10
 
 // maxHTTP is enough for monitoring: each client needs one connection, and only from time to time.
@@ -37,13 +38,15 @@ func plan(limit int) Limits {
 	return Limits{Clients: free / 2, Arriving: arriving, HTTP: http, Tables: free - free/2 - arriving - http}
 }
 
-// Always is what each node has open all the time: the files of its log and state, and connections with other members.
+// PerNode is the number of descriptors that each node always has open: the files of its Raft log
+// and state store, and its connections with other members.
 const Always = 20
 
-// OneOfMany returns the number of tables that a node keeps open if its process has many nodes.
+// TablesPerGroup returns how many table files a node may keep open if its process runs many nodes,
+// one per Raft group.
 func (l Limits) OneOfMany() int { return max(l.Tables/512, 16) }
 
-// unlimited: the system reports no limit.
+// unlimited is the limit to assume if the system does not report a limit.
 const unlimited = math.MaxInt32
 
 // Exhausted reports whether err means that the process, or the system, has no descriptor left.
@@ -51,14 +54,14 @@ func Exhausted(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// How long Await waits altogether, and between two attempts.
+// Await's total timeout, and the bounds of its exponential backoff.
 const (
 	patience  = 30 * time.Second
 	firstWait = 5 * time.Millisecond
 	lastWait  = 500 * time.Millisecond
 )
 
-// Await calls open, and calls it again for a while if there is no descriptor left.
+// Await calls open, and retries for up to 30 seconds while it fails for lack of file descriptors.
 func Await[T any](open func() (T, error)) (T, error) {
 	wait := firstWait
 	for begun := time.Now(); ; wait = min(2*wait, lastWait) {
@@ -70,7 +73,7 @@ func Await[T any](open func() (T, error)) (T, error) {
 	}
 }
 
-// AwaitDone is Await for a function that leaves nothing open.
+// AwaitDone is Await for a function that returns only an error.
 func AwaitDone(do func() error) error {
 	_, err := Await(func() (struct{}, error) { return struct{}{}, do() })
 	return err

@@ -23,7 +23,8 @@ func Parse(text string) (time.Duration, error) {
 	return d, nil
 }
 
-// inHours converts a number of days. It leaves an invalid one as it is, for the caller to refuse.
+// inHours converts a number of days, such as "1.5d", to hours. It returns invalid input unchanged,
+// so that the caller's parser rejects it.
 func inHours(days string) string {
 	d, err := time.ParseDuration(days[:len(days)-1] + "h")
 	if err != nil || d > math.MaxInt64/24 {

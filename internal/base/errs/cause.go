@@ -9,19 +9,20 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 )
 
-// IsKind reports whether an error is one of the four kinds, or implies one.
+// IsKind reports whether err is itself one of the four kinds of write errors, or implies
+// ErrRejected. The kinds are ErrNotApplied, ErrUnknownOutcome, ErrNotEverywhere and ErrRejected.
 func IsKind(err error) bool {
 	return err == ErrNotApplied || err == ErrUnknownOutcome || err == ErrNotEverywhere || errors.Is(err, ErrRejected)
 }
 
-// hasKind reports whether an error is of one of the four kinds.
+// hasKind reports whether err matches one of the four kinds of write errors.
 func hasKind(err error) bool {
 	return errors.Is(err, ErrNotApplied) || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrNotEverywhere) || errors.Is(err, ErrRejected)
 }
 
-// WithCause adds a cause to the kind of an error. If the kind is ErrNotApplied or
-// ErrUnknownOutcome, the cause may be the error of another write, or of one attempt. Its own kind
-// is then ignored.
+// WithCause returns an error that matches both kind and cause. If kind is ErrNotApplied or
+// ErrUnknownOutcome, cause may be the error of a single attempt or of another write, so the cause's
+// own kind is hidden.
 func WithCause(kind, cause error) error {
 	switch {
 	case cause == nil:
@@ -36,7 +37,7 @@ func WithCause(kind, cause error) error {
 // the write.
 func WithToken(kind, cause error, token string) error { return &writeError{kind, cause, token} }
 
-// TokenOf returns the token that comes with an error, empty if there is none.
+// TokenOf returns the token that err carries, or "".
 func TokenOf(err error) string {
 	var e *writeError
 	if errors.As(err, &e) {
@@ -60,9 +61,9 @@ func (e *writeError) Is(target error) bool {
 
 func (e *writeError) As(target any) bool { return (&foreign{e.cause}).As(target) }
 
-// Foreign returns err as the error of another operation. It has the same text, but no kind, since
-// that is not the outcome of this operation. It has no Unwrap, so that only errors.Is and errors.As
-// look inside.
+// Foreign wraps the error of another operation. The result has the same text, but matches none of
+// the four kinds, because they do not describe this operation's outcome. It has no Unwrap method,
+// so only errors.Is and errors.As can look inside.
 func Foreign(err error) error { return &foreign{err} }
 
 type foreign struct{ err error }
@@ -76,7 +77,8 @@ type Reply interface {
 	IsReply()
 }
 
-// As finds neither a [Reply] nor an error with the outcome of a write, such as one with a token.
+// As is like errors.As on the wrapped error, but hides any [Reply], and any error that carries the
+// outcome of a write, such as an error with a token.
 func (e *foreign) As(target any) bool {
 	wanted := reflect.TypeOf(target).Elem()
 	if wanted.Implements(reflect.TypeFor[Reply]()) {
@@ -93,7 +95,8 @@ func (e *foreign) As(target any) bool {
 	return true
 }
 
-// ContextError returns why a context has ended: its cause, if it has one.
+// ContextError returns the cancellation cause of ctx, or ctx.Err() if there is no separate cause.
+// It wraps the cause so that it cannot be mistaken for the operation's own result.
 func ContextError(ctx context.Context) error {
 	if cause := context.Cause(ctx); cause != ctx.Err() {
 		return &contextCause{foreign{cause}}
@@ -101,8 +104,8 @@ func ContextError(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// contextCause is the cause of a context's end. Callers can set any error as a cause, so it must
-// not be taken for a node's reply, nor for the error of a connection.
+// contextCause wraps a context's cancellation cause. Callers can use any error as a cause, so the
+// cause must not be mistaken for a node's reply or for a connection error.
 type contextCause struct{ foreign }
 
 func (e *contextCause) Is(target error) bool {
@@ -115,12 +118,12 @@ func (e *contextCause) Is(target error) bool {
 	return e.foreign.Is(target)
 }
 
-// MatchContext is for the error of a public call, with the caller's own context, which may be nil.
-// If the error matches either the cause of the context's end or ctx.Err(), the result matches both.
-// The text stays the same.
+// MatchContext prepares the error of a public call. ctx is the caller's own context, and may be
+// nil. If err matches either context.Cause(ctx) or ctx.Err(), the result matches both. The text is
+// unchanged.
 //
-// [ContextError] cannot do that: it also sees derived contexts, whose end says nothing about the
-// caller's.
+// [ContextError] cannot do this, because it also sees derived contexts, whose cancellation implies
+// nothing about the caller's context.
 func MatchContext(ctx context.Context, err error) error {
 	if err == nil || ctx == nil || ctx.Err() == nil || context.Cause(ctx) == ctx.Err() {
 		return err
@@ -141,6 +144,6 @@ type alsoMatches struct{ err, also error }
 func (e *alsoMatches) Error() string   { return e.err.Error() }
 func (e *alsoMatches) Unwrap() []error { return []error{e.err, e.also} }
 
-// Ended returns the cause of the end of a caller's context, so that it also matches ctx.Err(). It
-// is nil while the context has not ended.
+// Ended returns the cancellation cause of a caller's context, wrapped so that it also matches
+// ctx.Err(). It returns nil if ctx is not done.
 func Ended(ctx context.Context) error { return MatchContext(ctx, context.Cause(ctx)) }

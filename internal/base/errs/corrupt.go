@@ -8,9 +8,10 @@ import (
 	"syscall"
 )
 
-// RepairAdvice is how to repair a node whose data is damaged. The node cannot know whether its directory
-// is the last copy, so no advice may destroy it. A leader among the others proves that a majority has
-// the data; one intact member does not suffice to readmit the rest.
+// RepairAdvice tells the operator how to repair a node whose data is damaged. The node cannot know
+// whether its directory is the last copy of the data, so the advice must never destroy it. If the
+// other members have a leader, a majority has the data. A single intact member is not enough to
+// readmit the others.
 const RepairAdvice = "if the other members have a leader while this node is down, move the data directory away and restart the node; otherwise keep it, and restore a backup"
 
 // Corruptf returns an ErrCorrupt with a description of the damage, and RepairAdvice.
@@ -18,9 +19,9 @@ func Corruptf(format string, args ...any) error {
 	return fmt.Errorf("%w: %w; %s", ErrCorrupt, fmt.Errorf(format, args...), RepairAdvice)
 }
 
-// CatchCorruption calls do and returns its error. It converts a panic on a damaged file to an ErrCorrupt, and
-// also a fault in the memory into which the file is mapped. Libraries also panic on errors of the
-// system, which CatchCorruption returns unchanged.
+// CatchCorruption calls do and returns its error. It converts a panic, such as a library raises on
+// a damaged file, into an ErrCorrupt. That includes a memory fault in a memory-mapped file.
+// Libraries also panic with operating system errors, which CatchCorruption returns unchanged.
 func CatchCorruption(do func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

@@ -2,7 +2,7 @@ package errs
 
 import "errors"
 
-// The outcomes of a failed write. Its error matches exactly one of them.
+// The four kinds of write errors. The error of a failed write matches exactly one of them.
 var (
 	ErrNotApplied     = errors.New("not applied")
 	ErrUnknownOutcome = errors.New("outcome unknown")
@@ -23,7 +23,7 @@ var (
 	ErrUnsupported     = NewRejection("not supported by all members yet")
 )
 
-// ErrNoSpace is no rejection: the same write succeeds when space has been freed.
+// ErrNoSpace does not imply ErrRejected: the same write succeeds once disk space has been freed.
 var ErrNoSpace = NewControl("not enough disk space")
 
 // Errors of sessions and of views.
@@ -33,7 +33,7 @@ var (
 	ErrViewLost       = errors.New("view lost")
 )
 
-// Errors on the way to a node or to the leader.
+// Errors of reaching a node or the leader.
 var (
 	ErrNoLeader = errors.New("no leader")
 	// ErrUnreachable means that no connection to a node could be made, or that it was closed before
@@ -82,8 +82,9 @@ type rejection struct{ text string }
 func (r *rejection) Error() string { return r.text }
 func (r *rejection) Unwrap() error { return ErrRejected }
 
-// NewControl returns a sentinel by which Skiff decides whether and where to retry. A caller can
-// cancel a context with any error as its cause, so [ContextError] never matches such a sentinel.
+// NewControl returns a sentinel error that Skiff uses to decide whether and where to retry. A
+// caller can cancel a context with any error as its cause, so the result of [ContextError] never
+// matches such a sentinel.
 func NewControl(text string) error { return &control{text} }
 
 type control struct{ text string }

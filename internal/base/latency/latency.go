@@ -1,8 +1,8 @@
-// Package latency measures how long operations take, and attributes the time of slow requests
-// afterwards. It has a histogram of all of them, and quantiles of those of about the last minute.
+// Package latency measures the duration of operations, and breaks down the time of slow requests.
+// It keeps a cumulative histogram, and quantiles over about the last minute.
 //
-// Counting takes a few atomic instructions, no lock and no memory, so that it can be
-// done on every operation.
+// Recording takes a few atomic instructions, without locks or allocations, so it can be done on
+// every operation.
 package latency
 
 import (
@@ -12,26 +12,27 @@ import (
 )
 
 const (
-	// slots of slotLength each make up the window. The latest is still being filled,
-	// so the window is between one slotLength less than all of them together and all.
+	// The sliding window is a ring of slots, each slotLength long. The newest slot is still being
+	// filled, so the window covers between 50 and 60 seconds.
 	slots      = 6
 	slotLength = 10 * time.Second
 
-	// subBits: each power of two of nanoseconds has 1<<subBits buckets, so a bucket is
-	// about 6% of what it holds wide.
+	// subBits sets the resolution. Each power of two of nanoseconds is divided into 1<<subBits
+	// buckets, so a bucket's width is at most about 6% of its values.
 	subBits = 4
 	buckets = (63-subBits)<<subBits + 1<<subBits
 )
 
-// Window counts durations. It is safe for concurrent use.
+// Window records durations in a cumulative histogram, and in a sliding window for quantiles. It is
+// safe for concurrent use.
 type Window struct {
 	Histogram
 	start time.Time
 	slots [slots][buckets]counter
 }
 
-// Bounds are those of the histogram. Figures of several nodes can only be added up if they have the same ones, so
-// they stay.
+// Bounds are the upper bounds of the histogram's buckets. Do not change them: the metrics of
+// several nodes can be aggregated only if their bounds are equal.
 var Bounds = [...]time.Duration{
 	100 * time.Microsecond, 250 * time.Microsecond, 500 * time.Microsecond,
 	time.Millisecond, 2500 * time.Microsecond, 5 * time.Millisecond,
@@ -40,13 +41,14 @@ var Bounds = [...]time.Duration{
 	time.Second, 2500 * time.Millisecond, 5 * time.Second, 10 * time.Second,
 }
 
-// Histogram counts durations from its beginning on. It is safe for concurrent use. The zero value is ready to use.
+// Histogram is a cumulative histogram of durations. It is safe for concurrent use. The zero value
+// is ready to use.
 type Histogram struct {
 	sum atomic.Int64
-	all [len(Bounds) + 1]atomic.Uint64 // by the first of Bounds that is not exceeded
+	all [len(Bounds) + 1]atomic.Uint64 // count per bucket; the last bucket is unbounded
 }
 
-// Add counts n operations that have taken so long.
+// Add records n operations, each with the duration took.
 func (h *Histogram) Add(took time.Duration, n uint32) {
 	h.sum.Add(int64(took) * int64(n))
 	bound := 0
@@ -56,7 +58,7 @@ func (h *Histogram) Add(took time.Duration, n uint32) {
 	h.all[bound].Add(uint64(n))
 }
 
-// Sum is of all durations.
+// Sum returns the sum of all recorded durations.
 func (h *Histogram) Sum() time.Duration { return time.Duration(h.sum.Load()) }
 
 // Counts returns the number of operations, and how many of them did not exceed each of Bounds.
@@ -68,30 +70,30 @@ func (h *Histogram) Counts() (all uint64, within [len(Bounds)]uint64) {
 	return all + h.all[len(Bounds)].Load(), within
 }
 
-// counter holds a count in its lower half and in the upper one the epoch, a number
-// of slotLengths since the start, that the count is of. So a count from an earlier
-// round over the slots is overwritten by the first of a later one, and nothing has
-// to be cleared.
+// counter packs a count into its low 32 bits, and the count's epoch into its high 32 bits. The
+// epoch is the number of slotLengths since the window's start. When the ring wraps around, the
+// first add of the new epoch overwrites the old count, so slots never need to be cleared.
 type counter struct{ atomic.Uint64 }
 
 // New returns an empty window.
 func New() *Window { return &Window{start: time.Now()} }
 
-// Since counts the time since begun, for n operations that ended together, and returns it.
+// Since records the time since begun for n operations that finished together, and returns that
+// time.
 func (w *Window) Since(begun time.Time, n uint32) time.Duration {
 	took := max(time.Since(begun), 0)
 	w.add(took, begun.Add(took), n)
 	return took
 }
 
-// add counts n that have taken so long at a moment.
+// add records n operations with the duration took that finished at now.
 func (w *Window) add(took time.Duration, now time.Time, n uint32) {
 	w.Add(took, n)
 	epoch := w.epoch(now)
 	w.slots[epoch%slots][bucketOf(uint64(took))].add(epoch, n)
 }
 
-// epoch is counted from 1, for a counter that has never been used to be of none.
+// epoch returns the epoch of t. Epochs start at 1, so that an unused counter belongs to no epoch.
 func (w *Window) epoch(t time.Time) uint64 { return 1 + uint64(t.Sub(w.start)/slotLength) }
 
 func (c *counter) add(epoch uint64, n uint32) {
@@ -107,7 +109,7 @@ func (c *counter) add(epoch uint64, n uint32) {
 	}
 }
 
-// count is 0 if the counter is of an epoch before oldest.
+// count returns the count, or 0 if it belongs to an epoch before oldest.
 func (c *counter) count(oldest uint64) uint64 {
 	v := c.Load()
 	if v>>32 < oldest {
@@ -116,9 +118,9 @@ func (c *counter) count(oldest uint64) uint64 {
 	return v & (1<<32 - 1)
 }
 
-// Quantiles returns for each q, between 0 and 1 and ascending, the duration that
-// this fraction of those in the window did not exceed, to about 6% too much; 0 if
-// there are none.
+// Quantiles returns the quantiles qs of the durations in the window. qs must be ascending, and
+// between 0 and 1. A result can be up to about 6% too high. All results are 0 if the window is
+// empty.
 func (w *Window) Quantiles(qs ...float64) []time.Duration {
 	var counts [buckets]uint64
 	total := uint64(0)

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// count counts a duration as if it had ended just now.
+// count records an operation of duration d that has just finished.
 func count(w *Window, d time.Duration) { w.Since(time.Now().Add(-d), 1) }
 
 func TestQuantileError(t *testing.T) {
@@ -22,7 +22,7 @@ func TestQuantileError(t *testing.T) {
 		var sum time.Duration
 		for i, d := range durations {
 			if i > 0 && d == durations[i-1] {
-				continue // counted with it
+				continue // already counted with the previous duration
 			}
 			n := 1
 			for i+n < len(durations) && durations[i+n] == d {
@@ -45,8 +45,7 @@ func TestQuantileError(t *testing.T) {
 	})
 }
 
-// What is older than a minute counts no longer, whether or not something came
-// meanwhile.
+// Durations drop out of the window after a minute, whether or not new durations are recorded.
 func TestWindowMovesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := New()
@@ -67,7 +66,7 @@ func TestWindowMovesOn(t *testing.T) {
 		time.Sleep(45 * time.Second)
 		want("after another minute", 0, 0)
 
-		for range 100 { // the counters are used again and again
+		for range 100 { // the ring of slots wraps around repeatedly
 			time.Sleep(7 * time.Second)
 			count(w, time.Second)
 		}
@@ -90,7 +89,8 @@ func TestBucketsHoldAllDurations(t *testing.T) {
 	}
 }
 
-// None is lost when many count at once, in buckets that others have used before.
+// No count is lost when many goroutines add concurrently to a counter that is reused from an
+// earlier epoch.
 func TestCountsAreExact(t *testing.T) {
 	const goroutines, each = 8, 1000
 	var c counter
@@ -131,7 +131,7 @@ func BenchmarkSince(b *testing.B) {
 	})
 }
 
-// The histogram has everything that was ever counted, also what is no longer in the window.
+// The histogram is cumulative: it includes durations that have left the window.
 func TestHistogram(t *testing.T) {
 	t.Parallel()
 	w := New()

@@ -5,27 +5,29 @@ import (
 	"time"
 )
 
-// History has what a node did lately: when it had no leader, and when it applied which entries. It is safe for
-// concurrent use. The zero value is ready to use, and has no leader yet.
+// History records when a node recently had a leader, and when it applied which entries. It is used
+// to break down the time of a slow request. It is safe for concurrent use. The zero value is ready
+// to use, and starts without a leader.
 type History struct {
 	mu      sync.Mutex
-	led     [32]span // with a leader, the latest at last; that one may go on
+	led     [32]span // ring of periods with a leader; the newest, at last, may be open
 	last    int
 	leads   bool
 	batches [128]batch
-	next    int // where the next batch goes
+	next    int // next index to write in the ring batches
 }
 
 type span struct{ from, to time.Time }
 
-// batch has entries that were applied together.
+// batch describes log entries that were applied together.
 type batch struct {
-	first, last uint64    // indexes; 0 for none
-	logged      time.Time // when the leader appended the first of them; zero if not known
+	first, last uint64    // log indexes; 0 in an unused batch
+	logged      time.Time // when the leader appended the first entry; zero if unknown
 	applied     span
 }
 
-// Leader is called when the node has got or lost a leader. It may be called again with the same.
+// Leader records whether the node knows a leader. Repeated calls with the same value have no
+// effect.
 func (h *History) Leader(known bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -41,8 +43,8 @@ func (h *History) Leader(known bool) {
 	}
 }
 
-// Applied is called when the entries from the index first to last have been applied since begun. logged is when the leader
-// appended the first one to its log.
+// Applied records that the entries from index first to last were applied between begun and now.
+// logged is when the leader appended the first entry to its log.
 func (h *History) Applied(first, last uint64, logged, begun time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -50,16 +52,18 @@ func (h *History) Applied(first, last uint64, logged, begun time.Time) {
 	h.next = (h.next + 1) % len(h.batches)
 }
 
-// Times are the parts of a request's time.
+// Times is the breakdown of a request's duration.
 type Times struct {
-	Leader time.Duration // without a leader
+	Leader time.Duration // while the node had no leader
 	Queue  time.Duration // before the entry was in the log
-	Commit time.Duration // from there until the entry was applied
+	Commit time.Duration // from the append until applying started
 	Apply  time.Duration
 }
 
-// Of returns the parts of a request that has just ended. index is that of its entry, or 0 if it has none. logged reports
-// whether it may have one nevertheless; what has no other reason is then the time of the commit, and otherwise that of the queue.
+// Of breaks down the duration of a request that has just finished. index is the log index of the
+// request's entry, or 0 if there is no known entry. logged reports whether the request may have an
+// entry anyway. Time that the history cannot attribute counts as Commit if logged is true, and as
+// Queue otherwise.
 func (h *History) Of(took time.Duration, index uint64, logged bool) Times {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -84,7 +88,7 @@ func (h *History) Of(took time.Duration, index uint64, logged bool) Times {
 	return t
 }
 
-// withLeader returns for how long of a span there was a leader.
+// withLeader returns for how much of s the node had a leader.
 func (h *History) withLeader(s span) (with time.Duration) {
 	for i, led := range h.led {
 		if h.leads && i == h.last {
@@ -104,7 +108,7 @@ func (h *History) batchOf(index uint64) (batch, bool) {
 	return batch{}, false
 }
 
-// within returns how much of s is in another span.
+// within returns the length of the overlap of s and other.
 func (s span) within(other span) time.Duration {
 	if s.from.Before(other.from) {
 		s.from = other.from

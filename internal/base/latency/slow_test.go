@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// What a request waited for is found in the history, and all of its time is in one of the parts.
+// The history attributes a request's time to the right phases, and the phases add up to the total.
 func TestTimesOfSlowRequests(t *testing.T) {
 	t.Parallel()
 	const s = time.Second
@@ -54,7 +54,8 @@ func TestTimesOfSlowRequests(t *testing.T) {
 	}
 }
 
-// apply waits in the queue for a second, for the commit for two, and is applied for four.
+// apply simulates an entry that spends 1 s in the queue, 2 s being committed, and 4 s being
+// applied.
 func apply(clock func() time.Time) func(*History) {
 	return func(h *History) {
 		h.Leader(true)
@@ -67,7 +68,7 @@ func apply(clock func() time.Time) func(*History) {
 	}
 }
 
-// The history is bounded, and what is new replaces what is old.
+// The history is bounded: new records replace the oldest records.
 func TestHistoryForgets(t *testing.T) {
 	t.Parallel()
 	var h History

@@ -10,38 +10,47 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// Lane is for operations that must leave room for others. It has a number of places, and each operation takes some of
-// them, in order of arrival. If others have begun during an operation, it keeps its places for a multiple of the time
-// that it took. While there are no others, the lane delays nothing. It is safe for concurrent use.
+// Lane throttles low-priority operations while foreground operations are running. It is safe for
+// concurrent use.
+//
+// A lane has a fixed number of slots, and each operation acquires some of them in FIFO order. If a
+// foreground operation (see [Lane.Other]) started while the operation ran, the slots stay blocked
+// afterwards for a multiple of the operation's duration. For example, with one slot and a Pause of
+// 9, an operation of 10 ms is followed by a pause of 90 ms, so the lane gets 10% of the time.
+// Without foreground operations, the lane delays nothing.
 type Lane struct {
 	config LaneConfig
 	places *semaphore.Weighted
 
 	start  time.Time
-	others atomic.Int64 // when the latest operation of others began, in nanoseconds after start; 0: none has
+	others atomic.Int64 // start of the latest foreground operation, in ns since start; 0 if never
 
 	mu      sync.Mutex
-	waiting int // the size of all operations that wait
+	waiting int // total size of the waiting operations
 }
 
-// quiet is the time without other operations after which a lane delays nothing.
+// idleAfter is the time without foreground operations after which a lane stops throttling.
 const quiet = time.Second
 
-// ErrFull means that too many operations wait in a lane.
+// ErrFull means that the operations waiting in a lane would exceed LaneConfig.Room.
 var ErrFull = errors.New("too many operations wait for others")
 
-// LaneConfig has the properties of a Lane.
+// LaneConfig configures a Lane. Places is the number of slots.
 type LaneConfig struct {
 	Places int
-	// Pause is how much longer than it took an operation keeps its places.
+	// Pause is how long the slots stay blocked after an operation, as a multiple of the operation's
+	// duration.
 	Pause int
-	// Patience is the time for each place that an operation needs, or that the lane has. One that takes longer does not
-	// delay the next ones further. So what takes long for another reason, such as distance, leaves the lane a minimum rate.
+	// Patience limits how long a running operation blocks its slots. The limit is Patience times
+	// the lane's slots, or times the slots that the operation asked for if that is more. After
+	// that, the slots are released without a pause. This guarantees a minimum rate when operations
+	// are slow for another reason, such as network latency.
 	Patience time.Duration
-	// Room is the maximum size of the operations that wait, but one always may.
+	// Room limits the total size of the waiting operations. One operation may always wait, whatever
+	// its size.
 	Room int
-	// Late is how long an operation can wait and still leave a pause. After a longer time it leaves none, so that those
-	// that wait behind it are in time. 0 means that there is no such time.
+	// Late is the waiting time from which an operation is no longer followed by a pause, so that
+	// the operations queued behind it can meet their deadlines. 0 disables this.
 	Late time.Duration
 }
 
@@ -50,7 +59,8 @@ func NewLane(c LaneConfig) *Lane {
 	return &Lane{config: c, places: semaphore.NewWeighted(int64(c.Places)), start: time.Now()}
 }
 
-// Other must be called when an operation outside the lane begins.
+// Other must be called whenever a foreground operation starts, which is any operation outside the
+// lane.
 func (l *Lane) Other() { l.others.Store(max(int64(time.Since(l.start)), 1)) }
 
 func (l *Lane) quiet() bool {
@@ -58,8 +68,9 @@ func (l *Lane) quiet() bool {
 	return others == 0 || time.Since(l.start)-time.Duration(others) >= quiet
 }
 
-// Begin waits until an operation of some size may begin, which takes some places, or all if it needs more. The caller
-// must call end when it has ended. The error is ErrFull or the context's.
+// Begin blocks until an operation may start. size counts towards LaneConfig.Room during the wait.
+// The operation acquires the given number of slots, or all slots if the lane has fewer. The caller
+// must call end when the operation has finished. The error is ErrFull or the context's error.
 func (l *Lane) Begin(ctx context.Context, size, places int) (end func(), err error) {
 	if l.quiet() {
 		return func() {}, nil
@@ -69,7 +80,7 @@ func (l *Lane) Begin(ctx context.Context, size, places int) (end func(), err err
 		return nil, err
 	}
 	release := sync.OnceFunc(func() { l.places.Release(taken) })
-	if l.quiet() { // those that have waited with it begin now, too
+	if l.quiet() { // throttling has stopped, so let the other waiters start too
 		release()
 		return func() {}, nil
 	}
@@ -88,7 +99,7 @@ func (l *Lane) Begin(ctx context.Context, size, places int) (end func(), err err
 	}, nil
 }
 
-// releaseAfter calls release after some time, or as soon as there are no others any more.
+// releaseAfter calls release after d, or earlier if the foreground operations have stopped.
 func (l *Lane) releaseAfter(d time.Duration, release func()) {
 	if d <= 0 || l.quiet() {
 		release()

@@ -11,8 +11,8 @@ import (
 
 const took = 10 * time.Millisecond
 
-// run runs operations that take 10 ms, as many at a time as the lane lets begin, and returns how long all
-// of them take.
+// run runs operations of 10 ms each, as concurrently as the lane allows, and returns the total
+// time.
 func run(t *testing.T, l *Lane, operations int) time.Duration {
 	t.Helper()
 	begun := time.Now()
@@ -32,7 +32,7 @@ func run(t *testing.T, l *Lane, operations int) time.Duration {
 	return time.Since(begun)
 }
 
-// others lets an operation of others begin every millisecond until stop is called.
+// others simulates a foreground operation every millisecond, until stop is called.
 func others(l *Lane) (stop func()) {
 	done, stopped := make(chan struct{}), make(chan struct{})
 	l.Other()
@@ -50,7 +50,7 @@ func others(l *Lane) (stop func()) {
 	return func() { close(done); <-stopped }
 }
 
-// Operations share the time with others, and have all of it when there are none.
+// The lane is throttled while there are foreground operations, and runs at full speed without them.
 func TestLaneLeavesRoomForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 1000})
@@ -69,7 +69,8 @@ func TestLaneLeavesRoomForOthers(t *testing.T) {
 	})
 }
 
-// Operations that take few places run beside each other. One that needs more than there are takes all.
+// Operations that need few slots run concurrently. An operation that needs more slots than the lane
+// has takes all of them.
 func TestPlacesInLane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Places: 4, Pause: 1, Patience: time.Second, Room: 1000})
@@ -97,7 +98,8 @@ func TestPlacesInLane(t *testing.T) {
 	})
 }
 
-// When many operations wait, they leave shorter pauses, so that each is done in time.
+// Operations that have waited for Late are not followed by a pause, so that a long queue drains in
+// time.
 func TestLateInLane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 1000, Late: 20 * took})
@@ -108,7 +110,7 @@ func TestLateInLane(t *testing.T) {
 	})
 }
 
-// Waiting ends with the context, and leaves the lane as it was.
+// A waiter gives up when its context is done, and leaves the lane unchanged.
 func TestLeaveLane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 1000})
@@ -135,7 +137,7 @@ func TestLeaveLane(t *testing.T) {
 	})
 }
 
-// An operation that never ends delays the next one only for a while.
+// An operation that never finishes delays the next operation only for a limited time.
 func TestStuckOperationInLane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 1000})
@@ -151,7 +153,7 @@ func TestStuckOperationInLane(t *testing.T) {
 	})
 }
 
-// What waits has a bound, since it takes memory.
+// The total size of the waiting operations is bounded, because they use memory.
 func TestFullLane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 10})

@@ -1,5 +1,6 @@
-// Package limiter limits the number of concurrent operations. Others wait in order of arrival,
-// however many they are, as long as operations end.
+// Package limiter limits the number of concurrent operations. Further operations wait in an
+// unbounded FIFO queue, for as long as the running operations make progress. A [Lane] throttles
+// low-priority operations.
 package limiter
 
 import (
@@ -10,27 +11,27 @@ import (
 	"time"
 )
 
-// ErrStuck means that no operation has ended for a while.
+// ErrStuck means that no operation finished within the limiter's timeout.
 var ErrStuck = errors.New("no running call has ended")
 
-// Limiter is safe for concurrent use.
+// Limiter is a FIFO semaphore that detects a lack of progress. It is safe for concurrent use.
 type Limiter struct {
 	patience time.Duration
 
 	mu      sync.Mutex
 	free    int
 	ended   uint64
-	waiting list.List // of chan struct{}, closed when its owner may begin
+	waiting list.List // of chan struct{}; each is closed when its waiter may start
 }
 
-// New returns a limiter for max concurrent operations. Waiting ones give up when none has ended for
-// patience.
+// New returns a limiter for max concurrent operations. A waiting operation gives up if no operation
+// finishes for timeout.
 func New(max int, patience time.Duration) *Limiter {
 	return &Limiter{free: max, patience: patience}
 }
 
-// Begin waits until another operation may begin. The caller must call End when it has ended. The
-// error is ErrStuck or the context's.
+// Begin blocks until an operation may start. After it returns nil, the caller must call End. The
+// error is ErrStuck or the context's error.
 func (l *Limiter) Begin(ctx context.Context) error {
 	l.mu.Lock()
 	if l.free > 0 {
@@ -60,7 +61,8 @@ func (l *Limiter) Begin(ctx context.Context) error {
 	}
 }
 
-// leave removes a waiting operation from the queue, unless it may begin at this moment.
+// leave removes a waiter from the queue, and returns why. If the waiter has just been granted a
+// slot, leave returns nil instead.
 func (l *Limiter) leave(place *list.Element, why error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -73,7 +75,7 @@ func (l *Limiter) leave(place *list.Element, why error) error {
 	}
 }
 
-// End marks the end of an operation.
+// End marks an operation as finished, and passes its slot to the first waiter.
 func (l *Limiter) End() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -85,7 +87,7 @@ func (l *Limiter) End() {
 	l.free++
 }
 
-// Ended returns how many operations have ended so far.
+// Ended returns the number of operations that have finished so far.
 func (l *Limiter) Ended() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Operations wait in order, and do not give up as long as others end.
+// Operations start in FIFO order, and do not time out as long as other operations finish.
 func TestOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(1, time.Second)

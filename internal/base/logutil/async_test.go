@@ -42,7 +42,7 @@ type live struct{ n int }
 
 func (l *live) String() string { return fmt.Sprint("n=", l.n) }
 
-// A record has the values of the moment at which it was made.
+// A record keeps the values that its attributes had when it was logged.
 func TestAttributesAreResolvedEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
@@ -79,7 +79,7 @@ func TestHandlerNeverBlocks(t *testing.T) {
 		log := slog.New(h)
 		begun := time.Now()
 		log.Info("first")
-		synctest.Wait() // it is with the handler
+		synctest.Wait() // the first record is now blocked in the handler
 		for range logutil.QueueSize + 5 {
 			log.Info("m")
 		}
@@ -112,7 +112,7 @@ func (s *slow) Write(p []byte) (int, error) {
 	return n, s.err
 }
 
-// A writer does not wait for the one below it, and does not return its errors.
+// An AsyncWriter does not wait for the underlying writer, and does not return its errors.
 func TestWriterNeverBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		below := &slow{open: make(chan struct{}), err: errors.New("disk full")}

@@ -1,9 +1,9 @@
-// Package logutil has non-blocking logging, as an slog.Handler and an io.Writer, and a rate limit
-// for repeated messages.
+// Package logutil provides non-blocking logging, as an slog.Handler and an io.Writer, and a rate
+// limit for repeated messages.
 //
-// A goroutine that logs may hold a lock, or be the one that a node's consensus depends on. A
-// handler that writes to a pipe without a reader would block it, and with it the node. So records and
-// lines wait in a queue for a goroutine that writes them. If the queue is full, they are dropped and
+// A goroutine that logs may hold a lock, or may be essential to consensus. A handler that writes to
+// a pipe without a reader would block that goroutine, and with it the node. So records and lines
+// are queued for a separate goroutine that writes them. If the queue is full, they are dropped and
 // counted.
 package logutil
 
@@ -26,7 +26,7 @@ type AsyncHandler struct {
 	*queue
 }
 
-// NewAsyncHandler returns a handler that passes records to another one.
+// NewAsyncHandler returns a handler that passes records to the handler to.
 func NewAsyncHandler(to slog.Handler) *AsyncHandler { return &AsyncHandler{to, &queue{idle: closed()}} }
 
 // queue is shared by a handler and those derived from it.
@@ -35,13 +35,13 @@ type queue struct {
 	waiting []entry
 	idle    chan struct{} // closed while no entry is waiting or being written
 	dropped uint64
-	told    uint64 // how many of them the log has reported
+	told    uint64 // number of dropped entries that were reported in the log
 }
 
-// entry is a part of a log.
+// entry is a queued record or line.
 type entry interface {
 	write()
-	missing(entries uint64) // reports how many are missing after this one
+	missing(entries uint64) // logs how many entries were dropped after this entry
 }
 
 type line struct {
@@ -104,8 +104,8 @@ func (q *queue) add(e entry) {
 	}
 }
 
-// freeze makes an attribute independent of what its value points to, which may change before the
-// record is written.
+// freeze copies or formats an attribute's value, because the data that it points to may change
+// before the record is written.
 func freeze(a slog.Attr) slog.Attr {
 	a.Value = a.Value.Resolve()
 	switch a.Value.Kind() {
@@ -127,7 +127,7 @@ func freeze(a slog.Attr) slog.Attr {
 	return a
 }
 
-// run writes entries until none is waiting.
+// run writes entries until the queue is empty.
 func (q *queue) run() {
 	for {
 		entries, missing := q.take()

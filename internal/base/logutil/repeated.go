@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// most is how many things a RepeatFilter remembers.
+// maxRemembered limits the number of keys in a RepeatFilter.
 const most = 1000
 
-// RepeatFilter remembers what was reported lately. It is safe for concurrent use. The zero value is ready
-// to use.
+// RepeatFilter rate-limits repeated log messages by key. It is safe for concurrent use. The zero
+// value is ready to use.
 type RepeatFilter struct {
 	mu       sync.Mutex
-	reported map[string]time.Time // until when it is not reported again
+	reported map[string]time.Time // time until which each key is suppressed
 }
 
-// First reports whether something was not reported during the latest interval, and then counts it as
-// reported. While the RepeatFilter remembers too much, it returns false for everything new.
+// First reports whether the message with the key what should be logged. If so, it suppresses that
+// key for interval. While the filter is full, First returns false for all new keys.
 func (f *RepeatFilter) First(what string, interval time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -6,16 +6,18 @@ import (
 	"io"
 )
 
-// AsyncWriter is an io.Writer whose Write neither blocks nor fails. It ignores the errors of the underlying
-// writer, and goes on using it: a full disk may have room again later.
+// AsyncWriter is an io.Writer whose Write neither blocks nor fails. It ignores errors of the
+// underlying writer, and keeps using that writer, because a full disk may have free space again
+// later.
 type AsyncWriter struct {
 	to  io.Writer
 	gap string
 	*queue
 }
 
-// NewAsyncWriter returns a writer that passes each call of Write to another writer, in order. gap is a format
-// for the number of calls that are missing because that was too slow.
+// NewAsyncWriter returns a writer that passes each call of Write on, in order. If the underlying
+// writer is too slow, writes are dropped. gap is the printf format that reports the number of
+// dropped writes.
 func NewAsyncWriter(to io.Writer, gap string) *AsyncWriter {
 	return &AsyncWriter{to, gap, &queue{idle: closed()}}
 }
@@ -29,7 +31,7 @@ func (w *AsyncWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// text is what one call of Write has written.
+// text holds the data of one call of Write.
 type text struct {
 	to      *AsyncWriter
 	content []byte

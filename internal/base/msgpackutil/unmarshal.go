@@ -11,15 +11,15 @@ import (
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
-// What a message may consist of.
+// Limits on the structure of a message.
 const (
 	maxNesting = 8
 	maxItems   = 1 << 20
 )
 
-// Unmarshal decodes a message. msgpack.Unmarshal by itself would allocate as many
-// elements as an array announces, and follow nesting as deep as it goes, until the
-// stack overflows.
+// Unmarshal checks a message's structure, and then decodes it. On its own, msgpack.Unmarshal would
+// allocate as many elements as an array header claims, and would recurse into nested items until
+// the stack overflows.
 func Unmarshal(b []byte, v any) error {
 	if err := checkShape(b); err != nil {
 		return err
@@ -28,9 +28,9 @@ func Unmarshal(b []byte, v any) error {
 }
 
 func checkShape(b []byte) error {
-	src := bytes.NewReader(b) // the decoder does not read ahead in it
+	src := bytes.NewReader(b) // the decoder does not read ahead in a bytes.Reader
 	d := msgpack.NewDecoder(src)
-	open := []int{1} // how many items are still to come, on each level
+	open := []int{1} // remaining items at each nesting level
 	for items := 0; len(open) > 0; {
 		last := len(open) - 1
 		if open[last] == 0 {
@@ -42,7 +42,7 @@ func checkShape(b []byte) error {
 		switch items++; {
 		case err != nil:
 			return err
-		case n < 0 || n > src.Len() || items > maxItems: // an item takes a byte at least
+		case n < 0 || n > src.Len() || items > maxItems: // each item takes at least one byte
 			return fmt.Errorf("msgpack: more items than can be, or than %d", maxItems)
 		case n > 0 && len(open) >= maxNesting:
 			return fmt.Errorf("msgpack: nested more than %d deep", maxNesting)
@@ -53,8 +53,8 @@ func checkShape(b []byte) error {
 	return nil
 }
 
-// nextItem consumes an item, or the head of one that contains others, and returns
-// how many those are.
+// nextItem consumes a scalar item, or the header of an array or map. It returns the number of child
+// items that follow.
 func nextItem(d *msgpack.Decoder, src *bytes.Reader) (int, error) {
 	code, err := d.PeekCode()
 	switch {
@@ -75,7 +75,7 @@ func nextItem(d *msgpack.Decoder, src *bytes.Reader) (int, error) {
 	return 0, d.Skip()
 }
 
-// skip goes over n bytes, for which the decoder would allocate memory first.
+// skip skips n bytes. The decoder's own Skip would allocate memory for them.
 func skip(src *bytes.Reader, n int, err error) error {
 	if err == nil && (n < 0 || n > src.Len()) {
 		err = io.ErrUnexpectedEOF

@@ -9,7 +9,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// sample has what messages consist of.
+// sample contains each field type that real messages use.
 type sample struct {
 	Number  uint64
 	Signed  int64
@@ -45,7 +45,8 @@ func marshal(t testing.TB, v any) []byte {
 	return b
 }
 
-// hostile announce more than they have, or nest.
+// hostile returns malformed messages, most of which claim more data than they contain, or nest too
+// deeply.
 func hostile() map[string][]byte {
 	const depth = 1 << 20
 	nested := bytes.Repeat([]byte{0x91}, depth)
@@ -92,7 +93,8 @@ func allocated(fn func()) uint64 {
 // a part, and slices grow by doubling.
 func allowance(b []byte) uint64 { return 64<<10 + 300*uint64(len(b)) }
 
-// What decodes is what its encoding says, and costs no more than it has bytes.
+// Decoding allocates memory only in proportion to the input, and a decoded value survives a round
+// trip.
 func FuzzUnmarshal(f *testing.F) {
 	f.Add(marshal(f, &full))
 	f.Add(marshal(f, full.Parts))

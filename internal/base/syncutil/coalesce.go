@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// Coalescer runs a function for many callers at once. Each caller gets the result of a run that
-// began after it called, so one round to a quorum answers all reads that were waiting for it.
-// It is safe for concurrent use.
+// Coalescer shares one run of a function among many callers. Each caller gets the result of a run
+// that started after its call. For example, one quorum round serves all reads that were waiting for
+// it. It is safe for concurrent use.
 type Coalescer[T any] struct {
 	ctx   context.Context
 	wg    *Group
@@ -16,7 +16,7 @@ type Coalescer[T any] struct {
 	run   func(context.Context) (T, error)
 
 	mu      sync.Mutex
-	next    *call[T] // has not begun
+	next    *call[T] // the run that new callers join; it has not started
 	running bool
 }
 
@@ -26,16 +26,17 @@ type call[T any] struct {
 	err   error
 }
 
-// NewCoalescer returns calls of run, which gets ctx, the owner's, and runs on a goroutine that the owner
-// waits for with wg. cause returns the error for a caller whose own context has ended.
+// NewCoalescer returns a Coalescer for run. run is called with ctx, the owner's context, on a
+// goroutine of wg. cause returns the error for a caller whose own context is done.
 func NewCoalescer[T any](ctx context.Context, wg *Group, cause func(context.Context) error, run func(context.Context) (T, error)) *Coalescer[T] {
 	return &Coalescer[T]{ctx: ctx, wg: wg, cause: cause, run: run}
 }
 
-// Do joins the next run, and returns its result. ctx ends the waiting, not the run.
+// Do joins the next run, and returns its result. Canceling ctx stops the wait, but not the run.
 func (s *Coalescer[T]) Do(ctx context.Context) (T, error) { return s.DoWhile(ctx, nil) }
 
-// DoWhile is Do, and calls meanwhile on the caller's goroutine before it waits. meanwhile may be nil.
+// DoWhile is like Do, but calls beforeWait on the caller's goroutine after it has joined the run.
+// beforeWait may be nil.
 func (s *Coalescer[T]) DoWhile(ctx context.Context, meanwhile func()) (T, error) {
 	s.mu.Lock()
 	c := s.next
@@ -47,7 +48,7 @@ func (s *Coalescer[T]) DoWhile(ctx context.Context, meanwhile func()) (T, error)
 	s.running = true
 	s.mu.Unlock()
 	if first && !s.wg.Go(s.work) {
-		s.work() // the owner has ended, and with it the run's context
+		s.work() // the owner has stopped, so the run's context is already canceled
 	}
 	if meanwhile != nil {
 		meanwhile()
@@ -61,8 +62,9 @@ func (s *Coalescer[T]) DoWhile(ctx context.Context, meanwhile func()) (T, error)
 	}
 }
 
-// Claim reports whether no run is in progress or waiting. The caller can then do the work itself,
-// which saves two goroutine switches. It must call Release soon: calls of Do wait until then.
+// Claim reports whether no run is in progress or pending. If so, the caller can do the work itself,
+// which saves two goroutine switches. It must then call Release soon, because calls of Do wait
+// until then.
 func (s *Coalescer[T]) Claim() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -71,7 +73,7 @@ func (s *Coalescer[T]) Claim() bool {
 	return idle
 }
 
-// Release ends a successful Claim.
+// Release undoes a successful Claim, and starts a run for the callers that have arrived since.
 func (s *Coalescer[T]) Release() {
 	s.mu.Lock()
 	s.running = s.next != nil
@@ -82,10 +84,10 @@ func (s *Coalescer[T]) Release() {
 	}
 }
 
-// work does one run after the other while there are callers.
+// work executes runs one after the other, as long as callers are waiting.
 func (s *Coalescer[T]) work() {
 	for {
-		runtime.Gosched() // callers that have just got a result ask again
+		runtime.Gosched() // let the callers that have just got a result join the next run
 		s.mu.Lock()
 		c := s.next
 		s.next = nil

@@ -13,8 +13,8 @@ var (
 	errStopped    = errors.New("the owner has stopped")
 )
 
-// Each caller gets the result of a run that began after it called: a read index
-// that was asked for earlier would be too old.
+// Each caller gets the result of a run that started after its call. A read index that was requested
+// earlier could be stale.
 func TestSharedRunBeginsAfterItsCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var wg Group
@@ -78,7 +78,7 @@ func TestSharedRunBeginsAfterItsCallers(t *testing.T) {
 		answer(nil)
 		gets("the fourth", fourth, 3, nil)
 		synctest.Wait()
-		wg.Wait() // nothing runs while nobody calls
+		wg.Wait() // no goroutine runs while there are no callers
 		fifth := call(t.Context())
 		end(errStopped)
 		synctest.Wait()

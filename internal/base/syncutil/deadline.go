@@ -6,22 +6,23 @@ import (
 	"time"
 )
 
-// Deadlines returns the contexts. It is safe for concurrent use.
+// Deadlines hands out contexts with a timeout, and shares each context among calls that start at
+// about the same time. It is safe for concurrent use.
 type Deadlines struct {
 	timeout time.Duration
 	made    time.Time
 	current atomic.Pointer[shared]
 }
 
-// shared is the context of the calls that begin before renewal.
+// sharedDeadline is the context for all calls that start before renewal.
 type shared struct {
 	ctx     context.Context
-	end     context.CancelFunc // not called: ctx is of many calls, and its timer ends it
+	end     context.CancelFunc // never called: ctx is shared, and expires by its timer
 	renewal time.Time
 }
 
-// sharing: one context serves the calls of a timeout's 64th part. A call may have longer than the
-// timeout by that much, and never has less.
+// sharing sets the granularity: one context is handed out for 1/64 of the timeout. A call may get
+// that much more than the timeout, but never less.
 const sharing = 64
 
 // NewDeadlines returns a source of contexts with a timeout.
@@ -29,7 +30,7 @@ func NewDeadlines(timeout time.Duration) *Deadlines {
 	return &Deadlines{timeout: timeout, made: time.Now()}
 }
 
-// Context returns a context that ends when the timeout has passed, or a little later.
+// Context returns a context that expires after the timeout, or slightly later.
 func (s *Deadlines) Context() context.Context {
 	now := s.made.Add(time.Since(s.made)) // time.Now reads two clocks, and takes several times as long
 	if c := s.current.Load(); c != nil && now.Before(c.renewal) {

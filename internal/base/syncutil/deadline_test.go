@@ -22,11 +22,11 @@ func TestDeadlines(t *testing.T) {
 			time.Sleep(d.timeout / 100)
 		}
 		ctx := d.Context()
-		<-ctx.Done() // by itself
+		<-ctx.Done() // expires without a cancel call
 	})
 }
 
-// A call costs no context of its own.
+// A call does not allocate a new context.
 func TestDeadlinesAllocateNothing(t *testing.T) {
 	d := NewDeadlines(time.Hour)
 	if n := testing.AllocsPerRun(100, func() { d.Context() }); n != 0 {

@@ -2,12 +2,13 @@ package syncutil
 
 import "sync"
 
-// Group starts goroutines, and waits for them. Unlike those of a [sync.WaitGroup], its methods may be called in any order: a WaitGroup
-// panics if it grows from zero while Wait returns. The zero value is ready to use.
+// Group starts goroutines, and waits for them. Its methods may be called in any order, whereas a
+// [sync.WaitGroup] panics if its counter grows from zero while Wait is returning. The zero value is
+// ready to use.
 type Group struct {
 	mu      sync.Mutex
 	ended   bool
-	running sync.WaitGroup // grows under mu
+	running sync.WaitGroup // incremented only under mu
 }
 
 // Go runs fn in a goroutine. After a call of Wait it does nothing, and returns false.
@@ -20,7 +21,7 @@ func (g *Group) Go(fn func()) (started bool) {
 	return !g.ended
 }
 
-// Wait returns when all goroutines have ended.
+// Wait prevents new goroutines from starting, and blocks until all running goroutines have exited.
 func (g *Group) Wait() {
 	g.mu.Lock()
 	g.ended = true

@@ -8,7 +8,8 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// Others start goroutines all the time while the owner waits. None runs after that.
+// Callers start goroutines continuously while the owner calls Wait. No goroutine runs after Wait
+// has returned.
 func TestGoDuringWait(t *testing.T) {
 	for range 1000 {
 		var g syncutil.Group

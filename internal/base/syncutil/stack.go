@@ -1,7 +1,9 @@
 package syncutil
 
-// GrowStack gives a new goroutine a stack of 16 KiB. A stack starts small and is copied whenever it doubles, which takes
-// longer the more calls are on it: about 10 µs for each goroutine that a write starts. Call it first, while there are few.
+// GrowStack grows the calling goroutine's stack to 16 KiB in one step. A stack starts small, and is
+// copied each time it doubles. The copy is slower the more frames are on the stack, and costs about
+// 10 µs for each goroutine that a write starts. Call GrowStack first in a new goroutine, while
+// there are few frames.
 //
 //go:noinline
 func GrowStack() {

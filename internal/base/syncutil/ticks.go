@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// Every is for a range loop that runs at an interval until ctx ends, for the first time after one interval. Times at which the loop
-// is still busy are left out.
+// Every returns an iterator for a range loop that runs once per interval until ctx is done. The
+// first iteration runs after one interval. Ticks are dropped while the loop body is busy, as with
+// time.Ticker.
 func Every(ctx context.Context, interval time.Duration) func(yield func() bool) {
 	return func(yield func() bool) {
 		ticker := time.NewTicker(interval)

@@ -8,10 +8,10 @@ import (
 	"os"
 )
 
-// ByteOrderMark is what Windows programs write at the beginning of a text.
+// ByteOrderMark is the prefix that Windows programs write at the start of a UTF-8 text file.
 const ByteOrderMark = "\ufeff"
 
-// ErrUTF16 means that a text has another encoding.
+// ErrUTF16 means that a text is encoded in UTF-16 instead of UTF-8.
 var ErrUTF16 = errors.New(`encoded in UTF-16, as Windows PowerShell writes it for ">": save it as UTF-8`)
 
 // IsUTF16 reports whether a file with this first line is encoded in UTF-16, with or without a byte-order mark.
@@ -27,7 +27,8 @@ func IsUTF16(line []byte) bool {
 // ErrBareCR means that a text has the line ends of classic Mac OS, as Excel's "CSV (Macintosh)" does.
 var ErrBareCR = errors.New(`a carriage return (CR) alone does not end a line: convert the line ends to LF, as with tr '\r' '\n'`)
 
-// HasBareCR reports whether a line goes on after a carriage return without a line feed.
+// HasBareCR reports whether a line contains a carriage return without a following line feed, other
+// than at its end.
 func HasBareCR(line []byte) bool {
 	line = bytes.TrimRight(line, "\r")
 	return bytes.Count(line, []byte("\r")) > bytes.Count(line, []byte("\r\n"))

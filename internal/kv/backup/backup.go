@@ -1,7 +1,8 @@
-// Package backup has the format of backups.
+// Package backup reads and writes the backup file format.
 //
-// A backup is a [Manifest] in a line of JSON, the stream of a snapshot transfer without sessions (see package storage), and the
-// SHA-256 of both. The stream has its own length, so nothing but a complete backup has an end.
+// A backup consists of three parts: a [Manifest] as one line of JSON, the stream of a snapshot
+// transfer without the sessions (see package storage), and the SHA-256 of both. The stream is
+// self-delimiting, so a truncated backup is always detected.
 package backup
 
 import (
@@ -18,21 +19,21 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// format is the version of the format, and of that of the state in it.
+// format is the version of the file format, which includes the format of the state inside.
 const format = 1
 
-// magic begins each backup.
+// magic is the prefix of every backup.
 const magic = `{"skiff_backup":`
 
 // Manifest describes a backup.
 type Manifest struct {
 	Format    int    `json:"format"`
 	ClusterID string `json:"cluster_id"` // hexadecimal
-	Index     uint64 `json:"index"`      // the last log entry in the state
+	Index     uint64 `json:"index"`      // last Raft log entry applied to the state
 	Term      uint64 `json:"term"`
-	Made      int64  `json:"made"`            // when, by the clock of the node, in microseconds since 1970
-	Time      int64  `json:"time"`            // of the last entry, by the clock of the cluster
-	Level     uint64 `json:"feature_level"`   // of the cluster
+	Made      int64  `json:"made"`            // creation time by the node's clock, in Unix microseconds
+	Time      int64  `json:"time"`            // cluster time of the last entry
+	Level     uint64 `json:"feature_level"`   // the cluster's feature level
 	Needs     string `json:"needs,omitempty"` // the first version of Skiff that supports Level
 }
 
@@ -40,15 +41,16 @@ type firstLine struct {
 	Backup *Manifest `json:"skiff_backup"`
 }
 
-// Piece is what a node returns of a view at a time.
+// Piece is the part of a backup that a node returns for one request.
 type Piece struct {
-	// Manifest is the first line of the backup, and only in the first piece. The client writes it as it is: the node may be of a
-	// later version.
+	// Manifest is the first line of the backup, and is set only in the first piece. The client
+	// writes it verbatim, because the node may run a newer version.
 	Manifest []byte
 	Part     storage.Part
 }
 
-// PieceOf returns the piece of a view after a stored key; nil is before the first one.
+// PieceOf returns the piece of view that follows the stored key after. If after is empty, it
+// returns the first piece.
 func PieceOf(view *storage.Snapshot, after []byte) (p Piece, err error) {
 	if len(after) == 0 {
 		m, err := describe(view)
@@ -83,7 +85,8 @@ func describe(view *storage.Snapshot) (*Manifest, error) {
 	}, err
 }
 
-// Write writes a backup from the pieces that next returns, one after the other. It writes each while it waits for the next one.
+// Write writes a backup to w from the pieces that next returns. It fetches the next piece while it
+// writes the current piece.
 func Write(ctx context.Context, w io.Writer, next func(ctx context.Context, after []byte) (Piece, error)) (m Manifest, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	a := ahead{next: func(after []byte) (Piece, error) { return next(ctx, after) }}
@@ -117,7 +120,7 @@ func Write(ctx context.Context, w io.Writer, next func(ctx context.Context, afte
 	return m, err
 }
 
-// ahead requests a piece before it is needed.
+// prefetcher fetches each piece in the background, before it is needed.
 type ahead struct {
 	next    func(after []byte) (Piece, error)
 	waiting chan struct{} // nil, or closed when piece and err are set
@@ -125,7 +128,8 @@ type ahead struct {
 	err     error
 }
 
-// get returns the piece after a key, which has to be the last key of the piece before.
+// get returns the piece that follows the key after, and starts to fetch the next piece. after must
+// be the last key of the previous piece.
 func (a *ahead) get(after []byte) (Piece, error) {
 	if a.waiting == nil {
 		a.request(after)
@@ -147,7 +151,7 @@ func (a *ahead) request(after []byte) {
 	}()
 }
 
-// wait returns when no request is under way.
+// wait blocks until no request is in flight.
 func (a *ahead) wait() {
 	if a.waiting != nil {
 		<-a.waiting
@@ -163,7 +167,7 @@ func decodeManifest(line []byte) (Manifest, error) {
 	return *first.Backup, nil
 }
 
-// Is reports whether a file that begins like this is a backup.
+// Is reports whether a file that starts with these bytes is a backup.
 func Is(start []byte) bool { return bytes.HasPrefix(start, []byte(magic)) }
 
 // MagicLen is the number of bytes that Is needs.

@@ -63,7 +63,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// Wherever a backup is cut or changed, it is refused.
+// A backup is refused if it is truncated or modified at any byte.
 func TestDamagedBackup(t *testing.T) {
 	file := sample(t)
 	refused := func(err error) bool {
@@ -84,7 +84,7 @@ func TestDamagedBackup(t *testing.T) {
 	}
 }
 
-// The error says what is wrong.
+// The error describes the problem with the file.
 func TestRefusedFiles(t *testing.T) {
 	file := string(sample(t))
 	wide := new(bytes.Buffer)

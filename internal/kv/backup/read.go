@@ -15,7 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// ErrNotBackup means that a file is something else.
+// ErrNotBackup means that a file is not a backup.
 var ErrNotBackup = errors.New("this is no backup of 'skiff backup'")
 
 // Reader reads a backup.
@@ -27,8 +27,8 @@ type Reader struct {
 	stream *storage.StreamReader
 }
 
-// NewReader reads the manifest. The error is errs.ErrOutdated for a backup that only later versions can read, ErrNotBackup,
-// or errs.ErrCorrupt.
+// NewReader reads the manifest. The error is ErrNotBackup for another kind of file, errs.ErrCorrupt
+// for a damaged backup, and errs.ErrOutdated for a backup that needs a newer version of Skiff.
 func NewReader(r io.Reader) (*Reader, error) {
 	b := &Reader{in: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
 	b.stream = storage.NewStreamReader(b)
@@ -64,15 +64,16 @@ func (m *Manifest) check() error {
 	return nil
 }
 
-// Read returns the stream in the backup, for storage.Import. After that, [Reader.End] verifies it.
+// Read reads the snapshot stream in the backup, for storage.Import. Call [Reader.End] afterwards to
+// verify the backup.
 func (b *Reader) Read(p []byte) (int, error) {
 	n, err := b.in.Read(p)
 	b.sum.Write(p[:n])
 	return n, err
 }
 
-// Next calls fn with some more pairs of the state, as they are stored. After the last ones it verifies the backup, and returns
-// io.EOF if it is complete.
+// Next calls fn for the next batch of key-value pairs, in their stored form. After the last batch,
+// it verifies the backup, and returns io.EOF if the backup is intact.
 func (b *Reader) Next(fn func(key, value []byte) error) error {
 	err := b.stream.Next(fn)
 	if !errors.Is(err, io.EOF) {
@@ -99,7 +100,8 @@ func (b *Reader) End() error {
 	return nil
 }
 
-// Explain says of an error of storage.Import what is wrong with the backup.
+// Explain translates an error of storage.Import into an error that describes the damage to the
+// backup.
 func Explain(err error) error { return explain(err) }
 
 func explain(err error) error {

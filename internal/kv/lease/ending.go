@@ -12,13 +12,15 @@ import (
 )
 
 const (
-	// maxAtOnce and maxBytes bound the keys that one write deletes.
+	// maxDeleteKeys and maxBytes limit the number and total size of the keys that one write
+	// deletes.
 	maxAtOnce = 500
 	maxBytes  = 256 << 10
 )
 
-// end ends a lease that is held, and deletes its keys. If it has few of them, that is one write. Otherwise nothing can be attached
-// to the lease from the first write on, and the others follow in the background.
+// revoke deletes a lease and its keys, after a Revoke request or on expiry. The caller holds the
+// lease. A lease with few keys takes a single write. Otherwise a first write marks the lease as
+// revoking, so that no more keys can be attached, and background writes delete the keys in batches.
 func (t *term) end(ctx context.Context, l *lease, background bool) error {
 	all, complete, err := t.deletions(l.id, maxAtOnce)
 	if err == nil && complete {
@@ -42,7 +44,7 @@ func (t *term) write(ctx context.Context, w command.Write, background bool) erro
 
 func (t *term) endInParts(ctx context.Context, l *lease) error {
 	err := t.replace(ctx, l, false, deletion(keyspace.Lease(l.id)), command.Op{Key: closed(l.id), Value: record{l.ttl, 0}.encode()})
-	if errors.Is(err, errs.ErrLeaseEnded) { // an earlier try has come as far
+	if errors.Is(err, errs.ErrLeaseEnded) { // an earlier attempt has already marked the lease
 		err = nil
 	}
 	if err == nil {
@@ -61,9 +63,9 @@ func (t *term) endInParts(ctx context.Context, l *lease) error {
 		case err == nil && complete:
 			return nil
 		case err == nil:
-		case errors.Is(err, errs.ErrConflict): // somebody else has written one of the keys
+		case errors.Is(err, errs.ErrConflict): // a key was written concurrently; read it again
 			err = nil
-		case errors.Is(err, errs.ErrReadOnly) && most > 1: // somebody else owns one of them
+		case errors.Is(err, errs.ErrReadOnly) && most > 1: // a key has an owner; continue key by key
 			most, err = 1, nil
 		case errors.Is(err, errs.ErrReadOnly):
 			part.Ops = slices.DeleteFunc(part.Ops, func(op command.Op) bool { return !keyspace.Leases.Has(op.Key) })
@@ -77,12 +79,14 @@ func (t *term) endInParts(ctx context.Context, l *lease) error {
 
 func deletion(name []byte) command.Op { return command.Op{Kind: command.OpDelete, Key: name} }
 
-// deletions returns the write that deletes the first keys of a lease, as long as nobody else has written them. complete is set if
-// these are all.
+// deletions returns a write that deletes the first attachments of a lease, up to most, and their
+// keys. A key that was overwritten since it was attached is not deleted. The write fails if one of
+// the keys to delete, or the lease, changes first. complete reports whether the write covers all
+// remaining attachments.
 func (t *term) deletions(id uint64, most int) (w command.Write, complete bool, err error) {
 	err = t.Read(func(s *storage.Store) error {
 		w, complete = command.Write{}, true
-		used, err := storedVersion(s, keyspace.LeaseUsed(id)) // before the attachments are read
+		used, err := storedVersion(s, keyspace.LeaseUsed(id)) // must precede the read of the attachments
 		if err != nil {
 			return err
 		}
@@ -91,7 +95,7 @@ func (t *term) deletions(id uint64, most int) (w command.Write, complete bool, e
 			return err
 		}
 		w.Conditions = append(w.Conditions, command.Condition{Kind: command.CondVersion, Key: keyspace.LeaseUsed(id), Version: used},
-			command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(id), Version: record}) // a renewal may have followed
+			command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(id), Version: record}) // fails after a renewal
 		it := s.NewIterator(keyspace.Attachments(id), nil)
 		defer it.Release()
 		for n, size := 0, 0; it.Next(); n++ {
@@ -103,7 +107,7 @@ func (t *term) deletions(id uint64, most int) (w command.Write, complete bool, e
 			w.Ops = append(w.Ops, deletion(attachment))
 			name, _ := keyspace.Attached(attachment)
 			if keyspace.IsSystem(name) || keyspace.IsReserved(name) {
-				continue // no handle can have written it
+				continue // no DB handle can have written such a key
 			}
 			version, err := storedVersion(s, name)
 			if err != nil {

@@ -17,32 +17,34 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Config is what a Keeper needs of its node.
+// Config holds the dependencies of a Keeper, which its node provides.
 type Config struct {
-	Address string // of the node
+	Address string // the node's address
 	// Read calls fn with the node's state, see [statemachine.Machine.Read].
 	Read func(fn func(*storage.Store) error) error
-	// Write applies a write and returns its version, which no other write of the same keys has. The node's state has it then.
+	// Write applies a write, and returns when the node's state includes it. No later write of the
+	// same keys has the returned version.
 	Write func(ctx context.Context, w command.Write, background bool) (version uint64, err error)
-	// WriteFor is Write with the rights of a caller.
+	// WriteFor is like Write, with the permissions of caller c.
 	WriteFor func(ctx context.Context, c access.Caller, w command.Write) (version uint64, err error)
-	// Prove returns nil if the node has led at some time since the call, and its state has everything that was acknowledged
-	// before.
+	// Prove confirms leadership. It returns nil if the node was the leader at some point during the
+	// call, and its state includes all writes that were acknowledged before the call.
 	Prove  func(context.Context) error
 	Logger *slog.Logger
 }
 
-// Keeper decides about the leases while its node leads. It is safe for concurrent use.
+// Keeper grants, renews and expires leases while its node is the leader, like etcd's lessor. It is
+// safe for concurrent use.
 type Keeper struct {
 	config Config
 
-	asked   chan struct{} // has an element when there may be requests that wait
-	waiting atomic.Int64  // how many requests need a term
+	asked   chan struct{} // signals that requests may be waiting
+	waiting atomic.Int64  // number of requests that are waiting for a term
 
 	mu      sync.Mutex
-	term    *term         // nil while another node decides, and while there is nothing to decide
-	refused error         // why the latest takeover was refused; nil if it was not
-	changed chan struct{} // closed when term changes
+	term    *term         // nil unless this node has taken over the leases
+	refused error         // set if the latest takeover failed for lack of disk space
+	changed chan struct{} // closed when term or refused is set
 }
 
 // New returns a keeper.
@@ -50,8 +52,8 @@ func New(c Config) *Keeper {
 	return &Keeper{config: c, asked: make(chan struct{}, 1), changed: make(chan struct{})}
 }
 
-// Serve ends leases and answers requests until ctx ends, which has to happen when the node does not lead any more. It has one call
-// at a time.
+// Serve takes over the leases, expires them, and lets Do serve requests, until ctx is done. The
+// caller must cancel ctx when the node loses leadership. Calls must not overlap.
 func (k *Keeper) Serve(ctx context.Context) {
 	for ctx.Err() == nil {
 		t, err := k.begin(ctx)
@@ -66,7 +68,7 @@ func (k *Keeper) Serve(ctx context.Context) {
 			t.running.Wait()
 			continue
 		}
-		if errors.Is(err, errs.ErrNoSpace) { // it can last, so requests must not wait in silence
+		if errors.Is(err, errs.ErrNoSpace) { // this can persist, so fail the waiting requests
 			k.set(nil, err)
 		}
 		k.config.Logger.Debug("the leader cannot take over the leases yet", "err", err)
@@ -77,11 +79,11 @@ func (k *Keeper) Serve(ctx context.Context) {
 	}
 }
 
-// checkEvery is how often a leader without leases looks for some: the write that begins one can arrive after its leader has lost the
-// leadership.
+// checkEvery is how often a leader without leases checks whether there are any. The write that
+// grants a lease can be applied after the granting node has lost leadership.
 const checkEvery = time.Minute
 
-// pause waits until there may be something to decide.
+// pause waits until a request arrives, or until it is time to check for leases again.
 func (k *Keeper) pause(ctx context.Context) {
 	select {
 	case <-time.After(checkEvery):
@@ -128,7 +130,8 @@ func (k *Keeper) Do(ctx context.Context, q Request) (r Reply, err error) {
 	return r, err
 }
 
-// inOffice returns the term of this node as keeper, and waits for its beginning.
+// awaitTerm waits until this node has taken over the leases, and returns its term. It fails if a
+// takeover is refused for lack of disk space.
 func (k *Keeper) inOffice(ctx context.Context) (*term, error) {
 	k.waiting.Add(1)
 	defer k.waiting.Add(-1)
@@ -151,12 +154,12 @@ func (k *Keeper) inOffice(ctx context.Context) (*term, error) {
 	}
 }
 
-// isNeeded reports whether there are leases, or requests about them.
+// isNeeded reports whether any lease exists, or a request is waiting.
 func (k *Keeper) isNeeded(ctx context.Context) (needed bool, err error) {
 	if k.waiting.Load() > 0 {
 		return true, nil
 	}
-	if err := k.config.Prove(ctx); err != nil { // otherwise the state may lack some
+	if err := k.config.Prove(ctx); err != nil { // a stale state could miss leases
 		return false, err
 	}
 	found := func(uint64, record) bool { needed = true; return false }
@@ -166,7 +169,8 @@ func (k *Keeper) isNeeded(ctx context.Context) (needed bool, err error) {
 	return needed, err
 }
 
-// begin makes this node the keeper, and reads the leases. It returns nil if there is nothing to decide.
+// takeOver makes this node the keeper, and loads the leases. It returns a nil term if there are
+// neither leases nor requests.
 func (k *Keeper) begin(ctx context.Context) (*term, error) {
 	if needed, err := k.isNeeded(ctx); err != nil || !needed {
 		return nil, err
@@ -175,7 +179,7 @@ func (k *Keeper) begin(ctx context.Context) (*term, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Without the condition, the late write of an earlier leader could replace this one.
+	// Without the condition, a delayed write of an earlier leader could overwrite this write.
 	version, err := k.config.Write(ctx, command.Write{
 		Conditions: []command.Condition{{Kind: command.CondVersion, Key: keeperKey, Version: before}},
 		Ops:        []command.Op{{Key: keeperKey, Value: []byte(k.config.Address)}},
@@ -194,5 +198,6 @@ func (k *Keeper) begin(ctx context.Context) (*term, error) {
 	return t, nil
 }
 
-// keeperKey is the name of the record that says which leader decides.
+// keeperKey is the name of the keeper record, which holds the address of the leader that manages
+// the leases. The record's version is the fencing token for all lease writes.
 var keeperKey = keyspace.Leases.Name([]byte("keeper"))

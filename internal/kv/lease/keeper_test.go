@@ -28,7 +28,7 @@ type cluster struct {
 	index   uint64
 }
 
-// bubble runs a test with a clock of its own.
+// bubble runs a test in a synctest bubble, with a new cluster.
 func bubble(t *testing.T, test func(*testing.T, *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		store, err := storage.OpenMemory(nil)
@@ -39,7 +39,7 @@ func bubble(t *testing.T, test func(*testing.T, *cluster)) {
 		if err := store.Close(); err != nil {
 			t.Error(err)
 		}
-		time.Sleep(time.Minute) // for a goroutine of goleveldb
+		time.Sleep(time.Minute) // let goleveldb's last goroutine exit
 	})
 }
 
@@ -85,7 +85,7 @@ func (c *cluster) has(name string) bool {
 	return err == nil
 }
 
-// put writes a users' key that lives as long as a lease.
+// put writes a user key and attaches it to a lease.
 func (c *cluster) put(name string, id uint64) error {
 	key := keyspace.Users.Name([]byte(name))
 	_, err := c.write(command.Write{
@@ -95,27 +95,28 @@ func (c *cluster) put(name string, id uint64) error {
 	return err
 }
 
-// leader is a node that takes itself for the leader until depose. wait returns when it does nothing about leases any more.
+// leader is a node that believes it is the leader until depose is called. wait blocks until its
+// Keeper has stopped.
 type leader struct {
 	*Keeper
 	depose, wait func()
 	mu           sync.Mutex
 	before       func()
 	proof        error
-	// inFlight means that writes arrive although their context has ended.
+	// inFlight makes writes take effect even if their context is canceled.
 	inFlight bool
-	// late has the writes that were given up, and may still arrive.
+	// late holds the writes that were abandoned, and may still arrive.
 	late []command.Write
 }
 
-// beforeWrites sets what is called before each write.
+// beforeWrites sets a hook that is called before each write.
 func (l *leader) beforeWrites(do func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.before = do
 }
 
-// prove returns what a request for a proof that it leads returns.
+// prove implements Config.Prove with the result that the test has set.
 func (l *leader) prove(context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -161,7 +162,8 @@ func (l *leader) do(t *testing.T, q Request) Lease {
 	return r.Lease
 }
 
-// A leader without leases writes nothing about them. It notices one that an earlier leader's late write has begun, and ends it.
+// A leader without leases makes no lease writes. It detects a lease that an earlier leader's
+// delayed write has granted, and expires it.
 func TestLeaderWithoutLeases(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		before := c.index
@@ -185,7 +187,7 @@ func TestLeaderWithoutLeases(t *testing.T) {
 	})
 }
 
-// When keys that expire have taken all places, there are still some for locks.
+// When long leases have reached MaxLeases, short leases for locks can still be granted.
 func TestLocksHavePlacesOfTheirOwn(t *testing.T) {
 	testmode.OnlyFull(t)
 	bubble(t, func(t *testing.T, c *cluster) {
@@ -211,7 +213,7 @@ func TestLocksHavePlacesOfTheirOwn(t *testing.T) {
 	})
 }
 
-// A renewal is confirmed only if the leader has proved since that it leads.
+// A renewal is acknowledged only after the leader has confirmed its leadership.
 func TestRenewalNeedsProof(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		leader := c.lead()
@@ -229,7 +231,8 @@ func TestRenewalNeedsProof(t *testing.T) {
 	})
 }
 
-// A leader has decided that a lease ends. Before that is in the log, the next leader confirms a renewal. Then the end has no effect.
+// A leader decides to expire a lease. Before its write reaches the log, the next leader
+// acknowledges a renewal. The delayed write then has no effect.
 func TestLateEndHasNoEffect(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		old := c.lead()
@@ -260,7 +263,8 @@ func TestLateEndHasNoEffect(t *testing.T) {
 	})
 }
 
-// Whoever ends a lease gives up, and its holder renews it. What is still on its way of the end has no effect.
+// A Revoke request is abandoned, and the holder renews the lease. The revocation's writes that are
+// still in flight have no effect.
 func TestGivenUpEnd(t *testing.T) {
 	for _, keys := range []int{1, 2 * maxAtOnce} {
 		bubble(t, func(t *testing.T, c *cluster) {
@@ -292,8 +296,8 @@ func TestGivenUpEnd(t *testing.T) {
 	}
 }
 
-// A lease ends although the leader changes often, since the log has what is left of it. If its holder renews it then, the log has that
-// before the holder gets an answer.
+// An unrenewed lease expires despite frequent leader changes, because its remaining time is
+// checkpointed. A renewal after a checkpoint is written to the log before it is acknowledged.
 func TestLeaderChanges(t *testing.T) {
 	for _, test := range []struct{ ttl, term time.Duration }{{7 * 24 * time.Hour, 24 * time.Hour}, {5 * time.Minute, 45 * time.Second}} {
 		t.Run(test.ttl.String(), func(t *testing.T) { testLeaderChanges(t, test.ttl, test.term) })
@@ -330,7 +334,8 @@ func testLeaderChanges(t *testing.T, ttl, term time.Duration) {
 	})
 }
 
-// A lease with many keys ends in parts, and takes no more from the first one on.
+// A lease with many keys is revoked in batches. After the first write, no key can be attached to
+// it.
 func TestManyKeys(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		leader := c.lead()
@@ -376,7 +381,8 @@ func TestManyKeys(t *testing.T) {
 	})
 }
 
-// Whoever ends a lease with many keys leaves in the middle. The rest of the keys goes, too, whatever is asked about the lease meanwhile.
+// The revocation of a lease with many keys is abandoned halfway. The remaining keys are still
+// deleted, whichever request for the lease comes next.
 func TestInterruptedEnd(t *testing.T) {
 	for _, then := range []Op{0, Renew, Look} {
 		bubble(t, func(t *testing.T, c *cluster) {

@@ -1,17 +1,23 @@
-// Package lease tracks keep-alives at the leader, and expires leases. The leader does that, by its
-// own monotonic clock.
+// Package lease grants, renews, revokes and expires leases. The leader tracks the keep-alives in
+// memory, and measures expiry on its own monotonic clock.
 //
-// The state has a record for each lease, and a key for each name that a lease is attached to, see package keyspace. Writers
-// attach names in the same write that sets them, on the condition that the lease's record exists. The end of a lease deletes the
-// names that still have the version which was attached.
+// The replicated state holds one record per lease, and one attachment per key that is attached to a
+// lease (see package keyspace). A writer attaches a key in the same write that sets the key, on the
+// condition that the lease's record exists. When a lease is revoked or expires, each attached key
+// is deleted if it still has the version that was attached.
+//
+// The record stores the TTL and the remaining time. For a lease that is not renewed, the leader
+// periodically writes the remaining time to the record (a checkpoint, as in etcd), so that leader
+// changes do not extend the lease forever.
 //
 // Invariants:
-//
-//   - A leader that begins to decide writes a record of its own, the keeper. Everything that it writes about leases later has the
-//     condition that the keeper is still the same. So what an earlier leader has decided has no effect any more.
-//   - A new leader lets each lease live for as long as its record says, counted from after it has become the keeper.
-//   - A renewal is confirmed after this leader has proved, since the renewal arrived, that it leads and is the keeper, and when the
-//     record says that the lease has its whole time left. Neither holds while a write about the lease is going on.
+//   - A leader takes over the leases by writing the keeper record. All its later lease writes are
+//     conditional on the version of that record. This fences off the writes of earlier leaders.
+//   - A new leader gives each lease the remaining time in its record, counted from after the
+//     takeover.
+//   - A renewal is acknowledged only when two things hold. The leader has confirmed, after the
+//     renewal arrived, that it is the leader and the keeper. And the record shows the full TTL as
+//     the remaining time. Neither counts as true while a write for the lease is in flight.
 package lease
 
 import (
@@ -21,28 +27,30 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
-// ErrNotKeeper means that this node does not decide about leases any more. The request may be repeated at the next leader.
+// ErrNotKeeper means that this node no longer manages the leases. The request may be retried at the
+// new leader.
 var ErrNotKeeper = errors.New("another leader has taken over the leases")
 
 const (
-	// MaxLeases bounds the leases of a cluster, which its leader has in memory.
+	// MaxLeases limits the number of leases in a cluster. The leader keeps all of them in memory.
 	MaxLeases = 1 << 18
-	// moreShort is how many more there can be of at most short, such as those of locks. Longer ones, as most keys that expire have, do not take their places.
+	// extraShortLeases is the additional capacity for leases with a TTL of at most shortTTL, which
+	// locks typically use. Longer leases, which most expiring keys use, cannot exhaust it.
 	moreShort = 1 << 16
 	short     = time.Minute
-	// MaxTTL bounds the time of a lease.
+	// MaxTTL is the longest TTL of a lease.
 	MaxTTL = 100 * 365 * 24 * time.Hour
 )
 
-// Op is what a request asks for. The numbers are part of the protocol.
+// Op is the operation of a request. The numbers are part of the wire protocol.
 type Op uint8
 
 const (
-	Grant Op = 1 // begins a lease of TTL
-	Renew Op = 2 // makes it last for its whole time again
-	Look  Op = 3 // returns what is left of it
-	End   Op = 4 // ends it, and deletes its keys
-	List  Op = 5 // returns leases with an id above ID
+	Grant Op = 1 // creates a lease with the given TTL
+	Renew Op = 2 // resets the remaining time to the TTL (keep-alive)
+	Look  Op = 3 // returns the remaining time
+	End   Op = 4 // deletes the lease and its keys
+	List  Op = 5 // returns one page of the leases with IDs above ID
 )
 
 // Request is a request to the leader.
@@ -51,13 +59,15 @@ type Request struct {
 	ID  uint64
 	TTL time.Duration
 
-	// A Grant with a Name also appends Value to that under the lease, for the Caller and in the same write. The one who asks has chosen
-	// ID, so the request can be repeated. Leaders before version 0.7.0 return a lease with another ID, and append nothing.
+	// If Name is set, Grant also appends Value under the prefix Name and attaches the new key to
+	// the lease, in the same write and with the permissions of Caller. The requester chooses ID, so
+	// that the request is idempotent. Leaders before version 0.7.0 return a lease with a different
+	// ID, and append nothing.
 	Name, Value []byte        `msgpack:",omitempty"`
 	Caller      access.Caller `msgpack:",omitempty"`
 }
 
-// Reply has the lease that the request was about, or the list.
+// Reply holds the lease that the request referred to, or the result of List.
 type Reply struct {
 	Lease  Lease
 	Leases []Lease
@@ -67,24 +77,25 @@ type Reply struct {
 type Lease struct {
 	ID        uint64
 	TTL, Left time.Duration
-	Key       []byte // the name of its first key; only in a list, and from a Grant with a Name
-	MoreKeys  bool   `msgpack:",omitempty"` // Key is not the only one; only in a list
+	Key       []byte // name of the first attached key; set by List, and by Grant with a Name
+	MoreKeys  bool   `msgpack:",omitempty"` // more keys are attached; set only by List
 }
 
-// pageSize is how many leases a list has at most.
+// pageSize is the maximum number of leases in one reply to List.
 const pageSize = 1000
 
-// noteEvery returns how often the log gets a record of what is left of a lease that nobody renews. A new leader lets the lease live
-// longer by at most that.
+// checkpointInterval returns how often the leader writes the remaining time of an unrenewed lease
+// to its record. A leader change extends the lease by at most this interval.
 func noteEvery(ttl time.Duration) time.Duration { return max(time.Minute, ttl/10) }
 
-// firstNote is when the log gets the first such record after a renewal, or from a new leader. So all leases end if each leader stays
-// for that long.
+// firstCheckpoint is the delay of the first checkpoint after a grant, a renewal or a takeover. So
+// every lease eventually expires, provided that each leader stays for this long.
 const firstNote = 2 * maxRenewEvery
 
-// maxRenewEvery bounds RenewEvery, so that who renews a lease needs no write for it.
+// maxRenewEvery limits RenewEvery, so that regular renewals arrive before the first checkpoint, and
+// need no write.
 const maxRenewEvery = 20 * time.Second
 
-// RenewEvery returns how often the holder of a lease should renew it: several times during the lease, and before the leader has to
-// note in the log what is left.
+// RenewEvery returns how often the holder should renew a lease: several times per TTL, and before
+// the leader has to write a checkpoint.
 func RenewEvery(ttl time.Duration) time.Duration { return min(ttl/3, maxRenewEvery) }

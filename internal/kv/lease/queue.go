@@ -2,7 +2,8 @@ package lease
 
 import "container/heap"
 
-// queue has the leases by the time at which the leader has to look at them again. It implements heap.Interface.
+// queue is a min-heap of leases, ordered by the time at which each is due for a checkpoint or for
+// expiry. It implements heap.Interface.
 type queue []*lease
 
 func (q queue) Len() int           { return len(q) }
@@ -35,7 +36,8 @@ func (q *queue) add(l *lease) {
 
 func (q *queue) remove(l *lease) { heap.Remove(q, l.place) }
 
-// first returns the lease that is due next. A lease that was renewed has a later time than the queue knows.
+// first returns the lease that is due next, or nil. Renewals do not update the heap, so first moves
+// a renewed lease to its new position when that lease reaches the top.
 func (q *queue) first() *lease {
 	for len(*q) > 0 {
 		l := (*q)[0]

@@ -13,10 +13,10 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// record is what the state has about a lease.
+// record is the replicated state of a lease.
 type record struct {
 	ttl  time.Duration
-	left time.Duration // at least, when it was written
+	left time.Duration // remaining time when the record was written
 }
 
 // encode returns both times in milliseconds, rounded up.
@@ -40,14 +40,16 @@ func decodeRecord(b []byte) (r record, err error) {
 	return r, nil
 }
 
-// closedPrefix is how the names of the records begin of leases that are ending. Nothing can be attached to them.
+// revokingPrefix is the name prefix of the records of leases that are being revoked in batches. No
+// keys can be attached to these leases.
 var closedPrefix = keyspace.Leases.Name([]byte("e"))
 
 func closed(id uint64) []byte {
 	return binary.BigEndian.AppendUint64(closedPrefix[:len(closedPrefix):len(closedPrefix)], id)
 }
 
-// each calls fn with the records of all leases: those that are alive after an id, or those that are ending.
+// each calls fn for each lease record in the range names, until fn returns false. The range covers
+// either live leases or leases that are being revoked.
 func each(s *storage.Store, names *util.Range, fn func(id uint64, r record) (more bool)) error {
 	it := s.NewIterator(names, nil)
 	defer it.Release()
@@ -67,7 +69,7 @@ func each(s *storage.Store, names *util.Range, fn func(id uint64, r record) (mor
 	return it.Error()
 }
 
-// versionOf returns the version of a name, 0 if it does not exist.
+// versionOf returns the version of a key name, or 0 if the key does not exist.
 func versionOf(c Config, name []byte) (version uint64, err error) {
 	err = c.Read(func(s *storage.Store) (err error) {
 		version, err = storedVersion(s, name)

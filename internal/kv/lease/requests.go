@@ -34,12 +34,13 @@ func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 
 var errBegun = errors.New("the lease has begun")
 
-// add holds a lease that begins. It is in memory before the write, whose result may get lost.
+// add creates a lease in memory, and returns it held by the caller. This precedes the write of the
+// record, so that the lease expires even if the write's result is lost.
 func (t *term) add(id uint64, ttl time.Duration) (*lease, error) {
 	if ttl < time.Millisecond || ttl > MaxTTL {
 		return nil, errs.WithCause(errs.ErrRejected, fmt.Errorf("a lease of %v", ttl))
 	}
-	ttl = time.Duration(milliseconds(ttl)) * time.Millisecond // as the record has it
+	ttl = time.Duration(milliseconds(ttl)) * time.Millisecond // round up, as the record does
 	l := &lease{id: id, ttl: ttl, since: time.Now(), left: ttl}
 	room := MaxLeases
 	if ttl <= short {
@@ -59,7 +60,8 @@ func (t *term) add(id uint64, ttl time.Duration) (*lease, error) {
 	return l, nil
 }
 
-// beginning returns the write that begins a lease, unless it has begun.
+// grantWrite returns the write that creates the record of a lease. The write fails if the record
+// exists.
 func (t *term) beginning(l *lease) command.Write {
 	return command.Write{
 		Conditions: []command.Condition{t.whileKeeper(), {Kind: command.CondVersion, Key: keyspace.Lease(l.id)}},
@@ -67,7 +69,8 @@ func (t *term) beginning(l *lease) command.Write {
 	}
 }
 
-// grantWithKey begins a lease that has a key from the beginning, or returns the one that an earlier try has begun.
+// grantWithKey grants a lease together with its first key. If an earlier attempt has already
+// granted the lease with this ID, grantWithKey returns that lease.
 func (t *term) grantWithKey(ctx context.Context, q Request) (status Lease, err error) {
 	l, err := t.add(q.ID, q.TTL)
 	switch {
@@ -86,8 +89,9 @@ func (t *term) grantWithKey(ctx context.Context, q Request) (status Lease, err e
 	return status, err
 }
 
-// beginWithKey writes the beginning of a lease that is held, together with its key. It waits for the result also if the caller gives
-// up: whoever ends the lease must find all of it. After the term, the write has no effect.
+// writeGrantWithKey writes the record and the first key of a lease that the caller holds, and
+// releases the lease. It waits for the result even if the requester gives up, because a later
+// revocation must see the key. Once the term is over, the write has no effect.
 func (t *term) beginWithKey(l *lease, q Request) (Lease, error) {
 	defer t.release(l)
 	w := t.beginning(l)
@@ -95,7 +99,7 @@ func (t *term) beginWithKey(l *lease, q Request) (Lease, error) {
 		command.Op{Kind: command.OpAppend, Key: keyspace.Attachment(l.id, q.Name)}, command.Op{Key: keyspace.LeaseUsed(l.id)})
 	if _, err := t.WriteFor(t.ctx, q.Caller, w); err != nil {
 		if errors.Is(err, errs.ErrRejected) || errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied) {
-			t.forget(l) // there is nothing to end
+			t.forget(l) // there is nothing to revoke
 		}
 		return Lease{}, t.explain(err)
 	}
@@ -103,7 +107,8 @@ func (t *term) beginWithKey(l *lease, q Request) (Lease, error) {
 	return l.status(), nil
 }
 
-// explain returns the error of a write, or that this node does not decide any more.
+// explain returns ErrNotKeeper if err is a conflict and another leader has taken over the leases.
+// Other errors pass through.
 func (t *term) explain(err error) error {
 	if errors.Is(err, errs.ErrConflict) {
 		if keeper := t.checkKeeper(); keeper != nil {
@@ -113,10 +118,12 @@ func (t *term) explain(err error) error {
 	return err
 }
 
-// NewID returns an id that cannot be guessed, since a caller that knows it may use the lease. It fits into a number of JavaScript.
+// NewID returns an unguessable lease ID, because any caller that knows the ID may use the lease.
+// The ID has 53 bits, so that it fits a JavaScript number.
 //
-// Requests with the same id get the same lease, and copies of a process that were resumed from one memory may draw the same random
-// numbers. So the id also depends on the time, and on what is written with the lease.
+// Requests with the same ID get the same lease, and clones of a process that were resumed from one
+// memory snapshot may draw the same random numbers. So the ID also depends on the time, and on the
+// data that is written with the lease.
 func NewID(written ...[]byte) uint64 {
 	for {
 		h := sha256.New()
@@ -132,7 +139,7 @@ func NewID(written ...[]byte) uint64 {
 
 const idBits = 53
 
-// IsID reports whether [NewID] can have returned an id.
+// IsID reports whether id is in the range that [NewID] returns.
 func IsID(id uint64) bool { return id != 0 && id>>idBits == 0 }
 
 func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
@@ -162,12 +169,13 @@ func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
 	return l.status(), nil
 }
 
-// look returns a lease. If it was renewed before, this confirms it.
+// timeToLive confirms leadership, and returns the status of a lease. renew uses it to confirm a
+// renewal that it has made in memory.
 func (t *term) look(ctx context.Context, id uint64) (Lease, error) {
 	if err := t.prove(ctx); err != nil {
 		return Lease{}, err
 	}
-	l, err := t.find(ctx, id) // after the proof: its end may have come meanwhile
+	l, err := t.find(ctx, id) // after the confirmation, during which the lease may have expired
 	if err != nil {
 		return Lease{}, err
 	}
@@ -175,7 +183,7 @@ func (t *term) look(ctx context.Context, id uint64) (Lease, error) {
 	return l.status(), nil
 }
 
-// endNow ends a lease before its time.
+// revokeNow serves a Revoke request.
 func (t *term) endNow(ctx context.Context, id uint64) error {
 	l, err := t.find(ctx, id)
 	if err != nil {
@@ -187,18 +195,19 @@ func (t *term) endNow(ctx context.Context, id uint64) error {
 	return t.end(ctx, l, false)
 }
 
-// note writes into the record of a lease that is held what is left of it.
+// checkpoint writes the remaining time left to the record of a lease that the caller holds.
 func (t *term) note(ctx context.Context, l *lease, left time.Duration, background bool) error {
 	err := t.replace(ctx, l, background, command.Op{Key: keyspace.Lease(l.id), Value: record{l.ttl, left}.encode()})
-	if errors.Is(err, errs.ErrLeaseEnded) { // the end was interrupted, and is continued at once
+	if errors.Is(err, errs.ErrLeaseEnded) { // a revocation was interrupted; resume it at once
 		l.since, l.left = time.Now(), 0
 		t.close(l)
 	}
 	return err
 }
 
-// replace changes the record of a lease that is held. A write about the lease that was given up, and is still on its way, has no effect
-// after that. The error is [errs.ErrLeaseEnded] if there is no record any more.
+// replace applies ops, which change the record of a lease that the caller holds, on the condition
+// that the record is unchanged. This fences off any abandoned write for the lease that is still in
+// flight. The error is [errs.ErrLeaseEnded] if the record no longer exists.
 func (t *term) replace(ctx context.Context, l *lease, background bool, ops ...command.Op) error {
 	name := keyspace.Lease(l.id)
 	for {
@@ -218,7 +227,7 @@ func (t *term) replace(ctx context.Context, l *lease, background bool, ops ...co
 	}
 }
 
-// list returns the leases after an id, in the order of their ids.
+// list returns up to pageSize leases with IDs above after, in ascending order.
 func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error) {
 	if err := t.prove(ctx); err != nil {
 		return nil, err

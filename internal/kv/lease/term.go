@@ -14,43 +14,49 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// term is the time during which one leader decides about the leases.
+// term holds the in-memory lease state of one leader, from its takeover until it loses leadership
+// or is fenced off. It is not a Raft term.
 type term struct {
 	Config
-	ctx     context.Context // ends with the term
+	ctx     context.Context // canceled when the term is over
 	leave   context.CancelCauseFunc
-	version uint64 // of the keeper's record
+	version uint64 // version of the keeper record that this term wrote
 
-	running sync.WaitGroup // for what is due
+	running sync.WaitGroup // goroutines that process due leases
 
 	mu      sync.Mutex
 	leases  map[uint64]*lease
-	queue   queue         // of those that nobody holds
-	working int           // how many of maxWorking goroutines run
-	wake    chan struct{} // has an element when the queue may have another beginning
+	queue   queue         // the leases that are not held
+	working int           // number of goroutines in running, at most maxWorking
+	wake    chan struct{} // signals that the head of the queue may have changed
 }
 
-// lease is a lease in the memory of the leader. Who holds it may use all fields, others only while they have the term's mu.
+// lease is the leader's in-memory state of a lease.
+//
+// A goroutine holds a lease (see term.hold) while it writes to the Raft log for that lease. The
+// holder has exclusive access to the fields without term.mu. Other goroutines need term.mu, and
+// must wait until the lease is released.
 type lease struct {
 	id    uint64
 	ttl   time.Duration
-	since time.Time     // left is counted from then on
-	left  time.Duration // the record has at least that
-	// whole means that the record has the whole time, and that the log has no write about the lease which may still be applied.
+	since time.Time     // time from which left is counted
+	left  time.Duration // remaining time at since; the record stores at least this much
+	// fullTTL means that the record stores the full TTL as the remaining time, and that no write
+	// for the lease can still be applied. A renewal then needs no write.
 	whole  bool
-	kept   bool          // somebody keeps it alive, so others may wait for its end
-	noted  bool          // the record has what was left at since, in this term
-	closed bool          // it is ending: nothing can be attached to it, and some of its keys may be left; changes only under mu
-	later  time.Time     // what has failed is not tried again before
-	held   chan struct{} // closed when it is released; nil if nobody holds it
+	kept   bool          // was renewed, so other clients may be waiting for its expiry
+	noted  bool          // this term has checkpointed left at since
+	closed bool          // no keys can be attached, but some may remain; written only under mu
+	later  time.Time     // earliest retry after a failed write
+	held   chan struct{} // closed on release; nil if the lease is not held
 
-	at    time.Time // its time in the queue
-	place int       // and its place there
+	at    time.Time // sort key in the queue
+	place int       // index in the queue
 }
 
 func (l *lease) deadline() time.Time { return l.since.Add(l.left) }
 
-// due returns when the leader has to do something about the lease: end it, or note in the log what is left of it.
+// due returns when the leader must next expire or checkpoint the lease.
 func (l *lease) due() time.Time {
 	at, every := l.deadline(), firstNote
 	if l.noted {
@@ -70,9 +76,10 @@ func (l *lease) status() Lease {
 }
 
 const (
-	// maxWorking is how many leases are ended at the same time. Their writes share log entries.
+	// maxWorking limits how many leases are expired or checkpointed concurrently. Their writes
+	// share log entries.
 	maxWorking = 256
-	// retryAfter is the pause after a write that has failed.
+	// retryAfter is the delay before a failed write is retried.
 	retryAfter = time.Second
 )
 
@@ -82,7 +89,8 @@ func newTerm(ctx context.Context, c Config, version uint64) *term {
 	return t
 }
 
-// load reads all leases. Each has as much time left as its record says, from now on.
+// load reads all leases from the state. Each lease gets the remaining time in its record, counted
+// from now.
 func (t *term) load() error {
 	return t.Read(func(s *storage.Store) error {
 		now := time.Now()
@@ -98,7 +106,7 @@ func (t *term) load() error {
 	})
 }
 
-// run does what is due until the term ends.
+// run expires and checkpoints leases until the term is over.
 func (t *term) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -113,7 +121,8 @@ func (t *term) run() {
 	}
 }
 
-// begin begins what is due, and returns after which time it has to be called again.
+// dispatch starts a goroutine for each lease that is due, up to maxWorking. It returns how long to
+// wait before the next call.
 func (t *term) begin() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -129,10 +138,10 @@ func (t *term) begin() time.Duration {
 		t.working++
 		t.running.Go(func() { t.attend(l) })
 	}
-	return time.Hour // or when it is woken
+	return time.Hour // or until wake is signaled
 }
 
-// attend does what is due about a lease that is held.
+// process expires or checkpoints a due lease that the caller holds, and releases the lease.
 func (t *term) attend(l *lease) {
 	var err error
 	if now := time.Now(); !now.Before(l.deadline()) {
@@ -163,39 +172,42 @@ func (t *term) awake() {
 	}
 }
 
-// hold makes all other users of a lease wait. The caller has mu, and the lease is not held.
+// hold locks a lease, and removes it from the queue. Other users of the lease wait until release.
+// The caller holds mu, and the lease must not be held.
 func (t *term) hold(l *lease) {
 	l.held, l.whole = make(chan struct{}), false
 	t.queue.remove(l)
 }
 
-// release ends hold.
+// release unlocks a held lease, and returns it to the queue.
 func (t *term) release(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	close(l.held)
 	l.held = nil
-	if t.leases[l.id] == l { // otherwise it has ended
+	if t.leases[l.id] == l { // otherwise the lease was deleted
 		t.queue.add(l)
 		t.awake()
 	}
 }
 
-// forget removes a lease that has ended, and is held.
+// forget removes a deleted lease from memory. The caller holds the lease.
 func (t *term) forget(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.leases, l.id)
 }
 
-// close is for a lease that is held, and is ending.
+// markRevoking marks a lease as being revoked, so that requests no longer find it. The caller holds
+// the lease.
 func (t *term) close(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l.closed = true
 }
 
-// find waits until a lease is not held, and returns it. The caller has mu then, unless there is an error.
+// find waits until a lease is not held, and returns it with mu locked. On error, mu is unlocked.
+// The error is ErrLeaseEnded if the lease does not exist or is being revoked.
 func (t *term) find(ctx context.Context, id uint64) (*lease, error) {
 	for {
 		t.mu.Lock()
@@ -206,7 +218,7 @@ func (t *term) find(ctx context.Context, id uint64) (*lease, error) {
 		if l == nil || l.closed {
 			t.mu.Unlock()
 			if err := t.prove(ctx); err != nil {
-				return nil, err // a later leader may know it
+				return nil, err // a newer leader may have the lease
 			}
 			return nil, errs.ErrLeaseEnded
 		}
@@ -220,7 +232,7 @@ func (t *term) find(ctx context.Context, id uint64) (*lease, error) {
 	}
 }
 
-// prove returns nil if this term was not over when it was called.
+// confirm returns nil if this node was still the leader and the keeper at the time of the call.
 func (t *term) prove(ctx context.Context) error {
 	if err := t.Prove(ctx); err != nil {
 		return err
@@ -228,7 +240,8 @@ func (t *term) prove(ctx context.Context) error {
 	return t.checkKeeper()
 }
 
-// checkKeeper returns an error if the state has another keeper.
+// checkKeeper returns ErrNotKeeper, and cancels the term, if the keeper record has been
+// overwritten.
 func (t *term) checkKeeper() error {
 	version, err := versionOf(t.Config, keeperKey)
 	if err == nil && version != t.version {
@@ -238,7 +251,7 @@ func (t *term) checkKeeper() error {
 	return err
 }
 
-// whileKeeper is the condition of all writes of this term.
+// whileKeeper returns the fencing condition that every write of this term carries.
 func (t *term) whileKeeper() command.Condition {
 	return command.Condition{Kind: command.CondVersion, Key: keeperKey, Version: t.version}
 }

@@ -1,5 +1,5 @@
-// Package openviews tracks open snapshots and iterators. Each keeps on disk whatever was
-// overwritten since it was opened, so the oldest one matters most.
+// Package openviews tracks open read views, which are snapshots and iterators. An open view pins on
+// disk all data that was overwritten since it was opened, so the oldest view matters most.
 package openviews
 
 import (
@@ -8,14 +8,15 @@ import (
 	"time"
 )
 
-// Set is the views of one kind of holder. Its zero value is empty. It is safe for
-// concurrent use.
+// Set holds the open views of one kind of caller, such as remote clients. The zero value is empty.
+// It is safe for concurrent use.
 type Set struct {
 	mu   sync.Mutex
 	open list.List // of *View, the oldest first
 }
 
-// View is an open view and all that reads from it. It is safe for concurrent use.
+// View is a reference-counted entry for an open snapshot and its iterators. It is safe for
+// concurrent use.
 type View struct {
 	set    *Set
 	opened time.Time
@@ -23,7 +24,7 @@ type View struct {
 	users  int // guarded by set.mu
 }
 
-// Open adds a view that has one user.
+// Open adds a view with one reference.
 func (s *Set) Open() *View {
 	v := &View{set: s, users: 1}
 	s.mu.Lock()
@@ -33,16 +34,16 @@ func (s *Set) Open() *View {
 	return v
 }
 
-// Use adds a user, such as an iterator, which keeps the view open by itself.
+// Use adds a reference, for example for an iterator, which can outlive its snapshot.
 func (v *View) Use() {
 	v.set.mu.Lock()
 	defer v.set.mu.Unlock()
-	if v.users++; v.users == 1 { // it was closed
+	if v.users++; v.users == 1 { // the view had been closed
 		v.place = v.set.open.PushFront(v)
 	}
 }
 
-// Release takes away a user; the view is open until the last has gone.
+// Release drops a reference. The last call removes the view from its set.
 func (v *View) Release() {
 	v.set.mu.Lock()
 	defer v.set.mu.Unlock()
@@ -51,7 +52,7 @@ func (v *View) Release() {
 	}
 }
 
-// Stats returns how many views are open, and for how long the oldest has been.
+// Stats returns the number of open views, and the age of the oldest view.
 func (s *Set) Stats() (open int, oldest time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

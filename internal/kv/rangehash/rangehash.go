@@ -11,15 +11,16 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 )
 
-// Hash is the hash of the pairs from the beginning of a range on.
+// Hash is the hash of the first key-value pairs of a range.
 type Hash struct {
 	Keys, Bytes int64
 	Sum         [sha256.Size]byte
-	Next        []byte // the first key that is not in the hash; nil if the hash has the whole range
+	Next        []byte // first key that was not hashed; nil if the whole range was hashed
 }
 
-// Of hashes the pairs of an iterator up to about a size in bytes, with keys that lack their first trim
-// bytes. It hashes one pair at least, and does not release the iterator.
+// Of hashes an iterator's key-value pairs until they add up to at least size bytes. It removes the
+// first trim bytes from each key. It hashes at least one pair if there is any, and does not release
+// the iterator.
 func Of(ctx context.Context, it iterator.Iterator, trim int, size int64) (Hash, error) {
 	h, digest := Hash{}, sha256.New()
 	for ok := it.First(); ok; ok = it.Next() {

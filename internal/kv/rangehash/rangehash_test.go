@@ -51,7 +51,7 @@ func TestHashOfAPart(t *testing.T) {
 		t.Errorf("got %+v", h)
 	}
 	if h := hashOf(t, db, 0, 0); h.Keys != 1 {
-		t.Errorf("without a size: %+v", h) // a caller who goes on at Next must get somewhere
+		t.Errorf("without a size: %+v", h) // a caller that continues at Next must make progress
 	}
 	if h := hashOf(t, db, 0, 1); h.Keys != 1 || !bytes.Equal(h.Next, []byte("b")) {
 		t.Errorf("got %+v", h)

@@ -9,35 +9,37 @@ import (
 	"time"
 )
 
-// Goal is where a write has to be applied. The zero value asks for nothing more than the commit.
+// Goal is a commit level: the members that must have applied a write. The zero value requires only
+// the Raft commit.
 type Goal struct {
-	All     bool     // at all voters
-	Zones   int      // at voters in so many zones
-	Regions int      // at voters in so many regions
-	Members []string // at these members, whether they vote or not; their zones and regions count too
+	All     bool     // all voters
+	Zones   int      // voters in this many zones
+	Regions int      // voters in this many regions
+	Members []string // these members, voters or not; their zones and regions count too
 }
 
 // Member is a member of the cluster.
 type Member struct {
 	Address string
-	Zone    string // with its region; empty if not known
-	Region  string // empty if not known
+	Zone    string // qualified by the region; empty if unknown
+	Region  string // empty if unknown
 	Voter   bool
 }
 
-// Request asks a node whether a version has reached a goal. Version 0 asks whether a write could do so now.
+// Request asks a node whether the write with a version has reached a goal. Version 0 asks whether a
+// new write could reach the goal now.
 type Request struct {
 	Goal
 	Version uint64
-	Wait    time.Duration // how long the node may wait for members that lack the version
+	Wait    time.Duration // how long the node may wait for members to apply the version
 }
 
-// Reply says what a goal lacks.
+// Reply reports whether a goal is reached, and which members are missing.
 type Reply struct {
 	Reached bool
 	Missing []string // addresses of members
-	Needed  []string // for version 0: who matters
-	// Never is why the goal cannot be reached, however long one waits; else empty.
+	Needed  []string // for version 0: the members that count towards the goal
+	// Never is the reason why waiting cannot reach the goal, or empty.
 	Never string
 }
 
@@ -47,7 +49,7 @@ const MaxMembers = 256
 // MaxWait is the longest time that a node waits to answer a request.
 const MaxWait = 5 * time.Second
 
-// Check returns what the goal lacks if only some members have a write.
+// Check evaluates the goal. has reports whether a member has applied the write.
 func (g Goal) Check(members []Member, has func(address string) bool) (r Reply) {
 	for _, m := range members {
 		if (g.All && m.Voter || slices.Contains(g.Members, m.Address)) && !has(m.Address) {
@@ -67,9 +69,11 @@ func (g Goal) Check(members []Member, has func(address string) bool) (r Reply) {
 	return r
 }
 
-// spread adds to r what is missing until members in so many places, which are zones or regions, have the write.
+// spread checks that the write is applied in want different zones or regions, and otherwise adds
+// the missing members to r. domainOf returns a member's zone or region, and unit is "zones" or
+// "regions".
 func (g Goal) spread(r *Reply, places string, want int, members []Member, place func(Member) string, has func(address string) bool) {
-	reached := map[string]bool{} // whether a member there has the write
+	reached := map[string]bool{} // per zone or region: whether a member there has the write
 	for _, m := range members {
 		if at := place(m); at != "" && g.counts(m) {
 			reached[at] = reached[at] || has(m.Address)
@@ -94,11 +98,12 @@ func (g Goal) spread(r *Reply, places string, want int, members []Member, place 
 	}
 }
 
-// counts reports whether a member matters to the goal.
+// counts reports whether a member can count towards the goal.
 func (g Goal) counts(m Member) bool { return m.Voter || slices.Contains(g.Members, m.Address) }
 
-// Await asks the members that matter, all at the same time, and returns when the goal is reached, all have answered
-// or ctx ends. ask returns nil when a member has the write.
+// Await calls ask concurrently for all members that can count towards the goal. ask returns nil
+// when the member has applied the write, and must return when its context is done. Await returns
+// when the goal is reached, when all calls have returned, or when ctx is done.
 func (g Goal) Await(ctx context.Context, members []Member, ask func(ctx context.Context, address string) error) Reply {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -115,7 +120,7 @@ func (g Goal) Await(ctx context.Context, members []Member, ask func(ctx context.
 	}
 	has := map[string]bool{}
 	reply := g.Check(members, func(a string) bool { return has[a] })
-	for ; waiting > 0; waiting-- { // also when the goal is reached, so that no goroutine is left
+	for ; waiting > 0; waiting-- { // drain even after the goal is reached, so that no goroutine leaks
 		a := <-answers
 		if reply.Reached {
 			continue

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// cluster has the voters a1, a2, b and c in the zones a, b and c, the voter x in none, and the standby s in zone d. Zones a
-// and b are in region eu, c in us, and d in asia.
+// cluster consists of the voters a1, a2, b and c in the zones a, b and c, the voter x without a
+// zone, and the standby s in zone d. Zones a and b are in region eu, c in us, and d in asia.
 var cluster = []Member{
 	{"a1", "a", "eu", true}, {"a2", "a", "eu", true}, {"b", "b", "eu", true}, {"c", "c", "us", true}, {"x", "", "", true}, {"s", "d", "asia", false},
 }
@@ -21,7 +21,7 @@ func TestCheck(t *testing.T) {
 		name string
 		goal Goal
 		has  string
-		want string // who is missing, and why
+		want string // Reply.Missing, followed by Reply.Never
 	}{
 		{"nothing more than the commit", Goal{}, "", ""},
 		{"all voters", Goal{All: true}, "a1 a2 b c x", ""},

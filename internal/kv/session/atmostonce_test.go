@@ -18,8 +18,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// chaos is a router over a state machine. It loses requests and replies, delays and repeats
-// commands, makes sessions expire, and ends them as a leader does.
+// chaos is a faulty router in front of a state machine. It loses requests and replies, delays and
+// duplicates commands, lets sessions expire, and closes sessions as a leader does.
 type chaos struct {
 	t *testing.T
 
@@ -27,7 +27,7 @@ type chaos struct {
 	r       *rand.Rand
 	m       machine
 	index   uint64
-	late    [][]byte       // may arrive at any time
+	late    [][]byte       // delayed commands, which may arrive at any time
 	applied map[string]int // how often each key was written
 	version map[string]uint64
 }
@@ -89,15 +89,15 @@ func (c *chaos) reach(cmd []byte, fate int) (command.Result, error) {
 	case 0, 1:
 		return command.Result{}, errNotLeader
 	case 2:
-		return command.Result{}, errLost // on the way there
+		return command.Result{}, errLost // the request is lost
 	case 3:
 		c.apply(cmd)
-		return command.Result{}, errLost // on the way back
+		return command.Result{}, errLost // the reply is lost
 	case 4, 5:
 		c.late = append(c.late, cmd)
 		return command.Result{}, errLost
 	case 6:
-		c.late = append(c.late, cmd) // twice
+		c.late = append(c.late, cmd) // a duplicate arrives later
 		return c.apply(cmd), nil
 	case 7:
 		switch c.r.IntN(16) {
@@ -113,21 +113,21 @@ func (c *chaos) reach(cmd []byte, fate int) (command.Result, error) {
 // forgetSessions skips so many entries that all sessions expire.
 func (c *chaos) forgetSessions() { c.index += statemachine.SessionLife + 1 }
 
-// endSessions ends all sessions, also those of writers with commands on the way.
+// endSessions closes all sessions, even if their writers have commands in flight.
 func (c *chaos) endSessions() {
 	for _, end := range c.m.SilentSessions(c.index, 0, statemachine.MaxSessions) {
 		c.apply(end)
 	}
 }
 
-// Whatever happens to requests and replies: a write that returns nil was applied once, at the
-// returned version; one that returns ErrNotApplied is never applied; and one with an unknown
-// outcome is applied at most once.
+// Under any faults of requests and replies, a write that returns nil was applied exactly once, at
+// the returned version. A write that returns ErrNotApplied is never applied. A write with an
+// unknown outcome is applied at most once.
 func TestAtMostOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	kinds := map[string]int{}
 	for seed := range uint64(60) {
-		m := freshMachine(t) // outside of the bubble, since goleveldb has goroutines
+		m := freshMachine(t) // outside the synctest bubble, since goleveldb has goroutines
 		bubble(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
 			c := &chaos{t: t, r: rand.New(rand.NewPCG(seed, 1)), m: m, applied: map[string]int{}, version: map[string]uint64{}}
@@ -139,7 +139,7 @@ func TestAtMostOnce(t *testing.T) {
 			for i := range 60 {
 				key := fmt.Sprintf("key-%02d", i)
 				w := ops(putOp(key, ""))
-				if i%5 == 0 { // cannot hold
+				if i%5 == 0 { // a condition that always fails
 					w.Conditions = []command.Condition{versionIs(key, 1)}
 				}
 				start := time.Duration(r.IntN(20000)) * time.Millisecond
@@ -193,8 +193,8 @@ func TestAtMostOnce(t *testing.T) {
 	t.Log(kinds)
 }
 
-// resolveAll resolves the unknown outcomes with another writer, or repeats the writes with their
-// tokens, and stores the results. Expired ones stay unknown.
+// resolveAll uses a second writer to resolve each unknown outcome, or to retry the write with its
+// token, and stores the results. Outcomes in expired sessions stay unknown.
 func resolveAll(t *testing.T, c *chaos, outcomes map[string]result, kinds map[string]int) {
 	ctx, end := context.WithCancelCause(context.Background())
 	defer end(nil)

@@ -12,8 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Callers can end a context with any error as its cause. The cause is reported, but not taken for a
-// reply.
+// Callers can cancel a context with any error as its cause. The cause is reported, but is not
+// mistaken for a reply.
 func TestContextCauseIsNotAReply(t *testing.T) {
 	for _, cause := range []error{
 		leveldb.ErrNotFound, errCancelled, errToken, errOtherCluster,
@@ -32,7 +32,8 @@ func TestContextCauseIsNotAReply(t *testing.T) {
 	}
 }
 
-// The token of another write, in the cause of a context's end, is not that of this one.
+// If a context's cancellation cause carries another write's token, TokenOf does not return that
+// token.
 func TestTokenOfCauseIsHidden(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(UnknownOutcome("other", errLost))

@@ -24,11 +24,11 @@ type cluster struct {
 	m machine
 
 	mu   sync.Mutex
-	last uint64 // index
+	last uint64 // last log index
 }
 
-// connection is how one process reaches the cluster. The first command is lost: a process that was copied finds
-// its connection closed.
+// connection is one process's connection to the cluster. It loses the first command, because a
+// cloned process finds its connection closed.
 type connection struct {
 	*cluster
 	used atomic.Bool
@@ -46,8 +46,8 @@ func (c *connection) send(_ context.Context, cmd []byte) (command.Result, error)
 	return c.m.result(c.t, c.last, cmd), nil
 }
 
-// copied returns a writer with the memory of one that is idle, as a virtual machine has that is resumed from
-// a file.
+// cloneWriter returns a writer with the same session state as the idle writer w, as in a VM that is
+// resumed from a memory snapshot.
 func copied(t *testing.T, c *cluster, w *Writer) *Writer {
 	ctx, end := context.WithCancelCause(context.Background())
 	other := newWriter(ctx, &connection{cluster: c}, RetryPolicy{Wait: time.Millisecond})
@@ -60,8 +60,8 @@ func copied(t *testing.T, c *cluster, w *Writer) *Writer {
 	return other
 }
 
-// Each write of a process that was copied with its memory is applied, and a key that must not exist is
-// written by one copy only.
+// Every write of every clone of a process is applied, and only one clone succeeds in creating a key
+// that must not exist.
 func TestCopiesOfWriter(t *testing.T) {
 	c := &cluster{t: t, m: freshMachine(t)}
 	w := copied(t, c, &Writer{})
@@ -77,7 +77,7 @@ func TestCopiesOfWriter(t *testing.T) {
 		copies = append(copies, copied(t, c, w))
 	}
 	locked := 0
-	for i, vm := range copies { // in turn, so that each has the same numbers as the others before it
+	for i, vm := range copies { // all clones start from the same last sequence number
 		lock := ops(putOp("lock", "mine"))
 		lock.Conditions = []command.Condition{{Kind: command.CondVersion, Key: keyspace.Users.Name([]byte("lock"))}}
 		switch err := write(vm, lock); {
@@ -102,7 +102,8 @@ func TestCopiesOfWriter(t *testing.T) {
 	}
 }
 
-// Copies may draw the same random numbers: then the time and what they write make the difference.
+// Clones may draw the same random numbers. The gap must still differ if the time or the written
+// data differs.
 func TestDistanceIsRandom(t *testing.T) {
 	seen := map[uint32]string{}
 	for _, copied := range []struct {
@@ -111,7 +112,7 @@ func TestDistanceIsRandom(t *testing.T) {
 	}{{"one write", "a", 0}, {"another write", "b", 0}, {"another time", "a", 1}} {
 		t.Run(copied.name, func(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, 1)
-			bubble(t, func(t *testing.T) { // whose clock begins at the same time
+			bubble(t, func(t *testing.T) { // every bubble's clock starts at the same time
 				time.Sleep(copied.wait)
 				d := randomDistance([][]byte{[]byte(copied.key)})
 				if before, ok := seen[d]; ok {
@@ -123,7 +124,8 @@ func TestDistanceIsRandom(t *testing.T) {
 	}
 }
 
-// The keys that one command appends are in its order: they have the lower half of the numbers.
+// The keys that one command appends sort in the order of its writes, although they contain only the
+// low 32 bits of the sequence numbers.
 func TestNumbersOfGroupAreInOrder(t *testing.T) {
 	for _, distance := range []uint32{math.MaxUint32 - 11, math.MaxUint32 - 10, math.MaxUint32 - 9, math.MaxUint32 - 1, math.MaxUint32} {
 		ns := numbering{session: 7}

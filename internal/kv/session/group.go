@@ -10,28 +10,29 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// group is the writes of one command.
+// group is a batch of writes that are sent as one command, and become one Raft log entry.
 type group struct {
-	ctx    context.Context // ends when all callers have left
+	ctx    context.Context // canceled when all callers have stopped waiting
 	cancel context.CancelCauseFunc
 
 	writes []*pending
-	size   int // how many writes there were at first
-	left   int // callers that have left although their write may be applied
-	// sent is set while an attempt is being made, and after one that may have reached the log. The
-	// command and its numbers must not change then.
+	size   int // initial number of writes
+	left   int // callers that stopped waiting after the command was sent
+	// sent is true during an attempt, and after an attempt that may have reached the Raft log.
+	// While it is true, the command and its sequence numbers must not change.
 	sent    bool
 	cmd     []byte
 	session uint64
-	secret  command.Proof // of the session
-	span    command.Span  // the numbers of the writes
-	unknown bool          // a caller has a token for one of the numbers
-	keeps   int           // results that callers have not forgotten yet, see Kept
-	ended   bool          // release was called
-	lastErr error         // of the attempts
+	secret  command.Proof // the session's secret
+	span    command.Span  // sequence numbers of the writes
+	unknown bool          // a caller got ErrUnknownOutcome, with a token into span
+	keeps   int           // number of Kept results whose Forget is still to be called
+	ended   bool          // Writer.release has retired the sequence numbers
+	lastErr error         // most informative error of the attempts so far
 }
 
-// send sends a group until it has a result, or no caller waits for it.
+// send sends a group, and retries until the group has a result, no caller is waiting, the retries
+// are used up, or an error makes retrying pointless.
 func (w *Writer) send(g *group) {
 	for n := 0; ; n++ {
 		changed := w.config.LeaderChanged()
@@ -54,11 +55,12 @@ func (w *Writer) send(g *group) {
 	}
 }
 
-// attempt sends a group once. If it returns nil, all callers have their results.
+// attempt sends a group once. If it returns nil, the group is finished: each write has its result,
+// or was queued again by split.
 func (w *Writer) attempt(g *group) error {
 	cmd, again, err := w.prepare(g)
 	if cmd == nil {
-		return err // nil if all callers have taken their writes back
+		return err // nil if all callers have withdrawn their writes
 	}
 	res, err := w.config.Send(g.ctx, cmd)
 	switch {
@@ -81,13 +83,14 @@ func (w *Writer) attempt(g *group) error {
 		w.withdraw(g)
 		return errs.ErrSessionExpired
 	}
-	// An earlier attempt may have been applied, and its result is lost.
+	// The session is gone. An earlier attempt may have been applied, but its result is lost.
 	w.fail(g, errs.ErrSessionExpired)
 	return nil
 }
 
-// prepare returns the command of a group, and whether it was sent before. It waits while the
-// group's numbers would be too far ahead of the oldest outstanding ones.
+// prepare returns the encoded command of a group. again reports whether an earlier attempt may have
+// reached the Raft log. prepare blocks while the group would be too far ahead of the oldest
+// outstanding group.
 func (w *Writer) prepare(g *group) (cmd []byte, again bool, err error) {
 	for {
 		session, err := w.openSession(g.ctx)
@@ -106,8 +109,9 @@ func (w *Writer) prepare(g *group) (cmd []byte, again bool, err error) {
 	}
 }
 
-// number gives numbers to a group and encodes its command. A command that may be in the log stays
-// as it is, and again is set. If there are no numbers now, available is closed when there may be.
+// assignNumbers assigns sequence numbers to a group and encodes its command. If the command may
+// already be in the Raft log, it is returned unchanged, and again is true. If no numbers can be
+// assigned now, available is a channel that is closed when it is worth trying again.
 func (w *Writer) number(g *group, session uint64) (cmd []byte, again bool, available <-chan struct{}, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -116,7 +120,7 @@ func (w *Writer) number(g *group, session uint64) (cmd []byte, again bool, avail
 		return g.cmd, true, nil, nil
 	case len(g.writes) == 0:
 		return nil, false, nil, nil
-	case session != w.numbers.session: // it has expired since, as another group has found
+	case session != w.numbers.session: // another group has found that the session expired
 		return nil, false, nil, errs.ErrSessionExpired
 	}
 	encoded := make([][]byte, len(g.writes))
@@ -134,22 +138,23 @@ func (w *Writer) number(g *group, session uint64) (cmd []byte, again bool, avail
 	return g.cmd, false, nil, nil
 }
 
-// withdraw undoes number, after the only attempt certainly had no effect. The numbers are not used
-// again, since callers that have left may have tokens for them.
+// withdraw undoes assignNumbers after the only attempt with these sequence numbers certainly had no
+// effect. The numbers are never reused, because callers that stopped waiting may hold tokens for
+// them.
 func (w *Writer) withdraw(g *group) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.numbers.retire(g.session, g.span, g.unknown, false)
 	g.sent, g.unknown = false, false
 	g.cmd = nil
-	if g.left > 0 { // their writes are not applied, and will not be
+	if g.left > 0 { // drop the writes whose callers stopped waiting
 		g.writes = slices.DeleteFunc(g.writes, func(p *pending) bool { return p.left })
 		g.left = 0
 	}
 }
 
-// deliver gives each caller the result of its write. It returns an error if the result does not fit
-// the group.
+// deliver gives each caller the result of its write. It returns an error if res does not cover
+// exactly the group's sequence numbers.
 func (w *Writer) deliver(g *group, res command.Result) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -174,7 +179,8 @@ func (w *Writer) deliver(g *group, res command.Result) error {
 	return nil
 }
 
-// retainResult returns the result of an applied write in a form that can be asked for. The caller holds mu.
+// retainResult makes the cluster retain the result of an applied write, and returns a handle with
+// the write's token. The caller holds mu.
 func (w *Writer) retainResult(g *group, seq uint64) *Kept {
 	g.keeps++
 	id := writeID{w.config.ClusterID(), g.session, seq, g.secret.ForWrite(g.session, seq)}
@@ -187,7 +193,8 @@ func (w *Writer) retainResult(g *group, seq uint64) *Kept {
 	}}
 }
 
-// fail ends the writes of a group that is given up.
+// fail gives up on a group and fails its writes. The error is ErrUnknownOutcome if the command may
+// be in the Raft log. Otherwise it is ErrNotApplied, or cause itself for ErrDenied.
 func (w *Writer) fail(g *group, cause error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -203,8 +210,8 @@ func (w *Writer) fail(g *group, cause error) {
 	}
 }
 
-// unknown returns the error of the write at a position of a group that may be applied, although the
-// caller will not get its result. The caller of unknown holds mu.
+// unknownOutcome returns an ErrUnknownOutcome with the token for g.writes[at], and marks the group
+// so that the cluster retains its results. The caller holds mu.
 func (w *Writer) unknown(g *group, at int, cause error) error {
 	g.unknown = true
 	seq := g.span.First + uint64(at)
@@ -212,8 +219,9 @@ func (w *Writer) unknown(g *group, at int, cause error) error {
 	return UnknownOutcome(id.token(), cause)
 }
 
-// split is called when the leader refuses a group because a write is too large, or needs space on
-// full disks. The writes are sent again one by one, so that the others pass.
+// split handles a group that was refused because a write is too large, or because the disks are
+// full. It queues the writes again, each for a group of its own, so that only the offending writes
+// fail. A group with a single write fails with cause.
 func (w *Writer) split(g *group, cause error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

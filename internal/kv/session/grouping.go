@@ -7,57 +7,61 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// A group has the writes that were waiting when it was made, up to these limits. A single write may
-// exceed them.
+// A group takes the writes that are waiting when it is formed, up to these limits. A single write
+// may exceed them.
 const (
-	// maxGroupBytes is small because raft counts entries, not bytes, when it sends them to a
-	// follower that catches up: 64 at a time by default, within the timeout of one request.
+	// maxGroupBytes limits the encoded writes of a group. It is small because raft batches by entry
+	// count, not by bytes: a lagging follower gets 64 entries per request by default, and they must
+	// arrive within one request timeout.
 	maxGroupBytes = 256 << 10
-	// MaxGroupReads bounds what the state machine has to read to check the conditions of a group,
-	// as CheckCost counts. It applies nothing else meanwhile.
+	// MaxGroupReads limits the total [CheckCost] of a group. The state machine applies nothing else
+	// while it checks conditions.
 	MaxGroupReads = 1 << 20
-	// maxGroupConditions bounds the conditions of a group.
+	// maxGroupConditions limits the number of conditions in a group.
 	maxGroupConditions = 1 << 10
 )
 
-// Write is a write for a [Writer].
+// Write is an encoded write with its options, for [Writer.Write].
 type Write struct {
 	command.Write
 	encoded []byte
 
-	// Versioned is set if the caller gets the version of what it writes, and relies on no other
-	// write having the same.
+	// Versioned is set if the caller uses the returned version, and relies on no later write of the
+	// same keys having that version.
 	Versioned bool
-	// Keep makes the cluster remember the result, as long as one that a caller has not received.
+	// Keep makes the cluster retain the result after the caller has received it, for as long as it
+	// retains the result of a write with an unknown outcome. See [Receipt.Kept].
 	Keep bool
-	// Token is set if this is a repetition of the write that has the token.
+	// Token is set if this write is a retry of the write that the token identifies.
 	Token *Token
-	// Background is set if the leader lets the writes of others go first. A [Writer] sends only writes with it,
-	// or only others.
+	// Background marks a low-priority write, which the leader delays in favor of other writes.
+	// Background and normal writes must use separate Writers.
 	Background bool
 }
 
-// NewWrite encodes a write. It must not be changed afterwards.
+// NewWrite encodes w. The caller must not modify w afterwards.
 func NewWrite(w command.Write) *Write {
 	return &Write{Write: w, encoded: command.EncodeWrite(w)}
 }
 
-// IsLarge reports whether the write takes the leader much longer than a small one. It then has to wait for those, so a
-// [Writer] sends only large writes, or only others.
+// IsLarge reports whether the write takes the leader much longer than a small write. The leader
+// delays large writes in favor of small writes, so the two must use separate Writers.
 func (w *Write) IsLarge() bool {
 	return command.Cost(len(w.Conditions), len(w.Ops), len(w.encoded)) >= command.Large
 }
 
-// grouping decides how many of the waiting writes make a group.
+// groupBuilder tracks the totals of a group that is being formed, to decide how many of the waiting
+// writes fit.
 type grouping struct {
 	writes, bytes     int
 	reads, conditions int
 	alone             bool
-	versioned         []*pending      // writes whose keys are not in keys yet
-	keys              map[string]bool // those of versioned writes
+	versioned         []*pending      // versioned writes that are not yet indexed in keys
+	keys              map[string]bool // keys that the versioned writes modify
 }
 
-// add adds a write to the group, unless it returns false.
+// add adds a write to the group if it fits, and reports whether it did. The first write always
+// fits.
 func (g *grouping) add(w *pending) bool {
 	reads := CheckCost(w.Conditions)
 	if g.writes > 0 && (g.alone || w.alone || g.writes == command.MaxWrites ||
@@ -76,16 +80,17 @@ func (g *grouping) add(w *pending) bool {
 	return true
 }
 
-// overwrites reports whether w writes a key of a versioned write in the group. The group is one log
-// entry, so both would have the same version.
+// overwrites reports whether w modifies a key that a versioned write in the group also modifies.
+// The group is one log entry, so both writes would get the same version.
 func (g *grouping) overwrites(w *pending) bool {
 	if len(g.versioned) > 0 && g.keys == nil {
 		g.keys = map[string]bool{}
 	}
-	// add does not do this: a write with thousands of keys often fills its group, and then nobody needs them.
+	// Index the keys lazily, not in add: a write with thousands of keys often fills its group, and
+	// then the index is never used.
 	for _, v := range g.versioned {
 		for _, op := range v.Ops {
-			if !keyspace.IsLeaseUsed(op.Key) { // all writes under a lease write it, and nobody needs their order
+			if !keyspace.IsLeaseUsed(op.Key) { // every write under a lease sets this key; order is irrelevant
 				g.keys[string(op.Key)] = true
 			}
 		}
@@ -94,12 +99,13 @@ func (g *grouping) overwrites(w *pending) bool {
 	return g.keys != nil && slices.ContainsFunc(w.Ops, func(op command.Op) bool { return g.keys[string(op.Key)] })
 }
 
-// ReadOverhead is what a key that was read counts beyond its name (see package keyspace): a user's
-// key counts 16 bytes more than its length.
+// ReadOverhead is the cost, in bytes, that each key in a read set adds to the length of its name
+// (see package keyspace). A user key's name has a one-byte prefix, so a user key costs its length
+// plus 16.
 const ReadOverhead = 15
 
-// ReadCost returns the size of what was read according to conditions: keys, and ReadOverhead for
-// each.
+// ReadCost returns the size in bytes of the read set that conditions describe: their keys and range
+// limits, plus ReadOverhead per condition.
 func ReadCost(conditions []command.Condition) int {
 	cost := 0
 	for _, c := range conditions {
@@ -108,10 +114,11 @@ func ReadCost(conditions []command.Condition) int {
 	return cost
 }
 
-// valueCost is what a condition on a value counts beyond ReadCost: the value has to be read.
+// valueCost is the extra cost of a value comparison, for which the state machine must read the
+// value.
 const valueCost = 4 << 10
 
-// CheckCost returns what the state machine has to read to check conditions.
+// CheckCost estimates how many bytes the state machine must read to check conditions.
 func CheckCost(conditions []command.Condition) int {
 	cost := ReadCost(conditions)
 	for _, c := range conditions {

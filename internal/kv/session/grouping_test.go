@@ -8,8 +8,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// A group has as many writes as the limits allow. No write in it has the same key as an earlier one
-// whose caller gets the version.
+// A group takes as many writes as the limits allow. No write in it modifies a key of an earlier
+// versioned write in the group.
 func TestGrouping(t *testing.T) {
 	put := func(keys ...string) *pending {
 		var w command.Write
@@ -30,7 +30,7 @@ func TestGrouping(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		waiting []*pending
-		want    int // of the first group
+		want    int // size of the first group
 	}{
 		{"one", []*pending{put("a")}, 1},
 		{"several of one key", []*pending{put("a"), put("a"), remove("a")}, 3},
@@ -78,8 +78,7 @@ func TestReturnedVersionsAreUnique(t *testing.T) {
 		}
 		callers := []*caller{put(true), put(false), put(false), put(true), put(true)}
 		first.ok(2)
-		// The second may be grouped with the others that need no version, and with the next one
-		// that does.
+		// The two unversioned writes can share a group with the versioned write that follows them.
 		for i, n := range []int{1, 3, 1} {
 			a := p.next()
 			if len(a.cmd.Writes) != n {

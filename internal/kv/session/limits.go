@@ -7,8 +7,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Limits are the maximum sizes of a write in bytes, as the public package documents them. The handle
-// of a database checks them, and so does the node that serves a client.
+// Limits are the maximum sizes of a write in bytes, as package skiff documents them. The DB handle
+// checks them, and the node that serves a client checks them again.
 type Limits struct {
 	Key, Value, Batch, Reads int
 }
@@ -16,22 +16,23 @@ type Limits struct {
 // opOverhead is an upper bound for what the encoding adds to a key and a value.
 const opOverhead = 16
 
-// An owner's writes copy those of others, with longer names and a record of where the copy is. So a copy of
-// a write fits too.
+// The owner of a prefix, such as a mirror, writes copies of other writes, with longer key names and
+// a record of its position. The owner gets higher limits, so that the copy of any valid write fits.
 const (
-	ownersKey    = 1 << 10 // is added to Limits.Key
-	ownersBatch  = 8       // this part of Limits.Batch is added to it
-	ownersPrefix = 64      // so much of the owner's prefix does not count towards Limits.Batch
+	ownersKey    = 1 << 10 // bytes added to Limits.Key
+	ownersBatch  = 8       // Limits.Batch grows by 1/8
+	ownersPrefix = 64      // prefix bytes per key that Limits.Batch does not count
 )
 
-// ForOwner returns the limits for writes with a condition on the owner of their keys.
+// ForOwner returns the higher limits that apply to writes with a condition on the owner of their
+// keys.
 func (l Limits) ForOwner() Limits {
 	l.Key, l.Batch = l.Key+ownersKey, l.Batch+l.Batch/ownersBatch
 	return l
 }
 
-// ownedPrefix returns how many bytes at the beginning of keys do not count, and whether the write is an
-// owner's.
+// ownedPrefix reports whether the conditions include an owner's record. free is the number of
+// leading bytes of each key that do not count towards Limits.Batch.
 func ownedPrefix(conditions []command.Condition) (free int, owner bool) {
 	for _, c := range conditions {
 		if keyspace.Owners.Has(c.Key) {
@@ -84,7 +85,7 @@ func keySize(op command.Op) int {
 	if attached, ok := keyspace.Attached(name); ok {
 		name = attached
 	}
-	size := len(name) - len(keyspace.Users) // of an extension's key, the rest of its space's prefix counts
+	size := len(name) - len(keyspace.Users) // an extension's key also pays for its longer prefix
 	if op.Kind == command.OpAppend {
 		size += command.SuffixLen
 	}
@@ -107,8 +108,8 @@ func checkOnce(conditions []command.Condition) error {
 	return nil
 }
 
-// CheckAll checks the writes of one command. Their conditions together must not exceed what a
-// writer would group into one command.
+// CheckAll checks the writes of one command. If there are several writes, their total [CheckCost]
+// must not exceed MaxGroupReads, which is the most that a Writer would put into one group.
 func (l Limits) CheckAll(writes []command.Write) error {
 	reads := 0
 	for _, w := range writes {

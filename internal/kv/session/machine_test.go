@@ -69,7 +69,7 @@ func noError(t *testing.T, err error) {
 
 func bubble(t *testing.T, test func(*testing.T)) {
 	synctest.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(2 * time.Second) }) // goleveldb's pool of buffers outlives Close by one
+		t.Cleanup(func() { time.Sleep(2 * time.Second) }) // goleveldb's buffer pool outlives Close by a second
 		test(t)
 	})
 }

@@ -12,55 +12,75 @@ import (
 )
 
 const (
-	// keepFor is how long a writer requests that the cluster stores a result which its caller has
-	// not received, but can ask for with a token.
+	// resultRetention is how long a writer asks the cluster to retain a result that a caller can
+	// still look up with a token.
 	keepFor = 10 * time.Minute
-	// maxOvertaking is how many groups may get results while an earlier one has none. The state
-	// machine has to store their results until then.
+	// maxOvertaking limits how many later groups may be sent while an earlier group has no result.
+	// The state machine must retain their results until the earlier group is retired.
 	maxOvertaking = 256
-	// maxNumber is after which number a writer opens another session. What is left is more than all groups in
-	// flight can take.
+	// maxSeq is the sequence number after which a writer opens a new session. The numbers above it
+	// are more than the groups in flight can use.
 	maxNumber = 1 << 63
 )
 
-// numbering numbers the writes of one session, and tracks which results the state machine still has
-// to store.
+// sequencer assigns the sequence numbers of one session, and tracks which results the state machine
+// must retain for deduplication. Writer.mu guards it.
 //
-// A process can be copied with its memory: a virtual machine is resumed several times, or put back. The
-// copies share a session and its last number, and the state machine applies one write for each number. So the
-// numbers of each group begin at a random distance above the last ones.
+// Each group gets a span of consecutive numbers. The span is outstanding as long as the group may
+// be sent again, and is then retired. Each command carries a low-water mark and a list of kept
+// spans. The state machine may drop the results below the mark, except for the kept spans.
+//
+// A random gap precedes each span, because a process can be cloned with its memory: a VM snapshot
+// can be resumed twice, or rolled back to. The clones share the session and its last number.
+// Without the gap they would pick the same numbers, and the state machine would drop one clone's
+// writes as duplicates.
+//
+// For example, a writer sends three groups (real gaps are up to 2^32):
+//
+//	group  gap  span   start of the gap (low)
+//	A      1-4  5-6    1
+//	B      7-9  10     7
+//	C      11   12-14  11
+//
+// Then:
+//   - While A is outstanding, the low-water mark is 1, even after B has got its result.
+//   - A's callers time out, and get tokens. A is retired, and its span becomes a kept span.
+//   - C is now the oldest outstanding group. The next command carries the mark 11 and the kept span
+//     5-6. The state machine may drop B's result, but can still answer A's tokens.
+//   - After resultRetention, commands no longer list 5-6, and A's results may be dropped too.
 type numbering struct {
-	session     uint64        // 0: none yet
-	secret      command.Proof // of the session
-	last        uint64        // number
-	groups      int           // that have got numbers
-	writes      int           // that have got numbers
-	outstanding []outstanding // ascending
-	retired     chan struct{} // closed when numbers are retired; nil without a waiter
-	kept        []keptSpan    // whose results can be asked for; ascending
+	session     uint64        // session ID; 0 if no session is open
+	secret      command.Proof // the session's secret
+	last        uint64        // highest sequence number assigned
+	groups      int           // number of groups numbered so far
+	writes      int           // number of writes numbered so far
+	outstanding []outstanding // spans that may still be sent, ascending
+	retired     chan struct{} // closed when a span is retired; nil without a waiter
+	kept        []keptSpan    // retired spans that tokens refer to, ascending
 }
 
-// outstanding has the numbers of a group that may be sent, or sent again.
+// outstandingSpan holds the sequence numbers of a group that may still be sent or resent.
 type outstanding struct {
 	command.Span
-	low     uint64 // the number after those of the group before
-	ordinal int    // of the group
-	writes  int    // that got numbers before it
+	low     uint64 // start of the gap before the span
+	ordinal int    // position of the group in the session, from 1
+	writes  int    // number of writes numbered before this group
 }
 
 type keptSpan struct {
 	command.Span
 	since time.Time
-	known bool // all callers have the results, so others are more important
+	known bool // all callers have their results, so this span is evicted first
 }
 
-// take returns the numbers for a group of n writes, which begin at a distance above the last ones. They are
-// outstanding until they are retired. It returns false if too many writes would pass the oldest outstanding ones.
+// assign returns the sequence numbers for a group of n writes, after skipping gap numbers. The span
+// is outstanding until retire is called. ok is false if the group would be more than maxOvertaking
+// groups or command.MaxAhead writes ahead of the oldest outstanding group.
 func (ns *numbering) take(n int, distance uint32) (span command.Span, ok bool) {
 	low := ns.last + 1
 	span = command.Span{First: low + uint64(distance), Count: uint64(n)}
 	if span.First>>32 != (span.End()-1)>>32 {
-		span.First = (span.End() - 1) >> 32 << 32 // the keys of appends have 32 bits of the number, and its order
+		span.First = (span.End() - 1) >> 32 << 32 // appended keys sort by the low 32 bits, which must not wrap
 	}
 	if len(ns.outstanding) > 0 {
 		oldest := ns.outstanding[0]
@@ -77,11 +97,11 @@ func (ns *numbering) take(n int, distance uint32) (span command.Span, ok bool) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// randomDistance returns a distance for [numbering.take]. Copies of a process may draw the same random numbers,
-// so it also depends on the time and on what is written.
+// randomGap returns a gap for [sequencer.assign]. Clones of a process may draw the same random
+// numbers, so the gap also depends on the time and on the encoded writes.
 func randomDistance(writes [][]byte) uint32 {
 	var seed [16]byte
-	_, _ = rand.Read(seed[:8]) // it never fails
+	_, _ = rand.Read(seed[:8]) // never fails
 	binary.LittleEndian.PutUint64(seed[8:], uint64(time.Now().UnixNano()))
 	sum := crc32.Checksum(seed[:], castagnoli)
 	for _, w := range writes {
@@ -90,7 +110,7 @@ func randomDistance(writes [][]byte) uint32 {
 	return sum
 }
 
-// available returns a channel that is closed when take may succeed again.
+// available returns a channel that is closed when assign may succeed again.
 func (ns *numbering) available() <-chan struct{} {
 	if ns.retired == nil {
 		ns.retired = make(chan struct{})
@@ -105,9 +125,10 @@ func (ns *numbering) wake() {
 	}
 }
 
-// retire is called when the numbers of a group will not be sent again. keep is set if a caller has
-// a token for one of them, and known if all callers have their results nevertheless. Numbers of an earlier
-// session are ignored.
+// retire records that a span will never be sent again. If keep is true, a caller holds a token for
+// one of its writes, and the span becomes a kept span. known means that all callers have received
+// their results anyway. When there are command.MaxKept kept spans, the first known span is evicted,
+// or else the first span. Spans of an earlier session are ignored.
 func (ns *numbering) retire(session uint64, span command.Span, keep, known bool) {
 	if session != ns.session {
 		return
@@ -129,16 +150,19 @@ func (ns *numbering) retire(session uint64, span command.Span, keep, known bool)
 	ns.kept = slices.Insert(ns.kept, at, keptSpan{span, now, known})
 }
 
-// forget is called when nobody will ask for the results of a group.
+// forget removes a kept span, because no caller will ask for its results.
 func (ns *numbering) forget(session uint64, span command.Span) {
 	if session == ns.session {
 		ns.kept = slices.DeleteFunc(ns.kept, func(k keptSpan) bool { return k.Span == span })
 	}
 }
 
-// marks returns which results the state machine has to store: those from low on, and those in kept,
-// which are below low. Low is no higher than the numbers of the group before require: the state machine
-// forgets what is below it, and the next number of a copy of this process may be there.
+// retention returns which results the state machine must retain: all results from the low-water
+// mark low on, and the results of the kept spans, which are below low.
+//
+// low is the start of the gap before the oldest outstanding span, not the start of the span. The
+// state machine forgets all numbers below low, and a clone of this process may pick its next number
+// inside that gap.
 func (ns *numbering) marks() (low uint64, kept []command.Span) {
 	low = ns.last + 1
 	if len(ns.outstanding) > 0 {

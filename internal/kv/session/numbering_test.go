@@ -12,8 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// hasToken checks that the outcome is unknown, and returns the token, which must be that of the
-// given number.
+// hasToken checks that the outcome is unknown, with the token for the given session and sequence
+// number. It returns the token.
 func (c *caller) hasToken(session, seq uint64) Token {
 	c.t.Helper()
 	select {
@@ -28,7 +28,7 @@ func (c *caller) hasToken(session, seq uint64) Token {
 	}
 }
 
-// keeps checks which numbers below the low mark the attempt asks to keep.
+// keeps checks the kept spans that the attempt lists below its low-water mark.
 func (a *attempt) keeps(spans ...command.Span) *attempt {
 	a.t.Helper()
 	if !slices.Equal(a.cmd.Kept, spans) {
@@ -39,8 +39,8 @@ func (a *attempt) keeps(spans ...command.Span) *attempt {
 
 func numbers(first, count uint64) command.Span { return command.Span{First: first, Count: count} }
 
-// If a caller leaves, its token has the number of its write. The cluster is asked to keep the
-// results of its group, whatever happens to that.
+// A caller that stops waiting gets a token with its write's sequence number. The writer asks the
+// cluster to retain the group's results, whatever happens to the group.
 func TestUnreceivedResultsAreKept(t *testing.T) {
 	for name, end := range map[string]func(p *writerTest, g inFlightGroup){
 		"applied for the others":      func(p *writerTest, g inFlightGroup) { g.attempt.ok(9) },
@@ -48,7 +48,7 @@ func TestUnreceivedResultsAreKept(t *testing.T) {
 		"without effect": func(p *writerTest, g inFlightGroup) {
 			g.attempt.fail(errNotLeader)
 			p.retries()
-			p.nextWrite(7, 8, 1, "a", "c").keeps().ok(9) // the low mark is below the numbers
+			p.nextWrite(7, 8, 1, "a", "c").keeps().ok(9) // the low-water mark still covers the span
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestUnreceivedResultsAreKept(t *testing.T) {
 				g.callers[1].leaves()
 				g.callers[1].hasToken(7, 6)
 				end(p, g)
-				for range maxInFlight - 1 { // those that grouped has left in flight
+				for range maxInFlight - 1 { // finish the groups that grouped left in flight
 					a := <-p.left
 					a.ok(10)
 				}
@@ -86,7 +86,7 @@ func TestReceivedResultsAreReleased(t *testing.T) {
 	})
 }
 
-// The list of kept spans is bounded: the oldest one is dropped.
+// The list of kept spans is bounded: the oldest span is dropped.
 func TestKeptResultsAreBounded(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		p.write("open")
@@ -105,7 +105,7 @@ func TestKeptResultsAreBounded(t *testing.T) {
 	})
 }
 
-// A new session begins a new numbering, and keeps nothing of the old one.
+// A new session restarts the sequence numbers, and lists no kept spans of the old session.
 func TestNewSessionKeepsNoResults(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		a := p.write("a")
@@ -179,7 +179,8 @@ func TestOneWriteOfGroupFails(t *testing.T) {
 	})
 }
 
-// Resolve repeats its command until it has a reply. If that is lost, the error has the same token.
+// Resolve retries its command until it has a reply. If Resolve gives up, its error carries the same
+// token.
 func TestResolveIsRetried(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		token := p.token(3, 9)
@@ -219,7 +220,8 @@ func TestResolveIsRetried(t *testing.T) {
 	})
 }
 
-// When there are too many results to keep, those that their callers have are dropped first.
+// When there are too many kept spans, the spans whose callers already have their results are
+// dropped first.
 func TestUnknownResultsAreKeptLongest(t *testing.T) {
 	ns := numbering{session: 7}
 	unknown, _ := ns.take(1, 9)
@@ -238,8 +240,8 @@ func TestUnknownResultsAreKeptLongest(t *testing.T) {
 	}
 }
 
-// No more than MaxAhead writes, in maxOvertaking groups, are numbered from the oldest outstanding one on, however far
-// apart their numbers are.
+// At most MaxAhead writes and maxOvertaking groups get ahead of the oldest outstanding group,
+// however large the gaps between their sequence numbers are.
 func TestNumbersInFlightAreBounded(t *testing.T) {
 	for name, size := range map[string]int{"small groups": 1, "large groups": command.MaxWrites} {
 		ns := numbering{session: 7}

@@ -8,21 +8,22 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// MaxOpened bounds the sessions of one client's connection. A client needs one, and another one if
-// the reply was lost when it opened the first.
+// MaxOpened limits the sessions of one client connection. A client needs one session, plus one more
+// for each reply that is lost while it opens a session.
 const MaxOpened = 16
 
-// Opened counts the sessions that were opened over one connection from a client. Otherwise one
-// client could use up the room for all. The zero value is ready to use, and safe for concurrent
-// use.
+// ConnQuota limits the sessions that are opened over one client connection, so that a single client
+// cannot fill the cluster's session table. The zero value is ready to use. It is safe for
+// concurrent use.
 type Opened struct {
 	mu      sync.Mutex
 	opening int
 	ids     []uint64
 }
 
-// Begin reserves room for a session. The caller must call done with the id of the session, or with
-// 0 if it was not opened. exists reports whether the state machine still has a session.
+// Begin reserves a slot for a new session, or returns ErrTooManyWriters. The caller must call done
+// with the session's ID, or with 0 if no session was opened. exists reports whether the state
+// machine still has a session; the slots of other sessions are freed.
 func (o *Opened) Begin(exists func(id uint64) bool) (done func(id uint64), err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

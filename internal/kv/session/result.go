@@ -11,31 +11,33 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Receipt is the position of an applied write.
+// Receipt identifies an applied write.
 type Receipt struct {
-	Version uint64 // log index
-	Seq     uint64 // number in its session
-	Kept    *Kept  // nil without Write.Keep
+	Version uint64 // Raft log index
+	Seq     uint64 // sequence number in the session
+	Kept    *Kept  // nil unless Write.Keep was set
 }
 
-// Kept is the result of an applied write, while the cluster remembers it.
+// Kept refers to the result of an applied write that the cluster retains. Token looks the result
+// up.
 type Kept struct {
 	Token  Token
-	Forget func() // is called at most once
+	Forget func() // releases the result; call it at most once
 }
 
-// ErrTooOld is the cause of a conflict if a condition is too old for the state machine to decide.
+// ErrTooOld is the cause of an ErrConflict if a condition refers to a version so old that the state
+// machine can no longer check it.
 var ErrTooOld = errors.New("what was read is too old to tell whether it has changed since")
 
-// errCancelled is the cause if a Resolve came before the write.
+// errCancelled is the cause of an ErrNotApplied if a Resolve reached the Raft log before the write.
 var errCancelled = errs.NewControl("cancelled when its result was requested")
 
-// errBadResult means that a node has sent a result that does not fit the command.
+// errBadResult means that a node sent a result that does not match the command.
 var errBadResult = errors.New("malformed result")
 
-// resultOf returns the result of the write numbered seq, and ErrSessionExpired if the state machine no
-// longer has it. encoded is the write, or nil if the result may be that of another one under the
-// same number.
+// resultOf returns the result of the write with sequence number seq, or ErrSessionExpired if the
+// state machine no longer has the result. encoded is the write, and is used to explain a rejection.
+// It is nil if the result may belong to a different write with the same sequence number.
 func resultOf(o command.Outcome, seq uint64, encoded []byte) (Receipt, error) {
 	switch o.Status {
 	case command.StatusOK:
@@ -61,14 +63,15 @@ func resultOf(o command.Outcome, seq uint64, encoded []byte) (Receipt, error) {
 
 // Conflict is the cause of an ErrConflict.
 type Conflict struct {
-	Condition int    // position of the first condition that did not hold
-	Key       string // its key, or the first key of a range
+	Condition int    // index of the first condition that failed
+	Key       string // the condition's key, or the start of a range
 	Reason    error
 }
 
 func (c *Conflict) Error() string { return c.Reason.Error() }
 
-// conflictOf returns which condition of a write did not hold, nil if the write is not known.
+// conflictCause returns an error that describes the condition that failed, or nil if encoded is
+// nil.
 func conflictOf(encoded []byte, r command.Rejection) error {
 	if encoded == nil {
 		return nil
@@ -83,7 +86,7 @@ func conflictOf(encoded []byte, r command.Rejection) error {
 	return &Conflict{int(r.Condition), conflictKey(w.Conditions, int(r.Condition)), describe(w.Conditions[r.Condition])}
 }
 
-// deniedOf returns which right was missing for a write, nil if the write is not known.
+// deniedCause returns an error that names the missing permission, or nil if encoded is nil.
 func deniedOf(encoded []byte, missing int) error {
 	if encoded == nil {
 		return nil
@@ -98,7 +101,8 @@ func deniedOf(encoded []byte, missing int) error {
 	return nil
 }
 
-// ownedOf returns which key of a write has an owner, nil if the write is not known.
+// readOnlyCause returns an error that explains why operation op was refused as read-only, or nil if
+// encoded is nil.
 func ownedOf(encoded []byte, op int) error {
 	if encoded == nil {
 		return nil
@@ -113,9 +117,10 @@ func ownedOf(encoded []byte, op int) error {
 	return fmt.Errorf("only the owner of its prefix can change key %s", keyspace.Describe(w.Ops[op].Key))
 }
 
-// conflictKey returns the key by which transactions that conflict find each other. If an iterator
-// has walked up to the key, it is the beginning of the iterator's range: in a queue that stays the
-// same, while the first key changes.
+// conflictKey returns the key on which conflicting transactions queue for their retries. That is
+// normally the key of the violated condition. If an iterator scanned up to that key, it is the
+// start of the scanned range: for consumers of a queue, the start of the range is stable, while the
+// first key keeps changing.
 func conflictKey(conditions []command.Condition, violated int) string {
 	c := conditions[violated]
 	if violated > 0 {
@@ -143,7 +148,8 @@ func describe(c command.Condition) error {
 	return fmt.Errorf("key %s is not of version %d any more", key, c.Version)
 }
 
-// covers reports whether outcomes are those of the numbers in span, in order and without a gap.
+// covers reports whether outcomes cover exactly the sequence numbers in span, in order and without
+// gaps.
 func covers(outcomes []command.Outcome, span command.Span) bool {
 	next := span.First
 	for _, o := range outcomes {
@@ -155,8 +161,8 @@ func covers(outcomes []command.Outcome, span command.Span) bool {
 	return next == span.End() && span.Count > 0
 }
 
-// forgotten reports whether a command has applied nothing because the state machine no longer has
-// its session, or any of its numbers.
+// forgotten reports whether a command applied nothing because the state machine has dropped its
+// session, or all of its sequence numbers.
 func forgotten(res command.Result) bool {
 	if res.Status != command.StatusOK {
 		return true

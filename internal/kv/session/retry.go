@@ -14,20 +14,21 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// RetryPolicy configures how attempts are repeated.
+// RetryPolicy configures retries with exponential backoff and jitter.
 type RetryPolicy struct {
-	Wait  time.Duration // before the first retry; doubles up to 16 times itself
-	Count int           // of retries; 0: no limit
-	// Polling is for callers that are not notified of a new leader. The wait then doubles only up
-	// to 4 times itself.
+	Wait  time.Duration // backoff before the first retry; doubles up to 16*Wait
+	Count int           // maximum number of retries; 0 means no limit
+	// Polling limits the backoff to 4*Wait. It is for callers that are not notified of a new
+	// leader.
 	Polling bool
 }
 
 // ErrRetriesUsedUp is the reason to give up after RetryPolicy.Count retries.
 var ErrRetriesUsedUp = errors.New("retries used up")
 
-// Pause waits before a retry, of which the first is number 0. It returns early when the channel is
-// closed. An error is the reason not to retry.
+// Pause sleeps before retry number (counted from 0), for between half and all of the backoff. It
+// returns early when early is closed. A non-nil error is the reason not to retry: ErrRetriesUsedUp,
+// or the context's error.
 func (p RetryPolicy) Pause(ctx context.Context, number int, early <-chan struct{}) error {
 	if p.Count > 0 && number >= p.Count {
 		return ErrRetriesUsedUp
@@ -49,9 +50,9 @@ func (p RetryPolicy) Pause(ctx context.Context, number int, early <-chan struct{
 	}
 }
 
-// GaveUp returns the error of an operation that is not retried: the reason, and the error of the
-// last attempt, which may be nil. It is of none of the three kinds, since an earlier attempt may
-// have had another outcome than the last one.
+// GaveUp returns the error of an operation that is not retried any more. It combines the reason for
+// giving up with the last attempt's error, which may be nil. The combined error matches none of the
+// kinds of write errors, because an earlier attempt may have had a different outcome.
 func GaveUp(reason, last error) error {
 	if last == nil {
 		return reason
@@ -73,7 +74,7 @@ func (e *gaveUp) Is(target error) bool {
 // be a reply or a conflict, which is not the result of the operation.
 func (e *gaveUp) As(target any) bool { return errors.As(errs.Foreign(e.reason), target) }
 
-// withoutKind returns the text of an error without the kind at its beginning.
+// withoutKind returns the text of err without a leading "not applied" or "outcome unknown".
 func withoutKind(err error) string {
 	text := err.Error()
 	for _, kind := range []error{errs.ErrNotApplied, errs.ErrUnknownOutcome} {
@@ -82,8 +83,9 @@ func withoutKind(err error) string {
 	return text
 }
 
-// BetterError returns which error of two attempts to report: the later one, unless it only means
-// that a node could not be reached. Of a [NodeError], the latest one of each node is kept.
+// BetterError chooses which of two attempts' errors to report. It prefers the later error, unless
+// only the later error is ErrUnreachable. If later is a [NodeError], the result holds one error per
+// node, each chosen by the same rule.
 func BetterError(earlier, later error) error {
 	if n, ok := later.(*NodeError); ok { //nolint:errorlint // a nested one belongs to another node's attempt
 		before, _ := earlier.(nodeErrors) //nolint:errorlint // only BetterError makes them
@@ -112,10 +114,10 @@ func (e *NodeError) Error() string {
 	return e.Node + ": " + text
 }
 
-// nodeErrors has one error for each node, in the order of the first attempts.
+// nodeErrors holds one error per node, in the order in which the nodes were first tried.
 type nodeErrors []*NodeError
 
-// with returns a copy with the error of a later attempt.
+// with returns a copy of es that includes e, the error of a later attempt.
 func (es nodeErrors) with(e *NodeError) nodeErrors {
 	es = slices.Clone(es)
 	for i, before := range es {
@@ -135,7 +137,7 @@ func (es nodeErrors) Error() string {
 	return strings.Join(texts, "; ")
 }
 
-// Unwrap leaves out nodes that could not be reached, if another one could.
+// Unwrap omits the errors of unreachable nodes, unless all nodes were unreachable.
 func (es nodeErrors) Unwrap() []error {
 	var all, reached []error
 	for _, e := range es {
@@ -150,8 +152,8 @@ func (es nodeErrors) Unwrap() []error {
 	return all
 }
 
-// Useless reports whether an attempt certainly had no effect, and another one at any node would end
-// alike.
+// IsPermanent reports whether an attempt certainly had no effect, and a retry would fail in the
+// same way at any node.
 func Useless(err error) bool {
 	return errors.Is(err, errs.ErrDenied) || errors.Is(err, errs.ErrOtherCluster)
 }

@@ -30,7 +30,8 @@ type sendAnswer struct {
 	err    error
 }
 
-// ok replies that the command was applied at a log index, except the writes at some positions.
+// ok replies that the command was applied at a log index. The writes at the positions in rejected
+// fail their conditions.
 func (a *attempt) ok(index uint64, rejected ...uint64) {
 	o := command.Outcome{Span: a.span(), Index: index}
 	for _, i := range rejected {
@@ -39,7 +40,7 @@ func (a *attempt) ok(index uint64, rejected ...uint64) {
 	a.tells(index, o)
 }
 
-// tells replies with outcomes.
+// replyWith replies with the given outcomes.
 func (a *attempt) tells(index uint64, outcomes ...command.Outcome) {
 	if a.cmd.Kind == command.KindRegister {
 		a.r.secrets[index] = a.cmd.Proof
@@ -48,7 +49,7 @@ func (a *attempt) tells(index uint64, outcomes ...command.Outcome) {
 	a.reply(command.Result{Index: index, Outcomes: outcomes}, nil)
 }
 
-// span returns the numbers of the attempt.
+// span returns the sequence numbers of the attempt.
 func (a *attempt) span() command.Span {
 	if a.cmd.Kind == command.KindResolve {
 		return command.Span{First: a.cmd.Seq, Count: 1}
@@ -87,7 +88,7 @@ type scriptedRouter struct {
 	t        *testing.T
 	attempts chan *attempt
 	changed  chan struct{}
-	secrets  map[uint64]command.Proof // of the sessions that the test has opened
+	secrets  map[uint64]command.Proof // by ID, for the sessions that the test has opened
 }
 
 func (r *scriptedRouter) send(ctx context.Context, cmd []byte) (command.Result, error) {
@@ -117,13 +118,13 @@ func newWriter(ctx context.Context, r router, retry RetryPolicy) *Writer {
 	return New(ctx, Config{Send: r.send, LeaderChanged: r.leaderChanged, ClusterID: testClusterID, Retry: retry})
 }
 
-// writerTest is a writer and the state of its test, all in one bubble.
+// writerTest is a writer and the state of its test, all in one synctest bubble.
 type writerTest struct {
 	*Writer
 	t      *testing.T
 	router *scriptedRouter
 	end    context.CancelCauseFunc
-	left   chan *attempt // that grouped has left in flight
+	left   chan *attempt // attempts that grouped has left in flight
 }
 
 const retryWait = time.Second
@@ -140,7 +141,7 @@ func inBubble(t *testing.T, retries int, test func(*writerTest)) {
 		p := &writerTest{newWriter(ctx, r, policy), t, r, end, make(chan *attempt, maxInFlight)}
 		p.distance = func([][]byte) uint32 { return 0 }
 		p.patience = 0
-		defer func() { // also if the test fails, or the bubble's own error would replace it
+		defer func() { // also on failure, which the bubble's deadlock error would otherwise hide
 			end(errStopped)
 			p.Close(errStopped)
 		}()
@@ -163,7 +164,7 @@ type caller struct {
 
 var errCallerLeft = errors.New("the caller had enough")
 
-// write starts a write of key, and returns when it is blocked or has ended.
+// write starts a write of key, and returns when the write is blocked or has finished.
 func (p *writerTest) write(key string) *caller { return p.propose(NewWrite(ops(putOp(key, "")))) }
 
 func (p *writerTest) propose(w *Write) *caller {
@@ -182,7 +183,7 @@ func (c *caller) leaves() {
 	synctest.Wait()
 }
 
-// gets checks the outcome: a version, or what the error must match.
+// gets checks the write's outcome: its version, or the errors that its error must match.
 func (c *caller) gets(version uint64, wants ...error) {
 	c.t.Helper()
 	select {
@@ -233,7 +234,8 @@ func (p *writerTest) noAttempt() {
 	}
 }
 
-// nextWrite checks the content of the next attempt, and its numbers.
+// nextWrite returns the next attempt, and checks its session, first sequence number, low-water mark
+// and keys.
 func (p *writerTest) nextWrite(session, seq, low uint64, keys ...string) *attempt {
 	p.t.Helper()
 	a := p.next()
@@ -262,7 +264,7 @@ func (p *writerTest) token(session, seq uint64) Token {
 	return writeID{testClusterID(), session, seq, p.router.secrets[session].ForWrite(session, seq)}.token()
 }
 
-// retries waits until the next attempt.
+// retries sleeps through the longest backoff, so that the next attempt is made.
 func (p *writerTest) retries() {
 	time.Sleep(16 * retryWait)
 	synctest.Wait()

@@ -12,32 +12,33 @@ import (
 type Table interface {
 	// Applied returns the index of the last log entry that was applied.
 	Applied() uint64
-	// SilentSessions returns the commands that end the sessions without a command after a log index,
-	// the oldest first: at most as many as there are sessions above keep, and at most most.
+	// SilentSessions returns commands that close the sessions which have been idle since a log
+	// index, oldest first. It leaves at least keep sessions open, and returns no more than most
+	// commands.
 	SilentSessions(index uint64, keep, most int) (ends [][]byte)
 }
 
-// Writers that end without closing leave their sessions behind. When the places for sessions run
-// short, the leader ends those that have been silent for a while. A writer that is alive opens
-// another one with its next write.
+// A writer that exits without closing its session leaks the session. When the session table fills
+// up, the leader expires sessions that have been idle for a while. If the writer is still alive,
+// its next write opens a new session.
 const (
-	longSilence  = 10 * time.Minute // ends a session when more than half of the places are taken
-	shortSilence = time.Minute      // when more than nine tenths are
+	longSilence  = 10 * time.Minute // idle timeout when the table is more than 50% full
+	shortSilence = time.Minute      // idle timeout when it is more than 90% full
 
-	// endsAtOnce is how many sessions are ended at the same time. Their entries have to leave room for
-	// those of others.
+	// maxExpireBatch limits how many sessions are expired concurrently, so that their log entries
+	// do not crowd out other writes.
 	endsAtOnce = 64
-	// lookEvery is the interval at which the leader looks at the table.
+	// idleCheckInterval is how often the leader checks the session table.
 	lookEvery = time.Second
 )
 
-// EndSilent ends silent sessions while a leader is in office, until ctx ends. propose applies a
-// command. places is how many sessions the table has room for.
+// ExpireIdle expires idle sessions until ctx is done. The caller runs it while the node is the
+// leader. capacity is the maximum number of sessions in the table. propose applies a command.
 //
-// It measures silence by the leader's own clock, from its election on. The cluster's time must not
-// decide anything, and what writers could not send while there was no leader is no silence.
+// Idle time is measured on the leader's own clock, and only since its election. Cluster time must
+// not decide anything, and a writer that could not send while there was no leader was not idle.
 func EndSilent(ctx context.Context, table Table, places int, propose func(ctx context.Context, cmd []byte) error) {
-	var applied []uint64 // at each look, the latest last
+	var applied []uint64 // applied index at each check, oldest first
 	silentFor := func(d time.Duration, keep int) [][]byte {
 		at := len(applied) - 1 - int(d/lookEvery)
 		if at < 0 {
@@ -58,7 +59,7 @@ func EndSilent(ctx context.Context, table Table, places int, propose func(ctx co
 	}
 }
 
-// proposeAll applies commands at the same time, and reports whether all were applied.
+// proposeAll proposes commands concurrently, and reports whether all were applied.
 func proposeAll(ctx context.Context, cmds [][]byte, propose func(ctx context.Context, cmd []byte) error) bool {
 	errs := make([]error, len(cmds))
 	var proposing sync.WaitGroup
@@ -68,7 +69,7 @@ func proposeAll(ctx context.Context, cmds [][]byte, propose func(ctx context.Con
 	proposing.Wait()
 	for _, err := range errs {
 		if err != nil {
-			return false // the next look tries again
+			return false // the next check retries
 		}
 	}
 	return true

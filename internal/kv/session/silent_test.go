@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// table is a Table whose sessions are only registered and ended.
+// table is a fake Table that only opens and closes sessions.
 type table struct {
 	mu       sync.Mutex
 	applied  uint64
@@ -41,15 +41,15 @@ func (t *table) apply(_ context.Context, cmd []byte) error {
 	return err
 }
 
-// Of 1,000 places for sessions, some are taken by writers that have not closed. The leader ends the
-// oldest sessions, as long as there are too many and they were silent for long enough.
+// Leaked sessions fill part of a table with a capacity of 1,000. The leader expires the oldest
+// sessions, as long as the table is too full and they have been idle for long enough.
 func TestSilentSessionsAreEnded(t *testing.T) {
 	const places = 1000
 	for _, test := range []struct {
 		name         string
-		older, newer int           // sessions
-		apart        time.Duration // between the two
-		silent       time.Duration // after the newer ones
+		older, newer int           // number of sessions in each of two batches
+		apart        time.Duration // time between the two batches
+		silent       time.Duration // idle time after the second batch
 		left         int
 	}{
 		{"enough places", 400, 100, time.Hour, time.Hour, 500},
@@ -85,8 +85,8 @@ func TestSilentSessionsAreEnded(t *testing.T) {
 	}
 }
 
-// A new leader does not know for how long sessions were silent before, and an entry that is not
-// applied ends no leader's work.
+// A new leader counts idle time only from its election. It keeps expiring sessions after a proposal
+// has failed.
 func TestSilenceCountsFromTheElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sessions := &table{sessions: command.NewSessions(nil)}

@@ -18,11 +18,11 @@ type slowRouter struct {
 	t    *testing.T
 	m    machine
 	held chan struct{} // closed to release the first write
-	lose bool          // the first write, before it is applied
+	lose bool          // lose the first write before it is applied
 
 	mu   sync.Mutex
-	last uint64 // index
-	seen bool   // the first write
+	last uint64 // last log index
+	seen bool   // the first write has arrived
 }
 
 func (r *slowRouter) leaderChanged() <-chan struct{} { return nil }
@@ -49,12 +49,12 @@ func (r *slowRouter) first(cmd []byte) bool {
 	return first
 }
 
-// A write that is delayed, or whose attempt is lost, while others pass it, is applied once, and its
-// caller gets the result, however many others there are.
+// A write is delayed or lost while other writes overtake it. It is applied once and its caller gets
+// the result, however many writes overtake it.
 func TestDelayedWrite(t *testing.T) {
 	for _, others := range []int{10, maxOvertaking - 1, maxOvertaking, maxOvertaking + 1, 2 * maxOvertaking} {
 		for _, lose := range []bool{false, true} {
-			m := freshMachine(t) // outside of the bubble, since goleveldb has goroutines
+			m := freshMachine(t) // outside the synctest bubble, since goleveldb has goroutines
 			bubble(t, func(t *testing.T) {
 				ctx, end := context.WithCancelCause(context.Background())
 				r := &slowRouter{t: t, m: m, held: make(chan struct{}), lose: lose}
@@ -74,7 +74,7 @@ func TestDelayedWrite(t *testing.T) {
 					}
 					passed <- others
 				}()
-				time.Sleep(time.Minute) // of the bubble: until they are blocked, if they are
+				time.Sleep(time.Minute) // fake time: let the other writes finish or block
 				close(r.held)
 				if err := <-slow; err != nil {
 					t.Errorf("%d others, lost %v: %v", others, lose, err)
@@ -108,7 +108,7 @@ func TestDelayedWriteUsesNoRetries(t *testing.T) {
 		for range cap(done) {
 			write()
 		}
-		time.Sleep(time.Hour) // of the bubble
+		time.Sleep(time.Hour) // fake time
 		if held := cap(done) - len(done); held == 0 {
 			t.Error("nothing is held up")
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Token identifies a write whose caller has not received the result, in the form
-// cluster-session-number-proof.
+// Token identifies a write, so that its result can be looked up later. Its format is
+// cluster-session-sequence-proof.
 type Token string
 
 // writeID is the content of a token. The proof is valid for this write only.
@@ -53,30 +53,32 @@ var (
 	errNoClusterID  = errors.New("the id of this cluster is not known yet")
 )
 
-// Resolve returns the result of the write with a token. If the write has not reached the log, it is
-// cancelled, and will never be applied.
+// Resolve returns the result of the write that token identifies. If the write has not reached the
+// Raft log yet, Resolve cancels it, so that it is never applied.
 func (w *Writer) Resolve(ctx context.Context, token Token) (Receipt, error) {
 	return w.ask(ctx, token, func(id writeID) []byte {
 		return command.EncodeResolve(id.session, id.proof, id.seq)
 	})
 }
 
-// repeat applies a write under the number of the one with a token, unless that one was applied.
+// retryWithToken sends a write with the session and sequence number in token. If the original write
+// was applied, the state machine deduplicates the retry and returns the original result.
 func (w *Writer) repeat(ctx context.Context, token Token, encoded []byte) (Receipt, error) {
 	r, err := w.ask(ctx, token, func(id writeID) []byte {
 		return command.EncodeWrites(id.session, id.proof, id.seq, 0, nil, [][]byte{encoded})
 	})
 	switch {
-	case errors.Is(err, errs.ErrUnknownOutcome): // whatever its cause is
+	case errors.Is(err, errs.ErrUnknownOutcome): // keep this kind, whatever the cause
 	case errors.Is(err, errToken), errors.Is(err, errOtherCluster):
 		err = errs.WithCause(errs.ErrRejected, err)
-	case errors.Is(err, errCancelled): // a repetition would be too
+	case errors.Is(err, errCancelled): // every further retry would be canceled too
 		err = errs.WithCause(errs.ErrRejected, errUsedUp)
 	}
 	return r, err
 }
 
-// ask sends a command about the write with a token until it has the result.
+// sendWithToken sends the command that cmd builds for the token's write, and retries until it has
+// that write's result. If it gives up, the error is ErrUnknownOutcome with the same token.
 func (w *Writer) ask(ctx context.Context, token Token, cmd func(writeID) []byte) (Receipt, error) {
 	id, err := token.parse()
 	if err != nil {
@@ -111,7 +113,7 @@ func (w *Writer) ask(ctx context.Context, token Token, cmd func(writeID) []byte)
 
 func (w *Writer) askOnce(ctx context.Context, id writeID, cmd []byte) (command.Outcome, error) {
 	switch mine := w.config.ClusterID(); {
-	case id.cluster == mine, id.cluster.IsZero(): // zero: unknown when the token was made
+	case id.cluster == mine, id.cluster.IsZero(): // zero: the ID was unknown when the token was made
 	case mine.IsZero():
 		return command.Outcome{}, errNoClusterID
 	default:
@@ -135,10 +137,11 @@ func UnknownOutcome(token Token, cause error) error {
 	return errs.WithToken(errs.ErrUnknownOutcome, cause, string(token))
 }
 
-// NotEverywhere returns an ErrNotEverywhere for a write that was applied, with its token.
+// NotEverywhere returns an ErrNotEverywhere, with the token, for a write that was applied but has
+// not reached its commit level.
 func NotEverywhere(token Token, cause error) error {
 	return errs.WithToken(errs.ErrNotEverywhere, cause, string(token))
 }
 
-// TokenOf returns the token that comes with an error, empty if there is none.
+// TokenOf returns the token that err carries, or "".
 func TokenOf(err error) Token { return Token(errs.TokenOf(err)) }

@@ -15,58 +15,61 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Each group costs a sync of every member's disk. So one is only sent beside others if it has as many writes as they, or
-// if one of its writes has waited for patience: if members are far apart, replies take longer than disks.
+// Each group costs an fsync on every member, so a writer avoids small groups. While groups are in
+// flight, it sends a further group only if at least as many writes are waiting as are in flight, or
+// if a write has waited for maxLinger. The time limit matters when members are far apart, and a
+// round trip takes longer than an fsync.
 const (
-	maxInFlight = 4 // groups
+	maxInFlight = 4 // maximum number of groups in flight
 	patience    = 5 * time.Millisecond
 )
 
-// Config is what a Writer needs from its owner.
+// Config holds the dependencies of a Writer, which its node or client provides.
 type Config struct {
-	// Send makes one attempt to bring a command to the leader. If the error is ErrNotApplied, the
-	// command certainly did not reach the log. After any other error it may have.
+	// Send makes one attempt to deliver a command to the leader. After ErrNotApplied, the command
+	// is certainly not in the Raft log. After any other error, it may be.
 	Send func(ctx context.Context, cmd []byte) (command.Result, error)
-	// LeaderChanged returns a channel that is closed when another attempt is more likely to
-	// succeed, nil if the owner is not notified of that.
+	// LeaderChanged returns a channel that is closed when the leader may have changed, which cuts
+	// the backoff short. It returns nil if the owner gets no such notifications.
 	LeaderChanged func() <-chan struct{}
-	// ClusterID returns the cluster's id, zero while it is not known.
+	// ClusterID returns the cluster's ID, or zero while it is unknown.
 	ClusterID func() wire.ClusterID
 	Retry     RetryPolicy
 }
 
-// Writer sends the writes of a node or client, and returns their results. It is safe for
-// concurrent use.
+// Writer sends the writes of a node or client in one session, with group commit and retries. It is
+// safe for concurrent use.
 //
-// It has a goroutine for each group that is in flight, and none while nothing is written.
+// It runs one goroutine per group in flight, and no goroutine while it is idle.
 type Writer struct {
-	ctx     context.Context // ends with the owner; its cause is the reason
+	ctx     context.Context // canceled, with a cause, when the owner stops
 	config  Config
 	running sync.WaitGroup
-	opening chan struct{} // has an element while a session is opened
-	// distance returns how far above the last numbers those of a command begin: randomDistance, except in tests.
+	opening chan struct{} // semaphore that serializes openSession
+	// gap returns how many sequence numbers to skip before a group. It is randomGap, except in
+	// tests.
 	distance func(writes [][]byte) uint32
-	patience time.Duration // shorter only in tests
+	patience time.Duration // maxLinger, except in tests
 
-	mu        sync.Mutex // guards what follows, and the mutable fields of groups
-	closed    error      // why; nil while open
+	mu        sync.Mutex // guards the fields below, and the mutable fields of groups
+	closed    error      // reason passed to Close; nil while open
 	waiting   []*pending
-	late      *time.Timer // calls next when a write has waited for patience
-	gathering bool        // a group is about to take the writes that wait
-	inFlight  int         // groups, with that one
-	sending   int         // the writes in them
-	callers   int         // how many writes are expected when a group has ended: those that wait, and as many as it had
+	late      *time.Timer // calls next when the oldest waiting write has lingered enough
+	gathering bool        // a goroutine has started, but has not yet formed its group
+	inFlight  int         // number of groups, including a group that is forming
+	sending   int         // number of writes in those groups
+	callers   int         // size of the last finished group plus the writes waiting then
 	numbers   numbering
 }
 
-// pending is a write whose caller waits for the result.
+// pendingWrite is a write whose caller is waiting for the result.
 type pending struct {
 	*Write
 	since time.Time
-	done  chan result // buffered, since the caller may have left
-	group *group      // nil while the write waits for one
-	left  bool        // the caller has left
-	alone bool        // in a group of its own
+	done  chan result // buffered, because the caller may have stopped waiting
+	group *group      // nil until the write joins a group
+	left  bool        // the caller stopped waiting after the write was sent
+	alone bool        // must be sent in a group of its own
 }
 
 type result struct {
@@ -74,7 +77,7 @@ type result struct {
 	err     error
 }
 
-// New returns a writer. It must be closed after ctx has ended.
+// New returns a writer. To shut it down, cancel ctx and then call Close.
 func New(ctx context.Context, c Config) *Writer {
 	w := &Writer{ctx: ctx, config: c, opening: make(chan struct{}, 1), distance: randomDistance, patience: patience}
 	w.late = time.AfterFunc(patience, func() {
@@ -86,7 +89,8 @@ func New(ctx context.Context, c Config) *Writer {
 	return w
 }
 
-// Write applies a write and returns its result. The error is of one of the three kinds.
+// Write applies a write and returns its receipt. An error matches exactly one of
+// errs.ErrNotApplied, errs.ErrRejected and errs.ErrUnknownOutcome.
 func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	if write.Token != nil {
 		return w.repeat(ctx, *write.Token, write.encoded)
@@ -106,7 +110,7 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	}
 }
 
-// enqueue adds a write to those that wait for a group.
+// enqueue adds a write to the queue from which groups are formed.
 func (w *Writer) enqueue(p *pending) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -118,7 +122,8 @@ func (w *Writer) enqueue(p *pending) error {
 	return nil
 }
 
-// next starts a group for the writes that wait, unless others should come with them. The caller holds mu.
+// next starts a goroutine that sends the waiting writes as a group, unless they should wait for
+// more writes (see maxLinger) or for a group to finish. The caller holds mu.
 func (w *Writer) next() {
 	if len(w.waiting) == 0 || w.gathering || w.inFlight == maxInFlight {
 		return
@@ -132,8 +137,9 @@ func (w *Writer) next() {
 	w.running.Go(w.sendGroup)
 }
 
-// abandon is called when the caller of a write stops waiting. It takes the write back if that is
-// still possible.
+// abandon handles a caller that stops waiting. If the write cannot be in the Raft log, abandon
+// withdraws it and returns ErrNotApplied. Otherwise the error is ErrUnknownOutcome. A result that
+// has already arrived takes precedence.
 func (w *Writer) abandon(ctx context.Context, p *pending) (Receipt, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -173,7 +179,8 @@ func (w *Writer) sendGroup() {
 	w.release(g)
 }
 
-// awaitCallers lets the callers of the last group run, since their next writes should be in one group with those that wait.
+// awaitCallers yields the processor a few times, so that the callers of the group that has just
+// finished can submit their next writes in time for this group.
 func (w *Writer) awaitCallers() {
 	for range 3 {
 		w.mu.Lock()
@@ -186,7 +193,8 @@ func (w *Writer) awaitCallers() {
 	}
 }
 
-// nextGroup makes a group of writes that are waiting. It has none if their callers have left.
+// nextGroup forms a group from the waiting writes. The group is empty if all their callers have
+// stopped waiting.
 func (w *Writer) nextGroup() *group {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -203,11 +211,11 @@ func (w *Writer) nextGroup() *group {
 	}
 	w.gathering = false
 	w.sending += n
-	w.next() // for those that did not fit
+	w.next() // for the writes that did not fit
 	return g
 }
 
-// release ends a group. Its numbers will never be sent again.
+// release finishes a group. Its sequence numbers are never sent again.
 func (w *Writer) release(g *group) {
 	g.cancel(nil)
 	w.mu.Lock()
@@ -222,7 +230,8 @@ func (w *Writer) release(g *group) {
 	w.next()
 }
 
-// openSession returns the session to write under. It opens one if there is none, or if its numbers are used up.
+// openSession returns the ID of the current session. It opens a new session if the writer has no
+// session, or if the sequence numbers are exhausted.
 func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	select {
 	case w.opening <- struct{}{}:
@@ -237,8 +246,8 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 		return session, nil
 	}
 	var secret command.Proof
-	_, _ = rand.Read(secret[:]) // it never fails
-	// If the reply is lost, the writer never uses the session, which expires.
+	_, _ = rand.Read(secret[:]) // never fails
+	// If the reply is lost, the writer never uses that session, and it eventually expires.
 	res, err := w.config.Send(ctx, command.EncodeRegister(secret))
 	switch {
 	case err != nil:
@@ -255,7 +264,8 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	return res.Index, nil
 }
 
-// dropSession is called when the state machine no longer has a session.
+// dropSession discards a session that the state machine no longer has. The next write opens a new
+// session.
 func (w *Writer) dropSession(session uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -265,8 +275,8 @@ func (w *Writer) dropSession(session uint64) {
 	}
 }
 
-// Close fails the writes that are waiting, with a reason, and waits for those that are being sent.
-// The writer's context must have ended.
+// Close fails the waiting writes with ErrNotApplied and reason, and waits for the groups in flight
+// to finish. The context passed to New must be canceled first.
 func (w *Writer) Close(reason error) {
 	w.mu.Lock()
 	w.closed = reason
@@ -287,8 +297,9 @@ func (w *Writer) Idle() bool {
 	return len(w.waiting) == 0 && w.inFlight == 0
 }
 
-// EndSession returns the command that ends the writer's session. It returns nil if there
-// is no session, or if a caller has a token for a write in it.
+// EndSession detaches the writer from its session, and returns the command that closes the session.
+// It does nothing and returns nil if there is no session, if a group is outstanding, or if a caller
+// holds a token for a write in the session.
 func (w *Writer) EndSession() []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -296,14 +307,16 @@ func (w *Writer) EndSession() []byte {
 		return nil
 	}
 	end := command.EncodeEnd(w.numbers.session, w.numbers.secret)
-	w.numbers = numbering{} // a write that comes all the same opens another session
+	w.numbers = numbering{} // a later write opens a new session
 	return end
 }
 
-// retiring is how long Retire tries to end a session, which expires by itself, too.
+// retireTimeout limits Retire's attempt to close a session. If the attempt fails, the session
+// expires later.
 const retiring = 10 * time.Second
 
-// Retire ends the session of a writer that others make superfluous. It can still be used.
+// Retire tries to close the session of a writer that is no longer needed. The writer remains
+// usable.
 func (w *Writer) Retire() {
 	if end := w.EndSession(); end != nil {
 		ctx, cancel := context.WithTimeout(w.ctx, retiring)

@@ -35,7 +35,7 @@ func TestWaitingWritesAreGrouped(t *testing.T) {
 		late[1].gets(0, errs.ErrConflict)
 		late[2].gets(14)
 		h := p.write("h")
-		p.nextWrite(7, 8, 4, "h").ok(15) // what came before the fourth is settled
+		p.nextWrite(7, 8, 4, "h").ok(15) // the groups before the fourth are retired
 		fourth.ok(16)
 		for caller, version := range map[*caller]uint64{a: 12, c: 13, d: 16, h: 15} {
 			caller.gets(version)
@@ -44,7 +44,8 @@ func TestWaitingWritesAreGrouped(t *testing.T) {
 	})
 }
 
-// A group is only sent beside others if it has as many writes as they, or is late.
+// While groups are in flight, a further group is sent only if it has as many writes as they have
+// together, or after maxLinger.
 func TestGroupsWaitForWrites(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		p.patience = patience
@@ -120,7 +121,7 @@ func TestWritesShareOneSession(t *testing.T) {
 func TestSessionIsOpenedAgainAfterFailure(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		a := p.write("a")
-		p.next().fail(errLost) // it does not matter whether that one was opened
+		p.next().fail(errLost) // it does not matter whether that session was opened
 		p.noAttempt()
 		p.retries()
 		p.opens(9)
@@ -129,7 +130,7 @@ func TestSessionIsOpenedAgainAfterFailure(t *testing.T) {
 	})
 }
 
-// A command that may be in the log is repeated byte by byte, so it cannot be applied twice.
+// A command that may be in the log is resent byte for byte, so it cannot be applied twice.
 func TestRetriedCommandIsIdentical(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		a := p.write("a")
@@ -164,7 +165,7 @@ func TestRetryAfterLeaderChange(t *testing.T) {
 		p.nextWrite(7, 2, 2, "a").ok(8)
 		a.gets(8)
 		if passed := time.Since(begin); passed != 0 {
-			t.Errorf("after %v", passed) // of the bubble's time, which stands still
+			t.Errorf("after %v", passed) // fake time, which advances only during a backoff
 		}
 	})
 }
@@ -230,13 +231,13 @@ func TestCancelBeforeSend(t *testing.T) {
 	})
 }
 
-// inFlightGroup is a group of several writes in flight, from number 5 on.
+// inFlightGroup is a group of several writes in flight. Its sequence numbers start at 5.
 type inFlightGroup struct {
 	callers []*caller
 	attempt *attempt
 }
 
-// grouped sends writes as one group. Three others stay in flight.
+// grouped sends writes as one group. Three earlier groups stay in flight.
 func (p *writerTest) grouped(keys ...string) inFlightGroup {
 	p.t.Helper()
 	p.write("1")
@@ -258,8 +259,8 @@ func (p *writerTest) grouped(keys ...string) inFlightGroup {
 	return g
 }
 
-// If a caller leaves after its write was sent, it gets ErrUnknownOutcome, and the others are not
-// affected.
+// A caller that stops waiting after its write was sent gets ErrUnknownOutcome. The other callers in
+// the group are not affected.
 func TestCancelledCallerDoesNotAffectOthers(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		g := p.grouped("a", "b")
@@ -280,8 +281,8 @@ func TestCancelledCallerDoesNotAffectOthers(t *testing.T) {
 	})
 }
 
-// If that attempt had no effect, the write of the caller who left is not sent again: the caller may
-// have given it up.
+// A caller stops waiting during an attempt that turns out to have no effect. Its write is not sent
+// again, because the caller may no longer want it.
 func TestNoRetryWithoutCaller(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		g := p.grouped("a", "b")
@@ -309,14 +310,14 @@ func TestAttemptWithoutCallersIsCancelled(t *testing.T) {
 		}
 		p.retries()
 		p.noAttempt()
-		c := p.write("c") // and its numbers are not waited for
+		c := p.write("c") // the next write does not wait for the abandoned group
 		p.nextWrite(7, 7, 1, "c").ok(9)
 		c.gets(9)
 	})
 }
 
-// A session that no longer exists is replaced. But a command is only sent under the new one if it
-// was certainly not applied.
+// An expired session is replaced. A command is resent in the new session only if it certainly was
+// not applied in the old session.
 func TestExpiredSession(t *testing.T) {
 	t.Run("before the first attempt", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
@@ -422,7 +423,7 @@ func TestRetryCount(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		errs    []error
-		numbers []uint64 // used for the write
+		numbers []uint64 // sequence number of each attempt
 		want    error
 	}{
 		{"none had an effect", []error{errNotLeader, errNotLeader, errNotLeader}, []uint64{1, 2, 3}, errs.ErrNotApplied},
@@ -454,7 +455,7 @@ func TestCloseFailsPendingWrites(t *testing.T) {
 		go func() { p.Close(errStopped); close(closed) }()
 		synctest.Wait()
 		waiting.gets(0, errs.ErrNotApplied, errStopped)
-		g.callers[0].waits() // until the owner's context ends
+		g.callers[0].waits() // until the owner's context is canceled
 		p.end(errStopped)
 		<-closed
 		synctest.Wait()
@@ -498,7 +499,7 @@ func TestRetriesBackOff(t *testing.T) {
 	})
 }
 
-// Without room for another session, a write fails at once.
+// If the session table is full, a write fails immediately.
 func TestErrTooManyWriters(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		w := p.write("a")

@@ -8,8 +8,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
-// Writers are the writers of a node for callers with roles. Each caller has one, with a session of
-// its own, because a command has one caller. It is safe for concurrent use.
+// Writers is an LRU cache of a node's writers, one per caller. Each caller needs its own writer and
+// session, because a command is authorized for a single caller. It is safe for concurrent use.
 type Writers struct {
 	open func(access.Caller) *Writer
 
@@ -17,25 +17,25 @@ type Writers struct {
 	closed  error
 	all     map[access.Caller]*used
 	uses    uint64
-	retired sync.WaitGroup // writers that have made room, and end their sessions
+	retired sync.WaitGroup // evicted writers that are closing their sessions
 }
 
-// used is a writer with the number of its last use.
+// lruWriter is a writer with the value of Writers.uses at its last use.
 type used struct {
 	*Writer
 	last uint64
 }
 
-// maxWriters bounds the writers of a node.
+// maxWriters limits the size of one Writers cache.
 const maxWriters = 1024
 
-// NewWriters returns Writers that call open for a new caller.
+// NewWriters returns an empty cache, which calls open to create a caller's writer.
 func NewWriters(open func(access.Caller) *Writer) *Writers {
 	return &Writers{open: open, all: map[access.Caller]*used{}}
 }
 
-// Of returns the writer of a caller. If there are too many, the one that nobody has used for the longest time makes
-// room. If all have writes on the way, the error is ErrTooManyWriters.
+// Of returns the writer of a caller, and creates it if necessary. If the cache is full, Of evicts
+// the least recently used idle writer. If no writer is idle, the error is ErrTooManyWriters.
 func (w *Writers) Of(c access.Caller) (*Writer, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -55,7 +55,8 @@ func (w *Writers) Of(c access.Caller) (*Writer, error) {
 	return u.Writer, nil
 }
 
-// makeRoom retires an idle writer. It is not closed: somebody may have got it from Of a moment ago.
+// evictIdle evicts the least recently used idle writer, and reports whether there was one. The
+// writer is retired but not closed, because a caller may have just received it from Of.
 func (w *Writers) makeRoom() bool {
 	var oldest access.Caller
 	var found *used
@@ -72,7 +73,7 @@ func (w *Writers) makeRoom() bool {
 	return true
 }
 
-// Close closes all writers. Their context must have ended.
+// Close closes all writers. Their context must be canceled first.
 func (w *Writers) Close(reason error) {
 	w.mu.Lock()
 	w.closed = reason

@@ -12,7 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// The callers that have written last keep their writers. Others make room, and their sessions end.
+// The most recent callers keep their writers. The least recently used writer is evicted, and its
+// session is closed.
 func TestWriters(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var ended atomic.Int64
@@ -45,7 +46,7 @@ func TestWriters(t *testing.T) {
 		t.Errorf("another caller than the one that was idle for longest made room; %d sessions ended", ended.Load())
 	}
 	for _, u := range w.all {
-		u.inFlight++ // a write is on its way
+		u.inFlight++ // simulate a write in flight
 	}
 	if _, err := w.Of(access.Client("late")); !errors.Is(err, errs.ErrTooManyWriters) || !errors.Is(err, errs.ErrNotApplied) {
 		t.Errorf("one more, while all are busy: %v", err)

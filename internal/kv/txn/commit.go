@@ -14,13 +14,13 @@ import (
 // maxRefreshes bounds the calls of refresh in one commit.
 const maxRefreshes = 8
 
-// Commit applies the transaction's writes atomically and ends it, whatever the result. The error is
-// errs.ErrConflict if something in the read set has changed, and errs.ErrNotApplied if a read
-// has failed.
+// Commit applies the transaction's writes atomically. The transaction is finished afterwards,
+// whatever the result. The error is errs.ErrConflict if anything in the read set has changed, and
+// errs.ErrNotApplied if an earlier read failed.
 func (t *Transaction) Commit() error {
 	w, err := t.finish()
 	if err != nil || len(w.Ops) == 0 {
-		return err // without writes there is nothing to check: all reads were of one snapshot
+		return err // a read-only transaction needs no validation: it read one snapshot
 	}
 	ctx := t.db.Context()
 	for refreshed := 0; ; refreshed++ {
@@ -34,7 +34,7 @@ func (t *Transaction) Commit() error {
 	}
 }
 
-// finish ends the transaction and returns its writes and conditions.
+// finish marks the transaction as done, and returns its writes with their conditions.
 func (t *Transaction) finish() (w command.Write, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -64,8 +64,8 @@ func (t *Transaction) finish() (w command.Write, err error) {
 	return w, err
 }
 
-// conditions returns conditions that hold as long as nothing in the read set has changed since v,
-// which shows all of it.
+// conditions returns the conditions that validate the read set. The read set must be consistent
+// with view v.
 func (t *Transaction) conditions(v View) ([]command.Condition, error) {
 	var version uint64
 	if len(t.reads.intervals) > 0 {
@@ -77,10 +77,10 @@ func (t *Transaction) conditions(v View) ([]command.Condition, error) {
 	return t.reads.conditions(version), nil
 }
 
-// refresh compares the ranges that the transaction has read with a new view. If they are equal, it
-// returns conditions on that view, otherwise ErrConflict. It is needed when so much was written
-// since the transaction began that the state machine can no longer decide whether a range has
-// changed.
+// refresh validates the scanned ranges against a new view. If they are unchanged, it returns
+// conditions based on the new view's version; otherwise it returns ErrConflict. It is needed when
+// so much has been written since the transaction started that the state machine can no longer tell
+// whether a range has changed.
 func (t *Transaction) refresh(ctx context.Context) ([]command.Condition, error) {
 	v, err := t.db.View(ctx)
 	if err != nil {

@@ -1,30 +1,29 @@
-// Package txn has optimistic transactions: own writes over a snapshot, a record of what was read,
-// and a commit that fails if any of that has changed.
+// Package txn implements transactions with optimistic concurrency control.
 //
-// A transaction takes no lock. It reads one [View], with its own writes on top. The commit is one
-// write with conditions, which the state machine checks at the write's place in the log. If all of
-// them hold, the transaction would have read the same there, so the result is as if it had run at
-// that place: transactions are serializable. If one does not hold, nothing is applied, and the
-// caller retries.
+// A transaction takes no locks. It reads from one [View], overlaid with its own buffered writes,
+// and records its reads in a read set. The commit is a single conditional write, which the state
+// machine validates at the write's position in the Raft log. If all conditions hold, the
+// transaction would have read the same data at that position, so transactions are serializable. If
+// a condition fails, nothing is applied, and the caller retries.
 //
 // Invariants:
+//   - The read set contains each key that was read from the view, with its version. Keys that were
+//     found absent have version 0. Reading a key that the transaction itself has written does not
+//     count.
+//   - The read set contains each interval that an iterator has moved across. A move covers the keys
+//     between its old and its new position, or up to the bound of the iterator's range if there is
+//     no further key. So a key that another transaction inserts there (a phantom) is a conflict. An
+//     iterator that never moved has read nothing.
+//   - The whole read set comes from one view, so each key has one version in it.
+//   - A commit validates each key in the read set (it still has the same version) and each interval
+//     (no key in it was written or deleted since the view's version).
+//   - The state machine remembers only recent writes. If an interval is too old to validate, the
+//     transaction compares it with a new view, and commits with conditions on the new view.
+//   - A caller that ignores errors cannot distinguish a failed read from the end of a range. So
+//     after a failed read, a transaction with writes does not commit.
+//   - The read set has a size limit. Beyond the limit, a transaction can still read, but cannot
+//     commit writes.
 //
-//   - The read set has each key that a caller has read from the view, with its version, and also
-//     the keys that were found absent, with version 0. A key that the transaction has written
-//     itself was not read.
-//   - The read set has each gap that an iterator has covered. A move covers the keys from where it
-//     began to where it ended, and from or to the end of the iterator's range if there is no
-//     further key. So a key that another transaction inserts there is a conflict. An iterator that
-//     was not moved has read nothing.
-//   - All of the read set is of one view, so that a key has one version in it.
-//   - A commit has a condition for each key in the read set (it still has the version), and for
-//     each interval (no key in it was written or deleted since the version of the view).
-//   - The state machine only has a record of the latest writes. If an interval is older than that,
-//     the transaction compares it with a new view, and commits with conditions on that one.
-//   - A caller that ignores errors cannot distinguish a failed read from the end of a range. After
-//     one, a transaction with writes does not commit.
-//   - The read set has a limit. Past it, a transaction still reads, and does not commit writes.
-//
-// A [Turn] makes transactions that conflict on the same key retry one after the other. It is
-// advice: no invariant depends on it.
+// A [RetryLock] serializes the retries of transactions that conflict on the same key. It is
+// advisory: no invariant depends on it.
 package txn

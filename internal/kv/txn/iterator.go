@@ -7,22 +7,22 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// txIterator iterates over the view of a transaction, and records the interval that each move has
-// covered: from where it began to where it ended. An iterator that was not moved has read nothing.
+// txIterator iterates over a transaction's view. Each move adds the interval between the old and
+// the new position to the read set. An iterator that never moved has read nothing.
 //
-// It is for one goroutine at a time, except for end.
+// It is not safe for concurrent use, except for releaseBase.
 type txIterator struct {
 	util.BasicReleaser
 	t     *Transaction
 	slice interval
 
-	mu    sync.Mutex // held during calls of base
+	mu    sync.Mutex // held during calls to base
 	base  VersionedIterator
 	ended bool // base has been released
 
 	valid      bool
-	key, value []byte // base's
-	at         string // a copy of the key
+	key, value []byte // owned by base
+	at         string // copy of the last valid key
 	version    uint64
 	err        error
 }
@@ -40,7 +40,7 @@ func (it *txIterator) Seek(key []byte) bool {
 	return it.up(ahead, func(base iterator.Iterator) bool { return base.Seek(key) })
 }
 
-// If Next and Prev do not begin on a key, they may cover the whole slice.
+// If the iterator is not positioned on a key, Next and Prev may cover the whole slice.
 
 func (it *txIterator) Next() bool {
 	ahead := it.slice
@@ -58,8 +58,8 @@ func (it *txIterator) Prev() bool {
 	return it.down(behind, iterator.Iterator.Prev)
 }
 
-// up moves to the first key in ahead. The interval ends before that key, which is
-// recorded by itself.
+// forward moves to the first key in ahead. The recorded interval excludes that key, which is
+// recorded separately.
 func (it *txIterator) up(ahead interval, to func(iterator.Iterator) bool) bool {
 	if it.move(to) {
 		ahead.hi = it.at
@@ -67,7 +67,7 @@ func (it *txIterator) up(ahead interval, to func(iterator.Iterator) bool) bool {
 	return it.record(ahead)
 }
 
-// down moves to the last key in behind.
+// backward moves to the last key in behind.
 func (it *txIterator) down(behind interval, to func(iterator.Iterator) bool) bool {
 	if it.move(to) {
 		behind.lo = it.at
@@ -90,7 +90,7 @@ func (it *txIterator) move(to func(iterator.Iterator) bool) bool {
 	return it.valid
 }
 
-// record adds what the last move has covered to the read set.
+// record adds the current key and the interval of the last move to the read set.
 func (it *txIterator) record(seen interval) bool {
 	_ = it.t.saw(it.err, func(r *readSet) { // the iterator may outlive the transaction
 		if it.valid {
@@ -112,7 +112,7 @@ func (it *txIterator) Release() {
 	it.BasicReleaser.Release()
 }
 
-// end releases base. Later moves return ErrTransactionDone.
+// releaseBase releases the underlying iterator. Later moves fail with ErrTransactionDone.
 func (it *txIterator) end() {
 	it.mu.Lock()
 	defer it.mu.Unlock()

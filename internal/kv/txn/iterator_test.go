@@ -13,10 +13,10 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// copied is the model of an iterator: a copy of what the transaction saw when it was opened. at is
-// the position in keys, which may be at both ends outside.
+// iteratorModel is the model of an iterator: a copy of the data that the transaction saw when the
+// iterator was opened. at is the index in keys, from -1 to len(keys).
 type copied struct {
-	iterator.Iterator // of the transaction
+	iterator.Iterator // the transaction's iterator under test
 	values            map[string]string
 	keys              []string
 	at                int
@@ -30,7 +30,7 @@ func copyOf(it iterator.Iterator, state map[string]string, r *util.Range) *copie
 	return &copied{Iterator: it, values: values, keys: slices.Sorted(maps.Keys(values)), at: -1}
 }
 
-// stand moves the model, and fails unless the iterator is at the same place.
+// wantAt moves the model to index at, and fails unless the iterator is at the same position.
 func (c *copied) stand(t *rapid.T, at int, moved bool) {
 	c.at = min(max(at, -1), len(c.keys))
 	valid := c.at >= 0 && c.at < len(c.keys)
@@ -42,8 +42,8 @@ func (c *copied) stand(t *rapid.T, at int, moved bool) {
 	}
 }
 
-// An iterator shows what the transaction saw when it was opened, whatever the transaction and
-// others write afterwards.
+// An iterator shows the data that the transaction saw when the iterator was opened, regardless of
+// later writes by this or other transactions.
 func TestIteratorsStandStill(t *testing.T) {
 	testmode.OnlyFull(t)
 	rapid.Check(t, func(rt *rapid.T) {

@@ -30,12 +30,11 @@ func noError(t tester, err error) {
 	}
 }
 
-// solo is a state machine without raft, with a session to write under. It is the Database of the
-// transactions on it.
+// solo is a state machine without raft, with one open session. It implements Database.
 type solo struct {
 	*statemachine.Machine
 	store *storage.Store
-	index uint64 // of the last entry
+	index uint64 // last log index
 
 	tooOld int // this many commits are refused, as if their ranges were too old to check
 }
@@ -47,7 +46,7 @@ func newSolo(t tester) *solo {
 	noError(t, err)
 	s := &solo{Machine: m, store: store}
 	noError(t, s.entry(command.EncodeRegister(command.Proof{}), nil))
-	// The query makes the machine record writes.
+	// The first range condition makes the state machine start to track recent writes.
 	question := command.Write{Conditions: []command.Condition{{Kind: command.CondRange, Key: named("")}}}
 	if err := s.Propose(context.Background(), question); !errors.Is(err, session.ErrTooOld) {
 		t.Fatal(err)
@@ -107,7 +106,7 @@ func (v soloView) Version() (uint64, error) {
 	return applied.Index, err
 }
 
-// userTransaction is a transaction on users' keys.
+// userTransaction is a transaction on user keys.
 type userTransaction struct{ *Transaction }
 
 func (s *solo) begin(t tester) userTransaction {

@@ -10,25 +10,27 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// A function of an Update may call others that write through the DB, instead of the transaction, what the transaction has read.
-// Then each attempt is the reason of its own conflict. OwnWrites finds that out. Its zero value is ready for use.
+// OwnWrites detects transactions that conflict with themselves. The function passed to Update may
+// read a key in the transaction, and then write that key through the DB instead of the transaction.
+// Every attempt then causes its own conflict. OwnWrites records the writes through a DB while such
+// a function runs. The zero value is ready to use.
 type OwnWrites struct {
-	watching atomic.Int32 // the number of watches
+	watching atomic.Int32 // len(watches), readable without mu
 
 	mu      sync.Mutex
 	watches map[*OwnWatch]struct{}
 }
 
-// OwnWatch has the names of the keys that were written through a DB while a function ran.
+// OwnWatch collects the names of the keys that are written through a DB while one function runs.
 type OwnWatch struct {
-	Commits bool // also those of other transactions
+	Commits bool // also record the commits of other transactions
 	names   [][]byte
 }
 
-// maxOwnWrites bounds the names of a watch.
+// maxOwnWrites limits the names in one OwnWatch.
 const maxOwnWrites = 100
 
-// Watch begins to note what is written, until End.
+// Watch records writes in w until End is called.
 func (o *OwnWrites) Watch(w *OwnWatch) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -39,7 +41,7 @@ func (o *OwnWrites) Watch(w *OwnWatch) {
 	o.watching.Add(1)
 }
 
-// End ends a watch.
+// End stops recording writes in w.
 func (o *OwnWrites) End(w *OwnWatch) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -47,7 +49,8 @@ func (o *OwnWrites) End(w *OwnWatch) {
 	o.watching.Add(-1)
 }
 
-// Wrote is called after each write.
+// Wrote must be called after each write through the DB. commit is true for the commit of a
+// transaction.
 func (o *OwnWrites) Wrote(commit bool, ops []command.Op) {
 	if o.watching.Load() == 0 {
 		return
@@ -64,19 +67,22 @@ func (o *OwnWrites) Wrote(commit bool, ops []command.Op) {
 }
 
 const (
-	// fewOwnConflicts in a row can be by chance: another goroutine writes the same key.
+	// fewOwnConflicts is the number of consecutive conflicts from which Err reports them. Fewer can
+	// be a coincidence, when another goroutine writes the same key.
 	fewOwnConflicts = 3
-	// manyOwnConflicts in a row are worth a warning: without a deadline, the error never comes.
+	// manyOwnConflicts is the number of consecutive conflicts that triggers a warning. An Update
+	// without a deadline would otherwise retry forever, and never report the error.
 	manyOwnConflicts = 10
 )
 
-// OwnConflicts counts the conflicts in a row of one Update that it seems to have with itself.
+// OwnConflicts counts the consecutive conflicts that one Update appears to have with itself.
 type OwnConflicts struct {
 	count int
-	name  []byte // of the key of the latest
+	name  []byte // key name of the latest conflict
 }
 
-// Conflicted is called after a conflict, with what was written while the function ran. It reports whether a warning is due.
+// Conflicted must be called after each conflict, with the writes that were recorded while the
+// function ran. It reports whether the caller should log a warning.
 func (c *OwnConflicts) Conflicted(tx *Transaction, written *OwnWatch) (warn bool) {
 	i := slices.IndexFunc(written.names, tx.HasRead)
 	if i < 0 {
@@ -88,8 +94,8 @@ func (c *OwnConflicts) Conflicted(tx *Transaction, written *OwnWatch) (warn bool
 	return c.count == manyOwnConflicts
 }
 
-// Err names the possible causes of repeated conflicts with writes through the DB. It is nil if
-// there were none.
+// Err explains repeated conflicts with writes through the DB. It returns nil if there were fewer
+// than fewOwnConflicts in a row.
 func (c *OwnConflicts) Err() error {
 	if c.count < fewOwnConflicts {
 		return nil

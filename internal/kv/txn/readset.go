@@ -11,15 +11,15 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// readSet is what a transaction has read from its view: keys with their versions, and intervals. An
-// interval has no other keys than those that were recorded.
+// readSet records a transaction's reads from its view: keys with their versions, and scanned
+// intervals. Every key that exists in an interval is also recorded in versions.
 type readSet struct {
-	limit, size int // bytes; past the limit nothing is recorded
+	limit, size int // in bytes; beyond the limit, nothing is recorded
 	versions    map[string]uint64
-	intervals   []interval // ascending, and none touches another
+	intervals   []interval // ascending; they neither overlap nor touch
 }
 
-// interval is the range of keys from lo up to but not including hi.
+// interval is the half-open key range [lo, hi).
 type interval struct {
 	lo, hi string
 }
@@ -41,12 +41,13 @@ func (s *readSet) key(key string, version uint64) {
 	s.versions[key] = version
 }
 
-// interval records that n has no other keys than those that were or will be recorded.
+// interval records that n was scanned, and merges it with adjacent intervals. The caller records
+// the keys in n separately, before or after this call.
 func (s *readSet) interval(n interval) {
 	if s.tooLarge() || n.lo >= n.hi {
 		return
 	}
-	// Those from i up to but not including j overlap or touch it.
+	// s.intervals[i:j] overlap or touch n.
 	i := sort.Search(len(s.intervals), func(i int) bool { return s.intervals[i].hi >= n.lo })
 	j := sort.Search(len(s.intervals), func(j int) bool { return s.intervals[j].lo > n.hi })
 	grown := 0
@@ -65,19 +66,19 @@ func (n interval) join(other interval) interval {
 	return interval{lo: min(n.lo, other.lo), hi: max(n.hi, other.hi)}
 }
 
-// cost counts both ends like keys.
+// cost returns the size of the interval in the read set. Each bound counts like a key.
 func (n interval) cost() int { return len(n.lo) + len(n.hi) + 2*session.ReadOverhead }
 
-// grow adds to the size. Past the limit it drops everything that was recorded.
+// grow adds to the size. If that exceeds the limit, it drops everything that was recorded.
 func (s *readSet) grow(bytes int) {
 	if s.size += bytes; s.tooLarge() {
 		s.versions, s.intervals = nil, nil
 	}
 }
 
-// conditions returns conditions that hold as long as nothing in the read set has changed since
-// version, the version of a view that shows all of it. Keys in an interval need no condition of
-// their own.
+// conditions returns the conditions that hold as long as nothing in the read set has changed.
+// version is the version of a view with which the read set is consistent. Keys inside an interval
+// are covered by the interval's condition.
 func (s *readSet) conditions(version uint64) []command.Condition {
 	var cs []command.Condition
 	keys := slices.Sorted(maps.Keys(s.versions))
@@ -96,20 +97,20 @@ func (s *readSet) conditions(version uint64) []command.Condition {
 	return cs
 }
 
-// split divides ascending keys into those before, in and after the interval.
+// split divides sorted keys into the keys before, inside and after the interval.
 func (n interval) split(keys []string) (before, inside, after []string) {
 	from, _ := slices.BinarySearch(keys, n.lo)
 	to, _ := slices.BinarySearch(keys, n.hi)
 	return keys[:from], keys[from:to], keys[to:]
 }
 
-// beginsAt reports whether key was read, or a range that begins there.
+// beginsAt reports whether key was read, or is the start of a scanned interval.
 func (s *readSet) beginsAt(key string) bool {
 	_, read := s.versions[key]
 	return read || slices.ContainsFunc(s.intervals, func(n interval) bool { return n.lo == key })
 }
 
-// has reports whether key was read, or a range with it.
+// has reports whether key was read, or lies in a scanned interval.
 func (s *readSet) has(key string) bool {
 	_, read := s.versions[key]
 	return read || slices.ContainsFunc(s.intervals, func(n interval) bool { return n.lo <= key && key < n.hi })

@@ -48,8 +48,8 @@ func (s *solo) change(t *rapid.T) string {
 	return key
 }
 
-// Reads in any order, then a change. It is a conflict if and only if a read would have returned the
-// changed key, had it existed.
+// A transaction makes random reads, and then a key changes. That is a conflict if and only if a
+// read would have returned the changed key, had it existed.
 func TestConflictIffReadSetChanged(t *testing.T) {
 	testmode.OnlyFull(t)
 	rapid.Check(t, func(rt *rapid.T) {
@@ -131,9 +131,9 @@ func walk(t *rapid.T, tr userTransaction, state []string, seen map[string]bool) 
 
 // walkModel is an iterator that records each key that a move would have returned, had it existed.
 type walkModel struct {
-	keys  []string // in the state
-	space []string // that could be
-	at    int      // in keys; -1, len(keys): before and behind them
+	keys  []string // keys that exist
+	space []string // keys that could exist
+	at    int      // index in keys; -1 is before the first key, len(keys) after the last
 	seen  map[string]bool
 }
 
@@ -190,8 +190,8 @@ func (m *walkModel) prev() {
 	}
 }
 
-// If a transaction may commit after a change, it would also have read the same after it, whatever
-// it reads and writes.
+// If a transaction can still commit after a concurrent change, running it after that change would
+// have read the same data.
 func TestCommittedTransactionsAreSerializable(t *testing.T) {
 	testmode.OnlyFull(t)
 	rapid.Check(t, func(rt *rapid.T) {
@@ -257,7 +257,7 @@ func perform(tr userTransaction, program []step) string {
 	return read.String()
 }
 
-// Past the limit nothing is recorded any more, and earlier records are dropped.
+// Beyond the size limit, nothing more is recorded, and earlier records are dropped.
 func TestReadSetIsBounded(t *testing.T) {
 	one, two := len("key 1")+session.ReadOverhead, len("ab")+2*session.ReadOverhead
 	r := readSet{limit: one + two}
@@ -284,7 +284,8 @@ func TestReadSetIsBounded(t *testing.T) {
 	}
 }
 
-// Intervals that touch are merged, so that an iteration only costs the ends of its range.
+// Intervals that touch are merged, so that a scan's intervals cost only the two bounds of its
+// range.
 func TestIntervalsMerge(t *testing.T) {
 	for _, test := range []struct {
 		name string

@@ -11,31 +11,34 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/txn/keyqueue"
 )
 
-// Queue is the cluster's queue of turns, see package turns.
+// Queue gives access to the leader's per-key lock queues, see package keyqueue.
 type Queue interface {
-	// TakeTurn blocks until no other caller has the turn at the key with a name.
+	// TakeTurn blocks until the caller holds the advisory lock for a key name. EndTurn releases the
+	// lock.
 	TakeTurn(ctx context.Context, name []byte) (id uint64, err error)
 	EndTurn(ctx context.Context, id uint64)
 }
 
-// Turn lets the attempts of one caller retry alone after a conflict on a key, or at the beginning
-// of a range. It is for one goroutine.
+// RetryLock is an advisory per-key lock that a transaction takes after a conflict, so that it can
+// retry without competing with other retries. The key is the conflicting key, or the start of the
+// conflicting range. It is not safe for concurrent use.
 type Turn struct {
 	queue   Queue
 	crowds  *Crowds
-	id      uint64 // 0: none
+	id      uint64 // 0 if the lock is not held
 	ends    time.Time
-	refused bool // the last request for a turn failed
+	refused bool // the last attempt to take the lock failed
 }
 
-// NewTurn returns a Turn that has not begun. Callers that share a database share its crowds.
+// NewRetryLock returns a RetryLock that is not held. All transactions of a database share c.
 func NewTurn(q Queue, c *Crowds) Turn { return Turn{queue: q, crowds: c} }
 
-// Held reports whether the caller has a turn.
+// Held reports whether the lock was taken and not released. It may have expired at the leader.
 func (t *Turn) Held() bool { return t.id != 0 }
 
-// Take waits until this is the only caller that retries after a conflict on its key. It returns
-// false if reason is no conflict on a key, or if there is no turn to be had.
+// Take acquires the lock for the key of the conflict in reason. If a lock is already held and has
+// not expired, Take keeps that lock. It returns false if reason is not a conflict on a key, or if
+// the lock cannot be acquired.
 func (t *Turn) Take(ctx context.Context, reason error) bool {
 	if t.Held() && time.Now().Before(t.ends) {
 		return true
@@ -56,7 +59,7 @@ func (t *Turn) Take(ctx context.Context, reason error) bool {
 	return true
 }
 
-// End ends the turn, if there is one.
+// End releases the lock if it is held.
 func (t *Turn) End() {
 	if t.Held() {
 		ctx, cancel := context.WithTimeout(context.Background(), keyqueue.Limit)
@@ -66,8 +69,9 @@ func (t *Turn) End() {
 	}
 }
 
-// Needed returns a conflict if tx has read a key on which many others conflict, and there is no
-// turn yet. The caller then waits for its turn instead of making one more of them fail.
+// Needed returns an ErrConflict if tx has writes and has read a hot key without holding the lock.
+// The caller then queues for the lock instead of committing, which would make another transaction
+// fail. Needed returns nil if the last attempt to take the lock failed.
 func (t *Turn) Needed(tx *Transaction) error {
 	if t.Held() || t.refused {
 		return nil
@@ -80,20 +84,20 @@ func (t *Turn) Needed(tx *Transaction) error {
 	return t.crowds.met(&tx.reads)
 }
 
-// Crowds are the keys on which transactions of a database have lately waited for their turn. The
-// zero value is empty. It is safe for concurrent use.
+// HotKeys is the set of keys on which a database's transactions recently had to queue. The zero
+// value is empty. It is safe for concurrent use.
 type Crowds struct {
 	mu    sync.Mutex
 	until map[string]time.Time
 }
 
 const (
-	// crowdLasts is for how long transactions wait for their turn before they try.
+	// hotKeyTTL is how long a key stays hot after a transaction had to queue on it.
 	crowdLasts = 5 * time.Second
 	maxCrowds  = 64
 )
 
-// add records a crowd. If there are too many, it deletes any other.
+// add marks a key as hot. If the set is full, it evicts an arbitrary key.
 func (c *Crowds) add(key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -108,8 +112,8 @@ func (c *Crowds) add(key string) {
 	c.until[key] = time.Now().Add(crowdLasts)
 }
 
-// met returns a conflict if a transaction has read a key with a crowd, nil if
-// there is none.
+// conflict returns an ErrConflict if the read set contains a hot key or an interval that starts at
+// a hot key. Otherwise it returns nil.
 func (c *Crowds) met(reads *readSet) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

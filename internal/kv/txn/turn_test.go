@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// fakeQueue returns turns with one id, or an error if that is 0.
+// fakeQueue grants every lock with the same ID, or fails if that ID is 0.
 type fakeQueue struct {
 	id    uint64
 	ended []uint64
@@ -28,17 +28,17 @@ func (q *fakeQueue) TakeTurn(context.Context, []byte) (uint64, error) {
 
 func (q *fakeQueue) EndTurn(_ context.Context, id uint64) { q.ended = append(q.ended, id) }
 
-// conflictOn returns a conflict like that of the state machine.
+// conflictOn returns a conflict on key, as the state machine would report it.
 func conflictOn(key string) error {
 	return errs.WithCause(errs.ErrConflict, &session.Conflict{Key: key, Reason: errors.New("changed")})
 }
 
-// After one transaction has waited in a crowd for a key, those that have read the key wait for
-// their turn first, and no others do.
+// After one transaction had to queue on a key, transactions that have read that key must take the
+// lock before they commit. Other transactions need not.
 func TestTurnAfterConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		defer time.Sleep(2 * time.Second) // goleveldb's pool of buffers outlives Close by one
-		const alone, crowded = 2, 3       // ids, see turns.Crowded
+		defer time.Sleep(2 * time.Second) // goleveldb's buffer pool outlives Close by a second
+		const alone, crowded = 2, 3       // lock IDs, see keyqueue.Contended
 		s := newSolo(t)
 		defer s.store.Close()
 		var crowds Crowds
@@ -90,7 +90,7 @@ func TestTurnAfterConflicts(t *testing.T) {
 	})
 }
 
-// Each turn is ended once, and only a conflict on a key leads to one.
+// Each lock is released exactly once, and only a conflict on a key takes a lock.
 func TestTurnEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := &fakeQueue{id: 2}
@@ -100,7 +100,7 @@ func TestTurnEnds(t *testing.T) {
 		}
 		turn.Take(t.Context(), conflictOn("key"))
 		q.id = 4
-		turn.Take(t.Context(), conflictOn("key")) // the first one lasts
+		turn.Take(t.Context(), conflictOn("key")) // the first lock is still valid
 		time.Sleep(time.Minute)
 		turn.Take(t.Context(), conflictOn("key"))
 		turn.End()
@@ -111,7 +111,7 @@ func TestTurnEnds(t *testing.T) {
 	})
 }
 
-// A database with conflicts on many keys drops some of them.
+// The set of hot keys is bounded.
 func TestConflictTableIsBounded(t *testing.T) {
 	var c Crowds
 	for i := range 3 * maxCrowds {

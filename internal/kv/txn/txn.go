@@ -18,7 +18,7 @@ import (
 // ErrReadSetTooLarge means that the transaction has read more than its limit.
 var ErrReadSetTooLarge = errors.New("read set too large")
 
-// View is the state at one log index.
+// View is a read-only snapshot of the state at one Raft log index.
 type View interface {
 	Get(ctx context.Context, key []byte, ro *opt.ReadOptions) (value []byte, version uint64, err error)
 	Iterator(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) VersionedIterator
@@ -33,37 +33,37 @@ type VersionedIterator interface {
 	Version() uint64
 }
 
-// Database is what a transaction needs from its database.
+// Database is the interface through which a transaction uses its database.
 type Database interface {
 	// Context returns the context for one call.
 	Context() context.Context
 	// Writable returns leveldb.ErrClosed if the database was closed, and leveldb.ErrReadOnly if it
 	// accepts no writes.
 	Writable() error
-	// View opens a view that has all writes which were acknowledged before the call.
+	// View opens a view that includes all writes that were acknowledged before the call.
 	View(ctx context.Context) (View, error)
 	// Propose applies a write atomically if its conditions hold.
 	Propose(ctx context.Context, w command.Write) error
-	// Wrap adds the operation, and where it was tried, to an error.
+	// Wrap adds the operation's name, and the node that it ran on, to an error.
 	Wrap(op string, err error) error
 }
 
-// Transaction is an optimistic transaction. Keys in it are names, see package keyspace. It is safe
-// for concurrent use.
+// Transaction is an optimistic transaction. Its keys are names, which include the key space prefix
+// (see package keyspace). It is safe for concurrent use.
 type Transaction struct {
 	db   Database
 	view View
 
 	mu        sync.Mutex
 	writes    *overlay.Overlay
-	reads     readSet // of view
+	reads     readSet // reads from view
 	iterators map[*txIterator]struct{}
-	failed    error // of a read, which the caller may have taken for the end of a range
+	failed    error // error of a read; the caller may have mistaken it for the end of a range
 	done      bool
 }
 
-// New returns a transaction that reads view, and releases it when it ends. maxReadSet is the limit
-// of its read set, in bytes as session.ReadCost counts them.
+// New returns a transaction that reads from view. The transaction releases the view when it is
+// committed or discarded. maxReadSet limits the read set, in bytes as session.ReadCost counts them.
 func New(db Database, view View, maxReadSet int) *Transaction {
 	return &Transaction{
 		db: db, view: view, writes: overlay.New(), iterators: map[*txIterator]struct{}{},
@@ -88,7 +88,8 @@ func (t *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 	return value, err
 }
 
-// own returns the transaction's own write of key, if there is one.
+// ownWrite returns the transaction's buffered write of key. known is false if the transaction has
+// not written the key.
 func (t *Transaction) own(key []byte) (value []byte, known bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -102,8 +103,9 @@ func (t *Transaction) own(key []byte) (value []byte, known bool, err error) {
 	return value, known, err
 }
 
-// saw records what was read, or the error of the read. A read after the end of the transaction does
-// not count, since no write can depend on it.
+// recordRead calls record to add a successful read to the read set, or remembers the read's
+// failure. After the transaction has finished, it records nothing and returns ErrTransactionDone,
+// because no write can depend on that read.
 func (t *Transaction) saw(failure error, record func(*readSet)) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -161,8 +163,8 @@ func (t *Transaction) Write(ops ...command.Op) error {
 	return nil
 }
 
-// Discard ends the transaction without applying anything. It does nothing if the transaction has
-// ended.
+// Discard finishes the transaction without applying anything. It does nothing if the transaction is
+// already finished.
 func (t *Transaction) Discard() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -171,7 +173,8 @@ func (t *Transaction) Discard() {
 	}
 }
 
-// Close ends the transaction like Discard, and its iterators, which return ErrTransactionDone from then on.
+// Close discards the transaction, and also invalidates its iterators, which then return
+// ErrTransactionDone.
 func (t *Transaction) Close() {
 	t.Discard()
 	t.mu.Lock()
@@ -182,7 +185,7 @@ func (t *Transaction) Close() {
 	t.iterators = nil
 }
 
-// LostView returns the errs.ErrViewLost of a read, nil if there was none.
+// LostView returns the error of a read that failed with errs.ErrViewLost, or nil.
 func (t *Transaction) LostView() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -192,14 +195,14 @@ func (t *Transaction) LostView() error {
 	return nil
 }
 
-// HasRead reports whether the read set has a key, or a range with it.
+// HasRead reports whether key is in the read set, by itself or inside a scanned range.
 func (t *Transaction) HasRead(key []byte) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.reads.has(string(key))
 }
 
-// Done reports whether the transaction has ended or its database was closed.
+// Done reports whether the transaction was committed or discarded, or its database was closed.
 func (t *Transaction) Done() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

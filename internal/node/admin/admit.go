@@ -15,8 +15,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// Admit commits the admitting entry for a process, on the leader of a cluster, and returns the end
-// of the log after it.
+// Admit commits the log entry that admits a process as a member's current incarnation. It runs on
+// the leader. It returns the position of the end of the Raft log after that entry.
 func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage.Position, err error) {
 	if err := mayAdmit(p, l.config.ClusterID(), consensus.Addresses(l.Servers())); err != nil {
 		return entry, err
@@ -35,8 +35,8 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 	if there.Incarnation != p.Identity.Incarnation {
 		return entry, fmt.Errorf("%w: another process runs at %s", errs.ErrPeerRefused, p.Address)
 	}
-	// This ensures that another process at the same address can be admitted only after the position
-	// that Admit returns, see wire.Identity.
+	// Holding the configuration ensures that another process at the same address can be admitted
+	// only after the position that Admit returns, see wire.Identity.
 	done, err := l.HoldConfiguration(ctx)
 	if err != nil {
 		return entry, err
@@ -49,15 +49,16 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 		return entry, err
 	}
 	entry = storage.Position{Index: l.LastIndex(), Term: term}
-	// Terms only increase, so the entry has the term that was the same before and after it.
+	// Terms only increase. If the term is the same before and after LastIndex, the last entry has
+	// that term.
 	if after, err := l.Term(); err != nil || after != term {
 		return entry, consensus.ErrNotLeading
 	}
 	return entry, nil
 }
 
-// mayAdmit returns an error unless the leader of a cluster with these members may admit a process.
-// For a moment, a new leader may not have its cluster's ID; the process then retries.
+// mayAdmit returns an error unless the leader of the cluster own, with these members, may admit
+// process p. A new leader may briefly not know its cluster's ID; the process then retries.
 func mayAdmit(p membership.Process, own wire.ClusterID, members []string) error {
 	switch {
 	case !slices.Contains(members, p.Address):

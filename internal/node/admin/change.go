@@ -17,8 +17,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Change makes a change of the membership on this node, the leader. It can be repeated: what was
-// already done is no error.
+// Change makes a membership change on this node, the leader. It is safe to retry: steps that are
+// already done are skipped.
 func (l *Leader) Change(ctx context.Context, c membership.Change) error {
 	switch c.Op {
 	case membership.OpJoin:
@@ -35,8 +35,9 @@ func (l *Leader) Change(ctx context.Context, c membership.Change) error {
 	return fmt.Errorf("no membership change of kind %d", c.Op)
 }
 
-// add adds a node as a nonvoter, and promotes it when it has caught up. If there is a placement policy that
-// does not need its vote, the node becomes a standby. Without a policy, a node that joins on startup may have to wait for its vote.
+// add adds a node as a nonvoter, and promotes it when it has caught up. If a placement policy does
+// not need its vote, the node stays a standby. Without a policy, a node that joins on startup may
+// become a pending voter, see promoteOrDefer.
 func (l *Leader) add(ctx context.Context, c membership.Change) error {
 	s, member := consensus.Find(l.Servers(), c.Address)
 	if member && (s.Suffrage == raft.Voter || c.Nonvoter && !l.config.State.Location(c.Address).Standby) {
@@ -84,8 +85,9 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 	return l.promote(ctx, c.Address)
 }
 
-// welcomeBack adds an existing member again. If the member has lost its disk and waits to be added,
-// it is asked to request its admission. If it runs, it can vote when welcomeBack returns.
+// rejoin handles a join request for an existing member. If the member has lost its disk and is
+// waiting to be added, rejoin prompts it to request admission. If the member is running, it is able
+// to vote when rejoin returns.
 func (l *Leader) welcomeBack(ctx context.Context, address string) error {
 	if address != l.config.Address {
 		switch h, err := l.Hello(ctx, address); {
@@ -98,12 +100,12 @@ func (l *Leader) welcomeBack(ctx context.Context, address string) error {
 	return l.Barrier(ctx)
 }
 
-// mayJoin returns an error unless the node that has sent h waits to join a cluster.
+// mayJoin returns an error unless the node that sent h is waiting to join a cluster.
 func mayJoin(h membership.Hello) error {
 	switch {
 	case h.Waiting:
 		return nil
-	case h.Established && len(h.Members) == 0: // a node among its peers has data
+	case h.Established && len(h.Members) == 0: // one of its peers already has data
 		return fmt.Errorf("%w: %s does not wait to join: it was started as a member of the cluster of %s; to add it to this one, start it with Join (--join) or AwaitJoin (--await-join) instead of Peers",
 			errs.ErrPeerRefused, h.Address, strings.Join(h.Initial, ", "))
 	case len(h.Members) > 0:
@@ -112,7 +114,8 @@ func mayJoin(h membership.Hello) error {
 	return fmt.Errorf("%w: %s is about to bootstrap a cluster of %v; start it with Options.Join or Options.AwaitJoin", errs.ErrPeerRefused, h.Address, h.Initial)
 }
 
-// checkGroup returns an error if a node is in a group and all members are in another one, whose data its clients do not expect.
+// checkGroup returns an error if the node belongs to a Raft group and every member belongs to a
+// different group. The node's clients would then get the wrong group's data.
 func checkGroup(node string, members []raft.Server) error {
 	_, group := address.SplitGroup(node)
 	for _, m := range members {
@@ -140,7 +143,8 @@ func (l *Leader) promote(ctx context.Context, address string) error {
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) { return promotion(servers, address) })
 }
 
-// promotion returns the change that gives a member a vote, if it has none.
+// promotion returns the configuration change that makes a member a voter. The change is empty if
+// the member already is a voter.
 func promotion(servers []raft.Server, address string) (consensus.Change, error) {
 	switch s, member := consensus.Find(servers, address); {
 	case !member:
@@ -151,9 +155,11 @@ func promotion(servers []raft.Server, address string) (consensus.Change, error) 
 	return consensus.Change{Kind: consensus.AddVoter, Server: address}, nil
 }
 
-// CatchUp returns when a member has caught up with this leader: when it applies, within one
-// ElectionTimeout, what the leader had at the start of a round (Ongaro's thesis, section 4.2.1). It
-// also notifies the member, so that a node without data asks for admission. The member can vote then.
+// CatchUp blocks until a member has caught up with this leader. It works in rounds: the member has
+// caught up when it applies, within one ElectionTimeout, everything that the leader had applied at
+// the start of the round (Ongaro's thesis, section 4.2.1). Each round also notifies the member, so
+// that a node without data requests admission. When CatchUp returns nil, the member is able to
+// vote.
 func (l *Leader) CatchUp(ctx context.Context, address string) error {
 	for try := 0; ; try++ {
 		if _, err := l.Term(); err != nil {
@@ -182,9 +188,10 @@ func (l *Leader) CatchUp(ctx context.Context, address string) error {
 	}
 }
 
-// canVote returns when a member that was admitted has the log up to the position of its admission,
-// see admission. Entries there may have been on their way when it caught up. A voter that cannot vote
-// yet counts as lost, and the cluster may not survive the loss of another one.
+// awaitCanVote blocks until an admitted member has the log up to the position of its admission (see
+// Admit), which it needs before it may vote. Those entries may still have been in flight when the
+// member caught up. A voter that cannot vote yet is as good as down, and the cluster may not
+// survive the loss of a second voter.
 func (l *Leader) canVote(ctx context.Context, address string) error {
 	if err := l.Barrier(ctx); err != nil {
 		return err
@@ -192,7 +199,8 @@ func (l *Leader) canVote(ctx context.Context, address string) error {
 	return l.Replicated(ctx, address)
 }
 
-// remove removes a member.
+// remove removes a member. If the member is this leader, remove transfers leadership instead, and
+// the caller retries at the new leader.
 func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 	_, member := consensus.Find(l.Servers(), c.Address)
 	switch {
@@ -222,7 +230,8 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 	return err
 }
 
-// mayLose returns an error unless the voters other than c.Address have a quorum.
+// checkQuorumWithout returns ErrQuorum unless a quorum of the voters other than c.Address is
+// responsive. With c.Force, it only requires that another voter exists.
 func (l *Leader) mayLose(ctx context.Context, servers []raft.Server, c membership.Change) error {
 	left := votersWithout(servers, c.Address)
 	if len(left) == 0 {
@@ -238,8 +247,8 @@ func (l *Leader) mayLose(ctx context.Context, servers []raft.Server, c membershi
 	return err
 }
 
-// move replaces a member's address. The node at the new address has asked for it. It has the
-// member's data directory, so the old node is not running.
+// move changes a member's address from c.From to c.Address, at the request of the node at the new
+// address. That node has the member's data directory, so the old node must not be running.
 func (l *Leader) move(ctx context.Context, c membership.Change) error {
 	servers := l.Servers()
 	_, isOld := consensus.Find(servers, c.From)
@@ -283,7 +292,7 @@ func (l *Leader) addMoved(ctx context.Context, c membership.Change) error {
 	if h.MovedFrom != c.From {
 		return fmt.Errorf("%w: %s has not moved from %s", errs.ErrPeerRefused, c.Address, c.From)
 	}
-	// Another node may have had the address before.
+	// Admit this incarnation explicitly: another node may have used the address before.
 	if err := l.Propose(ctx, command.EncodeAdmit(c.Address, h.Incarnation[:])); err != nil {
 		return err
 	}

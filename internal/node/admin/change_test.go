@@ -22,14 +22,14 @@ import (
 // simulatedLeader is a leader without raft and network. It records what it does.
 type simulatedLeader struct {
 	servers []raft.Server
-	hellos  map[string]membership.Hello // others do not answer
-	dead    []string                    // voters that do not answer
-	stuck   string                      // answers, but never catches up
-	wanted  int                         // voters
+	hellos  map[string]membership.Hello // all other nodes are unreachable
+	dead    []string                    // unresponsive members
+	stuck   string                      // a member that responds, but never catches up
+	wanted  int                         // number of voters that the placement policy wants; 0: no policy
 	done    []string
 
 	newcomers map[string]uint64
-	meanwhile func() // what happens before the next change of the configuration; may be nil
+	meanwhile func() // called before each configuration change; may be nil
 }
 
 func (l *simulatedLeader) record(format string, args ...any) {
@@ -228,7 +228,7 @@ func TestVotes(t *testing.T) {
 // The leader asks each member for its location once per start.
 func TestLocationsAreUpdated(t *testing.T) {
 	l := &simulatedLeader{hellos: map[string]membership.Hello{"b": {Zone: "b"}, "c": {}}}
-	var started wire.Progress // of b
+	var started wire.Progress // progress of member b
 	m := &Leader{cluster: l, config: Config{
 		Address: "a", Zone: "a", State: &world{located: map[string]command.Location{"a": {Zone: "a"}}},
 		Progress: func(address string) wire.Progress {
@@ -258,7 +258,8 @@ func TestLocationsAreUpdated(t *testing.T) {
 	}
 }
 
-// The error for a node that founds or has a cluster names the members of that.
+// If a joining node is bootstrapping a cluster or already belongs to a cluster, the error names
+// that cluster's members.
 func TestMayJoin(t *testing.T) {
 	for _, test := range []struct {
 		name string

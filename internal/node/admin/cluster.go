@@ -16,13 +16,14 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// cluster is what the leader of a cluster needs to admit processes and to change the membership.
+// cluster is the interface to raft and to other nodes that the leader uses for admissions and
+// membership changes. Tests replace it.
 type cluster interface {
 	// Term returns the term in which this node leads. It fails with consensus.ErrNotLeading.
 	Term() (uint64, error)
 	Servers() []raft.Server
 	LastIndex() uint64
-	// Propose returns when a command is applied.
+	// Propose blocks until a command is applied.
 	Propose(ctx context.Context, cmd []byte) error
 	// Barrier returns when all earlier entries are committed and applied.
 	Barrier(ctx context.Context) error
@@ -31,34 +32,36 @@ type cluster interface {
 	HoldConfiguration(ctx context.Context) (done func(), err error)
 	// Reconfigure makes the change that next chooses from the current configuration.
 	Reconfigure(ctx context.Context, next func([]raft.Server) (consensus.Change, error)) error
-	// Silent returns the addresses of those servers that do not answer this leader now. It returns as soon as enough of them
-	// have answered.
+	// Silent probes servers, and returns the addresses of the servers that have not responded. It
+	// returns early once enough servers have responded.
 	Silent(ctx context.Context, servers []raft.Server, enough int) ([]string, error)
-	// HandOver transfers the leadership to another voter, and returns when that one leads. The
-	// error is errs.ErrQuorum if there is none.
+	// HandOver transfers leadership to another voter, and waits until that voter is the leader. The
+	// error is errs.ErrQuorum if there is no other voter.
 	HandOver(ctx context.Context) error
 
-	// Hello sends a hello request to a node, even if that has not answered recently.
+	// Hello sends a hello request to a node, even if recent connections to it have failed.
 	Hello(ctx context.Context, peer string) (membership.Hello, error)
-	// HelloToJoin is Hello for a node that is to join. Unless the node is just starting, an error is
-	// errs.ErrUnreachable or errs.ErrPeerRefused.
+	// HelloToJoin is Hello for a node that is about to join. An error is errs.ErrUnreachable or
+	// errs.ErrPeerRefused, unless the node is still starting.
 	HelloToJoin(ctx context.Context, peer string) (membership.Hello, error)
-	// Placed reports whether a placement policy decides which members vote, and whether it wants a vote
-	// of the member at an address and a location now.
+	// Placed reports whether a placement policy chooses the voters (placed), and whether that
+	// policy now wants the member with this address and location to be a voter (votes).
 	Placed(address string, at command.Location) (placed, votes bool)
-	// Newcomers returns the list of newcomers in the replicated state: the address of each, with the log index of its admission.
+	// StoredPendingVoters returns the pending voters in the replicated state. It maps each address
+	// to the log index of that node's admission.
 	Newcomers() map[string]uint64
-	// UpdateNewcomers changes that list. If another update comes first, such as a late one of an earlier leader, it calls change
-	// again with the new list.
+	// UpdatePendingVoters modifies the stored pending voters with a compare-and-swap. If another
+	// update wins, such as a delayed update of an earlier leader, it calls change again with the
+	// new map.
 	UpdateNewcomers(ctx context.Context, change func(all map[string]uint64)) error
 	// CheckLevel returns an error if a node does not support the cluster's feature level.
 	CheckLevel(membership.Hello) error
-	// Notify makes a node ask this one for its membership.
+	// Notify prompts a node to ask this node about its membership.
 	Notify(ctx context.Context, peer string) error
-	// NotifyRemoved is Notify for a node that was removed. It does not wait for the answer, because
-	// a node that is not told notices its removal by itself.
+	// NotifyRemoved is Notify for a node that was removed. It does not wait for the reply, because
+	// a node that misses the notification detects its removal by itself.
 	NotifyRemoved(peer string)
-	// Replicated returns when a peer has applied everything that this node has applied before the
+	// Replicated blocks until a peer has applied everything that this node had applied before the
 	// call.
 	Replicated(ctx context.Context, peer string) error
 }
@@ -89,7 +92,7 @@ func (l live) HelloToJoin(ctx context.Context, peer string) (membership.Hello, e
 		return h, fmt.Errorf("%w; to add it, move its directory away and start it with Options.Join or Options.AwaitJoin (--await-join)", err)
 	case errors.Is(err, errs.ErrPeerRefused), errors.Is(err, errs.ErrUnreachable):
 		return h, err
-	case protocol.HasStopped(err) && !errors.Is(err, errs.ErrNotRunning): // which a node also returns while it starts
+	case protocol.HasStopped(err) && !errors.Is(err, errs.ErrNotRunning): // a starting node also returns ErrNotRunning
 		return h, protocol.RemoteStopped(errs.ErrUnreachable, peer, err)
 	}
 	return h, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, peer, err)

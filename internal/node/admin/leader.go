@@ -1,5 +1,6 @@
-// Package admin makes the leader's administrative changes: membership, votes, leadership transfer
-// and placement. Any member can ask for a change; [Leader.Do] finds the leader.
+// Package admin makes the leader's administrative changes: membership, promotion and demotion,
+// leadership transfer, and placement. Any member can request a change; [Leader.Do] forwards it to
+// the leader.
 package admin
 
 import (
@@ -25,15 +26,16 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Config is what a Leader needs of its node. All fields but Region and Zone are required.
+// Config holds the dependencies of a Leader, which its node provides. All fields except Region and
+// Zone are required.
 type Config struct {
 	Address      string
 	Region, Zone string // where the node runs
 
 	HeartbeatTimeout, ElectionTimeout, RPCTimeout time.Duration
 
-	// Pause waits before retry number try of a request, at most until early is closed. It returns
-	// an error when ctx has ended.
+	// Pause backs off before retry number try, and returns early when early is closed. It returns
+	// an error when ctx is done.
 	Pause func(ctx context.Context, try int, early <-chan struct{}) error
 
 	Life    *lifecycle.Life
@@ -43,18 +45,20 @@ type Config struct {
 	State   State
 	Logger  *slog.Logger
 
-	ClusterID func() wire.ClusterID              // zero while it is not known
-	Progress  func(address string) wire.Progress // as recorded of a member
+	ClusterID func() wire.ClusterID              // zero while unknown
+	Progress  func(address string) wire.Progress // a member's recorded progress
 	Warn      func(err error, msg string, args ...any)
-	Placed    func(placement.Change)                // is called after a change by the placement policy
-	Policy    func() (p placement.Policy, set bool) // of placement
+	Placed    func(placement.Change)                // called after the placement policy has made a change
+	Policy    func() (p placement.Policy, set bool) // returns the placement policy, if one is set
 
-	// Hello asks a node what it is, at once, also if earlier connections to it have failed.
+	// Hello requests a node's identity and status. It dials immediately, even if earlier
+	// connections to the node have failed.
 	Hello func(ctx context.Context, peer string) (membership.Hello, error)
 	// CheckLevel returns an error if a node does not support the cluster's feature level.
 	CheckLevel func(membership.Hello) error
 
-	// Newcomers returns the list of newcomers in the replicated state, and UpdateNewcomers changes it, see cluster.
+	// Newcomers returns the pending voters in the replicated state, and UpdateNewcomers modifies
+	// them. See cluster.StoredPendingVoters and cluster.UpdatePendingVoters.
 	Newcomers       func() map[string]uint64
 	UpdateNewcomers func(ctx context.Context, change func(all map[string]uint64)) error
 }
@@ -66,21 +70,22 @@ type State interface {
 	Location(address string) command.Location
 }
 
-// Leader changes the cluster while its node leads. It is safe for concurrent use.
+// Leader makes administrative changes while its node is the leader, and forwards them to the leader
+// otherwise. It is safe for concurrent use.
 type Leader struct {
 	cluster
 	config Config
-	warned logutil.RepeatFilter // of members to which this node cannot connect
+	warned logutil.RepeatFilter // rate-limits warnings about unreachable members
 }
 
-// New returns the part of a node that changes its cluster.
+// New returns a node's Leader. Every node has one, whatever its Raft state.
 func New(c Config) *Leader {
 	l := &Leader{config: c}
 	l.cluster = live{c.Raft, l}
 	return l
 }
 
-// Do sends a change to the leader, and retries until a leader has answered or ctx ends.
+// Do sends a change to the leader, and retries until a leader has responded or ctx is done.
 func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 	if ctx.Err() != nil {
 		return errs.ContextError(ctx)
@@ -107,17 +112,18 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 		switch {
 		case stop == nil:
 		case c.Op == membership.OpLeave && c.Address == l.config.Address && errors.Is(context.Cause(l.config.Life.Context), errs.ErrNodeRemoved):
-			return nil // the removal has reached this node before the reply
+			return nil // this node learned of its removal before the reply arrived
 		default:
 			return session.GaveUp(stop, again.error)
 		}
 	}
 }
 
-// errAskAgain is the error of a node that no longer leads, or was not reached.
+// retryableError wraps the error of an attempt at a node that is no longer the leader, or was
+// unreachable.
 type errAskAgain struct {
 	error
-	untouched bool // nothing has changed
+	untouched bool // the attempt certainly changed nothing
 }
 
 func (e errAskAgain) Unwrap() error { return e.error }
@@ -130,7 +136,7 @@ func (l *Leader) try(ctx context.Context, c membership.Change) error {
 	err := l.config.Replica.AtLeader(ctx, func(ctx context.Context) error {
 		return asAgain(l.Apply(ctx, c))
 	}, func(whileItLeads context.Context, leader string) error {
-		if c.Op == membership.OpTransfer { // it succeeds when the leader changes
+		if c.Op == membership.OpTransfer { // a transfer changes the leader, which must not cancel the request
 			return l.send(ctx, leader, c)
 		}
 		return l.send(whileItLeads, leader, c)
@@ -141,7 +147,7 @@ func (l *Leader) try(ctx context.Context, c membership.Change) error {
 	return err
 }
 
-// send sends a change to another node, the leader.
+// send sends a change to the leader, which is another node.
 func (l *Leader) send(ctx context.Context, leader string, c membership.Change) error {
 	payload, err := c.Encode()
 	if err != nil {
@@ -159,7 +165,8 @@ func (l *Leader) send(ctx context.Context, leader string, c membership.Change) e
 	return errAskAgain{fmt.Errorf("%w: %w", errs.ErrNoLeader, err), untouched}
 }
 
-// asAgain marks the error of a node that does not lead, or no longer.
+// markRetryable wraps err in a retryableError if it means that the node is not the leader or has
+// stopped.
 func asAgain(err error) error {
 	switch {
 	case errors.Is(err, errs.ErrNoLeader), protocol.HasStopped(err):
@@ -168,7 +175,8 @@ func asAgain(err error) error {
 	return err
 }
 
-// Place asks a leader for a place in its cluster, for this node. The error is errs.ErrNoLeader if another node leads by now.
+// Place asks a leader to add this node to its cluster, or to change this node's address if p.From
+// is set. The error is errs.ErrNoLeader if that node is unreachable or no longer the leader.
 func (l *Leader) Place(ctx context.Context, leader string, p membership.Place) error {
 	c := membership.Change{Op: membership.OpJoin, Address: p.Address, Nonvoter: p.Nonvoter, Again: p.Again, OnStartup: true}
 	if p.From != "" {
@@ -198,7 +206,7 @@ func (l *Leader) Apply(ctx context.Context, c membership.Change) error {
 	defer cancel()
 	err := l.Change(ctx, c)
 	if cause := context.Cause(ctx); err != nil && errors.Is(cause, errs.ErrNoLeader) {
-		return cause // err is a consequence of it
+		return cause // err is only a consequence of the lost leadership
 	}
 	return err
 }

@@ -17,19 +17,23 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// A node that joins on startup can be gone for good a minute later: a container, for example, that has a new address and an
-// empty disk at each start. If each one got a vote, the dead ones would soon be a majority, and nobody could remove them
-// without a leader. So the node waits for its vote, as a nonvoter, while the cluster could not bear to lose it. Such a
-// member is a newcomer.
+// A node that joins on startup can be gone for good a minute later. For example, a container may
+// get a new address and an empty disk at each start. If every such node became a voter, the dead
+// voters would soon be a majority, and without a leader they could not be removed. So the node
+// stays a nonvoter for as long as the cluster could not tolerate losing it as a voter. Such a
+// member is a pending voter; Config calls it a newcomer.
 
-// newcomerPatience is how long a newcomer can be silent before the leader removes it.
+// pendingVoterTimeout is how long a pending voter may be unresponsive before the leader removes it.
 const newcomerPatience = 24 * time.Hour
 
-// answersNeeded returns how many voters have to answer before a newcomer gets a vote: a majority of the new number, so that
-// the newcomer can be lost at once, or all of them, so that small clusters can grow.
+// responsesNeeded returns how many of the current voters must be responsive before a pending voter
+// is promoted. That is a quorum of the enlarged configuration, so that the new voter can fail
+// immediately. It is capped at all current voters, so that small clusters can grow. For example, it
+// is 1 of 1, 3 of 3, 3 of 4, and 4 of 5.
 func answersNeeded(voters int) int { return min(voters, (voters+1)/2+1) }
 
-// votesMissing returns how many voters that answer have to be added until those that answer are a majority.
+// votesMissing returns how many responsive voters must be added until the responsive voters are a
+// majority.
 func votesMissing(voters, answer int) int { return max(0, voters-2*answer+1) }
 
 // votersWithout returns the voters that are not at these addresses.
@@ -37,7 +41,8 @@ func votersWithout(servers []raft.Server, addresses ...string) []raft.Server {
 	return slices.DeleteFunc(consensus.Voters(servers), func(s raft.Server) bool { return slices.Contains(addresses, string(s.ID)) })
 }
 
-// promoteNewcomer gives a vote to a node that has joined on startup, or notes that it waits for one.
+// promoteOrDefer promotes a node that has joined on startup, if enough voters are responsive.
+// Otherwise it records the node as a pending voter.
 func (l *Leader) promoteNewcomer(ctx context.Context, address string) error {
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
 		promote, err := promotion(servers, address)
@@ -66,7 +71,8 @@ func (l *Leader) noteNewcomer(ctx context.Context, address string, silent []stri
 	return nil
 }
 
-// VotePending returns an error that says why a newcomer has no vote, and what to do. silent are the voters that do not answer.
+// VotePending returns an error that explains why a pending voter has not been promoted, and what to
+// do. unresponsive lists the voters that do not respond.
 func VotePending(silent []string) error {
 	if len(silent) == 0 {
 		return errors.New("it gets its vote soon")
@@ -79,13 +85,14 @@ func VotePending(silent []string) error {
 		strings.Join(short, ", "), short[0])
 }
 
-// Waiting returns the addresses of the newcomers, sorted. The node need not lead.
+// Waiting returns the sorted addresses of the pending voters. It works on any node.
 func (l *Leader) Waiting() []string {
 	return slices.Sorted(maps.Keys(l.stillWaiting(l.Newcomers())))
 }
 
-// stillWaiting deletes those from a list of newcomers that no longer wait, and returns the list. If the admission at an address
-// is another one than in the list, another node has the address, such as a read replica.
+// prunePending deletes the entries that are no longer pending voters from all, and returns all. An
+// entry is obsolete if the member was removed, was promoted, or is a standby. It is also obsolete
+// if the admission index differs: a different node, such as a read replica, now has the address.
 func (l *Leader) stillWaiting(all map[string]uint64) map[string]uint64 {
 	servers := l.Servers()
 	maps.DeleteFunc(all, func(address string, index uint64) bool {
@@ -96,7 +103,7 @@ func (l *Leader) stillWaiting(all map[string]uint64) map[string]uint64 {
 	return all
 }
 
-// forgetNewcomer lets a newcomer stay without a vote.
+// clearPending removes a member from the pending voters, so that it stays a nonvoter.
 func (l *Leader) forgetNewcomer(ctx context.Context, address string) error {
 	if !slices.Contains(l.Waiting(), address) {
 		return nil
@@ -104,7 +111,9 @@ func (l *Leader) forgetNewcomer(ctx context.Context, address string) error {
 	return l.UpdateNewcomers(ctx, func(all map[string]uint64) { delete(l.stillWaiting(all), address) })
 }
 
-// giveVotes gives newcomers their votes, as far as the voters allow that by now. It returns the newcomers that do not answer.
+// promotePending promotes the responsive pending voters, if enough voters are responsive now. If a
+// placement policy has been set, the policy decides instead. It returns the unresponsive pending
+// voters.
 func (l *Leader) giveVotes(ctx context.Context) (silent []string) {
 	newcomers := l.Waiting()
 	if len(newcomers) == 0 {
@@ -129,7 +138,8 @@ func (l *Leader) giveVotes(ctx context.Context) (silent []string) {
 	return silent
 }
 
-// makeUpFor gives newcomers their votes if the other voters would have no quorum without the one that leaves.
+// promoteToReplace promotes pending voters if the remaining voters would otherwise have no quorum
+// after the voter leaving is removed.
 func (l *Leader) makeUpFor(ctx context.Context, leaving string) {
 	newcomers, servers := l.Waiting(), l.Servers()
 	if s, _ := consensus.Find(servers, leaving); len(newcomers) == 0 || s.Suffrage != raft.Voter {
@@ -141,13 +151,14 @@ func (l *Leader) makeUpFor(ctx context.Context, leaving string) {
 	}
 	newcomers = slices.DeleteFunc(newcomers, func(n string) bool { return slices.Contains(away, n) })
 	missing := votesMissing(len(votersWithout(servers, leaving)), len(votersWithout(servers, append(away, leaving)...)))
-	if missing <= len(newcomers) { // otherwise they would not help
+	if missing <= len(newcomers) { // otherwise promoting them would not restore the quorum
 		l.addAgain(ctx, newcomers[:missing], false)
 	}
 }
 
-// addAgain adds newcomers once more, which gives them their votes. A newcomer can answer and yet not catch up, so the time for all is
-// limited: the caller may be a 'skiff leave', which has removed its member already. The leader tries again later.
+// addAgain repeats add for pending voters, in order to promote them. A pending voter can be
+// responsive and still fail to catch up, so the whole call has a timeout: the caller may be 'skiff
+// leave', whose member is already removed. The leader retries later.
 func (l *Leader) addAgain(ctx context.Context, newcomers []string, onStartup bool) {
 	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout)
 	defer cancel()
@@ -162,12 +173,14 @@ func (l *Leader) addAgain(ctx context.Context, newcomers []string, onStartup boo
 	adding.Wait()
 }
 
-// Newcomers looks after the newcomers while this node leads. The zero value is ready for use.
+// PendingVoters promotes and removes pending voters while this node is the leader. The zero value
+// is ready to use.
 type Newcomers struct {
-	silent map[string]time.Time // since when those that do not answer have not
+	silent map[string]time.Time // when each pending voter was first seen to be unresponsive
 }
 
-// Update gives newcomers their votes, and removes those that have been silent for a day. Call it regularly.
+// Update promotes pending voters where possible, and removes any that have been unresponsive for
+// pendingVoterTimeout. Call it periodically.
 func (u *Newcomers) Update(ctx context.Context, l *Leader) {
 	before := u.silent
 	u.silent = map[string]time.Time{}

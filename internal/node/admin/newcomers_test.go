@@ -17,8 +17,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// A newcomer gets a vote only if the voters that answer keep their quorum when it is lost at once. With all of them there, a
-// small cluster can grow.
+// A pending voter is promoted only if the responsive voters would still be a quorum without it. A
+// small cluster can grow if all its voters are responsive.
 func TestAnswersNeededForANewVoter(t *testing.T) {
 	for voters, want := range []int{1: 1, 2: 2, 3: 3, 4: 3, 5: 4, 6: 4, 7: 5} {
 		if got := answersNeeded(voters); voters > 0 && got != want {
@@ -36,7 +36,8 @@ func TestVotesMissing(t *testing.T) {
 	}
 }
 
-// newcomersCluster is a cluster of the voters a, which leads, b, c and d, and the nonvoters n and r.
+// pendingVoterCluster returns a cluster of the voters a (the leader), b, c and d, and the nonvoters
+// n and r.
 func newcomersCluster(change func(*simulatedLeader, *world)) (*Leader, *simulatedLeader, *world) {
 	w := &world{readmits: map[string]uint64{"n": 7}}
 	l := &simulatedLeader{servers: serversOf("a", "b", "c", "d"), hellos: map[string]membership.Hello{"e": {Waiting: true}}}
@@ -45,7 +46,8 @@ func newcomersCluster(change func(*simulatedLeader, *world)) (*Leader, *simulate
 	return &Leader{cluster: l, config: Config{Address: "a", ElectionTimeout: time.Hour, RPCTimeout: time.Hour, State: w, Warn: w.Warn, Logger: slog.New(slog.DiscardHandler)}}, l, w
 }
 
-// The steps of each request, or of Newcomers.Update if there is none. n waits for its vote if waits is set, r is a read replica.
+// Each case checks the steps of a request, or of PendingVoters.Update if the case has no request. n
+// is a pending voter if waits is set. r is a read replica.
 func TestNewcomers(t *testing.T) {
 	const catchUp = "replicate to n, barrier, replicate to n, "
 	join := membership.Change{Op: membership.OpJoin, Address: "n", OnStartup: true}
@@ -54,7 +56,7 @@ func TestNewcomers(t *testing.T) {
 		change membership.Change
 		waits  bool
 		dead   string
-		wanted int // voters, by a placement policy
+		wanted int // number of voters that the placement policy wants
 		also   func(*simulatedLeader, *world)
 		want   string
 		err    error
@@ -113,7 +115,7 @@ func TestNewcomers(t *testing.T) {
 	}
 }
 
-// A newcomer that answers, and does not catch up, keeps no other member from leaving.
+// A pending voter that responds but does not catch up does not block the removal of another member.
 func TestLeaveDoesNotWaitForStuckNewcomers(t *testing.T) {
 	for _, test := range []struct {
 		name   string
@@ -125,12 +127,12 @@ func TestLeaveDoesNotWaitForStuckNewcomers(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m, l, _ := newcomersCluster(func(l *simulatedLeader, _ *world) {
-				l.servers = slices.Delete(l.servers, 3, 4) // d
+				l.servers = slices.Delete(l.servers, 3, 4) // remove d
 				l.dead, l.stuck, l.newcomers = []string{"c"}, "n", map[string]uint64{"n": 7}
 			})
 			m.config.RPCTimeout = time.Second
 			m.config.Pause = func(ctx context.Context, _ int, _ <-chan struct{}) error { return ctx.Err() }
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // the usual patience of a caller
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // a typical caller's timeout
 			defer cancel()
 			err := m.Change(ctx, test.change)
 			if done := strings.Join(l.done, ", "); err != nil || ctx.Err() != nil || done != test.want {

@@ -19,8 +19,8 @@ import (
 type placer struct {
 	leader    *Leader
 	locations Locations
-	servers   []raft.Server // at the latest Observe
-	commits   []commitAt    // the commit index at earlier ones, the oldest first
+	servers   []raft.Server // configuration at the latest Observe
+	commits   []commitAt    // commit index at earlier calls of Observe, oldest first
 }
 
 // commitAt is the commit index at a time.
@@ -32,8 +32,9 @@ type commitAt struct {
 // Policy implements placement.Leader.
 func (p *placer) Policy() (placement.Policy, bool) { return p.leader.config.Policy() }
 
-// Observe implements placement.Leader. A member answers if it has accepted a heartbeat within two heartbeat timeouts, and
-// its log is not far behind: a voter with a disk that hangs accepts heartbeats, too.
+// Observe implements placement.Leader. A member counts as responsive if it has acknowledged a
+// heartbeat within two heartbeat timeouts, and its log is not far behind. The second check is
+// needed because a voter with a hung disk still acknowledges heartbeats.
 func (p *placer) Observe(ctx context.Context) (seen []placement.Observation, leads bool) {
 	l := p.leader
 	term, err := l.Term()
@@ -65,8 +66,9 @@ func (p *placer) Observe(ctx context.Context) (seen []placement.Observation, lea
 	return seen, true
 }
 
-// committedEarlier returns what was committed half of the time before that after which a member is replaced. Members
-// that lack it are far behind. Slow ones may lag by less.
+// committedEarlier records the current commit index, and returns the commit index of half the
+// policy's ReplaceAfter ago, or 0 if the samples do not go back that far. A member without that
+// entry counts as far behind. A member that is merely slow may lag by less.
 func (p *placer) committedEarlier(now time.Time) (index uint64) {
 	policy, _ := p.leader.config.Policy()
 	p.commits = append(p.commits, commitAt{now, p.leader.config.Raft.CommitIndex()})
@@ -97,7 +99,8 @@ func (p *placer) Apply(ctx context.Context, c placement.Change) error {
 	return err
 }
 
-// place makes a change, if the members are still those of the latest Observe.
+// place makes a change that the placement policy has chosen. A promotion or demotion fails if the
+// configuration has changed since the latest Observe.
 func (p *placer) place(ctx context.Context, c placement.Change) error {
 	l := p.leader
 	if c.Kind == placement.Transfer {
@@ -109,7 +112,7 @@ func (p *placer) place(ctx context.Context, c placement.Change) error {
 	case placement.Promote:
 		return l.Promote(ctx, c.Address, p.servers)
 	case placement.Demote:
-		if c.By != "" { // it has to be able to vote before the other one loses its vote
+		if c.By != "" { // the replacement must be able to vote before the demotion
 			if err := l.CatchUp(ctx, c.By); err != nil {
 				return err
 			}
@@ -123,8 +126,9 @@ func (p *placer) place(ctx context.Context, c placement.Change) error {
 	}
 }
 
-// Run looks after the cluster while this node leads, until ctx ends: it carries out the placement policy in its controller, gives
-// votes to the members that wait for one, and gives way if others cannot connect to this node.
+// Run runs the leader's background tasks until ctx is done. They act only while this node is the
+// leader: they enforce the placement policy with controller c, promote pending voters, and transfer
+// leadership if the other voters cannot connect to this node.
 func (l *Leader) Run(ctx context.Context, c *placement.Controller) {
 	var loops sync.WaitGroup
 	loops.Go(func() { c.Run(ctx, &placer{leader: l}, max(l.config.HeartbeatTimeout, 10*time.Millisecond)) })

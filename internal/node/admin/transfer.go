@@ -11,7 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/consensus"
 )
 
-// GiveUp transfers leadership to another voter, if this node leads.
+// GiveUp transfers leadership to another voter if this node is the leader. A failure is only
+// logged.
 func (l *Leader) GiveUp(ctx context.Context) {
 	if ctx.Err() != nil || !l.config.Raft.IsLeader() || l.config.Raft.IsOnlyVoter() {
 		return
@@ -23,8 +24,9 @@ func (l *Leader) GiveUp(ctx context.Context) {
 	}
 }
 
-// TransferTo transfers leadership from this node to a voter, or to any if to is empty. It returns
-// when that one leads. from is the leader at the time of the request.
+// TransferTo transfers leadership from this node to the voter to, or to any voter if to is empty.
+// It returns when the new leader is known. from is the leader at the time of the request: if to is
+// empty and from is another node, leadership has already moved.
 func (l *Leader) TransferTo(ctx context.Context, to, from string) error {
 	if to == l.config.Address || to == "" && from != l.config.Address {
 		return nil
@@ -55,7 +57,8 @@ func (l *Leader) TransferTo(ctx context.Context, to, from string) error {
 	}
 }
 
-// Transfer is consensus.Raft.Transfer with the errors of this package.
+// Transfer calls consensus.Raft.Transfer, and maps its errors to errs.ErrUnreachable and
+// errs.ErrPeerRefused.
 func (l *Leader) Transfer(ctx context.Context, to string) error {
 	err := l.config.Raft.Transfer(ctx, to)
 	var refused *consensus.TransferError

@@ -22,18 +22,21 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// A firewall, or a port that is not published, can let nobody in to the leader, while the leader reaches the others. Then no write
-// works through them. They do not vote against the leader, whose heartbeats arrive, and its lease relies on that. So the leader asks
-// them whether they can connect to it, and gives way to one that others can reach.
+// A firewall or an unpublished port can block all inbound connections to the leader, while its
+// outbound connections work. Followers then cannot forward writes. They also do not start an
+// election, because heartbeats still arrive, and the leader lease relies on that. So the leader
+// asks the voters whether they can connect to it, and otherwise transfers leadership to a voter
+// that the others can reach.
 
 const (
-	reachInterval   = 5 * time.Second  // between two questions
-	unreachedTime   = 10 * time.Second // after which the leader gives way
-	giveWayInterval = time.Minute      // the leader does so at most once in this time
+	reachInterval   = 5 * time.Second  // interval between checks
+	unreachedTime   = 10 * time.Second // how long the problem must last before the leader steps down
+	giveWayInterval = time.Minute      // minimum time between two attempts to step down
 )
 
-// Connections returns those of the addresses to which this node can connect. They must be known, so that a caller cannot make the node
-// connect to others. Any node can be asked.
+// Connections returns the subset of addresses to which this node can connect. Each address must be
+// a member or be listed in known, so that a caller cannot make the node dial arbitrary hosts. It
+// works on any node.
 func (l *Leader) Connections(ctx context.Context, addresses, known []string) ([]string, error) {
 	addresses = slices.Compact(slices.Sorted(slices.Values(addresses)))
 	for _, a := range addresses {
@@ -52,7 +55,7 @@ func (l *Leader) Connections(ctx context.Context, addresses, known []string) ([]
 	}), nil
 }
 
-// gather calls fn for all addresses at once, and returns all results.
+// gather calls fn concurrently for all addresses, and concatenates the results in any order.
 func gather[T any](addresses []string, fn func(string) []T) (all []T) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -68,16 +71,16 @@ func gather[T any](addresses []string, fn func(string) []T) (all []T) {
 	return all
 }
 
-// connections are the addresses to which a voter can connect.
+// connections lists the addresses to which the voter from can connect.
 type connections struct {
 	from string
 	to   []string
 }
 
-// askConnections asks voters to which of the addresses they can connect. It leaves out those that do not answer, and earlier versions,
-// which do not know the question.
+// askConnections asks each voter to which of the addresses it can connect. It omits voters that do
+// not respond, and older versions that do not support the request.
 func (l *Leader) askConnections(ctx context.Context, voters, addresses []string) []connections {
-	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout) // each of them may need RPCTimeout
+	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout) // each voter may itself wait for RPCTimeout
 	defer cancel()
 	return gather(voters, func(voter string) []connections {
 		others := slices.DeleteFunc(slices.Clone(addresses), func(a string) bool { return a == voter })
@@ -94,7 +97,8 @@ func (l *Leader) askConnections(ctx context.Context, voters, addresses []string)
 	})
 }
 
-// without returns those that cannot connect to the leader if they are a majority of a number of voters, and nil otherwise.
+// blockedMajority returns the sorted voters that cannot connect to the leader, if they are a
+// majority of the given number of voters. Otherwise it returns nil.
 func without(leader string, voters int, answers []connections) (by []string) {
 	for _, c := range answers {
 		if !slices.Contains(c.to, leader) {
@@ -108,7 +112,8 @@ func without(leader string, voters int, answers []connections) (by []string) {
 	return by
 }
 
-// successor returns the one of some voters that can connect to the most others, if it has a majority with them, and "" otherwise.
+// successor returns the candidate in among that can connect to the most other voters, provided that
+// it forms a quorum with them. Otherwise it returns "".
 func successor(among []string, voters int, answers []connections) (best string) {
 	most := voters / 2
 	for _, c := range answers {
@@ -119,9 +124,9 @@ func successor(among []string, voters int, answers []connections) (best string) 
 	return best
 }
 
-// watchReach makes the leader give way if others cannot connect to it.
+// watchInbound makes the leader step down if a majority of the voters cannot connect to it.
 func (l *Leader) watchReach(ctx context.Context) {
-	var since, gaveWay time.Time // since when others cannot connect; zero if they can
+	var since, gaveWay time.Time // since: start of the problem, or zero
 	for range syncutil.Every(ctx, reachInterval) {
 		by, next := l.unreached(ctx)
 		switch now := time.Now(); {
@@ -136,7 +141,9 @@ func (l *Leader) watchReach(ctx context.Context) {
 	}
 }
 
-// unreached returns the voters that cannot connect to this node if it leads and they are a majority, and the one that should lead instead.
+// checkInbound returns the voters that cannot connect to this node, and the voter that should take
+// over, if any. It returns nothing unless this node is the leader and those voters are a majority.
+// It also admits any of those voters that is waiting for admission.
 func (l *Leader) unreached(ctx context.Context) (by []string, next string) {
 	if _, err := l.Term(); err != nil {
 		return nil, ""
@@ -153,12 +160,12 @@ func (l *Leader) unreached(ctx context.Context) (by []string, next string) {
 	}
 	all := len(voters) + len(away) + 1
 	if all < 3 {
-		return nil, "" // none of them has a majority without this node
+		return nil, "" // no other voter could form a quorum without this node
 	}
 	here := []string{l.config.Address}
 	answers := l.askConnections(ctx, voters, here)
 	if len(without(l.config.Address, 1, answers)) == 0 {
-		return nil, "" // so those that are away need not be asked, which may be down
+		return nil, "" // no problem reported, so skip the voters that may be down
 	}
 	answers = append(answers, l.askConnections(ctx, away, here)...)
 	voters = append(voters, away...)
@@ -173,7 +180,8 @@ func (l *Leader) unreached(ctx context.Context) (by []string, next string) {
 	return by, successor(by, all, l.askConnections(ctx, by, voters))
 }
 
-// offerAdmission admits a voter that waits for its admission, for which it cannot ask. It has to vote for the next leader.
+// offerAdmission admits a voter that is waiting for admission, but cannot connect to request it.
+// The voter must be admitted so that it can vote for the next leader.
 func (l *Leader) offerAdmission(ctx context.Context, voter string) error {
 	there, err := l.Hello(ctx, voter)
 	if err != nil || there.Start.Number > 0 {
@@ -191,7 +199,8 @@ func (l *Leader) offerAdmission(ctx context.Context, voter string) error {
 	return err
 }
 
-// giveWay transfers the leadership. It does not wait for the next leader, which cannot connect to this node.
+// stepDownFor transfers leadership to next, and logs the reason. It does not wait to hear from the
+// new leader, which cannot connect to this node.
 func (l *Leader) giveWay(ctx context.Context, by []string, next string) {
 	short := make([]string, len(by))
 	for i, a := range by {

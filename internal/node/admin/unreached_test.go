@@ -5,12 +5,13 @@ import (
 	"testing"
 )
 
-// The leader gives way only if a majority cannot connect to it, and one of these has a majority with those to which it can connect.
+// The leader steps down only if a majority cannot connect to it, and one of those voters can
+// connect to enough voters for a quorum.
 func TestSuccessor(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		voters  int
-		answers []connections // of the others; the leader is a
+		answers []connections // from the followers; the leader is a
 		want    string
 	}{
 		{"all can connect", 3, []connections{{"b", []string{"a", "c"}}, {"c", []string{"a", "b"}}}, ""},

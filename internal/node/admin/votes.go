@@ -15,11 +15,11 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// errMembersChanged means that a decision was based on other members than there are now.
+// errMembersChanged means that the configuration has changed since a decision was made.
 var errMembersChanged = errors.New("the members have changed meanwhile")
 
-// Promote gives a member a vote when it has caught up, as [Leader.Change] does for a member that
-// joins. It does so only if seen is still the configuration.
+// Promote waits until a member has caught up, and makes it a voter, as [Leader.Change] does for a
+// joining member. It fails if the configuration no longer equals seen.
 func (l *Leader) Promote(ctx context.Context, address string, seen []raft.Server) error {
 	if err := l.CatchUp(ctx, address); err != nil {
 		return err
@@ -32,16 +32,16 @@ func (l *Leader) Promote(ctx context.Context, address string, seen []raft.Server
 	})
 }
 
-// Demote takes the vote of a member, which becomes a standby. The error is errs.ErrQuorum if the other
-// voters that are alive would have no quorum. A leader that is to be demoted transfers its
-// leadership first, and returns consensus.ErrNotLeading: the next one has to demote it. It does so only
-// if seen is still the configuration.
+// Demote turns a voter into a standby. It fails if the configuration no longer equals seen. The
+// error is errs.ErrQuorum if the remaining responsive voters would not be a quorum. To demote
+// itself, the leader transfers leadership and returns consensus.ErrNotLeading; the new leader must
+// then make the change.
 func (l *Leader) Demote(ctx context.Context, address string, seen []raft.Server) error {
 	if address == l.config.Address {
 		return l.handOver(ctx)
 	}
 	if s, member := consensus.Find(l.Servers(), address); !member || s.Suffrage != raft.Voter {
-		return nil // and if it is a read replica, it stays one
+		return nil // a read replica must not become a standby
 	}
 	at := l.config.State.Location(address)
 	at.Standby = true
@@ -74,13 +74,14 @@ func (l *Leader) recordLocation(ctx context.Context, address string, at command.
 	return l.Propose(ctx, command.EncodeLocation(address, at))
 }
 
-// Locations keeps the locations in the replicated state up to date, on the leader. A member can
-// change its region and zone whenever it starts. The zero value is ready for use.
+// Locations keeps the members' regions and zones in the replicated state up to date. It runs on the
+// leader. A member's location can change at each restart. The zero value is ready to use.
 type Locations struct {
-	asked map[string]wire.Progress // the start of each member that was asked, of those in the last call
+	asked map[string]wire.Progress // per member, the process start whose location is recorded
 }
 
-// Update asks the members that have started since the last call. Those in addresses should answer.
+// Update records the location of each member in addresses that is new or has restarted since the
+// last call. addresses should contain only responsive members.
 func (u *Locations) Update(ctx context.Context, l *Leader, addresses []string) (err error) {
 	before := u.asked
 	u.asked = make(map[string]wire.Progress, len(addresses))

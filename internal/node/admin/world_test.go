@@ -7,7 +7,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// world is a replicated state, and what the leader has warned of.
+// fakeState implements State, and records the leader's warnings.
 type world struct {
 	located  map[string]command.Location
 	readmits map[string]uint64 // the log index of the latest admission at an address

@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Counters are updated by each operation, without a lock.
+// Counters holds a node's request metrics. Each operation updates them without a lock.
 type Counters struct {
 	Written, Conflicts, NotApplied, Unknown atomic.Uint64
 	Denied                                  atomic.Uint64
@@ -27,11 +27,11 @@ type Counters struct {
 	slow      func(SlowRequest)
 }
 
-// SlowRequest is a read or write that has taken Config.SlowAfter or more.
+// SlowRequest describes a read or write that took at least Config.SlowAfter.
 type SlowRequest struct {
 	Write bool
 	Took  time.Duration
-	Index uint64 // at which the write was applied; 0 if that is not known
+	Index uint64 // log index of the write; 0 if unknown
 	Err   error
 }
 
@@ -40,10 +40,10 @@ func newCounters(slowAfter time.Duration, slow func(SlowRequest)) *Counters {
 	return &Counters{WriteTimes: latency.New(), ReadTimes: latency.New(), made: time.Now(), slowAfter: slowAfter, slow: slow}
 }
 
-// now is time.Now in a fraction of the time: it reads only the monotonic clock.
+// now is a faster time.Now: it reads only the monotonic clock.
 func (c *Counters) now() time.Time { return c.made.Add(time.Since(c.made)) }
 
-// wrote counts one write by its error.
+// countWrite counts one write, classified by its error.
 func (c *Counters) wrote(begun time.Time, err error) {
 	switch {
 	case err == nil:
@@ -55,7 +55,7 @@ func (c *Counters) wrote(begun time.Time, err error) {
 	}
 }
 
-// submitted counts the writes in a client's command.
+// countCommand counts the writes in a client's command.
 func (c *Counters) submitted(begun time.Time, writes int, res command.Result, err error) {
 	switch {
 	case writes == 0:
@@ -68,7 +68,7 @@ func (c *Counters) submitted(begun time.Time, writes int, res command.Result, er
 	}
 }
 
-// decided counts writes by their results.
+// countOutcomes counts writes, classified by their outcomes in the state machine.
 func (c *Counters) decided(begun time.Time, outcomes []command.Outcome) {
 	for _, o := range outcomes {
 		switch o.Status {
@@ -105,7 +105,7 @@ func (c *Counters) writesFailed(writes int, err error) {
 // Read counts one read.
 func (c *Counters) Read(begun time.Time, consistency byte, err error) {
 	if consistency > protocol.MaxConsistency {
-		consistency = protocol.LinearizableReads // unknown values are treated so
+		consistency = protocol.LinearizableReads // unknown levels are served as linearizable
 	}
 	if err != nil && err != leveldb.ErrNotFound {
 		c.Reads[consistency].Failed.Add(1)
@@ -120,7 +120,7 @@ func (c *Counters) Read(begun time.Time, consistency byte, err error) {
 	}
 }
 
-// slowWrite reports a write that has taken long, unless it is one that lets others go first.
+// slowWrite reports a write that took at least slowAfter, unless it is a background write.
 func (c *Counters) slowWrite(begun time.Time, background bool, index uint64, err error) {
 	if took := time.Since(begun); took >= c.slowAfter && !background {
 		c.slow(SlowRequest{Write: true, Took: took, Index: index, Err: err})

@@ -1,5 +1,7 @@
-// Package database is where reads and writes enter a node, from callers in the process and, by package server, from clients. A [Handle]
-// has the rights of one caller: it checks them, gives writes to package replica, and reads the node's own state once that is recent enough.
+// Package database is the entry point for reads and writes on a node, both for in-process callers
+// and, through package server, for remote clients. A [Handle] acts for one caller: it checks the
+// caller's permissions, passes writes to package replica, and reads the node's own state once that
+// is recent enough.
 package database
 
 import (
@@ -27,46 +29,48 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Config is what a database needs of its node. All fields are required.
+// Config holds the dependencies of a Database, which its node provides. All fields are required.
 type Config struct {
 	Address    string
 	Life       *lifecycle.Life
-	Limits     session.Limits // of writes
+	Limits     session.Limits // size limits for writes
 	RPCTimeout time.Duration
-	TLS        bool // without it there are no rights
+	TLS        bool // access control requires TLS
 
-	ClusterID func() wire.ClusterID // zero while it is not known
-	Members   func() []string       // addresses
+	ClusterID func() wire.ClusterID // zero while unknown
+	Members   func() []string       // returns the members' addresses
 
-	// MayServeStale returns an error while the node waits to join a cluster. It may still have the data from before it was
-	// removed.
+	// MayServeStale returns an error while the node is waiting to join a cluster. Such a node may
+	// still have data from before it was removed.
 	MayServeStale func() error
-	// MayHaveRights returns an error unless all members can check who a caller is.
+	// MayHaveRights returns an error unless all members can authenticate callers, which access
+	// control requires.
 	MayHaveRights func(context.Context) error
-	Denied        func(access.Caller, error) // logs what a caller was denied
+	Denied        func(access.Caller, error) // logs a denied request
 
 	// Slow is called for each request that has taken SlowAfter or more.
 	SlowAfter time.Duration
 	Slow      func(SlowRequest)
 
-	// Answer answers the requests of clients that are about the node.
+	// Answer serves the client requests that concern the node itself, not its data.
 	Answer func(ctx context.Context, caller *Handle, method byte, payload []byte) ([]byte, error)
 }
 
 // Database is a node's database. It is safe for concurrent use.
 type Database struct {
 	Parts
-	Feed     *feed.Feed // of watches
+	Feed     *feed.Feed // change feed for watches
 	Counters *Counters
 
-	ProcessViews, ClientViews openviews.Set // those that callers in this process have open, and clients
+	ProcessViews, ClientViews openviews.Set // open views of in-process callers, and of remote clients
 
 	config    Config
 	made      time.Time
-	lastPlace atomic.Pointer[feed.Place] // the latest result of hashAt
+	lastPlace atomic.Pointer[feed.Place] // caches the latest result of hashAt
 }
 
-// Parts are those that exist when the node has started. Before that, no operation begins.
+// Parts holds the components that exist only after the node has started. No operation runs before
+// that.
 type Parts struct {
 	State   *statemachine.Machine
 	Log     *raftlog.Log
@@ -74,19 +78,20 @@ type Parts struct {
 	Replica *replica.Replica
 }
 
-// New returns the database of a node. Its Parts are set before the node runs.
+// New returns the database of a node. The caller must set its Parts before the node runs.
 func New(c Config) *Database {
 	d := &Database{config: c, made: time.Now(), Counters: newCounters(c.SlowAfter, c.Slow)}
 	d.Feed = feed.New(c.Life.Context, &c.Life.Tasks, history{d})
 	return d
 }
 
-// As returns a handle with the rights of a caller. Its views belong to a set.
+// As returns a handle with the permissions of caller. The views that the handle opens are tracked
+// in views.
 func (d *Database) As(caller access.Caller, views *openviews.Set) *Handle {
 	return &Handle{d, views, caller}
 }
 
-// Await returns when the local state is recent enough for a read with a consistency.
+// Await blocks until the local state is recent enough for a read at the given consistency level.
 func (d *Database) Await(ctx context.Context, consistency byte) error {
 	if err := d.config.Life.Begin(); err != nil {
 		return err
@@ -102,8 +107,9 @@ func (d *Database) Await(ctx context.Context, consistency byte) error {
 	return d.Replica.AwaitReadable(ctx, proof)
 }
 
-// ReadError turns an error of the local store into a public one: leveldb.ErrClosed means here that
-// the node has stopped, and an error of a file is errs.ErrReadFailed.
+// ReadError translates an error of the state store into a public error. leveldb.ErrClosed becomes
+// errs.ErrNotRunning, an I/O error becomes errs.ErrReadFailed, and corruption is handled by
+// [StateError].
 func ReadError(err error) error {
 	if err == nil || err == leveldb.ErrNotFound {
 		return err
@@ -118,7 +124,8 @@ func ReadError(err error) error {
 	return StateError(err)
 }
 
-// StateError adds the kind that callers check. The file is named by storage.
+// StateError wraps a storage.ErrCorrupt in errs.ErrCorrupt, which callers check for, and adds
+// repair advice. The original error already names the file. Other errors pass through.
 func StateError(err error) error {
 	if err != nil && errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, errs.ErrCorrupt) {
 		return fmt.Errorf("%w: %w; a restart repairs the state from another member, and 'skiff serve' restarts the node by itself. Only if that fails: %s",

@@ -19,22 +19,24 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// Handle is a database with the rights of one caller. Each method checks them: what it reads in the state that it
-// reads, and what it writes in the state machine. Keys are names, see package keyspace. It is safe for concurrent use.
+// Handle accesses a database with the permissions of one caller. A read is authorized against the
+// same state that it reads. A write is authorized by the state machine when it is applied. Keys are
+// names, which include the key space prefix (see package keyspace). It is safe for concurrent use.
 type Handle struct {
 	*Database
-	views  *openviews.Set // opened by this caller and others like it
-	caller access.Caller  // "" is the program itself, which may do everything
+	views  *openviews.Set // tracks the views that this handle opens
+	caller access.Caller  // "" is the embedding program, which has all permissions
 }
 
-// As returns a handle that may do only what this one and a role may both do.
+// As returns a handle whose permissions are the intersection of h's permissions and the role's
+// permissions.
 func (h *Handle) As(role string) *Handle { return &Handle{h.Database, h.views, h.caller.As(role)} }
 
 // Node returns the address of the node.
 func (h *Handle) Node() string { return h.config.Address }
 
-// read calls fn with the state, once that is as recent as a consistency requires, if the caller may do what is
-// needed, see [statemachine.Machine.ReadAs].
+// read waits until the state is recent enough for the consistency level. It then calls fn with the
+// state store if the caller has the permission need, see [statemachine.Machine.ReadAs].
 func (h *Handle) read(ctx context.Context, consistency byte, need access.Need, fn func(*storage.Store) error) error {
 	if err := h.Await(ctx, consistency); err != nil {
 		return err
@@ -42,10 +44,11 @@ func (h *Handle) read(ctx context.Context, consistency byte, need access.Need, f
 	return h.checked(h.State.ReadAs(h.caller, need, fn))
 }
 
-// unchecked returns the handle for what needs no check any more.
+// unchecked returns a handle with all permissions, for operations that are authorized separately.
 func (h *Handle) unchecked() *Handle { return &Handle{Database: h.Database} }
 
-// checked is ReadError for a caller that may have been denied something.
+// checked is like ReadError, but also counts and logs a permission error, and wraps it in
+// errs.ErrDenied.
 func (h *Handle) checked(err error) error {
 	if _, denied := errors.AsType[*access.DeniedError](err); denied {
 		h.Deny(h.caller, err)
@@ -54,14 +57,14 @@ func (h *Handle) checked(err error) error {
 	return ReadError(err)
 }
 
-// Deny counts and logs what a caller was denied.
+// Deny counts and logs a denied request.
 func (d *Database) Deny(c access.Caller, err error) {
 	d.Counters.Denied.Add(1)
 	d.config.Denied(c, err)
 }
 
-// May returns an error unless the caller may do what is needed. If this node lags, it catches up
-// first, since the caller may have been given the right already.
+// May returns an error unless the caller has the permission need. Before it denies a request, it
+// catches up with the leader and checks again, because the permission may have just been granted.
 func (h *Handle) May(ctx context.Context, need access.Need) error {
 	if h.caller == "" {
 		return nil
@@ -76,7 +79,8 @@ func (h *Handle) May(ctx context.Context, need access.Need) error {
 	return h.checked(h.State.Rights().Check(h.caller, need))
 }
 
-// appliedRights returns the rights that this node has applied. There is no state before the node runs.
+// appliedPermissions returns the permission table in this node's state. It fails unless the node is
+// running, because the state does not exist before that.
 func (h *Handle) appliedRights() (*access.Table, error) {
 	if err := h.config.Life.Begin(); err != nil {
 		return nil, err
@@ -85,13 +89,14 @@ func (h *Handle) appliedRights() (*access.Table, error) {
 	return h.State.Rights(), nil
 }
 
-// MayAdminister returns an error unless the caller may administer the cluster. Others carry out what
-// the caller asks for without knowing its rights, so a node that could have old ones catches up first.
+// MayAdminister returns an error unless the caller has the admin permission. Other components carry
+// out admin requests without checking permissions again, so the node first catches up, in case the
+// permission was revoked.
 func (h *Handle) MayAdminister(ctx context.Context) error {
 	if h.caller == "" {
 		return nil
 	}
-	if h.config.TLS { // without it there are no rights
+	if h.config.TLS { // access control requires TLS
 		if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
 			return err
 		}
@@ -113,11 +118,11 @@ func (h *Handle) Get(ctx context.Context, consistency byte, key []byte, ro *opt.
 	return value, version, err
 }
 
-// readWhenCurrent calls read, perhaps twice. If it returns nil, the last call has seen a state that is
-// recent enough for a consistency.
+// readWhenCurrent calls read, and may call it twice, see [replica.Replica.ReadDuringProof]. If it
+// returns nil, the last call saw a state that is recent enough for the consistency level.
 func (h *Handle) readWhenCurrent(ctx context.Context, consistency byte, read func()) (err error) {
 	slot, done := budget.SlotOf(ctx), false
-	if consistency == protocol.LinearizableReads && slot == nil { // a read with a slot holds none while it waits
+	if consistency == protocol.LinearizableReads && slot == nil { // a read with a slot takes it only after the wait
 		if err := h.config.Life.Begin(); err != nil {
 			return err
 		}
@@ -132,13 +137,14 @@ func (h *Handle) readWhenCurrent(ctx context.Context, consistency byte, read fun
 	return err
 }
 
-// GetApplied is Get for a caller that has called Await, and calls CountRead.
+// GetApplied is Get without the wait and the metrics. The caller must call Await before, and
+// CountRead afterwards.
 func (h *Handle) GetApplied(key []byte) ([]byte, uint64, error) {
 	value, version, err := h.State.GetAs(h.caller, key, nil)
 	return value, version, h.checked(err)
 }
 
-// CountRead counts a read with what came of it.
+// CountRead records a read's result and latency in the metrics.
 func (h *Handle) CountRead(begun time.Time, consistency byte, err error) {
 	h.Counters.Read(begun, consistency, err)
 }
@@ -172,7 +178,8 @@ func (h *Handle) TimeOf(ctx context.Context, consistency byte, version uint64) (
 	return written, nil
 }
 
-// ClusterID returns the id of the cluster, once a leader has named it.
+// ClusterID returns the cluster's ID. If the ID is not known yet, it first catches up with the
+// leader.
 func (h *Handle) ClusterID(ctx context.Context) (wire.ClusterID, error) {
 	if id := h.config.ClusterID(); !id.IsZero() {
 		return id, nil
@@ -181,7 +188,7 @@ func (h *Handle) ClusterID(ctx context.Context) (wire.ClusterID, error) {
 	return h.config.ClusterID(), err
 }
 
-// Limits returns the limits of writes at the node.
+// Limits returns this node's size limits for writes.
 func (h *Handle) Limits(ctx context.Context) (session.Limits, error) {
 	return h.config.Limits, h.May(ctx, access.Any)
 }

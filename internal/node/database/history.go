@@ -22,8 +22,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// history implements feed.Source with the node's log. What the log does not tell, which writes had no
-// effect, is in the state.
+// history implements feed.Source on the node's Raft log. The log does not show which writes had no
+// effect, so that information comes from the state.
 type history struct{ *Database }
 
 func (h history) Applied() uint64                       { return h.State.Applied() }
@@ -81,7 +81,8 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 	return commit, nil
 }
 
-// Fetch implements feed.Source: it asks the other members.
+// Fetch implements feed.Source. It requests entries that this node's log no longer has from the
+// other members.
 func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) ([]feed.Commit, uint64, error) {
 	var mu sync.Mutex
 	var found protocol.HistoryReply
@@ -94,12 +95,12 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
-		case found.Next > index: // another one was faster
+		case found.Next > index: // another member was faster
 		case err != nil:
 			last = fmt.Errorf("ask %s for the history: %w", member, err)
 		case reply.Next > index:
 			found = reply
-		case reply.Oldest == 0: // it has not applied the entry yet
+		case reply.Oldest == 0: // the member has not applied the entry yet
 			behind = true
 		default:
 			answers++
@@ -140,8 +141,9 @@ func (h history) fetchFrom(ctx context.Context, member string, request protocol.
 	return r, err
 }
 
-// hashOf returns the hash of a write in the log, see [feed.Place]. It returns 0 for other entries: those that
-// raft makes can be the same in two histories, and a relocation changes those with addresses.
+// hashOf returns the hash that identifies a log entry in a watch cursor, see [feed.Place]. It
+// returns 0 for entries that cannot identify a history: raft's own entries can be identical in two
+// histories, and relocating a cluster rewrites the entries that contain addresses.
 func hashOf(entry *raft.Log) uint64 {
 	if entry.Type != raft.LogCommand || command.IsInit(entry.Data) || command.IsAdmit(entry.Data) || command.IsLocation(entry.Data) {
 		return 0
@@ -151,11 +153,12 @@ func hashOf(entry *raft.Log) uint64 {
 	return alone.Applied.Sum
 }
 
-// returnsHashes reports whether the node returns hashes to watches. Version 0.1 cannot read a cursor with a hash, and
-// while a member runs it, a program there may have to continue at a cursor that another node has returned.
+// returnsHashes reports whether the cluster's feature level allows hashes in watch cursors. Version
+// 0.1 cannot parse a cursor with a hash. While a member runs that version, a program on that member
+// may have to resume from a cursor that another node returned.
 func (h history) returnsHashes() bool { return h.State.Level() >= command.LevelHashes }
 
-// placeAt returns the place after an applied entry, for watches.
+// positionAt returns the watch position after the applied entry at index.
 func (h history) placeAt(index uint64) (feed.Place, error) {
 	if !h.returnsHashes() {
 		return feed.Place{Index: index}, nil
@@ -164,13 +167,14 @@ func (h history) placeAt(index uint64) (feed.Place, error) {
 	return feed.Place{Index: index, Hash: hash}, err
 }
 
-// hashAt returns the hash of the last write up to an applied entry. It is 0 if the log no longer has that.
+// hashAt returns the hash of the last write at or before the applied entry at index. It returns 0
+// if the log no longer has that write.
 func (h history) hashAt(index uint64) (uint64, error) {
 	if err := h.config.Life.Begin(); err != nil {
 		return 0, err
 	}
 	defer h.config.Life.Done()
-	known := h.lastPlace.Load() // a quiet node is asked for the same place again and again
+	known := h.lastPlace.Load() // an idle node is asked for the same position repeatedly
 	hash := uint64(0)
 	for i := index; i > 0 && hash == 0; i-- {
 		if known != nil && known.Index == i {
@@ -189,16 +193,17 @@ func (h history) hashAt(index uint64) (uint64, error) {
 	return hash, nil
 }
 
-// verify returns an error if a place after an applied entry has the hash of another history. If no member that
-// answers has the last write any more, the hash counts as right: what follows it may be complete, as on a node that
-// has just received a snapshot.
+// verify returns feed.ErrUnknownVersion if the hash in a watch position belongs to a different
+// history. This node must have applied at.Index. If neither this node nor a responsive member still
+// has the last write before the position, the hash is accepted: the history after the position may
+// still be complete, as on a node that has just received a snapshot.
 func (h history) verify(ctx context.Context, at feed.Place) error {
 	here, err := h.hashAt(at.Index)
 	if err != nil {
 		return err
 	}
 	if here == 0 {
-		ctx, cancel := context.WithTimeout(ctx, h.config.RPCTimeout/4) // a member that does not answer must not delay each watch
+		ctx, cancel := context.WithTimeout(ctx, h.config.RPCTimeout/4) // an unresponsive member must not delay every watch
 		defer cancel()
 		var known atomic.Uint64
 		rpc.First(ctx, h.others(), func(ctx context.Context, _ int, member string) bool {
@@ -213,10 +218,11 @@ func (h history) verify(ctx context.Context, at feed.Place) error {
 	return nil
 }
 
-// History returns what the log of this node has from an entry on, up to a size. Next is not after
-// From if it has nothing.
+// History returns the commits in this node's Raft log from r.From on, up to a size limit. If the
+// node has no such entries, reply.Next equals r.From. With r.OnlyHash, it returns only the hash of
+// the last write before r.From.
 func (d *Database) History(ctx context.Context, r protocol.HistoryRequest) (reply protocol.HistoryReply, err error) {
-	const most = 10_000 // entries, which takes well below RPCTimeout
+	const most = 10_000 // entries per reply, which take well below RPCTimeout to read
 	reply.Next = r.From
 	if r.OnlyHash {
 		if r.From > 0 && r.From-1 <= d.State.Applied() {

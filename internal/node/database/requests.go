@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
-// Answer answers a request of a client that needs nothing of its connection.
+// Answer serves a client request that needs no per-connection state.
 func (h *Handle) Answer(ctx context.Context, method byte, payload []byte) ([]byte, error) {
 	if answer := requests[method]; answer != nil {
 		return answer(h, ctx, payload)

@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Rights returns all rights, for an administrator.
+// Rights returns the whole permission table. It requires the admin permission.
 func (h *Handle) Rights(ctx context.Context) (*access.Table, error) {
 	if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
 		return nil, err
@@ -22,7 +22,7 @@ func (h *Handle) Rights(ctx context.Context) (*access.Table, error) {
 	return table, h.checked(table.Check(h.caller, access.Administration))
 }
 
-// ChangeRights changes the rights of roles.
+// ChangeRights changes the permissions of roles.
 func (h *Handle) ChangeRights(ctx context.Context, changes []access.Change) error {
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
@@ -41,7 +41,8 @@ func (h *Handle) ChangeRights(ctx context.Context, changes []access.Change) erro
 	return h.rightsError(status, changes)
 }
 
-// change sends a command that has the same effect if it is repeated.
+// change applies an idempotent command. It retries without a session, so the command may be applied
+// more than once.
 func (h *Handle) change(ctx context.Context, cmd []byte) (command.Status, error) {
 	for try := 0; ; try++ {
 		changed := h.Replica.LeaderChanged()
@@ -64,16 +65,17 @@ func (h *Handle) rightsError(s command.Status, changes []access.Change) error {
 	case command.StatusNoAdministrator:
 		return errs.WithCause(errs.ErrRejected, access.ErrNoAdministrator)
 	}
-	_, err := h.State.Rights().Apply(changes) // tells what is wrong
+	_, err := h.State.Rights().Apply(changes) // a local dry run yields the detailed error
 	return errs.WithCause(errs.ErrRejected, cmp.Or(err, access.ErrInvalid))
 }
 
-// HasRights reports whether the caller may do anything at all.
+// HasRights reports whether the caller has any permission. It also returns true if the check fails
+// with an error other than ErrDenied.
 func (h *Handle) HasRights(ctx context.Context) bool {
 	return !errors.Is(h.May(ctx, access.Any), errs.ErrDenied)
 }
 
-// CheckToken returns errs.ErrDenied unless a role has an access token.
+// CheckToken returns errs.ErrDenied unless some role has the access token with this hash.
 func (h *Handle) CheckToken(ctx context.Context, hash access.Token) error {
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
@@ -88,8 +90,9 @@ func (h *Handle) CheckToken(ctx context.Context, hash access.Token) error {
 	return err
 }
 
-// HasToken returns rpc.ErrToken if no role has an access token. Before that, a node which lags
-// catches up. If it cannot, the error is another one, and comes soon: a stranger should hold nothing.
+// HasToken returns rpc.ErrToken if no role has the access token with this hash. Before it refuses a
+// token, it catches up with the leader. If that fails, it returns a different error after a short
+// timeout, so that an unauthenticated client cannot tie up resources.
 func (d *Database) HasToken(ctx context.Context, hash access.Token) error {
 	if d.State.Rights().HasToken(hash) {
 		return nil

@@ -16,16 +16,19 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// View is the state at one log index. It is closed when it and all iterators on it are released.
+// View is a read-only snapshot of the state at one log index. It stays open until the view and all
+// its iterators are released.
 type View interface {
 	txn.View
-	Node() string // that holds it
-	// Keys is Iterator for a caller that needs no values. They may be there nevertheless.
+	Node() string // address of the node that holds the view
+	// Keys is like Iterator, for a caller that needs no values. The iterator may return values
+	// anyway.
 	Keys(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator
 	Has(ctx context.Context, key []byte, ro *opt.ReadOptions) (bool, error)
-	// Hash hashes the pairs from the beginning of a range of names on, see package rangehash.
+	// Hash hashes the first key-value pairs of a range, see [rangehash.Of].
 	Hash(ctx context.Context, names util.Range, trim int, size int64) (rangehash.Hash, error)
-	// Backup returns the piece of a backup after a stored key, for an administrator.
+	// Backup returns the piece of a backup that follows the stored key after. It requires the admin
+	// permission.
 	Backup(ctx context.Context, after []byte) (backup.Piece, error)
 }
 
@@ -55,16 +58,16 @@ func (h *Handle) View(ctx context.Context, consistency byte) (View, error) {
 	return v, nil
 }
 
-// view implements View. goleveldb's iterators stay valid without their snapshot, so open only
-// reports how many views there are, and how old they are.
+// view implements View. goleveldb's iterators stay valid after their snapshot is released, so the
+// reference count in open serves only the metrics: the number and age of open views.
 type view struct {
 	handle *Handle
-	rights *access.Table // in the state that it shows
+	rights *access.Table // permissions as of the snapshot
 	snap   *storage.Snapshot
 	open   *openviews.View
 }
 
-// mayRead returns an error unless the caller may read names.
+// mayRead returns an error unless the caller had the permission need at the time of the snapshot.
 func (v *view) mayRead(need access.Need) error {
 	if v.handle.caller == "" {
 		return nil
@@ -133,12 +136,13 @@ func (v *view) Release() {
 	v.open.Release()
 }
 
-// deniedIterator is empty, and has an error.
+// deniedIterator is an empty iterator that reports a permission error.
 type deniedIterator struct{ iterator.Iterator }
 
 func (deniedIterator) Version() uint64 { return 0 }
 
-// viewIterator turns errors of the store into public ones.
+// viewIterator translates errors of the state store into public errors, and holds a reference to
+// its view.
 type viewIterator struct {
 	*storage.Iterator
 	view     *view

@@ -18,45 +18,57 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Watch returns the changes of some names. Its methods are not called concurrently, but for Current and Close.
+// Watch streams the changes to a set of key ranges. Between changes it returns progress
+// notifications, which are commits without changes; the protocol calls them marks. Only Current and
+// Close may be called concurrently with other methods.
 type Watch interface {
-	// Begin begins after a place in the history, or now, and returns where.
+	// Begin starts the watch after the given position, or at the latest version if now is true. It
+	// returns the starting position.
 	Begin(ctx context.Context, after feed.Place, now bool) (feed.Place, error)
-	// Next returns the next commit, or one without changes after a while. stale means that the node cannot prove
-	// that there are no others.
+	// Next blocks until the next commit with changes, or until a progress notification is due.
+	// stale is true for a notification if the node cannot confirm that the watch has seen all
+	// changes.
 	Next(ctx context.Context) (c feed.Commit, stale bool, err error)
-	// Gather returns a commit of Next, and those that follow it at once, up to a size. The watch then holds no
-	// changes in memory until the next call of Next.
+	// Gather returns first, which Next has just returned, and the commits that are immediately
+	// available after it, up to a size limit. Afterwards the watch buffers no changes until the
+	// next call of Next.
 	Gather(ctx context.Context, first feed.Commit) ([]feed.Commit, error)
-	// Current reports whether Next waits, and there were no changes up to an applied entry. After an error the watch has to begin
-	// again.
+	// Current reports whether a call of Next is blocked, and the watch has no changes up to the
+	// applied entry at index. If so, the caller can send a progress notification. After an error,
+	// the watch must be restarted.
 	Current(ctx context.Context, index uint64) (bool, error)
-	// Rewind makes the watch continue after an index, as if it had returned nothing later.
+	// Rewind makes the watch resume after the given index, as if it had returned no later commit.
 	Rewind(after uint64) error
 	Close()
 }
 
 // watch implements Watch.
+//
+// When a progress notification is due, Next waits for a read index, and sets notifyAt to the
+// applied index, say 100. It then returns the remaining changes up to 100, followed by the
+// notification. If the change feed instead yields a commit at 105, Next returns a notification for
+// 104, and keeps the commit in deferred for the following call.
 type watch struct {
 	*Handle
 	ranges    []util.Range
 	progress  time.Duration
 	previous  bool          // the caller wants previous values
-	asksMarks bool          // the caller calls Current while Next waits
+	asksMarks bool          // the caller polls Current for notifications while Next blocks
 	changes   *feed.Watcher // nil before Begin
 
-	proved atomic.Int64  // when the last mark was returned, as a time.Duration since the node was made
-	had    time.Duration // when the caller certainly got one
-	reach  uint64        // if not 0, a mark is due when everything up to this entry was returned
-	held   *feed.Commit  // comes after the mark that was returned
+	proved atomic.Int64  // time of the last notification, since Database.created
+	had    time.Duration // time of the last notification that was certainly delivered
+	reach  uint64        // if not 0, notify once all changes up to this index are returned
+	held   *feed.Commit  // commit to return after the notification
 }
 
-// Watch returns a watch that has to begin, and to be closed.
+// Watch returns a new watch. The caller must call Begin first, and Close at the end.
 func (h *Handle) Watch(r protocol.WatchRequest) Watch {
 	return &watch{Handle: h, ranges: r.Ranges, progress: r.Progress, previous: r.Previous, asksMarks: r.Marks}
 }
 
-// Latest returns a place in the history that has everything which was acknowledged anywhere before the call.
+// Latest returns a watch position that includes every write that was acknowledged anywhere in the
+// cluster before the call.
 func (h *Handle) Latest(ctx context.Context) (feed.Place, error) {
 	if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
 		return feed.Place{}, err
@@ -64,7 +76,8 @@ func (h *Handle) Latest(ctx context.Context) (feed.Place, error) {
 	return history{h.Database}.placeAt(h.State.Applied())
 }
 
-// hasPrevious returns an error if the caller wants previous values, and a commit has none.
+// checkPrevious returns an error if the caller wants previous values, but the cluster does not keep
+// them for the watched ranges, or c was written without them.
 func (w *watch) hasPrevious(c feed.Commit) error {
 	if !w.previous {
 		return nil
@@ -80,7 +93,8 @@ func (w *watch) hasPrevious(c feed.Commit) error {
 	return nil
 }
 
-// mayRead returns an error unless the caller may read all ranges now, whatever the age of the changes.
+// mayRead returns an error unless the caller may read all watched ranges. The current permissions
+// apply, even to old changes.
 func (w *watch) mayRead(ctx context.Context) error {
 	for _, r := range w.ranges {
 		if err := w.May(ctx, access.Range(access.Read, r)); err != nil {
@@ -122,7 +136,7 @@ func (w *watch) Begin(ctx context.Context, after feed.Place, now bool) (feed.Pla
 	return after, nil
 }
 
-// exists returns an error if this node has not applied an index.
+// checkApplied returns feed.ErrUnknownVersion if this node has not applied index.
 func (w *watch) exists(index uint64) error {
 	if applied := w.State.Applied(); index > applied {
 		return fmt.Errorf("%w: version %d is after the latest one, %d", feed.ErrUnknownVersion, index, applied)
@@ -130,7 +144,7 @@ func (w *watch) exists(index uint64) error {
 	return nil
 }
 
-// Next returns commits, and in between, at intervals, the proof that there were no others.
+// Next implements Watch.
 func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error) {
 	if w.held != nil {
 		c, w.held = *w.held, nil
@@ -157,9 +171,9 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 		case err != nil:
 			return c, false, cmp.Or(w.endOf(ctx), err)
 		case w.reach > 0 && c.Index > w.reach && len(c.Changes) > 0:
-			later := c // c is the result, which is the mark
+			later := c // copy c, which is overwritten with the notification
 			w.held = &later
-			c, err = w.mark(c.Index-1, cmp.Or(w.mayRead(ctx), w.hasPrevious(c))) // not reach: Gather can have passed it
+			c, err = w.mark(c.Index-1, cmp.Or(w.mayRead(ctx), w.hasPrevious(c))) // not notifyAt: Gather may have passed it
 			return c, false, err
 		case w.reach > 0 && len(c.Changes) == 0:
 			c, err = w.mark(c.Index, w.mayRead(ctx))
@@ -170,29 +184,34 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 	}
 }
 
-// DefaultProgress is the time between marks unless the caller wants another one.
+// DefaultProgress is the default interval between progress notifications.
 const DefaultProgress = 10 * time.Second
 
-// Of the marks that are wanted each 10 s or less often, as by default, a node returns about marksPerSecond, as long as no watch has
-// to wait for one for longer than longestInterval: proxies end streams that are silent for a minute. Those of marksTogether share a
-// proof. So tens of thousands of idle watches do not take the time that writes need.
+// These constants throttle progress notifications, so that tens of thousands of idle watches do not
+// slow down writes. They apply to watches with an interval of at least DefaultProgress.
+//
+//   - A node stretches the interval so that it sends about notificationsPerSecond in total.
+//   - It does not stretch the interval beyond longestInterval, because proxies close streams that
+//     are idle for a minute.
+//   - Notifications are aligned to multiples of notificationAlignment, so that they share a read
+//     index request.
 const (
 	marksPerSecond  = 500
 	longestInterval = 30 * time.Second
 	marksTogether   = 100 * time.Millisecond
 )
 
-// due returns in which time the next mark is due, if there are no changes.
+// due returns the time until the next progress notification.
 func (w *watch) due() time.Duration {
 	now, every := time.Since(w.made), w.interval()
 	if proved := w.proved.Load(); now-time.Duration(proved) > every/10 {
 		w.had = time.Duration(proved)
-	} else { // a mark of Current is lost if a change reaches the caller before it
+	} else { // a recent notification from Current is lost if a change overtakes it
 		w.proved.CompareAndSwap(proved, int64(w.had))
 	}
 	at := w.had + every
 	switch {
-	case w.asksMarks: // but gets none itself while there are changes all the time
+	case w.asksMarks: // polling yields no notifications while changes keep arriving
 		return at + every/4 - now
 	case w.progress < DefaultProgress:
 		return at - now
@@ -200,7 +219,8 @@ func (w *watch) due() time.Duration {
 	return (at + marksTogether).Truncate(marksTogether) - now
 }
 
-// interval returns the time between marks: what the caller wants, or more if the node has many watches.
+// interval returns the time between progress notifications. It is longer than the caller requested
+// if the node has many watches.
 func (w *watch) interval() time.Duration {
 	if w.progress < DefaultProgress {
 		return w.progress
@@ -209,13 +229,15 @@ func (w *watch) interval() time.Duration {
 	return max(w.progress, min(crowded, longestInterval))
 }
 
-// hasMark notes that Next or Begin gives the caller a mark.
+// noteNotified records that Next or Begin is returning a progress notification.
 func (w *watch) hasMark() {
 	w.had = time.Since(w.made)
 	w.proved.Store(int64(w.had))
 }
 
-// prove gets a read index: a watch that has everything up to there has all that was acknowledged before.
+// scheduleNotification waits for a read index, sets notifyAt, and reports whether it succeeded. A
+// watch that has returned all changes up to notifyAt has seen every write that was acknowledged
+// before the call.
 func (w *watch) prove(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, max(w.progress, w.config.RPCTimeout))
 	defer cancel()
@@ -226,8 +248,9 @@ func (w *watch) prove(ctx context.Context) bool {
 	return true
 }
 
-// mark returns a commit without changes, after which the next proof is due after a while.
-// Without its hash, which a node that stops cannot read any more, a client would lose what it has.
+// notification returns a progress notification for index, and restarts the interval. It passes err
+// through. It also fails if it cannot read the position's hash, as on a stopping node, because the
+// client would otherwise replace its cursor with a cursor that has no hash.
 func (w *watch) mark(index uint64, err error) (feed.Commit, error) {
 	w.reach = 0
 	w.hasMark()
@@ -239,7 +262,8 @@ func (w *watch) Current(ctx context.Context, index uint64) (bool, error) {
 	if err := cmp.Or(w.mayRead(ctx), w.hasPrevious(feed.Commit{})); err != nil {
 		return false, err
 	}
-	// The caller asks as often as it wants marks, or a little earlier. So it notices soon when this node is cut off.
+	// The caller polls at its requested interval or slightly faster, even when this node throttles
+	// notifications. So it soon notices if this node is partitioned.
 	early := time.Since(w.made)-time.Duration(w.proved.Load()) < w.interval()-w.progress/2
 	if w.interval() > w.progress && early || !w.changes.Current(ctx, index) {
 		return false, nil
@@ -248,7 +272,7 @@ func (w *watch) Current(ctx context.Context, index uint64) (bool, error) {
 	return true, nil
 }
 
-// endOf returns why the caller's context or the node has ended, nil if neither has.
+// contextError returns an error if ctx is done or the node has stopped, and nil otherwise.
 func (w *watch) endOf(ctx context.Context) error {
 	for _, ctx := range []context.Context{ctx, w.config.Life.Context} {
 		if ctx.Err() != nil {
@@ -273,7 +297,7 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 		commits = []feed.Commit{c}
 	}
 	for size := 0; len(c.Changes) > 0; {
-		// Rights and settings may have changed since the commit was read.
+		// Permissions and settings may have changed since the commit was read.
 		if err := cmp.Or(w.mayRead(ctx), w.hasPrevious(c)); err != nil {
 			if len(commits) == 0 {
 				return nil, err

@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Write applies a write.
+// Write applies a write of an in-process caller, see [session.Writer.Write].
 func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt, err error) {
 	begun := time.Now()
 	defer func() {
@@ -31,8 +31,8 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 		return r, errs.WithCause(errs.ErrNotApplied, err)
 	}
 	defer h.config.Life.Done()
-	if w.Token == nil { // with a token, the result may be known, also if the role is gone
-		err := h.May(ctx, access.Any) // so there are no more writers than roles, and their combinations
+	if w.Token == nil { // with a token, the result may be known even if the role was deleted
+		err := h.May(ctx, access.Any) // bounds the writers by the existing roles and their combinations
 		if err != nil && !errors.Is(err, errs.ErrDenied) {
 			err = errs.WithCause(errs.ErrNotApplied, err)
 		}
@@ -47,8 +47,8 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 	return r, err
 }
 
-// Submit makes one attempt to apply a client's command with a number of writes. The error is errs.ErrNotApplied or
-// errs.ErrUnknownOutcome.
+// Submit makes one attempt to apply a remote client's command. writes is the number of writes in
+// the command, for the metrics. The error is errs.ErrNotApplied or errs.ErrUnknownOutcome.
 func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Result, error) {
 	begun := time.Now()
 	res, err := h.Replica.SendForClient(ctx, h.caller, cmd)
@@ -57,7 +57,7 @@ func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Re
 	return res, err
 }
 
-// Resolve returns the result of an earlier write. The token is the right to do so.
+// Resolve returns the result of an earlier write. Knowing the token is sufficient authorization.
 func (h *Handle) Resolve(ctx context.Context, token session.Token) (session.Receipt, error) {
 	if err := h.config.Life.Begin(); err != nil {
 		return session.Receipt{}, session.UnknownOutcome(token, err)
@@ -66,7 +66,7 @@ func (h *Handle) Resolve(ctx context.Context, token session.Token) (session.Rece
 	return h.Replica.Resolve(ctx, token)
 }
 
-// Reached answers with what the members have, see [replica.Replica.Reached].
+// Reached reports whether a write has reached a commit level, see [replica.Replica.Reached].
 func (h *Handle) Reached(ctx context.Context, r reach.Request) (reach.Reply, error) {
 	if err := h.May(ctx, access.Any); err != nil {
 		return reach.Reply{}, err
@@ -79,9 +79,9 @@ func (h *Handle) Reached(ctx context.Context, r reach.Request) (reach.Reply, err
 	return h.Replica.Reached(ctx, r)
 }
 
-// TakeTurn blocks until no other caller has the turn at a key. EndTurn ends the turn.
+// TakeTurn blocks until the caller holds the advisory retry lock for a key, see package keyqueue.
 func (h *Handle) TakeTurn(ctx context.Context, key []byte) (id uint64, err error) {
-	if err := h.May(ctx, access.Key(access.Read, key)); err != nil { // a turn delays others at the key
+	if err := h.May(ctx, access.Key(access.Read, key)); err != nil { // the lock delays other callers
 		return 0, err
 	}
 	ctx, done, err := h.config.Life.Enter(ctx)
@@ -92,7 +92,7 @@ func (h *Handle) TakeTurn(ctx context.Context, key []byte) (id uint64, err error
 	return h.Replica.TakeTurn(ctx, key)
 }
 
-// EndTurn ends a turn.
+// EndTurn releases a retry lock that TakeTurn has acquired.
 func (h *Handle) EndTurn(ctx context.Context, id uint64) {
 	if h.config.Life.Begin() == nil {
 		defer h.config.Life.Done()
@@ -100,8 +100,8 @@ func (h *Handle) EndTurn(ctx context.Context, id uint64) {
 	}
 }
 
-// Lease sends a request about leases to the leader. Anyone who knows the id of a lease may use it. Only
-// administrators see all ids.
+// Lease sends a lease request to the leader. Any caller that knows a lease's ID may use the lease,
+// so listing the IDs requires the admin permission.
 func (h *Handle) Lease(ctx context.Context, q lease.Request) (lease.Reply, error) {
 	need := access.Any
 	if q.Op == lease.List {
@@ -115,8 +115,9 @@ func (h *Handle) Lease(ctx context.Context, q lease.Request) (lease.Reply, error
 		return lease.Reply{}, err
 	}
 	defer done()
-	// The state machine checks the rights to what a write changes, and only administrators may write the records of leases. Others
-	// append the key themselves.
+	// A grant with a key is one write, which the state machine authorizes for the caller. Only
+	// admins may write lease records. Other callers get the lease without the key, and append the
+	// key themselves.
 	q.Caller = h.caller
 	if len(q.Name) > 0 && h.State.Rights().Check(h.caller, access.Administration) == nil {
 		reply, err := h.Replica.Lease(ctx, q)
@@ -128,7 +129,8 @@ func (h *Handle) Lease(ctx context.Context, q lease.Request) (lease.Reply, error
 	return h.Replica.Lease(ctx, q)
 }
 
-// mayAppend returns an error if a request has an id that no lease has, or a key that no write may have.
+// mayAppend validates a grant with a key. It returns an error if the lease ID is out of range, or
+// if the key is reserved or exceeds the limits.
 func (h *Handle) mayAppend(q lease.Request) error {
 	if len(q.Name) == 0 {
 		return nil
@@ -143,7 +145,7 @@ func (h *Handle) mayAppend(q lease.Request) error {
 	return nil
 }
 
-// KeepPrevious sets for which names the state keeps previous values.
+// KeepPrevious sets the key name prefixes for which the state keeps previous values.
 func (h *Handle) KeepPrevious(ctx context.Context, prefixes [][]byte) error {
 	if len(prefixes) > command.MaxPrefixes {
 		return errs.WithCause(errs.ErrRejected, fmt.Errorf("%d prefixes, and there can be %d", len(prefixes), command.MaxPrefixes))

@@ -11,12 +11,12 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// Life is a node's phase, the failure for which it has stopped itself, and what Stop has to wait for. Only its
-// methods change the phase. It is safe for concurrent use.
+// Life tracks a node's lifecycle: its phase, its fatal error if there is one, and the operations
+// and goroutines that Stop must wait for. It is safe for concurrent use.
 type Life struct {
-	Context context.Context // ends when the node stops or fails, with the reason as its cause
+	Context context.Context // canceled when the node stops or fails, with the reason as its cause
 	End     context.CancelCauseFunc
-	Tasks   syncutil.Group // the node's own goroutines, which end with Context
+	Tasks   syncutil.Group // the node's goroutines, which exit when Context is done
 
 	operations sync.WaitGroup // see Begin
 
@@ -24,32 +24,32 @@ type Life struct {
 	phase   Phase
 	started time.Time
 
-	closing atomic.Pointer[string] // what Stop is waiting for
-	closed  chan struct{}          // when the node has stopped
-	result  error                  // of Stop; set before closed is closed
+	closing atomic.Pointer[string] // description of the step that Stop is waiting for
+	closed  chan struct{}          // closed when the node has stopped
+	result  error                  // result of Stop; set before closed is closed
 
-	cause    atomic.Pointer[error] // of the failure; nil if there is none
+	cause    atomic.Pointer[error] // the fatal error, or nil
 	failed   chan struct{}         // closed when the failure is reported
 	failOnce sync.Once
 	report   func(failure error)
 	kind     func(failure error) error
 }
 
-// Phase is the stage of a node's life. It only increases.
+// Phase is a stage of a node's lifecycle. A node never returns to an earlier phase.
 type Phase int
 
 // The phases.
 const (
 	Created Phase = iota
 	Starting
-	Running     // since Start has succeeded
+	Running     // Start has succeeded
 	HandingOver // Stop was called; the node still serves requests
-	Stopping    // no operation can begin; the parts are closed
+	Stopping    // new operations are refused; the components are being closed
 	Stopped
 )
 
-// New returns the life of a node that is created. report is called once if the node fails. kind returns what its operations
-// return then.
+// New returns a lifecycle in the phase Created. If the node fails, report is called once, and kind
+// converts the failure into the error that operations return.
 func New(report func(failure error), kind func(failure error) error) *Life {
 	l := &Life{closed: make(chan struct{}), failed: make(chan struct{}), report: report, kind: kind}
 	l.Context, l.End = context.WithCancelCause(context.Background())
@@ -57,7 +57,8 @@ func New(report func(failure error), kind func(failure error) error) *Life {
 	return l
 }
 
-// Change moves the node from one phase to another. It returns false if the node is in a third one.
+// Change moves the node from one phase to another. It does nothing and returns false if the node is
+// not in the phase from.
 func (l *Life) Change(from, to Phase) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -68,7 +69,8 @@ func (l *Life) Change(from, to Phase) bool {
 	return true
 }
 
-// Run makes the node accept operations. It calls announce before the first one can begin.
+// Run enters the phase Running, in which the node accepts operations. It calls announce before the
+// first operation can start.
 func (l *Life) Run(announce func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -76,7 +78,7 @@ func (l *Life) Run(announce func()) {
 	announce()
 }
 
-// Runs reports whether the node runs, and Stop was not called.
+// IsRunning reports whether the node has started, and Stop has not been called.
 func (l *Life) Runs() bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -93,8 +95,9 @@ func (l *Life) Uptime() time.Duration {
 	return time.Since(l.started)
 }
 
-// BeginStop makes a running node hand over, and a node that was not started stop. It returns the phase before that: Created or
-// Running for one caller only, which then has to call Close.
+// BeginStop moves a running node to HandingOver, and a node that was never started to Stopping. It
+// returns the previous phase. Only one caller gets Created or Running; that caller must stop the
+// node and call Close.
 func (l *Life) BeginStop() (before Phase) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -108,10 +111,10 @@ func (l *Life) BeginStop() (before Phase) {
 	return before
 }
 
-// Closes records what Stop waits for, which Closing returns.
+// SetClosing records a description of the step that Stop is waiting for.
 func (l *Life) Closes(what string) { l.closing.Store(&what) }
 
-// Closing returns what Stop waits for.
+// Closing returns the description from the last call of SetClosing.
 func (l *Life) Closing() string { return *l.closing.Load() }
 
 // Close records that everything is closed, and the result of Stop.
@@ -121,8 +124,8 @@ func (l *Life) Close(result error) {
 	close(l.closed)
 }
 
-// AwaitClose returns the result of Stop when the node has stopped. It waits for that until ctx ends, but at least until a given time;
-// then closed is false.
+// AwaitClose waits until the node has stopped, and returns the result of Stop. It gives up, with
+// closed false, once ctx is done and the time least has passed.
 func (l *Life) AwaitClose(ctx context.Context, least time.Time) (result error, closed bool) { //nolint:staticcheck // the error is no failure of AwaitClose
 	select {
 	case <-l.closed:
@@ -139,8 +142,9 @@ func (l *Life) AwaitClose(ctx context.Context, least time.Time) (result error, c
 	}
 }
 
-// Enter registers an operation, for which Stop waits until the caller calls done. The context that it returns ends with the
-// caller's and with the node. It returns an error unless the node is running.
+// Enter registers an operation. Stop waits for the operation until the caller calls done. The
+// returned context is derived from ctx, and is also canceled when the node stops. Enter returns an
+// error unless the node is running or handing over.
 func (l *Life) Enter(ctx context.Context) (_ context.Context, done func(), err error) {
 	if err := l.Begin(); err != nil {
 		return nil, nil, err
@@ -149,8 +153,8 @@ func (l *Life) Enter(ctx context.Context) (_ context.Context, done func(), err e
 	return ctx, func() { cancel(); l.Done() }, nil
 }
 
-// BeginRequest is Enter for a request of another node or a client. Stop does not wait for a long poll, which waits most of the time
-// itself.
+// BeginRequest is Enter for a request from another node or a client. A long poll is idle most of
+// the time, so Stop does not wait for it.
 func (l *Life) BeginRequest(ctx context.Context, longPoll bool) (_ context.Context, done func(), err error) {
 	if !longPoll {
 		return l.Enter(ctx)
@@ -163,8 +167,9 @@ func (l *Life) BeginRequest(ctx context.Context, longPoll bool) (_ context.Conte
 	return ctx, cancel, nil
 }
 
-// Begin is Enter for an operation that does not wait, or only in package replica, which ends it with the node. If it returns nil,
-// the caller must call Done at the end.
+// Begin is like Enter, without the cost of a derived context. It is for operations that do not
+// block, or that block only in package replica, which cancels them when the node stops. If Begin
+// returns nil, the caller must call Done.
 func (l *Life) Begin() error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -178,24 +183,25 @@ func (l *Life) Begin() error {
 	return nil
 }
 
-// Done ends an operation of Begin.
+// Done marks an operation that Begin has registered as finished.
 func (l *Life) Done() { l.operations.Done() }
 
-// UntilStopped returns a context that ends with the caller's and with the node.
+// UntilStopped derives a context from ctx that is also canceled when the node stops.
 func (l *Life) UntilStopped(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(l.Context, func() { cancel(context.Cause(l.Context)) })
 	return ctx, func() { stop(); cancel(nil) }
 }
 
-// AwaitOperations returns when no operation is running. The node has failed or is stopping, so that no other one can begin.
+// AwaitOperations blocks until all operations have finished. The node must have failed or be
+// stopping, so that no new operation can start.
 func (l *Life) AwaitOperations() {
 	l.mu.Lock()
 	l.mu.Unlock() //nolint:staticcheck // no call of Begin succeeds after this
 	l.operations.Wait()
 }
 
-// Drain is AwaitOperations for a limited time.
+// Drain is like AwaitOperations, but gives up after limit, or when ctx is done.
 func (l *Life) Drain(ctx context.Context, limit time.Duration) {
 	if ctx.Err() != nil {
 		return
@@ -209,8 +215,9 @@ func (l *Life) Drain(ctx context.Context, limit time.Duration) {
 	}
 }
 
-// Fail makes the node stop itself, because it would risk data otherwise. From then on it sends nothing as a leader, so that another
-// one can be elected even while raft hangs. The node returns the reason until Stop is called.
+// Fail makes the node stop itself, because continuing would put data at risk. From then on, the
+// node sends nothing as a leader, so that a new leader can be elected even if raft hangs.
+// Operations return the failure until Stop is called. Only the first call has an effect.
 func (l *Life) Fail(err error) {
 	l.failOnce.Do(func() {
 		l.cause.Store(&err)

@@ -13,7 +13,8 @@ import (
 
 func kindOf(failure error) error { return fmt.Errorf("%w: %w", errs.ErrFailed, failure) }
 
-// Operations begin only while a node runs or hands over, and the call of Stop that finds it running is the only one.
+// Operations can start only in the phases Running and HandingOver. BeginStop has no effect on a
+// node that is starting or already stopping.
 func TestLifecyclePhases(t *testing.T) {
 	t.Parallel()
 	l := New(func(error) {}, kindOf)
@@ -45,7 +46,7 @@ func TestLifecyclePhases(t *testing.T) {
 	}
 }
 
-// An operation of a node that fails gets the reason, and so does each later one.
+// After a node has failed, operations return the first failure, which is reported once.
 func TestLifecycleOfFailedNode(t *testing.T) {
 	t.Parallel()
 	reports := 0
@@ -60,7 +61,8 @@ func TestLifecycleOfFailedNode(t *testing.T) {
 	}
 }
 
-// Stop returns when everything is closed, or after its least time if its context has ended.
+// AwaitClose returns when everything is closed. If its context is done, it still waits for the
+// minimum time.
 func TestLifecycleAwaitEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -8,25 +8,28 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// Behind means that this node has not applied what its leader had committed when the node began to follow
-// it. Later writes do not count, so they cannot keep a node behind.
+// Behind is the error of a node that has not yet applied everything that its leader had committed
+// when the node started to follow it. Later writes do not count, so a steady write load cannot keep
+// a node behind.
 type Behind struct {
 	Leader               string
-	First, Applied, Last uint64 // log indexes: where the node began, where it is, and where it has to be
+	First, Applied, Last uint64 // log indexes: at the start, now, and the target
 }
 
 func (b *Behind) Error() string {
 	return fmt.Sprintf("has applied %d of %d log entries of the leader, %s", b.Applied-b.First, b.Last-b.First, address.Short(b.Leader))
 }
 
-// catchUp is what a node has to apply before it has caught up with its leader. The zero value is ready for use.
+// catchUp caches the log index that this node must apply to be caught up with its leader. The zero
+// value is ready to use.
 type catchUp struct {
 	mu   sync.Mutex
-	term uint64 // of the leader
+	term uint64 // the leader's term
 	to   Behind
 }
 
-// CatchUp returns a [*Behind] until this node has caught up with its leader. It asks each leader once.
+// CatchUp returns a [*Behind] until this node has caught up with its leader, and nil afterwards. It
+// does not wait for entries. It requests the target index once per leader and term.
 func (r *Replica) CatchUp(ctx context.Context) error {
 	return r.AtLeader(ctx, func(context.Context) error { return nil }, func(ctx context.Context, leader string) error {
 		term := r.raft.CurrentTerm()
@@ -46,7 +49,8 @@ func (r *Replica) CatchUp(ctx context.Context) error {
 	})
 }
 
-// Behind is CatchUp without a request. It returns nil if nothing is known to be missing.
+// Behind is like CatchUp, but uses only the cached target. It returns nil if the node has caught
+// up, or if the target for the current leader is unknown.
 func (r *Replica) Behind() *Behind {
 	b, known := r.catchUp.of(r.raft.Leader(), r.raft.CurrentTerm(), r.state.Applied())
 	if !known || b.Applied >= b.Last {
@@ -63,7 +67,7 @@ func (c *catchUp) of(leader string, term, applied uint64) (b Behind, known bool)
 	return b, c.term == term && b.Leader == leader && leader != ""
 }
 
-// orNil returns nil if nothing is missing.
+// orNil returns b as an error, or nil if the node has caught up.
 func (b Behind) orNil() error {
 	if b.Applied >= b.Last {
 		return nil

@@ -8,13 +8,13 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 )
 
-// measureEvery is the interval at which the leader reads the clocks of the other voters. It is
-// short, so that the cluster's time soon follows when a majority's clocks are set.
+// measureEvery is how often the leader reads the other voters' clocks. It is short, so that cluster
+// time follows soon after a majority of the clocks are adjusted.
 const measureEvery = time.Minute
 
-// watchClocks reads the clocks of the other voters at intervals while this node leads, and once
-// after each election of another leader: if this node is elected next, it stamps its first entries
-// before it has read the clocks again.
+// watchClocks reads the other voters' clocks periodically while this node is the leader. A follower
+// reads them once after each leader change: if it is elected next, it must stamp its first entries
+// before a new measurement completes.
 func (r *Replica) watchClocks() {
 	for {
 		changed, due := r.LeaderChanged(), (<-chan time.Time)(nil)
@@ -33,7 +33,8 @@ func (r *Replica) watchClocks() {
 	}
 }
 
-// MeasureClocks reads the clocks of the other voters, and returns when all have answered or failed to.
+// MeasureClocks reads the other voters' clocks, and returns when every request has succeeded or
+// failed.
 func (r *Replica) MeasureClocks() {
 	r.config.Time.Measure(consensus.Addresses(r.raft.OtherVoters()), r.askClock)
 }

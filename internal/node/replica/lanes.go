@@ -11,35 +11,43 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// lanes decide when the leader takes commands that could slow down those of others.
+// lanes throttles background commands and large commands, so that they do not slow down normal
+// commands.
 type lanes struct {
-	// On the leader:
-	background *limiter.Lane // for commands with the mark
-	large      *limiter.Lane // for those with large writes
+	// Used on the leader:
+	background *limiter.Lane // for background commands
+	large      *limiter.Lane // for commands with large writes
 
-	// On other nodes, the size of commands with the mark: of all that they hold, and of those that the leader has.
+	// Used on followers, in bytes of background commands. held counts all commands, including the
+	// commands that wait to be forwarded. forwarded counts the commands that are in flight to the
+	// leader.
 	held, forwarded *budget.Share
 }
 
 const (
-	// backgroundPause and largePause are how much longer than a command in a lane took the others then have. A large
-	// write must not take much longer than it would without them, so that it is done in time.
+	// backgroundPause and largePause are the pause after a command in a lane, as a multiple of the
+	// command's duration. Normal commands have the leader to themselves during the pause.
+	// largePause is short, because a large write must still finish before its deadline.
 	backgroundPause, largePause = 9, 1
-	// largeCost is the cost of the large writes that the leader has at a time, but one can cost more. Each write of others
-	// waits for as many.
+	// largeCost limits the total command.LargeCost of the large writes that the leader runs at
+	// once. A single write may exceed it. A normal write can queue behind this much work.
 	largeCost = 1 << 10
-	// largePatience is ten times what a cost of 1 takes on two slow cores. It leaves large writes 33,000 operations or
-	// 8 MB in a second where all commands take long, because members are far from each other or disks are slow.
+	// largeMaxHold is how long a large write may block its lane, per unit of cost. It is ten times
+	// the duration of one unit on two slow cores. When all commands are slow, because of distant
+	// members or slow disks, large writes still get 33,000 operations or 8 MB per second.
 	largePatience = 30 * time.Microsecond
-	// largeLate is a part of the time that callers give a write by default, so that those that were in time before there
-	// were lanes still are.
+	// largeMaxWait is the queueing time after which a large write no longer causes a pause. It is a
+	// fraction of the default request timeout, so that a write that would meet its deadline without
+	// throttling still meets it.
 	largeLate = 3 * time.Second
-	// maxWaiting bounds the memory for the commands that wait in the background. With little ClientMemory it is a part of
-	// that, so that there is room for the commands of others. Large writes have half of ClientMemory.
+	// maxWaiting limits the bytes of waiting background commands. They also get no more than
+	// ClientMemory/waitingPart, so that memory remains for other commands. Waiting large writes get
+	// ClientMemory/largePart.
 	maxWaiting, waitingPart, largePart = 64 << 20, 4, 2
-	// maxForwarded bounds the commands in the background that a node has sent to the leader. They wait there, and
-	// must leave most of the node's memory and requests at the leader to its other commands. Each counts as
-	// minForwarded at least.
+	// maxForwarded limits the bytes of background commands that a follower has in flight to the
+	// leader. They wait at the leader, and must leave most of the follower's memory quota and
+	// request slots there to its other commands. Each command counts as at least minForwarded
+	// bytes.
 	maxForwarded, minForwarded = 4 << 20, 64 << 10
 )
 
@@ -55,7 +63,8 @@ func newLanes(patience time.Duration, clientMemory int64) lanes {
 	}
 }
 
-// forward waits until a command may be sent to the leader. The caller must call end when it has been answered.
+// forward blocks until a follower may send a command to the leader. The caller must call end after
+// the reply.
 func (l *lanes) forward(ctx context.Context, cmd []byte) (end func(), err error) {
 	if !command.IsInBackground(cmd) {
 		return func() {}, nil
@@ -71,7 +80,8 @@ func (l *lanes) forward(ctx context.Context, cmd []byte) (end func(), err error)
 	return func() { l.forwarded.Release(size); l.held.Release(size) }, nil
 }
 
-// begin waits until the leader may take a command. The caller must call end when it has been applied.
+// begin blocks until the leader may propose a command. The caller must call end after the command
+// is applied.
 func (l *lanes) begin(ctx context.Context, leader *consensus.Raft, cmd []byte) (end func(), err error) {
 	lane, places := l.background, 1
 	if !command.IsInBackground(cmd) {
@@ -84,7 +94,7 @@ func (l *lanes) begin(ctx context.Context, leader *consensus.Raft, cmd []byte) (
 	}
 	ctx, cancel := untilLeaderChanges(ctx, leader.Epoch())
 	defer cancel()
-	if _, err := leader.Term(); err != nil { // after Epoch, so that no change is missed
+	if _, err := leader.Term(); err != nil { // check after Epoch, so that no leader change is missed
 		return nil, err
 	}
 	if end, err = lane.Begin(ctx, len(cmd), places); ctx.Err() != nil && err != nil {

@@ -42,7 +42,7 @@ func (r *Replica) newKeeper() *lease.Keeper {
 	})
 }
 
-// keepLeases decides about the cluster's leases while this node leads.
+// keepLeases runs the lease keeper whenever this node is the leader, until the node stops.
 func (r *Replica) keepLeases() {
 	for r.ctx.Err() == nil {
 		ctx, cancel := untilLeaderChanges(r.ctx, r.raft.Epoch())
@@ -54,7 +54,7 @@ func (r *Replica) keepLeases() {
 	}
 }
 
-// awaitLevel returns when the cluster has reached a feature level.
+// awaitLevel polls until the cluster has reached a feature level, or ctx is done.
 func (r *Replica) awaitLevel(ctx context.Context, level uint64) error {
 	for r.state.Level() < level && ctx.Err() == nil {
 		select {
@@ -65,7 +65,8 @@ func (r *Replica) awaitLevel(ctx context.Context, level uint64) error {
 	return ctx.Err()
 }
 
-// Lease sends a request about leases to the leader, and repeats it until the leader has answered, ctx ends or the node stops.
+// Lease sends a lease request to the leader. It retries until the request succeeds or is rejected,
+// ctx is done, or the node stops.
 func (r *Replica) Lease(ctx context.Context, q lease.Request) (lease.Reply, error) {
 	ctx, cancel := r.config.UntilStopped(ctx)
 	defer cancel()
@@ -105,7 +106,7 @@ func (r *Replica) tryLease(ctx context.Context, q lease.Request) (reply lease.Re
 	return reply, err
 }
 
-// leaseHere serves a request on this node, the leader.
+// serveLease serves a lease request on this node, which is the leader.
 func (r *Replica) leaseHere(ctx context.Context, q lease.Request) (lease.Reply, error) {
 	ctx, cancel := r.raft.WhileLeading(ctx)
 	defer cancel()

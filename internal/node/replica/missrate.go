@@ -3,22 +3,23 @@ package replica
 import "sync/atomic"
 
 const (
-	// missWeight is how many hits make up for one miss.
+	// missWeight is the number of hits that cancel out one miss.
 	missWeight = 4
-	// toleratedMisses is the burst of misses that still counts as seldom, such as the reads that
-	// were waiting during one write.
+	// toleratedMisses is the longest burst of misses that still counts as a low rate. One write can
+	// cause such a burst, among the reads that were waiting during it.
 	toleratedMisses = 16
 	// maxMissScore bounds how many hits it takes to recover from a long run of misses.
 	maxMissScore = 16 * toleratedMisses * missWeight
 )
 
-// missRate estimates how often the state is behind the read index. A read during the proof has to
-// be repeated then, so it is only worth trying while that is seldom. It is safe for concurrent use,
-// and its zero value has seen no misses.
+// missRate estimates how often the state is behind the read index, which is called a miss. After a
+// miss, the speculative read of ReadDuringProof must be repeated, so speculation pays off only
+// while misses are rare. It is safe for concurrent use. The zero value has seen no misses.
 type missRate struct{ score atomic.Int32 }
 
-// record counts one read. Hits of a read-only load write nothing, so callers share no cache line.
-// Concurrent calls can overshoot the bounds by their number, which is harmless.
+// record counts one read. Under a read-only load, hits do not write to the score, so callers do not
+// contend for its cache line. Concurrent calls can overshoot the bounds by one step each, which is
+// harmless.
 func (m *missRate) record(missed bool) {
 	switch score := m.score.Load(); {
 	case missed && score < maxMissScore:
@@ -28,5 +29,5 @@ func (m *missRate) record(missed bool) {
 	}
 }
 
-// seldom reports whether less than about one in five recent reads has missed.
+// isLow reports whether fewer than about one in five recent reads were misses.
 func (m *missRate) seldom() bool { return m.score.Load() <= toleratedMisses*missWeight }

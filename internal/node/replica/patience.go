@@ -8,21 +8,22 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// A caller in this process waits for a leader until its context ends. A client can switch to
-// another node, while this one may be cut off. So this node answers a client with an error after
-// about the time of an election.
+// An in-process caller waits for a leader until its context is done. A remote client can fail over
+// to another node, and this node may be partitioned. So this node fails a client's request after
+// about the duration of an election.
 
-// clientRequest is the context of a client's request.
+// clientRequest is the context of a remote client's request. It records when the request arrived.
 type clientRequest struct {
 	context.Context
 	begun time.Time
 }
 
-// ForClient returns the context of a client's request that begins now.
+// ForClient marks ctx as the context of a remote client's request that arrives now.
 func ForClient(ctx context.Context) context.Context { return &clientRequest{ctx, time.Now()} }
 
-// Anew returns ctx as if its client's request began now. A client that has asked to wait for a change
-// gets its whole patience after that wait.
+// ResetClientWait returns a context in which the client's request counts as arriving now. A long
+// poll uses it, so that the time spent waiting for a change does not shorten the wait for a leader.
+// Other contexts are returned unchanged.
 func Anew(ctx context.Context) context.Context {
 	if clientOf(ctx) == nil {
 		return ctx
@@ -40,7 +41,7 @@ func (c *clientRequest) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// clientOf returns the client's request of which ctx is a part, nil if it is none.
+// clientOf returns the client request that ctx belongs to, or nil for an in-process caller.
 func clientOf(ctx context.Context) *clientRequest {
 	c, _ := ctx.Value(clientRequestKey{}).(*clientRequest)
 	return c
@@ -48,8 +49,8 @@ func clientOf(ctx context.Context) *clientRequest {
 
 var errAskAnother = fmt.Errorf("%w here; another node may know one", errs.ErrNoLeader)
 
-// PauseForLeader waits before attempt number try (from 0) to reach a leader is repeated,
-// or returns the reason not to repeat it.
+// PauseForLeader backs off after attempt number try (counted from 0) has failed to reach a leader.
+// It returns early when changed is closed. A non-nil error is the reason not to retry.
 func (r *Replica) PauseForLeader(ctx context.Context, try int, changed <-chan struct{}) error {
 	if client := clientOf(ctx); client != nil {
 		var cancel context.CancelFunc
@@ -59,10 +60,10 @@ func (r *Replica) PauseForLeader(ctx context.Context, try int, changed <-chan st
 	return r.config.Retry.Pause(ctx, try, changed)
 }
 
-// patienceEnds returns the time until which a client's request waits here for a leader. The wait
-// counts from the loss of the last leader, so that later requests do not wait for a whole election
-// again. But each request waits for a moment: otherwise clients would ask all nodes in turn during
-// an election, as fast as they can.
+// leaderWaitDeadline returns how long a client's request may wait for a leader on this node. The
+// wait is counted from the loss of the last leader, so that later requests do not each wait for a
+// full election. But each request waits briefly: otherwise clients would spin through all nodes
+// during an election. The result is never later than failoverDeadline.
 func (r *Replica) patienceEnds(client *clientRequest) time.Time {
 	since := client.begun
 	if r.raft.Leader() == "" {
@@ -78,9 +79,9 @@ func (r *Replica) patienceEnds(client *clientRequest) time.Time {
 	return end
 }
 
-// shareEnds returns the time until which a client's request may wait for something that another
-// node may have already: half of its time. A request without a deadline counts as one with the
-// default.
+// failoverDeadline returns when half of a client request's timeout has passed. After that, the
+// request stops waiting for a leader or for log entries, which another node may already have. A
+// request without a deadline is assumed to have the default timeout.
 func (r *Replica) shareEnds(client *clientRequest) time.Time {
 	whole := r.config.RequestTimeout
 	if deadline, ok := client.Deadline(); ok {

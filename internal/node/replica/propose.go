@@ -19,8 +19,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Send makes one attempt to apply a caller's command through the leader, see [command.Stamp]. If the error is
-// [errs.ErrNotApplied], the command is not in the log. After any other error it may be.
+// Send makes one attempt to apply a command through the leader, on behalf of caller (see
+// [command.Stamp]). After [errs.ErrNotApplied], the command is not in the Raft log. After any other
+// error, it may be.
 func (r *Replica) Send(ctx context.Context, caller access.Caller, cmd []byte) (res command.Result, err error) {
 	if len(caller) > command.MaxCaller {
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, fmt.Errorf("the caller's name has %d bytes", len(caller)))
@@ -38,8 +39,9 @@ func (r *Replica) Send(ctx context.Context, caller access.Caller, cmd []byte) (r
 	return res, err
 }
 
-// SendForClient is Send for a client, whose request has the context. It waits a while for a leader, because the client
-// could only poll for one. The error is [errs.ErrNotApplied] or [errs.ErrUnknownOutcome].
+// SendForClient is Send for a remote client; ctx must be the context of the client's request. It
+// waits a limited time for a leader, because the client could only poll. The error is
+// [errs.ErrNotApplied] or [errs.ErrUnknownOutcome].
 func (r *Replica) SendForClient(ctx context.Context, caller access.Caller, cmd []byte) (command.Result, error) {
 	for try := 0; ; try++ {
 		changed := r.LeaderChanged()
@@ -54,8 +56,8 @@ func (r *Replica) SendForClient(ctx context.Context, caller access.Caller, cmd [
 	}
 }
 
-// forward sends a command to the leader. It has no timeout, because retries would only add load to
-// a slow leader. It ends when the connection is lost or the leader changes.
+// forward sends a command to the leader. It has no timeout of its own, because retries would only
+// add load to a slow leader. It fails when the connection is lost or the leader changes.
 func (r *Replica) forward(ctx context.Context, leader string, caller access.Caller, cmd []byte) (command.Result, error) {
 	end, err := r.lanes.forward(ctx, cmd)
 	if err != nil {
@@ -63,7 +65,7 @@ func (r *Replica) forward(ctx context.Context, leader string, caller access.Call
 	}
 	defer end()
 	method := protocol.MethodPropose
-	if caller != "" { // only then is the command copied
+	if caller != "" { // only this case copies the command
 		method, cmd = protocol.MethodProposeFor, protocol.WithCaller(string(caller), cmd)
 	}
 	reply, err := r.peers.Call(ctx, leader, method, cmd)
@@ -84,13 +86,15 @@ func (r *Replica) apply(ctx context.Context, caller access.Caller, cmd []byte) (
 	return r.proposeFor(ctx, caller, cmd)
 }
 
-// Propose appends a command of this node to the log, if it leads, and waits for its result.
+// Propose appends one of this node's own commands to the Raft log, and waits for the result. It
+// fails unless this node is the leader.
 func (r *Replica) Propose(ctx context.Context, cmd []byte) (command.Result, error) {
 	return r.proposeFor(ctx, "", cmd)
 }
 
-// proposeFor is Propose for a caller. It stamps the command with the caller's name and the time, which
-// is never earlier than the state's: a watch gets the time from the entry, and TimeOf from the state.
+// proposeFor is Propose on behalf of a caller. It stamps the entry with the caller's name and the
+// cluster time. The stamp is never earlier than the state's time, so that a watch, which reads the
+// time from the entry, agrees with TimeOf, which reads it from the state.
 func (r *Replica) proposeFor(ctx context.Context, caller access.Caller, cmd []byte) (command.Result, error) {
 	end, err := r.lanes.begin(ctx, r.raft, cmd)
 	if err != nil {
@@ -118,7 +122,8 @@ func (r *Replica) proposeFor(ctx context.Context, caller access.Caller, cmd []by
 	}
 }
 
-// applyFor applies a command of another node, or of a caller that the other node serves.
+// applyFor validates and applies a command that another node has forwarded, and returns the encoded
+// result.
 func (r *Replica) applyFor(ctx context.Context, caller access.Caller, cmd []byte) ([]byte, error) {
 	if _, err := r.Decode(cmd); err != nil {
 		return nil, err
@@ -130,7 +135,7 @@ func (r *Replica) applyFor(ctx context.Context, caller access.Caller, cmd []byte
 	return command.EncodeResult(res), nil
 }
 
-// outcome returns an error of Send as [errs.ErrUnknownOutcome], unless it is [errs.ErrNotApplied].
+// outcome wraps an error of Send in [errs.ErrUnknownOutcome], unless it is [errs.ErrNotApplied].
 func outcome(err error) error {
 	if err == nil || errors.Is(err, errs.ErrNotApplied) {
 		return err
@@ -142,8 +147,8 @@ func outcome(err error) error {
 // itself creates the others.
 var writerCommands = []command.Kind{command.KindWrite, command.KindRegister, command.KindResolve, command.KindEnd, command.KindAccess, command.KindPrevious}
 
-// Decode decodes and checks a command from another node or a client before it is appended to the
-// log. An entry that the nodes cannot decode would stop all of them.
+// Decode decodes and validates a command from another node or a client, before it is appended to
+// the Raft log. An entry that cannot be decoded would stop every node.
 func (r *Replica) Decode(cmd []byte) (*command.Command, error) {
 	c, err := command.Decode(cmd)
 	if err == nil && !slices.Contains(writerCommands, c.Kind) {
@@ -170,7 +175,8 @@ func writesReserved(writes []command.Write) bool {
 	return false
 }
 
-// endSilentSessions makes room for new writers while this node leads.
+// expireIdleSessions runs session.ExpireIdle whenever this node is the leader, until the node
+// stops.
 func (r *Replica) endSilentSessions() {
 	for r.ctx.Err() == nil {
 		ctx, cancel := untilLeaderChanges(r.ctx, r.raft.Epoch())

@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine"
 )
 
-// Reached returns whether a version has reached a goal, and who lacks it. For version 0 it returns whether a write
-// could reach the goal now.
+// Reached reports whether the write with a version has reached a commit level, and which members
+// have not applied it. For version 0, it reports whether a new write could reach the level now.
 func (r *Replica) Reached(ctx context.Context, q reach.Request) (reach.Reply, error) {
 	if len(q.Members) > reach.MaxMembers {
 		return reach.Reply{}, fmt.Errorf("%w: %d members are named", protocol.ErrMalformed, len(q.Members))
@@ -29,7 +29,7 @@ func (r *Replica) Reached(ctx context.Context, q reach.Request) (reach.Reply, er
 	}
 	ctx, expire := context.WithTimeout(ctx, min(q.Wait, reach.MaxWait))
 	defer expire()
-	if r.applyCommitted(ctx, q.Version) != nil { // so this node does not know yet who the voters are, nor whether they have it
+	if r.applyCommitted(ctx, q.Version) != nil { // the voters at that version are still unknown here
 		return q.Check(r.located(r.state.Members()), nobody), nil
 	}
 	members, known := r.state.MembersAt(q.Version)
@@ -45,8 +45,8 @@ func (r *Replica) Reached(ctx context.Context, q reach.Request) (reach.Reply, er
 	return reply, nil
 }
 
-// appliedAt waits until peer has applied everything that this node had applied at the call. It retries, because the
-// peer may restart.
+// appliedAt waits until peer has applied everything that this node had applied at the time of the
+// call. It retries, because the peer may restart.
 func (r *Replica) appliedAt(ctx context.Context, peer string) error {
 	if peer == r.config.Address {
 		return nil
@@ -59,10 +59,10 @@ func (r *Replica) appliedAt(ctx context.Context, peer string) error {
 	}
 }
 
-// progress asks other members how far they are, each with one request at a time for all callers: many that wait would
-// block the connection.
+// progressPoller waits for other members to apply the log. All callers share one request per member
+// at a time, because many waiting requests would block the connection.
 type progress struct {
-	wg    *syncutil.Group // the node's
+	wg    *syncutil.Group // the node's goroutines
 	mu    sync.Mutex
 	peers map[string]*syncutil.Coalescer[struct{}]
 }
@@ -87,7 +87,7 @@ func (p *progress) of(r *Replica, peer string) *syncutil.Coalescer[struct{}] {
 	return calls
 }
 
-// located returns members with their zones and regions.
+// withLocations returns the members with their zones and regions.
 func (r *Replica) located(members statemachine.Members) []reach.Member {
 	all := make([]reach.Member, len(members.List))
 	for i, m := range members.List {
@@ -99,7 +99,8 @@ func (r *Replica) located(members statemachine.Members) []reach.Member {
 	return all
 }
 
-// canReach returns an error if there is no connection to another node, and cannot be one now.
+// canReach returns an error if this node has no connection to peer, and cannot open a connection
+// now.
 func (r *Replica) canReach(ctx context.Context, peer string) error {
 	if peer == r.config.Address {
 		return nil

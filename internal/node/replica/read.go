@@ -12,18 +12,21 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/session"
 )
 
-// Proof is how the leader proves its leadership before it gives a read index. Nodes send it to each other.
+// ReadMode selects how the leader confirms its leadership before it returns a read index. The
+// values are part of the wire protocol.
 type Proof byte
 
 const (
-	// ByHeartbeats takes a round of messages to a majority.
+	// ByHeartbeats uses a round of heartbeats to a quorum (ReadIndex; Ongaro's thesis, section
+	// 6.4).
 	ByHeartbeats Proof = iota
-	// ByLease takes no messages while the leader's lease is valid, and relies on clocks.
+	// ByLease uses the leader lease. It sends no messages while the lease is valid, and relies on
+	// clocks.
 	ByLease
 )
 
-// AwaitReadable returns when this node's state has everything that was acknowledged anywhere in the cluster before the
-// call.
+// AwaitReadable blocks until this node's state includes every write that was acknowledged anywhere
+// in the cluster before the call.
 func (r *Replica) AwaitReadable(ctx context.Context, by Proof) error {
 	index, err := r.ReadIndex(ctx, by)
 	if err != nil {
@@ -32,9 +35,9 @@ func (r *Replica) AwaitReadable(ctx context.Context, by Proof) error {
 	return r.AwaitApplied(ctx, index)
 }
 
-// ReadDuringProof is AwaitReadable by heartbeats, and may call read while it waits for the proof. It
-// reports whether it has done so, and the result of that read is linearizable: the state had reached
-// the read index before. Otherwise the caller reads again.
+// ReadDuringProof is like AwaitReadable with ByHeartbeats, but may call read speculatively while it
+// waits for the read index. valid is true if read was called and its result is linearizable,
+// because the state had already reached the read index. Otherwise the caller must read again.
 func (r *Replica) ReadDuringProof(ctx context.Context, read func()) (valid bool, err error) {
 	applied := r.state.Applied()
 	index, err := r.readIndex(ctx, ByHeartbeats, func() {
@@ -50,9 +53,9 @@ func (r *Replica) ReadDuringProof(ctx context.Context, read func()) (valid bool,
 	return valid && index <= applied, r.AwaitApplied(ctx, index)
 }
 
-// ReadIndex returns the index that this node must have applied for a linearizable read. It retries until the leader has
-// answered, ctx ends or the node stops. Nearly always the first attempt succeeds, so that one allocates as little as
-// possible.
+// ReadIndex returns the log index that this node must apply before a linearizable read. It retries
+// until the leader responds, ctx is done, or the node stops. The first attempt nearly always
+// succeeds, so that path allocates as little as possible.
 func (r *Replica) ReadIndex(ctx context.Context, by Proof) (uint64, error) {
 	return r.readIndex(ctx, by, nil)
 }
@@ -63,7 +66,7 @@ func (r *Replica) readIndex(ctx context.Context, by Proof, meanwhile func()) (ui
 	switch {
 	case err == nil:
 		return index, nil
-	case late: // no leader had a chance to answer
+	case late: // ctx was done before the attempt, so the leader is not to blame
 		return 0, errs.ContextError(ctx)
 	}
 	ctx, cancel := r.config.UntilStopped(ctx)
@@ -71,7 +74,7 @@ func (r *Replica) readIndex(ctx context.Context, by Proof, meanwhile func()) (ui
 	for try := 0; ; try++ {
 		if stop := r.PauseForLeader(ctx, try, changed); stop != nil {
 			if errors.Is(stop, errAskAnother) && errors.Is(err, errs.ErrNoLeader) {
-				return 0, err // it has the reason
+				return 0, err // err already explains the failure
 			}
 			if ctx.Err() != context.Canceled {
 				stop = errs.WithCause(errs.ErrNoLeader, stop)
@@ -85,8 +88,9 @@ func (r *Replica) readIndex(ctx context.Context, by Proof, meanwhile func()) (ui
 	}
 }
 
-// TryReadIndex makes one attempt to get a read index. All linearizable reads that wait on this node share one request
-// to the leader, and there the requests of all nodes share one round of messages.
+// TryReadIndex makes one attempt to get a read index. With ByHeartbeats, all reads that are waiting
+// on this node share one request to the leader. At the leader, the requests of all nodes share one
+// round of heartbeats.
 func (r *Replica) TryReadIndex(ctx context.Context, by Proof) (uint64, error) {
 	return r.tryReadIndex(ctx, by, nil)
 }
@@ -96,7 +100,7 @@ func (r *Replica) tryReadIndex(ctx context.Context, by Proof, meanwhile func()) 
 	case by == ByLease:
 	case r.raft.Leader() == r.config.Address:
 		return r.raft.ReadIndexWhile(ctx, meanwhile)
-	case r.reads.Claim(): // no other read waits, so the caller asks the leader itself
+	case r.reads.Claim(): // no other read is in flight, so ask the leader directly
 		defer r.reads.Release()
 	default:
 		return r.reads.DoWhile(ctx, meanwhile)
@@ -119,8 +123,9 @@ func (r *Replica) askIndex(ctx context.Context, by Proof) (index uint64, err err
 	return index, err
 }
 
-// ProvesHistory asks another node to prove that it leads a majority, and compares its history with this node's, which stops if they
-// differ. The error is consensus.ErrUnanswered if the other node does not prove it.
+// ProvesHistory asks another node to confirm its leadership with a quorum, and compares that node's
+// history with this node's history. If the histories differ, this node stops with errs.ErrDiverged.
+// If leadership is not confirmed, the error is consensus.ErrUnanswered.
 func (r *Replica) ProvesHistory(ctx context.Context, leader string) error {
 	_, err := r.requestIndex(ctx, leader, ByHeartbeats)
 	if err != nil && !errors.Is(err, errs.ErrDiverged) {
@@ -129,7 +134,7 @@ func (r *Replica) ProvesHistory(ctx context.Context, leader string) error {
 	return err
 }
 
-// requestIndex requests a read index from another node, the leader.
+// requestIndex requests a read index from the leader, which is another node.
 func (r *Replica) requestIndex(ctx context.Context, leader string, by Proof) (uint64, error) {
 	applied := r.state.Applied()
 	request := binary.BigEndian.AppendUint64([]byte{byte(by)}, applied)
@@ -151,9 +156,9 @@ func (r *Replica) requestIndex(ctx context.Context, leader string, by Proof) (ui
 	return known.entry.Index, nil
 }
 
-// serveReadIndex answers a node that has applied the log up to an index. If the node is behind, the
-// reply also has the leader's commit index, so that the node can apply more without waiting for the
-// next heartbeat.
+// serveReadIndex serves a follower's request for a read index. The payload is the ReadMode and the
+// follower's applied index. If the follower is behind, the reply also carries the leader's commit
+// index, so that the follower can apply entries without waiting for the next heartbeat.
 func (r *Replica) serveReadIndex(ctx context.Context, payload []byte) ([]byte, error) {
 	if len(payload) != 9 {
 		return nil, protocol.ErrMalformed
@@ -165,7 +170,7 @@ func (r *Replica) serveReadIndex(ctx context.Context, payload []byte) ([]byte, e
 	return r.commitmentOf(c).encode(), nil
 }
 
-// prove returns the function by which this node, the leader, gets a read index.
+// readIndexFunc returns the function with which the leader gets a read index in this mode.
 func (r *Replica) prove(by Proof) func(context.Context) (uint64, error) {
 	if by == ByLease {
 		return r.raft.LeaseIndex

@@ -1,9 +1,10 @@
 // Package replica forwards a node's writes to the leader, and makes reads wait for their read
 // index.
 //
-// A write and a read index need the leader. Every node takes the requests for them, and runs them at the leader with
-// [Replica.AtLeader]: here or by a message to another node, whose replica serves it. Reads of data are not part of this
-// package: a node reads its own state once [Replica.AwaitReadable] has returned.
+// Writes and read indexes need the leader. Every node accepts such requests, and runs them with
+// [Replica.AtLeader]: locally if it is the leader, and otherwise by an RPC to the leader's Replica.
+// This package does not read data: a node reads its own state after [Replica.AwaitReadable] has
+// returned.
 package replica
 
 import (
@@ -29,15 +30,15 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Config is what a replica needs from its node.
+// Config holds the dependencies of a Replica, which its node provides.
 type Config struct {
 	Address string
 	Raft    *consensus.Raft
 	Peers   *rpc.Pool // for requests to other nodes
 	State   *statemachine.Machine
-	Levels  command.Levels // that this version supports
-	Time    *clock.Cluster // for the stamps of commands
-	Feed    *feed.Feed     // of the watches on this node
+	Levels  command.Levels // feature levels that this version supports
+	Time    *clock.Cluster // cluster time, for stamping commands
+	Feed    *feed.Feed     // change feed for the watches on this node
 	Logger  *slog.Logger
 
 	// These are the options of the node.
@@ -46,13 +47,14 @@ type Config struct {
 	ClientMemory                                  int64
 	Retry                                         session.RetryPolicy
 
-	ClusterID func() wire.ClusterID   // zero while it is not known
-	Space     func() diskspace.Report // of this node
-	// WaitApplied returns when the state has all entries up to an index.
+	ClusterID func() wire.ClusterID   // zero while unknown
+	Space     func() diskspace.Report // this node's free disk space
+	// WaitApplied blocks until the state has applied all entries up to index.
 	WaitApplied func(ctx context.Context, index uint64) error
-	// UntilStopped returns a context that ends with another one, and with the node.
+	// UntilStopped derives a context that is also canceled when the node stops.
 	UntilStopped func(context.Context) (context.Context, context.CancelFunc)
-	// Diverged stops the node, because its state has an entry, at an index or before, that the cluster does not have.
+	// Diverged stops the node, because it has applied an entry, at or before index, that the
+	// cluster does not have.
 	Diverged func(index uint64) error
 }
 
@@ -62,22 +64,22 @@ type Replica struct {
 	raft   *consensus.Raft
 	peers  *rpc.Pool
 	state  *statemachine.Machine
-	ctx    context.Context // ends with the node
+	ctx    context.Context // canceled when the node stops
 
-	reads     *syncutil.Coalescer[uint64] // requests for read indexes, one for all waiting reads
-	behind    missRate                    // of the state, at the start of a read
+	reads     *syncutil.Coalescer[uint64] // shares one read index request among waiting reads
+	behind    missRate                    // how often the state is behind the read index
 	writers   writers
 	lanes     lanes
 	space     *diskspace.Guard
 	turns     keyqueue.Queues
 	turnCalls protocol.TurnCalls
-	progress  progress // of other members
+	progress  progress // waits for other members to apply the log
 	leases    *lease.Keeper
 	catchUp   catchUp
 }
 
-// New returns the replica of a node that has begun to start. ctx ends when the node stops, and wg makes it wait for
-// goroutines.
+// New returns the replica of a starting node. ctx is canceled when the node stops. The replica
+// starts goroutines in wg, for which the node waits.
 func New(ctx context.Context, wg *syncutil.Group, c Config) *Replica {
 	r := &Replica{config: c, raft: c.Raft, peers: c.Peers, state: c.State, ctx: ctx}
 	r.reads = syncutil.NewCoalescer(ctx, wg, errs.ContextError, func(ctx context.Context) (uint64, error) {
@@ -92,7 +94,7 @@ func New(ctx context.Context, wg *syncutil.Group, c Config) *Replica {
 	return r
 }
 
-// Run does the work in the background, until the node stops.
+// Run runs the replica's background tasks, and returns after the node has stopped them.
 func (r *Replica) Run() {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -102,15 +104,16 @@ func (r *Replica) Run() {
 	running.Go(r.keepLeases)
 }
 
-// ErrUnknownLeader is the [errs.ErrNoLeader] of a request that no node has received. Compare it with ==: the
-// causes of other errors, such as that of a context, may contain the error of an earlier request.
+// ErrUnknownLeader is an [errs.ErrNoLeader] for a request that was not sent to any node. Compare it
+// with ==, not errors.Is: the cause of another error, such as a context's cause, may wrap the error
+// of an earlier request.
 var ErrUnknownLeader = fmt.Errorf("%w", errs.ErrNoLeader)
 
-// AtLeader runs a request at the leader: with here if this node leads, and otherwise with there, which sends it. The
-// context of there ends when the leader changes. If this node knows no leader, it calls neither, and returns
-// [ErrUnknownLeader].
+// AtLeader runs a request at the leader. If this node is the leader, it calls here. Otherwise it
+// calls there, which sends the request; the context of there is canceled when the leader changes.
+// If no leader is known, AtLeader calls neither, and returns [ErrUnknownLeader].
 func (r *Replica) AtLeader(ctx context.Context, here func(context.Context) error, there func(ctx context.Context, leader string) error) error {
-	epoch := r.raft.Epoch() // before Leader, so that no change is missed
+	epoch := r.raft.Epoch() // before Leader, so that no leader change is missed
 	switch leader := r.raft.Leader(); leader {
 	case "":
 		return ErrUnknownLeader
@@ -123,7 +126,8 @@ func (r *Replica) AtLeader(ctx context.Context, here func(context.Context) error
 	}
 }
 
-// untilLeaderChanges returns a context that ends with ctx or with an epoch, see [consensus.Raft.Epoch].
+// untilLeaderChanges derives a context from ctx that is also canceled when epoch is done, see
+// [consensus.Raft.Epoch].
 func untilLeaderChanges(ctx, epoch context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(epoch, func() { cancel(consensus.ErrLeaderChanged) })

@@ -11,7 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc"
 )
 
-// If another node is elected, a request to the former leader ends with ErrNoLeader, not with context.Canceled.
+// If another node is elected, a request to the former leader fails with ErrNoLeader, not with
+// context.Canceled.
 func TestRequestEndsWhenLeaderChanges(t *testing.T) {
 	near, far := net.Pipe()
 	defer far.Close()
@@ -21,7 +22,7 @@ func TestRequestEndsWhenLeaderChanges(t *testing.T) {
 	ctx, cancel := untilLeaderChanges(t.Context(), epoch)
 	defer cancel()
 	go func() {
-		_, _ = far.Read(make([]byte, 1)) // of the request
+		_, _ = far.Read(make([]byte, 1)) // wait for the request's first byte
 		elected()
 	}()
 	if _, err := conn.Call(ctx, protocol.MethodPropose, nil); !errors.Is(err, errs.ErrNoLeader) || errors.Is(err, context.Canceled) {

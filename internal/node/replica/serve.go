@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
-// Requests are those of other nodes' replicas.
+// Requests maps the RPC methods that other nodes' replicas call to their handlers.
 var Requests = protocol.Table[*Replica]{
 	protocol.MethodPropose:     (*Replica).servePropose,
 	protocol.MethodProposeFor:  (*Replica).serveProposeFor,

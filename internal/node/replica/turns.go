@@ -7,7 +7,8 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/txn/keyqueue"
 )
 
-// TakeTurn waits for a turn at a key, see package turns. The leader has the queues.
+// TakeTurn blocks until the caller holds the advisory retry lock for a key, see package keyqueue.
+// The leader keeps the queues.
 func (r *Replica) TakeTurn(ctx context.Context, key []byte) (id uint64, err error) {
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
 		ctx, cancel := r.raft.WhileLeading(ctx)
@@ -23,7 +24,8 @@ func (r *Replica) TakeTurn(ctx context.Context, key []byte) (id uint64, err erro
 	return id, err
 }
 
-// EndTurn ends a turn. If the leader does not receive that, the turn expires soon.
+// EndTurn releases a retry lock. If the request does not reach the leader, the lock expires after
+// keyqueue.Limit.
 func (r *Replica) EndTurn(ctx context.Context, id uint64) {
 	_ = r.AtLeader(ctx, func(context.Context) error {
 		r.turns.End(id)

@@ -14,7 +14,9 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc"
 )
 
-// AwaitApplied returns when this node has applied the log up to index.
+// AwaitApplied blocks until this node has applied the log up to index. A remote client's request
+// fails early, so that the client can try another node, if this node's disk hangs, if it has no
+// leader, or if half of the request's timeout has passed.
 func (r *Replica) AwaitApplied(ctx context.Context, index uint64) error {
 	if r.state.Applied() >= index {
 		return nil
@@ -31,14 +33,14 @@ func (r *Replica) AwaitApplied(ctx context.Context, index uint64) error {
 		switch {
 		case !errors.Is(err, errLagging) || !time.Now().Before(r.shareEnds(client)):
 			return err
-		case r.raft.Leader() == "": // this node is cut off from what it waits for
+		case r.raft.Leader() == "": // no leader can send the missing entries
 			return errAskAnother
 		}
 	}
 }
 
-// lookAgain returns the time at which a node that is behind checks whether it still has a leader
-// that can send the missing entries.
+// nextLeaderCheck returns when a lagging node should next check that it still has a leader to send
+// the missing entries.
 func (r *Replica) lookAgain(client *clientRequest) time.Time {
 	look := time.Now().Add(r.config.HeartbeatTimeout + r.config.ElectionTimeout)
 	if share := r.shareEnds(client); share.Before(look) {
@@ -76,7 +78,7 @@ func (r *Replica) WaitFor(ctx context.Context, peer string) error {
 		if stop := r.config.Retry.Pause(ctx, try, nil); stop != nil {
 			return session.GaveUp(stop, err)
 		}
-		if _, err := r.ReadIndex(ctx, ByHeartbeats); err != nil { // this node may be cut off
+		if _, err := r.ReadIndex(ctx, ByHeartbeats); err != nil { // this node may be partitioned
 			return err
 		}
 	}
@@ -95,18 +97,19 @@ func (r *Replica) serveWaitApplied(ctx context.Context, payload []byte) ([]byte,
 	return binary.BigEndian.AppendUint64(nil, r.state.Applied()), err
 }
 
-// applyCommitted returns when this node has applied the log up to index, which is committed.
+// applyCommitted blocks until this node has applied the log up to index, which is known to be
+// committed.
 func (r *Replica) applyCommitted(ctx context.Context, index uint64) error {
 	if r.state.Applied() < index {
-		// The node may have the entry, and learns from a read index that it is committed, sooner than from the next
-		// heartbeat.
+		// The node may already have the entry. A read index tells it that the entry is committed
+		// sooner than the next heartbeat would.
 		_, _ = r.TryReadIndex(ctx, ByHeartbeats)
 	}
 	return r.config.WaitApplied(ctx, index)
 }
 
-// Tell sends a request that has an empty reply to a node that need not be the leader. It returns
-// [errs.ErrUnreachable] if the node has stopped or does not answer.
+// Tell sends a request to any node, and discards the reply's payload. It returns
+// [errs.ErrUnreachable] if that node has stopped or does not respond.
 func (r *Replica) Tell(ctx context.Context, peer string, method byte, payload []byte) error {
 	_, err := r.peers.Call(ctx, peer, method, payload)
 	if rpc.Answered(err) {

@@ -8,11 +8,11 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// writers are the node's writers. Each has a session in the cluster.
+// writers holds the node's session writers. Each writer has its own session in the cluster.
 type writers struct {
 	own        *session.Writer  // for callers without roles
-	byRole     *session.Writers // for the others
-	large      *session.Writers // for large writes, which wait for others, see lanes
+	byRole     *session.Writers // for callers with roles
+	large      *session.Writers // for large writes, which are throttled, see lanes
 	background *session.Writers
 }
 
@@ -25,7 +25,7 @@ func (r *Replica) newWriters() writers {
 	}
 }
 
-// newWriter returns a writer that sends its commands for a caller.
+// newWriter returns a writer that sends its commands on behalf of caller c.
 func (r *Replica) newWriter(c access.Caller) *session.Writer {
 	return r.newWriterTo(func(ctx context.Context, cmd []byte) (command.Result, error) { return r.Send(ctx, c, cmd) })
 }
@@ -42,13 +42,13 @@ func (r *Replica) newWriterTo(send func(context.Context, []byte) (command.Result
 	})
 }
 
-// Write applies a write for a caller, see [session.Writer.Write]. Each caller that writes without a token gets a writer
-// of its own, so it must have a role.
+// Write applies a write on behalf of caller c, see [session.Writer.Write]. A write without a token
+// creates a cached writer for c, so the caller of Write must first check that c has a valid role.
 func (r *Replica) Write(ctx context.Context, c access.Caller, w *session.Write) (session.Receipt, error) {
 	writer, err := r.writers.own, error(nil)
 	switch {
 	case w.Token != nil:
-		writer = r.newWriter(c) // it opens no session
+		writer = r.newWriter(c) // uses the token's session, and opens no new session
 	case w.Background:
 		writer, err = r.writers.background.Of(c)
 	case w.IsLarge():
@@ -67,7 +67,7 @@ func (r *Replica) Resolve(ctx context.Context, t session.Token) (session.Receipt
 	return r.writers.own.Resolve(ctx, t)
 }
 
-// Close fails the writes that are waiting, with a reason. The node's context must have ended.
+// Close fails the waiting writes with reason. The node's context must be canceled first.
 func (r *Replica) Close(reason error) {
 	r.writers.own.Close(reason)
 	r.writers.byRole.Close(reason)

@@ -1,4 +1,4 @@
-// Package testhook exposes the parts of a starting node to a test.
+// Package testhook gives tests access to the internal components of a node.
 package testhook
 
 import (
@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Parts are the parts of a node that has started. All are safe for concurrent use.
+// Parts holds the components of a started node. All are safe for concurrent use.
 type Parts struct {
 	Raft      *consensus.Raft
 	Replica   *replica.Replica
@@ -35,20 +35,21 @@ type Parts struct {
 	Services  rpc.Services
 }
 
-// Test is what a test does with a node.
+// Test connects a test to the node that it starts.
 type Test struct {
-	Change func(*rpc.Services) // if not nil, changes what answers requests, before the node listens
+	Change func(*rpc.Services) // if not nil, modifies the request handlers before the node listens
 	Parts  Parts               // set when Start has returned nil
 }
 
 type contextKey struct{}
 
-// With returns a context for the start of a node that t looks into. It is for tests, as disk.With is.
+// With returns a context for Node.Start that attaches t to the node. Like disk.With, it is only for
+// tests.
 func With(ctx context.Context, t *Test) context.Context {
 	return context.WithValue(ctx, contextKey{}, t)
 }
 
-// From returns the Test that With has put into ctx, nil if there is none.
+// From returns the Test that With has stored in ctx, or nil.
 func From(ctx context.Context) *Test {
 	t, _ := ctx.Value(contextKey{}).(*Test)
 	return t

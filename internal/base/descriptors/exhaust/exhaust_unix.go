@@ -1,6 +1,6 @@
 //go:build unix
 
-// Package exhaust takes all file descriptors away from a test.
+// Package exhaust simulates file descriptor exhaustion in tests.
 package exhaust
 
 import (
@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// For lets the process open nothing for so long. No other test may run meanwhile.
+// For sets the process's file descriptor limit to zero for the duration d, and returns immediately.
+// No other test may run concurrently.
 func For(t *testing.T, d time.Duration) {
 	t.Helper()
 	var old syscall.Rlimit

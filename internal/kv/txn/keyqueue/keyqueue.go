@@ -1,8 +1,9 @@
-// Package keyqueue has per-key queues that serialize transactions on hot keys.
+// Package keyqueue provides per-key FIFO locks that serialize the retries of transactions on hot
+// keys. The protocol calls such a lock a "turn".
 //
-// A turn is advisory: correctness does not depend on it. With turns, optimistic transactions that
-// conflict again and again waste less work, and are served in order of arrival. So the queues are
-// only in memory, and a caller that does not end its turn loses it after [Limit].
+// The locks are advisory: correctness does not depend on them. With them, optimistic transactions
+// that conflict repeatedly waste less work, and are served in order of arrival. So the queues are
+// kept only in memory, and a lock that is not released expires after [Limit].
 package keyqueue
 
 import (
@@ -15,36 +16,38 @@ import (
 )
 
 const (
-	// Limit is the maximum duration of a turn.
+	// Limit is the longest time for which a lock is held.
 	Limit = 500 * time.Millisecond
-	// MaxWaiting limits the callers that wait or have a turn, for all places together.
+	// MaxWaiting limits the total number of waiters and lock holders, across all keys.
 	MaxWaiting = 1 << 14
 )
 
-// ErrFull means that too many callers wait.
+// ErrFull means that MaxWaiting has been reached.
 var ErrFull = errors.New("too many wait for their turn")
 
-// Queues has a queue for each place. A place is any number that contending callers agree on. It is
-// safe for concurrent use. The zero value is empty.
+// Queues holds one lock queue per key hash, see [HashKey]. It is safe for concurrent use. The zero
+// value is ready to use.
 type Queues struct {
 	mu     sync.Mutex
 	last   uint64
-	turns  map[uint64]*turn      // by id
-	places map[uint64]*list.List // of turns in order of arrival; the first one has begun
+	turns  map[uint64]*turn      // by ID
+	places map[uint64]*list.List // tickets by key hash, in FIFO order; the first holds the lock
 }
 
 type turn struct {
 	id    uint64
 	place uint64
 	queue *list.Element
-	comes chan struct{} // closed when the turn begins
-	end   *time.Timer   // set when the turn begins
+	comes chan struct{} // closed when the lock is granted
+	end   *time.Timer   // set when the lock is granted
 }
 
-// Crowded reports whether others were in the queue when the turn with this ID was requested.
+// Contended reports whether the queue was non-empty when the lock with this ID was requested. The
+// lowest bit of the ID stores that.
 func Crowded(id uint64) bool { return id%2 == 1 }
 
-// Take waits for a turn at a place. The caller passes its id to End when it is done.
+// Take blocks until it has the lock for a key hash, or until ctx is done. The caller passes id to
+// End to release the lock.
 func (q *Queues) Take(ctx context.Context, place uint64) (id uint64, err error) {
 	t, err := q.join(place)
 	if err != nil {
@@ -81,7 +84,8 @@ func (q *Queues) join(place uint64) (*turn, error) {
 	return t, nil
 }
 
-// End ends a turn, or the wait for it. It does nothing if that has ended.
+// End releases a lock, or removes its waiter from the queue. It does nothing if the lock was
+// already released or has expired.
 func (q *Queues) End(id uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -97,7 +101,8 @@ func (q *Queues) End(id uint64) {
 	q.next(t.place)
 }
 
-// next begins the first turn in the queue of a place.
+// next grants the lock to the first ticket in a queue, unless that ticket already holds it. It
+// deletes an empty queue. The caller holds mu.
 func (q *Queues) next(place uint64) {
 	first := q.places[place].Front()
 	if first == nil {
@@ -110,7 +115,7 @@ func (q *Queues) next(place uint64) {
 	}
 }
 
-// PlaceOf returns the place of a key. Two keys may have the same one, and then share a queue.
+// HashKey returns the hash that selects a key's queue. Keys with the same hash share a queue.
 func PlaceOf(key []byte) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write(key)

@@ -38,7 +38,7 @@ func TestTurnsAreFair(t *testing.T) {
 		defer cancel()
 		take(t.Context(), 1, "first", 100*time.Millisecond)
 		take(ctx, 1, "second", 0)
-		take(t.Context(), 1, "third", time.Hour) // its turn ends before
+		take(t.Context(), 1, "third", time.Hour) // its lock expires after Limit
 		take(t.Context(), 2, "elsewhere", 0)
 		take(t.Context(), 1, "fourth", 0)
 		time.Sleep(2 * time.Hour)
@@ -53,7 +53,7 @@ func TestTurnsAreFair(t *testing.T) {
 	})
 }
 
-// Callers that give up while another one has its turn leave nothing in the queue.
+// Waiters that give up while another caller holds the lock leave nothing in the queue.
 func TestCancelledWaiterLeavesQueue(t *testing.T) {
 	var q Queues
 	for range 1000 {
@@ -61,7 +61,7 @@ func TestCancelledWaiterLeavesQueue(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if w.id > 3 { // the first one stays
+		if w.id > 3 { // the first ticket stays
 			q.End(w.id)
 		}
 	}
