@@ -39,7 +39,7 @@ func Decompress(h http.Handler) http.Handler {
 		}
 		if gzipped {
 			unpacked := *r
-			unpacked.Body, unpacked.ContentLength, unpacked.Header = &body{ReadCloser: r.Body}, -1, r.Header.Clone()
+			unpacked.Body, unpacked.ContentLength, unpacked.Header = &gzipBody{ReadCloser: r.Body}, -1, r.Header.Clone()
 			unpacked.Header.Del("Content-Encoding")
 			r = &unpacked
 		}
@@ -49,12 +49,12 @@ func Decompress(h http.Handler) http.Handler {
 
 // gzipBody decompresses a request body. It creates the gzip reader on the first Read, because the
 // client may send the body later than the header.
-type body struct {
+type gzipBody struct {
 	io.ReadCloser
 	unpacked *gzip.Reader
 }
 
-func (b *body) Read(p []byte) (n int, err error) {
+func (b *gzipBody) Read(p []byte) (n int, err error) {
 	if b.unpacked == nil {
 		if b.unpacked, err = gzip.NewReader(b.ReadCloser); err != nil {
 			return 0, err

@@ -87,9 +87,9 @@ func load(ctx context.Context, db *skiff.DB, dir string, o Options) (p Progress,
 		return p, err
 	}
 	defer source.close()
-	r := newRecord(db, o, source.files.print)
+	r := newRecord(db, o, source.files.fingerprint)
 	l := &loader{source: source, record: r, progress: o.Progress}
-	start, cancel := r.limit(ctx)
+	start, cancel := r.withTimeout(ctx)
 	defer cancel()
 	if l.limits, err = db.Cluster().Limits(start); err != nil {
 		return p, err
@@ -102,7 +102,7 @@ func load(ctx context.Context, db *skiff.DB, dir string, o Options) (p Progress,
 		err = source.unchanged()
 	}
 	if err == nil {
-		err = r.end(ctx)
+		err = r.remove(ctx)
 	}
 	if err == nil {
 		l.written.Total = l.written.Bytes

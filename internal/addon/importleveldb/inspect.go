@@ -17,6 +17,6 @@ func Inspect(ctx context.Context, dir string) (Found, error) {
 	defer source.close()
 	it := source.db.NewIterator(nil, nil)
 	defer it.Release()
-	found := Found{it.First(), source.files.print}
+	found := Found{it.First(), source.files.fingerprint}
 	return found, source.explain(it.Error())
 }

@@ -37,7 +37,7 @@ type loader struct {
 
 	pending     []*batch // batches in flight, in key order
 	pendingSize int
-	written     written // covers everything before the first pending batch
+	written     position // covers everything before the first pending batch
 	reported    time.Time
 }
 
@@ -87,7 +87,7 @@ func (l *loader) copy(ctx context.Context) error {
 		if err := l.checkSize(it.Key(), it.Value(), size); err != nil {
 			return err
 		}
-		if next.Len() > 0 && next.size+size > min(batchSize, l.room()) {
+		if next.Len() > 0 && next.size+size > min(batchSize, l.capacity()) {
 			if err := l.write(ctx, next); err != nil {
 				return err
 			}
@@ -112,7 +112,7 @@ func (l *loader) copy(ctx context.Context) error {
 }
 
 // capacity returns the maximum total size of the pairs in one batch.
-func (l *loader) room() int { return l.limits.MaxBatchSize - l.record.keySize() }
+func (l *loader) capacity() int { return l.limits.MaxBatchSize - l.record.keySize() }
 
 // checkSize returns an error if a pair does not fit into a batch of its own.
 func (l *loader) checkSize(key, value []byte, size int) error {

@@ -27,8 +27,8 @@ type record struct {
 	name    string
 	files   string
 
-	runKey, placeKey []byte
-	version          uint64 // version of runKey, unique to this run
+	runKey, checkpointKey []byte
+	version               uint64 // version of runKey, unique to this run
 }
 
 // run is stored as JSON when a load starts or resumes. New fields can be added.
@@ -38,13 +38,13 @@ type run struct {
 
 // checkpoint is the stored progress of a load: all keys up to and including After are written. New
 // fields can be added.
-type place struct {
+type checkpoint struct {
 	After       []byte
 	Keys, Bytes int64
 }
 
 // position is the in-memory progress of a load.
-type written struct {
+type position struct {
 	Progress
 	after []byte // last key written; nil before the first batch
 }
@@ -53,14 +53,14 @@ func newRecord(db *skiff.DB, o Options, files string) *record {
 	return &record{
 		db:      db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum),
 		timeout: o.Timeout, name: o.Name, files: files,
-		runKey: []byte("run/" + o.Name), placeKey: []byte("place/" + o.Name),
+		runKey: []byte("run/" + o.Name), checkpointKey: []byte("place/" + o.Name),
 	}
 }
 
 func (r *record) own() *skiff.DB { return r.db.Extension(extension) }
 
 // begin takes over from any earlier run, and returns the position from which to resume.
-func (r *record) begin(ctx context.Context) (written, error) {
+func (r *record) begin(ctx context.Context) (position, error) {
 	changed := false
 	for {
 		last, version, err := r.lastRun(ctx)
@@ -75,9 +75,9 @@ func (r *record) begin(ctx context.Context) (written, error) {
 			err = fmt.Errorf("the cluster stores how far a load has got, which needs the right to administer: %w", err)
 		}
 		if err != nil {
-			return written{}, err
+			return position{}, err
 		}
-		w, err := r.place(ctx)
+		w, err := r.readCheckpoint(ctx)
 		w.Changed = changed
 		return w, err
 	}
@@ -103,19 +103,19 @@ func (r *record) takeOver(ctx context.Context, last run, version uint64) error {
 	own := new(leveldb.Batch)
 	own.Put(r.runKey, encoded)
 	if last.Files != r.files {
-		own.Delete(r.placeKey)
+		own.Delete(r.checkpointKey)
 	}
 	r.version, err = r.write(ctx, nil, own, version)
 	return err
 }
 
 // readCheckpoint returns the progress of earlier runs.
-func (r *record) place(ctx context.Context) (w written, err error) {
-	stored, _, err := r.own().GetVersioned(ctx, r.placeKey)
+func (r *record) readCheckpoint(ctx context.Context) (w position, err error) {
+	stored, _, err := r.own().GetVersioned(ctx, r.checkpointKey)
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return w, nil
 	}
-	var at place
+	var at checkpoint
 	if err == nil {
 		err = json.Unmarshal(stored, &at)
 	}
@@ -125,15 +125,15 @@ func (r *record) place(ctx context.Context) (w written, err error) {
 
 // add writes a batch of the source's keys. w is the position up to which all batches have
 // completed. It is stored as the checkpoint in the same write, if it fits within maxSize.
-func (r *record) add(ctx context.Context, b *batch, w written, maxSize int) error {
+func (r *record) add(ctx context.Context, b *batch, w position, maxSize int) error {
 	own := new(leveldb.Batch)
 	if w.after != nil {
-		encoded, err := json.Marshal(&place{w.after, w.Keys, w.Bytes})
+		encoded, err := json.Marshal(&checkpoint{w.after, w.Keys, w.Bytes})
 		if err != nil {
 			return err
 		}
 		if b.size+2*r.keySize()+len(encoded) <= maxSize {
-			own.Put(r.placeKey, encoded)
+			own.Put(r.checkpointKey, encoded)
 		}
 	}
 	_, err := r.write(ctx, &b.Batch, own, r.version)
@@ -144,13 +144,13 @@ func (r *record) add(ctx context.Context, b *batch, w written, maxSize int) erro
 }
 
 // keySize returns an upper bound for the bytes that one key of the record adds to a batch.
-func (r *record) keySize() int { return len(r.placeKey) + len(extension) + 3*pairOverhead }
+func (r *record) keySize() int { return len(r.checkpointKey) + len(extension) + 3*pairOverhead }
 
 // remove deletes the record of a completed load.
-func (r *record) end(ctx context.Context) error {
+func (r *record) remove(ctx context.Context) error {
 	own := new(leveldb.Batch)
 	own.Delete(r.runKey)
-	own.Delete(r.placeKey)
+	own.Delete(r.checkpointKey)
 	_, err := r.write(ctx, nil, own, r.version)
 	if errors.Is(err, skiff.ErrConflict) {
 		if _, _, gone := r.own().GetVersioned(ctx, r.runKey); errors.Is(gone, leveldb.ErrNotFound) { // deleted by an earlier attempt
@@ -161,7 +161,7 @@ func (r *record) end(ctx context.Context) error {
 }
 
 // withTimeout derives a context that expires after Options.Timeout, if that is set.
-func (r *record) limit(ctx context.Context) (context.Context, context.CancelFunc) {
+func (r *record) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if r.timeout > 0 {
 		return context.WithTimeout(ctx, r.timeout)
 	}
@@ -174,7 +174,7 @@ func (r *record) limit(ctx context.Context) (context.Context, context.CancelFunc
 // node index all keys of the batch.
 func (r *record) write(ctx context.Context, data, own *leveldb.Batch, version uint64) (uint64, error) {
 	for {
-		limited, cancel := r.limit(ctx)
+		limited, cancel := r.withTimeout(ctx)
 		next, err := r.db.WriteIf(limited, data, r.own().Also(own, skiff.IfVersion(r.runKey, version)))
 		ended := limited.Err() != nil
 		cancel()

@@ -44,7 +44,7 @@ func openSource(ctx context.Context, dir string) (*source, error) {
 	if err != nil {
 		return nil, errors.Join(explain(err), lock.Close())
 	}
-	if err := s.refuse(ctx); err != nil {
+	if err := s.checkPlain(ctx); err != nil {
 		s.close()
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func explain(err error) error {
 
 // checkPlain returns ErrNotPlain if the database is the state store of a Skiff node, or the target
 // of a mirror.
-func (s *source) refuse(ctx context.Context) error {
+func (s *source) checkPlain(ctx context.Context) error {
 	if state, err := storage.IsState(s.db); err != nil || state {
 		if state {
 			err = isNode()
@@ -127,7 +127,7 @@ func (s *source) explain(err error) error { return explain(storage.Damaged(s.dir
 // unchanged returns an error if the files have changed since the source was opened.
 func (s *source) unchanged() error {
 	now, err := listFiles(s.dir)
-	if err == nil && now.print != s.files.print {
+	if err == nil && now.fingerprint != s.files.fingerprint {
 		err = fmt.Errorf("%w: its files have changed meanwhile; stop the program that writes there, and load it again", skiff.ErrInUse)
 	}
 	return err
@@ -150,7 +150,7 @@ func (s *source) close() {
 
 // files describes the files of a goleveldb.
 type files struct {
-	print            string // hash that differs if a file has changed
+	fingerprint      string // hash that differs if a file has changed
 	tables, journals int64  // total sizes in bytes
 }
 
@@ -179,6 +179,6 @@ func listFiles(dir string) (f files, err error) {
 		}
 		fmt.Fprintf(hash, "%q %d %d\n", e.Name(), info.Size(), info.ModTime().UnixNano())
 	}
-	f.print = hex.EncodeToString(hash.Sum(nil))
+	f.fingerprint = hex.EncodeToString(hash.Sum(nil))
 	return f, nil
 }

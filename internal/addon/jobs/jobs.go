@@ -25,10 +25,10 @@ type Runner[J any] struct {
 	// Failed stores the error with which a job has exited.
 	Failed func(ctx context.Context, job J, err error)
 
-	running map[string]*running[J]
+	running map[string]*runningJob[J]
 }
 
-type running[J any] struct {
+type runningJob[J any] struct {
 	job    J
 	cancel context.CancelFunc
 	ended  sync.WaitGroup
@@ -49,7 +49,7 @@ func (r *Runner[J]) Serve(ctx context.Context) error {
 	if r.Logger == nil {
 		r.Logger = slog.New(slog.DiscardHandler)
 	}
-	r.running = map[string]*running[J]{}
+	r.running = map[string]*runningJob[J]{}
 	defer r.update(ctx, nil)
 	ticker := time.NewTicker(listInterval)
 	defer ticker.Stop()
@@ -75,7 +75,7 @@ func (r *Runner[J]) list(ctx context.Context) (map[string]J, error) {
 
 // update starts and stops jobs, so that the given ones run.
 func (r *Runner[J]) update(ctx context.Context, jobs map[string]J) {
-	var over []*running[J]
+	var over []*runningJob[J]
 	for name, l := range r.running {
 		if job, ok := jobs[name]; !ok || !reflect.DeepEqual(job, l.job) {
 			l.cancel()
@@ -91,14 +91,14 @@ func (r *Runner[J]) update(ctx context.Context, jobs map[string]J) {
 			continue
 		}
 		until, cancel := context.WithCancel(ctx)
-		l := &running[J]{job: job, cancel: cancel}
-		l.ended.Go(func() { r.keep(until, name, job) })
+		l := &runningJob[J]{job: job, cancel: cancel}
+		l.ended.Go(func() { r.supervise(until, name, job) })
 		r.running[name] = l
 	}
 }
 
 // supervise runs a job, and restarts it whenever it exits, until ctx is done.
-func (r *Runner[J]) keep(ctx context.Context, name string, job J) {
+func (r *Runner[J]) supervise(ctx context.Context, name string, job J) {
 	r.Logger.Info(r.Kind+" begins", "name", name)
 	logged := ""
 	for ctx.Err() == nil {

@@ -11,7 +11,7 @@ import (
 )
 
 // fakeCluster is one node's view of the stored jobs, with a record of the running jobs.
-type stored struct {
+type fakeCluster struct {
 	sync.Mutex
 	leads   bool
 	jobs    map[string]string
@@ -20,13 +20,13 @@ type stored struct {
 	failed  int
 }
 
-func (s *stored) change(do func()) {
+func (s *fakeCluster) change(do func()) {
 	s.Lock()
 	defer s.Unlock()
 	do()
 }
 
-func (s *stored) runner() *Runner[string] {
+func (s *fakeCluster) runner() *Runner[string] {
 	return &Runner[string]{
 		Kind:  "job",
 		Leads: func() bool { s.Lock(); defer s.Unlock(); return s.leads },
@@ -52,7 +52,7 @@ func (s *stored) runner() *Runner[string] {
 func TestServe(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &stored{jobs: map[string]string{"a": "1", "b": "2"}, running: map[string]string{}}
+		s := &fakeCluster{jobs: map[string]string{"a": "1", "b": "2"}, running: map[string]string{}}
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- s.runner().Serve(ctx) }()

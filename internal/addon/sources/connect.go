@@ -24,8 +24,8 @@ func Connect(ctx context.Context, list []string, dial func(ctx context.Context, 
 	return db, err
 }
 
-func connect(ctx context.Context, patience time.Duration, list []string, dial func(context.Context, []string) (*skiff.DB, error)) (db *skiff.DB, inTime bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func connect(ctx context.Context, timeout time.Duration, list []string, dial func(context.Context, []string) (*skiff.DB, error)) (db *skiff.DB, inTime bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	nodes, err := Resolve(ctx, list)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 // Split returns the plain addresses in list, and a Discoverer that queries the discovery sources in
 // list. The Discoverer is nil if list contains no sources.
 func Split(list []string) (addresses []string, d skiff.Discoverer, err error) {
-	var found all
+	var found multiSource
 	for _, item := range list {
 		if !address.IsSource(item) {
 			addresses = append(addresses, item)
@@ -50,12 +50,12 @@ func Resolve(ctx context.Context, list []string) ([]string, error) {
 
 // multiSource combines several discovery sources. Its pointer type implements skiff.Discoverer, so
 // that the interface value is comparable.
-type all []skiff.Discoverer
+type multiSource []skiff.Discoverer
 
 // Discover implements skiff.Discoverer. It queries all sources concurrently, and fails only if no
 // source returns an address. It uses at most 90% of the time until the deadline, so that the caller
 // can still use the other results if a source hangs.
-func (a *all) Discover(ctx context.Context) ([]string, error) {
+func (a *multiSource) Discover(ctx context.Context) ([]string, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*9/10)
@@ -75,7 +75,7 @@ func (a *all) Discover(ctx context.Context) ([]string, error) {
 }
 
 // CheckTLS is called by package skiff, see [skiff.Discoverer].
-func (a *all) CheckTLS(t *skiff.TLS) error {
+func (a *multiSource) CheckTLS(t *skiff.TLS) error {
 	for _, d := range *a {
 		if c, ok := d.(interface{ CheckTLS(*skiff.TLS) error }); ok {
 			if err := c.CheckTLS(t); err != nil {

@@ -15,7 +15,7 @@ import (
 func TestOneSourceHangs(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
-		both := &all{
+		both := &multiSource{
 			discover.Func(func(ctx context.Context) ([]string, error) { <-ctx.Done(); return nil, ctx.Err() }),
 			discover.Func(func(context.Context) ([]string, error) { return c.Addrs[:1], nil }),
 		}

@@ -11,8 +11,8 @@ import (
 // Queue is a FIFO queue that is bounded by the total size of its items. It is safe for concurrent
 // use.
 type Queue[T any] struct {
-	most int
-	size func(T) int
+	capacity int
+	size     func(T) int
 
 	mu      sync.Mutex
 	items   []T
@@ -22,15 +22,15 @@ type Queue[T any] struct {
 
 // New returns a queue with the given capacity, in the unit of size. An empty queue accepts an item
 // of any size.
-func New[T any](most int, size func(T) int) *Queue[T] {
-	return &Queue[T]{most: most, size: size, changed: make(chan struct{})}
+func New[T any](capacity int, size func(T) int) *Queue[T] {
+	return &Queue[T]{capacity: capacity, size: size, changed: make(chan struct{})}
 }
 
 // Put blocks until the item fits, or ctx is done. If both the item and the last queued item have
 // size 0, the new item replaces the queued item.
 func (q *Queue[T]) Put(ctx context.Context, item T) error {
 	size := q.size(item)
-	return q.when(ctx, func() bool {
+	return q.waitUntil(ctx, func() bool {
 		if !q.hasRoom(size) {
 			return false
 		}
@@ -49,7 +49,7 @@ func (q *Queue[T]) HasRoom(item T) bool {
 	return q.hasRoom(q.size(item))
 }
 
-func (q *Queue[T]) hasRoom(size int) bool { return q.total == 0 || q.total+size <= q.most }
+func (q *Queue[T]) hasRoom(size int) bool { return q.total == 0 || q.total+size <= q.capacity }
 
 // TakeAll removes and returns all items, without blocking. The result may be empty.
 func (q *Queue[T]) TakeAll() (items []T) {
@@ -63,7 +63,7 @@ func (q *Queue[T]) TakeAll() (items []T) {
 // Take blocks until the queue is not empty. It removes and returns the first items, up to a total
 // size of most, but at least one item.
 func (q *Queue[T]) Take(ctx context.Context, most int) (items []T, err error) {
-	err = q.when(ctx, func() bool {
+	err = q.waitUntil(ctx, func() bool {
 		n, total := 0, 0
 		for ; n < len(q.items); n++ {
 			size := q.size(q.items[n])
@@ -86,7 +86,7 @@ func (q *Queue[T]) notify() {
 
 // waitUntil calls change with mu held, and again after each change to the queue, until change
 // returns true or ctx is done.
-func (q *Queue[T]) when(ctx context.Context, change func() bool) error {
+func (q *Queue[T]) waitUntil(ctx context.Context, change func() bool) error {
 	for {
 		q.mu.Lock()
 		done, changed := change(), q.changed

@@ -17,12 +17,12 @@ const Late = 10 * time.Second
 //
 // If the clock that timestamps the changes is wrong, a backlog is shorter or longer than intended.
 type CatchUp struct {
-	end     time.Time // cutoff time of the backlog
+	cutoff  time.Time // cutoff time of the backlog
 	current bool      // the replica has been up to date since the cutoff was set
 }
 
 // NewCatchUp returns the CatchUp for a replication that starts now.
-func NewCatchUp() *CatchUp { return &CatchUp{end: time.Now(), current: true} }
+func NewCatchUp() *CatchUp { return &CatchUp{cutoff: time.Now(), current: true} }
 
 // Includes reports whether a change with the timestamp made belongs to a backlog. It must be called
 // for every change, in order, just before the change is written.
@@ -31,7 +31,7 @@ func (c *CatchUp) Includes(made time.Time) bool {
 	case now.Sub(made) < Late:
 		c.current = true
 	case c.current:
-		c.end, c.current = now, false
+		c.cutoff, c.current = now, false
 	}
-	return !made.After(c.end)
+	return !made.After(c.cutoff)
 }

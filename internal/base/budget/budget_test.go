@@ -48,7 +48,7 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 	shares := make([]*MemoryShare, 10_000)
 	for i := range shares {
 		shares[i] = m.NewShare()
-		if !shares[i].TryAcquire(maxOwn) {
+		if !shares[i].TryAcquire(maxExempt) {
 			t.Fatalf("party %d has to wait", i)
 		}
 	}
@@ -60,7 +60,7 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 		t.Errorf("%d parties have a second one", second)
 	}
 	for i, s := range shares {
-		s.Release(maxOwn)
+		s.Release(maxExempt)
 		if i < second {
 			s.Release(100)
 		}

@@ -13,7 +13,7 @@ const (
 	// maxExempt is the size limit for exempt messages. Each client may hold one exempt message at a
 	// time, outside the budget, so that thousands of clients with small messages do not wait for
 	// each other.
-	maxOwn = 4 << 10
+	maxExempt = 4 << 10
 )
 
 // Memory limits the total bytes of the messages in memory. A quarter is reserved for small
@@ -42,19 +42,19 @@ func (m *Memory) Held() int64 { return m.small.Held() + m.large.Held() }
 type MemoryShare struct {
 	small, large *Share
 
-	mu  sync.Mutex
-	own int // size of the client's exempt message, or -1
+	mu     sync.Mutex
+	exempt int // size of the client's exempt message, or -1
 }
 
 // NewShare returns the quota for a new client.
 func (m *Memory) NewShare() *MemoryShare {
-	return &MemoryShare{small: m.small.NewShare(), large: m.large.NewShare(), own: -1}
+	return &MemoryShare{small: m.small.NewShare(), large: m.large.NewShare(), exempt: -1}
 }
 
 // Acquire reserves memory for a message of n bytes. It blocks until the memory is available, or ctx
 // is done.
 func (s *MemoryShare) Acquire(ctx context.Context, n int) error {
-	if s.takeOwn(n) {
+	if s.takeExempt(n) {
 		return nil
 	}
 	return s.of(n).Acquire(ctx, n+perMessage)
@@ -62,35 +62,35 @@ func (s *MemoryShare) Acquire(ctx context.Context, n int) error {
 
 // TryAcquire is like Acquire, but returns false instead of blocking.
 func (s *MemoryShare) TryAcquire(n int) bool {
-	return s.takeOwn(n) || s.of(n).TryAcquire(n+perMessage)
+	return s.takeExempt(n) || s.of(n).TryAcquire(n+perMessage)
 }
 
 // Release releases the memory of a message of n bytes.
 func (s *MemoryShare) Release(n int) {
-	if !s.releaseOwn(n) {
+	if !s.releaseExempt(n) {
 		s.of(n).Release(n + perMessage)
 	}
 }
 
-func (s *MemoryShare) takeOwn(n int) bool {
+func (s *MemoryShare) takeExempt(n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.own >= 0 || n > maxOwn {
+	if s.exempt >= 0 || n > maxExempt {
 		return false
 	}
-	s.own = n
+	s.exempt = n
 	return true
 }
 
 // releaseExempt frees the exempt slot if it holds a message of n bytes. Messages of the same size
 // are interchangeable, so it need not be the same message.
-func (s *MemoryShare) releaseOwn(n int) bool {
+func (s *MemoryShare) releaseExempt(n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.own != n {
+	if s.exempt != n {
 		return false
 	}
-	s.own = -1
+	s.exempt = -1
 	return true
 }
 

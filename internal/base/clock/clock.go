@@ -36,7 +36,7 @@ func From(ctx context.Context) func() int64 {
 // Cluster is one voter's estimate of cluster time. It is safe for concurrent use.
 type Cluster struct {
 	wall  func() int64
-	began time.Time // has a monotonic reading, which clock adjustments do not affect
+	start time.Time // has a monotonic reading, which clock adjustments do not affect
 
 	offset atomic.Int64 // cluster time at start, in microseconds, or unknown
 
@@ -50,7 +50,7 @@ const unknown = math.MinInt64
 // New returns a Cluster without any measurements. wall is this member's clock, which is [Wall]
 // except in tests.
 func New(wall func() int64) *Cluster {
-	c := &Cluster{wall: wall, began: time.Now(), others: map[string]int64{}}
+	c := &Cluster{wall: wall, start: time.Now(), others: map[string]int64{}}
 	c.offset.Store(unknown)
 	return c
 }
@@ -64,20 +64,20 @@ func (c *Cluster) Now() int64 {
 	return 0
 }
 
-func (c *Cluster) elapsed() int64 { return time.Since(c.began).Microseconds() }
+func (c *Cluster) elapsed() int64 { return time.Since(c.start).Microseconds() }
 
 // Measure reads the other voters' clocks, and updates cluster time. ask returns a voter's clock in
 // microseconds since 1970. Measure calls ask concurrently for all voters, and returns when all
 // calls have returned. If a call fails, that voter's previous measurement stays in use.
 func (c *Cluster) Measure(others []string, ask func(voter string) (int64, error)) {
-	c.settle(others)
+	c.update(others)
 	var asking sync.WaitGroup
 	for _, voter := range others {
 		asking.Go(func() {
 			sent := c.elapsed()
 			if now, err := ask(voter); err == nil {
 				c.note(voter, now-(sent+c.elapsed())/2)
-				c.settle(others)
+				c.update(others)
 			}
 		})
 	}
@@ -91,7 +91,7 @@ func (c *Cluster) note(voter string, offset int64) {
 }
 
 // update recomputes cluster time from the known clocks, and forgets former voters.
-func (c *Cluster) settle(others []string) {
+func (c *Cluster) update(others []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clocks := []int64{c.wall() - c.elapsed()}
@@ -103,7 +103,7 @@ func (c *Cluster) settle(others []string) {
 		clocks = append(clocks, offset)
 	}
 	maps.DeleteFunc(c.others, func(voter string, _ int64) bool { return !slices.Contains(others, voter) })
-	if offset := reached(clocks); offset != unknown {
+	if offset := majorityTime(clocks); offset != unknown {
 		c.offset.Store(offset)
 	}
 }
@@ -111,7 +111,7 @@ func (c *Cluster) settle(others []string) {
 // majorityTime returns the latest time that a majority of the clocks have reached. For an odd
 // number of clocks, that is the median. Unknown clocks count as being behind. A time that is too
 // early is harmless, but a time in the future stays in the state until real time catches up.
-func reached(clocks []int64) int64 {
+func majorityTime(clocks []int64) int64 {
 	slices.Sort(clocks)
 	return clocks[(len(clocks)-1)/2]
 }

@@ -56,9 +56,9 @@ func Exhausted(err error) bool {
 
 // Await's total timeout, and the bounds of its exponential backoff.
 const (
-	patience  = 30 * time.Second
-	firstWait = 5 * time.Millisecond
-	lastWait  = 500 * time.Millisecond
+	awaitTimeout = 30 * time.Second
+	firstWait    = 5 * time.Millisecond
+	lastWait     = 500 * time.Millisecond
 )
 
 // Await calls open, and retries for up to 30 seconds while it fails for lack of file descriptors.
@@ -66,7 +66,7 @@ func Await[T any](open func() (T, error)) (T, error) {
 	wait := firstWait
 	for begun := time.Now(); ; wait = min(2*wait, lastWait) {
 		opened, err := open()
-		if !Exhausted(err) || time.Since(begun) >= patience {
+		if !Exhausted(err) || time.Since(begun) >= awaitTimeout {
 			return opened, err
 		}
 		time.Sleep(wait)

@@ -29,7 +29,7 @@ func TestAwait(t *testing.T) {
 		exhausted := &fs.PathError{Op: "open", Path: "x", Err: syscall.EMFILE}
 		begun, tries := time.Now(), 0
 		err := AwaitDone(func() error {
-			if tries++; time.Since(begun) < patience/2 {
+			if tries++; time.Since(begun) < awaitTimeout/2 {
 				return exhausted
 			}
 			return fs.ErrExist
@@ -39,7 +39,7 @@ func TestAwait(t *testing.T) {
 		}
 		begun = time.Now()
 		err = AwaitDone(func() error { return exhausted })
-		if took := time.Since(begun); !errors.Is(err, syscall.EMFILE) || took < patience || took > patience+lastWait {
+		if took := time.Since(begun); !errors.Is(err, syscall.EMFILE) || took < awaitTimeout || took > awaitTimeout+lastWait {
 			t.Errorf("after %v: %v", took, err)
 		}
 	})

@@ -9,12 +9,12 @@ import (
 // to break down the time of a slow request. It is safe for concurrent use. The zero value is ready
 // to use, and starts without a leader.
 type History struct {
-	mu      sync.Mutex
-	led     [32]span // ring of periods with a leader; the newest, at last, may be open
-	last    int
-	leads   bool
-	batches [128]batch
-	next    int // next index to write in the ring batches
+	mu        sync.Mutex
+	periods   [32]span // ring of periods with a leader; the newest, at last, may be open
+	last      int
+	hasLeader bool
+	batches   [128]batch
+	next      int // next index to write in the ring batches
 }
 
 type span struct{ from, to time.Time }
@@ -31,15 +31,15 @@ type batch struct {
 func (h *History) Leader(known bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if known == h.leads {
+	if known == h.hasLeader {
 		return
 	}
 	now := time.Now()
-	if h.leads = known; known {
-		h.last = (h.last + 1) % len(h.led)
-		h.led[h.last] = span{from: now}
+	if h.hasLeader = known; known {
+		h.last = (h.last + 1) % len(h.periods)
+		h.periods[h.last] = span{from: now}
 	} else {
-		h.led[h.last].to = now
+		h.periods[h.last].to = now
 	}
 }
 
@@ -90,8 +90,8 @@ func (h *History) Of(took time.Duration, index uint64, logged bool) Times {
 
 // withLeader returns for how much of s the node had a leader.
 func (h *History) withLeader(s span) (with time.Duration) {
-	for i, led := range h.led {
-		if h.leads && i == h.last {
+	for i, led := range h.periods {
+		if h.hasLeader && i == h.last {
 			led.to = s.to
 		}
 		with += led.within(s)

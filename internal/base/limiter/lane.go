@@ -20,17 +20,17 @@ import (
 // Without foreground operations, the lane delays nothing.
 type Lane struct {
 	config LaneConfig
-	places *semaphore.Weighted
+	slots  *semaphore.Weighted
 
-	start  time.Time
-	others atomic.Int64 // start of the latest foreground operation, in ns since start; 0 if never
+	start          time.Time
+	lastForeground atomic.Int64 // start of the latest foreground operation, in ns since start; 0 if never
 
 	mu      sync.Mutex
 	waiting int // total size of the waiting operations
 }
 
 // idleAfter is the time without foreground operations after which a lane stops throttling.
-const quiet = time.Second
+const idleAfter = time.Second
 
 // ErrFull means that the operations waiting in a lane would exceed LaneConfig.Room.
 var ErrFull = errors.New("too many operations wait for others")
@@ -56,43 +56,43 @@ type LaneConfig struct {
 
 // NewLane returns a lane.
 func NewLane(c LaneConfig) *Lane {
-	return &Lane{config: c, places: semaphore.NewWeighted(int64(c.Places)), start: time.Now()}
+	return &Lane{config: c, slots: semaphore.NewWeighted(int64(c.Places)), start: time.Now()}
 }
 
 // Other must be called whenever a foreground operation starts, which is any operation outside the
 // lane.
-func (l *Lane) Other() { l.others.Store(max(int64(time.Since(l.start)), 1)) }
+func (l *Lane) Other() { l.lastForeground.Store(max(int64(time.Since(l.start)), 1)) }
 
-func (l *Lane) quiet() bool {
-	others := l.others.Load()
-	return others == 0 || time.Since(l.start)-time.Duration(others) >= quiet
+func (l *Lane) idle() bool {
+	others := l.lastForeground.Load()
+	return others == 0 || time.Since(l.start)-time.Duration(others) >= idleAfter
 }
 
 // Begin blocks until an operation may start. size counts towards LaneConfig.Room during the wait.
 // The operation acquires the given number of slots, or all slots if the lane has fewer. The caller
 // must call end when the operation has finished. The error is ErrFull or the context's error.
-func (l *Lane) Begin(ctx context.Context, size, places int) (end func(), err error) {
-	if l.quiet() {
+func (l *Lane) Begin(ctx context.Context, size, slots int) (end func(), err error) {
+	if l.idle() {
 		return func() {}, nil
 	}
-	taken, arrived := int64(min(places, l.config.Places)), time.Now()
+	taken, arrived := int64(min(slots, l.config.Places)), time.Now()
 	if err := l.wait(ctx, size, taken); err != nil {
 		return nil, err
 	}
-	release := sync.OnceFunc(func() { l.places.Release(taken) })
-	if l.quiet() { // throttling has stopped, so let the other waiters start too
+	release := sync.OnceFunc(func() { l.slots.Release(taken) })
+	if l.idle() { // throttling has stopped, so let the other waiters start too
 		release()
 		return func() {}, nil
 	}
 	late := l.config.Late > 0 && time.Since(arrived) >= l.config.Late
 	begun := time.Since(l.start)
-	stuck := time.AfterFunc(time.Duration(max(places, l.config.Places))*l.config.Patience, release)
+	stuck := time.AfterFunc(time.Duration(max(slots, l.config.Places))*l.config.Patience, release)
 	return func() {
 		if !stuck.Stop() {
 			return
 		}
 		pause := time.Duration(l.config.Pause) * (time.Since(l.start) - begun)
-		if late || time.Duration(l.others.Load()) < begun {
+		if late || time.Duration(l.lastForeground.Load()) < begun {
 			pause = 0
 		}
 		l.releaseAfter(pause, release)
@@ -101,20 +101,20 @@ func (l *Lane) Begin(ctx context.Context, size, places int) (end func(), err err
 
 // releaseAfter calls release after d, or earlier if the foreground operations have stopped.
 func (l *Lane) releaseAfter(d time.Duration, release func()) {
-	if d <= 0 || l.quiet() {
+	if d <= 0 || l.idle() {
 		release()
 		return
 	}
-	next := min(d, quiet)
+	next := min(d, idleAfter)
 	time.AfterFunc(next, func() { l.releaseAfter(d-next, release) })
 }
 
-func (l *Lane) wait(ctx context.Context, size int, places int64) error {
+func (l *Lane) wait(ctx context.Context, size int, slots int64) error {
 	if !l.enter(size) {
 		return ErrFull
 	}
 	defer l.leave(size)
-	return l.places.Acquire(ctx, places)
+	return l.slots.Acquire(ctx, slots)
 }
 
 func (l *Lane) enter(size int) bool {

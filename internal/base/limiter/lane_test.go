@@ -63,7 +63,7 @@ func TestLaneLeavesRoomForOthers(t *testing.T) {
 			t.Errorf("with others, they take %v", d)
 		}
 		stop()
-		if d := run(t, l, 200); d > quiet+2*took {
+		if d := run(t, l, 200); d > idleAfter+2*took {
 			t.Errorf("without others again, they take %v", d)
 		}
 	})

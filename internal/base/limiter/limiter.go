@@ -16,7 +16,7 @@ var ErrStuck = errors.New("no running call has ended")
 
 // Limiter is a FIFO semaphore that detects a lack of progress. It is safe for concurrent use.
 type Limiter struct {
-	patience time.Duration
+	timeout time.Duration
 
 	mu      sync.Mutex
 	free    int
@@ -26,8 +26,8 @@ type Limiter struct {
 
 // New returns a limiter for max concurrent operations. A waiting operation gives up if no operation
 // finishes for timeout.
-func New(max int, patience time.Duration) *Limiter {
-	return &Limiter{free: max, patience: patience}
+func New(max int, timeout time.Duration) *Limiter {
+	return &Limiter{free: max, timeout: timeout}
 }
 
 // Begin blocks until an operation may start. After it returns nil, the caller must call End. The
@@ -39,22 +39,22 @@ func (l *Limiter) Begin(ctx context.Context) error {
 		l.mu.Unlock()
 		return nil
 	}
-	turn := make(chan struct{})
-	place, ended := l.waiting.PushBack(turn), l.ended
+	granted := make(chan struct{})
+	waiter, ended := l.waiting.PushBack(granted), l.ended
 	l.mu.Unlock()
 
-	check := time.NewTicker(l.patience)
+	check := time.NewTicker(l.timeout)
 	defer check.Stop()
 	for {
 		select {
-		case <-turn:
+		case <-granted:
 			return nil
 		case <-ctx.Done():
-			return l.leave(place, ctx.Err())
+			return l.leave(waiter, ctx.Err())
 		case <-check.C:
 			now := l.Ended()
 			if now == ended {
-				return l.leave(place, ErrStuck)
+				return l.leave(waiter, ErrStuck)
 			}
 			ended = now
 		}
@@ -63,14 +63,14 @@ func (l *Limiter) Begin(ctx context.Context) error {
 
 // leave removes a waiter from the queue, and returns why. If the waiter has just been granted a
 // slot, leave returns nil instead.
-func (l *Limiter) leave(place *list.Element, why error) error {
+func (l *Limiter) leave(waiter *list.Element, why error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	select {
-	case <-place.Value.(chan struct{}):
+	case <-waiter.Value.(chan struct{}):
 		return nil
 	default:
-		l.waiting.Remove(place)
+		l.waiting.Remove(waiter)
 		return why
 	}
 }

@@ -31,11 +31,11 @@ func NewAsyncHandler(to slog.Handler) *AsyncHandler { return &AsyncHandler{to, &
 
 // queue is shared by a handler and those derived from it.
 type queue struct {
-	mu      sync.Mutex
-	waiting []entry
-	idle    chan struct{} // closed while no entry is waiting or being written
-	dropped uint64
-	told    uint64 // number of dropped entries that were reported in the log
+	mu       sync.Mutex
+	waiting  []entry
+	idle     chan struct{} // closed while no entry is waiting or being written
+	dropped  uint64
+	reported uint64 // number of dropped entries that were reported in the log
 }
 
 // entry is a queued record or line.
@@ -151,7 +151,7 @@ func (q *queue) take() (entries []entry, missing uint64) {
 	if entries == nil {
 		close(q.idle)
 	}
-	missing, q.told = q.dropped-q.told, q.dropped
+	missing, q.reported = q.dropped-q.reported, q.dropped
 	return entries, missing
 }
 

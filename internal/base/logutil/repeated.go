@@ -6,7 +6,7 @@ import (
 )
 
 // maxRemembered limits the number of keys in a RepeatFilter.
-const most = 1000
+const maxRemembered = 1000
 
 // RepeatFilter rate-limits repeated log messages by key. It is safe for concurrent use. The zero
 // value is ready to use.
@@ -24,13 +24,13 @@ func (f *RepeatFilter) First(what string, interval time.Duration) bool {
 	if now.Before(f.reported[what]) {
 		return false
 	}
-	if len(f.reported) >= most {
+	if len(f.reported) >= maxRemembered {
 		for k, until := range f.reported {
 			if !now.Before(until) {
 				delete(f.reported, k)
 			}
 		}
-		if len(f.reported) >= most {
+		if len(f.reported) >= maxRemembered {
 			return false
 		}
 	}

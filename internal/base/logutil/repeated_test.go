@@ -10,8 +10,8 @@ import (
 func TestFilter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var f RepeatFilter
-		for i := range most + 10 {
-			if first := f.First(fmt.Sprint(i), time.Hour); first != (i < most) {
+		for i := range maxRemembered + 10 {
+			if first := f.First(fmt.Sprint(i), time.Hour); first != (i < maxRemembered) {
 				t.Errorf("%d is reported: %t", i, first)
 			}
 		}

@@ -37,7 +37,7 @@ func (s *Coalescer[T]) Do(ctx context.Context) (T, error) { return s.DoWhile(ctx
 
 // DoWhile is like Do, but calls beforeWait on the caller's goroutine after it has joined the run.
 // beforeWait may be nil.
-func (s *Coalescer[T]) DoWhile(ctx context.Context, meanwhile func()) (T, error) {
+func (s *Coalescer[T]) DoWhile(ctx context.Context, beforeWait func()) (T, error) {
 	s.mu.Lock()
 	c := s.next
 	if c == nil {
@@ -50,8 +50,8 @@ func (s *Coalescer[T]) DoWhile(ctx context.Context, meanwhile func()) (T, error)
 	if first && !s.wg.Go(s.work) {
 		s.work() // the owner has stopped, so the run's context is already canceled
 	}
-	if meanwhile != nil {
-		meanwhile()
+	if beforeWait != nil {
+		beforeWait()
 	}
 	select {
 	case <-c.done:

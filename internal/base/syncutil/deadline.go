@@ -10,14 +10,14 @@ import (
 // about the same time. It is safe for concurrent use.
 type Deadlines struct {
 	timeout time.Duration
-	made    time.Time
-	current atomic.Pointer[shared]
+	created time.Time
+	current atomic.Pointer[sharedDeadline]
 }
 
 // sharedDeadline is the context for all calls that start before renewal.
-type shared struct {
+type sharedDeadline struct {
 	ctx     context.Context
-	end     context.CancelFunc // never called: ctx is shared, and expires by its timer
+	cancel  context.CancelFunc // never called: ctx is shared, and expires by its timer
 	renewal time.Time
 }
 
@@ -27,17 +27,17 @@ const sharing = 64
 
 // NewDeadlines returns a source of contexts with a timeout.
 func NewDeadlines(timeout time.Duration) *Deadlines {
-	return &Deadlines{timeout: timeout, made: time.Now()}
+	return &Deadlines{timeout: timeout, created: time.Now()}
 }
 
 // Context returns a context that expires after the timeout, or slightly later.
 func (s *Deadlines) Context() context.Context {
-	now := s.made.Add(time.Since(s.made)) // time.Now reads two clocks, and takes several times as long
+	now := s.created.Add(time.Since(s.created)) // time.Now reads two clocks, and takes several times as long
 	if c := s.current.Load(); c != nil && now.Before(c.renewal) {
 		return c.ctx
 	}
 	renewal := now.Add(s.timeout / sharing)
 	ctx, end := context.WithDeadline(context.Background(), renewal.Add(s.timeout))
-	s.current.Store(&shared{ctx, end, renewal})
+	s.current.Store(&sharedDeadline{ctx, end, renewal})
 	return ctx
 }

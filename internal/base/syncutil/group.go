@@ -7,7 +7,7 @@ import "sync"
 // ready to use.
 type Group struct {
 	mu      sync.Mutex
-	ended   bool
+	closed  bool
 	running sync.WaitGroup // incremented only under mu
 }
 
@@ -15,16 +15,16 @@ type Group struct {
 func (g *Group) Go(fn func()) (started bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.ended {
+	if !g.closed {
 		g.running.Go(fn)
 	}
-	return !g.ended
+	return !g.closed
 }
 
 // Wait prevents new goroutines from starting, and blocks until all running goroutines have exited.
 func (g *Group) Wait() {
 	g.mu.Lock()
-	g.ended = true
+	g.closed = true
 	g.mu.Unlock()
 	g.running.Wait()
 }

@@ -89,7 +89,7 @@ func describe(view *storage.Snapshot) (*Manifest, error) {
 // writes the current piece.
 func Write(ctx context.Context, w io.Writer, next func(ctx context.Context, after []byte) (Piece, error)) (m Manifest, err error) {
 	ctx, cancel := context.WithCancel(ctx)
-	a := ahead{next: func(after []byte) (Piece, error) { return next(ctx, after) }}
+	a := prefetcher{next: func(after []byte) (Piece, error) { return next(ctx, after) }}
 	defer a.wait()
 	defer cancel()
 	first, err := a.get(nil)
@@ -121,7 +121,7 @@ func Write(ctx context.Context, w io.Writer, next func(ctx context.Context, afte
 }
 
 // prefetcher fetches each piece in the background, before it is needed.
-type ahead struct {
+type prefetcher struct {
 	next    func(after []byte) (Piece, error)
 	waiting chan struct{} // nil, or closed when piece and err are set
 	piece   Piece
@@ -130,7 +130,7 @@ type ahead struct {
 
 // get returns the piece that follows the key after, and starts to fetch the next piece. after must
 // be the last key of the previous piece.
-func (a *ahead) get(after []byte) (Piece, error) {
+func (a *prefetcher) get(after []byte) (Piece, error) {
 	if a.waiting == nil {
 		a.request(after)
 	}
@@ -142,7 +142,7 @@ func (a *ahead) get(after []byte) (Piece, error) {
 	return p, err
 }
 
-func (a *ahead) request(after []byte) {
+func (a *prefetcher) request(after []byte) {
 	waiting := make(chan struct{})
 	a.waiting = waiting
 	go func() {
@@ -152,7 +152,7 @@ func (a *ahead) request(after []byte) {
 }
 
 // wait blocks until no request is in flight.
-func (a *ahead) wait() {
+func (a *prefetcher) wait() {
 	if a.waiting != nil {
 		<-a.waiting
 		a.waiting = nil

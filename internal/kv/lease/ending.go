@@ -14,21 +14,21 @@ import (
 const (
 	// maxDeleteKeys and maxBytes limit the number and total size of the keys that one write
 	// deletes.
-	maxAtOnce = 500
-	maxBytes  = 256 << 10
+	maxDeleteKeys = 500
+	maxBytes      = 256 << 10
 )
 
 // revoke deletes a lease and its keys, after a Revoke request or on expiry. The caller holds the
 // lease. A lease with few keys takes a single write. Otherwise a first write marks the lease as
 // revoking, so that no more keys can be attached, and background writes delete the keys in batches.
-func (t *term) end(ctx context.Context, l *lease, background bool) error {
-	all, complete, err := t.deletions(l.id, maxAtOnce)
+func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
+	all, complete, err := t.deletions(l.id, maxDeleteKeys)
 	if err == nil && complete {
-		all.Ops = append(all.Ops, deletion(keyspace.Lease(l.id)), deletion(keyspace.LeaseUsed(l.id)), deletion(closed(l.id)))
+		all.Ops = append(all.Ops, deletion(keyspace.Lease(l.id)), deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
 		err = t.write(ctx, all, background)
 	}
 	if err == nil && !complete || errors.Is(err, errs.ErrConflict) || errors.Is(err, errs.ErrReadOnly) {
-		err = t.endInParts(ctx, l)
+		err = t.revokeInBatches(ctx, l)
 	}
 	if err == nil {
 		t.forget(l)
@@ -42,21 +42,21 @@ func (t *term) write(ctx context.Context, w command.Write, background bool) erro
 	return t.explain(err)
 }
 
-func (t *term) endInParts(ctx context.Context, l *lease) error {
-	err := t.replace(ctx, l, false, deletion(keyspace.Lease(l.id)), command.Op{Key: closed(l.id), Value: record{l.ttl, 0}.encode()})
+func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
+	err := t.replace(ctx, l, false, deletion(keyspace.Lease(l.id)), command.Op{Key: revokingKey(l.id), Value: record{l.ttl, 0}.encode()})
 	if errors.Is(err, errs.ErrLeaseEnded) { // an earlier attempt has already marked the lease
 		err = nil
 	}
 	if err == nil {
-		t.close(l)
+		t.markRevoking(l)
 	}
-	for most := maxAtOnce; err == nil; {
+	for most := maxDeleteKeys; err == nil; {
 		part, complete, failed := t.deletions(l.id, most)
 		if failed != nil {
 			return failed
 		}
 		if complete {
-			part.Ops = append(part.Ops, deletion(keyspace.LeaseUsed(l.id)), deletion(closed(l.id)))
+			part.Ops = append(part.Ops, deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
 		}
 		err = t.write(ctx, part, true)
 		switch {

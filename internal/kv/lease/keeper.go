@@ -56,7 +56,7 @@ func New(c Config) *Keeper {
 // caller must cancel ctx when the node loses leadership. Calls must not overlap.
 func (k *Keeper) Serve(ctx context.Context) {
 	for ctx.Err() == nil {
-		t, err := k.begin(ctx)
+		t, err := k.takeOver(ctx)
 		if err == nil && t == nil {
 			k.pause(ctx)
 			continue
@@ -102,7 +102,7 @@ func (k *Keeper) set(t *term, refused error) {
 
 // Do serves a request on the leader.
 func (k *Keeper) Do(ctx context.Context, q Request) (r Reply, err error) {
-	t, err := k.inOffice(ctx)
+	t, err := k.awaitTerm(ctx)
 	if err != nil {
 		return r, err
 	}
@@ -119,9 +119,9 @@ func (k *Keeper) Do(ctx context.Context, q Request) (r Reply, err error) {
 	case Renew:
 		r.Lease, err = t.renew(ctx, q.ID)
 	case Look:
-		r.Lease, err = t.look(ctx, q.ID)
+		r.Lease, err = t.timeToLive(ctx, q.ID)
 	case End:
-		err = t.endNow(ctx, q.ID)
+		err = t.revokeNow(ctx, q.ID)
 	case List:
 		r.Leases, err = t.list(ctx, q.ID)
 	default:
@@ -132,7 +132,7 @@ func (k *Keeper) Do(ctx context.Context, q Request) (r Reply, err error) {
 
 // awaitTerm waits until this node has taken over the leases, and returns its term. It fails if a
 // takeover is refused for lack of disk space.
-func (k *Keeper) inOffice(ctx context.Context) (*term, error) {
+func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
 	k.waiting.Add(1)
 	defer k.waiting.Add(-1)
 	select {
@@ -164,14 +164,14 @@ func (k *Keeper) isNeeded(ctx context.Context) (needed bool, err error) {
 	}
 	found := func(uint64, record) bool { needed = true; return false }
 	err = k.config.Read(func(s *storage.Store) error {
-		return errors.Join(each(s, keyspace.AllLeases(0), found), each(s, util.BytesPrefix(closedPrefix), found))
+		return errors.Join(each(s, keyspace.AllLeases(0), found), each(s, util.BytesPrefix(revokingPrefix), found))
 	})
 	return needed, err
 }
 
 // takeOver makes this node the keeper, and loads the leases. It returns a nil term if there are
 // neither leases nor requests.
-func (k *Keeper) begin(ctx context.Context) (*term, error) {
+func (k *Keeper) takeOver(ctx context.Context) (*term, error) {
 	if needed, err := k.isNeeded(ctx); err != nil || !needed {
 		return nil, err
 	}
@@ -192,7 +192,7 @@ func (k *Keeper) begin(ctx context.Context) (*term, error) {
 	}
 	t := newTerm(ctx, k.config, version)
 	if err := t.load(); err != nil {
-		t.leave(err)
+		t.cancel(err)
 		return nil, err
 	}
 	return t, nil

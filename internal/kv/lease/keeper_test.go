@@ -206,7 +206,7 @@ func TestLocksHavePlacesOfTheirOwn(t *testing.T) {
 			t.Errorf("one more for an hour: %v", err)
 		}
 		leader.do(t, Request{Op: Grant, TTL: time.Minute})
-		fill(MaxLeases + moreShort)
+		fill(MaxLeases + extraShortLeases)
 		if _, err := leader.Do(t.Context(), Request{Op: Grant, TTL: time.Second}); !errors.Is(err, errs.ErrTooManyLeases) {
 			t.Errorf("one more for a second, when all places are taken: %v", err)
 		}
@@ -266,7 +266,7 @@ func TestLateEndHasNoEffect(t *testing.T) {
 // A Revoke request is abandoned, and the holder renews the lease. The revocation's writes that are
 // still in flight have no effect.
 func TestGivenUpEnd(t *testing.T) {
-	for _, keys := range []int{1, 2 * maxAtOnce} {
+	for _, keys := range []int{1, 2 * maxDeleteKeys} {
 		bubble(t, func(t *testing.T, c *cluster) {
 			leader := c.lead()
 			l := leader.do(t, Request{Op: Grant, TTL: time.Minute})
@@ -340,7 +340,7 @@ func TestManyKeys(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		leader := c.lead()
 		l := leader.do(t, Request{Op: Grant, TTL: time.Minute})
-		for i := range 3 * maxAtOnce {
+		for i := range 3 * maxDeleteKeys {
 			if err := c.put(fmt.Sprint("k", i), l.ID); err != nil {
 				t.Fatal(err)
 			}
@@ -366,7 +366,7 @@ func TestManyKeys(t *testing.T) {
 			t.Errorf("it was %d writes", parts)
 		}
 		left := 0
-		for i := range 3 * maxAtOnce {
+		for i := range 3 * maxDeleteKeys {
 			if c.has(fmt.Sprint("k", i)) {
 				left++
 			}
@@ -388,7 +388,7 @@ func TestInterruptedEnd(t *testing.T) {
 		bubble(t, func(t *testing.T, c *cluster) {
 			leader := c.lead()
 			l := leader.do(t, Request{Op: Grant, TTL: 10 * time.Minute})
-			for i := range 2 * maxAtOnce {
+			for i := range 2 * maxDeleteKeys {
 				if err := c.put(fmt.Sprint("k", i), l.ID); err != nil {
 					t.Fatal(err)
 				}
@@ -410,7 +410,7 @@ func TestInterruptedEnd(t *testing.T) {
 				}
 			}
 			time.Sleep(11 * time.Minute)
-			for i := range 2 * maxAtOnce {
+			for i := range 2 * maxDeleteKeys {
 				if c.has(fmt.Sprint("k", i)) {
 					t.Fatalf("after request %d, key %d is still there", then, i)
 				}

@@ -36,8 +36,8 @@ const (
 	MaxLeases = 1 << 18
 	// extraShortLeases is the additional capacity for leases with a TTL of at most shortTTL, which
 	// locks typically use. Longer leases, which most expiring keys use, cannot exhaust it.
-	moreShort = 1 << 16
-	short     = time.Minute
+	extraShortLeases = 1 << 16
+	shortTTL         = time.Minute
 	// MaxTTL is the longest TTL of a lease.
 	MaxTTL = 100 * 365 * 24 * time.Hour
 )
@@ -86,11 +86,11 @@ const pageSize = 1000
 
 // checkpointInterval returns how often the leader writes the remaining time of an unrenewed lease
 // to its record. A leader change extends the lease by at most this interval.
-func noteEvery(ttl time.Duration) time.Duration { return max(time.Minute, ttl/10) }
+func checkpointInterval(ttl time.Duration) time.Duration { return max(time.Minute, ttl/10) }
 
 // firstCheckpoint is the delay of the first checkpoint after a grant, a renewal or a takeover. So
 // every lease eventually expires, provided that each leader stays for this long.
-const firstNote = 2 * maxRenewEvery
+const firstCheckpoint = 2 * maxRenewEvery
 
 // maxRenewEvery limits RenewEvery, so that regular renewals arrive before the first checkpoint, and
 // need no write.

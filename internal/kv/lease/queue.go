@@ -11,12 +11,12 @@ func (q queue) Less(i, j int) bool { return q[i].at.Before(q[j].at) }
 
 func (q queue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	q[i].place, q[j].place = i, j
+	q[i].index, q[j].index = i, j
 }
 
 // Push implements heap.Interface. Use add.
 func (q *queue) Push(l any) {
-	l.(*lease).place = len(*q)
+	l.(*lease).index = len(*q)
 	*q = append(*q, l.(*lease))
 }
 
@@ -34,7 +34,7 @@ func (q *queue) add(l *lease) {
 	heap.Push(q, l)
 }
 
-func (q *queue) remove(l *lease) { heap.Remove(q, l.place) }
+func (q *queue) remove(l *lease) { heap.Remove(q, l.index) }
 
 // first returns the lease that is due next, or nil. Renewals do not update the heap, so first moves
 // a renewed lease to its new position when that lease reaches the top.

@@ -42,10 +42,10 @@ func decodeRecord(b []byte) (r record, err error) {
 
 // revokingPrefix is the name prefix of the records of leases that are being revoked in batches. No
 // keys can be attached to these leases.
-var closedPrefix = keyspace.Leases.Name([]byte("e"))
+var revokingPrefix = keyspace.Leases.Name([]byte("e"))
 
-func closed(id uint64) []byte {
-	return binary.BigEndian.AppendUint64(closedPrefix[:len(closedPrefix):len(closedPrefix)], id)
+func revokingKey(id uint64) []byte {
+	return binary.BigEndian.AppendUint64(revokingPrefix[:len(revokingPrefix):len(revokingPrefix)], id)
 }
 
 // each calls fn for each lease record in the range names, until fn returns false. The range covers
@@ -59,10 +59,10 @@ func each(s *storage.Store, names *util.Range, fn func(id uint64, r record) (mor
 		if err != nil {
 			return err
 		}
-		if len(name) != len(closedPrefix)+8 {
+		if len(name) != len(revokingPrefix)+8 {
 			return fmt.Errorf("%w: the record of a lease is called %x", storage.ErrCorrupt, name)
 		}
-		if !fn(binary.BigEndian.Uint64(name[len(closedPrefix):]), r) {
+		if !fn(binary.BigEndian.Uint64(name[len(revokingPrefix):]), r) {
 			break
 		}
 	}

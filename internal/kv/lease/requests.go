@@ -22,17 +22,17 @@ func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 		return Lease{}, err
 	}
 	defer t.release(l)
-	if _, err := t.Write(ctx, t.beginning(l), false); err != nil {
+	if _, err := t.Write(ctx, t.grantWrite(l), false); err != nil {
 		if errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied) {
 			t.forget(l) // there is nothing to revoke
 		}
 		return Lease{}, t.explain(err)
 	}
-	l.since, l.whole = time.Now(), true
+	l.since, l.fullTTL = time.Now(), true
 	return l.status(), nil
 }
 
-var errBegun = errors.New("the lease has begun")
+var errExists = errors.New("the lease has begun")
 
 // add creates a lease in memory, and returns it held by the caller. This precedes the write of the
 // record, so that the lease expires even if the write's result is lost.
@@ -42,17 +42,17 @@ func (t *term) add(id uint64, ttl time.Duration) (*lease, error) {
 	}
 	ttl = time.Duration(milliseconds(ttl)) * time.Millisecond // round up, as the record does
 	l := &lease{id: id, ttl: ttl, since: time.Now(), left: ttl}
-	room := MaxLeases
-	if ttl <= short {
-		room += moreShort
+	limit := MaxLeases
+	if ttl <= shortTTL {
+		limit += extraShortLeases
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.leases[id] != nil {
-		return nil, errBegun
+		return nil, errExists
 	}
-	if len(t.leases) >= room {
-		return nil, errs.WithCause(errs.ErrTooManyLeases, fmt.Errorf("the cluster has %d, and room for no more of %v", room, ttl))
+	if len(t.leases) >= limit {
+		return nil, errs.WithCause(errs.ErrTooManyLeases, fmt.Errorf("the cluster has %d, and room for no more of %v", limit, ttl))
 	}
 	t.leases[l.id] = l
 	t.queue.add(l)
@@ -62,7 +62,7 @@ func (t *term) add(id uint64, ttl time.Duration) (*lease, error) {
 
 // grantWrite returns the write that creates the record of a lease. The write fails if the record
 // exists.
-func (t *term) beginning(l *lease) command.Write {
+func (t *term) grantWrite(l *lease) command.Write {
 	return command.Write{
 		Conditions: []command.Condition{t.whileKeeper(), {Kind: command.CondVersion, Key: keyspace.Lease(l.id)}},
 		Ops:        []command.Op{{Key: keyspace.Lease(l.id), Value: record{l.ttl, l.ttl}.encode()}},
@@ -75,9 +75,9 @@ func (t *term) grantWithKey(ctx context.Context, q Request) (status Lease, err e
 	l, err := t.add(q.ID, q.TTL)
 	switch {
 	case err == nil:
-		status, err = t.beginWithKey(l, q)
-	case errors.Is(err, errBegun):
-		status, err = t.look(ctx, q.ID)
+		status, err = t.writeGrantWithKey(l, q)
+	case errors.Is(err, errExists):
+		status, err = t.timeToLive(ctx, q.ID)
 	}
 	if err != nil {
 		return Lease{}, err
@@ -92,9 +92,9 @@ func (t *term) grantWithKey(ctx context.Context, q Request) (status Lease, err e
 // writeGrantWithKey writes the record and the first key of a lease that the caller holds, and
 // releases the lease. It waits for the result even if the requester gives up, because a later
 // revocation must see the key. Once the term is over, the write has no effect.
-func (t *term) beginWithKey(l *lease, q Request) (Lease, error) {
+func (t *term) writeGrantWithKey(l *lease, q Request) (Lease, error) {
 	defer t.release(l)
-	w := t.beginning(l)
+	w := t.grantWrite(l)
 	w.Ops = append(w.Ops, command.Op{Kind: command.OpAppend, Key: q.Name, Value: q.Value},
 		command.Op{Kind: command.OpAppend, Key: keyspace.Attachment(l.id, q.Name)}, command.Op{Key: keyspace.LeaseUsed(l.id)})
 	if _, err := t.WriteFor(t.ctx, q.Caller, w); err != nil {
@@ -103,7 +103,7 @@ func (t *term) beginWithKey(l *lease, q Request) (Lease, error) {
 		}
 		return Lease{}, t.explain(err)
 	}
-	l.since, l.whole = time.Now(), true
+	l.since, l.fullTTL = time.Now(), true
 	return l.status(), nil
 }
 
@@ -148,31 +148,31 @@ func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
 	if err != nil {
 		return Lease{}, err
 	}
-	l.kept = true
-	if l.whole {
+	l.renewed = true
+	if l.fullTTL {
 		if l.since.Before(arrived) {
 			l.since = arrived
 		}
 		t.mu.Unlock()
-		return t.look(ctx, id)
+		return t.timeToLive(ctx, id)
 	}
 	t.hold(l)
 	t.mu.Unlock()
 	defer t.release(l)
-	if err := t.note(ctx, l, l.ttl, false); err != nil {
+	if err := t.checkpoint(ctx, l, l.ttl, false); err != nil {
 		return Lease{}, err
 	}
 	if l.since.Before(arrived) {
 		l.since = arrived
 	}
-	l.left, l.whole, l.noted = l.ttl, true, false
+	l.left, l.fullTTL, l.checkpointed = l.ttl, true, false
 	return l.status(), nil
 }
 
 // timeToLive confirms leadership, and returns the status of a lease. renew uses it to confirm a
 // renewal that it has made in memory.
-func (t *term) look(ctx context.Context, id uint64) (Lease, error) {
-	if err := t.prove(ctx); err != nil {
+func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {
+	if err := t.confirm(ctx); err != nil {
 		return Lease{}, err
 	}
 	l, err := t.find(ctx, id) // after the confirmation, during which the lease may have expired
@@ -184,7 +184,7 @@ func (t *term) look(ctx context.Context, id uint64) (Lease, error) {
 }
 
 // revokeNow serves a Revoke request.
-func (t *term) endNow(ctx context.Context, id uint64) error {
+func (t *term) revokeNow(ctx context.Context, id uint64) error {
 	l, err := t.find(ctx, id)
 	if err != nil {
 		return err
@@ -192,15 +192,15 @@ func (t *term) endNow(ctx context.Context, id uint64) error {
 	t.hold(l)
 	t.mu.Unlock()
 	defer t.release(l)
-	return t.end(ctx, l, false)
+	return t.revoke(ctx, l, false)
 }
 
 // checkpoint writes the remaining time left to the record of a lease that the caller holds.
-func (t *term) note(ctx context.Context, l *lease, left time.Duration, background bool) error {
+func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, background bool) error {
 	err := t.replace(ctx, l, background, command.Op{Key: keyspace.Lease(l.id), Value: record{l.ttl, left}.encode()})
 	if errors.Is(err, errs.ErrLeaseEnded) { // a revocation was interrupted; resume it at once
 		l.since, l.left = time.Now(), 0
-		t.close(l)
+		t.markRevoking(l)
 	}
 	return err
 }
@@ -216,7 +216,7 @@ func (t *term) replace(ctx context.Context, l *lease, background bool, ops ...co
 			return err
 		}
 		if version == 0 {
-			return cmp.Or(t.prove(ctx), errs.ErrLeaseEnded)
+			return cmp.Or(t.confirm(ctx), errs.ErrLeaseEnded)
 		}
 		err = t.write(ctx, command.Write{
 			Conditions: []command.Condition{{Kind: command.CondVersion, Key: name, Version: version}}, Ops: ops,
@@ -229,7 +229,7 @@ func (t *term) replace(ctx context.Context, l *lease, background bool, ops ...co
 
 // list returns up to pageSize leases with IDs above after, in ascending order.
 func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error) {
-	if err := t.prove(ctx); err != nil {
+	if err := t.confirm(ctx); err != nil {
 		return nil, err
 	}
 	err = t.Read(func(s *storage.Store) error {

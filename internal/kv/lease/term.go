@@ -19,7 +19,7 @@ import (
 type term struct {
 	Config
 	ctx     context.Context // canceled when the term is over
-	leave   context.CancelCauseFunc
+	cancel  context.CancelCauseFunc
 	version uint64 // version of the keeper record that this term wrote
 
 	running sync.WaitGroup // goroutines that process due leases
@@ -43,30 +43,30 @@ type lease struct {
 	left  time.Duration // remaining time at since; the record stores at least this much
 	// fullTTL means that the record stores the full TTL as the remaining time, and that no write
 	// for the lease can still be applied. A renewal then needs no write.
-	whole  bool
-	kept   bool          // was renewed, so other clients may be waiting for its expiry
-	noted  bool          // this term has checkpointed left at since
-	closed bool          // no keys can be attached, but some may remain; written only under mu
-	later  time.Time     // earliest retry after a failed write
-	held   chan struct{} // closed on release; nil if the lease is not held
+	fullTTL      bool
+	renewed      bool          // was renewed, so other clients may be waiting for its expiry
+	checkpointed bool          // this term has checkpointed left at since
+	revoking     bool          // no keys can be attached, but some may remain; written only under mu
+	retryAt      time.Time     // earliest retry after a failed write
+	held         chan struct{} // closed on release; nil if the lease is not held
 
 	at    time.Time // sort key in the queue
-	place int       // index in the queue
+	index int       // index in the queue
 }
 
 func (l *lease) deadline() time.Time { return l.since.Add(l.left) }
 
 // due returns when the leader must next expire or checkpoint the lease.
 func (l *lease) due() time.Time {
-	at, every := l.deadline(), firstNote
-	if l.noted {
-		every = noteEvery(l.ttl)
+	at, every := l.deadline(), firstCheckpoint
+	if l.checkpointed {
+		every = checkpointInterval(l.ttl)
 	}
-	if note := l.since.Add(every); note.Before(at) {
-		at = note
+	if checkpoint := l.since.Add(every); checkpoint.Before(at) {
+		at = checkpoint
 	}
-	if at.Before(l.later) {
-		return l.later
+	if at.Before(l.retryAt) {
+		return l.retryAt
 	}
 	return at
 }
@@ -85,7 +85,7 @@ const (
 
 func newTerm(ctx context.Context, c Config, version uint64) *term {
 	t := &term{Config: c, version: version, leases: map[uint64]*lease{}, wake: make(chan struct{}, 1)}
-	t.ctx, t.leave = context.WithCancelCause(ctx)
+	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	return t
 }
 
@@ -97,12 +97,12 @@ func (t *term) load() error {
 		clear(t.leases)
 		t.queue = nil
 		add := func(id uint64, r record) bool {
-			l := &lease{id: id, ttl: r.ttl, since: now, left: r.left, whole: r.left == r.ttl, closed: r.left == 0}
+			l := &lease{id: id, ttl: r.ttl, since: now, left: r.left, fullTTL: r.left == r.ttl, revoking: r.left == 0}
 			t.leases[id] = l
 			t.queue.add(l)
 			return true
 		}
-		return errors.Join(each(s, keyspace.AllLeases(0), add), each(s, util.BytesPrefix(closedPrefix), add))
+		return errors.Join(each(s, keyspace.AllLeases(0), add), each(s, util.BytesPrefix(revokingPrefix), add))
 	})
 }
 
@@ -117,13 +117,13 @@ func (t *term) run() {
 		case <-t.ctx.Done():
 			return
 		}
-		timer.Reset(t.begin())
+		timer.Reset(t.dispatch())
 	}
 }
 
 // dispatch starts a goroutine for each lease that is due, up to maxWorking. It returns how long to
 // wait before the next call.
-func (t *term) begin() time.Duration {
+func (t *term) dispatch() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for t.working < maxWorking {
@@ -136,24 +136,24 @@ func (t *term) begin() time.Duration {
 		}
 		t.hold(l)
 		t.working++
-		t.running.Go(func() { t.attend(l) })
+		t.running.Go(func() { t.process(l) })
 	}
 	return time.Hour // or until wake is signaled
 }
 
 // process expires or checkpoints a due lease that the caller holds, and releases the lease.
-func (t *term) attend(l *lease) {
+func (t *term) process(l *lease) {
 	var err error
 	if now := time.Now(); !now.Before(l.deadline()) {
-		err = t.end(t.ctx, l, !l.kept)
+		err = t.revoke(t.ctx, l, !l.renewed)
 	} else {
 		left := l.deadline().Sub(now)
-		if err = t.note(t.ctx, l, left, true); err == nil {
-			l.since, l.left, l.noted = now, left, true
+		if err = t.checkpoint(t.ctx, l, left, true); err == nil {
+			l.since, l.left, l.checkpointed = now, left, true
 		}
 	}
 	if err != nil {
-		l.later = time.Now().Add(retryAfter)
+		l.retryAt = time.Now().Add(retryAfter)
 	}
 	if err != nil && !errors.Is(err, errs.ErrLeaseEnded) && t.ctx.Err() == nil {
 		t.Logger.Warn("cannot write about a lease, and try again", "lease", l.id, "err", err)
@@ -162,10 +162,10 @@ func (t *term) attend(l *lease) {
 	t.mu.Lock()
 	t.working--
 	t.mu.Unlock()
-	t.awake()
+	t.signal()
 }
 
-func (t *term) awake() {
+func (t *term) signal() {
 	select {
 	case t.wake <- struct{}{}:
 	default:
@@ -175,7 +175,7 @@ func (t *term) awake() {
 // hold locks a lease, and removes it from the queue. Other users of the lease wait until release.
 // The caller holds mu, and the lease must not be held.
 func (t *term) hold(l *lease) {
-	l.held, l.whole = make(chan struct{}), false
+	l.held, l.fullTTL = make(chan struct{}), false
 	t.queue.remove(l)
 }
 
@@ -187,7 +187,7 @@ func (t *term) release(l *lease) {
 	l.held = nil
 	if t.leases[l.id] == l { // otherwise the lease was deleted
 		t.queue.add(l)
-		t.awake()
+		t.signal()
 	}
 }
 
@@ -200,10 +200,10 @@ func (t *term) forget(l *lease) {
 
 // markRevoking marks a lease as being revoked, so that requests no longer find it. The caller holds
 // the lease.
-func (t *term) close(l *lease) {
+func (t *term) markRevoking(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	l.closed = true
+	l.revoking = true
 }
 
 // find waits until a lease is not held, and returns it with mu locked. On error, mu is unlocked.
@@ -212,12 +212,12 @@ func (t *term) find(ctx context.Context, id uint64) (*lease, error) {
 	for {
 		t.mu.Lock()
 		l := t.leases[id]
-		if l != nil && l.held == nil && !l.closed {
+		if l != nil && l.held == nil && !l.revoking {
 			return l, nil
 		}
-		if l == nil || l.closed {
+		if l == nil || l.revoking {
 			t.mu.Unlock()
-			if err := t.prove(ctx); err != nil {
+			if err := t.confirm(ctx); err != nil {
 				return nil, err // a newer leader may have the lease
 			}
 			return nil, errs.ErrLeaseEnded
@@ -233,7 +233,7 @@ func (t *term) find(ctx context.Context, id uint64) (*lease, error) {
 }
 
 // confirm returns nil if this node was still the leader and the keeper at the time of the call.
-func (t *term) prove(ctx context.Context) error {
+func (t *term) confirm(ctx context.Context) error {
 	if err := t.Prove(ctx); err != nil {
 		return err
 	}
@@ -245,7 +245,7 @@ func (t *term) prove(ctx context.Context) error {
 func (t *term) checkKeeper() error {
 	version, err := versionOf(t.Config, keeperKey)
 	if err == nil && version != t.version {
-		t.leave(ErrNotKeeper)
+		t.cancel(ErrNotKeeper)
 		return ErrNotKeeper
 	}
 	return err

@@ -18,19 +18,19 @@ type Set struct {
 // View is a reference-counted entry for an open snapshot and its iterators. It is safe for
 // concurrent use.
 type View struct {
-	set    *Set
-	opened time.Time
-	place  *list.Element
-	users  int // guarded by set.mu
+	set     *Set
+	opened  time.Time
+	element *list.Element
+	refs    int // guarded by set.mu
 }
 
 // Open adds a view with one reference.
 func (s *Set) Open() *View {
-	v := &View{set: s, users: 1}
+	v := &View{set: s, refs: 1}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v.opened = time.Now() // under the lock, so that the list is in order
-	v.place = s.open.PushBack(v)
+	v.element = s.open.PushBack(v)
 	return v
 }
 
@@ -38,8 +38,8 @@ func (s *Set) Open() *View {
 func (v *View) Use() {
 	v.set.mu.Lock()
 	defer v.set.mu.Unlock()
-	if v.users++; v.users == 1 { // the view had been closed
-		v.place = v.set.open.PushFront(v)
+	if v.refs++; v.refs == 1 { // the view had been closed
+		v.element = v.set.open.PushFront(v)
 	}
 }
 
@@ -47,8 +47,8 @@ func (v *View) Use() {
 func (v *View) Release() {
 	v.set.mu.Lock()
 	defer v.set.mu.Unlock()
-	if v.users--; v.users == 0 {
-		v.set.open.Remove(v.place)
+	if v.refs--; v.refs == 0 {
+		v.set.open.Remove(v.element)
 	}
 }
 

@@ -72,10 +72,10 @@ func (g Goal) Check(members []Member, has func(address string) bool) (r Reply) {
 // spread checks that the write is applied in want different zones or regions, and otherwise adds
 // the missing members to r. domainOf returns a member's zone or region, and unit is "zones" or
 // "regions".
-func (g Goal) spread(r *Reply, places string, want int, members []Member, place func(Member) string, has func(address string) bool) {
+func (g Goal) spread(r *Reply, unit string, want int, members []Member, domainOf func(Member) string, has func(address string) bool) {
 	reached := map[string]bool{} // per zone or region: whether a member there has the write
 	for _, m := range members {
-		if at := place(m); at != "" && g.counts(m) {
+		if at := domainOf(m); at != "" && g.counts(m) {
 			reached[at] = reached[at] || has(m.Address)
 		}
 	}
@@ -89,10 +89,10 @@ func (g Goal) spread(r *Reply, places string, want int, members []Member, place 
 	case count >= want:
 		return
 	case len(reached) < want:
-		r.Never = fmt.Sprintf("there are voters in %d %s, and not in %d", len(reached), places, want)
+		r.Never = fmt.Sprintf("there are voters in %d %s, and not in %d", len(reached), unit, want)
 	}
 	for _, m := range members {
-		if there, placed := reached[place(m)]; placed && !there && g.counts(m) {
+		if there, placed := reached[domainOf(m)]; placed && !there && g.counts(m) {
 			r.Missing = append(r.Missing, m.Address)
 		}
 	}

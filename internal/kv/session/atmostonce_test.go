@@ -143,10 +143,10 @@ func TestAtMostOnce(t *testing.T) {
 					w.Conditions = []command.Condition{versionIs(key, 1)}
 				}
 				start := time.Duration(r.IntN(20000)) * time.Millisecond
-				patience := time.Duration(r.IntN(10000)) * time.Millisecond
+				timeout := time.Duration(r.IntN(10000)) * time.Millisecond
 				wg.Go(func() {
 					time.Sleep(start)
-					ctx, cancel := context.WithTimeout(ctx, patience)
+					ctx, cancel := context.WithTimeout(ctx, timeout)
 					defer cancel()
 					r, err := p.Write(ctx, NewWrite(w))
 					mu.Lock()
@@ -208,7 +208,7 @@ func resolveAll(t *testing.T, c *chaos, outcomes map[string]result, kinds map[st
 		ask := p.Resolve
 		if i%2 == 0 {
 			ask = func(ctx context.Context, token Token) (Receipt, error) {
-				return p.repeat(ctx, token, command.EncodeWrite(ops(putOp(key, ""))))
+				return p.retryWithToken(ctx, token, command.EncodeWrite(ops(putOp(key, ""))))
 			}
 		}
 		r, err := ask(ctx, token)

@@ -48,7 +48,7 @@ func (c *connection) send(_ context.Context, cmd []byte) (command.Result, error)
 
 // cloneWriter returns a writer with the same session state as the idle writer w, as in a VM that is
 // resumed from a memory snapshot.
-func copied(t *testing.T, c *cluster, w *Writer) *Writer {
+func cloneWriter(t *testing.T, c *cluster, w *Writer) *Writer {
 	ctx, end := context.WithCancelCause(context.Background())
 	other := newWriter(ctx, &connection{cluster: c}, RetryPolicy{Wait: time.Millisecond})
 	t.Cleanup(func() { end(errStopped); other.Close(errStopped) })
@@ -64,7 +64,7 @@ func copied(t *testing.T, c *cluster, w *Writer) *Writer {
 // that must not exist.
 func TestCopiesOfWriter(t *testing.T) {
 	c := &cluster{t: t, m: freshMachine(t)}
-	w := copied(t, c, &Writer{})
+	w := cloneWriter(t, c, &Writer{})
 	write := func(w *Writer, write command.Write) error {
 		_, err := w.Write(t.Context(), NewWrite(write))
 		return err
@@ -74,7 +74,7 @@ func TestCopiesOfWriter(t *testing.T) {
 	const orders = 20
 	var copies []*Writer
 	for range 5 {
-		copies = append(copies, copied(t, c, w))
+		copies = append(copies, cloneWriter(t, c, w))
 	}
 	locked := 0
 	for i, vm := range copies { // all clones start from the same last sequence number
@@ -114,7 +114,7 @@ func TestDistanceIsRandom(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, 1)
 			bubble(t, func(t *testing.T) { // every bubble's clock starts at the same time
 				time.Sleep(copied.wait)
-				d := randomDistance([][]byte{[]byte(copied.key)})
+				d := randomGap([][]byte{[]byte(copied.key)})
 				if before, ok := seen[d]; ok {
 					t.Errorf("the distance is that of %s", before)
 				}
@@ -128,8 +128,8 @@ func TestDistanceIsRandom(t *testing.T) {
 // low 32 bits of the sequence numbers.
 func TestNumbersOfGroupAreInOrder(t *testing.T) {
 	for _, distance := range []uint32{math.MaxUint32 - 11, math.MaxUint32 - 10, math.MaxUint32 - 9, math.MaxUint32 - 1, math.MaxUint32} {
-		ns := numbering{session: 7}
-		span, _ := ns.take(10, distance)
+		ns := sequencer{session: 7}
+		span, _ := ns.assign(10, distance)
 		if span.First <= uint64(distance) || command.AppendSuffix(1, span.First) > command.AppendSuffix(1, span.End()-1) {
 			t.Errorf("distance %d: numbers %d to %d", distance, span.First, span.End()-1)
 		}
@@ -141,15 +141,15 @@ func TestNewSessionBeforeNumbersRunOut(t *testing.T) {
 		p.write("a")
 		p.opens(7)
 		p.next().ok(8)
-		p.numbers.last = maxNumber
+		p.numbers.last = maxSeq
 		b := p.write("b")
-		p.nextWrite(7, maxNumber+1, maxNumber+1, "b")
+		p.nextWrite(7, maxSeq+1, maxSeq+1, "b")
 		p.write("c")
 		p.opens(9)
 		p.nextWrite(9, 1, 1, "c").ok(10)
 		b.waits()
 		p.end(errStopped)
 		synctest.Wait()
-		b.hasToken(7, maxNumber+1)
+		b.hasToken(7, maxSeq+1)
 	})
 }

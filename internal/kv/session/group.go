@@ -15,20 +15,20 @@ type group struct {
 	ctx    context.Context // canceled when all callers have stopped waiting
 	cancel context.CancelCauseFunc
 
-	writes []*pending
-	size   int // initial number of writes
-	left   int // callers that stopped waiting after the command was sent
+	writes    []*pendingWrite
+	size      int // initial number of writes
+	abandoned int // callers that stopped waiting after the command was sent
 	// sent is true during an attempt, and after an attempt that may have reached the Raft log.
 	// While it is true, the command and its sequence numbers must not change.
-	sent    bool
-	cmd     []byte
-	session uint64
-	secret  command.Proof // the session's secret
-	span    command.Span  // sequence numbers of the writes
-	unknown bool          // a caller got ErrUnknownOutcome, with a token into span
-	keeps   int           // number of Kept results whose Forget is still to be called
-	ended   bool          // Writer.release has retired the sequence numbers
-	lastErr error         // most informative error of the attempts so far
+	sent        bool
+	cmd         []byte
+	session     uint64
+	secret      command.Proof // the session's secret
+	span        command.Span  // sequence numbers of the writes
+	tokenIssued bool          // a caller got ErrUnknownOutcome, with a token into span
+	retained    int           // number of Kept results whose Forget is still to be called
+	released    bool          // Writer.release has retired the sequence numbers
+	lastErr     error         // most informative error of the attempts so far
 }
 
 // send sends a group, and retries until the group has a result, no caller is waiting, the retries
@@ -97,7 +97,7 @@ func (w *Writer) prepare(g *group) (cmd []byte, again bool, err error) {
 		if err != nil {
 			return nil, false, err
 		}
-		cmd, again, available, err := w.number(g, session)
+		cmd, again, available, err := w.assignNumbers(g, session)
 		if available == nil {
 			return cmd, again, err
 		}
@@ -112,7 +112,7 @@ func (w *Writer) prepare(g *group) (cmd []byte, again bool, err error) {
 // assignNumbers assigns sequence numbers to a group and encodes its command. If the command may
 // already be in the Raft log, it is returned unchanged, and again is true. If no numbers can be
 // assigned now, available is a channel that is closed when it is worth trying again.
-func (w *Writer) number(g *group, session uint64) (cmd []byte, again bool, available <-chan struct{}, err error) {
+func (w *Writer) assignNumbers(g *group, session uint64) (cmd []byte, again bool, available <-chan struct{}, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
@@ -127,12 +127,12 @@ func (w *Writer) number(g *group, session uint64) (cmd []byte, again bool, avail
 	for i, p := range g.writes {
 		encoded[i] = p.encoded
 	}
-	span, ok := w.numbers.take(len(g.writes), w.distance(encoded))
+	span, ok := w.numbers.assign(len(g.writes), w.gap(encoded))
 	if !ok {
 		return nil, false, w.numbers.available(), nil
 	}
 	g.session, g.secret, g.span = session, w.numbers.secret, span
-	low, kept := w.numbers.marks()
+	low, kept := w.numbers.retention()
 	g.cmd = command.EncodeWrites(session, g.secret, g.span.First, low, kept, encoded)
 	g.sent = true
 	return g.cmd, false, nil, nil
@@ -144,12 +144,12 @@ func (w *Writer) number(g *group, session uint64) (cmd []byte, again bool, avail
 func (w *Writer) withdraw(g *group) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.numbers.retire(g.session, g.span, g.unknown, false)
-	g.sent, g.unknown = false, false
+	w.numbers.retire(g.session, g.span, g.tokenIssued, false)
+	g.sent, g.tokenIssued = false, false
 	g.cmd = nil
-	if g.left > 0 { // drop the writes whose callers stopped waiting
-		g.writes = slices.DeleteFunc(g.writes, func(p *pending) bool { return p.left })
-		g.left = 0
+	if g.abandoned > 0 { // drop the writes whose callers stopped waiting
+		g.writes = slices.DeleteFunc(g.writes, func(p *pendingWrite) bool { return p.abandoned })
+		g.abandoned = 0
 	}
 }
 
@@ -169,7 +169,7 @@ func (w *Writer) deliver(g *group, res command.Result) error {
 		}
 		r, err := resultOf(outcomes[0], seq, p.encoded)
 		if err == errs.ErrSessionExpired {
-			err = w.unknown(g, i, err)
+			err = w.unknownOutcome(g, i, err)
 		}
 		if err == nil && p.Keep {
 			r.Kept = w.retainResult(g, seq)
@@ -182,12 +182,12 @@ func (w *Writer) deliver(g *group, res command.Result) error {
 // retainResult makes the cluster retain the result of an applied write, and returns a handle with
 // the write's token. The caller holds mu.
 func (w *Writer) retainResult(g *group, seq uint64) *Kept {
-	g.keeps++
+	g.retained++
 	id := writeID{w.config.ClusterID(), g.session, seq, g.secret.ForWrite(g.session, seq)}
 	return &Kept{Token: id.token(), Forget: func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if g.keeps--; g.ended && g.keeps == 0 && !g.unknown {
+		if g.retained--; g.released && g.retained == 0 && !g.tokenIssued {
 			w.numbers.forget(g.session, g.span)
 		}
 	}}
@@ -202,7 +202,7 @@ func (w *Writer) fail(g *group, cause error) {
 		err := errs.WithCause(errs.ErrNotApplied, cause)
 		switch {
 		case g.sent:
-			err = w.unknown(g, i, cause)
+			err = w.unknownOutcome(g, i, cause)
 		case errors.Is(cause, errs.ErrDenied):
 			err = cause
 		}
@@ -212,8 +212,8 @@ func (w *Writer) fail(g *group, cause error) {
 
 // unknownOutcome returns an ErrUnknownOutcome with the token for g.writes[at], and marks the group
 // so that the cluster retains its results. The caller holds mu.
-func (w *Writer) unknown(g *group, at int, cause error) error {
-	g.unknown = true
+func (w *Writer) unknownOutcome(g *group, at int, cause error) error {
+	g.tokenIssued = true
 	seq := g.span.First + uint64(at)
 	id := writeID{w.config.ClusterID(), g.session, seq, g.secret.ForWrite(g.session, seq)}
 	return UnknownOutcome(id.token(), cause)

@@ -52,17 +52,17 @@ func (w *Write) IsLarge() bool {
 
 // groupBuilder tracks the totals of a group that is being formed, to decide how many of the waiting
 // writes fit.
-type grouping struct {
+type groupBuilder struct {
 	writes, bytes     int
 	reads, conditions int
 	alone             bool
-	versioned         []*pending      // versioned writes that are not yet indexed in keys
+	versioned         []*pendingWrite // versioned writes that are not yet indexed in keys
 	keys              map[string]bool // keys that the versioned writes modify
 }
 
 // add adds a write to the group if it fits, and reports whether it did. The first write always
 // fits.
-func (g *grouping) add(w *pending) bool {
+func (g *groupBuilder) add(w *pendingWrite) bool {
 	reads := CheckCost(w.Conditions)
 	if g.writes > 0 && (g.alone || w.alone || g.writes == command.MaxWrites ||
 		g.bytes+len(w.encoded) > maxGroupBytes || g.reads+reads > MaxGroupReads ||
@@ -82,7 +82,7 @@ func (g *grouping) add(w *pending) bool {
 
 // overwrites reports whether w modifies a key that a versioned write in the group also modifies.
 // The group is one log entry, so both writes would get the same version.
-func (g *grouping) overwrites(w *pending) bool {
+func (g *groupBuilder) overwrites(w *pendingWrite) bool {
 	if len(g.versioned) > 0 && g.keys == nil {
 		g.keys = map[string]bool{}
 	}

@@ -11,45 +11,45 @@ import (
 // A group takes as many writes as the limits allow. No write in it modifies a key of an earlier
 // versioned write in the group.
 func TestGrouping(t *testing.T) {
-	put := func(keys ...string) *pending {
+	put := func(keys ...string) *pendingWrite {
 		var w command.Write
 		for _, key := range keys {
 			w.Ops = append(w.Ops, putOp(key, ""))
 		}
-		return &pending{Write: NewWrite(w)}
+		return &pendingWrite{Write: NewWrite(w)}
 	}
-	versioned := func(keys ...string) *pending { w := put(keys...); w.Versioned = true; return w }
-	alone := func() *pending { w := put("k"); w.alone = true; return w }
-	remove := func(key string) *pending { return &pending{Write: NewWrite(ops(deleteOp(key)))} }
-	compares := func(keys int) *pending {
+	versioned := func(keys ...string) *pendingWrite { w := put(keys...); w.Versioned = true; return w }
+	alone := func() *pendingWrite { w := put("k"); w.alone = true; return w }
+	remove := func(key string) *pendingWrite { return &pendingWrite{Write: NewWrite(ops(deleteOp(key)))} }
+	compares := func(keys int) *pendingWrite {
 		c := command.Condition{Kind: command.CondValue}
-		return &pending{Write: NewWrite(command.Write{Conditions: slices.Repeat([]command.Condition{c}, keys)})}
+		return &pendingWrite{Write: NewWrite(command.Write{Conditions: slices.Repeat([]command.Condition{c}, keys)})}
 	}
 	large := put(strings.Repeat("x", maxGroupBytes/2+1))
 	const most = MaxGroupReads / (valueCost + ReadOverhead)
 	for _, test := range []struct {
 		name    string
-		waiting []*pending
+		waiting []*pendingWrite
 		want    int // size of the first group
 	}{
-		{"one", []*pending{put("a")}, 1},
-		{"several of one key", []*pending{put("a"), put("a"), remove("a")}, 3},
-		{"a versioned write at the end", []*pending{put("a"), put("b"), versioned("a", "b")}, 3},
-		{"a put after a versioned write of the same key", []*pending{versioned("a"), put("b"), put("a")}, 2},
-		{"a deletion after it", []*pending{versioned("b", "a"), remove("a")}, 1},
-		{"two versioned writes of a key", []*pending{versioned("a"), versioned("a")}, 1},
-		{"versioned writes of different keys", []*pending{versioned("a"), versioned("b"), put("c")}, 3},
-		{"a versioned write that only checks", []*pending{versioned(), put("a"), put("a")}, 3},
-		{"one that has to be alone", []*pending{alone(), put("a")}, 1},
-		{"one that has to be alone, later", []*pending{put("a"), alone(), put("a")}, 1},
-		{"too many bytes", []*pending{large, large}, 1},
-		{"one that has too many bytes by itself", []*pending{put(strings.Repeat("x", 2*maxGroupBytes)), put("a")}, 1},
-		{"conditions that read just enough", []*pending{compares(most - 1), compares(1)}, 2},
-		{"conditions that read too much", []*pending{compares(most), compares(1)}, 1},
-		{"one that reads too much by itself", []*pending{compares(2 * most), put("a")}, 1},
-		{"too many", slices.Repeat([]*pending{put("a")}, command.MaxWrites+1), command.MaxWrites},
+		{"one", []*pendingWrite{put("a")}, 1},
+		{"several of one key", []*pendingWrite{put("a"), put("a"), remove("a")}, 3},
+		{"a versioned write at the end", []*pendingWrite{put("a"), put("b"), versioned("a", "b")}, 3},
+		{"a put after a versioned write of the same key", []*pendingWrite{versioned("a"), put("b"), put("a")}, 2},
+		{"a deletion after it", []*pendingWrite{versioned("b", "a"), remove("a")}, 1},
+		{"two versioned writes of a key", []*pendingWrite{versioned("a"), versioned("a")}, 1},
+		{"versioned writes of different keys", []*pendingWrite{versioned("a"), versioned("b"), put("c")}, 3},
+		{"a versioned write that only checks", []*pendingWrite{versioned(), put("a"), put("a")}, 3},
+		{"one that has to be alone", []*pendingWrite{alone(), put("a")}, 1},
+		{"one that has to be alone, later", []*pendingWrite{put("a"), alone(), put("a")}, 1},
+		{"too many bytes", []*pendingWrite{large, large}, 1},
+		{"one that has too many bytes by itself", []*pendingWrite{put(strings.Repeat("x", 2*maxGroupBytes)), put("a")}, 1},
+		{"conditions that read just enough", []*pendingWrite{compares(most - 1), compares(1)}, 2},
+		{"conditions that read too much", []*pendingWrite{compares(most), compares(1)}, 1},
+		{"one that reads too much by itself", []*pendingWrite{compares(2 * most), put("a")}, 1},
+		{"too many", slices.Repeat([]*pendingWrite{put("a")}, command.MaxWrites+1), command.MaxWrites},
 	} {
-		var g grouping
+		var g groupBuilder
 		n := 0
 		for n < len(test.waiting) && g.add(test.waiting[n]) {
 			n++

@@ -19,15 +19,15 @@ const opOverhead = 16
 // The owner of a prefix, such as a mirror, writes copies of other writes, with longer key names and
 // a record of its position. The owner gets higher limits, so that the copy of any valid write fits.
 const (
-	ownersKey    = 1 << 10 // bytes added to Limits.Key
-	ownersBatch  = 8       // Limits.Batch grows by 1/8
-	ownersPrefix = 64      // prefix bytes per key that Limits.Batch does not count
+	ownerKeyExtra     = 1 << 10 // bytes added to Limits.Key
+	ownerBatchDivisor = 8       // Limits.Batch grows by 1/8
+	ownerFreePrefix   = 64      // prefix bytes per key that Limits.Batch does not count
 )
 
 // ForOwner returns the higher limits that apply to writes with a condition on the owner of their
 // keys.
 func (l Limits) ForOwner() Limits {
-	l.Key, l.Batch = l.Key+ownersKey, l.Batch+l.Batch/ownersBatch
+	l.Key, l.Batch = l.Key+ownerKeyExtra, l.Batch+l.Batch/ownerBatchDivisor
 	return l
 }
 
@@ -36,7 +36,7 @@ func (l Limits) ForOwner() Limits {
 func ownedPrefix(conditions []command.Condition) (free int, owner bool) {
 	for _, c := range conditions {
 		if keyspace.Owners.Has(c.Key) {
-			free, owner = max(free, min(len(keyspace.Owners.Key(c.Key)), ownersPrefix)), true
+			free, owner = max(free, min(len(keyspace.Owners.Key(c.Key)), ownerFreePrefix)), true
 		}
 	}
 	return free, owner

@@ -14,13 +14,13 @@ import (
 const (
 	// resultRetention is how long a writer asks the cluster to retain a result that a caller can
 	// still look up with a token.
-	keepFor = 10 * time.Minute
+	resultRetention = 10 * time.Minute
 	// maxOvertaking limits how many later groups may be sent while an earlier group has no result.
 	// The state machine must retain their results until the earlier group is retired.
 	maxOvertaking = 256
 	// maxSeq is the sequence number after which a writer opens a new session. The numbers above it
 	// are more than the groups in flight can use.
-	maxNumber = 1 << 63
+	maxSeq = 1 << 63
 )
 
 // sequencer assigns the sequence numbers of one session, and tracks which results the state machine
@@ -48,19 +48,19 @@ const (
 //   - C is now the oldest outstanding group. The next command carries the mark 11 and the kept span
 //     5-6. The state machine may drop B's result, but can still answer A's tokens.
 //   - After resultRetention, commands no longer list 5-6, and A's results may be dropped too.
-type numbering struct {
-	session     uint64        // session ID; 0 if no session is open
-	secret      command.Proof // the session's secret
-	last        uint64        // highest sequence number assigned
-	groups      int           // number of groups numbered so far
-	writes      int           // number of writes numbered so far
-	outstanding []outstanding // spans that may still be sent, ascending
-	retired     chan struct{} // closed when a span is retired; nil without a waiter
-	kept        []keptSpan    // retired spans that tokens refer to, ascending
+type sequencer struct {
+	session     uint64            // session ID; 0 if no session is open
+	secret      command.Proof     // the session's secret
+	last        uint64            // highest sequence number assigned
+	groups      int               // number of groups numbered so far
+	writes      int               // number of writes numbered so far
+	outstanding []outstandingSpan // spans that may still be sent, ascending
+	retired     chan struct{}     // closed when a span is retired; nil without a waiter
+	kept        []keptSpan        // retired spans that tokens refer to, ascending
 }
 
 // outstandingSpan holds the sequence numbers of a group that may still be sent or resent.
-type outstanding struct {
+type outstandingSpan struct {
 	command.Span
 	low     uint64 // start of the gap before the span
 	ordinal int    // position of the group in the session, from 1
@@ -76,9 +76,9 @@ type keptSpan struct {
 // assign returns the sequence numbers for a group of n writes, after skipping gap numbers. The span
 // is outstanding until retire is called. ok is false if the group would be more than maxOvertaking
 // groups or command.MaxAhead writes ahead of the oldest outstanding group.
-func (ns *numbering) take(n int, distance uint32) (span command.Span, ok bool) {
+func (ns *sequencer) assign(n int, gap uint32) (span command.Span, ok bool) {
 	low := ns.last + 1
-	span = command.Span{First: low + uint64(distance), Count: uint64(n)}
+	span = command.Span{First: low + uint64(gap), Count: uint64(n)}
 	if span.First>>32 != (span.End()-1)>>32 {
 		span.First = (span.End() - 1) >> 32 << 32 // appended keys sort by the low 32 bits, which must not wrap
 	}
@@ -90,7 +90,7 @@ func (ns *numbering) take(n int, distance uint32) (span command.Span, ok bool) {
 	}
 	ns.last = span.End() - 1
 	ns.groups++
-	ns.outstanding = append(ns.outstanding, outstanding{span, low, ns.groups, ns.writes})
+	ns.outstanding = append(ns.outstanding, outstandingSpan{span, low, ns.groups, ns.writes})
 	ns.writes += n
 	return span, true
 }
@@ -99,7 +99,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // randomGap returns a gap for [sequencer.assign]. Clones of a process may draw the same random
 // numbers, so the gap also depends on the time and on the encoded writes.
-func randomDistance(writes [][]byte) uint32 {
+func randomGap(writes [][]byte) uint32 {
 	var seed [16]byte
 	_, _ = rand.Read(seed[:8]) // never fails
 	binary.LittleEndian.PutUint64(seed[8:], uint64(time.Now().UnixNano()))
@@ -111,14 +111,14 @@ func randomDistance(writes [][]byte) uint32 {
 }
 
 // available returns a channel that is closed when assign may succeed again.
-func (ns *numbering) available() <-chan struct{} {
+func (ns *sequencer) available() <-chan struct{} {
 	if ns.retired == nil {
 		ns.retired = make(chan struct{})
 	}
 	return ns.retired
 }
 
-func (ns *numbering) wake() {
+func (ns *sequencer) wake() {
 	if ns.retired != nil {
 		close(ns.retired)
 		ns.retired = nil
@@ -129,17 +129,17 @@ func (ns *numbering) wake() {
 // one of its writes, and the span becomes a kept span. known means that all callers have received
 // their results anyway. When there are command.MaxKept kept spans, the first known span is evicted,
 // or else the first span. Spans of an earlier session are ignored.
-func (ns *numbering) retire(session uint64, span command.Span, keep, known bool) {
+func (ns *sequencer) retire(session uint64, span command.Span, keep, known bool) {
 	if session != ns.session {
 		return
 	}
 	ns.wake()
-	ns.outstanding = slices.DeleteFunc(ns.outstanding, func(o outstanding) bool { return o.Span == span })
+	ns.outstanding = slices.DeleteFunc(ns.outstanding, func(o outstandingSpan) bool { return o.Span == span })
 	if !keep {
 		return
 	}
 	now := time.Now()
-	ns.kept = slices.DeleteFunc(ns.kept, func(k keptSpan) bool { return now.Sub(k.since) > keepFor })
+	ns.kept = slices.DeleteFunc(ns.kept, func(k keptSpan) bool { return now.Sub(k.since) > resultRetention })
 	if len(ns.kept) >= command.MaxKept {
 		oldest := max(0, slices.IndexFunc(ns.kept, func(k keptSpan) bool { return k.known }))
 		ns.kept = slices.Delete(ns.kept, oldest, oldest+1)
@@ -151,7 +151,7 @@ func (ns *numbering) retire(session uint64, span command.Span, keep, known bool)
 }
 
 // forget removes a kept span, because no caller will ask for its results.
-func (ns *numbering) forget(session uint64, span command.Span) {
+func (ns *sequencer) forget(session uint64, span command.Span) {
 	if session == ns.session {
 		ns.kept = slices.DeleteFunc(ns.kept, func(k keptSpan) bool { return k.Span == span })
 	}
@@ -163,13 +163,13 @@ func (ns *numbering) forget(session uint64, span command.Span) {
 // low is the start of the gap before the oldest outstanding span, not the start of the span. The
 // state machine forgets all numbers below low, and a clone of this process may pick its next number
 // inside that gap.
-func (ns *numbering) marks() (low uint64, kept []command.Span) {
+func (ns *sequencer) retention() (low uint64, kept []command.Span) {
 	low = ns.last + 1
 	if len(ns.outstanding) > 0 {
 		low = ns.outstanding[0].low
 	}
 	for _, k := range ns.kept {
-		if k.First < low && time.Since(k.since) <= keepFor {
+		if k.First < low && time.Since(k.since) <= resultRetention {
 			kept = append(kept, k.Span)
 		}
 	}

@@ -66,7 +66,7 @@ func TestUnreceivedResultsAreKept(t *testing.T) {
 				d.gets(11)
 				p.write("e")
 				p.next().keeps(numbers(5, 3)).ok(12)
-				time.Sleep(keepFor + time.Second) // no caller will ask any more
+				time.Sleep(resultRetention + time.Second) // no caller will ask any more
 				p.write("f")
 				p.next().keeps().ok(13)
 			})
@@ -126,7 +126,7 @@ func TestOneWriteOfGroupFails(t *testing.T) {
 	t.Run("cancelled", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			g := p.grouped("a", "b", "c")
-			g.attempt.tells(9,
+			g.attempt.replyWith(9,
 				command.Outcome{Span: numbers(5, 1), Index: 9},
 				command.Outcome{Span: numbers(6, 1), Index: 8, Status: command.StatusCancelled},
 				command.Outcome{Span: numbers(7, 1), Index: 9, Rejected: []command.Rejection{{Write: 7}}})
@@ -138,7 +138,7 @@ func TestOneWriteOfGroupFails(t *testing.T) {
 	t.Run("forgotten", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			g := p.grouped("a", "b")
-			g.attempt.tells(9,
+			g.attempt.replyWith(9,
 				command.Outcome{Span: numbers(5, 1), Status: command.StatusForgotten},
 				command.Outcome{Span: numbers(6, 1), Index: 9})
 			g.callers[0].hasToken(7, 5)
@@ -168,7 +168,7 @@ func TestOneWriteOfGroupFails(t *testing.T) {
 				{{Span: numbers(5, 1)}, {Span: numbers(7, 1)}},
 				{{Span: numbers(5, 1)}, {Span: numbers(6, 0)}, {Span: numbers(6, 1)}},
 			} {
-				g.attempt.tells(9, nonsense...)
+				g.attempt.replyWith(9, nonsense...)
 				g.callers[0].waits()
 				p.retries()
 				g.attempt = p.nextWrite(7, 5, 1, "a", "b")
@@ -223,19 +223,19 @@ func TestResolveIsRetried(t *testing.T) {
 // When there are too many kept spans, the spans whose callers already have their results are
 // dropped first.
 func TestUnknownResultsAreKeptLongest(t *testing.T) {
-	ns := numbering{session: 7}
-	unknown, _ := ns.take(1, 9)
+	ns := sequencer{session: 7}
+	unknown, _ := ns.assign(1, 9)
 	ns.retire(7, unknown, true, false)
 	var latest command.Span
 	for range 2 * command.MaxKept {
-		latest, _ = ns.take(1, 9)
+		latest, _ = ns.assign(1, 9)
 		ns.retire(7, latest, true, true)
 	}
-	if _, kept := ns.marks(); len(kept) != command.MaxKept || kept[0] != unknown || kept[len(kept)-1] != latest {
+	if _, kept := ns.retention(); len(kept) != command.MaxKept || kept[0] != unknown || kept[len(kept)-1] != latest {
 		t.Errorf("kept %v, want %v and the latest", kept, unknown)
 	}
 	ns.forget(7, latest)
-	if _, kept := ns.marks(); len(kept) != command.MaxKept-1 {
+	if _, kept := ns.retention(); len(kept) != command.MaxKept-1 {
 		t.Errorf("%d are kept after one was forgotten", len(kept))
 	}
 }
@@ -244,11 +244,11 @@ func TestUnknownResultsAreKeptLongest(t *testing.T) {
 // however large the gaps between their sequence numbers are.
 func TestNumbersInFlightAreBounded(t *testing.T) {
 	for name, size := range map[string]int{"small groups": 1, "large groups": command.MaxWrites} {
-		ns := numbering{session: 7}
-		oldest, _ := ns.take(size, 1<<30)
+		ns := sequencer{session: 7}
+		oldest, _ := ns.assign(size, 1<<30)
 		var spans []command.Span
 		for {
-			span, ok := ns.take(size, 1<<30)
+			span, ok := ns.assign(size, 1<<30)
 			if !ok {
 				break
 			}
@@ -258,11 +258,11 @@ func TestNumbersInFlightAreBounded(t *testing.T) {
 		if want := min(maxOvertaking, command.MaxAhead/size-1); len(spans) != want {
 			t.Errorf("%s: %d have passed, want %d", name, len(spans), want)
 		}
-		if low, _ := ns.marks(); low != 1 || oldest.First != 1+1<<30 {
+		if low, _ := ns.retention(); low != 1 || oldest.First != 1+1<<30 {
 			t.Errorf("%s: low mark %d before %v", name, low, oldest)
 		}
 		ns.retire(7, oldest, false, false)
-		if span, ok := ns.take(size, 1<<30); !ok || span.First != spans[len(spans)-1].End()+1<<30 {
+		if span, ok := ns.assign(size, 1<<30); !ok || span.First != spans[len(spans)-1].End()+1<<30 {
 			t.Errorf("%s: then %v, %v", name, span, ok)
 		}
 	}

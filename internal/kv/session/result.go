@@ -48,15 +48,15 @@ func resultOf(o command.Outcome, seq uint64, encoded []byte) (Receipt, error) {
 	}
 	if r, rejected := o.RejectionOf(seq); rejected {
 		if missing, denied := r.Missing(); denied {
-			return Receipt{}, errs.WithCause(errs.ErrDenied, deniedOf(encoded, missing))
+			return Receipt{}, errs.WithCause(errs.ErrDenied, deniedCause(encoded, missing))
 		}
 		if op, readOnly := r.Owned(); readOnly {
-			return Receipt{}, errs.WithCause(errs.ErrReadOnly, ownedOf(encoded, op))
+			return Receipt{}, errs.WithCause(errs.ErrReadOnly, readOnlyCause(encoded, op))
 		}
 		if r.TooOld {
 			return Receipt{}, errs.WithCause(errs.ErrConflict, ErrTooOld)
 		}
-		return Receipt{}, errs.WithCause(errs.ErrConflict, conflictOf(encoded, r))
+		return Receipt{}, errs.WithCause(errs.ErrConflict, conflictCause(encoded, r))
 	}
 	return Receipt{Version: o.Index, Seq: seq}, nil
 }
@@ -72,7 +72,7 @@ func (c *Conflict) Error() string { return c.Reason.Error() }
 
 // conflictCause returns an error that describes the condition that failed, or nil if encoded is
 // nil.
-func conflictOf(encoded []byte, r command.Rejection) error {
+func conflictCause(encoded []byte, r command.Rejection) error {
 	if encoded == nil {
 		return nil
 	}
@@ -87,7 +87,7 @@ func conflictOf(encoded []byte, r command.Rejection) error {
 }
 
 // deniedCause returns an error that names the missing permission, or nil if encoded is nil.
-func deniedOf(encoded []byte, missing int) error {
+func deniedCause(encoded []byte, missing int) error {
 	if encoded == nil {
 		return nil
 	}
@@ -103,7 +103,7 @@ func deniedOf(encoded []byte, missing int) error {
 
 // readOnlyCause returns an error that explains why operation op was refused as read-only, or nil if
 // encoded is nil.
-func ownedOf(encoded []byte, op int) error {
+func readOnlyCause(encoded []byte, op int) error {
 	if encoded == nil {
 		return nil
 	}

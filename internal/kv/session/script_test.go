@@ -37,11 +37,11 @@ func (a *attempt) ok(index uint64, rejected ...uint64) {
 	for _, i := range rejected {
 		o.Rejected = append(o.Rejected, command.Rejection{Write: a.cmd.Seq + i})
 	}
-	a.tells(index, o)
+	a.replyWith(index, o)
 }
 
 // replyWith replies with the given outcomes.
-func (a *attempt) tells(index uint64, outcomes ...command.Outcome) {
+func (a *attempt) replyWith(index uint64, outcomes ...command.Outcome) {
 	if a.cmd.Kind == command.KindRegister {
 		a.r.secrets[index] = a.cmd.Proof
 		outcomes = nil
@@ -139,8 +139,8 @@ func inBubble(t *testing.T, retries int, test func(*writerTest)) {
 		r := &scriptedRouter{t: t, attempts: make(chan *attempt, 100), changed: make(chan struct{}), secrets: map[uint64]command.Proof{}}
 		policy := RetryPolicy{Wait: retryWait, Count: retries}
 		p := &writerTest{newWriter(ctx, r, policy), t, r, end, make(chan *attempt, maxInFlight)}
-		p.distance = func([][]byte) uint32 { return 0 }
-		p.patience = 0
+		p.gap = func([][]byte) uint32 { return 0 }
+		p.linger = 0
 		defer func() { // also on failure, which the bubble's deadlock error would otherwise hide
 			end(errStopped)
 			p.Close(errStopped)

@@ -22,14 +22,14 @@ type Table interface {
 // up, the leader expires sessions that have been idle for a while. If the writer is still alive,
 // its next write opens a new session.
 const (
-	longSilence  = 10 * time.Minute // idle timeout when the table is more than 50% full
-	shortSilence = time.Minute      // idle timeout when it is more than 90% full
+	longIdle  = 10 * time.Minute // idle timeout when the table is more than 50% full
+	shortIdle = time.Minute      // idle timeout when it is more than 90% full
 
 	// maxExpireBatch limits how many sessions are expired concurrently, so that their log entries
 	// do not crowd out other writes.
-	endsAtOnce = 64
+	maxExpireBatch = 64
 	// idleCheckInterval is how often the leader checks the session table.
-	lookEvery = time.Second
+	idleCheckInterval = time.Second
 )
 
 // ExpireIdle expires idle sessions until ctx is done. The caller runs it while the node is the
@@ -37,22 +37,22 @@ const (
 //
 // Idle time is measured on the leader's own clock, and only since its election. Cluster time must
 // not decide anything, and a writer that could not send while there was no leader was not idle.
-func EndSilent(ctx context.Context, table Table, places int, propose func(ctx context.Context, cmd []byte) error) {
+func ExpireIdle(ctx context.Context, table Table, capacity int, propose func(ctx context.Context, cmd []byte) error) {
 	var applied []uint64 // applied index at each check, oldest first
-	silentFor := func(d time.Duration, keep int) [][]byte {
-		at := len(applied) - 1 - int(d/lookEvery)
+	idleFor := func(d time.Duration, keep int) [][]byte {
+		at := len(applied) - 1 - int(d/idleCheckInterval)
 		if at < 0 {
 			return nil
 		}
-		return table.SilentSessions(applied[at], keep, endsAtOnce)
+		return table.SilentSessions(applied[at], keep, maxExpireBatch)
 	}
-	for range syncutil.Every(ctx, lookEvery) {
+	for range syncutil.Every(ctx, idleCheckInterval) {
 		applied = append(applied, table.Applied())
-		applied = applied[max(0, len(applied)-1-int(longSilence/lookEvery)):]
+		applied = applied[max(0, len(applied)-1-int(longIdle/idleCheckInterval)):]
 		for ended := true; ended; {
-			ends := silentFor(longSilence, places/2)
+			ends := idleFor(longIdle, capacity/2)
 			if len(ends) == 0 {
-				ends = silentFor(shortSilence, places/10*9)
+				ends = idleFor(shortIdle, capacity/10*9)
 			}
 			ended = len(ends) > 0 && proposeAll(ctx, ends, propose)
 		}

@@ -44,7 +44,7 @@ func (t *table) apply(_ context.Context, cmd []byte) error {
 // Leaked sessions fill part of a table with a capacity of 1,000. The leader expires the oldest
 // sessions, as long as the table is too full and they have been idle for long enough.
 func TestSilentSessionsAreEnded(t *testing.T) {
-	const places = 1000
+	const capacity = 1000
 	for _, test := range []struct {
 		name         string
 		older, newer int           // number of sessions in each of two batches
@@ -65,7 +65,7 @@ func TestSilentSessionsAreEnded(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx := t.Context()
 				sessions := &table{sessions: command.NewSessions(nil)}
-				go EndSilent(ctx, sessions, places, sessions.apply)
+				go ExpireIdle(ctx, sessions, capacity, sessions.apply)
 				for i := range test.older + test.newer {
 					if i == test.older {
 						time.Sleep(test.apart)
@@ -96,10 +96,10 @@ func TestSilenceCountsFromTheElection(t *testing.T) {
 		time.Sleep(time.Hour)
 		var tries []time.Duration
 		elected := time.Now()
-		go EndSilent(t.Context(), sessions, 1000, func(ctx context.Context, end []byte) error {
+		go ExpireIdle(t.Context(), sessions, 1000, func(ctx context.Context, end []byte) error {
 			sessions.mu.Lock()
 			tries = append(tries, time.Since(elected))
-			first := len(tries) <= endsAtOnce
+			first := len(tries) <= maxExpireBatch
 			sessions.mu.Unlock()
 			if first {
 				return errNotLeader
@@ -108,7 +108,7 @@ func TestSilenceCountsFromTheElection(t *testing.T) {
 		})
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
-		if earliest := slices.Min(tries); earliest < shortSilence {
+		if earliest := slices.Min(tries); earliest < shortIdle {
 			t.Errorf("the first session was ended after %v", earliest)
 		}
 		if left := sessions.sessions.Len(); left != 900 {

@@ -56,15 +56,15 @@ var (
 // Resolve returns the result of the write that token identifies. If the write has not reached the
 // Raft log yet, Resolve cancels it, so that it is never applied.
 func (w *Writer) Resolve(ctx context.Context, token Token) (Receipt, error) {
-	return w.ask(ctx, token, func(id writeID) []byte {
+	return w.sendWithToken(ctx, token, func(id writeID) []byte {
 		return command.EncodeResolve(id.session, id.proof, id.seq)
 	})
 }
 
 // retryWithToken sends a write with the session and sequence number in token. If the original write
 // was applied, the state machine deduplicates the retry and returns the original result.
-func (w *Writer) repeat(ctx context.Context, token Token, encoded []byte) (Receipt, error) {
-	r, err := w.ask(ctx, token, func(id writeID) []byte {
+func (w *Writer) retryWithToken(ctx context.Context, token Token, encoded []byte) (Receipt, error) {
+	r, err := w.sendWithToken(ctx, token, func(id writeID) []byte {
 		return command.EncodeWrites(id.session, id.proof, id.seq, 0, nil, [][]byte{encoded})
 	})
 	switch {
@@ -79,7 +79,7 @@ func (w *Writer) repeat(ctx context.Context, token Token, encoded []byte) (Recei
 
 // sendWithToken sends the command that cmd builds for the token's write, and retries until it has
 // that write's result. If it gives up, the error is ErrUnknownOutcome with the same token.
-func (w *Writer) ask(ctx context.Context, token Token, cmd func(writeID) []byte) (Receipt, error) {
+func (w *Writer) sendWithToken(ctx context.Context, token Token, cmd func(writeID) []byte) (Receipt, error) {
 	id, err := token.parse()
 	if err != nil {
 		return Receipt{}, err
@@ -91,7 +91,7 @@ func (w *Writer) ask(ctx context.Context, token Token, cmd func(writeID) []byte)
 	var last error
 	for n := 0; ; n++ {
 		changed := w.config.LeaderChanged()
-		o, err := w.askOnce(ctx, id, cmd(id))
+		o, err := w.sendWithTokenOnce(ctx, id, cmd(id))
 		switch {
 		case errors.Is(err, errOtherCluster):
 			return Receipt{}, err
@@ -111,7 +111,7 @@ func (w *Writer) ask(ctx context.Context, token Token, cmd func(writeID) []byte)
 	}
 }
 
-func (w *Writer) askOnce(ctx context.Context, id writeID, cmd []byte) (command.Outcome, error) {
+func (w *Writer) sendWithTokenOnce(ctx context.Context, id writeID, cmd []byte) (command.Outcome, error) {
 	switch mine := w.config.ClusterID(); {
 	case id.cluster == mine, id.cluster.IsZero(): // zero: the ID was unknown when the token was made
 	case mine.IsZero():

@@ -21,7 +21,7 @@ import (
 // round trip takes longer than an fsync.
 const (
 	maxInFlight = 4 // maximum number of groups in flight
-	patience    = 5 * time.Millisecond
+	maxLinger   = 5 * time.Millisecond
 )
 
 // Config holds the dependencies of a Writer, which its node or client provides.
@@ -48,28 +48,28 @@ type Writer struct {
 	opening chan struct{} // semaphore that serializes openSession
 	// gap returns how many sequence numbers to skip before a group. It is randomGap, except in
 	// tests.
-	distance func(writes [][]byte) uint32
-	patience time.Duration // maxLinger, except in tests
+	gap    func(writes [][]byte) uint32
+	linger time.Duration // maxLinger, except in tests
 
-	mu        sync.Mutex // guards the fields below, and the mutable fields of groups
-	closed    error      // reason passed to Close; nil while open
-	waiting   []*pending
-	late      *time.Timer // calls next when the oldest waiting write has lingered enough
-	gathering bool        // a goroutine has started, but has not yet formed its group
-	inFlight  int         // number of groups, including a group that is forming
-	sending   int         // number of writes in those groups
-	callers   int         // size of the last finished group plus the writes waiting then
-	numbers   numbering
+	mu             sync.Mutex // guards the fields below, and the mutable fields of groups
+	closed         error      // reason passed to Close; nil while open
+	waiting        []*pendingWrite
+	lingerTimer    *time.Timer // calls next when the oldest waiting write has lingered enough
+	forming        bool        // a goroutine has started, but has not yet formed its group
+	inFlight       int         // number of groups, including a group that is forming
+	sending        int         // number of writes in those groups
+	expectedWrites int         // size of the last finished group plus the writes waiting then
+	numbers        sequencer
 }
 
 // pendingWrite is a write whose caller is waiting for the result.
-type pending struct {
+type pendingWrite struct {
 	*Write
-	since time.Time
-	done  chan result // buffered, because the caller may have stopped waiting
-	group *group      // nil until the write joins a group
-	left  bool        // the caller stopped waiting after the write was sent
-	alone bool        // must be sent in a group of its own
+	since     time.Time
+	done      chan result // buffered, because the caller may have stopped waiting
+	group     *group      // nil until the write joins a group
+	abandoned bool        // the caller stopped waiting after the write was sent
+	alone     bool        // must be sent in a group of its own
 }
 
 type result struct {
@@ -79,13 +79,13 @@ type result struct {
 
 // New returns a writer. To shut it down, cancel ctx and then call Close.
 func New(ctx context.Context, c Config) *Writer {
-	w := &Writer{ctx: ctx, config: c, opening: make(chan struct{}, 1), distance: randomDistance, patience: patience}
-	w.late = time.AfterFunc(patience, func() {
+	w := &Writer{ctx: ctx, config: c, opening: make(chan struct{}, 1), gap: randomGap, linger: maxLinger}
+	w.lingerTimer = time.AfterFunc(maxLinger, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.next()
 	})
-	w.late.Stop()
+	w.lingerTimer.Stop()
 	return w
 }
 
@@ -93,12 +93,12 @@ func New(ctx context.Context, c Config) *Writer {
 // errs.ErrNotApplied, errs.ErrRejected and errs.ErrUnknownOutcome.
 func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	if write.Token != nil {
-		return w.repeat(ctx, *write.Token, write.encoded)
+		return w.retryWithToken(ctx, *write.Token, write.encoded)
 	}
 	if ctx.Err() != nil {
 		return Receipt{}, errs.WithCause(errs.ErrNotApplied, errs.ContextError(ctx))
 	}
-	p := &pending{Write: write, since: time.Now(), done: make(chan result, 1)}
+	p := &pendingWrite{Write: write, since: time.Now(), done: make(chan result, 1)}
 	if err := w.enqueue(p); err != nil {
 		return Receipt{}, err
 	}
@@ -111,7 +111,7 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 }
 
 // enqueue adds a write to the queue from which groups are formed.
-func (w *Writer) enqueue(p *pending) error {
+func (w *Writer) enqueue(p *pendingWrite) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.closed != nil {
@@ -125,14 +125,14 @@ func (w *Writer) enqueue(p *pending) error {
 // next starts a goroutine that sends the waiting writes as a group, unless they should wait for
 // more writes (see maxLinger) or for a group to finish. The caller holds mu.
 func (w *Writer) next() {
-	if len(w.waiting) == 0 || w.gathering || w.inFlight == maxInFlight {
+	if len(w.waiting) == 0 || w.forming || w.inFlight == maxInFlight {
 		return
 	}
-	if early := w.patience - time.Since(w.waiting[0].since); early > 0 && len(w.waiting) < w.sending {
-		w.late.Reset(early)
+	if early := w.linger - time.Since(w.waiting[0].since); early > 0 && len(w.waiting) < w.sending {
+		w.lingerTimer.Reset(early)
 		return
 	}
-	w.gathering = true
+	w.forming = true
 	w.inFlight++
 	w.running.Go(w.sendGroup)
 }
@@ -140,7 +140,7 @@ func (w *Writer) next() {
 // abandon handles a caller that stops waiting. If the write cannot be in the Raft log, abandon
 // withdraws it and returns ErrNotApplied. Otherwise the error is ErrUnknownOutcome. A result that
 // has already arrived takes precedence.
-func (w *Writer) abandon(ctx context.Context, p *pending) (Receipt, error) {
+func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	select {
@@ -150,20 +150,20 @@ func (w *Writer) abandon(ctx context.Context, p *pending) (Receipt, error) {
 	}
 	g := p.group
 	if g == nil {
-		w.waiting = slices.DeleteFunc(w.waiting, func(other *pending) bool { return other == p })
+		w.waiting = slices.DeleteFunc(w.waiting, func(other *pendingWrite) bool { return other == p })
 		return Receipt{}, errs.WithCause(errs.ErrNotApplied, errs.ContextError(ctx))
 	}
 	at := slices.Index(g.writes, p)
 	cause := GaveUp(errs.ContextError(ctx), g.lastErr)
 	err := errs.WithCause(errs.ErrNotApplied, cause)
 	if g.sent {
-		err = w.unknown(g, at, cause)
-		p.left = true
-		g.left++
+		err = w.unknownOutcome(g, at, cause)
+		p.abandoned = true
+		g.abandoned++
 	} else {
 		g.writes = slices.Delete(g.writes, at, at+1)
 	}
-	if g.left >= len(g.writes) {
+	if g.abandoned >= len(g.writes) {
 		g.cancel(context.Canceled)
 	}
 	return Receipt{}, err
@@ -184,7 +184,7 @@ func (w *Writer) sendGroup() {
 func (w *Writer) awaitCallers() {
 	for range 3 {
 		w.mu.Lock()
-		ready := len(w.waiting) >= w.callers
+		ready := len(w.waiting) >= w.expectedWrites
 		w.mu.Unlock()
 		if ready {
 			return
@@ -198,7 +198,7 @@ func (w *Writer) awaitCallers() {
 func (w *Writer) nextGroup() *group {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var members grouping
+	var members groupBuilder
 	n := 0
 	for n < len(w.waiting) && members.add(w.waiting[n]) {
 		n++
@@ -209,7 +209,7 @@ func (w *Writer) nextGroup() *group {
 	for _, p := range g.writes {
 		p.group = g
 	}
-	w.gathering = false
+	w.forming = false
 	w.sending += n
 	w.next() // for the writes that did not fit
 	return g
@@ -221,12 +221,12 @@ func (w *Writer) release(g *group) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if g.sent {
-		w.numbers.retire(g.session, g.span, g.unknown || g.keeps > 0, !g.unknown)
-		g.ended = true
+		w.numbers.retire(g.session, g.span, g.tokenIssued || g.retained > 0, !g.tokenIssued)
+		g.released = true
 	}
 	w.inFlight--
 	w.sending -= g.size
-	w.callers = g.size + len(w.waiting)
+	w.expectedWrites = g.size + len(w.waiting)
 	w.next()
 }
 
@@ -240,7 +240,7 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 		return 0, errs.ContextError(ctx)
 	}
 	w.mu.Lock()
-	session, usedUp := w.numbers.session, w.numbers.last > maxNumber
+	session, usedUp := w.numbers.session, w.numbers.last > maxSeq
 	w.mu.Unlock()
 	if session != 0 && !usedUp {
 		return session, nil
@@ -260,7 +260,7 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.numbers.wake()
-	w.numbers = numbering{session: res.Index, secret: secret}
+	w.numbers = sequencer{session: res.Index, secret: secret}
 	return res.Index, nil
 }
 
@@ -271,7 +271,7 @@ func (w *Writer) dropSession(session uint64) {
 	defer w.mu.Unlock()
 	if w.numbers.session == session {
 		w.numbers.wake()
-		w.numbers = numbering{}
+		w.numbers = sequencer{}
 	}
 }
 
@@ -284,7 +284,7 @@ func (w *Writer) Close(reason error) {
 		p.done <- result{err: errs.WithCause(errs.ErrNotApplied, reason)}
 	}
 	w.waiting = nil
-	w.late.Stop()
+	w.lingerTimer.Stop()
 	w.mu.Unlock()
 	w.running.Wait()
 }
@@ -307,19 +307,19 @@ func (w *Writer) EndSession() []byte {
 		return nil
 	}
 	end := command.EncodeEnd(w.numbers.session, w.numbers.secret)
-	w.numbers = numbering{} // a later write opens a new session
+	w.numbers = sequencer{} // a later write opens a new session
 	return end
 }
 
 // retireTimeout limits Retire's attempt to close a session. If the attempt fails, the session
 // expires later.
-const retiring = 10 * time.Second
+const retireTimeout = 10 * time.Second
 
 // Retire tries to close the session of a writer that is no longer needed. The writer remains
 // usable.
 func (w *Writer) Retire() {
 	if end := w.EndSession(); end != nil {
-		ctx, cancel := context.WithTimeout(w.ctx, retiring)
+		ctx, cancel := context.WithTimeout(w.ctx, retireTimeout)
 		defer cancel()
 		_, _ = w.config.Send(ctx, end)
 	}

@@ -48,7 +48,7 @@ func TestWaitingWritesAreGrouped(t *testing.T) {
 // together, or after maxLinger.
 func TestGroupsWaitForWrites(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
-		p.patience = patience
+		p.linger = maxLinger
 		p.write("a")
 		p.opens(7)
 		p.nextWrite(7, 1, 1, "a")
@@ -60,16 +60,16 @@ func TestGroupsWaitForWrites(t *testing.T) {
 		third := p.nextWrite(7, 3, 1, "c", "d")
 		p.write("e")
 		p.noAttempt()
-		time.Sleep(patience)
+		time.Sleep(maxLinger)
 		synctest.Wait()
 		p.nextWrite(7, 5, 1, "e")
 		p.write("f")
 		third.ok(11)
 		p.noAttempt()
-		if p.callers != 3 {
-			t.Errorf("after a group of 2, beside a write that waits, %d writes are awaited, not 3", p.callers)
+		if p.expectedWrites != 3 {
+			t.Errorf("after a group of 2, beside a write that waits, %d writes are awaited, not 3", p.expectedWrites)
 		}
-		time.Sleep(patience)
+		time.Sleep(maxLinger)
 		synctest.Wait()
 		p.nextWrite(7, 6, 1, "f")
 	})
@@ -367,7 +367,7 @@ func TestExpiredSession(t *testing.T) {
 			p.nextWrite(7, 1, 1, "a").fail(errLost)
 			p.retries()
 			again := p.nextWrite(7, 1, 1, "a")
-			again.tells(8, command.Outcome{Span: again.span(), Status: command.StatusForgotten})
+			again.replyWith(8, command.Outcome{Span: again.span(), Status: command.StatusForgotten})
 			a.gets(0, errs.ErrUnknownOutcome, errs.ErrSessionExpired)
 			b := p.write("b")
 			p.opens(8)
@@ -380,7 +380,7 @@ func TestExpiredSession(t *testing.T) {
 			a := p.write("a")
 			p.opens(7)
 			first := p.nextWrite(7, 1, 1, "a")
-			first.tells(8, command.Outcome{Span: first.span(), Status: command.StatusForgotten})
+			first.replyWith(8, command.Outcome{Span: first.span(), Status: command.StatusForgotten})
 			a.waits()
 			p.retries()
 			p.opens(9)

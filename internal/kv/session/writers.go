@@ -15,13 +15,13 @@ type Writers struct {
 
 	mu      sync.Mutex
 	closed  error
-	all     map[access.Caller]*used
+	all     map[access.Caller]*lruWriter
 	uses    uint64
 	retired sync.WaitGroup // evicted writers that are closing their sessions
 }
 
 // lruWriter is a writer with the value of Writers.uses at its last use.
-type used struct {
+type lruWriter struct {
 	*Writer
 	last uint64
 }
@@ -31,7 +31,7 @@ const maxWriters = 1024
 
 // NewWriters returns an empty cache, which calls open to create a caller's writer.
 func NewWriters(open func(access.Caller) *Writer) *Writers {
-	return &Writers{open: open, all: map[access.Caller]*used{}}
+	return &Writers{open: open, all: map[access.Caller]*lruWriter{}}
 }
 
 // Of returns the writer of a caller, and creates it if necessary. If the cache is full, Of evicts
@@ -44,10 +44,10 @@ func (w *Writers) Of(c access.Caller) (*Writer, error) {
 	case u != nil:
 	case w.closed != nil:
 		return nil, errs.WithCause(errs.ErrNotApplied, w.closed)
-	case len(w.all) >= maxWriters && !w.makeRoom():
+	case len(w.all) >= maxWriters && !w.evictIdle():
 		return nil, errs.WithCause(errs.ErrNotApplied, fmt.Errorf("%w: this node writes for %d roles at a time", errs.ErrTooManyWriters, maxWriters))
 	default:
-		u = &used{Writer: w.open(c)}
+		u = &lruWriter{Writer: w.open(c)}
 		w.all[c] = u
 	}
 	w.uses++
@@ -57,9 +57,9 @@ func (w *Writers) Of(c access.Caller) (*Writer, error) {
 
 // evictIdle evicts the least recently used idle writer, and reports whether there was one. The
 // writer is retired but not closed, because a caller may have just received it from Of.
-func (w *Writers) makeRoom() bool {
+func (w *Writers) evictIdle() bool {
 	var oldest access.Caller
-	var found *used
+	var found *lruWriter
 	for c, u := range w.all {
 		if (found == nil || u.last < found.last) && u.Idle() {
 			oldest, found = c, u

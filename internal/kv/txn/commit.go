@@ -41,7 +41,7 @@ func (t *Transaction) finish() (w command.Write, err error) {
 	if t.done {
 		return w, errs.ErrTransactionDone
 	}
-	defer t.end()
+	defer t.markDone()
 	if err := t.db.Writable(); err != nil {
 		return w, err
 	}

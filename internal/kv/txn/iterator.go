@@ -16,9 +16,9 @@ type txIterator struct {
 	t     *Transaction
 	slice interval
 
-	mu    sync.Mutex // held during calls to base
-	base  VersionedIterator
-	ended bool // base has been released
+	mu           sync.Mutex // held during calls to base
+	base         VersionedIterator
+	baseReleased bool // base has been released
 
 	valid      bool
 	key, value []byte // owned by base
@@ -31,13 +31,13 @@ func newTxIterator(t *Transaction, base VersionedIterator, r *util.Range) *txIte
 	return &txIterator{t: t, base: base, slice: interval{lo: string(r.Start), hi: string(r.Limit)}}
 }
 
-func (it *txIterator) First() bool { return it.up(it.slice, iterator.Iterator.First) }
-func (it *txIterator) Last() bool  { return it.down(it.slice, iterator.Iterator.Last) }
+func (it *txIterator) First() bool { return it.forward(it.slice, iterator.Iterator.First) }
+func (it *txIterator) Last() bool  { return it.backward(it.slice, iterator.Iterator.Last) }
 
 func (it *txIterator) Seek(key []byte) bool {
 	ahead := it.slice
 	ahead.lo = max(ahead.lo, string(key))
-	return it.up(ahead, func(base iterator.Iterator) bool { return base.Seek(key) })
+	return it.forward(ahead, func(base iterator.Iterator) bool { return base.Seek(key) })
 }
 
 // If the iterator is not positioned on a key, Next and Prev may cover the whole slice.
@@ -47,7 +47,7 @@ func (it *txIterator) Next() bool {
 	if it.valid {
 		ahead.lo = it.at
 	}
-	return it.up(ahead, iterator.Iterator.Next)
+	return it.forward(ahead, iterator.Iterator.Next)
 }
 
 func (it *txIterator) Prev() bool {
@@ -55,12 +55,12 @@ func (it *txIterator) Prev() bool {
 	if it.valid {
 		behind.hi = it.at
 	}
-	return it.down(behind, iterator.Iterator.Prev)
+	return it.backward(behind, iterator.Iterator.Prev)
 }
 
 // forward moves to the first key in ahead. The recorded interval excludes that key, which is
 // recorded separately.
-func (it *txIterator) up(ahead interval, to func(iterator.Iterator) bool) bool {
+func (it *txIterator) forward(ahead interval, to func(iterator.Iterator) bool) bool {
 	if it.move(to) {
 		ahead.hi = it.at
 	}
@@ -68,7 +68,7 @@ func (it *txIterator) up(ahead interval, to func(iterator.Iterator) bool) bool {
 }
 
 // backward moves to the last key in behind.
-func (it *txIterator) down(behind interval, to func(iterator.Iterator) bool) bool {
+func (it *txIterator) backward(behind interval, to func(iterator.Iterator) bool) bool {
 	if it.move(to) {
 		behind.lo = it.at
 	}
@@ -78,7 +78,7 @@ func (it *txIterator) down(behind interval, to func(iterator.Iterator) bool) boo
 func (it *txIterator) move(to func(iterator.Iterator) bool) bool {
 	it.mu.Lock()
 	defer it.mu.Unlock()
-	if it.ended {
+	if it.baseReleased {
 		it.valid, it.err = false, it.t.iteratorDone()
 		return false
 	}
@@ -92,7 +92,7 @@ func (it *txIterator) move(to func(iterator.Iterator) bool) bool {
 
 // record adds the current key and the interval of the last move to the read set.
 func (it *txIterator) record(seen interval) bool {
-	_ = it.t.saw(it.err, func(r *readSet) { // the iterator may outlive the transaction
+	_ = it.t.recordRead(it.err, func(r *readSet) { // the iterator may outlive the transaction
 		if it.valid {
 			r.key(it.at, it.version)
 		}
@@ -107,17 +107,17 @@ func (it *txIterator) Value() []byte { return it.value }
 func (it *txIterator) Error() error  { return it.err }
 
 func (it *txIterator) Release() {
-	it.end()
+	it.releaseBase()
 	it.t.forget(it)
 	it.BasicReleaser.Release()
 }
 
 // releaseBase releases the underlying iterator. Later moves fail with ErrTransactionDone.
-func (it *txIterator) end() {
+func (it *txIterator) releaseBase() {
 	it.mu.Lock()
 	defer it.mu.Unlock()
-	if !it.ended {
-		it.ended = true
+	if !it.baseReleased {
+		it.baseReleased = true
 		it.base.Release()
 	}
 }

@@ -15,23 +15,23 @@ import (
 
 // iteratorModel is the model of an iterator: a copy of the data that the transaction saw when the
 // iterator was opened. at is the index in keys, from -1 to len(keys).
-type copied struct {
+type iteratorModel struct {
 	iterator.Iterator // the transaction's iterator under test
 	values            map[string]string
 	keys              []string
 	at                int
 }
 
-func copyOf(it iterator.Iterator, state map[string]string, r *util.Range) *copied {
+func copyOf(it iterator.Iterator, state map[string]string, r *util.Range) *iteratorModel {
 	values := maps.Clone(state)
 	maps.DeleteFunc(values, func(key, _ string) bool {
 		return r != nil && (key < string(r.Start) || r.Limit != nil && key >= string(r.Limit))
 	})
-	return &copied{Iterator: it, values: values, keys: slices.Sorted(maps.Keys(values)), at: -1}
+	return &iteratorModel{Iterator: it, values: values, keys: slices.Sorted(maps.Keys(values)), at: -1}
 }
 
 // wantAt moves the model to index at, and fails unless the iterator is at the same position.
-func (c *copied) stand(t *rapid.T, at int, moved bool) {
+func (c *iteratorModel) wantAt(t *rapid.T, at int, moved bool) {
 	c.at = min(max(at, -1), len(c.keys))
 	valid := c.at >= 0 && c.at < len(c.keys)
 	if moved != valid || c.Valid() != valid || c.Error() != nil {
@@ -58,7 +58,7 @@ func TestIteratorsStandStill(t *testing.T) {
 		}
 		tr := s.begin(rt)
 		defer tr.Discard()
-		var open []*copied
+		var open []*iteratorModel
 		defer func() {
 			for _, it := range open {
 				it.Release()
@@ -69,7 +69,7 @@ func TestIteratorsStandStill(t *testing.T) {
 			open = append(open, copyOf(tr.iterator(r), state, r))
 		}
 		iterate(rt)
-		on := func(move func(*rapid.T, *copied)) func(*rapid.T) {
+		on := func(move func(*rapid.T, *iteratorModel)) func(*rapid.T) {
 			return func(t *rapid.T) { move(t, rapid.SampledFrom(open).Draw(t, "iterator")) }
 		}
 		rt.Repeat(map[string]func(*rapid.T){
@@ -85,13 +85,13 @@ func TestIteratorsStandStill(t *testing.T) {
 				delete(state, key)
 			},
 			"others": func(t *rapid.T) { s.change(t) },
-			"first":  on(func(t *rapid.T, it *copied) { it.stand(t, 0, it.First()) }),
-			"last":   on(func(t *rapid.T, it *copied) { it.stand(t, len(it.keys)-1, it.Last()) }),
-			"next":   on(func(t *rapid.T, it *copied) { it.stand(t, it.at+1, it.Next()) }),
-			"prev":   on(func(t *rapid.T, it *copied) { it.stand(t, it.at-1, it.Prev()) }),
-			"seek": on(func(t *rapid.T, it *copied) {
+			"first":  on(func(t *rapid.T, it *iteratorModel) { it.wantAt(t, 0, it.First()) }),
+			"last":   on(func(t *rapid.T, it *iteratorModel) { it.wantAt(t, len(it.keys)-1, it.Last()) }),
+			"next":   on(func(t *rapid.T, it *iteratorModel) { it.wantAt(t, it.at+1, it.Next()) }),
+			"prev":   on(func(t *rapid.T, it *iteratorModel) { it.wantAt(t, it.at-1, it.Prev()) }),
+			"seek": on(func(t *rapid.T, it *iteratorModel) {
 				key := drawKey(t, "to")
-				it.stand(t, sort.SearchStrings(it.keys, key), it.Seek([]byte(key)))
+				it.wantAt(t, sort.SearchStrings(it.keys, key), it.Seek([]byte(key)))
 			}),
 		})
 	})

@@ -24,14 +24,14 @@ type Queue interface {
 // conflicting range. It is not safe for concurrent use.
 type Turn struct {
 	queue   Queue
-	crowds  *Crowds
+	hotKeys *Crowds
 	id      uint64 // 0 if the lock is not held
-	ends    time.Time
+	expires time.Time
 	refused bool // the last attempt to take the lock failed
 }
 
 // NewRetryLock returns a RetryLock that is not held. All transactions of a database share c.
-func NewTurn(q Queue, c *Crowds) Turn { return Turn{queue: q, crowds: c} }
+func NewTurn(q Queue, c *Crowds) Turn { return Turn{queue: q, hotKeys: c} }
 
 // Held reports whether the lock was taken and not released. It may have expired at the leader.
 func (t *Turn) Held() bool { return t.id != 0 }
@@ -40,7 +40,7 @@ func (t *Turn) Held() bool { return t.id != 0 }
 // not expired, Take keeps that lock. It returns false if reason is not a conflict on a key, or if
 // the lock cannot be acquired.
 func (t *Turn) Take(ctx context.Context, reason error) bool {
-	if t.Held() && time.Now().Before(t.ends) {
+	if t.Held() && time.Now().Before(t.expires) {
 		return true
 	}
 	t.End()
@@ -52,9 +52,9 @@ func (t *Turn) Take(ctx context.Context, reason error) bool {
 	if t.refused = err != nil; t.refused {
 		return false
 	}
-	t.id, t.ends = id, time.Now().Add(keyqueue.Limit)
-	if keyqueue.Crowded(id) {
-		t.crowds.add(at.Key)
+	t.id, t.expires = id, time.Now().Add(keyqueue.Limit)
+	if keyqueue.Contended(id) {
+		t.hotKeys.add(at.Key)
 	}
 	return true
 }
@@ -81,7 +81,7 @@ func (t *Turn) Needed(tx *Transaction) error {
 	if tx.writes.Empty() {
 		return nil
 	}
-	return t.crowds.met(&tx.reads)
+	return t.hotKeys.conflict(&tx.reads)
 }
 
 // HotKeys is the set of keys on which a database's transactions recently had to queue. The zero
@@ -93,8 +93,8 @@ type Crowds struct {
 
 const (
 	// hotKeyTTL is how long a key stays hot after a transaction had to queue on it.
-	crowdLasts = 5 * time.Second
-	maxCrowds  = 64
+	hotKeyTTL  = 5 * time.Second
+	maxHotKeys = 64
 )
 
 // add marks a key as hot. If the set is full, it evicts an arbitrary key.
@@ -105,26 +105,26 @@ func (c *Crowds) add(key string) {
 		c.until = map[string]time.Time{}
 	}
 	for other := range c.until {
-		if len(c.until) >= maxCrowds {
+		if len(c.until) >= maxHotKeys {
 			delete(c.until, other)
 		}
 	}
-	c.until[key] = time.Now().Add(crowdLasts)
+	c.until[key] = time.Now().Add(hotKeyTTL)
 }
 
 // conflict returns an ErrConflict if the read set contains a hot key or an interval that starts at
 // a hot key. Otherwise it returns nil.
-func (c *Crowds) met(reads *readSet) error {
+func (c *Crowds) conflict(reads *readSet) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for key, until := range c.until {
 		if time.Now().After(until) {
 			delete(c.until, key)
 		} else if reads.beginsAt(key) {
-			return errs.WithCause(errs.ErrConflict, &session.Conflict{Key: key, Reason: errCrowd})
+			return errs.WithCause(errs.ErrConflict, &session.Conflict{Key: key, Reason: errHotKey})
 		}
 	}
 	return nil
 }
 
-var errCrowd = errors.New("many others write there")
+var errHotKey = errors.New("many others write there")

@@ -83,7 +83,7 @@ func TestTurnAfterConflicts(t *testing.T) {
 				t.Errorf("%s: a turn is needed: %v", test.name, got)
 			}
 		}
-		time.Sleep(crowdLasts + 1)
+		time.Sleep(hotKeyTTL + 1)
 		if needed(none, "key", write) {
 			t.Error("the crowd is remembered for ever")
 		}
@@ -114,10 +114,10 @@ func TestTurnEnds(t *testing.T) {
 // The set of hot keys is bounded.
 func TestConflictTableIsBounded(t *testing.T) {
 	var c Crowds
-	for i := range 3 * maxCrowds {
+	for i := range 3 * maxHotKeys {
 		c.add(fmt.Sprint(i))
 	}
-	if len(c.until) != maxCrowds {
-		t.Errorf("%d crowds are remembered, want %d", len(c.until), maxCrowds)
+	if len(c.until) != maxHotKeys {
+		t.Errorf("%d crowds are remembered, want %d", len(c.until), maxHotKeys)
 	}
 }

@@ -74,7 +74,7 @@ func New(db Database, view View, maxReadSet int) *Transaction {
 // Get returns the value of key as the transaction sees it, or leveldb.ErrNotFound. The caller owns
 // the value.
 func (t *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
-	if value, known, err := t.own(key); known || err != nil {
+	if value, known, err := t.ownWrite(key); known || err != nil {
 		return value, err
 	}
 	value, version, err := t.view.Get(t.db.Context(), key, ro)
@@ -82,7 +82,7 @@ func (t *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 	if err == leveldb.ErrNotFound {
 		failure = nil
 	}
-	if done := t.saw(failure, func(r *readSet) { r.key(string(key), version) }); done != nil {
+	if done := t.recordRead(failure, func(r *readSet) { r.key(string(key), version) }); done != nil {
 		return nil, done
 	}
 	return value, err
@@ -90,10 +90,10 @@ func (t *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 
 // ownWrite returns the transaction's buffered write of key. known is false if the transaction has
 // not written the key.
-func (t *Transaction) own(key []byte) (value []byte, known bool, err error) {
+func (t *Transaction) ownWrite(key []byte) (value []byte, known bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.over() {
+	if t.isDone() {
 		return nil, false, errs.ErrTransactionDone
 	}
 	value, known, err = t.writes.Get(key)
@@ -106,7 +106,7 @@ func (t *Transaction) own(key []byte) (value []byte, known bool, err error) {
 // recordRead calls record to add a successful read to the read set, or remembers the read's
 // failure. After the transaction has finished, it records nothing and returns ErrTransactionDone,
 // because no write can depend on that read.
-func (t *Transaction) saw(failure error, record func(*readSet)) error {
+func (t *Transaction) recordRead(failure error, record func(*readSet)) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
@@ -128,7 +128,7 @@ func (t *Transaction) saw(failure error, record func(*readSet)) error {
 func (t *Transaction) NewIterator(r *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.over() {
+	if t.isDone() {
 		return iterator.NewEmptyIterator(t.iteratorDone())
 	}
 	it := newTxIterator(t, t.view.Iterator(t.db.Context, r, ro), r)
@@ -150,7 +150,7 @@ func (t *Transaction) forget(it *txIterator) {
 func (t *Transaction) Write(ops ...command.Op) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.over() {
+	if t.isDone() {
 		return errs.ErrTransactionDone
 	}
 	for _, op := range ops {
@@ -169,7 +169,7 @@ func (t *Transaction) Discard() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.done {
-		t.end()
+		t.markDone()
 	}
 }
 
@@ -180,7 +180,7 @@ func (t *Transaction) Close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for it := range t.iterators {
-		it.end()
+		it.releaseBase()
 	}
 	t.iterators = nil
 }
@@ -206,12 +206,12 @@ func (t *Transaction) HasRead(key []byte) bool {
 func (t *Transaction) Done() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.over()
+	return t.isDone()
 }
 
-func (t *Transaction) over() bool { return t.done || t.db.Writable() == leveldb.ErrClosed }
+func (t *Transaction) isDone() bool { return t.done || t.db.Writable() == leveldb.ErrClosed }
 
-func (t *Transaction) end() {
+func (t *Transaction) markDone() {
 	t.done = true
 	t.view.Release()
 }

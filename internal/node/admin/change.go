@@ -26,7 +26,7 @@ func (l *Leader) Change(ctx context.Context, c membership.Change) error {
 	case membership.OpLeave:
 		err := l.remove(ctx, c)
 		if err == nil {
-			l.giveVotes(ctx)
+			l.promotePending(ctx)
 		}
 		return err
 	case membership.OpMove:
@@ -42,11 +42,11 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 	s, member := consensus.Find(l.Servers(), c.Address)
 	if member && (s.Suffrage == raft.Voter || c.Nonvoter && !l.config.State.Location(c.Address).Standby) {
 		if c.Nonvoter {
-			if err := l.forgetNewcomer(ctx, c.Address); err != nil {
+			if err := l.clearPending(ctx, c.Address); err != nil {
 				return err
 			}
 		}
-		return l.welcomeBack(ctx, c.Address)
+		return l.rejoin(ctx, c.Address)
 	}
 	at := l.config.State.Location(c.Address)
 	var h membership.Hello
@@ -80,7 +80,7 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 	case placed && !votes:
 		return nil
 	case !placed && c.OnStartup:
-		return l.promoteNewcomer(ctx, c.Address)
+		return l.promoteOrDefer(ctx, c.Address)
 	}
 	return l.promote(ctx, c.Address)
 }
@@ -88,13 +88,13 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 // rejoin handles a join request for an existing member. If the member has lost its disk and is
 // waiting to be added, rejoin prompts it to request admission. If the member is running, it is able
 // to vote when rejoin returns.
-func (l *Leader) welcomeBack(ctx context.Context, address string) error {
+func (l *Leader) rejoin(ctx context.Context, address string) error {
 	if address != l.config.Address {
 		switch h, err := l.Hello(ctx, address); {
 		case err == nil && h.Waiting:
 			return l.CatchUp(ctx, address)
 		case err == nil:
-			return l.canVote(ctx, address)
+			return l.awaitCanVote(ctx, address)
 		}
 	}
 	return l.Barrier(ctx)
@@ -174,7 +174,7 @@ func (l *Leader) CatchUp(ctx context.Context, address string) error {
 			err = l.Replicated(ctx, address)
 		}
 		if err == nil && time.Since(start) < l.config.ElectionTimeout {
-			err = l.canVote(ctx, address)
+			err = l.awaitCanVote(ctx, address)
 			if err == nil {
 				return nil
 			}
@@ -192,7 +192,7 @@ func (l *Leader) CatchUp(ctx context.Context, address string) error {
 // Admit), which it needs before it may vote. Those entries may still have been in flight when the
 // member caught up. A voter that cannot vote yet is as good as down, and the cluster may not
 // survive the loss of a second voter.
-func (l *Leader) canVote(ctx context.Context, address string) error {
+func (l *Leader) awaitCanVote(ctx context.Context, address string) error {
 	if err := l.Barrier(ctx); err != nil {
 		return err
 	}
@@ -211,14 +211,14 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 	case c.Address == l.config.Address:
 		return l.handOver(ctx)
 	}
-	l.makeUpFor(ctx, c.Address)
+	l.promoteToReplace(ctx, c.Address)
 	err := l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
 		s, member := consensus.Find(servers, c.Address)
 		if !member {
 			return consensus.Change{}, nil
 		}
 		if s.Suffrage == raft.Voter {
-			if err := l.mayLose(ctx, servers, c); err != nil {
+			if err := l.checkQuorumWithout(ctx, servers, c); err != nil {
 				return consensus.Change{}, err
 			}
 		}
@@ -232,7 +232,7 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 
 // checkQuorumWithout returns ErrQuorum unless a quorum of the voters other than c.Address is
 // responsive. With c.Force, it only requires that another voter exists.
-func (l *Leader) mayLose(ctx context.Context, servers []raft.Server, c membership.Change) error {
+func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, c membership.Change) error {
 	left := votersWithout(servers, c.Address)
 	if len(left) == 0 {
 		return fmt.Errorf("%w: %s is the only voter", errs.ErrQuorum, c.Address)

@@ -182,7 +182,7 @@ func TestChangesOnTheLeader(t *testing.T) {
 	} {
 		l := &simulatedLeader{servers: serversOf("a", "b", "c"), hellos: test.hellos, dead: test.dead, wanted: test.wanted}
 		l.servers = append(l.servers, raft.Server{ID: "r", Suffrage: raft.Nonvoter})
-		m := &Leader{cluster: l, config: Config{Address: "a", ElectionTimeout: time.Hour, State: &world{}}}
+		m := &Leader{cluster: l, config: Config{Address: "a", ElectionTimeout: time.Hour, State: &fakeState{}}}
 		err := m.Change(t.Context(), test.change)
 		if done := strings.Join(l.done, ", "); done != test.want || !errors.Is(err, test.err) {
 			t.Errorf("%s: %q, %v; want %q, %v", test.name, done, err, test.want, test.err)
@@ -208,7 +208,7 @@ func TestVotes(t *testing.T) {
 		{name: "of a lost voter", address: "c", dead: []string{"c"}, want: "propose, demote c"},
 	} {
 		l := &simulatedLeader{servers: append(serversOf("a", "b", "c"), raft.Server{ID: "r", Suffrage: raft.Nonvoter}), dead: test.dead}
-		m := &Leader{cluster: l, config: Config{Address: "a", ElectionTimeout: time.Hour, State: &world{}}}
+		m := &Leader{cluster: l, config: Config{Address: "a", ElectionTimeout: time.Hour, State: &fakeState{}}}
 		change := m.Demote
 		if test.promote {
 			change = m.Promote
@@ -219,7 +219,7 @@ func TestVotes(t *testing.T) {
 		}
 	}
 	l := &simulatedLeader{servers: serversOf("a", "b", "c", "d")}
-	m := &Leader{cluster: l, config: Config{Address: "a", State: &world{}}}
+	m := &Leader{cluster: l, config: Config{Address: "a", State: &fakeState{}}}
 	if err := m.Demote(t.Context(), "b", serversOf("a", "b", "c")); !errors.Is(err, errMembersChanged) {
 		t.Errorf("a decision about other members was carried out: %v", err)
 	}
@@ -230,7 +230,7 @@ func TestLocationsAreUpdated(t *testing.T) {
 	l := &simulatedLeader{hellos: map[string]membership.Hello{"b": {Zone: "b"}, "c": {}}}
 	var started wire.Progress // progress of member b
 	m := &Leader{cluster: l, config: Config{
-		Address: "a", Zone: "a", State: &world{located: map[string]command.Location{"a": {Zone: "a"}}},
+		Address: "a", Zone: "a", State: &fakeState{located: map[string]command.Location{"a": {Zone: "a"}}},
 		Progress: func(address string) wire.Progress {
 			if address == "b" {
 				return started

@@ -66,24 +66,26 @@ type cluster interface {
 	Replicated(ctx context.Context, peer string) error
 }
 
-// live implements cluster with the node's raft and connections.
-type live struct {
+// liveCluster implements cluster with the node's raft and connections.
+type liveCluster struct {
 	*consensus.Raft
 	*Leader
 }
 
-func (l live) Propose(ctx context.Context, cmd []byte) error {
+func (l liveCluster) Propose(ctx context.Context, cmd []byte) error {
 	_, err := l.config.Replica.Propose(ctx, cmd)
 	return err
 }
 
-func (l live) HandOver(ctx context.Context) error { return l.TransferTo(ctx, "", l.config.Address) }
+func (l liveCluster) HandOver(ctx context.Context) error {
+	return l.TransferTo(ctx, "", l.config.Address)
+}
 
-func (l live) Hello(ctx context.Context, peer string) (membership.Hello, error) {
+func (l liveCluster) Hello(ctx context.Context, peer string) (membership.Hello, error) {
 	return l.config.Hello(ctx, peer)
 }
 
-func (l live) HelloToJoin(ctx context.Context, peer string) (membership.Hello, error) {
+func (l liveCluster) HelloToJoin(ctx context.Context, peer string) (membership.Hello, error) {
 	h, err := l.config.Hello(ctx, peer)
 	switch {
 	case err == nil:
@@ -98,15 +100,15 @@ func (l live) HelloToJoin(ctx context.Context, peer string) (membership.Hello, e
 	return h, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, peer, err)
 }
 
-func (l live) CheckLevel(h membership.Hello) error { return l.config.CheckLevel(h) }
+func (l liveCluster) CheckLevel(h membership.Hello) error { return l.config.CheckLevel(h) }
 
-func (l live) Newcomers() map[string]uint64 { return l.config.Newcomers() }
+func (l liveCluster) Newcomers() map[string]uint64 { return l.config.Newcomers() }
 
-func (l live) UpdateNewcomers(ctx context.Context, change func(all map[string]uint64)) error {
+func (l liveCluster) UpdateNewcomers(ctx context.Context, change func(all map[string]uint64)) error {
 	return l.config.UpdateNewcomers(ctx, change)
 }
 
-func (l live) Placed(address string, at command.Location) (placed, votes bool) {
+func (l liveCluster) Placed(address string, at command.Location) (placed, votes bool) {
 	p, placed := l.config.Policy()
 	if !placed {
 		return false, false
@@ -123,11 +125,11 @@ func (l live) Placed(address string, at command.Location) (placed, votes bool) {
 	return true, p.Wants(members, address)
 }
 
-func (l live) Notify(ctx context.Context, peer string) error {
+func (l liveCluster) Notify(ctx context.Context, peer string) error {
 	return l.config.Replica.Tell(ctx, peer, protocol.MethodNotice, []byte(l.config.Address))
 }
 
-func (l live) NotifyRemoved(peer string) {
+func (l liveCluster) NotifyRemoved(peer string) {
 	l.config.Life.Tasks.Go(func() {
 		ctx, cancel := context.WithTimeout(l.config.Life.Context, l.config.RPCTimeout)
 		defer cancel()
@@ -137,6 +139,6 @@ func (l live) NotifyRemoved(peer string) {
 	})
 }
 
-func (l live) Replicated(ctx context.Context, peer string) error {
+func (l liveCluster) Replicated(ctx context.Context, peer string) error {
 	return l.config.Replica.WaitAppliedAt(ctx, peer, l.config.State.Applied())
 }

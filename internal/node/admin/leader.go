@@ -81,7 +81,7 @@ type Leader struct {
 // New returns a node's Leader. Every node has one, whatever its Raft state.
 func New(c Config) *Leader {
 	l := &Leader{config: c}
-	l.cluster = live{c.Raft, l}
+	l.cluster = liveCluster{c.Raft, l}
 	return l
 }
 
@@ -103,7 +103,7 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 		if err == nil {
 			return nil
 		}
-		var again errAskAgain
+		var again retryableError
 		if !errors.As(err, &again) {
 			return err
 		}
@@ -121,20 +121,20 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 
 // retryableError wraps the error of an attempt at a node that is no longer the leader, or was
 // unreachable.
-type errAskAgain struct {
+type retryableError struct {
 	error
 	untouched bool // the attempt certainly changed nothing
 }
 
-func (e errAskAgain) Unwrap() error { return e.error }
+func (e retryableError) Unwrap() error { return e.error }
 
 // try makes one attempt.
 func (l *Leader) try(ctx context.Context, c membership.Change) error {
 	if c.Op == membership.OpTransfer && c.Address == "" && c.From == "" {
-		return errAskAgain{errs.ErrNoLeader, true}
+		return retryableError{errs.ErrNoLeader, true}
 	}
 	err := l.config.Replica.AtLeader(ctx, func(ctx context.Context) error {
-		return asAgain(l.Apply(ctx, c))
+		return markRetryable(l.Apply(ctx, c))
 	}, func(whileItLeads context.Context, leader string) error {
 		if c.Op == membership.OpTransfer { // a transfer changes the leader, which must not cancel the request
 			return l.send(ctx, leader, c)
@@ -142,7 +142,7 @@ func (l *Leader) try(ctx context.Context, c membership.Change) error {
 		return l.send(whileItLeads, leader, c)
 	})
 	if err == replica.ErrUnknownLeader {
-		return errAskAgain{err, true}
+		return retryableError{err, true}
 	}
 	return err
 }
@@ -158,19 +158,19 @@ func (l *Leader) send(ctx context.Context, leader string, c membership.Change) e
 	case err == nil:
 		return nil
 	case rpc.Answered(err):
-		return asAgain(protocol.RemoteStopped(errs.ErrNoLeader, leader, protocol.DecodeError(err)))
+		return markRetryable(protocol.RemoteStopped(errs.ErrNoLeader, leader, protocol.DecodeError(err)))
 	}
 	// The connection or the leader was lost.
 	untouched := errors.Is(err, errs.ErrUnreachable) || errors.Is(err, errs.ErrPeerRefused)
-	return errAskAgain{fmt.Errorf("%w: %w", errs.ErrNoLeader, err), untouched}
+	return retryableError{fmt.Errorf("%w: %w", errs.ErrNoLeader, err), untouched}
 }
 
 // markRetryable wraps err in a retryableError if it means that the node is not the leader or has
 // stopped.
-func asAgain(err error) error {
+func markRetryable(err error) error {
 	switch {
 	case errors.Is(err, errs.ErrNoLeader), protocol.HasStopped(err):
-		return errAskAgain{err, false}
+		return retryableError{err, false}
 	}
 	return err
 }
@@ -183,7 +183,7 @@ func (l *Leader) Place(ctx context.Context, leader string, p membership.Place) e
 		c.Op, c.From = membership.OpMove, p.From
 	}
 	err := l.send(ctx, leader, c)
-	if _, again := errors.AsType[errAskAgain](err); again && !errors.Is(err, errs.ErrNoLeader) {
+	if _, again := errors.AsType[retryableError](err); again && !errors.Is(err, errs.ErrNoLeader) {
 		return fmt.Errorf("%w: %w", errs.ErrNoLeader, err)
 	}
 	return err

@@ -24,13 +24,13 @@ import (
 // member is a pending voter; Config calls it a newcomer.
 
 // pendingVoterTimeout is how long a pending voter may be unresponsive before the leader removes it.
-const newcomerPatience = 24 * time.Hour
+const pendingVoterTimeout = 24 * time.Hour
 
 // responsesNeeded returns how many of the current voters must be responsive before a pending voter
 // is promoted. That is a quorum of the enlarged configuration, so that the new voter can fail
 // immediately. It is capped at all current voters, so that small clusters can grow. For example, it
 // is 1 of 1, 3 of 3, 3 of 4, and 4 of 5.
-func answersNeeded(voters int) int { return min(voters, (voters+1)/2+1) }
+func responsesNeeded(voters int) int { return min(voters, (voters+1)/2+1) }
 
 // votesMissing returns how many responsive voters must be added until the responsive voters are a
 // majority.
@@ -43,27 +43,27 @@ func votersWithout(servers []raft.Server, addresses ...string) []raft.Server {
 
 // promoteOrDefer promotes a node that has joined on startup, if enough voters are responsive.
 // Otherwise it records the node as a pending voter.
-func (l *Leader) promoteNewcomer(ctx context.Context, address string) error {
+func (l *Leader) promoteOrDefer(ctx context.Context, address string) error {
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
 		promote, err := promotion(servers, address)
 		if err != nil || promote == (consensus.Change{}) {
 			return promote, err
 		}
 		voters := consensus.Voters(servers)
-		silent, err := l.Silent(ctx, voters, answersNeeded(len(voters)))
-		if err != nil || len(voters)-len(silent) >= answersNeeded(len(voters)) {
+		silent, err := l.Silent(ctx, voters, responsesNeeded(len(voters)))
+		if err != nil || len(voters)-len(silent) >= responsesNeeded(len(voters)) {
 			return promote, err
 		}
-		return consensus.Change{}, l.noteNewcomer(ctx, address, silent)
+		return consensus.Change{}, l.recordPending(ctx, address, silent)
 	})
 }
 
-func (l *Leader) noteNewcomer(ctx context.Context, address string, silent []string) error {
+func (l *Leader) recordPending(ctx context.Context, address string, silent []string) error {
 	if slices.Contains(l.Waiting(), address) {
 		return nil
 	}
 	admitted, _ := l.config.State.Admitted(address)
-	err := l.UpdateNewcomers(ctx, func(all map[string]uint64) { l.stillWaiting(all)[address] = admitted.Index })
+	err := l.UpdateNewcomers(ctx, func(all map[string]uint64) { l.prunePending(all)[address] = admitted.Index })
 	if err != nil {
 		return err
 	}
@@ -73,12 +73,12 @@ func (l *Leader) noteNewcomer(ctx context.Context, address string, silent []stri
 
 // VotePending returns an error that explains why a pending voter has not been promoted, and what to
 // do. unresponsive lists the voters that do not respond.
-func VotePending(silent []string) error {
-	if len(silent) == 0 {
+func VotePending(unresponsive []string) error {
+	if len(unresponsive) == 0 {
 		return errors.New("it gets its vote soon")
 	}
-	short := make([]string, len(silent))
-	for i, s := range silent {
+	short := make([]string, len(unresponsive))
+	for i, s := range unresponsive {
 		short[i] = address.Short(s)
 	}
 	return fmt.Errorf("it waits for its vote, because voters do not answer: %s; remove those that will not come back, as in: skiff leave %s",
@@ -87,13 +87,13 @@ func VotePending(silent []string) error {
 
 // Waiting returns the sorted addresses of the pending voters. It works on any node.
 func (l *Leader) Waiting() []string {
-	return slices.Sorted(maps.Keys(l.stillWaiting(l.Newcomers())))
+	return slices.Sorted(maps.Keys(l.prunePending(l.Newcomers())))
 }
 
 // prunePending deletes the entries that are no longer pending voters from all, and returns all. An
 // entry is obsolete if the member was removed, was promoted, or is a standby. It is also obsolete
 // if the admission index differs: a different node, such as a read replica, now has the address.
-func (l *Leader) stillWaiting(all map[string]uint64) map[string]uint64 {
+func (l *Leader) prunePending(all map[string]uint64) map[string]uint64 {
 	servers := l.Servers()
 	maps.DeleteFunc(all, func(address string, index uint64) bool {
 		s, member := consensus.Find(servers, address)
@@ -104,17 +104,17 @@ func (l *Leader) stillWaiting(all map[string]uint64) map[string]uint64 {
 }
 
 // clearPending removes a member from the pending voters, so that it stays a nonvoter.
-func (l *Leader) forgetNewcomer(ctx context.Context, address string) error {
+func (l *Leader) clearPending(ctx context.Context, address string) error {
 	if !slices.Contains(l.Waiting(), address) {
 		return nil
 	}
-	return l.UpdateNewcomers(ctx, func(all map[string]uint64) { delete(l.stillWaiting(all), address) })
+	return l.UpdateNewcomers(ctx, func(all map[string]uint64) { delete(l.prunePending(all), address) })
 }
 
 // promotePending promotes the responsive pending voters, if enough voters are responsive now. If a
 // placement policy has been set, the policy decides instead. It returns the unresponsive pending
 // voters.
-func (l *Leader) giveVotes(ctx context.Context) (silent []string) {
+func (l *Leader) promotePending(ctx context.Context) (silent []string) {
 	newcomers := l.Waiting()
 	if len(newcomers) == 0 {
 		return nil
@@ -124,7 +124,7 @@ func (l *Leader) giveVotes(ctx context.Context) (silent []string) {
 	if err != nil {
 		return nil
 	}
-	allowed := len(votersWithout(servers, away...)) >= answersNeeded(len(consensus.Voters(servers)))
+	allowed := len(votersWithout(servers, away...)) >= responsesNeeded(len(consensus.Voters(servers)))
 	var ready []string
 	for _, address := range newcomers {
 		placed, _ := l.Placed(address, l.config.State.Location(address))
@@ -140,7 +140,7 @@ func (l *Leader) giveVotes(ctx context.Context) (silent []string) {
 
 // promoteToReplace promotes pending voters if the remaining voters would otherwise have no quorum
 // after the voter leaving is removed.
-func (l *Leader) makeUpFor(ctx context.Context, leaving string) {
+func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
 	newcomers, servers := l.Waiting(), l.Servers()
 	if s, _ := consensus.Find(servers, leaving); len(newcomers) == 0 || s.Suffrage != raft.Voter {
 		return
@@ -159,11 +159,11 @@ func (l *Leader) makeUpFor(ctx context.Context, leaving string) {
 // addAgain repeats add for pending voters, in order to promote them. A pending voter can be
 // responsive and still fail to catch up, so the whole call has a timeout: the caller may be 'skiff
 // leave', whose member is already removed. The leader retries later.
-func (l *Leader) addAgain(ctx context.Context, newcomers []string, onStartup bool) {
+func (l *Leader) addAgain(ctx context.Context, pending []string, onStartup bool) {
 	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout)
 	defer cancel()
 	var adding sync.WaitGroup
-	for _, address := range newcomers {
+	for _, address := range pending {
 		adding.Go(func() {
 			if err := l.add(ctx, membership.Change{Op: membership.OpJoin, Address: address, OnStartup: onStartup}); err != nil {
 				l.config.Logger.Info("a member still waits for its vote", "member", address, "err", err)
@@ -175,28 +175,28 @@ func (l *Leader) addAgain(ctx context.Context, newcomers []string, onStartup boo
 
 // PendingVoters promotes and removes pending voters while this node is the leader. The zero value
 // is ready to use.
-type Newcomers struct {
-	silent map[string]time.Time // when each pending voter was first seen to be unresponsive
+type PendingVoters struct {
+	unresponsiveSince map[string]time.Time // when each pending voter was first seen to be unresponsive
 }
 
 // Update promotes pending voters where possible, and removes any that have been unresponsive for
 // pendingVoterTimeout. Call it periodically.
-func (u *Newcomers) Update(ctx context.Context, l *Leader) {
-	before := u.silent
-	u.silent = map[string]time.Time{}
-	for _, address := range l.giveVotes(ctx) {
+func (u *PendingVoters) Update(ctx context.Context, l *Leader) {
+	before := u.unresponsiveSince
+	u.unresponsiveSince = map[string]time.Time{}
+	for _, address := range l.promotePending(ctx) {
 		since, known := before[address]
 		if !known {
 			since = time.Now()
 		}
-		u.silent[address] = since
-		if time.Since(since) < newcomerPatience {
+		u.unresponsiveSince[address] = since
+		if time.Since(since) < pendingVoterTimeout {
 			continue
 		}
 		if err := l.Change(ctx, membership.Change{Op: membership.OpLeave, Address: address}); err != nil {
 			l.config.Logger.Info("a member without a vote does not answer, and was not removed", "member", address, "err", err)
 			continue
 		}
-		l.config.Logger.Info("removed a member without a vote that did not answer", "member", address, "for", newcomerPatience)
+		l.config.Logger.Info("removed a member without a vote that did not answer", "member", address, "for", pendingVoterTimeout)
 	}
 }

@@ -21,7 +21,7 @@ import (
 // small cluster can grow if all its voters are responsive.
 func TestAnswersNeededForANewVoter(t *testing.T) {
 	for voters, want := range []int{1: 1, 2: 2, 3: 3, 4: 3, 5: 4, 6: 4, 7: 5} {
-		if got := answersNeeded(voters); voters > 0 && got != want {
+		if got := responsesNeeded(voters); voters > 0 && got != want {
 			t.Errorf("%d of %d, want %d", got, voters, want)
 		}
 	}
@@ -38,8 +38,8 @@ func TestVotesMissing(t *testing.T) {
 
 // pendingVoterCluster returns a cluster of the voters a (the leader), b, c and d, and the nonvoters
 // n and r.
-func newcomersCluster(change func(*simulatedLeader, *world)) (*Leader, *simulatedLeader, *world) {
-	w := &world{readmits: map[string]uint64{"n": 7}}
+func pendingVoterCluster(change func(*simulatedLeader, *fakeState)) (*Leader, *simulatedLeader, *fakeState) {
+	w := &fakeState{readmits: map[string]uint64{"n": 7}}
 	l := &simulatedLeader{servers: serversOf("a", "b", "c", "d"), hellos: map[string]membership.Hello{"e": {Waiting: true}}}
 	l.servers = append(l.servers, raft.Server{ID: "n", Suffrage: raft.Nonvoter}, raft.Server{ID: "r", Suffrage: raft.Nonvoter})
 	change(l, w)
@@ -57,7 +57,7 @@ func TestNewcomers(t *testing.T) {
 		waits  bool
 		dead   string
 		wanted int // number of voters that the placement policy wants
-		also   func(*simulatedLeader, *world)
+		also   func(*simulatedLeader, *fakeState)
 		want   string
 		err    error
 	}{
@@ -68,7 +68,7 @@ func TestNewcomers(t *testing.T) {
 		{name: "under a policy that lacks a voter", change: join, dead: "c d", wanted: 5, want: "propose, " + catchUp + "promote n"},
 		{
 			name: "another one has got a vote and died meanwhile", change: join, dead: "d", want: catchUp + "note n",
-			also: func(l *simulatedLeader, _ *world) {
+			also: func(l *simulatedLeader, _ *fakeState) {
 				l.meanwhile = func() { l.servers, l.dead = append(l.servers, serversOf("e")...), []string{"d", "e"} }
 			},
 		},
@@ -79,22 +79,22 @@ func TestNewcomers(t *testing.T) {
 		{name: "the newcomer is dead, too", waits: true, dead: "d n"},
 		{name: "nobody waits", dead: "d"},
 		{name: "there is a policy by now", waits: true, dead: "c d", wanted: 4, want: "propose, " + strings.TrimSuffix(catchUp, ", ")},
-		{name: "another node has the address", waits: true, also: func(_ *simulatedLeader, w *world) { w.readmits["n"] = 8 }},
-		{name: "it is a standby", waits: true, also: func(_ *simulatedLeader, w *world) { w.located = map[string]command.Location{"n": {Standby: true}} }},
+		{name: "another node has the address", waits: true, also: func(_ *simulatedLeader, w *fakeState) { w.readmits["n"] = 8 }},
+		{name: "it is a standby", waits: true, also: func(_ *simulatedLeader, w *fakeState) { w.located = map[string]command.Location{"n": {Standby: true}} }},
 
 		{name: "a dead voter leaves", change: membership.Change{Op: membership.OpLeave, Address: "c"}, waits: true, dead: "c", want: "remove c, notify c, " + catchUp + "promote n"},
 		{name: "and had left already", change: membership.Change{Op: membership.OpLeave, Address: "e", Again: true}, waits: true, want: "barrier, " + catchUp + "promote n"},
 		{name: "one that is needed leaves", change: membership.Change{Op: membership.OpLeave, Address: "b"}, waits: true, dead: "c d", err: errs.ErrQuorum},
 		{
 			name: "one leaves for the newcomer", change: membership.Change{Op: membership.OpLeave, Address: "b"}, waits: true, dead: "c", want: catchUp + "promote n, remove b, notify b",
-			also: func(l *simulatedLeader, _ *world) { l.servers = slices.Delete(l.servers, 3, 4) },
+			also: func(l *simulatedLeader, _ *fakeState) { l.servers = slices.Delete(l.servers, 3, 4) },
 		},
 		{
 			name: "by force", change: membership.Change{Op: membership.OpLeave, Address: "b", Force: true}, waits: true, dead: "c", want: catchUp + "promote n, remove b, notify b",
-			also: func(l *simulatedLeader, _ *world) { l.servers = slices.Delete(l.servers, 3, 4) },
+			also: func(l *simulatedLeader, _ *fakeState) { l.servers = slices.Delete(l.servers, 3, 4) },
 		},
 	} {
-		m, l, _ := newcomersCluster(func(l *simulatedLeader, w *world) {
+		m, l, _ := pendingVoterCluster(func(l *simulatedLeader, w *fakeState) {
 			l.dead, l.wanted = strings.Fields(test.dead), test.wanted
 			if test.waits {
 				l.newcomers = map[string]uint64{"n": 7}
@@ -107,7 +107,7 @@ func TestNewcomers(t *testing.T) {
 		if test.change.Op != 0 {
 			err = m.Change(t.Context(), test.change)
 		} else {
-			new(Newcomers).Update(t.Context(), m)
+			new(PendingVoters).Update(t.Context(), m)
 		}
 		if done := strings.Join(l.done, ", "); done != test.want || !errors.Is(err, test.err) {
 			t.Errorf("%s: %q, %v; want %q, %v", test.name, done, err, test.want, test.err)
@@ -126,7 +126,7 @@ func TestLeaveDoesNotWaitForStuckNewcomers(t *testing.T) {
 		{"a member whose place the newcomer would take", membership.Change{Op: membership.OpLeave, Address: "b", Force: true}, "remove b, notify b"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			m, l, _ := newcomersCluster(func(l *simulatedLeader, _ *world) {
+			m, l, _ := pendingVoterCluster(func(l *simulatedLeader, _ *fakeState) {
 				l.servers = slices.Delete(l.servers, 3, 4) // remove d
 				l.dead, l.stuck, l.newcomers = []string{"c"}, "n", map[string]uint64{"n": 7}
 			})
@@ -144,10 +144,10 @@ func TestLeaveDoesNotWaitForStuckNewcomers(t *testing.T) {
 
 func TestSilentNewcomersAreRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, l, _ := newcomersCluster(func(l *simulatedLeader, _ *world) {
+		m, l, _ := pendingVoterCluster(func(l *simulatedLeader, _ *fakeState) {
 			l.dead, l.newcomers = []string{"c", "d", "n", "r"}, map[string]uint64{"n": 7}
 		})
-		var u Newcomers
+		var u PendingVoters
 		after := func(d time.Duration, want string) {
 			t.Helper()
 			time.Sleep(d)
@@ -169,7 +169,7 @@ func TestSilentNewcomersAreRemoved(t *testing.T) {
 
 // The warning names the dead voters and the command that removes them.
 func TestNewcomersSayWhatToDo(t *testing.T) {
-	m, _, w := newcomersCluster(func(l *simulatedLeader, _ *world) { l.dead = []string{"c", "d"} })
+	m, _, w := pendingVoterCluster(func(l *simulatedLeader, _ *fakeState) { l.dead = []string{"c", "d"} })
 	if err := m.Change(t.Context(), membership.Change{Op: membership.OpJoin, Address: "n", OnStartup: true}); err != nil {
 		t.Fatal(err)
 	}

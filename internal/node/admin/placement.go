@@ -132,13 +132,13 @@ func (p *placer) place(ctx context.Context, c placement.Change) error {
 func (l *Leader) Run(ctx context.Context, c *placement.Controller) {
 	var loops sync.WaitGroup
 	loops.Go(func() { c.Run(ctx, &placer{leader: l}, max(l.config.HeartbeatTimeout, 10*time.Millisecond)) })
-	loops.Go(func() { l.watchNewcomers(ctx) })
-	loops.Go(func() { l.watchReach(ctx) })
+	loops.Go(func() { l.watchPendingVoters(ctx) })
+	loops.Go(func() { l.watchInbound(ctx) })
 	loops.Wait()
 }
 
-func (l *Leader) watchNewcomers(ctx context.Context) {
-	var newcomers Newcomers
+func (l *Leader) watchPendingVoters(ctx context.Context) {
+	var newcomers PendingVoters
 	for range syncutil.Every(ctx, 10*l.config.HeartbeatTimeout) {
 		ctx, cancel := l.config.Raft.WhileLeading(ctx)
 		newcomers.Update(ctx, l)

@@ -29,9 +29,9 @@ import (
 // that the others can reach.
 
 const (
-	reachInterval   = 5 * time.Second  // interval between checks
-	unreachedTime   = 10 * time.Second // how long the problem must last before the leader steps down
-	giveWayInterval = time.Minute      // minimum time between two attempts to step down
+	inboundCheckInterval = 5 * time.Second  // interval between checks
+	unreachedTime        = 10 * time.Second // how long the problem must last before the leader steps down
+	stepDownInterval     = time.Minute      // minimum time between two attempts to step down
 )
 
 // Connections returns the subset of addresses to which this node can connect. Each address must be
@@ -99,7 +99,7 @@ func (l *Leader) askConnections(ctx context.Context, voters, addresses []string)
 
 // blockedMajority returns the sorted voters that cannot connect to the leader, if they are a
 // majority of the given number of voters. Otherwise it returns nil.
-func without(leader string, voters int, answers []connections) (by []string) {
+func blockedMajority(leader string, voters int, answers []connections) (by []string) {
 	for _, c := range answers {
 		if !slices.Contains(c.to, leader) {
 			by = append(by, c.from)
@@ -125,18 +125,18 @@ func successor(among []string, voters int, answers []connections) (best string) 
 }
 
 // watchInbound makes the leader step down if a majority of the voters cannot connect to it.
-func (l *Leader) watchReach(ctx context.Context) {
+func (l *Leader) watchInbound(ctx context.Context) {
 	var since, gaveWay time.Time // since: start of the problem, or zero
-	for range syncutil.Every(ctx, reachInterval) {
-		by, next := l.unreached(ctx)
+	for range syncutil.Every(ctx, inboundCheckInterval) {
+		by, next := l.checkInbound(ctx)
 		switch now := time.Now(); {
 		case len(by) == 0:
 			since = time.Time{}
 		case since.IsZero():
 			since = now
-		case next != "" && now.Sub(since) >= unreachedTime && (gaveWay.IsZero() || now.Sub(gaveWay) >= giveWayInterval):
+		case next != "" && now.Sub(since) >= unreachedTime && (gaveWay.IsZero() || now.Sub(gaveWay) >= stepDownInterval):
 			gaveWay = now
-			l.giveWay(ctx, by, next)
+			l.stepDownFor(ctx, by, next)
 		}
 	}
 }
@@ -144,7 +144,7 @@ func (l *Leader) watchReach(ctx context.Context) {
 // checkInbound returns the voters that cannot connect to this node, and the voter that should take
 // over, if any. It returns nothing unless this node is the leader and those voters are a majority.
 // It also admits any of those voters that is waiting for admission.
-func (l *Leader) unreached(ctx context.Context) (by []string, next string) {
+func (l *Leader) checkInbound(ctx context.Context) (by []string, next string) {
 	if _, err := l.Term(); err != nil {
 		return nil, ""
 	}
@@ -164,12 +164,12 @@ func (l *Leader) unreached(ctx context.Context) (by []string, next string) {
 	}
 	here := []string{l.config.Address}
 	answers := l.askConnections(ctx, voters, here)
-	if len(without(l.config.Address, 1, answers)) == 0 {
+	if len(blockedMajority(l.config.Address, 1, answers)) == 0 {
 		return nil, "" // no problem reported, so skip the voters that may be down
 	}
 	answers = append(answers, l.askConnections(ctx, away, here)...)
 	voters = append(voters, away...)
-	if by = without(l.config.Address, all, answers); len(by) == 0 {
+	if by = blockedMajority(l.config.Address, all, answers); len(by) == 0 {
 		return nil, ""
 	}
 	for _, voter := range by {
@@ -201,7 +201,7 @@ func (l *Leader) offerAdmission(ctx context.Context, voter string) error {
 
 // stepDownFor transfers leadership to next, and logs the reason. It does not wait to hear from the
 // new leader, which cannot connect to this node.
-func (l *Leader) giveWay(ctx context.Context, by []string, next string) {
+func (l *Leader) stepDownFor(ctx context.Context, by []string, next string) {
 	short := make([]string, len(by))
 	for i, a := range by {
 		short[i] = address.Short(a)

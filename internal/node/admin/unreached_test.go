@@ -22,7 +22,7 @@ func TestSuccessor(t *testing.T) {
 		{"the best of five", 5, []connections{{"b", []string{"c", "d"}}, {"c", []string{"b", "d", "e"}}, {"d", []string{"b", "c"}}, {"e", []string{"a", "b", "c", "d"}}}, "c"},
 		{"half of four", 4, []connections{{"b", []string{"c", "d"}}, {"c", []string{"b", "d"}}, {"d", []string{"a", "b", "c"}}}, ""},
 	} {
-		by := without("a", test.voters, test.answers)
+		by := blockedMajority("a", test.voters, test.answers)
 		if got := successor(by, test.voters, test.answers); got != test.want {
 			t.Errorf("%s: %q instead of a, whom %v cannot reach; want %q", test.name, got, by, test.want)
 		}

@@ -52,7 +52,7 @@ func (l *Leader) Demote(ctx context.Context, address string, seen []raft.Server)
 		if !slices.Equal(servers, seen) {
 			return consensus.Change{}, errMembersChanged
 		}
-		return consensus.Change{Kind: consensus.DemoteVoter, Server: address}, l.mayLose(ctx, servers, membership.Change{Address: address})
+		return consensus.Change{Kind: consensus.DemoteVoter, Server: address}, l.checkQuorumWithout(ctx, servers, membership.Change{Address: address})
 	})
 }
 

@@ -8,17 +8,17 @@ import (
 )
 
 // fakeState implements State, and records the leader's warnings.
-type world struct {
+type fakeState struct {
 	located  map[string]command.Location
 	readmits map[string]uint64 // the log index of the latest admission at an address
 	warnings []error
 }
 
-func (w *world) Applied() uint64                          { return 0 }
-func (w *world) Location(address string) command.Location { return w.located[address] }
-func (w *world) Warn(err error, _ string, _ ...any)       { w.warnings = append(w.warnings, err) }
+func (w *fakeState) Applied() uint64                          { return 0 }
+func (w *fakeState) Location(address string) command.Location { return w.located[address] }
+func (w *fakeState) Warn(err error, _ string, _ ...any)       { w.warnings = append(w.warnings, err) }
 
-func (w *world) Admitted(address string) (statemachine.Admission, bool) {
+func (w *fakeState) Admitted(address string) (statemachine.Admission, bool) {
 	index, known := w.readmits[address]
 	return statemachine.Admission{Index: index}, known
 }

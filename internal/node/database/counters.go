@@ -21,7 +21,7 @@ type Counters struct {
 	Reads [protocol.MaxConsistency + 1]struct{ OK, Failed atomic.Uint64 }
 
 	WriteTimes, ReadTimes *latency.Window
-	made                  time.Time
+	created               time.Time
 
 	slowAfter time.Duration
 	slow      func(SlowRequest)
@@ -37,26 +37,26 @@ type SlowRequest struct {
 
 // newCounters returns counters that call slow for each request that has taken slowAfter or more.
 func newCounters(slowAfter time.Duration, slow func(SlowRequest)) *Counters {
-	return &Counters{WriteTimes: latency.New(), ReadTimes: latency.New(), made: time.Now(), slowAfter: slowAfter, slow: slow}
+	return &Counters{WriteTimes: latency.New(), ReadTimes: latency.New(), created: time.Now(), slowAfter: slowAfter, slow: slow}
 }
 
 // now is a faster time.Now: it reads only the monotonic clock.
-func (c *Counters) now() time.Time { return c.made.Add(time.Since(c.made)) }
+func (c *Counters) now() time.Time { return c.created.Add(time.Since(c.created)) }
 
 // countWrite counts one write, classified by its error.
-func (c *Counters) wrote(begun time.Time, err error) {
+func (c *Counters) countWrite(begun time.Time, err error) {
 	switch {
 	case err == nil:
-		c.writesEnded(begun, 1, 0)
+		c.writesApplied(begun, 1, 0)
 	case errors.Is(err, errs.ErrConflict):
-		c.writesEnded(begun, 1, 1)
+		c.writesApplied(begun, 1, 1)
 	default:
 		c.writesFailed(1, err)
 	}
 }
 
 // countCommand counts the writes in a client's command.
-func (c *Counters) submitted(begun time.Time, writes int, res command.Result, err error) {
+func (c *Counters) countCommand(begun time.Time, writes int, res command.Result, err error) {
 	switch {
 	case writes == 0:
 	case err != nil:
@@ -64,12 +64,12 @@ func (c *Counters) submitted(begun time.Time, writes int, res command.Result, er
 	case res.Status != command.StatusOK:
 		c.writesFailed(writes, errs.ErrNotApplied)
 	default:
-		c.decided(begun, res.Outcomes)
+		c.countOutcomes(begun, res.Outcomes)
 	}
 }
 
 // countOutcomes counts writes, classified by their outcomes in the state machine.
-func (c *Counters) decided(begun time.Time, outcomes []command.Outcome) {
+func (c *Counters) countOutcomes(begun time.Time, outcomes []command.Outcome) {
 	for _, o := range outcomes {
 		switch o.Status {
 		case command.StatusOK:
@@ -79,7 +79,7 @@ func (c *Counters) decided(begun time.Time, outcomes []command.Outcome) {
 					denied++
 				}
 			}
-			c.writesEnded(begun, int(o.Count)-denied, len(o.Rejected)-denied)
+			c.writesApplied(begun, int(o.Count)-denied, len(o.Rejected)-denied)
 		case command.StatusCancelled:
 			c.writesFailed(int(o.Count), errs.ErrNotApplied)
 		default:
@@ -88,7 +88,7 @@ func (c *Counters) decided(begun time.Time, outcomes []command.Outcome) {
 	}
 }
 
-func (c *Counters) writesEnded(begun time.Time, writes, rejected int) {
+func (c *Counters) writesApplied(begun time.Time, writes, rejected int) {
 	c.Written.Add(uint64(writes - rejected))
 	c.Conflicts.Add(uint64(rejected))
 	c.WriteTimes.Since(begun, uint32(writes))

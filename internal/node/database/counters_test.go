@@ -18,11 +18,11 @@ func quickCounters() *Counters { return newCounters(math.MaxInt64, nil) }
 // Each possible result of a write has its own counter.
 func TestWriteCountsByResult(t *testing.T) {
 	c, begun := quickCounters(), time.Now()
-	c.wrote(begun, nil)
-	c.wrote(begun, errs.WithCause(errs.ErrNotApplied, errs.ErrNoLeader))
-	c.wrote(begun, errs.WithCause(errs.ErrUnknownOutcome, errs.ErrNoLeader))
-	c.wrote(begun, errs.ErrConflict)
-	c.wrote(begun, fmt.Errorf("who knows: %w", errors.New("what")))
+	c.countWrite(begun, nil)
+	c.countWrite(begun, errs.WithCause(errs.ErrNotApplied, errs.ErrNoLeader))
+	c.countWrite(begun, errs.WithCause(errs.ErrUnknownOutcome, errs.ErrNoLeader))
+	c.countWrite(begun, errs.ErrConflict)
+	c.countWrite(begun, fmt.Errorf("who knows: %w", errors.New("what")))
 	type counts struct{ ok, conflict, notApplied, unknown uint64 }
 	want := counts{ok: 1, conflict: 1, notApplied: 1, unknown: 2}
 	check := func(what string) {
@@ -34,11 +34,11 @@ func TestWriteCountsByResult(t *testing.T) {
 	}
 	check("one by one")
 
-	c.submitted(begun, 5, command.Result{Outcomes: []command.Outcome{{Span: command.Span{First: 1, Count: 5}, Rejected: []command.Rejection{{Write: 1}, {Write: 3}}}}}, nil)
-	c.submitted(begun, 7, command.Result{Status: command.StatusNoSession}, nil)
-	c.submitted(begun, 11, command.Result{}, errs.WithCause(errs.ErrUnknownOutcome, errs.ErrNoLeader))
-	c.submitted(begun, 13, command.Result{}, errs.WithCause(errs.ErrNotApplied, errs.ErrNoLeader))
-	c.submitted(begun, 0, command.Result{}, nil) // opens a session
+	c.countCommand(begun, 5, command.Result{Outcomes: []command.Outcome{{Span: command.Span{First: 1, Count: 5}, Rejected: []command.Rejection{{Write: 1}, {Write: 3}}}}}, nil)
+	c.countCommand(begun, 7, command.Result{Status: command.StatusNoSession}, nil)
+	c.countCommand(begun, 11, command.Result{}, errs.WithCause(errs.ErrUnknownOutcome, errs.ErrNoLeader))
+	c.countCommand(begun, 13, command.Result{}, errs.WithCause(errs.ErrNotApplied, errs.ErrNoLeader))
+	c.countCommand(begun, 0, command.Result{}, nil) // opens a session
 	want.ok, want.conflict, want.notApplied, want.unknown = 1+3, 1+2, 1+7+13, 2+11
 	check("by a client")
 }
@@ -47,11 +47,11 @@ func TestCountingAllocatesNothing(t *testing.T) {
 	c, begun := quickCounters(), time.Now()
 	err := errs.WithCause(errs.ErrNotApplied, errs.ErrNoLeader)
 	if n := testing.AllocsPerRun(1000, func() {
-		c.wrote(begun, nil)
-		c.wrote(begun, err)
+		c.countWrite(begun, nil)
+		c.countWrite(begun, err)
 		c.Read(begun, protocol.LinearizableReads, nil)
 		c.Read(begun, 9, err)
-		c.submitted(begun, 10, command.Result{}, nil)
+		c.countCommand(begun, 10, command.Result{}, nil)
 	}); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
@@ -73,7 +73,7 @@ func BenchmarkCounting(b *testing.B) {
 		b.ReportAllocs()
 		b.RunParallel(func(pb *testing.PB) {
 			for pb.Next() {
-				c.wrote(time.Now(), nil)
+				c.countWrite(time.Now(), nil)
 			}
 		})
 	})

@@ -64,9 +64,9 @@ type Database struct {
 
 	ProcessViews, ClientViews openviews.Set // open views of in-process callers, and of remote clients
 
-	config    Config
-	made      time.Time
-	lastPlace atomic.Pointer[feed.Place] // caches the latest result of hashAt
+	config       Config
+	created      time.Time
+	lastPosition atomic.Pointer[feed.Place] // caches the latest result of hashAt
 }
 
 // Parts holds the components that exist only after the node has started. No operation runs before
@@ -80,7 +80,7 @@ type Parts struct {
 
 // New returns the database of a node. The caller must set its Parts before the node runs.
 func New(c Config) *Database {
-	d := &Database{config: c, made: time.Now(), Counters: newCounters(c.SlowAfter, c.Slow)}
+	d := &Database{config: c, created: time.Now(), Counters: newCounters(c.SlowAfter, c.Slow)}
 	d.Feed = feed.New(c.Life.Context, &c.Life.Tasks, history{d})
 	return d
 }

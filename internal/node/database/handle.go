@@ -69,7 +69,7 @@ func (h *Handle) May(ctx context.Context, need access.Need) error {
 	if h.caller == "" {
 		return nil
 	}
-	rights, err := h.appliedRights()
+	rights, err := h.appliedPermissions()
 	if err != nil || rights.Check(h.caller, need) == nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (h *Handle) May(ctx context.Context, need access.Need) error {
 
 // appliedPermissions returns the permission table in this node's state. It fails unless the node is
 // running, because the state does not exist before that.
-func (h *Handle) appliedRights() (*access.Table, error) {
+func (h *Handle) appliedPermissions() (*access.Table, error) {
 	if err := h.config.Life.Begin(); err != nil {
 		return nil, err
 	}

@@ -159,7 +159,7 @@ func hashOf(entry *raft.Log) uint64 {
 func (h history) returnsHashes() bool { return h.State.Level() >= command.LevelHashes }
 
 // positionAt returns the watch position after the applied entry at index.
-func (h history) placeAt(index uint64) (feed.Place, error) {
+func (h history) positionAt(index uint64) (feed.Place, error) {
 	if !h.returnsHashes() {
 		return feed.Place{Index: index}, nil
 	}
@@ -174,7 +174,7 @@ func (h history) hashAt(index uint64) (uint64, error) {
 		return 0, err
 	}
 	defer h.config.Life.Done()
-	known := h.lastPlace.Load() // an idle node is asked for the same position repeatedly
+	known := h.lastPosition.Load() // an idle node is asked for the same position repeatedly
 	hash := uint64(0)
 	for i := index; i > 0 && hash == 0; i-- {
 		if known != nil && known.Index == i {
@@ -189,7 +189,7 @@ func (h history) hashAt(index uint64) (uint64, error) {
 		}
 		hash = hashOf(&entry)
 	}
-	h.lastPlace.Store(&feed.Place{Index: index, Hash: hash})
+	h.lastPosition.Store(&feed.Place{Index: index, Hash: hash})
 	return hash, nil
 }
 

@@ -50,21 +50,21 @@ type Watch interface {
 // 104, and keeps the commit in deferred for the following call.
 type watch struct {
 	*Handle
-	ranges    []util.Range
-	progress  time.Duration
-	previous  bool          // the caller wants previous values
-	asksMarks bool          // the caller polls Current for notifications while Next blocks
-	changes   *feed.Watcher // nil before Begin
+	ranges   []util.Range
+	progress time.Duration
+	previous bool          // the caller wants previous values
+	polled   bool          // the caller polls Current for notifications while Next blocks
+	changes  *feed.Watcher // nil before Begin
 
-	proved atomic.Int64  // time of the last notification, since Database.created
-	had    time.Duration // time of the last notification that was certainly delivered
-	reach  uint64        // if not 0, notify once all changes up to this index are returned
-	held   *feed.Commit  // commit to return after the notification
+	lastNotified  atomic.Int64  // time of the last notification, since Database.created
+	lastDelivered time.Duration // time of the last notification that was certainly delivered
+	notifyAt      uint64        // if not 0, notify once all changes up to this index are returned
+	deferred      *feed.Commit  // commit to return after the notification
 }
 
 // Watch returns a new watch. The caller must call Begin first, and Close at the end.
 func (h *Handle) Watch(r protocol.WatchRequest) Watch {
-	return &watch{Handle: h, ranges: r.Ranges, progress: r.Progress, previous: r.Previous, asksMarks: r.Marks}
+	return &watch{Handle: h, ranges: r.Ranges, progress: r.Progress, previous: r.Previous, polled: r.Marks}
 }
 
 // Latest returns a watch position that includes every write that was acknowledged anywhere in the
@@ -73,12 +73,12 @@ func (h *Handle) Latest(ctx context.Context) (feed.Place, error) {
 	if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
 		return feed.Place{}, err
 	}
-	return history{h.Database}.placeAt(h.State.Applied())
+	return history{h.Database}.positionAt(h.State.Applied())
 }
 
 // checkPrevious returns an error if the caller wants previous values, but the cluster does not keep
 // them for the watched ranges, or c was written without them.
-func (w *watch) hasPrevious(c feed.Commit) error {
+func (w *watch) checkPrevious(c feed.Commit) error {
 	if !w.previous {
 		return nil
 	}
@@ -113,18 +113,18 @@ func (w *watch) Begin(ctx context.Context, after feed.Place, now bool) (feed.Pla
 	if err := w.mayRead(ctx); err != nil {
 		return after, err
 	}
-	if err := w.hasPrevious(feed.Commit{}); err != nil {
+	if err := w.checkPrevious(feed.Commit{}); err != nil {
 		return after, err
 	}
 	if now {
 		after = feed.Place{Index: w.State.Applied()}
 	}
-	err := w.exists(after.Index)
+	err := w.checkApplied(after.Index)
 	if err != nil {
 		return after, err
 	}
 	if after.Hash == 0 {
-		after, err = history{w.Database}.placeAt(after.Index)
+		after, err = history{w.Database}.positionAt(after.Index)
 	} else {
 		err = history{w.Database}.verify(ctx, after)
 	}
@@ -132,12 +132,12 @@ func (w *watch) Begin(ctx context.Context, after feed.Place, now bool) (feed.Pla
 		return after, err
 	}
 	w.changes = w.Feed.Watch(w.ranges, after.Index)
-	w.hasMark()
+	w.noteNotified()
 	return after, nil
 }
 
 // checkApplied returns feed.ErrUnknownVersion if this node has not applied index.
-func (w *watch) exists(index uint64) error {
+func (w *watch) checkApplied(index uint64) error {
 	if applied := w.State.Applied(); index > applied {
 		return fmt.Errorf("%w: version %d is after the latest one, %d", feed.ErrUnknownVersion, index, applied)
 	}
@@ -146,40 +146,40 @@ func (w *watch) exists(index uint64) error {
 
 // Next implements Watch.
 func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error) {
-	if w.held != nil {
-		c, w.held = *w.held, nil
+	if w.deferred != nil {
+		c, w.deferred = *w.deferred, nil
 		return c, false, nil
 	}
 	for {
 		due := w.due()
-		if w.reach == 0 && due <= 0 && !w.prove(ctx) {
-			c, err = w.mark(w.changes.Position(), w.endOf(ctx))
+		if w.notifyAt == 0 && due <= 0 && !w.scheduleNotification(ctx) {
+			c, err = w.notification(w.changes.Position(), w.contextError(ctx))
 			return c, true, err
 		}
 		switch {
-		case w.reach > 0:
+		case w.notifyAt > 0:
 			due = 0
-		case w.asksMarks:
+		case w.polled:
 			due = feed.Never
 		}
-		c, err = w.changes.Next(ctx, due, w.reach)
+		c, err = w.changes.Next(ctx, due, w.notifyAt)
 		switch {
-		case errors.Is(err, errs.ErrUnreachable) && w.endOf(ctx) == nil: // only other members have the next change
+		case errors.Is(err, errs.ErrUnreachable) && w.contextError(ctx) == nil: // only other members have the next change
 			w.pause(ctx)
-			c, err = w.mark(w.changes.Position(), w.endOf(ctx))
+			c, err = w.notification(w.changes.Position(), w.contextError(ctx))
 			return c, true, err
 		case err != nil:
-			return c, false, cmp.Or(w.endOf(ctx), err)
-		case w.reach > 0 && c.Index > w.reach && len(c.Changes) > 0:
+			return c, false, cmp.Or(w.contextError(ctx), err)
+		case w.notifyAt > 0 && c.Index > w.notifyAt && len(c.Changes) > 0:
 			later := c // copy c, which is overwritten with the notification
-			w.held = &later
-			c, err = w.mark(c.Index-1, cmp.Or(w.mayRead(ctx), w.hasPrevious(c))) // not notifyAt: Gather may have passed it
+			w.deferred = &later
+			c, err = w.notification(c.Index-1, cmp.Or(w.mayRead(ctx), w.checkPrevious(c))) // not notifyAt: Gather may have passed it
 			return c, false, err
-		case w.reach > 0 && len(c.Changes) == 0:
-			c, err = w.mark(c.Index, w.mayRead(ctx))
+		case w.notifyAt > 0 && len(c.Changes) == 0:
+			c, err = w.notification(c.Index, w.mayRead(ctx))
 			return c, false, err
 		case len(c.Changes) > 0:
-			return c, false, cmp.Or(w.mayRead(ctx), w.hasPrevious(c))
+			return c, false, cmp.Or(w.mayRead(ctx), w.checkPrevious(c))
 		}
 	}
 }
@@ -196,27 +196,27 @@ const DefaultProgress = 10 * time.Second
 //   - Notifications are aligned to multiples of notificationAlignment, so that they share a read
 //     index request.
 const (
-	marksPerSecond  = 500
-	longestInterval = 30 * time.Second
-	marksTogether   = 100 * time.Millisecond
+	notificationsPerSecond = 500
+	longestInterval        = 30 * time.Second
+	notificationAlignment  = 100 * time.Millisecond
 )
 
 // due returns the time until the next progress notification.
 func (w *watch) due() time.Duration {
-	now, every := time.Since(w.made), w.interval()
-	if proved := w.proved.Load(); now-time.Duration(proved) > every/10 {
-		w.had = time.Duration(proved)
+	now, every := time.Since(w.created), w.interval()
+	if proved := w.lastNotified.Load(); now-time.Duration(proved) > every/10 {
+		w.lastDelivered = time.Duration(proved)
 	} else { // a recent notification from Current is lost if a change overtakes it
-		w.proved.CompareAndSwap(proved, int64(w.had))
+		w.lastNotified.CompareAndSwap(proved, int64(w.lastDelivered))
 	}
-	at := w.had + every
+	at := w.lastDelivered + every
 	switch {
-	case w.asksMarks: // polling yields no notifications while changes keep arriving
+	case w.polled: // polling yields no notifications while changes keep arriving
 		return at + every/4 - now
 	case w.progress < DefaultProgress:
 		return at - now
 	}
-	return (at + marksTogether).Truncate(marksTogether) - now
+	return (at + notificationAlignment).Truncate(notificationAlignment) - now
 }
 
 // interval returns the time between progress notifications. It is longer than the caller requested
@@ -225,55 +225,55 @@ func (w *watch) interval() time.Duration {
 	if w.progress < DefaultProgress {
 		return w.progress
 	}
-	crowded := time.Duration(w.Feed.Watchers()) * time.Second / marksPerSecond
+	crowded := time.Duration(w.Feed.Watchers()) * time.Second / notificationsPerSecond
 	return max(w.progress, min(crowded, longestInterval))
 }
 
 // noteNotified records that Next or Begin is returning a progress notification.
-func (w *watch) hasMark() {
-	w.had = time.Since(w.made)
-	w.proved.Store(int64(w.had))
+func (w *watch) noteNotified() {
+	w.lastDelivered = time.Since(w.created)
+	w.lastNotified.Store(int64(w.lastDelivered))
 }
 
 // scheduleNotification waits for a read index, sets notifyAt, and reports whether it succeeded. A
 // watch that has returned all changes up to notifyAt has seen every write that was acknowledged
 // before the call.
-func (w *watch) prove(ctx context.Context) bool {
+func (w *watch) scheduleNotification(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, max(w.progress, w.config.RPCTimeout))
 	defer cancel()
-	if w.Await(replica.Anew(ctx), protocol.LinearizableReads) != nil {
+	if w.Await(replica.ResetClientWait(ctx), protocol.LinearizableReads) != nil {
 		return false
 	}
-	w.reach = w.State.Applied()
+	w.notifyAt = w.State.Applied()
 	return true
 }
 
 // notification returns a progress notification for index, and restarts the interval. It passes err
 // through. It also fails if it cannot read the position's hash, as on a stopping node, because the
 // client would otherwise replace its cursor with a cursor that has no hash.
-func (w *watch) mark(index uint64, err error) (feed.Commit, error) {
-	w.reach = 0
-	w.hasMark()
-	place, failed := history{w.Database}.placeAt(index)
+func (w *watch) notification(index uint64, err error) (feed.Commit, error) {
+	w.notifyAt = 0
+	w.noteNotified()
+	place, failed := history{w.Database}.positionAt(index)
 	return feed.Commit{Index: index, Hash: place.Hash}, cmp.Or(err, failed)
 }
 
 func (w *watch) Current(ctx context.Context, index uint64) (bool, error) {
-	if err := cmp.Or(w.mayRead(ctx), w.hasPrevious(feed.Commit{})); err != nil {
+	if err := cmp.Or(w.mayRead(ctx), w.checkPrevious(feed.Commit{})); err != nil {
 		return false, err
 	}
 	// The caller polls at its requested interval or slightly faster, even when this node throttles
 	// notifications. So it soon notices if this node is partitioned.
-	early := time.Since(w.made)-time.Duration(w.proved.Load()) < w.interval()-w.progress/2
+	early := time.Since(w.created)-time.Duration(w.lastNotified.Load()) < w.interval()-w.progress/2
 	if w.interval() > w.progress && early || !w.changes.Current(ctx, index) {
 		return false, nil
 	}
-	w.proved.Store(int64(time.Since(w.made)))
+	w.lastNotified.Store(int64(time.Since(w.created)))
 	return true, nil
 }
 
 // contextError returns an error if ctx is done or the node has stopped, and nil otherwise.
-func (w *watch) endOf(ctx context.Context) error {
+func (w *watch) contextError(ctx context.Context) error {
 	for _, ctx := range []context.Context{ctx, w.config.Life.Context} {
 		if ctx.Err() != nil {
 			return errs.ContextError(ctx)
@@ -298,7 +298,7 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 	}
 	for size := 0; len(c.Changes) > 0; {
 		// Permissions and settings may have changed since the commit was read.
-		if err := cmp.Or(w.mayRead(ctx), w.hasPrevious(c)); err != nil {
+		if err := cmp.Or(w.mayRead(ctx), w.checkPrevious(c)); err != nil {
 			if len(commits) == 0 {
 				return nil, err
 			}
@@ -317,14 +317,14 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 			return nil, err
 		}
 	}
-	if w.held != nil || w.changes.Holds() {
+	if w.deferred != nil || w.changes.Holds() {
 		w.rewind(commits[len(commits)-1].Index)
 	}
 	return commits, nil
 }
 
 func (w *watch) Rewind(after uint64) error {
-	if err := w.exists(after); err != nil {
+	if err := w.checkApplied(after); err != nil {
 		return err
 	}
 	w.rewind(after)
@@ -332,7 +332,7 @@ func (w *watch) Rewind(after uint64) error {
 }
 
 func (w *watch) rewind(after uint64) {
-	w.held, w.reach = nil, 0
+	w.deferred, w.notifyAt = nil, 0
 	w.changes.Rewind(after)
 }
 

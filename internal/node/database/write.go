@@ -21,7 +21,7 @@ import (
 func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt, err error) {
 	begun := time.Now()
 	defer func() {
-		h.Counters.wrote(begun, err)
+		h.Counters.countWrite(begun, err)
 		h.Counters.slowWrite(begun, w.Background, r.Version, err)
 	}()
 	if err := h.config.Life.Begin(); err != nil {
@@ -52,7 +52,7 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Result, error) {
 	begun := time.Now()
 	res, err := h.Replica.SendForClient(ctx, h.caller, cmd)
-	h.Counters.submitted(begun, writes, res, err)
+	h.Counters.countCommand(begun, writes, res, err)
 	h.Counters.slowWrite(begun, writes == 0 || command.IsInBackground(cmd), res.Index, err)
 	return res, err
 }

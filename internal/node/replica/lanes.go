@@ -35,11 +35,11 @@ const (
 	// largeMaxHold is how long a large write may block its lane, per unit of cost. It is ten times
 	// the duration of one unit on two slow cores. When all commands are slow, because of distant
 	// members or slow disks, large writes still get 33,000 operations or 8 MB per second.
-	largePatience = 30 * time.Microsecond
+	largeMaxHold = 30 * time.Microsecond
 	// largeMaxWait is the queueing time after which a large write no longer causes a pause. It is a
 	// fraction of the default request timeout, so that a write that would meet its deadline without
 	// throttling still meets it.
-	largeLate = 3 * time.Second
+	largeMaxWait = 3 * time.Second
 	// maxWaiting limits the bytes of waiting background commands. They also get no more than
 	// ClientMemory/waitingPart, so that memory remains for other commands. Waiting large writes get
 	// ClientMemory/largePart.
@@ -51,14 +51,14 @@ const (
 	maxForwarded, minForwarded = 4 << 20, 64 << 10
 )
 
-func newLanes(patience time.Duration, clientMemory int64) lanes {
-	room := min(maxWaiting, clientMemory/waitingPart)
+func newLanes(maxHold time.Duration, clientMemory int64) lanes {
+	waitingLimit := min(maxWaiting, clientMemory/waitingPart)
 	return lanes{
-		background: limiter.NewLane(limiter.LaneConfig{Places: 1, Pause: backgroundPause, Patience: patience, Room: int(room)}),
+		background: limiter.NewLane(limiter.LaneConfig{Places: 1, Pause: backgroundPause, Patience: maxHold, Room: int(waitingLimit)}),
 		large: limiter.NewLane(limiter.LaneConfig{
-			Places: largeCost, Pause: largePause, Patience: largePatience, Room: int(clientMemory / largePart), Late: largeLate,
+			Places: largeCost, Pause: largePause, Patience: largeMaxHold, Room: int(clientMemory / largePart), Late: largeMaxWait,
 		}),
-		held:      budget.NewPool(room, room).NewShare(),
+		held:      budget.NewPool(waitingLimit, waitingLimit).NewShare(),
 		forwarded: budget.NewPool(maxForwarded, maxForwarded).NewShare(),
 	}
 }
@@ -83,10 +83,10 @@ func (l *lanes) forward(ctx context.Context, cmd []byte) (end func(), err error)
 // begin blocks until the leader may propose a command. The caller must call end after the command
 // is applied.
 func (l *lanes) begin(ctx context.Context, leader *consensus.Raft, cmd []byte) (end func(), err error) {
-	lane, places := l.background, 1
+	lane, slots := l.background, 1
 	if !command.IsInBackground(cmd) {
 		l.background.Other()
-		if places = command.LargeCost(cmd); places == 0 {
+		if slots = command.LargeCost(cmd); slots == 0 {
 			l.large.Other()
 			return func() {}, nil
 		}
@@ -97,7 +97,7 @@ func (l *lanes) begin(ctx context.Context, leader *consensus.Raft, cmd []byte) (
 	if _, err := leader.Term(); err != nil { // check after Epoch, so that no leader change is missed
 		return nil, err
 	}
-	if end, err = lane.Begin(ctx, len(cmd), places); ctx.Err() != nil && err != nil {
+	if end, err = lane.Begin(ctx, len(cmd), slots); ctx.Err() != nil && err != nil {
 		err = errs.ContextError(ctx)
 	}
 	return end, err

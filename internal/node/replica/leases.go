@@ -77,7 +77,7 @@ func (r *Replica) Lease(ctx context.Context, q lease.Request) (lease.Reply, erro
 			return reply, err
 		}
 		if stop := r.PauseForLeader(ctx, try, changed); stop != nil {
-			if errors.Is(stop, errAskAnother) && errors.Is(err, errs.ErrNoLeader) {
+			if errors.Is(stop, errTryOtherNode) && errors.Is(err, errs.ErrNoLeader) {
 				return reply, err
 			}
 			return reply, session.GaveUp(stop, err)
@@ -87,7 +87,7 @@ func (r *Replica) Lease(ctx context.Context, q lease.Request) (lease.Reply, erro
 
 func (r *Replica) tryLease(ctx context.Context, q lease.Request) (reply lease.Reply, err error) {
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
-		reply, err = r.leaseHere(ctx, q)
+		reply, err = r.serveLease(ctx, q)
 		return err
 	}, func(ctx context.Context, leader string) error {
 		payload, err := protocol.Encode(q, nil)
@@ -107,7 +107,7 @@ func (r *Replica) tryLease(ctx context.Context, q lease.Request) (reply lease.Re
 }
 
 // serveLease serves a lease request on this node, which is the leader.
-func (r *Replica) leaseHere(ctx context.Context, q lease.Request) (lease.Reply, error) {
+func (r *Replica) serveLease(ctx context.Context, q lease.Request) (lease.Reply, error) {
 	ctx, cancel := r.raft.WhileLeading(ctx)
 	defer cancel()
 	reply, err := r.leases.Do(ctx, q)

@@ -30,4 +30,4 @@ func (m *missRate) record(missed bool) {
 }
 
 // isLow reports whether fewer than about one in five recent reads were misses.
-func (m *missRate) seldom() bool { return m.score.Load() <= toleratedMisses*missWeight }
+func (m *missRate) isLow() bool { return m.score.Load() <= toleratedMisses*missWeight }

@@ -24,7 +24,7 @@ func TestMissRate(t *testing.T) {
 				}
 			}
 		}
-		if m.seldom() != c.seldom {
+		if m.isLow() != c.seldom {
 			t.Errorf("%s: seldom is %v", c.name, !c.seldom)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 // clientRequest is the context of a remote client's request. It records when the request arrived.
 type clientRequest struct {
 	context.Context
-	begun time.Time
+	arrived time.Time
 }
 
 // ForClient marks ctx as the context of a remote client's request that arrives now.
@@ -24,7 +24,7 @@ func ForClient(ctx context.Context) context.Context { return &clientRequest{ctx,
 // ResetClientWait returns a context in which the client's request counts as arriving now. A long
 // poll uses it, so that the time spent waiting for a change does not shorten the wait for a leader.
 // Other contexts are returned unchanged.
-func Anew(ctx context.Context) context.Context {
+func ResetClientWait(ctx context.Context) context.Context {
 	if clientOf(ctx) == nil {
 		return ctx
 	}
@@ -47,14 +47,14 @@ func clientOf(ctx context.Context) *clientRequest {
 	return c
 }
 
-var errAskAnother = fmt.Errorf("%w here; another node may know one", errs.ErrNoLeader)
+var errTryOtherNode = fmt.Errorf("%w here; another node may know one", errs.ErrNoLeader)
 
 // PauseForLeader backs off after attempt number try (counted from 0) has failed to reach a leader.
 // It returns early when changed is closed. A non-nil error is the reason not to retry.
 func (r *Replica) PauseForLeader(ctx context.Context, try int, changed <-chan struct{}) error {
 	if client := clientOf(ctx); client != nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadlineCause(ctx, r.patienceEnds(client), errAskAnother)
+		ctx, cancel = context.WithDeadlineCause(ctx, r.leaderWaitDeadline(client), errTryOtherNode)
 		defer cancel()
 	}
 	return r.config.Retry.Pause(ctx, try, changed)
@@ -64,16 +64,16 @@ func (r *Replica) PauseForLeader(ctx context.Context, try int, changed <-chan st
 // wait is counted from the loss of the last leader, so that later requests do not each wait for a
 // full election. But each request waits briefly: otherwise clients would spin through all nodes
 // during an election. The result is never later than failoverDeadline.
-func (r *Replica) patienceEnds(client *clientRequest) time.Time {
-	since := client.begun
+func (r *Replica) leaderWaitDeadline(client *clientRequest) time.Time {
+	since := client.arrived
 	if r.raft.Leader() == "" {
 		since = r.raft.LastChange()
 	}
 	end := since.Add(r.config.HeartbeatTimeout + r.config.ElectionTimeout)
-	if atLeast := client.begun.Add(5 * r.config.Retry.Wait); end.Before(atLeast) {
+	if atLeast := client.arrived.Add(5 * r.config.Retry.Wait); end.Before(atLeast) {
 		end = atLeast
 	}
-	if share := r.shareEnds(client); share.Before(end) {
+	if share := r.failoverDeadline(client); share.Before(end) {
 		return share
 	}
 	return end
@@ -82,10 +82,10 @@ func (r *Replica) patienceEnds(client *clientRequest) time.Time {
 // failoverDeadline returns when half of a client request's timeout has passed. After that, the
 // request stops waiting for a leader or for log entries, which another node may already have. A
 // request without a deadline is assumed to have the default timeout.
-func (r *Replica) shareEnds(client *clientRequest) time.Time {
+func (r *Replica) failoverDeadline(client *clientRequest) time.Time {
 	whole := r.config.RequestTimeout
 	if deadline, ok := client.Deadline(); ok {
-		whole = deadline.Sub(client.begun)
+		whole = deadline.Sub(client.arrived)
 	}
-	return client.begun.Add(whole / 2)
+	return client.arrived.Add(whole / 2)
 }

@@ -177,11 +177,11 @@ func writesReserved(writes []command.Write) bool {
 
 // expireIdleSessions runs session.ExpireIdle whenever this node is the leader, until the node
 // stops.
-func (r *Replica) endSilentSessions() {
+func (r *Replica) expireIdleSessions() {
 	for r.ctx.Err() == nil {
 		ctx, cancel := untilLeaderChanges(r.ctx, r.raft.Epoch())
 		if r.raft.IsLeader() {
-			session.EndSilent(ctx, r.state, statemachine.MaxSessions, func(ctx context.Context, end []byte) error {
+			session.ExpireIdle(ctx, r.state, statemachine.MaxSessions, func(ctx context.Context, end []byte) error {
 				_, err := r.Propose(ctx, end)
 				return err
 			})

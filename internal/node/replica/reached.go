@@ -22,7 +22,7 @@ func (r *Replica) Reached(ctx context.Context, q reach.Request) (reach.Reply, er
 	}
 	nobody := func(string) bool { return false }
 	if q.Version == 0 {
-		members := r.located(r.state.Members())
+		members := r.withLocations(r.state.Members())
 		reply := q.Await(ctx, members, r.canReach)
 		reply.Needed = q.Check(members, nobody).Missing
 		return reply, nil
@@ -30,13 +30,13 @@ func (r *Replica) Reached(ctx context.Context, q reach.Request) (reach.Reply, er
 	ctx, expire := context.WithTimeout(ctx, min(q.Wait, reach.MaxWait))
 	defer expire()
 	if r.applyCommitted(ctx, q.Version) != nil { // the voters at that version are still unknown here
-		return q.Check(r.located(r.state.Members()), nobody), nil
+		return q.Check(r.withLocations(r.state.Members()), nobody), nil
 	}
 	members, known := r.state.MembersAt(q.Version)
 	if !known {
 		return reach.Reply{}, fmt.Errorf("the voters at log index %d are not known any more", q.Version)
 	}
-	reply := q.Await(ctx, r.located(members), r.appliedAt)
+	reply := q.Await(ctx, r.withLocations(members), r.appliedAt)
 	for _, m := range reply.Missing {
 		if _, still := r.state.Members().Find(m); !still && (q.All || slices.Contains(q.Members, m)) {
 			reply.Never = "not a member any more"
@@ -61,13 +61,13 @@ func (r *Replica) appliedAt(ctx context.Context, peer string) error {
 
 // progressPoller waits for other members to apply the log. All callers share one request per member
 // at a time, because many waiting requests would block the connection.
-type progress struct {
+type progressPoller struct {
 	wg    *syncutil.Group // the node's goroutines
 	mu    sync.Mutex
 	peers map[string]*syncutil.Coalescer[struct{}]
 }
 
-func (p *progress) of(r *Replica, peer string) *syncutil.Coalescer[struct{}] {
+func (p *progressPoller) of(r *Replica, peer string) *syncutil.Coalescer[struct{}] {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	calls := p.peers[peer]
@@ -88,7 +88,7 @@ func (p *progress) of(r *Replica, peer string) *syncutil.Coalescer[struct{}] {
 }
 
 // withLocations returns the members with their zones and regions.
-func (r *Replica) located(members statemachine.Members) []reach.Member {
+func (r *Replica) withLocations(members statemachine.Members) []reach.Member {
 	all := make([]reach.Member, len(members.List))
 	for i, m := range members.List {
 		all[i] = reach.Member{Address: m.Address, Voter: m.Voter}

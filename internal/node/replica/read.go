@@ -41,7 +41,7 @@ func (r *Replica) AwaitReadable(ctx context.Context, by Proof) error {
 func (r *Replica) ReadDuringProof(ctx context.Context, read func()) (valid bool, err error) {
 	applied := r.state.Applied()
 	index, err := r.readIndex(ctx, ByHeartbeats, func() {
-		if r.behind.seldom() {
+		if r.readMisses.isLow() {
 			applied, valid = r.state.Applied(), true
 			read()
 		}
@@ -49,7 +49,7 @@ func (r *Replica) ReadDuringProof(ctx context.Context, read func()) (valid bool,
 	if err != nil {
 		return false, err
 	}
-	r.behind.record(index > applied)
+	r.readMisses.record(index > applied)
 	return valid && index <= applied, r.AwaitApplied(ctx, index)
 }
 
@@ -60,9 +60,9 @@ func (r *Replica) ReadIndex(ctx context.Context, by Proof) (uint64, error) {
 	return r.readIndex(ctx, by, nil)
 }
 
-func (r *Replica) readIndex(ctx context.Context, by Proof, meanwhile func()) (uint64, error) {
+func (r *Replica) readIndex(ctx context.Context, by Proof, beforeWait func()) (uint64, error) {
 	changed, late := r.LeaderChanged(), ctx.Err() != nil
-	index, err := r.tryReadIndex(ctx, by, meanwhile)
+	index, err := r.tryReadIndex(ctx, by, beforeWait)
 	switch {
 	case err == nil:
 		return index, nil
@@ -73,7 +73,7 @@ func (r *Replica) readIndex(ctx context.Context, by Proof, meanwhile func()) (ui
 	defer cancel()
 	for try := 0; ; try++ {
 		if stop := r.PauseForLeader(ctx, try, changed); stop != nil {
-			if errors.Is(stop, errAskAnother) && errors.Is(err, errs.ErrNoLeader) {
+			if errors.Is(stop, errTryOtherNode) && errors.Is(err, errs.ErrNoLeader) {
 				return 0, err // err already explains the failure
 			}
 			if ctx.Err() != context.Canceled {
@@ -95,15 +95,15 @@ func (r *Replica) TryReadIndex(ctx context.Context, by Proof) (uint64, error) {
 	return r.tryReadIndex(ctx, by, nil)
 }
 
-func (r *Replica) tryReadIndex(ctx context.Context, by Proof, meanwhile func()) (uint64, error) {
+func (r *Replica) tryReadIndex(ctx context.Context, by Proof, beforeWait func()) (uint64, error) {
 	switch {
 	case by == ByLease:
 	case r.raft.Leader() == r.config.Address:
-		return r.raft.ReadIndexWhile(ctx, meanwhile)
+		return r.raft.ReadIndexWhile(ctx, beforeWait)
 	case r.reads.Claim(): // no other read is in flight, so ask the leader directly
 		defer r.reads.Release()
 	default:
-		return r.reads.DoWhile(ctx, meanwhile)
+		return r.reads.DoWhile(ctx, beforeWait)
 	}
 	ctx, cancel := r.config.UntilStopped(ctx)
 	defer cancel()
@@ -114,7 +114,7 @@ func (r *Replica) askIndex(ctx context.Context, by Proof) (index uint64, err err
 	ctx, cancel := context.WithTimeout(ctx, r.config.RPCTimeout)
 	defer cancel()
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
-		index, err = r.prove(by)(ctx)
+		index, err = r.readIndexFunc(by)(ctx)
 		return err
 	}, func(ctx context.Context, leader string) (err error) {
 		index, err = r.requestIndex(ctx, leader, by)
@@ -163,7 +163,7 @@ func (r *Replica) serveReadIndex(ctx context.Context, payload []byte) ([]byte, e
 	if len(payload) != 9 {
 		return nil, protocol.ErrMalformed
 	}
-	c, err := r.raft.IndexFor(ctx, binary.BigEndian.Uint64(payload[1:]), r.prove(Proof(payload[0])))
+	c, err := r.raft.IndexFor(ctx, binary.BigEndian.Uint64(payload[1:]), r.readIndexFunc(Proof(payload[0])))
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +171,7 @@ func (r *Replica) serveReadIndex(ctx context.Context, payload []byte) ([]byte, e
 }
 
 // readIndexFunc returns the function with which the leader gets a read index in this mode.
-func (r *Replica) prove(by Proof) func(context.Context) (uint64, error) {
+func (r *Replica) readIndexFunc(by Proof) func(context.Context) (uint64, error) {
 	if by == ByLease {
 		return r.raft.LeaseIndex
 	}

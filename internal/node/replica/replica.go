@@ -66,16 +66,16 @@ type Replica struct {
 	state  *statemachine.Machine
 	ctx    context.Context // canceled when the node stops
 
-	reads     *syncutil.Coalescer[uint64] // shares one read index request among waiting reads
-	behind    missRate                    // how often the state is behind the read index
-	writers   writers
-	lanes     lanes
-	space     *diskspace.Guard
-	turns     keyqueue.Queues
-	turnCalls protocol.TurnCalls
-	progress  progress // waits for other members to apply the log
-	leases    *lease.Keeper
-	catchUp   catchUp
+	reads      *syncutil.Coalescer[uint64] // shares one read index request among waiting reads
+	readMisses missRate                    // how often the state is behind the read index
+	writers    writers
+	lanes      lanes
+	space      *diskspace.Guard
+	retryLocks keyqueue.Queues
+	turnCalls  protocol.TurnCalls
+	progress   progressPoller // waits for other members to apply the log
+	leases     *lease.Keeper
+	catchUp    catchUp
 }
 
 // New returns the replica of a starting node. ctx is canceled when the node stops. The replica
@@ -99,7 +99,7 @@ func (r *Replica) Run() {
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(r.watchClocks)
-	running.Go(r.endSilentSessions)
+	running.Go(r.expireIdleSessions)
 	running.Go(r.followCommits)
 	running.Go(r.keepLeases)
 }

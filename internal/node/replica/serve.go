@@ -17,7 +17,7 @@ var Requests = protocol.Table[*Replica]{
 	protocol.MethodWaitApplied: (*Replica).serveWaitApplied,
 	protocol.MethodTakeTurn:    (*Replica).serveTakeTurn,
 	protocol.MethodEndTurn:     (*Replica).serveEndTurn,
-	protocol.MethodLease:       protocol.Typed((*Replica).leaseHere),
+	protocol.MethodLease:       protocol.Typed((*Replica).serveLease),
 	protocol.MethodSpace:       protocol.Typed(protocol.Asked((*Replica).serveSpace)),
 }
 

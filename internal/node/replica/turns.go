@@ -13,7 +13,7 @@ func (r *Replica) TakeTurn(ctx context.Context, key []byte) (id uint64, err erro
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
 		ctx, cancel := r.raft.WhileLeading(ctx)
 		defer cancel()
-		id, err = r.turns.Take(ctx, keyqueue.PlaceOf(key))
+		id, err = r.retryLocks.Take(ctx, keyqueue.HashKey(key))
 		return err
 	}, func(ctx context.Context, leader string) (err error) {
 		id, err = r.turnCalls.Take(ctx, func() (uint64, error) {
@@ -28,7 +28,7 @@ func (r *Replica) TakeTurn(ctx context.Context, key []byte) (id uint64, err erro
 // keyqueue.Limit.
 func (r *Replica) EndTurn(ctx context.Context, id uint64) {
 	_ = r.AtLeader(ctx, func(context.Context) error {
-		r.turns.End(id)
+		r.retryLocks.End(id)
 		return nil
 	}, func(ctx context.Context, leader string) error {
 		_, err := r.peers.Call(ctx, leader, protocol.MethodEndTurn, protocol.EncodeTurn(id))
@@ -37,14 +37,14 @@ func (r *Replica) EndTurn(ctx context.Context, id uint64) {
 }
 
 func (r *Replica) serveTakeTurn(ctx context.Context, key []byte) ([]byte, error) {
-	id, err := r.turns.Take(ctx, keyqueue.PlaceOf(key))
+	id, err := r.retryLocks.Take(ctx, keyqueue.HashKey(key))
 	return protocol.EncodeTurn(id), err
 }
 
 func (r *Replica) serveEndTurn(_ context.Context, payload []byte) ([]byte, error) {
 	id, err := protocol.DecodeTurn(payload, nil)
 	if err == nil {
-		r.turns.End(id)
+		r.retryLocks.End(id)
 	}
 	return nil, err
 }

@@ -29,21 +29,21 @@ func (r *Replica) AwaitApplied(ctx context.Context, index uint64) error {
 		if err := r.raft.Hung(); err != nil { // the client tries another node
 			return fmt.Errorf("%w: %w", errs.ErrReadFailed, err)
 		}
-		err := r.awaitAppliedUntil(ctx, index, r.lookAgain(client))
+		err := r.awaitAppliedUntil(ctx, index, r.nextLeaderCheck(client))
 		switch {
-		case !errors.Is(err, errLagging) || !time.Now().Before(r.shareEnds(client)):
+		case !errors.Is(err, errLagging) || !time.Now().Before(r.failoverDeadline(client)):
 			return err
 		case r.raft.Leader() == "": // no leader can send the missing entries
-			return errAskAnother
+			return errTryOtherNode
 		}
 	}
 }
 
 // nextLeaderCheck returns when a lagging node should next check that it still has a leader to send
 // the missing entries.
-func (r *Replica) lookAgain(client *clientRequest) time.Time {
+func (r *Replica) nextLeaderCheck(client *clientRequest) time.Time {
 	look := time.Now().Add(r.config.HeartbeatTimeout + r.config.ElectionTimeout)
-	if share := r.shareEnds(client); share.Before(look) {
+	if share := r.failoverDeadline(client); share.Before(look) {
 		return share
 	}
 	return look

@@ -292,8 +292,8 @@ var featureBugs = []bug{
 		name: "a leader that was deposed confirms a renewal",
 		edits: []edit{{
 			file: "internal/kv/lease/requests.go",
-			old:  "func (t *term) look(ctx context.Context, id uint64) (Lease, error) {\n	if err := t.prove(ctx); err != nil {\n",
-			new:  "func (t *term) look(ctx context.Context, id uint64) (Lease, error) {\n	if err := ctx.Err(); err != nil {\n",
+			old:  "func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {\n	if err := t.confirm(ctx); err != nil {\n",
+			new:  "func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {\n	if err := ctx.Err(); err != nil {\n",
 		}},
 		says: `request \d about lease`, of: "internal/kv/lease", test: "TestRenewalNeedsProof", alone: true,
 	},
@@ -310,7 +310,7 @@ var featureBugs = []bug{
 		name: "the end of a lease does not notice a renewal",
 		edits: []edit{{
 			file: "internal/kv/lease/ending.go",
-			old:  "Key: keyspace.Lease(id), Version: record}) // a renewal may have followed\n",
+			old:  "Key: keyspace.Lease(id), Version: record}) // fails after a renewal\n",
 			new:  "Key: keyspace.LeaseUsed(id), Version: used})\n		_ = record\n",
 		}},
 		says: `the late end of a lease`, of: "internal/kv/lease", test: "TestGivenUpEnd", alone: true,
@@ -319,7 +319,7 @@ var featureBugs = []bug{
 		name: "a renewal is confirmed before the log has it",
 		edits: []edit{{
 			file: "internal/kv/lease/requests.go",
-			old:  "	if l.whole {\n",
+			old:  "	if l.fullTTL {\n",
 			new:  "	if l != nil {\n",
 		}},
 		says: `that is renewed has ended`, of: "internal/kv/lease", test: "TestLeaderChanges", alone: true,
@@ -328,8 +328,8 @@ var featureBugs = []bug{
 		name: "the log does not have what is left of a lease",
 		edits: []edit{{
 			file: "internal/kv/lease/lease.go",
-			old:  "const firstNote = 2 * maxRenewEvery\n",
-			new:  "const firstNote = MaxTTL\n",
+			old:  "const firstCheckpoint = 2 * maxRenewEvery\n",
+			new:  "const firstCheckpoint = MaxTTL\n",
 		}},
 		says: `the other one is there: true`, of: "internal/kv/lease", test: "TestLeaderChanges", alone: true,
 	},

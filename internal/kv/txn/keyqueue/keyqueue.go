@@ -28,33 +28,33 @@ var ErrFull = errors.New("too many wait for their turn")
 // Queues holds one lock queue per key hash, see [HashKey]. It is safe for concurrent use. The zero
 // value is ready to use.
 type Queues struct {
-	mu     sync.Mutex
-	last   uint64
-	turns  map[uint64]*turn      // by ID
-	places map[uint64]*list.List // tickets by key hash, in FIFO order; the first holds the lock
+	mu      sync.Mutex
+	last    uint64
+	tickets map[uint64]*ticket    // by ID
+	byHash  map[uint64]*list.List // tickets by key hash, in FIFO order; the first holds the lock
 }
 
-type turn struct {
-	id    uint64
-	place uint64
-	queue *list.Element
-	comes chan struct{} // closed when the lock is granted
-	end   *time.Timer   // set when the lock is granted
+type ticket struct {
+	id      uint64
+	keyHash uint64
+	element *list.Element
+	granted chan struct{} // closed when the lock is granted
+	expiry  *time.Timer   // set when the lock is granted
 }
 
 // Contended reports whether the queue was non-empty when the lock with this ID was requested. The
 // lowest bit of the ID stores that.
-func Crowded(id uint64) bool { return id%2 == 1 }
+func Contended(id uint64) bool { return id%2 == 1 }
 
 // Take blocks until it has the lock for a key hash, or until ctx is done. The caller passes id to
 // End to release the lock.
-func (q *Queues) Take(ctx context.Context, place uint64) (id uint64, err error) {
-	t, err := q.join(place)
+func (q *Queues) Take(ctx context.Context, keyHash uint64) (id uint64, err error) {
+	t, err := q.join(keyHash)
 	if err != nil {
 		return 0, err
 	}
 	select {
-	case <-t.comes:
+	case <-t.granted:
 		return t.id, nil
 	case <-ctx.Done():
 		q.End(t.id)
@@ -62,25 +62,25 @@ func (q *Queues) Take(ctx context.Context, place uint64) (id uint64, err error) 
 	}
 }
 
-func (q *Queues) join(place uint64) (*turn, error) {
+func (q *Queues) join(keyHash uint64) (*ticket, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.turns) >= MaxWaiting {
+	if len(q.tickets) >= MaxWaiting {
 		return nil, ErrFull
 	}
-	if q.turns == nil {
-		q.turns, q.places = map[uint64]*turn{}, map[uint64]*list.List{}
+	if q.tickets == nil {
+		q.tickets, q.byHash = map[uint64]*ticket{}, map[uint64]*list.List{}
 	}
 	q.last += 2
-	t := &turn{id: q.last, place: place, comes: make(chan struct{})}
-	if q.places[place] == nil {
-		q.places[place] = list.New()
+	t := &ticket{id: q.last, keyHash: keyHash, granted: make(chan struct{})}
+	if q.byHash[keyHash] == nil {
+		q.byHash[keyHash] = list.New()
 	} else {
 		t.id++
 	}
-	q.turns[t.id] = t
-	t.queue = q.places[place].PushBack(t)
-	q.next(place)
+	q.tickets[t.id] = t
+	t.element = q.byHash[keyHash].PushBack(t)
+	q.next(keyHash)
 	return t, nil
 }
 
@@ -89,34 +89,34 @@ func (q *Queues) join(place uint64) (*turn, error) {
 func (q *Queues) End(id uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	t := q.turns[id]
+	t := q.tickets[id]
 	if t == nil {
 		return
 	}
-	delete(q.turns, id)
-	q.places[t.place].Remove(t.queue)
-	if t.end != nil {
-		t.end.Stop()
+	delete(q.tickets, id)
+	q.byHash[t.keyHash].Remove(t.element)
+	if t.expiry != nil {
+		t.expiry.Stop()
 	}
-	q.next(t.place)
+	q.next(t.keyHash)
 }
 
 // next grants the lock to the first ticket in a queue, unless that ticket already holds it. It
 // deletes an empty queue. The caller holds mu.
-func (q *Queues) next(place uint64) {
-	first := q.places[place].Front()
+func (q *Queues) next(keyHash uint64) {
+	first := q.byHash[keyHash].Front()
 	if first == nil {
-		delete(q.places, place)
+		delete(q.byHash, keyHash)
 		return
 	}
-	if t := first.Value.(*turn); t.end == nil {
-		t.end = time.AfterFunc(Limit, func() { q.End(t.id) })
-		close(t.comes)
+	if t := first.Value.(*ticket); t.expiry == nil {
+		t.expiry = time.AfterFunc(Limit, func() { q.End(t.id) })
+		close(t.granted)
 	}
 }
 
 // HashKey returns the hash that selects a key's queue. Keys with the same hash share a queue.
-func PlaceOf(key []byte) uint64 {
+func HashKey(key []byte) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write(key)
 	return h.Sum64()

@@ -23,7 +23,7 @@ func TestTurnsAreFair(t *testing.T) {
 				switch {
 				case err != nil:
 					name += " gave up"
-				case Crowded(id):
+				case Contended(id):
 					name += ", in a crowd,"
 				}
 				mu.Lock()
@@ -47,8 +47,8 @@ func TestTurnsAreFair(t *testing.T) {
 		if !slices.Equal(order, want) {
 			t.Errorf("got %q, want %q", order, want)
 		}
-		if len(q.turns)+len(q.places) != 0 {
-			t.Errorf("left over: %v, %v", q.turns, q.places)
+		if len(q.tickets)+len(q.byHash) != 0 {
+			t.Errorf("left over: %v, %v", q.tickets, q.byHash)
 		}
 	})
 }
@@ -67,7 +67,7 @@ func TestCancelledWaiterLeavesQueue(t *testing.T) {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if n := q.places[1].Len(); n != 1 {
+	if n := q.byHash[1].Len(); n != 1 {
 		t.Errorf("%d are remembered", n)
 	}
 }
@@ -85,8 +85,8 @@ func TestQueueIsBounded(t *testing.T) {
 	for id := range q.last + 2 {
 		q.End(id)
 	}
-	if len(q.turns)+len(q.places) != 0 {
-		t.Errorf("left over: %d, %d", len(q.turns), len(q.places))
+	if len(q.tickets)+len(q.byHash) != 0 {
+		t.Errorf("left over: %d, %d", len(q.tickets), len(q.byHash))
 	}
 }
 
@@ -107,7 +107,7 @@ func TestExpiredTurnIsReleased(t *testing.T) {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if n := q.places[1].Len(); n != 2 {
+	if n := q.byHash[1].Len(); n != 2 {
 		t.Errorf("%d are in the queue, want 2", n)
 	}
 }
