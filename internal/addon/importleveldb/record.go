@@ -72,7 +72,7 @@ func (r *record) begin(ctx context.Context) (position, error) {
 			continue
 		}
 		if errors.Is(err, skiff.ErrDenied) {
-			err = fmt.Errorf("the cluster stores how far a load has got, which needs the right to administer: %w", err)
+			err = fmt.Errorf("storing the load's progress in the cluster requires the admin permission: %w", err)
 		}
 		if err != nil {
 			return position{}, err
@@ -138,7 +138,7 @@ func (r *record) add(ctx context.Context, b *batch, w position, maxSize int) err
 	}
 	_, err := r.write(ctx, &b.Batch, own, r.version)
 	if errors.Is(err, skiff.ErrConflict) {
-		err = fmt.Errorf("another load with the name %q has begun: %w", r.name, err)
+		err = fmt.Errorf("another load with the name %q has started: %w", r.name, err)
 	}
 	return err
 }

@@ -116,7 +116,7 @@ func (s *source) checkPlain(ctx context.Context) error {
 		return s.explain(err)
 	}
 	if len(mirrors) > 0 {
-		return fmt.Errorf("%w: it is the copy of a mirror; end that with 'skiff mirror promote --to-dir %s'", ErrNotPlain, s.dir)
+		return fmt.Errorf("%w: it is the target of a mirror; promote it first with 'skiff mirror promote --to-dir %s'", ErrNotPlain, s.dir)
 	}
 	return nil
 }
@@ -128,7 +128,7 @@ func (s *source) explain(err error) error { return explain(storage.Damaged(s.dir
 func (s *source) unchanged() error {
 	now, err := listFiles(s.dir)
 	if err == nil && now.fingerprint != s.files.fingerprint {
-		err = fmt.Errorf("%w: its files have changed meanwhile; stop the program that writes there, and load it again", skiff.ErrInUse)
+		err = fmt.Errorf("%w: its files changed during the load; stop the program that writes there, and load it again", skiff.ErrInUse)
 	}
 	return err
 }

@@ -99,7 +99,7 @@ func (r *Runner[J]) update(ctx context.Context, jobs map[string]J) {
 
 // supervise runs a job, and restarts it whenever it exits, until ctx is done.
 func (r *Runner[J]) supervise(ctx context.Context, name string, job J) {
-	r.Logger.Info(r.Kind+" begins", "name", name)
+	r.Logger.Info(r.Kind+" started", "name", name)
 	logged := ""
 	for ctx.Err() == nil {
 		err := r.Run(ctx, job)
@@ -109,7 +109,7 @@ func (r *Runner[J]) supervise(ctx context.Context, name string, job J) {
 		if err != nil {
 			if err.Error() != logged {
 				logged = err.Error()
-				r.Logger.Warn(r.Kind+" has ended, and begins again", "name", name, "err", err)
+				r.Logger.Warn(r.Kind+" failed; restarting", "name", name, "err", err)
 			}
 			r.Failed(ctx, job, err)
 		}

@@ -33,7 +33,7 @@ type Lane struct {
 const idleAfter = time.Second
 
 // ErrFull means that the operations waiting in a lane would exceed LaneConfig.Room.
-var ErrFull = errors.New("too many operations wait for others")
+var ErrFull = errors.New("too many background or large writes are queued")
 
 // LaneConfig configures a Lane. Places is the number of slots.
 type LaneConfig struct {

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrStuck means that no operation finished within the limiter's timeout.
-var ErrStuck = errors.New("no running call has ended")
+var ErrStuck = errors.New("timed out in the queue: no running operation has finished")
 
 // Limiter is a FIFO semaphore that detects a lack of progress. It is safe for concurrent use.
 type Limiter struct {

@@ -53,7 +53,7 @@ type line struct {
 func (l line) write() { _ = l.to.Handle(l.ctx, l.record) } // ignores the error, as slog.Logger does
 
 func (l line) missing(lines uint64) {
-	r := slog.NewRecord(time.Now(), slog.LevelWarn, "lines are missing here: the log took them too slowly", 0)
+	r := slog.NewRecord(time.Now(), slog.LevelWarn, "log lines were dropped: the log handler was too slow", 0)
 	r.AddAttrs(slog.Uint64("lines", lines))
 	_ = l.to.Handle(l.ctx, r)
 }

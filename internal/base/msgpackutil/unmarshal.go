@@ -43,7 +43,7 @@ func checkShape(b []byte) error {
 		case err != nil:
 			return err
 		case n < 0 || n > src.Len() || items > maxItems: // each item takes at least one byte
-			return fmt.Errorf("msgpack: more items than can be, or than %d", maxItems)
+			return fmt.Errorf("msgpack: item count exceeds the message size or the limit of %d", maxItems)
 		case n > 0 && len(open) >= maxNesting:
 			return fmt.Errorf("msgpack: nested more than %d deep", maxNesting)
 		case n > 0:

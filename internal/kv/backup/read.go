@@ -35,7 +35,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	line, err := b.in.ReadSlice('\n')
 	switch {
 	case len(line) == 0 && errors.Is(err, io.EOF):
-		return nil, fmt.Errorf("%w: it is empty: the backup that should be there has failed", errs.ErrCorrupt)
+		return nil, fmt.Errorf("%w: it is empty: the command that wrote the backup probably failed", errs.ErrCorrupt)
 	case textfile.IsUTF16(line):
 		return nil, fmt.Errorf("%w: a shell has changed it, as Windows PowerShell does for \">\"; name a file instead", errs.ErrCorrupt)
 	case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, bufio.ErrBufferFull):
@@ -107,7 +107,7 @@ func Explain(err error) error { return explain(err) }
 func explain(err error) error {
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return fmt.Errorf("%w: the backup was cut off, it has no end", errs.ErrCorrupt)
+		return fmt.Errorf("%w: the backup was cut off before its end", errs.ErrCorrupt)
 	case errors.Is(err, storage.ErrCorrupt):
 		return fmt.Errorf("%w: the backup was changed since it was made: %w", errs.ErrCorrupt, err)
 	}

@@ -125,7 +125,7 @@ func (k *Keeper) Do(ctx context.Context, q Request) (r Reply, err error) {
 	case List:
 		r.Leases, err = t.list(ctx, q.ID)
 	default:
-		err = errs.WithCause(errs.ErrRejected, errors.New("an unknown request about leases"))
+		err = errs.WithCause(errs.ErrRejected, errors.New("unknown lease operation"))
 	}
 	return r, err
 }

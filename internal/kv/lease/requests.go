@@ -32,13 +32,13 @@ func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 	return l.status(), nil
 }
 
-var errExists = errors.New("the lease has begun")
+var errExists = errors.New("the lease already exists")
 
 // add creates a lease in memory, and returns it held by the caller. This precedes the write of the
 // record, so that the lease expires even if the write's result is lost.
 func (t *term) add(id uint64, ttl time.Duration) (*lease, error) {
 	if ttl < time.Millisecond || ttl > MaxTTL {
-		return nil, errs.WithCause(errs.ErrRejected, fmt.Errorf("a lease of %v", ttl))
+		return nil, errs.WithCause(errs.ErrRejected, fmt.Errorf("a lease TTL of %v is out of range", ttl))
 	}
 	ttl = time.Duration(milliseconds(ttl)) * time.Millisecond // round up, as the record does
 	l := &lease{id: id, ttl: ttl, since: time.Now(), left: ttl}
@@ -52,7 +52,7 @@ func (t *term) add(id uint64, ttl time.Duration) (*lease, error) {
 		return nil, errExists
 	}
 	if len(t.leases) >= limit {
-		return nil, errs.WithCause(errs.ErrTooManyLeases, fmt.Errorf("the cluster has %d, and room for no more of %v", limit, ttl))
+		return nil, errs.WithCause(errs.ErrTooManyLeases, fmt.Errorf("the cluster has reached its limit of %d leases for a TTL of %v", limit, ttl))
 	}
 	t.leases[l.id] = l
 	t.queue.add(l)

@@ -156,7 +156,7 @@ func (t *term) process(l *lease) {
 		l.retryAt = time.Now().Add(retryAfter)
 	}
 	if err != nil && !errors.Is(err, errs.ErrLeaseEnded) && t.ctx.Err() == nil {
-		t.Logger.Warn("cannot write about a lease, and try again", "lease", l.id, "err", err)
+		t.Logger.Warn("failed to expire or checkpoint a lease; retrying", "lease", l.id, "err", err)
 	}
 	t.release(l)
 	t.mu.Lock()

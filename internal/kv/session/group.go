@@ -159,7 +159,7 @@ func (w *Writer) deliver(g *group, res command.Result) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !covers(res.Outcomes, g.span) {
-		return fmt.Errorf("%w: it is not that of %d writes", errBadResult, len(g.writes))
+		return fmt.Errorf("%w: it does not cover the command's %d writes", errBadResult, len(g.writes))
 	}
 	outcomes := res.Outcomes
 	for i, p := range g.writes {

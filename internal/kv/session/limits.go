@@ -119,12 +119,12 @@ func (l Limits) CheckAll(writes []command.Write) error {
 		reads += CheckCost(w.Conditions)
 	}
 	if len(writes) > 1 && reads > MaxGroupReads {
-		return fmt.Errorf("writes whose conditions read %d bytes, together at most %d", reads, MaxGroupReads)
+		return fmt.Errorf("the conditions of these writes read %d bytes in total, the limit is %d", reads, MaxGroupReads)
 	}
 	return nil
 }
 
 // ReadTooMuch is the error for a read set that exceeds l.Reads.
 func (l Limits) ReadTooMuch() error {
-	return fmt.Errorf("what was read is more than the limit of %d bytes (MaxReadSet)", l.Reads)
+	return fmt.Errorf("the read set exceeds the limit of %d bytes (MaxReadSet)", l.Reads)
 }

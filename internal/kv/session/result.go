@@ -27,7 +27,7 @@ type Kept struct {
 
 // ErrTooOld is the cause of an ErrConflict if a condition refers to a version so old that the state
 // machine can no longer check it.
-var ErrTooOld = errors.New("what was read is too old to tell whether it has changed since")
+var ErrTooOld = errors.New("the read set is too old to be validated")
 
 // errCancelled is the cause of an ErrNotApplied if a Resolve reached the Raft log before the write.
 var errCancelled = errs.NewControl("cancelled when its result was requested")
@@ -137,7 +137,7 @@ func describe(c command.Condition) error {
 	key := keyspace.Describe(c.Key)
 	switch {
 	case c.Kind == command.CondRange:
-		return fmt.Errorf("keys from %s on have changed", key)
+		return fmt.Errorf("a key in the range that starts at %s has changed", key)
 	case c.Kind == command.CondPresent:
 		return fmt.Errorf("key %s does not exist", key)
 	case c.Kind == command.CondValue:

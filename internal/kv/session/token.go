@@ -127,7 +127,7 @@ func (w *Writer) sendWithTokenOnce(ctx context.Context, id writeID, cmd []byte) 
 	case res.Status == command.StatusNoSession:
 		return command.Outcome{Span: one, Status: command.StatusForgotten}, nil
 	case !covers(res.Outcomes, one):
-		return command.Outcome{}, fmt.Errorf("%w: it lacks the write", errBadResult)
+		return command.Outcome{}, fmt.Errorf("%w: it does not cover the token's write", errBadResult)
 	}
 	return res.Outcomes[0], nil
 }

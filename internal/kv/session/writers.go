@@ -45,7 +45,7 @@ func (w *Writers) Of(c access.Caller) (*Writer, error) {
 	case w.closed != nil:
 		return nil, errs.WithCause(errs.ErrNotApplied, w.closed)
 	case len(w.all) >= maxWriters && !w.evictIdle():
-		return nil, errs.WithCause(errs.ErrNotApplied, fmt.Errorf("%w: this node writes for %d roles at a time", errs.ErrTooManyWriters, maxWriters))
+		return nil, errs.WithCause(errs.ErrNotApplied, fmt.Errorf("%w: this node already has writes in flight for %d roles", errs.ErrTooManyWriters, maxWriters))
 	default:
 		u = &lruWriter{Writer: w.open(c)}
 		w.all[c] = u

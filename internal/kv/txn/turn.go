@@ -127,4 +127,4 @@ func (c *Crowds) conflict(reads *readSet) error {
 	return nil
 }
 
-var errHotKey = errors.New("many others write there")
+var errHotKey = errors.New("the transaction read a hot key, and must queue for it")

@@ -123,7 +123,7 @@ func checkGroup(node string, members []raft.Server) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w: %s is of another group than the members of this cluster; ask a member of that group to add it", errs.ErrPeerRefused, address.Short(node))
+	return fmt.Errorf("%w: %s belongs to another group than the members of this cluster; ask a member of that group to add it", errs.ErrPeerRefused, address.Short(node))
 }
 
 // addNonvoter adds the node that has sent h.
@@ -242,7 +242,7 @@ func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 	}
 	silent, err := l.Silent(ctx, left, len(left)/2+1)
 	if err == nil && votesMissing(len(left), len(left)-len(silent)) > 0 {
-		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them answer", errs.ErrQuorum, c.Address, len(left))
+		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive", errs.ErrQuorum, c.Address, len(left))
 	}
 	return err
 }
@@ -260,7 +260,7 @@ func (l *Leader) move(ctx context.Context, c membership.Change) error {
 		return fmt.Errorf("%w: %s", errs.ErrNotMember, c.From)
 	case isOld:
 		if _, err := l.Hello(ctx, c.From); !errors.Is(err, errs.ErrUnreachable) {
-			return fmt.Errorf("%w: a node still answers at %s", errs.ErrPeerRefused, c.From)
+			return fmt.Errorf("%w: a node is still running at %s", errs.ErrPeerRefused, c.From)
 		}
 	}
 	if !isNew {

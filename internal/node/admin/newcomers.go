@@ -67,7 +67,7 @@ func (l *Leader) recordPending(ctx context.Context, address string, silent []str
 	if err != nil {
 		return err
 	}
-	l.config.Warn(VotePending(silent), "a node has joined without a vote", "member", address)
+	l.config.Warn(VotePending(silent), "a node has joined as a nonvoter; its promotion is deferred", "member", address)
 	return nil
 }
 
@@ -75,7 +75,7 @@ func (l *Leader) recordPending(ctx context.Context, address string, silent []str
 // do. unresponsive lists the voters that do not respond.
 func VotePending(unresponsive []string) error {
 	if len(unresponsive) == 0 {
-		return errors.New("it gets its vote soon")
+		return errors.New("it will be promoted to a voter soon")
 	}
 	short := make([]string, len(unresponsive))
 	for i, s := range unresponsive {
@@ -166,7 +166,7 @@ func (l *Leader) addAgain(ctx context.Context, pending []string, onStartup bool)
 	for _, address := range pending {
 		adding.Go(func() {
 			if err := l.add(ctx, membership.Change{Op: membership.OpJoin, Address: address, OnStartup: onStartup}); err != nil {
-				l.config.Logger.Info("a member still waits for its vote", "member", address, "err", err)
+				l.config.Logger.Info("failed to promote a pending voter", "member", address, "err", err)
 			}
 		})
 	}
@@ -194,9 +194,9 @@ func (u *PendingVoters) Update(ctx context.Context, l *Leader) {
 			continue
 		}
 		if err := l.Change(ctx, membership.Change{Op: membership.OpLeave, Address: address}); err != nil {
-			l.config.Logger.Info("a member without a vote does not answer, and was not removed", "member", address, "err", err)
+			l.config.Logger.Info("failed to remove an unresponsive pending voter", "member", address, "err", err)
 			continue
 		}
-		l.config.Logger.Info("removed a member without a vote that did not answer", "member", address, "for", pendingVoterTimeout)
+		l.config.Logger.Info("removed an unresponsive pending voter", "member", address, "for", pendingVoterTimeout)
 	}
 }

@@ -93,7 +93,7 @@ func (p *placer) Apply(ctx context.Context, c placement.Change) error {
 	case err != nil:
 		l.config.Logger.Warn("a change by the placement policy has failed", "change", c.Kind, "member", c.Address, "because", c.Reason, "err", err)
 	default:
-		l.config.Logger.Info("changed by the placement policy", "change", c.Kind, "member", c.Address, "because", c.Reason)
+		l.config.Logger.Info("the placement policy made a change", "change", c.Kind, "member", c.Address, "because", c.Reason)
 		l.config.Placed(c)
 	}
 	return err
@@ -120,7 +120,7 @@ func (p *placer) place(ctx context.Context, c placement.Change) error {
 		return l.Demote(ctx, c.Address, p.servers)
 	default:
 		if _, err := l.Hello(ctx, c.Address); err == nil {
-			return fmt.Errorf("%s answers, and is not removed", c.Address)
+			return fmt.Errorf("%s is reachable, so it is not removed", c.Address)
 		}
 		return l.Change(ctx, membership.Change{Op: membership.OpLeave, Address: c.Address})
 	}

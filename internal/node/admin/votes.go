@@ -16,7 +16,7 @@ import (
 )
 
 // errMembersChanged means that the configuration has changed since a decision was made.
-var errMembersChanged = errors.New("the members have changed meanwhile")
+var errMembersChanged = errors.New("the membership has changed since the decision")
 
 // Promote waits until a member has caught up, and makes it a voter, as [Leader.Change] does for a
 // joining member. It fails if the configuration no longer equals seen.

@@ -213,7 +213,7 @@ func (h history) verify(ctx context.Context, at feed.Place) error {
 		here = known.Load()
 	}
 	if here != 0 && here != at.Hash {
-		return fmt.Errorf("%w: the last write up to version %d is another one here; an older copy of the cluster's data was put back", feed.ErrUnknownVersion, at.Index)
+		return fmt.Errorf("%w: the history up to version %d differs from the cursor's; the cluster's data was rolled back", feed.ErrUnknownVersion, at.Index)
 	}
 	return nil
 }

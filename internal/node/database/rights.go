@@ -61,7 +61,7 @@ func (h *Handle) rightsError(s command.Status, changes []access.Change) error {
 	case command.StatusOK:
 		return nil
 	case command.StatusDenied:
-		return errs.WithCause(errs.ErrDenied, errors.New("changing rights needs the right to administer; until a role has that, only a member may do it"))
+		return errs.WithCause(errs.ErrDenied, errors.New("changing permissions requires the admin permission; until a role has it, only a member may change them"))
 	case command.StatusNoAdministrator:
 		return errs.WithCause(errs.ErrRejected, access.ErrNoAdministrator)
 	}

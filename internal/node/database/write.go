@@ -148,7 +148,7 @@ func (h *Handle) mayAppend(q lease.Request) error {
 // KeepPrevious sets the key name prefixes for which the state keeps previous values.
 func (h *Handle) KeepPrevious(ctx context.Context, prefixes [][]byte) error {
 	if len(prefixes) > command.MaxPrefixes {
-		return errs.WithCause(errs.ErrRejected, fmt.Errorf("%d prefixes, and there can be %d", len(prefixes), command.MaxPrefixes))
+		return errs.WithCause(errs.ErrRejected, fmt.Errorf("%d prefixes, the limit is %d", len(prefixes), command.MaxPrefixes))
 	}
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
@@ -157,7 +157,7 @@ func (h *Handle) KeepPrevious(ctx context.Context, prefixes [][]byte) error {
 	defer done()
 	status, err := h.change(ctx, command.EncodePrevious(prefixes))
 	if err == nil && status == command.StatusDenied {
-		err = errs.WithCause(errs.ErrDenied, errors.New("it needs the right to administer"))
+		err = errs.WithCause(errs.ErrDenied, errors.New("it requires the admin permission"))
 	}
 	return err
 }

@@ -53,7 +53,7 @@ const (
 func New(report func(failure error), kind func(failure error) error) *Life {
 	l := &Life{closed: make(chan struct{}), failed: make(chan struct{}), report: report, kind: kind}
 	l.Context, l.End = context.WithCancelCause(context.Background())
-	l.Closes("operations under way")
+	l.Closes("operations in flight")
 	return l
 }
 

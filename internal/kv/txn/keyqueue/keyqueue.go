@@ -23,7 +23,7 @@ const (
 )
 
 // ErrFull means that MaxWaiting has been reached.
-var ErrFull = errors.New("too many wait for their turn")
+var ErrFull = errors.New("too many transactions are queued on hot keys")
 
 // Queues holds one lock queue per key hash, see [HashKey]. It is safe for concurrent use. The zero
 // value is ready to use.
