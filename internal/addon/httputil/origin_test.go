@@ -2,7 +2,7 @@ package httputil
 
 import "testing"
 
-func TestSent(t *testing.T) {
+func TestNormalizeOrigin(t *testing.T) {
 	for given, want := range map[string]string{
 		"https://App.example":         "https://app.example",
 		"https://app.example:443":     "https://app.example",

@@ -46,7 +46,7 @@ func TestQuantileError(t *testing.T) {
 }
 
 // Durations drop out of the window after a minute, whether or not new durations are recorded.
-func TestWindowMovesOn(t *testing.T) {
+func TestWindowSlides(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := New()
 		slow, fast := bucketTop(time.Second), bucketTop(time.Millisecond)

@@ -51,7 +51,7 @@ func others(l *Lane) (stop func()) {
 }
 
 // The lane is throttled while there are foreground operations, and runs at full speed without them.
-func TestLaneLeavesRoomForOthers(t *testing.T) {
+func TestLaneYieldsToForeground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 1000})
 		if d := run(t, l, 100); d != took {
@@ -71,7 +71,7 @@ func TestLaneLeavesRoomForOthers(t *testing.T) {
 
 // Operations that need few slots run concurrently. An operation that needs more slots than the lane
 // has takes all of them.
-func TestPlacesInLane(t *testing.T) {
+func TestLaneSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Places: 4, Pause: 1, Patience: time.Second, Room: 1000})
 		defer others(l)()
@@ -100,7 +100,7 @@ func TestPlacesInLane(t *testing.T) {
 
 // Operations that have waited for Late are not followed by a pause, so that a long queue drains in
 // time.
-func TestLateInLane(t *testing.T) {
+func TestLaneSkipsPauseAfterLongWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 1000, Late: 20 * took})
 		defer others(l)()
@@ -111,7 +111,7 @@ func TestLateInLane(t *testing.T) {
 }
 
 // A waiter gives up when its context is done, and leaves the lane unchanged.
-func TestLeaveLane(t *testing.T) {
+func TestLaneWaitIsCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 1000})
 		defer others(l)()

@@ -188,7 +188,7 @@ func TestLeaderWithoutLeases(t *testing.T) {
 }
 
 // When long leases have reached MaxLeases, short leases for locks can still be granted.
-func TestLocksHavePlacesOfTheirOwn(t *testing.T) {
+func TestShortLeasesHaveExtraCapacity(t *testing.T) {
 	testmode.OnlyFull(t)
 	bubble(t, func(t *testing.T, c *cluster) {
 		leader := c.lead()
@@ -383,7 +383,7 @@ func TestManyKeys(t *testing.T) {
 
 // The revocation of a lease with many keys is abandoned halfway. The remaining keys are still
 // deleted, whichever request for the lease comes next.
-func TestInterruptedEnd(t *testing.T) {
+func TestInterruptedRevoke(t *testing.T) {
 	for _, then := range []Op{0, Renew, Look} {
 		bubble(t, func(t *testing.T, c *cluster) {
 			leader := c.lead()

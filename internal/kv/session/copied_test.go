@@ -62,7 +62,7 @@ func cloneWriter(t *testing.T, c *cluster, w *Writer) *Writer {
 
 // Every write of every clone of a process is applied, and only one clone succeeds in creating a key
 // that must not exist.
-func TestCopiesOfWriter(t *testing.T) {
+func TestClonedWriters(t *testing.T) {
 	c := &cluster{t: t, m: freshMachine(t)}
 	w := cloneWriter(t, c, &Writer{})
 	write := func(w *Writer, write command.Write) error {
@@ -104,7 +104,7 @@ func TestCopiesOfWriter(t *testing.T) {
 
 // Clones may draw the same random numbers. The gap must still differ if the time or the written
 // data differs.
-func TestDistanceIsRandom(t *testing.T) {
+func TestGapIsRandom(t *testing.T) {
 	seen := map[uint32]string{}
 	for _, copied := range []struct {
 		name, key string
@@ -126,7 +126,7 @@ func TestDistanceIsRandom(t *testing.T) {
 
 // The keys that one command appends sort in the order of its writes, although they contain only the
 // low 32 bits of the sequence numbers.
-func TestNumbersOfGroupAreInOrder(t *testing.T) {
+func TestAppendedKeysOfGroupAreInOrder(t *testing.T) {
 	for _, distance := range []uint32{math.MaxUint32 - 11, math.MaxUint32 - 10, math.MaxUint32 - 9, math.MaxUint32 - 1, math.MaxUint32} {
 		ns := sequencer{session: 7}
 		span, _ := ns.assign(10, distance)

@@ -43,7 +43,7 @@ func (t *table) apply(_ context.Context, cmd []byte) error {
 
 // Leaked sessions fill part of a table with a capacity of 1,000. The leader expires the oldest
 // sessions, as long as the table is too full and they have been idle for long enough.
-func TestSilentSessionsAreEnded(t *testing.T) {
+func TestIdleSessionsExpire(t *testing.T) {
 	const capacity = 1000
 	for _, test := range []struct {
 		name         string
@@ -87,7 +87,7 @@ func TestSilentSessionsAreEnded(t *testing.T) {
 
 // A new leader counts idle time only from its election. It keeps expiring sessions after a proposal
 // has failed.
-func TestSilenceCountsFromTheElection(t *testing.T) {
+func TestIdleTimeCountsFromElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sessions := &table{sessions: command.NewSessions(nil)}
 		for range 1000 {

@@ -465,7 +465,7 @@ func TestCloseFailsPendingWrites(t *testing.T) {
 	})
 }
 
-func TestEndedContextSendsNothing(t *testing.T) {
+func TestCanceledContextSendsNothing(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		ctx, cancel := context.WithCancelCause(context.Background())
 		cancel(errCallerLeft)

@@ -44,7 +44,7 @@ func (c *iteratorModel) wantAt(t *rapid.T, at int, moved bool) {
 
 // An iterator shows the data that the transaction saw when the iterator was opened, regardless of
 // later writes by this or other transactions.
-func TestIteratorsStandStill(t *testing.T) {
+func TestIteratorsIgnoreLaterWrites(t *testing.T) {
 	testmode.OnlyFull(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		s := newSolo(t)

@@ -35,7 +35,7 @@ func conflictOn(key string) error {
 
 // After one transaction had to queue on a key, transactions that have read that key must take the
 // lock before they commit. Other transactions need not.
-func TestTurnAfterConflicts(t *testing.T) {
+func TestHotKeyRequiresRetryLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		defer time.Sleep(2 * time.Second) // goleveldb's buffer pool outlives Close by a second
 		const alone, crowded = 2, 3       // lock IDs, see keyqueue.Contended
@@ -91,7 +91,7 @@ func TestTurnAfterConflicts(t *testing.T) {
 }
 
 // Each lock is released exactly once, and only a conflict on a key takes a lock.
-func TestTurnEnds(t *testing.T) {
+func TestRetryLockIsReleasedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := &fakeQueue{id: 2}
 		turn := NewTurn(q, new(Crowds))
@@ -112,7 +112,7 @@ func TestTurnEnds(t *testing.T) {
 }
 
 // The set of hot keys is bounded.
-func TestConflictTableIsBounded(t *testing.T) {
+func TestHotKeysAreBounded(t *testing.T) {
 	var c Crowds
 	for i := range 3 * maxHotKeys {
 		c.add(fmt.Sprint(i))

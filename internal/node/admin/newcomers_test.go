@@ -19,7 +19,7 @@ import (
 
 // A pending voter is promoted only if the responsive voters would still be a quorum without it. A
 // small cluster can grow if all its voters are responsive.
-func TestAnswersNeededForANewVoter(t *testing.T) {
+func TestResponsesNeededForANewVoter(t *testing.T) {
 	for voters, want := range []int{1: 1, 2: 2, 3: 3, 4: 3, 5: 4, 6: 4, 7: 5} {
 		if got := responsesNeeded(voters); voters > 0 && got != want {
 			t.Errorf("%d of %d, want %d", got, voters, want)
@@ -48,7 +48,7 @@ func pendingVoterCluster(change func(*simulatedLeader, *fakeState)) (*Leader, *s
 
 // Each case checks the steps of a request, or of PendingVoters.Update if the case has no request. n
 // is a pending voter if waits is set. r is a read replica.
-func TestNewcomers(t *testing.T) {
+func TestPendingVoters(t *testing.T) {
 	const catchUp = "replicate to n, barrier, replicate to n, "
 	join := membership.Change{Op: membership.OpJoin, Address: "n", OnStartup: true}
 	for _, test := range []struct {
@@ -116,7 +116,7 @@ func TestNewcomers(t *testing.T) {
 }
 
 // A pending voter that responds but does not catch up does not block the removal of another member.
-func TestLeaveDoesNotWaitForStuckNewcomers(t *testing.T) {
+func TestLeaveDoesNotWaitForStuckPendingVoters(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		change membership.Change
@@ -142,7 +142,7 @@ func TestLeaveDoesNotWaitForStuckNewcomers(t *testing.T) {
 	}
 }
 
-func TestSilentNewcomersAreRemoved(t *testing.T) {
+func TestUnresponsivePendingVotersAreRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, l, _ := pendingVoterCluster(func(l *simulatedLeader, _ *fakeState) {
 			l.dead, l.newcomers = []string{"c", "d", "n", "r"}, map[string]uint64{"n": 7}
@@ -168,7 +168,7 @@ func TestSilentNewcomersAreRemoved(t *testing.T) {
 }
 
 // The warning names the dead voters and the command that removes them.
-func TestNewcomersSayWhatToDo(t *testing.T) {
+func TestPendingVoterWarningGivesAdvice(t *testing.T) {
 	m, _, w := pendingVoterCluster(func(l *simulatedLeader, _ *fakeState) { l.dead = []string{"c", "d"} })
 	if err := m.Change(t.Context(), membership.Change{Op: membership.OpJoin, Address: "n", OnStartup: true}); err != nil {
 		t.Fatal(err)

@@ -63,7 +63,7 @@ func TestLifecycleOfFailedNode(t *testing.T) {
 
 // AwaitClose returns when everything is closed. If its context is done, it still waits for the
 // minimum time.
-func TestLifecycleAwaitEnd(t *testing.T) {
+func TestLifecycleAwaitClose(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := New(func(error) {}, kindOf)

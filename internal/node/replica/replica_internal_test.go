@@ -13,7 +13,7 @@ import (
 
 // If another node is elected, a request to the former leader fails with ErrNoLeader, not with
 // context.Canceled.
-func TestRequestEndsWhenLeaderChanges(t *testing.T) {
+func TestRequestFailsWhenLeaderChanges(t *testing.T) {
 	near, far := net.Pipe()
 	defer far.Close()
 	conn := rpc.NewConn(near, rpc.MaxRequests, errs.ContextError)

@@ -91,7 +91,7 @@ func TestQueueIsBounded(t *testing.T) {
 }
 
 // Callers that give up leave the queue, also while others wait before and after them.
-func TestExpiredTurnIsReleased(t *testing.T) {
+func TestCancelledWaiterBehindOthersLeavesQueue(t *testing.T) {
 	var q Queues
 	for range 2 {
 		if _, err := q.join(1); err != nil {
