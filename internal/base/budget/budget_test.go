@@ -17,7 +17,7 @@ func TestMemory(t *testing.T) {
 			taken++
 		}
 		if taken < 5 || taken > 10 {
-			t.Errorf("one party has %d MiB", taken)
+			t.Errorf("one client has %d MiB", taken)
 		}
 		if !other.TryAcquire(1<<20) || !greedy.TryAcquire(100) {
 			t.Error("others wait for it, or small messages do")
@@ -49,7 +49,7 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 	for i := range shares {
 		shares[i] = m.NewShare()
 		if !shares[i].TryAcquire(maxExempt) {
-			t.Fatalf("party %d has to wait", i)
+			t.Fatalf("client %d has to wait", i)
 		}
 	}
 	second := 0
@@ -57,7 +57,7 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 		second++
 	}
 	if second == 0 || second*perMessage > 1<<20 {
-		t.Errorf("%d parties have a second one", second)
+		t.Errorf("%d clients hold a second message", second)
 	}
 	for i, s := range shares {
 		s.Release(maxExempt)
@@ -65,7 +65,7 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 			s.Release(100)
 		}
 		if !s.TryAcquire(1) {
-			t.Fatalf("party %d has no room again", i)
+			t.Fatalf("client %d cannot acquire after a release", i)
 		}
 	}
 	if held := m.Held(); held != 0 {

@@ -16,7 +16,7 @@ func TestPlan(t *testing.T) {
 			t.Errorf("%d: %+v is too little", limit, p)
 		}
 		if p.Arriving > 10_000 {
-			t.Errorf("%d: %+v: who says nothing takes much memory", limit, p)
+			t.Errorf("%d: %+v: connections without a handshake could use too much memory", limit, p)
 		}
 		if all := p.Clients + p.Arriving + p.HTTP + p.Tables + reserve; limit >= 64 && all > limit {
 			t.Errorf("%d: %+v is too much", limit, p)

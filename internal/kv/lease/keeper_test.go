@@ -182,7 +182,7 @@ func TestLeaderWithoutLeases(t *testing.T) {
 		time.Sleep(time.Minute + checkEvery)
 		synctest.Wait()
 		if c.has("k") {
-			t.Error("nobody ends a lease of an earlier leader")
+			t.Error("an earlier leader's lease does not expire")
 		}
 	})
 }
@@ -208,7 +208,7 @@ func TestShortLeasesHaveExtraCapacity(t *testing.T) {
 		leader.do(t, Request{Op: Grant, TTL: time.Minute})
 		fill(MaxLeases + extraShortLeases)
 		if _, err := leader.Do(t.Context(), Request{Op: Grant, TTL: time.Second}); !errors.Is(err, errs.ErrTooManyLeases) {
-			t.Errorf("one more for a second, when all places are taken: %v", err)
+			t.Errorf("one more for a second, when the extra capacity is used up: %v", err)
 		}
 	})
 }
@@ -245,7 +245,7 @@ func TestLateEndHasNoEffect(t *testing.T) {
 		old.beforeWrites(func() { <-late })
 		time.Sleep(11 * time.Second)
 		if !c.has("k") {
-			t.Fatal("the end does not wait")
+			t.Fatal("the expiry was not delayed")
 		}
 		old.depose()
 		next := c.lead()
@@ -278,7 +278,7 @@ func TestGivenUpEnd(t *testing.T) {
 			ctx, leave := context.WithCancel(t.Context())
 			leader.beforeWrites(leave)
 			if _, err := leader.Do(ctx, Request{Op: End, ID: l.ID}); err == nil {
-				t.Error("the end was not given up")
+				t.Error("the revocation was not abandoned")
 			}
 			leader.beforeWrites(func() {})
 			leader.do(t, Request{Op: Renew, ID: l.ID})
@@ -401,7 +401,7 @@ func TestInterruptedRevoke(t *testing.T) {
 				}
 			})
 			if _, err := leader.Do(ctx, Request{Op: End, ID: l.ID}); err == nil {
-				t.Error("the end was not interrupted")
+				t.Error("the revocation was not interrupted")
 			}
 			leader.beforeWrites(func() {})
 			if then != 0 {

@@ -116,7 +116,7 @@ func TestGapIsRandom(t *testing.T) {
 				time.Sleep(copied.wait)
 				d := randomGap([][]byte{[]byte(copied.key)})
 				if before, ok := seen[d]; ok {
-					t.Errorf("the distance is that of %s", before)
+					t.Errorf("same gap as in case %s", before)
 				}
 				seen[d] = copied.name
 			})

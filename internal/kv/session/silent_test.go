@@ -52,13 +52,13 @@ func TestIdleSessionsExpire(t *testing.T) {
 		silent       time.Duration // idle time after the second batch
 		left         int
 	}{
-		{"enough places", 400, 100, time.Hour, time.Hour, 500},
-		{"half of the places, for nine minutes", 600, 0, 0, 9 * time.Minute, 600},
-		{"half of the places, for ten minutes", 600, 0, 0, 10*time.Minute + 2*time.Second, 500},
-		{"half of the places, and few of them silent", 50, 600, 11 * time.Minute, time.Second, 600},
+		{"enough capacity", 400, 100, time.Hour, time.Hour, 500},
+		{"over half full, idle for nine minutes", 600, 0, 0, 9 * time.Minute, 600},
+		{"over half full, idle for ten minutes", 600, 0, 0, 10*time.Minute + 2*time.Second, 500},
+		{"over half full, few sessions idle", 50, 600, 11 * time.Minute, time.Second, 600},
 		{"nine tenths, for half a minute", 1000, 0, 0, 30 * time.Second, 1000},
 		{"nine tenths, for a minute", 1000, 0, 0, time.Minute + 2*time.Second, 900},
-		{"nine tenths, and few of them silent", 50, 940, time.Minute, 10 * time.Second, 940},
+		{"nine tenths, few sessions idle", 50, 940, time.Minute, 10 * time.Second, 940},
 		{"nine tenths, for ten minutes", 1000, 0, 0, 11 * time.Minute, 500},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -209,7 +209,7 @@ func TestCancelBeforeSend(t *testing.T) {
 			a.leaves()
 			a.gets(0, errs.ErrNotApplied, errCallerLeft)
 			if register.ctx.Err() == nil {
-				t.Error("the session is opened for nobody")
+				t.Error("the session is still being opened, although no caller waits")
 			}
 			b := p.write("b")
 			p.opens(7)
@@ -268,7 +268,7 @@ func TestCancelledCallerDoesNotAffectOthers(t *testing.T) {
 		g.callers[0].gets(0, errs.ErrUnknownOutcome, errCallerLeft)
 		g.callers[1].waits()
 		if g.attempt.ctx.Err() != nil {
-			t.Error("the attempt was ended")
+			t.Error("the attempt was canceled")
 		}
 		g.attempt.fail(errLost)
 		p.retries()
@@ -300,13 +300,13 @@ func TestAttemptWithoutCallersIsCancelled(t *testing.T) {
 		g := p.grouped("a", "b")
 		g.callers[0].leaves()
 		if g.attempt.ctx.Err() != nil {
-			t.Error("the attempt was ended while somebody waits")
+			t.Error("the attempt was canceled while a caller waits")
 		}
 		g.callers[1].leaves()
 		g.callers[0].gets(0, errs.ErrUnknownOutcome)
 		g.callers[1].gets(0, errs.ErrUnknownOutcome)
 		if g.attempt.ctx.Err() == nil {
-			t.Error("the attempt goes on for nobody")
+			t.Error("the attempt continues, although no caller waits")
 		}
 		p.retries()
 		p.noAttempt()
@@ -375,7 +375,7 @@ func TestExpiredSession(t *testing.T) {
 			b.gets(9)
 		})
 	})
-	t.Run("spoilt by somebody else who uses it", func(t *testing.T) {
+	t.Run("whose numbers another user of the session has invalidated", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			a := p.write("a")
 			p.opens(7)

@@ -43,7 +43,7 @@ func TestWriters(t *testing.T) {
 	writer(maxWriters)
 	w.retired.Wait()
 	if writer(0) != first || ended.Load() != 1 {
-		t.Errorf("another caller than the one that was idle for longest made room; %d sessions ended", ended.Load())
+		t.Errorf("the evicted writer was not the least recently used; %d sessions were closed", ended.Load())
 	}
 	for _, u := range w.all {
 		u.inFlight++ // simulate a write in flight

@@ -63,7 +63,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 		}
 		none, write := NewTurn(&fakeQueue{}, &crowds), putOp("written", "")
 		if take(alone); needed(none, "key", write) {
-			t.Error("a turn is needed where nobody else waited")
+			t.Error("the lock is required on an uncontended key")
 		}
 		held := take(crowded)
 		for _, test := range []struct {
@@ -76,16 +76,16 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			{"a write after reading the key", none, "key", []command.Op{write}, true},
 			{"a write after reading another key", none, "other", []command.Op{write}, false},
 			{"no write", none, "key", nil, false},
-			{"a turn that is held", held, "key", []command.Op{write}, false},
-			{"a turn that was refused", take(0), "key", []command.Op{write}, false},
+			{"the lock is held", held, "key", []command.Op{write}, false},
+			{"the lock was refused", take(0), "key", []command.Op{write}, false},
 		} {
 			if got := needed(test.turn, test.read, test.ops...); got != test.want {
-				t.Errorf("%s: a turn is needed: %v", test.name, got)
+				t.Errorf("%s: the lock is required: %v", test.name, got)
 			}
 		}
 		time.Sleep(hotKeyTTL + 1)
 		if needed(none, "key", write) {
-			t.Error("the crowd is remembered for ever")
+			t.Error("the hot key never expires")
 		}
 	})
 }
@@ -96,7 +96,7 @@ func TestRetryLockIsReleasedOnce(t *testing.T) {
 		q := &fakeQueue{id: 2}
 		turn := NewTurn(q, new(Crowds))
 		if turn.Take(t.Context(), errs.ErrConflict) || turn.Held() {
-			t.Error("a turn without a key")
+			t.Error("the lock was taken for a conflict without a key")
 		}
 		turn.Take(t.Context(), conflictOn("key"))
 		q.id = 4
@@ -106,7 +106,7 @@ func TestRetryLockIsReleasedOnce(t *testing.T) {
 		turn.End()
 		turn.End()
 		if got := fmt.Sprint(q.ended); got != "[2 4]" {
-			t.Errorf("the turns that have ended are %v", got)
+			t.Errorf("the released locks are %v", got)
 		}
 	})
 }
@@ -118,6 +118,6 @@ func TestHotKeysAreBounded(t *testing.T) {
 		c.add(fmt.Sprint(i))
 	}
 	if len(c.until) != maxHotKeys {
-		t.Errorf("%d crowds are remembered, want %d", len(c.until), maxHotKeys)
+		t.Errorf("%d hot keys are stored, want %d", len(c.until), maxHotKeys)
 	}
 }

@@ -151,8 +151,8 @@ func TestChangesOnTheLeader(t *testing.T) {
 		{name: "join of a member", change: membership.Change{Op: membership.OpJoin, Address: "b"}, hellos: map[string]membership.Hello{"b": {}}, want: "barrier, replicate to b"},
 		{name: "join of a member without data", change: membership.Change{Op: membership.OpJoin, Address: "b"}, hellos: map[string]membership.Hello{"b": {Waiting: true}}, want: "replicate to b, barrier, replicate to b"},
 		{name: "a vote for a nonvoter", change: membership.Change{Op: membership.OpJoin, Address: "r"}, want: "replicate to r, barrier, replicate to r, promote r"},
-		{name: "join of a silent node", change: membership.Change{Op: membership.OpJoin, Address: "d"}, err: errs.ErrUnreachable},
-		{name: "join of a founder", change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: map[string]membership.Hello{"d": {Initial: []string{"d"}}}, err: errs.ErrPeerRefused},
+		{name: "join of an unreachable node", change: membership.Change{Op: membership.OpJoin, Address: "d"}, err: errs.ErrUnreachable},
+		{name: "join of a bootstrapping node", change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: map[string]membership.Hello{"d": {Initial: []string{"d"}}}, err: errs.ErrPeerRefused},
 		{name: "join of another cluster's member", change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: map[string]membership.Hello{"d": {Members: []string{"d"}}}, err: errs.ErrPeerRefused},
 
 		{name: "join under a placement policy", wanted: 3, change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: waiting, want: "propose, add d, replicate to d, barrier, replicate to d"},
@@ -267,7 +267,7 @@ func TestMayJoin(t *testing.T) {
 		want string // in the error; "" for none
 	}{
 		{"it waits", membership.Hello{Waiting: true}, ""},
-		{"it founds a cluster", membership.Hello{Initial: []string{"d", "e"}}, "about to bootstrap a cluster of [d e]"},
+		{"it bootstraps a cluster", membership.Hello{Initial: []string{"d", "e"}}, "about to bootstrap a cluster of [d e]"},
 		{"it has a cluster", membership.Hello{Established: true, Members: []string{"d", "e"}}, "a member of a cluster of [d e]"},
 		{"its peers have a cluster", membership.Hello{Established: true, Initial: []string{"d", "e"}}, "the cluster of d, e; to add it to this one, start it with Join"},
 	} {

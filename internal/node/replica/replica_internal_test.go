@@ -38,6 +38,6 @@ func TestCommitmentEncoding(t *testing.T) {
 		t.Errorf("%+v, %v, want %+v", got, err, c)
 	}
 	if _, err := decodeCommitment(c.encode()[1:]); err == nil {
-		t.Error("what is cut off is taken")
+		t.Error("a truncated encoding was accepted")
 	}
 }
