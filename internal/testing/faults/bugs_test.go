@@ -267,7 +267,7 @@ var coreBugs = []bug{
 	{
 		name: "a write is said to be at members that have not answered",
 		edits: []edit{{
-			file: "internal/node/replica/reached.go",
+			file: "internal/node/replica/commitlevel.go",
 			old:  "r.WaitAppliedAt(ctx, peer, r.state.Applied())",
 			new:  "r.WaitAppliedAt(ctx, peer, 0)",
 		}},
@@ -371,7 +371,7 @@ var coreBugs = []bug{
 	{
 		name: "a leader to which nobody can connect stays",
 		edits: []edit{{
-			file: "internal/node/admin/unreached.go",
+			file: "internal/node/admin/inbound.go",
 			old:  "now.Sub(since) >= unreachedTime",
 			new:  "now.Sub(since) >= time.Hour",
 		}},
@@ -380,11 +380,11 @@ var coreBugs = []bug{
 	{
 		name: "a leader gives way to a node that has no majority",
 		edits: []edit{{
-			file: "internal/node/admin/unreached.go",
+			file: "internal/node/admin/inbound.go",
 			old:  "	most := voters / 2\n",
 			new:  "	most := 0\n",
 		}, {
-			file: "internal/node/admin/unreached.go",
+			file: "internal/node/admin/inbound.go",
 			old:  "	if len(by) <= voters/2 {\n",
 			new:  "	if len(by) == 0 {\n",
 		}},

@@ -300,7 +300,7 @@ var featureBugs = []bug{
 	{
 		name: "a leader that was deposed ends a lease",
 		edits: []edit{{
-			file: "internal/kv/lease/ending.go",
+			file: "internal/kv/lease/revoke.go",
 			old:  "	w.Conditions = append(w.Conditions, t.whileKeeper())\n",
 			new:  "",
 		}},
@@ -309,7 +309,7 @@ var featureBugs = []bug{
 	{
 		name: "the end of a lease does not notice a renewal",
 		edits: []edit{{
-			file: "internal/kv/lease/ending.go",
+			file: "internal/kv/lease/revoke.go",
 			old:  "Key: keyspace.Lease(id), Version: record}) // fails after a renewal\n",
 			new:  "Key: keyspace.LeaseUsed(id), Version: used})\n		_ = record\n",
 		}},
@@ -336,7 +336,7 @@ var featureBugs = []bug{
 	{
 		name: "the end of a lease deletes what others have written",
 		edits: []edit{{
-			file: "internal/kv/lease/ending.go",
+			file: "internal/kv/lease/revoke.go",
 			old:  "version != 0 && version == it.Version()",
 			new:  "version != 0",
 		}},
