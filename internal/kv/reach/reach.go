@@ -1,5 +1,5 @@
-// Package reach decides whether a committed write has reached its commit level: all voters, or
-// several zones or regions.
+// Package commitlevel decides whether a committed write has reached its commit level: all voters,
+// named members, or voters in several zones or regions.
 package reach
 
 import (
