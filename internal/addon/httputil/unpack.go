@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// Gzipped reports whether the body of a request with this header is compressed with gzip. The error is about other encodings.
+// Gzipped reports whether the body of a request with this header is compressed with gzip. It
+// returns an error for an unsupported Content-Encoding.
 func Gzipped(h http.Header) (gzipped bool, err error) {
 	all := strings.Join(h.Values("Content-Encoding"), ",")
 	for coding := range strings.SplitSeq(all, ",") {
@@ -24,7 +25,8 @@ func Gzipped(h http.Header) (gzipped bool, err error) {
 	return gzipped, nil
 }
 
-// Decompress returns a handler that passes requests on with an unpacked body, or answers 415.
+// Decompress returns a handler that decompresses gzip request bodies for h. It responds with status
+// 415 to unsupported encodings.
 func Decompress(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		gzipped, err := Gzipped(r.Header)
@@ -37,7 +39,7 @@ func Decompress(h http.Handler) http.Handler {
 		}
 		if gzipped {
 			unpacked := *r
-			unpacked.Body, unpacked.ContentLength, unpacked.Header = &body{ReadCloser: r.Body}, -1, r.Header.Clone()
+			unpacked.Body, unpacked.ContentLength, unpacked.Header = &gzipBody{ReadCloser: r.Body}, -1, r.Header.Clone()
 			unpacked.Header.Del("Content-Encoding")
 			r = &unpacked
 		}
@@ -45,13 +47,14 @@ func Decompress(h http.Handler) http.Handler {
 	})
 }
 
-// body unpacks a body when it is read, since a client can send it later.
-type body struct {
+// gzipBody decompresses a request body. It creates the gzip reader on the first Read, because the
+// client may send the body later than the header.
+type gzipBody struct {
 	io.ReadCloser
 	unpacked *gzip.Reader
 }
 
-func (b *body) Read(p []byte) (n int, err error) {
+func (b *gzipBody) Read(p []byte) (n int, err error) {
 	if b.unpacked == nil {
 		if b.unpacked, err = gzip.NewReader(b.ReadCloser); err != nil {
 			return 0, err

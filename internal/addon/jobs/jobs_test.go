@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// stored is what a cluster stores, as a node sees it.
-type stored struct {
+// fakeCluster is one node's view of the stored jobs, with a record of the running jobs.
+type fakeCluster struct {
 	sync.Mutex
 	leads   bool
 	jobs    map[string]string
@@ -20,13 +20,13 @@ type stored struct {
 	failed  int
 }
 
-func (s *stored) change(do func()) {
+func (s *fakeCluster) change(do func()) {
 	s.Lock()
 	defer s.Unlock()
 	do()
 }
 
-func (s *stored) runner() *Runner[string] {
+func (s *fakeCluster) runner() *Runner[string] {
 	return &Runner[string]{
 		Kind:  "job",
 		Leads: func() bool { s.Lock(); defer s.Unlock(); return s.leads },
@@ -48,11 +48,11 @@ func (s *stored) runner() *Runner[string] {
 	}
 }
 
-// What is stored runs on the node that leads, and follows changes.
+// The stored jobs run only on the leader, and are restarted or stopped when they change.
 func TestServe(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &stored{jobs: map[string]string{"a": "1", "b": "2"}, running: map[string]string{}}
+		s := &fakeCluster{jobs: map[string]string{"a": "1", "b": "2"}, running: map[string]string{}}
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- s.runner().Serve(ctx) }()

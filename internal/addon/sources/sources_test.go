@@ -10,11 +10,12 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// One source has no answer until the time is over, like a name server that is down, and the next one is never used.
+// One source hangs until its deadline, like a name server that is down. The node still joins
+// through the other source.
 func TestOneSourceHangs(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
-		both := &all{
+		both := &multiSource{
 			discover.Func(func(ctx context.Context) ([]string, error) { <-ctx.Done(); return nil, ctx.Err() }),
 			discover.Func(func(context.Context) ([]string, error) { return c.Addrs[:1], nil }),
 		}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// One party gets no more than its share, and small messages do not wait for large ones.
+// One client gets no more than its share, and small messages do not wait for large messages.
 func TestMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(64<<20, 10<<20)
@@ -17,7 +17,7 @@ func TestMemory(t *testing.T) {
 			taken++
 		}
 		if taken < 5 || taken > 10 {
-			t.Errorf("one party has %d MiB", taken)
+			t.Errorf("one client has %d MiB", taken)
 		}
 		if !other.TryAcquire(1<<20) || !greedy.TryAcquire(100) {
 			t.Error("others wait for it, or small messages do")
@@ -32,7 +32,7 @@ func TestMemory(t *testing.T) {
 		for range taken {
 			greedy.Release(1 << 20)
 		}
-		if err := greedy.Acquire(t.Context(), 1<<30); err != nil { // all that it may have
+		if err := greedy.Acquire(t.Context(), 1<<30); err != nil { // is reduced to the whole share
 			t.Error(err)
 		}
 		greedy.Release(1 << 30)
@@ -42,14 +42,14 @@ func TestMemory(t *testing.T) {
 	})
 }
 
-// However many parties there are, each has room for one small message.
+// Every client can hold one small message, however many clients there are.
 func TestSmallMessagesDoNotWait(t *testing.T) {
 	m := NewMemory(1<<20, 1<<20)
 	shares := make([]*MemoryShare, 10_000)
 	for i := range shares {
 		shares[i] = m.NewShare()
-		if !shares[i].TryAcquire(maxOwn) {
-			t.Fatalf("party %d has to wait", i)
+		if !shares[i].TryAcquire(maxExempt) {
+			t.Fatalf("client %d has to wait", i)
 		}
 	}
 	second := 0
@@ -57,15 +57,15 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 		second++
 	}
 	if second == 0 || second*perMessage > 1<<20 {
-		t.Errorf("%d parties have a second one", second)
+		t.Errorf("%d clients hold a second message", second)
 	}
 	for i, s := range shares {
-		s.Release(maxOwn)
+		s.Release(maxExempt)
 		if i < second {
 			s.Release(100)
 		}
 		if !s.TryAcquire(1) {
-			t.Fatalf("party %d has no room again", i)
+			t.Fatalf("client %d cannot acquire after a release", i)
 		}
 	}
 	if held := m.Held(); held != 0 {
@@ -73,7 +73,7 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 	}
 }
 
-// Nodes that share a budget leave half of it to each other, however many parties use one of them.
+// A node can use at most half of a shared budget, however many clients it has.
 func TestHalf(t *testing.T) {
 	const all = 64 << 20
 	m := NewMemory(all, 1<<20)

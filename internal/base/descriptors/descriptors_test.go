@@ -16,7 +16,7 @@ func TestPlan(t *testing.T) {
 			t.Errorf("%d: %+v is too little", limit, p)
 		}
 		if p.Arriving > 10_000 {
-			t.Errorf("%d: %+v: who says nothing takes much memory", limit, p)
+			t.Errorf("%d: %+v: connections without a handshake could use too much memory", limit, p)
 		}
 		if all := p.Clients + p.Arriving + p.HTTP + p.Tables + reserve; limit >= 64 && all > limit {
 			t.Errorf("%d: %+v is too much", limit, p)
@@ -29,7 +29,7 @@ func TestAwait(t *testing.T) {
 		exhausted := &fs.PathError{Op: "open", Path: "x", Err: syscall.EMFILE}
 		begun, tries := time.Now(), 0
 		err := AwaitDone(func() error {
-			if tries++; time.Since(begun) < patience/2 {
+			if tries++; time.Since(begun) < awaitTimeout/2 {
 				return exhausted
 			}
 			return fs.ErrExist
@@ -39,7 +39,7 @@ func TestAwait(t *testing.T) {
 		}
 		begun = time.Now()
 		err = AwaitDone(func() error { return exhausted })
-		if took := time.Since(begun); !errors.Is(err, syscall.EMFILE) || took < patience || took > patience+lastWait {
+		if took := time.Since(begun); !errors.Is(err, syscall.EMFILE) || took < awaitTimeout || took > awaitTimeout+lastWait {
 			t.Errorf("after %v: %v", took, err)
 		}
 	})

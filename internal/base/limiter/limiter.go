@@ -1,5 +1,6 @@
-// Package limiter limits the number of concurrent operations. Others wait in order of arrival,
-// however many they are, as long as operations end.
+// Package limiter limits the number of concurrent operations. Further operations wait in an
+// unbounded FIFO queue, for as long as the running operations make progress. A [Lane] throttles
+// low-priority operations.
 package limiter
 
 import (
@@ -10,27 +11,27 @@ import (
 	"time"
 )
 
-// ErrStuck means that no operation has ended for a while.
-var ErrStuck = errors.New("no running call has ended")
+// ErrStuck means that no operation finished within the limiter's timeout.
+var ErrStuck = errors.New("timed out in the queue: no running operation has finished")
 
-// Limiter is safe for concurrent use.
+// Limiter is a FIFO semaphore that detects a lack of progress. It is safe for concurrent use.
 type Limiter struct {
-	patience time.Duration
+	timeout time.Duration
 
 	mu      sync.Mutex
 	free    int
 	ended   uint64
-	waiting list.List // of chan struct{}, closed when its owner may begin
+	waiting list.List // of chan struct{}; each is closed when its waiter may start
 }
 
-// New returns a limiter for max concurrent operations. Waiting ones give up when none has ended for
-// patience.
-func New(max int, patience time.Duration) *Limiter {
-	return &Limiter{free: max, patience: patience}
+// New returns a limiter for max concurrent operations. A waiting operation gives up if no operation
+// finishes for timeout.
+func New(max int, timeout time.Duration) *Limiter {
+	return &Limiter{free: max, timeout: timeout}
 }
 
-// Begin waits until another operation may begin. The caller must call End when it has ended. The
-// error is ErrStuck or the context's.
+// Begin blocks until an operation may start. After it returns nil, the caller must call End. The
+// error is ErrStuck or the context's error.
 func (l *Limiter) Begin(ctx context.Context) error {
 	l.mu.Lock()
 	if l.free > 0 {
@@ -38,42 +39,43 @@ func (l *Limiter) Begin(ctx context.Context) error {
 		l.mu.Unlock()
 		return nil
 	}
-	turn := make(chan struct{})
-	place, ended := l.waiting.PushBack(turn), l.ended
+	granted := make(chan struct{})
+	waiter, ended := l.waiting.PushBack(granted), l.ended
 	l.mu.Unlock()
 
-	check := time.NewTicker(l.patience)
+	check := time.NewTicker(l.timeout)
 	defer check.Stop()
 	for {
 		select {
-		case <-turn:
+		case <-granted:
 			return nil
 		case <-ctx.Done():
-			return l.leave(place, ctx.Err())
+			return l.leave(waiter, ctx.Err())
 		case <-check.C:
 			now := l.Ended()
 			if now == ended {
-				return l.leave(place, ErrStuck)
+				return l.leave(waiter, ErrStuck)
 			}
 			ended = now
 		}
 	}
 }
 
-// leave removes a waiting operation from the queue, unless it may begin at this moment.
-func (l *Limiter) leave(place *list.Element, why error) error {
+// leave removes a waiter from the queue, and returns why. If the waiter has just been granted a
+// slot, leave returns nil instead.
+func (l *Limiter) leave(waiter *list.Element, why error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	select {
-	case <-place.Value.(chan struct{}):
+	case <-waiter.Value.(chan struct{}):
 		return nil
 	default:
-		l.waiting.Remove(place)
+		l.waiting.Remove(waiter)
 		return why
 	}
 }
 
-// End marks the end of an operation.
+// End marks an operation as finished, and passes its slot to the first waiter.
 func (l *Limiter) End() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -85,7 +87,7 @@ func (l *Limiter) End() {
 	l.free++
 }
 
-// Ended returns how many operations have ended so far.
+// Ended returns the number of operations that have finished so far.
 func (l *Limiter) Ended() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

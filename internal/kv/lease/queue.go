@@ -2,7 +2,8 @@ package lease
 
 import "container/heap"
 
-// queue has the leases by the time at which the leader has to look at them again. It implements heap.Interface.
+// queue is a min-heap of leases, ordered by the time at which each is due for a checkpoint or for
+// expiry. It implements heap.Interface.
 type queue []*lease
 
 func (q queue) Len() int           { return len(q) }
@@ -10,12 +11,12 @@ func (q queue) Less(i, j int) bool { return q[i].at.Before(q[j].at) }
 
 func (q queue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	q[i].place, q[j].place = i, j
+	q[i].index, q[j].index = i, j
 }
 
 // Push implements heap.Interface. Use add.
 func (q *queue) Push(l any) {
-	l.(*lease).place = len(*q)
+	l.(*lease).index = len(*q)
 	*q = append(*q, l.(*lease))
 }
 
@@ -33,9 +34,10 @@ func (q *queue) add(l *lease) {
 	heap.Push(q, l)
 }
 
-func (q *queue) remove(l *lease) { heap.Remove(q, l.place) }
+func (q *queue) remove(l *lease) { heap.Remove(q, l.index) }
 
-// first returns the lease that is due next. A lease that was renewed has a later time than the queue knows.
+// first returns the lease that is due next, or nil. Renewals do not update the heap, so first moves
+// a renewed lease to its new position when that lease reaches the top.
 func (q *queue) first() *lease {
 	for len(*q) > 0 {
 		l := (*q)[0]

@@ -14,53 +14,59 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// term is the time during which one leader decides about the leases.
+// term holds the in-memory lease state of one leader, from its takeover until it loses leadership
+// or is fenced off. It is not a Raft term.
 type term struct {
 	Config
-	ctx     context.Context // ends with the term
-	leave   context.CancelCauseFunc
-	version uint64 // of the keeper's record
+	ctx     context.Context // canceled when the term is over
+	cancel  context.CancelCauseFunc
+	version uint64 // version of the keeper record that this term wrote
 
-	running sync.WaitGroup // for what is due
+	running sync.WaitGroup // goroutines that process due leases
 
 	mu      sync.Mutex
 	leases  map[uint64]*lease
-	queue   queue         // of those that nobody holds
-	working int           // how many of maxWorking goroutines run
-	wake    chan struct{} // has an element when the queue may have another beginning
+	queue   queue         // the leases that are not held
+	working int           // number of goroutines in running, at most maxWorking
+	wake    chan struct{} // signals that the head of the queue may have changed
 }
 
-// lease is a lease in the memory of the leader. Who holds it may use all fields, others only while they have the term's mu.
+// lease is the leader's in-memory state of a lease.
+//
+// A goroutine holds a lease (see term.hold) while it writes to the Raft log for that lease. The
+// holder has exclusive access to the fields without term.mu. Other goroutines need term.mu, and
+// must wait until the lease is released.
 type lease struct {
 	id    uint64
 	ttl   time.Duration
-	since time.Time     // left is counted from then on
-	left  time.Duration // the record has at least that
-	// whole means that the record has the whole time, and that the log has no write about the lease which may still be applied.
-	whole  bool
-	kept   bool          // somebody keeps it alive, so others may wait for its end
-	noted  bool          // the record has what was left at since, in this term
-	closed bool          // it is ending: nothing can be attached to it, and some of its keys may be left; changes only under mu
-	later  time.Time     // what has failed is not tried again before
-	held   chan struct{} // closed when it is released; nil if nobody holds it
+	since time.Time     // time from which left is counted
+	left  time.Duration // remaining time at since; the record stores at least this much
+	// fullTTL means that the record stores the full TTL as the remaining time, and that no write
+	// for the lease can still be applied. A renewal then needs no write.
+	fullTTL      bool
+	renewed      bool          // was renewed, so other clients may be waiting for its expiry
+	checkpointed bool          // this term has checkpointed left at since
+	revoking     bool          // no keys can be attached, but some may remain; written only under mu
+	retryAt      time.Time     // earliest retry after a failed write
+	held         chan struct{} // closed on release; nil if the lease is not held
 
-	at    time.Time // its time in the queue
-	place int       // and its place there
+	at    time.Time // sort key in the queue
+	index int       // index in the queue
 }
 
 func (l *lease) deadline() time.Time { return l.since.Add(l.left) }
 
-// due returns when the leader has to do something about the lease: end it, or note in the log what is left of it.
+// due returns when the leader must next expire or checkpoint the lease.
 func (l *lease) due() time.Time {
-	at, every := l.deadline(), firstNote
-	if l.noted {
-		every = noteEvery(l.ttl)
+	at, every := l.deadline(), firstCheckpoint
+	if l.checkpointed {
+		every = checkpointInterval(l.ttl)
 	}
-	if note := l.since.Add(every); note.Before(at) {
-		at = note
+	if checkpoint := l.since.Add(every); checkpoint.Before(at) {
+		at = checkpoint
 	}
-	if at.Before(l.later) {
-		return l.later
+	if at.Before(l.retryAt) {
+		return l.retryAt
 	}
 	return at
 }
@@ -70,35 +76,37 @@ func (l *lease) status() Lease {
 }
 
 const (
-	// maxWorking is how many leases are ended at the same time. Their writes share log entries.
+	// maxWorking limits how many leases are expired or checkpointed concurrently. Their writes
+	// share log entries.
 	maxWorking = 256
-	// retryAfter is the pause after a write that has failed.
+	// retryAfter is the delay before a failed write is retried.
 	retryAfter = time.Second
 )
 
 func newTerm(ctx context.Context, c Config, version uint64) *term {
 	t := &term{Config: c, version: version, leases: map[uint64]*lease{}, wake: make(chan struct{}, 1)}
-	t.ctx, t.leave = context.WithCancelCause(ctx)
+	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	return t
 }
 
-// load reads all leases. Each has as much time left as its record says, from now on.
+// load reads all leases from the state. Each lease gets the remaining time in its record, counted
+// from now.
 func (t *term) load() error {
 	return t.Read(func(s *storage.Store) error {
 		now := time.Now()
 		clear(t.leases)
 		t.queue = nil
 		add := func(id uint64, r record) bool {
-			l := &lease{id: id, ttl: r.ttl, since: now, left: r.left, whole: r.left == r.ttl, closed: r.left == 0}
+			l := &lease{id: id, ttl: r.ttl, since: now, left: r.left, fullTTL: r.left == r.ttl, revoking: r.left == 0}
 			t.leases[id] = l
 			t.queue.add(l)
 			return true
 		}
-		return errors.Join(each(s, keyspace.AllLeases(0), add), each(s, util.BytesPrefix(closedPrefix), add))
+		return errors.Join(each(s, keyspace.AllLeases(0), add), each(s, util.BytesPrefix(revokingPrefix), add))
 	})
 }
 
-// run does what is due until the term ends.
+// run expires and checkpoints leases until the term is over.
 func (t *term) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -109,12 +117,13 @@ func (t *term) run() {
 		case <-t.ctx.Done():
 			return
 		}
-		timer.Reset(t.begin())
+		timer.Reset(t.dispatch())
 	}
 }
 
-// begin begins what is due, and returns after which time it has to be called again.
-func (t *term) begin() time.Duration {
+// dispatch starts a goroutine for each lease that is due, up to maxWorking. It returns how long to
+// wait before the next call.
+func (t *term) dispatch() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for t.working < maxWorking {
@@ -127,86 +136,89 @@ func (t *term) begin() time.Duration {
 		}
 		t.hold(l)
 		t.working++
-		t.running.Go(func() { t.attend(l) })
+		t.running.Go(func() { t.process(l) })
 	}
-	return time.Hour // or when it is woken
+	return time.Hour // or until wake is signaled
 }
 
-// attend does what is due about a lease that is held.
-func (t *term) attend(l *lease) {
+// process expires or checkpoints a due lease that the caller holds, and releases the lease.
+func (t *term) process(l *lease) {
 	var err error
 	if now := time.Now(); !now.Before(l.deadline()) {
-		err = t.end(t.ctx, l, !l.kept)
+		err = t.revoke(t.ctx, l, !l.renewed)
 	} else {
 		left := l.deadline().Sub(now)
-		if err = t.note(t.ctx, l, left, true); err == nil {
-			l.since, l.left, l.noted = now, left, true
+		if err = t.checkpoint(t.ctx, l, left, true); err == nil {
+			l.since, l.left, l.checkpointed = now, left, true
 		}
 	}
 	if err != nil {
-		l.later = time.Now().Add(retryAfter)
+		l.retryAt = time.Now().Add(retryAfter)
 	}
 	if err != nil && !errors.Is(err, errs.ErrLeaseEnded) && t.ctx.Err() == nil {
-		t.Logger.Warn("cannot write about a lease, and try again", "lease", l.id, "err", err)
+		t.Logger.Warn("failed to expire or checkpoint a lease; retrying", "lease", l.id, "err", err)
 	}
 	t.release(l)
 	t.mu.Lock()
 	t.working--
 	t.mu.Unlock()
-	t.awake()
+	t.signal()
 }
 
-func (t *term) awake() {
+func (t *term) signal() {
 	select {
 	case t.wake <- struct{}{}:
 	default:
 	}
 }
 
-// hold makes all other users of a lease wait. The caller has mu, and the lease is not held.
+// hold locks a lease, and removes it from the queue. Other users of the lease wait until release.
+// The caller holds mu, and the lease must not be held.
 func (t *term) hold(l *lease) {
-	l.held, l.whole = make(chan struct{}), false
+	l.held, l.fullTTL = make(chan struct{}), false
 	t.queue.remove(l)
 }
 
-// release ends hold.
+// release unlocks a held lease, and returns it to the queue.
 func (t *term) release(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	close(l.held)
 	l.held = nil
-	if t.leases[l.id] == l { // otherwise it has ended
+	if t.leases[l.id] == l { // otherwise the lease was deleted
 		t.queue.add(l)
-		t.awake()
+		t.signal()
 	}
 }
 
-// forget removes a lease that has ended, and is held.
+// forget removes a deleted lease from memory. The caller holds the lease.
 func (t *term) forget(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.leases, l.id)
 }
 
-// close is for a lease that is held, and is ending.
-func (t *term) close(l *lease) {
+// markRevoking marks a lease as being revoked, so that requests no longer find it. The caller holds
+// the lease.
+func (t *term) markRevoking(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	l.closed = true
+	l.revoking = true
 }
 
-// find waits until a lease is not held, and returns it. The caller has mu then, unless there is an error.
+// find waits until a lease is not held, and returns it with mu locked. On error, mu is unlocked.
+// The error is ErrLeaseEnded if the lease does not exist or is being revoked.
 func (t *term) find(ctx context.Context, id uint64) (*lease, error) {
 	for {
 		t.mu.Lock()
 		l := t.leases[id]
-		if l != nil && l.held == nil && !l.closed {
+		if l != nil && l.held == nil && !l.revoking {
 			return l, nil
 		}
-		if l == nil || l.closed {
+		if l == nil || l.revoking {
 			t.mu.Unlock()
-			if err := t.prove(ctx); err != nil {
-				return nil, err // a later leader may know it
+			if err := t.confirm(ctx); err != nil {
+				return nil, err // a newer leader may have the lease
 			}
 			return nil, errs.ErrLeaseEnded
 		}
@@ -220,25 +232,26 @@ func (t *term) find(ctx context.Context, id uint64) (*lease, error) {
 	}
 }
 
-// prove returns nil if this term was not over when it was called.
-func (t *term) prove(ctx context.Context) error {
+// confirm returns nil if this node was still the leader and the keeper at the time of the call.
+func (t *term) confirm(ctx context.Context) error {
 	if err := t.Prove(ctx); err != nil {
 		return err
 	}
 	return t.checkKeeper()
 }
 
-// checkKeeper returns an error if the state has another keeper.
+// checkKeeper returns ErrNotKeeper, and cancels the term, if the keeper record has been
+// overwritten.
 func (t *term) checkKeeper() error {
 	version, err := versionOf(t.Config, keeperKey)
 	if err == nil && version != t.version {
-		t.leave(ErrNotKeeper)
+		t.cancel(ErrNotKeeper)
 		return ErrNotKeeper
 	}
 	return err
 }
 
-// whileKeeper is the condition of all writes of this term.
+// whileKeeper returns the fencing condition that every write of this term carries.
 func (t *term) whileKeeper() command.Condition {
 	return command.Condition{Kind: command.CondVersion, Key: keeperKey, Version: t.version}
 }

@@ -8,34 +8,34 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
-// Writers are the writers of a node for callers with roles. Each caller has one, with a session of
-// its own, because a command has one caller. It is safe for concurrent use.
+// Writers is an LRU cache of a node's writers, one per caller. Each caller needs its own writer and
+// session, because a command is authorized for a single caller. It is safe for concurrent use.
 type Writers struct {
 	open func(access.Caller) *Writer
 
 	mu      sync.Mutex
 	closed  error
-	all     map[access.Caller]*used
+	all     map[access.Caller]*lruWriter
 	uses    uint64
-	retired sync.WaitGroup // writers that have made room, and end their sessions
+	retired sync.WaitGroup // evicted writers that are closing their sessions
 }
 
-// used is a writer with the number of its last use.
-type used struct {
+// lruWriter is a writer with the value of Writers.uses at its last use.
+type lruWriter struct {
 	*Writer
 	last uint64
 }
 
-// maxWriters bounds the writers of a node.
+// maxWriters limits the size of one Writers cache.
 const maxWriters = 1024
 
-// NewWriters returns Writers that call open for a new caller.
+// NewWriters returns an empty cache, which calls open to create a caller's writer.
 func NewWriters(open func(access.Caller) *Writer) *Writers {
-	return &Writers{open: open, all: map[access.Caller]*used{}}
+	return &Writers{open: open, all: map[access.Caller]*lruWriter{}}
 }
 
-// Of returns the writer of a caller. If there are too many, the one that nobody has used for the longest time makes
-// room. If all have writes on the way, the error is ErrTooManyWriters.
+// Of returns the writer of a caller, and creates it if necessary. If the cache is full, Of evicts
+// the least recently used idle writer. If no writer is idle, the error is ErrTooManyWriters.
 func (w *Writers) Of(c access.Caller) (*Writer, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -44,10 +44,10 @@ func (w *Writers) Of(c access.Caller) (*Writer, error) {
 	case u != nil:
 	case w.closed != nil:
 		return nil, errs.WithCause(errs.ErrNotApplied, w.closed)
-	case len(w.all) >= maxWriters && !w.makeRoom():
-		return nil, errs.WithCause(errs.ErrNotApplied, fmt.Errorf("%w: this node writes for %d roles at a time", errs.ErrTooManyWriters, maxWriters))
+	case len(w.all) >= maxWriters && !w.evictIdle():
+		return nil, errs.WithCause(errs.ErrNotApplied, fmt.Errorf("%w: this node already has writes in flight for %d roles", errs.ErrTooManyWriters, maxWriters))
 	default:
-		u = &used{Writer: w.open(c)}
+		u = &lruWriter{Writer: w.open(c)}
 		w.all[c] = u
 	}
 	w.uses++
@@ -55,10 +55,11 @@ func (w *Writers) Of(c access.Caller) (*Writer, error) {
 	return u.Writer, nil
 }
 
-// makeRoom retires an idle writer. It is not closed: somebody may have got it from Of a moment ago.
-func (w *Writers) makeRoom() bool {
+// evictIdle evicts the least recently used idle writer, and reports whether there was one. The
+// writer is retired but not closed, because a caller may have just received it from Of.
+func (w *Writers) evictIdle() bool {
 	var oldest access.Caller
-	var found *used
+	var found *lruWriter
 	for c, u := range w.all {
 		if (found == nil || u.last < found.last) && u.Idle() {
 			oldest, found = c, u
@@ -72,7 +73,7 @@ func (w *Writers) makeRoom() bool {
 	return true
 }
 
-// Close closes all writers. Their context must have ended.
+// Close closes all writers. Their context must be canceled first.
 func (w *Writers) Close(reason error) {
 	w.mu.Lock()
 	w.closed = reason

@@ -12,7 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// The callers that have written last keep their writers. Others make room, and their sessions end.
+// The most recent callers keep their writers. The least recently used writer is evicted, and its
+// session is closed.
 func TestWriters(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var ended atomic.Int64
@@ -42,10 +43,10 @@ func TestWriters(t *testing.T) {
 	writer(maxWriters)
 	w.retired.Wait()
 	if writer(0) != first || ended.Load() != 1 {
-		t.Errorf("another caller than the one that was idle for longest made room; %d sessions ended", ended.Load())
+		t.Errorf("the evicted writer was not the least recently used; %d sessions were closed", ended.Load())
 	}
 	for _, u := range w.all {
-		u.inFlight++ // a write is on its way
+		u.inFlight++ // simulate a write in flight
 	}
 	if _, err := w.Of(access.Client("late")); !errors.Is(err, errs.ErrTooManyWriters) || !errors.Is(err, errs.ErrNotApplied) {
 		t.Errorf("one more, while all are busy: %v", err)

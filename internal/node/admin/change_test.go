@@ -22,14 +22,14 @@ import (
 // simulatedLeader is a leader without raft and network. It records what it does.
 type simulatedLeader struct {
 	servers []raft.Server
-	hellos  map[string]membership.Hello // others do not answer
-	dead    []string                    // voters that do not answer
-	stuck   string                      // answers, but never catches up
-	wanted  int                         // voters
+	hellos  map[string]membership.Hello // all other nodes are unreachable
+	dead    []string                    // unresponsive members
+	stuck   string                      // a member that responds, but never catches up
+	wanted  int                         // number of voters that the placement policy wants; 0: no policy
 	done    []string
 
 	newcomers map[string]uint64
-	meanwhile func() // what happens before the next change of the configuration; may be nil
+	meanwhile func() // called before each configuration change; may be nil
 }
 
 func (l *simulatedLeader) record(format string, args ...any) {
@@ -151,8 +151,8 @@ func TestChangesOnTheLeader(t *testing.T) {
 		{name: "join of a member", change: membership.Change{Op: membership.OpJoin, Address: "b"}, hellos: map[string]membership.Hello{"b": {}}, want: "barrier, replicate to b"},
 		{name: "join of a member without data", change: membership.Change{Op: membership.OpJoin, Address: "b"}, hellos: map[string]membership.Hello{"b": {Waiting: true}}, want: "replicate to b, barrier, replicate to b"},
 		{name: "a vote for a nonvoter", change: membership.Change{Op: membership.OpJoin, Address: "r"}, want: "replicate to r, barrier, replicate to r, promote r"},
-		{name: "join of a silent node", change: membership.Change{Op: membership.OpJoin, Address: "d"}, err: errs.ErrUnreachable},
-		{name: "join of a founder", change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: map[string]membership.Hello{"d": {Initial: []string{"d"}}}, err: errs.ErrPeerRefused},
+		{name: "join of an unreachable node", change: membership.Change{Op: membership.OpJoin, Address: "d"}, err: errs.ErrUnreachable},
+		{name: "join of a bootstrapping node", change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: map[string]membership.Hello{"d": {Initial: []string{"d"}}}, err: errs.ErrPeerRefused},
 		{name: "join of another cluster's member", change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: map[string]membership.Hello{"d": {Members: []string{"d"}}}, err: errs.ErrPeerRefused},
 
 		{name: "join under a placement policy", wanted: 3, change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: waiting, want: "propose, add d, replicate to d, barrier, replicate to d"},
@@ -182,7 +182,7 @@ func TestChangesOnTheLeader(t *testing.T) {
 	} {
 		l := &simulatedLeader{servers: serversOf("a", "b", "c"), hellos: test.hellos, dead: test.dead, wanted: test.wanted}
 		l.servers = append(l.servers, raft.Server{ID: "r", Suffrage: raft.Nonvoter})
-		m := &Leader{cluster: l, config: Config{Address: "a", ElectionTimeout: time.Hour, State: &world{}}}
+		m := &Leader{cluster: l, config: Config{Address: "a", ElectionTimeout: time.Hour, State: &fakeState{}}}
 		err := m.Change(t.Context(), test.change)
 		if done := strings.Join(l.done, ", "); done != test.want || !errors.Is(err, test.err) {
 			t.Errorf("%s: %q, %v; want %q, %v", test.name, done, err, test.want, test.err)
@@ -208,7 +208,7 @@ func TestVotes(t *testing.T) {
 		{name: "of a lost voter", address: "c", dead: []string{"c"}, want: "propose, demote c"},
 	} {
 		l := &simulatedLeader{servers: append(serversOf("a", "b", "c"), raft.Server{ID: "r", Suffrage: raft.Nonvoter}), dead: test.dead}
-		m := &Leader{cluster: l, config: Config{Address: "a", ElectionTimeout: time.Hour, State: &world{}}}
+		m := &Leader{cluster: l, config: Config{Address: "a", ElectionTimeout: time.Hour, State: &fakeState{}}}
 		change := m.Demote
 		if test.promote {
 			change = m.Promote
@@ -219,7 +219,7 @@ func TestVotes(t *testing.T) {
 		}
 	}
 	l := &simulatedLeader{servers: serversOf("a", "b", "c", "d")}
-	m := &Leader{cluster: l, config: Config{Address: "a", State: &world{}}}
+	m := &Leader{cluster: l, config: Config{Address: "a", State: &fakeState{}}}
 	if err := m.Demote(t.Context(), "b", serversOf("a", "b", "c")); !errors.Is(err, errMembersChanged) {
 		t.Errorf("a decision about other members was carried out: %v", err)
 	}
@@ -228,9 +228,9 @@ func TestVotes(t *testing.T) {
 // The leader asks each member for its location once per start.
 func TestLocationsAreUpdated(t *testing.T) {
 	l := &simulatedLeader{hellos: map[string]membership.Hello{"b": {Zone: "b"}, "c": {}}}
-	var started wire.Progress // of b
+	var started wire.Progress // progress of member b
 	m := &Leader{cluster: l, config: Config{
-		Address: "a", Zone: "a", State: &world{located: map[string]command.Location{"a": {Zone: "a"}}},
+		Address: "a", Zone: "a", State: &fakeState{located: map[string]command.Location{"a": {Zone: "a"}}},
 		Progress: func(address string) wire.Progress {
 			if address == "b" {
 				return started
@@ -258,7 +258,8 @@ func TestLocationsAreUpdated(t *testing.T) {
 	}
 }
 
-// The error for a node that founds or has a cluster names the members of that.
+// If a joining node is bootstrapping a cluster or already belongs to a cluster, the error names
+// that cluster's members.
 func TestMayJoin(t *testing.T) {
 	for _, test := range []struct {
 		name string
@@ -266,7 +267,7 @@ func TestMayJoin(t *testing.T) {
 		want string // in the error; "" for none
 	}{
 		{"it waits", membership.Hello{Waiting: true}, ""},
-		{"it founds a cluster", membership.Hello{Initial: []string{"d", "e"}}, "about to bootstrap a cluster of [d e]"},
+		{"it bootstraps a cluster", membership.Hello{Initial: []string{"d", "e"}}, "about to bootstrap a cluster of [d e]"},
 		{"it has a cluster", membership.Hello{Established: true, Members: []string{"d", "e"}}, "a member of a cluster of [d e]"},
 		{"its peers have a cluster", membership.Hello{Established: true, Initial: []string{"d", "e"}}, "the cluster of d, e; to add it to this one, start it with Join"},
 	} {

@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Counters are updated by each operation, without a lock.
+// Counters holds a node's request metrics. Each operation updates them without a lock.
 type Counters struct {
 	Written, Conflicts, NotApplied, Unknown atomic.Uint64
 	Denied                                  atomic.Uint64
@@ -21,42 +21,42 @@ type Counters struct {
 	Reads [protocol.MaxConsistency + 1]struct{ OK, Failed atomic.Uint64 }
 
 	WriteTimes, ReadTimes *latency.Window
-	made                  time.Time
+	created               time.Time
 
 	slowAfter time.Duration
 	slow      func(SlowRequest)
 }
 
-// SlowRequest is a read or write that has taken Config.SlowAfter or more.
+// SlowRequest describes a read or write that took at least Config.SlowAfter.
 type SlowRequest struct {
 	Write bool
 	Took  time.Duration
-	Index uint64 // at which the write was applied; 0 if that is not known
+	Index uint64 // log index of the write; 0 if unknown
 	Err   error
 }
 
 // newCounters returns counters that call slow for each request that has taken slowAfter or more.
 func newCounters(slowAfter time.Duration, slow func(SlowRequest)) *Counters {
-	return &Counters{WriteTimes: latency.New(), ReadTimes: latency.New(), made: time.Now(), slowAfter: slowAfter, slow: slow}
+	return &Counters{WriteTimes: latency.New(), ReadTimes: latency.New(), created: time.Now(), slowAfter: slowAfter, slow: slow}
 }
 
-// now is time.Now in a fraction of the time: it reads only the monotonic clock.
-func (c *Counters) now() time.Time { return c.made.Add(time.Since(c.made)) }
+// now is a faster time.Now: it reads only the monotonic clock.
+func (c *Counters) now() time.Time { return c.created.Add(time.Since(c.created)) }
 
-// wrote counts one write by its error.
-func (c *Counters) wrote(begun time.Time, err error) {
+// countWrite counts one write, classified by its error.
+func (c *Counters) countWrite(begun time.Time, err error) {
 	switch {
 	case err == nil:
-		c.writesEnded(begun, 1, 0)
+		c.writesApplied(begun, 1, 0)
 	case errors.Is(err, errs.ErrConflict):
-		c.writesEnded(begun, 1, 1)
+		c.writesApplied(begun, 1, 1)
 	default:
 		c.writesFailed(1, err)
 	}
 }
 
-// submitted counts the writes in a client's command.
-func (c *Counters) submitted(begun time.Time, writes int, res command.Result, err error) {
+// countCommand counts the writes in a client's command.
+func (c *Counters) countCommand(begun time.Time, writes int, res command.Result, err error) {
 	switch {
 	case writes == 0:
 	case err != nil:
@@ -64,12 +64,12 @@ func (c *Counters) submitted(begun time.Time, writes int, res command.Result, er
 	case res.Status != command.StatusOK:
 		c.writesFailed(writes, errs.ErrNotApplied)
 	default:
-		c.decided(begun, res.Outcomes)
+		c.countOutcomes(begun, res.Outcomes)
 	}
 }
 
-// decided counts writes by their results.
-func (c *Counters) decided(begun time.Time, outcomes []command.Outcome) {
+// countOutcomes counts writes, classified by their outcomes in the state machine.
+func (c *Counters) countOutcomes(begun time.Time, outcomes []command.Outcome) {
 	for _, o := range outcomes {
 		switch o.Status {
 		case command.StatusOK:
@@ -79,7 +79,7 @@ func (c *Counters) decided(begun time.Time, outcomes []command.Outcome) {
 					denied++
 				}
 			}
-			c.writesEnded(begun, int(o.Count)-denied, len(o.Rejected)-denied)
+			c.writesApplied(begun, int(o.Count)-denied, len(o.Rejected)-denied)
 		case command.StatusCancelled:
 			c.writesFailed(int(o.Count), errs.ErrNotApplied)
 		default:
@@ -88,7 +88,7 @@ func (c *Counters) decided(begun time.Time, outcomes []command.Outcome) {
 	}
 }
 
-func (c *Counters) writesEnded(begun time.Time, writes, rejected int) {
+func (c *Counters) writesApplied(begun time.Time, writes, rejected int) {
 	c.Written.Add(uint64(writes - rejected))
 	c.Conflicts.Add(uint64(rejected))
 	c.WriteTimes.Since(begun, uint32(writes))
@@ -105,7 +105,7 @@ func (c *Counters) writesFailed(writes int, err error) {
 // Read counts one read.
 func (c *Counters) Read(begun time.Time, consistency byte, err error) {
 	if consistency > protocol.MaxConsistency {
-		consistency = protocol.LinearizableReads // unknown values are treated so
+		consistency = protocol.LinearizableReads // unknown levels are served as linearizable
 	}
 	if err != nil && err != leveldb.ErrNotFound {
 		c.Reads[consistency].Failed.Add(1)
@@ -120,7 +120,7 @@ func (c *Counters) Read(begun time.Time, consistency byte, err error) {
 	}
 }
 
-// slowWrite reports a write that has taken long, unless it is one that lets others go first.
+// slowWrite reports a write that took at least slowAfter, unless it is a background write.
 func (c *Counters) slowWrite(begun time.Time, background bool, index uint64, err error) {
 	if took := time.Since(begun); took >= c.slowAfter && !background {
 		c.slow(SlowRequest{Write: true, Took: took, Index: index, Err: err})

@@ -18,54 +18,67 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Watch returns the changes of some names. Its methods are not called concurrently, but for Current and Close.
+// Watch streams the changes to a set of key ranges. Between changes it returns progress
+// notifications, which are commits without changes; the protocol calls them marks. Only Current and
+// Close may be called concurrently with other methods.
 type Watch interface {
-	// Begin begins after a place in the history, or now, and returns where.
+	// Begin starts the watch after the given position, or at the latest version if now is true. It
+	// returns the starting position.
 	Begin(ctx context.Context, after feed.Place, now bool) (feed.Place, error)
-	// Next returns the next commit, or one without changes after a while. stale means that the node cannot prove
-	// that there are no others.
+	// Next blocks until the next commit with changes, or until a progress notification is due.
+	// stale is true for a notification if the node cannot confirm that the watch has seen all
+	// changes.
 	Next(ctx context.Context) (c feed.Commit, stale bool, err error)
-	// Gather returns a commit of Next, and those that follow it at once, up to a size. The watch then holds no
-	// changes in memory until the next call of Next.
+	// Gather returns first, which Next has just returned, and the commits that are immediately
+	// available after it, up to a size limit. Afterwards the watch buffers no changes until the
+	// next call of Next.
 	Gather(ctx context.Context, first feed.Commit) ([]feed.Commit, error)
-	// Current reports whether Next waits, and there were no changes up to an applied entry. After an error the watch has to begin
-	// again.
+	// Current reports whether a call of Next is blocked, and the watch has no changes up to the
+	// applied entry at index. If so, the caller can send a progress notification. After an error,
+	// the watch must be restarted.
 	Current(ctx context.Context, index uint64) (bool, error)
-	// Rewind makes the watch continue after an index, as if it had returned nothing later.
+	// Rewind makes the watch resume after the given index, as if it had returned no later commit.
 	Rewind(after uint64) error
 	Close()
 }
 
 // watch implements Watch.
+//
+// When a progress notification is due, Next waits for a read index, and sets notifyAt to the
+// applied index, say 100. It then returns the remaining changes up to 100, followed by the
+// notification. If the change feed instead yields a commit at 105, Next returns a notification for
+// 104, and keeps the commit in deferred for the following call.
 type watch struct {
 	*Handle
-	ranges    []util.Range
-	progress  time.Duration
-	previous  bool          // the caller wants previous values
-	asksMarks bool          // the caller calls Current while Next waits
-	changes   *feed.Watcher // nil before Begin
+	ranges   []util.Range
+	progress time.Duration
+	previous bool          // the caller wants previous values
+	polled   bool          // the caller polls Current for notifications while Next blocks
+	changes  *feed.Watcher // nil before Begin
 
-	proved atomic.Int64  // when the last mark was returned, as a time.Duration since the node was made
-	had    time.Duration // when the caller certainly got one
-	reach  uint64        // if not 0, a mark is due when everything up to this entry was returned
-	held   *feed.Commit  // comes after the mark that was returned
+	lastNotified  atomic.Int64  // time of the last notification, since Database.created
+	lastDelivered time.Duration // time of the last notification that was certainly delivered
+	notifyAt      uint64        // if not 0, notify once all changes up to this index are returned
+	deferred      *feed.Commit  // commit to return after the notification
 }
 
-// Watch returns a watch that has to begin, and to be closed.
+// Watch returns a new watch. The caller must call Begin first, and Close at the end.
 func (h *Handle) Watch(r protocol.WatchRequest) Watch {
-	return &watch{Handle: h, ranges: r.Ranges, progress: r.Progress, previous: r.Previous, asksMarks: r.Marks}
+	return &watch{Handle: h, ranges: r.Ranges, progress: r.Progress, previous: r.Previous, polled: r.Marks}
 }
 
-// Latest returns a place in the history that has everything which was acknowledged anywhere before the call.
+// Latest returns a watch position that includes every write that was acknowledged anywhere in the
+// cluster before the call.
 func (h *Handle) Latest(ctx context.Context) (feed.Place, error) {
 	if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
 		return feed.Place{}, err
 	}
-	return history{h.Database}.placeAt(h.State.Applied())
+	return history{h.Database}.positionAt(h.State.Applied())
 }
 
-// hasPrevious returns an error if the caller wants previous values, and a commit has none.
-func (w *watch) hasPrevious(c feed.Commit) error {
+// checkPrevious returns an error if the caller wants previous values, but the cluster does not keep
+// them for the watched ranges, or c was written without them.
+func (w *watch) checkPrevious(c feed.Commit) error {
 	if !w.previous {
 		return nil
 	}
@@ -80,7 +93,8 @@ func (w *watch) hasPrevious(c feed.Commit) error {
 	return nil
 }
 
-// mayRead returns an error unless the caller may read all ranges now, whatever the age of the changes.
+// mayRead returns an error unless the caller may read all watched ranges. The current permissions
+// apply, even to old changes.
 func (w *watch) mayRead(ctx context.Context) error {
 	for _, r := range w.ranges {
 		if err := w.May(ctx, access.Range(access.Read, r)); err != nil {
@@ -99,18 +113,18 @@ func (w *watch) Begin(ctx context.Context, after feed.Place, now bool) (feed.Pla
 	if err := w.mayRead(ctx); err != nil {
 		return after, err
 	}
-	if err := w.hasPrevious(feed.Commit{}); err != nil {
+	if err := w.checkPrevious(feed.Commit{}); err != nil {
 		return after, err
 	}
 	if now {
 		after = feed.Place{Index: w.State.Applied()}
 	}
-	err := w.exists(after.Index)
+	err := w.checkApplied(after.Index)
 	if err != nil {
 		return after, err
 	}
 	if after.Hash == 0 {
-		after, err = history{w.Database}.placeAt(after.Index)
+		after, err = history{w.Database}.positionAt(after.Index)
 	} else {
 		err = history{w.Database}.verify(ctx, after)
 	}
@@ -118,138 +132,148 @@ func (w *watch) Begin(ctx context.Context, after feed.Place, now bool) (feed.Pla
 		return after, err
 	}
 	w.changes = w.Feed.Watch(w.ranges, after.Index)
-	w.hasMark()
+	w.noteNotified()
 	return after, nil
 }
 
-// exists returns an error if this node has not applied an index.
-func (w *watch) exists(index uint64) error {
+// checkApplied returns feed.ErrUnknownVersion if this node has not applied index.
+func (w *watch) checkApplied(index uint64) error {
 	if applied := w.State.Applied(); index > applied {
 		return fmt.Errorf("%w: version %d is after the latest one, %d", feed.ErrUnknownVersion, index, applied)
 	}
 	return nil
 }
 
-// Next returns commits, and in between, at intervals, the proof that there were no others.
+// Next implements Watch.
 func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error) {
-	if w.held != nil {
-		c, w.held = *w.held, nil
+	if w.deferred != nil {
+		c, w.deferred = *w.deferred, nil
 		return c, false, nil
 	}
 	for {
 		due := w.due()
-		if w.reach == 0 && due <= 0 && !w.prove(ctx) {
-			c, err = w.mark(w.changes.Position(), w.endOf(ctx))
+		if w.notifyAt == 0 && due <= 0 && !w.scheduleNotification(ctx) {
+			c, err = w.notification(w.changes.Position(), w.contextError(ctx))
 			return c, true, err
 		}
 		switch {
-		case w.reach > 0:
+		case w.notifyAt > 0:
 			due = 0
-		case w.asksMarks:
+		case w.polled:
 			due = feed.Never
 		}
-		c, err = w.changes.Next(ctx, due, w.reach)
+		c, err = w.changes.Next(ctx, due, w.notifyAt)
 		switch {
-		case errors.Is(err, errs.ErrUnreachable) && w.endOf(ctx) == nil: // only other members have the next change
+		case errors.Is(err, errs.ErrUnreachable) && w.contextError(ctx) == nil: // only other members have the next change
 			w.pause(ctx)
-			c, err = w.mark(w.changes.Position(), w.endOf(ctx))
+			c, err = w.notification(w.changes.Position(), w.contextError(ctx))
 			return c, true, err
 		case err != nil:
-			return c, false, cmp.Or(w.endOf(ctx), err)
-		case w.reach > 0 && c.Index > w.reach && len(c.Changes) > 0:
-			later := c // c is the result, which is the mark
-			w.held = &later
-			c, err = w.mark(c.Index-1, cmp.Or(w.mayRead(ctx), w.hasPrevious(c))) // not reach: Gather can have passed it
+			return c, false, cmp.Or(w.contextError(ctx), err)
+		case w.notifyAt > 0 && c.Index > w.notifyAt && len(c.Changes) > 0:
+			later := c // copy c, which is overwritten with the notification
+			w.deferred = &later
+			c, err = w.notification(c.Index-1, cmp.Or(w.mayRead(ctx), w.checkPrevious(c))) // not notifyAt: Gather may have passed it
 			return c, false, err
-		case w.reach > 0 && len(c.Changes) == 0:
-			c, err = w.mark(c.Index, w.mayRead(ctx))
+		case w.notifyAt > 0 && len(c.Changes) == 0:
+			c, err = w.notification(c.Index, w.mayRead(ctx))
 			return c, false, err
 		case len(c.Changes) > 0:
-			return c, false, cmp.Or(w.mayRead(ctx), w.hasPrevious(c))
+			return c, false, cmp.Or(w.mayRead(ctx), w.checkPrevious(c))
 		}
 	}
 }
 
-// DefaultProgress is the time between marks unless the caller wants another one.
+// DefaultProgress is the default interval between progress notifications.
 const DefaultProgress = 10 * time.Second
 
-// Of the marks that are wanted each 10 s or less often, as by default, a node returns about marksPerSecond, as long as no watch has
-// to wait for one for longer than longestInterval: proxies end streams that are silent for a minute. Those of marksTogether share a
-// proof. So tens of thousands of idle watches do not take the time that writes need.
+// These constants throttle progress notifications, so that tens of thousands of idle watches do not
+// slow down writes. They apply to watches with an interval of at least DefaultProgress.
+//
+//   - A node stretches the interval so that it sends about notificationsPerSecond in total.
+//   - It does not stretch the interval beyond longestInterval, because proxies close streams that
+//     are idle for a minute.
+//   - Notifications are aligned to multiples of notificationAlignment, so that they share a read
+//     index request.
 const (
-	marksPerSecond  = 500
-	longestInterval = 30 * time.Second
-	marksTogether   = 100 * time.Millisecond
+	notificationsPerSecond = 500
+	longestInterval        = 30 * time.Second
+	notificationAlignment  = 100 * time.Millisecond
 )
 
-// due returns in which time the next mark is due, if there are no changes.
+// due returns the time until the next progress notification.
 func (w *watch) due() time.Duration {
-	now, every := time.Since(w.made), w.interval()
-	if proved := w.proved.Load(); now-time.Duration(proved) > every/10 {
-		w.had = time.Duration(proved)
-	} else { // a mark of Current is lost if a change reaches the caller before it
-		w.proved.CompareAndSwap(proved, int64(w.had))
+	now, every := time.Since(w.created), w.interval()
+	if proved := w.lastNotified.Load(); now-time.Duration(proved) > every/10 {
+		w.lastDelivered = time.Duration(proved)
+	} else { // a recent notification from Current is lost if a change overtakes it
+		w.lastNotified.CompareAndSwap(proved, int64(w.lastDelivered))
 	}
-	at := w.had + every
+	at := w.lastDelivered + every
 	switch {
-	case w.asksMarks: // but gets none itself while there are changes all the time
+	case w.polled: // polling yields no notifications while changes keep arriving
 		return at + every/4 - now
 	case w.progress < DefaultProgress:
 		return at - now
 	}
-	return (at + marksTogether).Truncate(marksTogether) - now
+	return (at + notificationAlignment).Truncate(notificationAlignment) - now
 }
 
-// interval returns the time between marks: what the caller wants, or more if the node has many watches.
+// interval returns the time between progress notifications. It is longer than the caller requested
+// if the node has many watches.
 func (w *watch) interval() time.Duration {
 	if w.progress < DefaultProgress {
 		return w.progress
 	}
-	crowded := time.Duration(w.Feed.Watchers()) * time.Second / marksPerSecond
+	crowded := time.Duration(w.Feed.Watchers()) * time.Second / notificationsPerSecond
 	return max(w.progress, min(crowded, longestInterval))
 }
 
-// hasMark notes that Next or Begin gives the caller a mark.
-func (w *watch) hasMark() {
-	w.had = time.Since(w.made)
-	w.proved.Store(int64(w.had))
+// noteNotified records that Next or Begin is returning a progress notification.
+func (w *watch) noteNotified() {
+	w.lastDelivered = time.Since(w.created)
+	w.lastNotified.Store(int64(w.lastDelivered))
 }
 
-// prove gets a read index: a watch that has everything up to there has all that was acknowledged before.
-func (w *watch) prove(ctx context.Context) bool {
+// scheduleNotification waits for a read index, sets notifyAt, and reports whether it succeeded. A
+// watch that has returned all changes up to notifyAt has seen every write that was acknowledged
+// before the call.
+func (w *watch) scheduleNotification(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, max(w.progress, w.config.RPCTimeout))
 	defer cancel()
-	if w.Await(replica.Anew(ctx), protocol.LinearizableReads) != nil {
+	if w.Await(replica.ResetClientWait(ctx), protocol.LinearizableReads) != nil {
 		return false
 	}
-	w.reach = w.State.Applied()
+	w.notifyAt = w.State.Applied()
 	return true
 }
 
-// mark returns a commit without changes, after which the next proof is due after a while.
-// Without its hash, which a node that stops cannot read any more, a client would lose what it has.
-func (w *watch) mark(index uint64, err error) (feed.Commit, error) {
-	w.reach = 0
-	w.hasMark()
-	place, failed := history{w.Database}.placeAt(index)
+// notification returns a progress notification for index, and restarts the interval. It passes err
+// through. It also fails if it cannot read the position's hash, as on a stopping node, because the
+// client would otherwise replace its cursor with a cursor that has no hash.
+func (w *watch) notification(index uint64, err error) (feed.Commit, error) {
+	w.notifyAt = 0
+	w.noteNotified()
+	place, failed := history{w.Database}.positionAt(index)
 	return feed.Commit{Index: index, Hash: place.Hash}, cmp.Or(err, failed)
 }
 
 func (w *watch) Current(ctx context.Context, index uint64) (bool, error) {
-	if err := cmp.Or(w.mayRead(ctx), w.hasPrevious(feed.Commit{})); err != nil {
+	if err := cmp.Or(w.mayRead(ctx), w.checkPrevious(feed.Commit{})); err != nil {
 		return false, err
 	}
-	// The caller asks as often as it wants marks, or a little earlier. So it notices soon when this node is cut off.
-	early := time.Since(w.made)-time.Duration(w.proved.Load()) < w.interval()-w.progress/2
+	// The caller polls at its requested interval or slightly faster, even when this node throttles
+	// notifications. So it soon notices if this node is partitioned.
+	early := time.Since(w.created)-time.Duration(w.lastNotified.Load()) < w.interval()-w.progress/2
 	if w.interval() > w.progress && early || !w.changes.Current(ctx, index) {
 		return false, nil
 	}
-	w.proved.Store(int64(time.Since(w.made)))
+	w.lastNotified.Store(int64(time.Since(w.created)))
 	return true, nil
 }
 
-// endOf returns why the caller's context or the node has ended, nil if neither has.
-func (w *watch) endOf(ctx context.Context) error {
+// contextError returns an error if ctx is done or the node has stopped, and nil otherwise.
+func (w *watch) contextError(ctx context.Context) error {
 	for _, ctx := range []context.Context{ctx, w.config.Life.Context} {
 		if ctx.Err() != nil {
 			return errs.ContextError(ctx)
@@ -273,8 +297,8 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 		commits = []feed.Commit{c}
 	}
 	for size := 0; len(c.Changes) > 0; {
-		// Rights and settings may have changed since the commit was read.
-		if err := cmp.Or(w.mayRead(ctx), w.hasPrevious(c)); err != nil {
+		// Permissions and settings may have changed since the commit was read.
+		if err := cmp.Or(w.mayRead(ctx), w.checkPrevious(c)); err != nil {
 			if len(commits) == 0 {
 				return nil, err
 			}
@@ -293,14 +317,14 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 			return nil, err
 		}
 	}
-	if w.held != nil || w.changes.Holds() {
+	if w.deferred != nil || w.changes.Holds() {
 		w.rewind(commits[len(commits)-1].Index)
 	}
 	return commits, nil
 }
 
 func (w *watch) Rewind(after uint64) error {
-	if err := w.exists(after); err != nil {
+	if err := w.checkApplied(after); err != nil {
 		return err
 	}
 	w.rewind(after)
@@ -308,7 +332,7 @@ func (w *watch) Rewind(after uint64) error {
 }
 
 func (w *watch) rewind(after uint64) {
-	w.held, w.reach = nil, 0
+	w.deferred, w.notifyAt = nil, 0
 	w.changes.Rewind(after)
 }
 

@@ -11,8 +11,9 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc"
 )
 
-// If another node is elected, a request to the former leader ends with ErrNoLeader, not with context.Canceled.
-func TestRequestEndsWhenLeaderChanges(t *testing.T) {
+// If another node is elected, a request to the former leader fails with ErrNoLeader, not with
+// context.Canceled.
+func TestRequestFailsWhenLeaderChanges(t *testing.T) {
 	near, far := net.Pipe()
 	defer far.Close()
 	conn := rpc.NewConn(near, rpc.MaxRequests, errs.ContextError)
@@ -21,7 +22,7 @@ func TestRequestEndsWhenLeaderChanges(t *testing.T) {
 	ctx, cancel := untilLeaderChanges(t.Context(), epoch)
 	defer cancel()
 	go func() {
-		_, _ = far.Read(make([]byte, 1)) // of the request
+		_, _ = far.Read(make([]byte, 1)) // wait for the request's first byte
 		elected()
 	}()
 	if _, err := conn.Call(ctx, protocol.MethodPropose, nil); !errors.Is(err, errs.ErrNoLeader) || errors.Is(err, context.Canceled) {
@@ -37,6 +38,6 @@ func TestCommitmentEncoding(t *testing.T) {
 		t.Errorf("%+v, %v, want %+v", got, err, c)
 	}
 	if _, err := decodeCommitment(c.encode()[1:]); err == nil {
-		t.Error("what is cut off is taken")
+		t.Error("a truncated encoding was accepted")
 	}
 }

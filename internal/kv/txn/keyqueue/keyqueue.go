@@ -1,8 +1,9 @@
-// Package keyqueue has per-key queues that serialize transactions on hot keys.
+// Package keyqueue provides per-key FIFO locks that serialize the retries of transactions on hot
+// keys. The protocol calls such a lock a "turn".
 //
-// A turn is advisory: correctness does not depend on it. With turns, optimistic transactions that
-// conflict again and again waste less work, and are served in order of arrival. So the queues are
-// only in memory, and a caller that does not end its turn loses it after [Limit].
+// The locks are advisory: correctness does not depend on them. With them, optimistic transactions
+// that conflict repeatedly waste less work, and are served in order of arrival. So the queues are
+// kept only in memory, and a lock that is not released expires after [Limit].
 package keyqueue
 
 import (
@@ -15,43 +16,45 @@ import (
 )
 
 const (
-	// Limit is the maximum duration of a turn.
+	// Limit is the longest time for which a lock is held.
 	Limit = 500 * time.Millisecond
-	// MaxWaiting limits the callers that wait or have a turn, for all places together.
+	// MaxWaiting limits the total number of waiters and lock holders, across all keys.
 	MaxWaiting = 1 << 14
 )
 
-// ErrFull means that too many callers wait.
-var ErrFull = errors.New("too many wait for their turn")
+// ErrFull means that MaxWaiting has been reached.
+var ErrFull = errors.New("too many transactions are queued on hot keys")
 
-// Queues has a queue for each place. A place is any number that contending callers agree on. It is
-// safe for concurrent use. The zero value is empty.
+// Queues holds one lock queue per key hash, see [HashKey]. It is safe for concurrent use. The zero
+// value is ready to use.
 type Queues struct {
-	mu     sync.Mutex
-	last   uint64
-	turns  map[uint64]*turn      // by id
-	places map[uint64]*list.List // of turns in order of arrival; the first one has begun
+	mu      sync.Mutex
+	last    uint64
+	tickets map[uint64]*ticket    // by ID
+	byHash  map[uint64]*list.List // tickets by key hash, in FIFO order; the first holds the lock
 }
 
-type turn struct {
-	id    uint64
-	place uint64
-	queue *list.Element
-	comes chan struct{} // closed when the turn begins
-	end   *time.Timer   // set when the turn begins
+type ticket struct {
+	id      uint64
+	keyHash uint64
+	element *list.Element
+	granted chan struct{} // closed when the lock is granted
+	expiry  *time.Timer   // set when the lock is granted
 }
 
-// Crowded reports whether others were in the queue when the turn with this ID was requested.
-func Crowded(id uint64) bool { return id%2 == 1 }
+// Contended reports whether the queue was non-empty when the lock with this ID was requested. The
+// lowest bit of the ID stores that.
+func Contended(id uint64) bool { return id%2 == 1 }
 
-// Take waits for a turn at a place. The caller passes its id to End when it is done.
-func (q *Queues) Take(ctx context.Context, place uint64) (id uint64, err error) {
-	t, err := q.join(place)
+// Take blocks until it has the lock for a key hash, or until ctx is done. The caller passes id to
+// End to release the lock.
+func (q *Queues) Take(ctx context.Context, keyHash uint64) (id uint64, err error) {
+	t, err := q.join(keyHash)
 	if err != nil {
 		return 0, err
 	}
 	select {
-	case <-t.comes:
+	case <-t.granted:
 		return t.id, nil
 	case <-ctx.Done():
 		q.End(t.id)
@@ -59,59 +62,61 @@ func (q *Queues) Take(ctx context.Context, place uint64) (id uint64, err error) 
 	}
 }
 
-func (q *Queues) join(place uint64) (*turn, error) {
+func (q *Queues) join(keyHash uint64) (*ticket, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.turns) >= MaxWaiting {
+	if len(q.tickets) >= MaxWaiting {
 		return nil, ErrFull
 	}
-	if q.turns == nil {
-		q.turns, q.places = map[uint64]*turn{}, map[uint64]*list.List{}
+	if q.tickets == nil {
+		q.tickets, q.byHash = map[uint64]*ticket{}, map[uint64]*list.List{}
 	}
 	q.last += 2
-	t := &turn{id: q.last, place: place, comes: make(chan struct{})}
-	if q.places[place] == nil {
-		q.places[place] = list.New()
+	t := &ticket{id: q.last, keyHash: keyHash, granted: make(chan struct{})}
+	if q.byHash[keyHash] == nil {
+		q.byHash[keyHash] = list.New()
 	} else {
 		t.id++
 	}
-	q.turns[t.id] = t
-	t.queue = q.places[place].PushBack(t)
-	q.next(place)
+	q.tickets[t.id] = t
+	t.element = q.byHash[keyHash].PushBack(t)
+	q.next(keyHash)
 	return t, nil
 }
 
-// End ends a turn, or the wait for it. It does nothing if that has ended.
+// End releases a lock, or removes its waiter from the queue. It does nothing if the lock was
+// already released or has expired.
 func (q *Queues) End(id uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	t := q.turns[id]
+	t := q.tickets[id]
 	if t == nil {
 		return
 	}
-	delete(q.turns, id)
-	q.places[t.place].Remove(t.queue)
-	if t.end != nil {
-		t.end.Stop()
+	delete(q.tickets, id)
+	q.byHash[t.keyHash].Remove(t.element)
+	if t.expiry != nil {
+		t.expiry.Stop()
 	}
-	q.next(t.place)
+	q.next(t.keyHash)
 }
 
-// next begins the first turn in the queue of a place.
-func (q *Queues) next(place uint64) {
-	first := q.places[place].Front()
+// next grants the lock to the first ticket in a queue, unless that ticket already holds it. It
+// deletes an empty queue. The caller holds mu.
+func (q *Queues) next(keyHash uint64) {
+	first := q.byHash[keyHash].Front()
 	if first == nil {
-		delete(q.places, place)
+		delete(q.byHash, keyHash)
 		return
 	}
-	if t := first.Value.(*turn); t.end == nil {
-		t.end = time.AfterFunc(Limit, func() { q.End(t.id) })
-		close(t.comes)
+	if t := first.Value.(*ticket); t.expiry == nil {
+		t.expiry = time.AfterFunc(Limit, func() { q.End(t.id) })
+		close(t.granted)
 	}
 }
 
-// PlaceOf returns the place of a key. Two keys may have the same one, and then share a queue.
-func PlaceOf(key []byte) uint64 {
+// HashKey returns the hash that selects a key's queue. Keys with the same hash share a queue.
+func HashKey(key []byte) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write(key)
 	return h.Sum64()

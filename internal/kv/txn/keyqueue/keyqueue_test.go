@@ -23,7 +23,7 @@ func TestTurnsAreFair(t *testing.T) {
 				switch {
 				case err != nil:
 					name += " gave up"
-				case Crowded(id):
+				case Contended(id):
 					name += ", in a crowd,"
 				}
 				mu.Lock()
@@ -38,7 +38,7 @@ func TestTurnsAreFair(t *testing.T) {
 		defer cancel()
 		take(t.Context(), 1, "first", 100*time.Millisecond)
 		take(ctx, 1, "second", 0)
-		take(t.Context(), 1, "third", time.Hour) // its turn ends before
+		take(t.Context(), 1, "third", time.Hour) // its lock expires after Limit
 		take(t.Context(), 2, "elsewhere", 0)
 		take(t.Context(), 1, "fourth", 0)
 		time.Sleep(2 * time.Hour)
@@ -47,13 +47,13 @@ func TestTurnsAreFair(t *testing.T) {
 		if !slices.Equal(order, want) {
 			t.Errorf("got %q, want %q", order, want)
 		}
-		if len(q.turns)+len(q.places) != 0 {
-			t.Errorf("left over: %v, %v", q.turns, q.places)
+		if len(q.tickets)+len(q.byHash) != 0 {
+			t.Errorf("left over: %v, %v", q.tickets, q.byHash)
 		}
 	})
 }
 
-// Callers that give up while another one has its turn leave nothing in the queue.
+// Waiters that give up while another caller holds the lock leave nothing in the queue.
 func TestCancelledWaiterLeavesQueue(t *testing.T) {
 	var q Queues
 	for range 1000 {
@@ -61,13 +61,13 @@ func TestCancelledWaiterLeavesQueue(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if w.id > 3 { // the first one stays
+		if w.id > 3 { // the first ticket stays
 			q.End(w.id)
 		}
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if n := q.places[1].Len(); n != 1 {
+	if n := q.byHash[1].Len(); n != 1 {
 		t.Errorf("%d are remembered", n)
 	}
 }
@@ -85,13 +85,13 @@ func TestQueueIsBounded(t *testing.T) {
 	for id := range q.last + 2 {
 		q.End(id)
 	}
-	if len(q.turns)+len(q.places) != 0 {
-		t.Errorf("left over: %d, %d", len(q.turns), len(q.places))
+	if len(q.tickets)+len(q.byHash) != 0 {
+		t.Errorf("left over: %d, %d", len(q.tickets), len(q.byHash))
 	}
 }
 
 // Callers that give up leave the queue, also while others wait before and after them.
-func TestExpiredTurnIsReleased(t *testing.T) {
+func TestCancelledWaiterBehindOthersLeavesQueue(t *testing.T) {
 	var q Queues
 	for range 2 {
 		if _, err := q.join(1); err != nil {
@@ -107,7 +107,7 @@ func TestExpiredTurnIsReleased(t *testing.T) {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if n := q.places[1].Len(); n != 2 {
+	if n := q.byHash[1].Len(); n != 2 {
 		t.Errorf("%d are in the queue, want 2", n)
 	}
 }

@@ -24,11 +24,11 @@ type cluster struct {
 	m machine
 
 	mu   sync.Mutex
-	last uint64 // index
+	last uint64 // last log index
 }
 
-// connection is how one process reaches the cluster. The first command is lost: a process that was copied finds
-// its connection closed.
+// connection is one process's connection to the cluster. It loses the first command, because a
+// cloned process finds its connection closed.
 type connection struct {
 	*cluster
 	used atomic.Bool
@@ -46,9 +46,9 @@ func (c *connection) send(_ context.Context, cmd []byte) (command.Result, error)
 	return c.m.result(c.t, c.last, cmd), nil
 }
 
-// copied returns a writer with the memory of one that is idle, as a virtual machine has that is resumed from
-// a file.
-func copied(t *testing.T, c *cluster, w *Writer) *Writer {
+// cloneWriter returns a writer with the same session state as the idle writer w, as in a VM that is
+// resumed from a memory snapshot.
+func cloneWriter(t *testing.T, c *cluster, w *Writer) *Writer {
 	ctx, end := context.WithCancelCause(context.Background())
 	other := newWriter(ctx, &connection{cluster: c}, RetryPolicy{Wait: time.Millisecond})
 	t.Cleanup(func() { end(errStopped); other.Close(errStopped) })
@@ -60,11 +60,11 @@ func copied(t *testing.T, c *cluster, w *Writer) *Writer {
 	return other
 }
 
-// Each write of a process that was copied with its memory is applied, and a key that must not exist is
-// written by one copy only.
-func TestCopiesOfWriter(t *testing.T) {
+// Every write of every clone of a process is applied, and only one clone succeeds in creating a key
+// that must not exist.
+func TestClonedWriters(t *testing.T) {
 	c := &cluster{t: t, m: freshMachine(t)}
-	w := copied(t, c, &Writer{})
+	w := cloneWriter(t, c, &Writer{})
 	write := func(w *Writer, write command.Write) error {
 		_, err := w.Write(t.Context(), NewWrite(write))
 		return err
@@ -74,10 +74,10 @@ func TestCopiesOfWriter(t *testing.T) {
 	const orders = 20
 	var copies []*Writer
 	for range 5 {
-		copies = append(copies, copied(t, c, w))
+		copies = append(copies, cloneWriter(t, c, w))
 	}
 	locked := 0
-	for i, vm := range copies { // in turn, so that each has the same numbers as the others before it
+	for i, vm := range copies { // all clones start from the same last sequence number
 		lock := ops(putOp("lock", "mine"))
 		lock.Conditions = []command.Condition{{Kind: command.CondVersion, Key: keyspace.Users.Name([]byte("lock"))}}
 		switch err := write(vm, lock); {
@@ -102,8 +102,9 @@ func TestCopiesOfWriter(t *testing.T) {
 	}
 }
 
-// Copies may draw the same random numbers: then the time and what they write make the difference.
-func TestDistanceIsRandom(t *testing.T) {
+// Clones may draw the same random numbers. The gap must still differ if the time or the written
+// data differs.
+func TestGapIsRandom(t *testing.T) {
 	seen := map[uint32]string{}
 	for _, copied := range []struct {
 		name, key string
@@ -111,11 +112,11 @@ func TestDistanceIsRandom(t *testing.T) {
 	}{{"one write", "a", 0}, {"another write", "b", 0}, {"another time", "a", 1}} {
 		t.Run(copied.name, func(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, 1)
-			bubble(t, func(t *testing.T) { // whose clock begins at the same time
+			bubble(t, func(t *testing.T) { // every bubble's clock starts at the same time
 				time.Sleep(copied.wait)
-				d := randomDistance([][]byte{[]byte(copied.key)})
+				d := randomGap([][]byte{[]byte(copied.key)})
 				if before, ok := seen[d]; ok {
-					t.Errorf("the distance is that of %s", before)
+					t.Errorf("same gap as in case %s", before)
 				}
 				seen[d] = copied.name
 			})
@@ -123,11 +124,12 @@ func TestDistanceIsRandom(t *testing.T) {
 	}
 }
 
-// The keys that one command appends are in its order: they have the lower half of the numbers.
-func TestNumbersOfGroupAreInOrder(t *testing.T) {
+// The keys that one command appends sort in the order of its writes, although they contain only the
+// low 32 bits of the sequence numbers.
+func TestAppendedKeysOfGroupAreInOrder(t *testing.T) {
 	for _, distance := range []uint32{math.MaxUint32 - 11, math.MaxUint32 - 10, math.MaxUint32 - 9, math.MaxUint32 - 1, math.MaxUint32} {
-		ns := numbering{session: 7}
-		span, _ := ns.take(10, distance)
+		ns := sequencer{session: 7}
+		span, _ := ns.assign(10, distance)
 		if span.First <= uint64(distance) || command.AppendSuffix(1, span.First) > command.AppendSuffix(1, span.End()-1) {
 			t.Errorf("distance %d: numbers %d to %d", distance, span.First, span.End()-1)
 		}
@@ -139,15 +141,15 @@ func TestNewSessionBeforeNumbersRunOut(t *testing.T) {
 		p.write("a")
 		p.opens(7)
 		p.next().ok(8)
-		p.numbers.last = maxNumber
+		p.numbers.last = maxSeq
 		b := p.write("b")
-		p.nextWrite(7, maxNumber+1, maxNumber+1, "b")
+		p.nextWrite(7, maxSeq+1, maxSeq+1, "b")
 		p.write("c")
 		p.opens(9)
 		p.nextWrite(9, 1, 1, "c").ok(10)
 		b.waits()
 		p.end(errStopped)
 		synctest.Wait()
-		b.hasToken(7, maxNumber+1)
+		b.hasToken(7, maxSeq+1)
 	})
 }

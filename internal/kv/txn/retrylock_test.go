@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// fakeQueue returns turns with one id, or an error if that is 0.
+// fakeQueue grants every lock with the same ID, or fails if that ID is 0.
 type fakeQueue struct {
 	id    uint64
 	ended []uint64
@@ -28,17 +28,17 @@ func (q *fakeQueue) TakeTurn(context.Context, []byte) (uint64, error) {
 
 func (q *fakeQueue) EndTurn(_ context.Context, id uint64) { q.ended = append(q.ended, id) }
 
-// conflictOn returns a conflict like that of the state machine.
+// conflictOn returns a conflict on key, as the state machine would report it.
 func conflictOn(key string) error {
 	return errs.WithCause(errs.ErrConflict, &session.Conflict{Key: key, Reason: errors.New("changed")})
 }
 
-// After one transaction has waited in a crowd for a key, those that have read the key wait for
-// their turn first, and no others do.
-func TestTurnAfterConflicts(t *testing.T) {
+// After one transaction had to queue on a key, transactions that have read that key must take the
+// lock before they commit. Other transactions need not.
+func TestHotKeyRequiresRetryLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		defer time.Sleep(2 * time.Second) // goleveldb's pool of buffers outlives Close by one
-		const alone, crowded = 2, 3       // ids, see turns.Crowded
+		defer time.Sleep(2 * time.Second) // goleveldb's buffer pool outlives Close by a second
+		const alone, crowded = 2, 3       // lock IDs, see keyqueue.Contended
 		s := newSolo(t)
 		defer s.store.Close()
 		var crowds Crowds
@@ -63,7 +63,7 @@ func TestTurnAfterConflicts(t *testing.T) {
 		}
 		none, write := NewTurn(&fakeQueue{}, &crowds), putOp("written", "")
 		if take(alone); needed(none, "key", write) {
-			t.Error("a turn is needed where nobody else waited")
+			t.Error("the lock is required on an uncontended key")
 		}
 		held := take(crowded)
 		for _, test := range []struct {
@@ -76,48 +76,48 @@ func TestTurnAfterConflicts(t *testing.T) {
 			{"a write after reading the key", none, "key", []command.Op{write}, true},
 			{"a write after reading another key", none, "other", []command.Op{write}, false},
 			{"no write", none, "key", nil, false},
-			{"a turn that is held", held, "key", []command.Op{write}, false},
-			{"a turn that was refused", take(0), "key", []command.Op{write}, false},
+			{"the lock is held", held, "key", []command.Op{write}, false},
+			{"the lock was refused", take(0), "key", []command.Op{write}, false},
 		} {
 			if got := needed(test.turn, test.read, test.ops...); got != test.want {
-				t.Errorf("%s: a turn is needed: %v", test.name, got)
+				t.Errorf("%s: the lock is required: %v", test.name, got)
 			}
 		}
-		time.Sleep(crowdLasts + 1)
+		time.Sleep(hotKeyTTL + 1)
 		if needed(none, "key", write) {
-			t.Error("the crowd is remembered for ever")
+			t.Error("the hot key never expires")
 		}
 	})
 }
 
-// Each turn is ended once, and only a conflict on a key leads to one.
-func TestTurnEnds(t *testing.T) {
+// Each lock is released exactly once, and only a conflict on a key takes a lock.
+func TestRetryLockIsReleasedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := &fakeQueue{id: 2}
 		turn := NewTurn(q, new(Crowds))
 		if turn.Take(t.Context(), errs.ErrConflict) || turn.Held() {
-			t.Error("a turn without a key")
+			t.Error("the lock was taken for a conflict without a key")
 		}
 		turn.Take(t.Context(), conflictOn("key"))
 		q.id = 4
-		turn.Take(t.Context(), conflictOn("key")) // the first one lasts
+		turn.Take(t.Context(), conflictOn("key")) // the first lock is still valid
 		time.Sleep(time.Minute)
 		turn.Take(t.Context(), conflictOn("key"))
 		turn.End()
 		turn.End()
 		if got := fmt.Sprint(q.ended); got != "[2 4]" {
-			t.Errorf("the turns that have ended are %v", got)
+			t.Errorf("the released locks are %v", got)
 		}
 	})
 }
 
-// A database with conflicts on many keys drops some of them.
-func TestConflictTableIsBounded(t *testing.T) {
+// The set of hot keys is bounded.
+func TestHotKeysAreBounded(t *testing.T) {
 	var c Crowds
-	for i := range 3 * maxCrowds {
+	for i := range 3 * maxHotKeys {
 		c.add(fmt.Sprint(i))
 	}
-	if len(c.until) != maxCrowds {
-		t.Errorf("%d crowds are remembered, want %d", len(c.until), maxCrowds)
+	if len(c.until) != maxHotKeys {
+		t.Errorf("%d hot keys are stored, want %d", len(c.until), maxHotKeys)
 	}
 }

@@ -7,12 +7,13 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/txn/keyqueue"
 )
 
-// TakeTurn waits for a turn at a key, see package turns. The leader has the queues.
+// TakeTurn blocks until the caller holds the advisory retry lock for a key, see package keyqueue.
+// The leader keeps the queues.
 func (r *Replica) TakeTurn(ctx context.Context, key []byte) (id uint64, err error) {
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
 		ctx, cancel := r.raft.WhileLeading(ctx)
 		defer cancel()
-		id, err = r.turns.Take(ctx, keyqueue.PlaceOf(key))
+		id, err = r.retryLocks.Take(ctx, keyqueue.HashKey(key))
 		return err
 	}, func(ctx context.Context, leader string) (err error) {
 		id, err = r.turnCalls.Take(ctx, func() (uint64, error) {
@@ -23,10 +24,11 @@ func (r *Replica) TakeTurn(ctx context.Context, key []byte) (id uint64, err erro
 	return id, err
 }
 
-// EndTurn ends a turn. If the leader does not receive that, the turn expires soon.
+// EndTurn releases a retry lock. If the request does not reach the leader, the lock expires after
+// keyqueue.Limit.
 func (r *Replica) EndTurn(ctx context.Context, id uint64) {
 	_ = r.AtLeader(ctx, func(context.Context) error {
-		r.turns.End(id)
+		r.retryLocks.End(id)
 		return nil
 	}, func(ctx context.Context, leader string) error {
 		_, err := r.peers.Call(ctx, leader, protocol.MethodEndTurn, protocol.EncodeTurn(id))
@@ -35,14 +37,14 @@ func (r *Replica) EndTurn(ctx context.Context, id uint64) {
 }
 
 func (r *Replica) serveTakeTurn(ctx context.Context, key []byte) ([]byte, error) {
-	id, err := r.turns.Take(ctx, keyqueue.PlaceOf(key))
+	id, err := r.retryLocks.Take(ctx, keyqueue.HashKey(key))
 	return protocol.EncodeTurn(id), err
 }
 
 func (r *Replica) serveEndTurn(_ context.Context, payload []byte) ([]byte, error) {
 	id, err := protocol.DecodeTurn(payload, nil)
 	if err == nil {
-		r.turns.End(id)
+		r.retryLocks.End(id)
 	}
 	return nil, err
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// table is a Table whose sessions are only registered and ended.
+// table is a fake Table that only opens and closes sessions.
 type table struct {
 	mu       sync.Mutex
 	applied  uint64
@@ -41,31 +41,31 @@ func (t *table) apply(_ context.Context, cmd []byte) error {
 	return err
 }
 
-// Of 1,000 places for sessions, some are taken by writers that have not closed. The leader ends the
-// oldest sessions, as long as there are too many and they were silent for long enough.
-func TestSilentSessionsAreEnded(t *testing.T) {
-	const places = 1000
+// Leaked sessions fill part of a table with a capacity of 1,000. The leader expires the oldest
+// sessions, as long as the table is too full and they have been idle for long enough.
+func TestIdleSessionsExpire(t *testing.T) {
+	const capacity = 1000
 	for _, test := range []struct {
 		name         string
-		older, newer int           // sessions
-		apart        time.Duration // between the two
-		silent       time.Duration // after the newer ones
+		older, newer int           // number of sessions in each of two batches
+		apart        time.Duration // time between the two batches
+		silent       time.Duration // idle time after the second batch
 		left         int
 	}{
-		{"enough places", 400, 100, time.Hour, time.Hour, 500},
-		{"half of the places, for nine minutes", 600, 0, 0, 9 * time.Minute, 600},
-		{"half of the places, for ten minutes", 600, 0, 0, 10*time.Minute + 2*time.Second, 500},
-		{"half of the places, and few of them silent", 50, 600, 11 * time.Minute, time.Second, 600},
+		{"enough capacity", 400, 100, time.Hour, time.Hour, 500},
+		{"over half full, idle for nine minutes", 600, 0, 0, 9 * time.Minute, 600},
+		{"over half full, idle for ten minutes", 600, 0, 0, 10*time.Minute + 2*time.Second, 500},
+		{"over half full, few sessions idle", 50, 600, 11 * time.Minute, time.Second, 600},
 		{"nine tenths, for half a minute", 1000, 0, 0, 30 * time.Second, 1000},
 		{"nine tenths, for a minute", 1000, 0, 0, time.Minute + 2*time.Second, 900},
-		{"nine tenths, and few of them silent", 50, 940, time.Minute, 10 * time.Second, 940},
+		{"nine tenths, few sessions idle", 50, 940, time.Minute, 10 * time.Second, 940},
 		{"nine tenths, for ten minutes", 1000, 0, 0, 11 * time.Minute, 500},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx := t.Context()
 				sessions := &table{sessions: command.NewSessions(nil)}
-				go EndSilent(ctx, sessions, places, sessions.apply)
+				go ExpireIdle(ctx, sessions, capacity, sessions.apply)
 				for i := range test.older + test.newer {
 					if i == test.older {
 						time.Sleep(test.apart)
@@ -85,9 +85,9 @@ func TestSilentSessionsAreEnded(t *testing.T) {
 	}
 }
 
-// A new leader does not know for how long sessions were silent before, and an entry that is not
-// applied ends no leader's work.
-func TestSilenceCountsFromTheElection(t *testing.T) {
+// A new leader counts idle time only from its election. It keeps expiring sessions after a proposal
+// has failed.
+func TestIdleTimeCountsFromElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sessions := &table{sessions: command.NewSessions(nil)}
 		for range 1000 {
@@ -96,10 +96,10 @@ func TestSilenceCountsFromTheElection(t *testing.T) {
 		time.Sleep(time.Hour)
 		var tries []time.Duration
 		elected := time.Now()
-		go EndSilent(t.Context(), sessions, 1000, func(ctx context.Context, end []byte) error {
+		go ExpireIdle(t.Context(), sessions, 1000, func(ctx context.Context, end []byte) error {
 			sessions.mu.Lock()
 			tries = append(tries, time.Since(elected))
-			first := len(tries) <= endsAtOnce
+			first := len(tries) <= maxExpireBatch
 			sessions.mu.Unlock()
 			if first {
 				return errNotLeader
@@ -108,7 +108,7 @@ func TestSilenceCountsFromTheElection(t *testing.T) {
 		})
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
-		if earliest := slices.Min(tries); earliest < shortSilence {
+		if earliest := slices.Min(tries); earliest < shortIdle {
 			t.Errorf("the first session was ended after %v", earliest)
 		}
 		if left := sessions.sessions.Len(); left != 900 {

@@ -12,21 +12,23 @@ import (
 )
 
 const (
-	// maxAtOnce and maxBytes bound the keys that one write deletes.
-	maxAtOnce = 500
-	maxBytes  = 256 << 10
+	// maxDeleteKeys and maxBytes limit the number and total size of the keys that one write
+	// deletes.
+	maxDeleteKeys = 500
+	maxBytes      = 256 << 10
 )
 
-// end ends a lease that is held, and deletes its keys. If it has few of them, that is one write. Otherwise nothing can be attached
-// to the lease from the first write on, and the others follow in the background.
-func (t *term) end(ctx context.Context, l *lease, background bool) error {
-	all, complete, err := t.deletions(l.id, maxAtOnce)
+// revoke deletes a lease and its keys, after a Revoke request or on expiry. The caller holds the
+// lease. A lease with few keys takes a single write. Otherwise a first write marks the lease as
+// revoking, so that no more keys can be attached, and background writes delete the keys in batches.
+func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
+	all, complete, err := t.deletions(l.id, maxDeleteKeys)
 	if err == nil && complete {
-		all.Ops = append(all.Ops, deletion(keyspace.Lease(l.id)), deletion(keyspace.LeaseUsed(l.id)), deletion(closed(l.id)))
+		all.Ops = append(all.Ops, deletion(keyspace.Lease(l.id)), deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
 		err = t.write(ctx, all, background)
 	}
 	if err == nil && !complete || errors.Is(err, errs.ErrConflict) || errors.Is(err, errs.ErrReadOnly) {
-		err = t.endInParts(ctx, l)
+		err = t.revokeInBatches(ctx, l)
 	}
 	if err == nil {
 		t.forget(l)
@@ -40,30 +42,30 @@ func (t *term) write(ctx context.Context, w command.Write, background bool) erro
 	return t.explain(err)
 }
 
-func (t *term) endInParts(ctx context.Context, l *lease) error {
-	err := t.replace(ctx, l, false, deletion(keyspace.Lease(l.id)), command.Op{Key: closed(l.id), Value: record{l.ttl, 0}.encode()})
-	if errors.Is(err, errs.ErrLeaseEnded) { // an earlier try has come as far
+func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
+	err := t.replace(ctx, l, false, deletion(keyspace.Lease(l.id)), command.Op{Key: revokingKey(l.id), Value: record{l.ttl, 0}.encode()})
+	if errors.Is(err, errs.ErrLeaseEnded) { // an earlier attempt has already marked the lease
 		err = nil
 	}
 	if err == nil {
-		t.close(l)
+		t.markRevoking(l)
 	}
-	for most := maxAtOnce; err == nil; {
+	for most := maxDeleteKeys; err == nil; {
 		part, complete, failed := t.deletions(l.id, most)
 		if failed != nil {
 			return failed
 		}
 		if complete {
-			part.Ops = append(part.Ops, deletion(keyspace.LeaseUsed(l.id)), deletion(closed(l.id)))
+			part.Ops = append(part.Ops, deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
 		}
 		err = t.write(ctx, part, true)
 		switch {
 		case err == nil && complete:
 			return nil
 		case err == nil:
-		case errors.Is(err, errs.ErrConflict): // somebody else has written one of the keys
+		case errors.Is(err, errs.ErrConflict): // a key was written concurrently; read it again
 			err = nil
-		case errors.Is(err, errs.ErrReadOnly) && most > 1: // somebody else owns one of them
+		case errors.Is(err, errs.ErrReadOnly) && most > 1: // a key has an owner; continue key by key
 			most, err = 1, nil
 		case errors.Is(err, errs.ErrReadOnly):
 			part.Ops = slices.DeleteFunc(part.Ops, func(op command.Op) bool { return !keyspace.Leases.Has(op.Key) })
@@ -77,12 +79,14 @@ func (t *term) endInParts(ctx context.Context, l *lease) error {
 
 func deletion(name []byte) command.Op { return command.Op{Kind: command.OpDelete, Key: name} }
 
-// deletions returns the write that deletes the first keys of a lease, as long as nobody else has written them. complete is set if
-// these are all.
+// deletions returns a write that deletes the first attachments of a lease, up to most, and their
+// keys. A key that was overwritten since it was attached is not deleted. The write fails if one of
+// the keys to delete, or the lease, changes first. complete reports whether the write covers all
+// remaining attachments.
 func (t *term) deletions(id uint64, most int) (w command.Write, complete bool, err error) {
 	err = t.Read(func(s *storage.Store) error {
 		w, complete = command.Write{}, true
-		used, err := storedVersion(s, keyspace.LeaseUsed(id)) // before the attachments are read
+		used, err := storedVersion(s, keyspace.LeaseUsed(id)) // must precede the read of the attachments
 		if err != nil {
 			return err
 		}
@@ -91,7 +95,7 @@ func (t *term) deletions(id uint64, most int) (w command.Write, complete bool, e
 			return err
 		}
 		w.Conditions = append(w.Conditions, command.Condition{Kind: command.CondVersion, Key: keyspace.LeaseUsed(id), Version: used},
-			command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(id), Version: record}) // a renewal may have followed
+			command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(id), Version: record}) // fails after a renewal
 		it := s.NewIterator(keyspace.Attachments(id), nil)
 		defer it.Release()
 		for n, size := 0, 0; it.Next(); n++ {
@@ -103,7 +107,7 @@ func (t *term) deletions(id uint64, most int) (w command.Write, complete bool, e
 			w.Ops = append(w.Ops, deletion(attachment))
 			name, _ := keyspace.Attached(attachment)
 			if keyspace.IsSystem(name) || keyspace.IsReserved(name) {
-				continue // no handle can have written it
+				continue // no DB handle can have written such a key
 			}
 			version, err := storedVersion(s, name)
 			if err != nil {

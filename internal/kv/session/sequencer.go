@@ -1,0 +1,177 @@
+package session
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/binary"
+	"hash/crc32"
+	"slices"
+	"time"
+
+	"github.com/skiffdb/skiff/internal/statemachine/command"
+)
+
+const (
+	// resultRetention is how long a writer asks the cluster to retain a result that a caller can
+	// still look up with a token.
+	resultRetention = 10 * time.Minute
+	// maxOvertaking limits how many later groups may be sent while an earlier group has no result.
+	// The state machine must retain their results until the earlier group is retired.
+	maxOvertaking = 256
+	// maxSeq is the sequence number after which a writer opens a new session. The numbers above it
+	// are more than the groups in flight can use.
+	maxSeq = 1 << 63
+)
+
+// sequencer assigns the sequence numbers of one session, and tracks which results the state machine
+// must retain for deduplication. Writer.mu guards it.
+//
+// Each group gets a span of consecutive numbers. The span is outstanding as long as the group may
+// be sent again, and is then retired. Each command carries a low-water mark and a list of kept
+// spans. The state machine may drop the results below the mark, except for the kept spans.
+//
+// A random gap precedes each span, because a process can be cloned with its memory: a VM snapshot
+// can be resumed twice, or rolled back to. The clones share the session and its last number.
+// Without the gap they would pick the same numbers, and the state machine would drop one clone's
+// writes as duplicates.
+//
+// For example, a writer sends three groups (real gaps are up to 2^32):
+//
+//	group  gap  span   start of the gap (low)
+//	A      1-4  5-6    1
+//	B      7-9  10     7
+//	C      11   12-14  11
+//
+// Then:
+//   - While A is outstanding, the low-water mark is 1, even after B has got its result.
+//   - A's callers time out, and get tokens. A is retired, and its span becomes a kept span.
+//   - C is now the oldest outstanding group. The next command carries the mark 11 and the kept span
+//     5-6. The state machine may drop B's result, but can still answer A's tokens.
+//   - After resultRetention, commands no longer list 5-6, and A's results may be dropped too.
+type sequencer struct {
+	session     uint64            // session ID; 0 if no session is open
+	secret      command.Proof     // the session's secret
+	last        uint64            // highest sequence number assigned
+	groups      int               // number of groups numbered so far
+	writes      int               // number of writes numbered so far
+	outstanding []outstandingSpan // spans that may still be sent, ascending
+	retired     chan struct{}     // closed when a span is retired; nil without a waiter
+	kept        []keptSpan        // retired spans that tokens refer to, ascending
+}
+
+// outstandingSpan holds the sequence numbers of a group that may still be sent or resent.
+type outstandingSpan struct {
+	command.Span
+	low     uint64 // start of the gap before the span
+	ordinal int    // position of the group in the session, from 1
+	writes  int    // number of writes numbered before this group
+}
+
+type keptSpan struct {
+	command.Span
+	since time.Time
+	known bool // all callers have their results, so this span is evicted first
+}
+
+// assign returns the sequence numbers for a group of n writes, after skipping gap numbers. The span
+// is outstanding until retire is called. ok is false if the group would be more than maxOvertaking
+// groups or command.MaxAhead writes ahead of the oldest outstanding group.
+func (ns *sequencer) assign(n int, gap uint32) (span command.Span, ok bool) {
+	low := ns.last + 1
+	span = command.Span{First: low + uint64(gap), Count: uint64(n)}
+	if span.First>>32 != (span.End()-1)>>32 {
+		span.First = (span.End() - 1) >> 32 << 32 // appended keys sort by the low 32 bits, which must not wrap
+	}
+	if len(ns.outstanding) > 0 {
+		oldest := ns.outstanding[0]
+		if ns.groups-oldest.ordinal >= maxOvertaking || ns.writes+n-oldest.writes > command.MaxAhead {
+			return span, false
+		}
+	}
+	ns.last = span.End() - 1
+	ns.groups++
+	ns.outstanding = append(ns.outstanding, outstandingSpan{span, low, ns.groups, ns.writes})
+	ns.writes += n
+	return span, true
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// randomGap returns a gap for [sequencer.assign]. Clones of a process may draw the same random
+// numbers, so the gap also depends on the time and on the encoded writes.
+func randomGap(writes [][]byte) uint32 {
+	var seed [16]byte
+	_, _ = rand.Read(seed[:8]) // never fails
+	binary.LittleEndian.PutUint64(seed[8:], uint64(time.Now().UnixNano()))
+	sum := crc32.Checksum(seed[:], castagnoli)
+	for _, w := range writes {
+		sum = crc32.Update(sum, castagnoli, w)
+	}
+	return sum
+}
+
+// available returns a channel that is closed when assign may succeed again.
+func (ns *sequencer) available() <-chan struct{} {
+	if ns.retired == nil {
+		ns.retired = make(chan struct{})
+	}
+	return ns.retired
+}
+
+func (ns *sequencer) wake() {
+	if ns.retired != nil {
+		close(ns.retired)
+		ns.retired = nil
+	}
+}
+
+// retire records that a span will never be sent again. If keep is true, a caller holds a token for
+// one of its writes, and the span becomes a kept span. known means that all callers have received
+// their results anyway. When there are command.MaxKept kept spans, the first known span is evicted,
+// or else the first span. Spans of an earlier session are ignored.
+func (ns *sequencer) retire(session uint64, span command.Span, keep, known bool) {
+	if session != ns.session {
+		return
+	}
+	ns.wake()
+	ns.outstanding = slices.DeleteFunc(ns.outstanding, func(o outstandingSpan) bool { return o.Span == span })
+	if !keep {
+		return
+	}
+	now := time.Now()
+	ns.kept = slices.DeleteFunc(ns.kept, func(k keptSpan) bool { return now.Sub(k.since) > resultRetention })
+	if len(ns.kept) >= command.MaxKept {
+		oldest := max(0, slices.IndexFunc(ns.kept, func(k keptSpan) bool { return k.known }))
+		ns.kept = slices.Delete(ns.kept, oldest, oldest+1)
+	}
+	at, _ := slices.BinarySearchFunc(ns.kept, span.First, func(k keptSpan, first uint64) int {
+		return cmp.Compare(k.First, first)
+	})
+	ns.kept = slices.Insert(ns.kept, at, keptSpan{span, now, known})
+}
+
+// forget removes a kept span, because no caller will ask for its results.
+func (ns *sequencer) forget(session uint64, span command.Span) {
+	if session == ns.session {
+		ns.kept = slices.DeleteFunc(ns.kept, func(k keptSpan) bool { return k.Span == span })
+	}
+}
+
+// retention returns which results the state machine must retain: all results from the low-water
+// mark low on, and the results of the kept spans, which are below low.
+//
+// low is the start of the gap before the oldest outstanding span, not the start of the span. The
+// state machine forgets all numbers below low, and a clone of this process may pick its next number
+// inside that gap.
+func (ns *sequencer) retention() (low uint64, kept []command.Span) {
+	low = ns.last + 1
+	if len(ns.outstanding) > 0 {
+		low = ns.outstanding[0].low
+	}
+	for _, k := range ns.kept {
+		if k.First < low && time.Since(k.since) <= resultRetention {
+			kept = append(kept, k.Span)
+		}
+	}
+	return low, kept
+}

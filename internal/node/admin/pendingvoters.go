@@ -1,0 +1,202 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/consensus"
+	"github.com/skiffdb/skiff/internal/membership"
+	"github.com/skiffdb/skiff/internal/rpc/address"
+)
+
+// A node that joins on startup can be gone for good a minute later. For example, a container may
+// get a new address and an empty disk at each start. If every such node became a voter, the dead
+// voters would soon be a majority, and without a leader they could not be removed. So the node
+// stays a nonvoter for as long as the cluster could not tolerate losing it as a voter. Such a
+// member is a pending voter; Config calls it a newcomer.
+
+// pendingVoterTimeout is how long a pending voter may be unresponsive before the leader removes it.
+const pendingVoterTimeout = 24 * time.Hour
+
+// responsesNeeded returns how many of the current voters must be responsive before a pending voter
+// is promoted. That is a quorum of the enlarged configuration, so that the new voter can fail
+// immediately. It is capped at all current voters, so that small clusters can grow. For example, it
+// is 1 of 1, 3 of 3, 3 of 4, and 4 of 5.
+func responsesNeeded(voters int) int { return min(voters, (voters+1)/2+1) }
+
+// votesMissing returns how many responsive voters must be added until the responsive voters are a
+// majority.
+func votesMissing(voters, answer int) int { return max(0, voters-2*answer+1) }
+
+// votersWithout returns the voters that are not at these addresses.
+func votersWithout(servers []raft.Server, addresses ...string) []raft.Server {
+	return slices.DeleteFunc(consensus.Voters(servers), func(s raft.Server) bool { return slices.Contains(addresses, string(s.ID)) })
+}
+
+// promoteOrDefer promotes a node that has joined on startup, if enough voters are responsive.
+// Otherwise it records the node as a pending voter.
+func (l *Leader) promoteOrDefer(ctx context.Context, address string) error {
+	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
+		promote, err := promotion(servers, address)
+		if err != nil || promote == (consensus.Change{}) {
+			return promote, err
+		}
+		voters := consensus.Voters(servers)
+		silent, err := l.Silent(ctx, voters, responsesNeeded(len(voters)))
+		if err != nil || len(voters)-len(silent) >= responsesNeeded(len(voters)) {
+			return promote, err
+		}
+		return consensus.Change{}, l.recordPending(ctx, address, silent)
+	})
+}
+
+func (l *Leader) recordPending(ctx context.Context, address string, silent []string) error {
+	if slices.Contains(l.Waiting(), address) {
+		return nil
+	}
+	admitted, _ := l.config.State.Admitted(address)
+	err := l.UpdateNewcomers(ctx, func(all map[string]uint64) { l.prunePending(all)[address] = admitted.Index })
+	if err != nil {
+		return err
+	}
+	l.config.Warn(VotePending(silent), "a node has joined as a nonvoter; its promotion is deferred", "member", address)
+	return nil
+}
+
+// VotePending returns an error that explains why a pending voter has not been promoted, and what to
+// do. unresponsive lists the voters that do not respond.
+func VotePending(unresponsive []string) error {
+	if len(unresponsive) == 0 {
+		return errors.New("it will be promoted to a voter soon")
+	}
+	short := make([]string, len(unresponsive))
+	for i, s := range unresponsive {
+		short[i] = address.Short(s)
+	}
+	return fmt.Errorf("it waits for its vote, because voters do not answer: %s; remove those that will not come back, as in: skiff leave %s",
+		strings.Join(short, ", "), short[0])
+}
+
+// Waiting returns the sorted addresses of the pending voters. It works on any node.
+func (l *Leader) Waiting() []string {
+	return slices.Sorted(maps.Keys(l.prunePending(l.Newcomers())))
+}
+
+// prunePending deletes the entries that are no longer pending voters from all, and returns all. An
+// entry is obsolete if the member was removed, was promoted, or is a standby. It is also obsolete
+// if the admission index differs: a different node, such as a read replica, now has the address.
+func (l *Leader) prunePending(all map[string]uint64) map[string]uint64 {
+	servers := l.Servers()
+	maps.DeleteFunc(all, func(address string, index uint64) bool {
+		s, member := consensus.Find(servers, address)
+		admitted, _ := l.config.State.Admitted(address)
+		return !member || s.Suffrage == raft.Voter || index != admitted.Index || l.config.State.Location(address).Standby
+	})
+	return all
+}
+
+// clearPending removes a member from the pending voters, so that it stays a nonvoter.
+func (l *Leader) clearPending(ctx context.Context, address string) error {
+	if !slices.Contains(l.Waiting(), address) {
+		return nil
+	}
+	return l.UpdateNewcomers(ctx, func(all map[string]uint64) { delete(l.prunePending(all), address) })
+}
+
+// promotePending promotes the responsive pending voters, if enough voters are responsive now. If a
+// placement policy has been set, the policy decides instead. It returns the unresponsive pending
+// voters.
+func (l *Leader) promotePending(ctx context.Context) (silent []string) {
+	newcomers := l.Waiting()
+	if len(newcomers) == 0 {
+		return nil
+	}
+	servers := l.Servers()
+	away, err := l.Silent(ctx, servers, len(servers))
+	if err != nil {
+		return nil
+	}
+	allowed := len(votersWithout(servers, away...)) >= responsesNeeded(len(consensus.Voters(servers)))
+	var ready []string
+	for _, address := range newcomers {
+		placed, _ := l.Placed(address, l.config.State.Location(address))
+		if slices.Contains(away, address) {
+			silent = append(silent, address)
+		} else if allowed || placed {
+			ready = append(ready, address)
+		}
+	}
+	l.addAgain(ctx, ready, true)
+	return silent
+}
+
+// promoteToReplace promotes pending voters if the remaining voters would otherwise have no quorum
+// after the voter leaving is removed.
+func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
+	newcomers, servers := l.Waiting(), l.Servers()
+	if s, _ := consensus.Find(servers, leaving); len(newcomers) == 0 || s.Suffrage != raft.Voter {
+		return
+	}
+	away, err := l.Silent(ctx, servers, len(servers))
+	if err != nil {
+		return
+	}
+	newcomers = slices.DeleteFunc(newcomers, func(n string) bool { return slices.Contains(away, n) })
+	missing := votesMissing(len(votersWithout(servers, leaving)), len(votersWithout(servers, append(away, leaving)...)))
+	if missing <= len(newcomers) { // otherwise promoting them would not restore the quorum
+		l.addAgain(ctx, newcomers[:missing], false)
+	}
+}
+
+// addAgain repeats add for pending voters, in order to promote them. A pending voter can be
+// responsive and still fail to catch up, so the whole call has a timeout: the caller may be 'skiff
+// leave', whose member is already removed. The leader retries later.
+func (l *Leader) addAgain(ctx context.Context, pending []string, onStartup bool) {
+	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout)
+	defer cancel()
+	var adding sync.WaitGroup
+	for _, address := range pending {
+		adding.Go(func() {
+			if err := l.add(ctx, membership.Change{Op: membership.OpJoin, Address: address, OnStartup: onStartup}); err != nil {
+				l.config.Logger.Info("failed to promote a pending voter", "member", address, "err", err)
+			}
+		})
+	}
+	adding.Wait()
+}
+
+// PendingVoters promotes and removes pending voters while this node is the leader. The zero value
+// is ready to use.
+type PendingVoters struct {
+	unresponsiveSince map[string]time.Time // when each pending voter was first seen to be unresponsive
+}
+
+// Update promotes pending voters where possible, and removes any that have been unresponsive for
+// pendingVoterTimeout. Call it periodically.
+func (u *PendingVoters) Update(ctx context.Context, l *Leader) {
+	before := u.unresponsiveSince
+	u.unresponsiveSince = map[string]time.Time{}
+	for _, address := range l.promotePending(ctx) {
+		since, known := before[address]
+		if !known {
+			since = time.Now()
+		}
+		u.unresponsiveSince[address] = since
+		if time.Since(since) < pendingVoterTimeout {
+			continue
+		}
+		if err := l.Change(ctx, membership.Change{Op: membership.OpLeave, Address: address}); err != nil {
+			l.config.Logger.Info("failed to remove an unresponsive pending voter", "member", address, "err", err)
+			continue
+		}
+		l.config.Logger.Info("removed an unresponsive pending voter", "member", address, "for", pendingVoterTimeout)
+	}
+}
