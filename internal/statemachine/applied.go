@@ -5,20 +5,20 @@ import (
 	"sync/atomic"
 )
 
-// appliedIndex is the index of the last entry in the state. It only grows, and can be waited
-// for. The zero value is ready; it is safe for concurrent use.
+// appliedIndex is the index of the last applied entry. It only grows, and callers can wait for it
+// to grow. The zero value is ready to use. It is safe for concurrent use.
 type appliedIndex struct {
 	current atomic.Uint64 // changed under mu
 
 	mu    sync.Mutex
-	grown chan struct{} // closed when the index grows; nil if there is no waiter
+	grown chan struct{} // closed when the index grows; nil if nothing waits
 }
 
-// Applied returns the index of the last entry in the state.
+// Applied returns the index of the last applied entry.
 func (m *Machine) Applied() uint64 { return m.applied.value() }
 
-// Advanced returns a channel that is closed when the applied index grows next, perhaps not as
-// far as index. It is closed already if index has been reached.
+// Advanced returns a channel that is closed the next time the applied index grows, even if it is
+// then still below index. If index is already applied, the channel is already closed.
 func (m *Machine) Advanced(index uint64) <-chan struct{} { return m.applied.next(index) }
 
 func (a *appliedIndex) value() uint64 { return a.current.Load() }
@@ -36,7 +36,7 @@ func (a *appliedIndex) advance(to uint64) {
 	}
 }
 
-// reached is a channel that is closed.
+// closedChan is always closed.
 var reached = func() chan struct{} {
 	c := make(chan struct{})
 	close(c)

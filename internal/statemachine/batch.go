@@ -8,29 +8,29 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// batch is the entries that become one atomic write of the state: those of one Apply, or a
-// part of them.
+// batch accumulates the effects of log entries for one atomic write to the state store. One call of
+// Apply uses one or more batches.
 type batch struct {
 	m          *Machine
 	store      *storage.Store
 	changes    storage.Batch
-	after      uint64                      // entries up to this index are in the state
+	after      uint64                      // the applied index before this batch
 	last       storage.Position            // the last entry in the batch, if any
-	history    storage.History             // up to last
+	history    storage.History             // as of last
 	points     []storage.Point             // the history after each entry of the batch
-	ends       bool                        // the batch has the first entry of a term
+	ends       bool                        // the batch contains the first entry of a term
 	touched    map[uint64]*command.Session // sessions to be written
-	level      uint64                      // the feature level after last
-	rights     *access.Table               // after last
-	owners     *owners                     // after last
-	configured Members                     // after last, if an entry of this batch sets it
-	caller     access.Caller               // of last
+	level      uint64                      // the feature level as of last
+	rights     *access.Table               // as of last
+	owners     *owners                     // as of last
+	configured Members                     // as of last; zero unless this batch changes the configuration
+	caller     access.Caller               // the caller of the entry at last
 	cluster    []byte                      // the cluster's id, if an entry of this batch sets it
-	members    []func(*membership)         // changes of the membership
-	rows       []storage.Written           // for the table of times
+	members    []func(*membership)         // membership changes to publish after the write
+	rows       []storage.Written           // new rows of the time table
 
-	// pending is an overlay with the writes of this batch, for conditions. It is nil until the
-	// first condition needs it, and is then made from writes.
+	// pending is an overlay of this batch's writes, against which conditions are evaluated. It is
+	// built lazily from writes, when it is first needed.
 	pending *overlay.Overlay
 	writes  []versionedOp
 }
@@ -40,11 +40,11 @@ type versionedOp struct {
 	version uint64
 }
 
-// maxKeptOps bounds the memory for operations that is kept for the next batch.
+// maxKeptOps is the largest capacity of batch.writes that is reused for the next batch.
 const maxKeptOps = 4096
 
-// begin returns an empty batch. There is one at a time, which reuses the memory of the one
-// before.
+// begin returns an empty batch. Only one batch exists at a time, and it reuses the memory of the
+// previous batch.
 func (m *Machine) begin() *batch {
 	b := m.latest
 	if b == nil {
@@ -68,7 +68,7 @@ func (m *Machine) begin() *batch {
 // entry applies one log entry to the batch. After an error the machine must stop.
 func (b *batch) entry(e Entry) (command.Result, error) {
 	if e.Index <= b.after {
-		return command.Result{}, nil // a replay
+		return command.Result{}, nil // already applied; raft is replaying the log
 	}
 	b.last = storage.Position{Index: e.Index, Term: e.Term}
 	b.m.effects.advance(e.Index, &b.changes)
@@ -114,8 +114,9 @@ func (b *batch) entry(e Entry) (command.Result, error) {
 	}
 }
 
-// follow adds an entry to the state's history. Its hash leaves out what differs between the
-// logs of replicas when a cluster is relocated: the addresses and the cluster's id.
+// extendHistory adds an entry to the history. The hash omits the data of entries that contain
+// member addresses or the cluster id, because a relocation rewrites those, so they can differ
+// between the logs of replicas.
 func (b *batch) follow(e Entry) {
 	data := e.Data
 	if e.Kind == Membership || command.IsAdmit(data) || command.IsLocation(data) || command.IsInit(data) {
@@ -125,7 +126,7 @@ func (b *batch) follow(e Entry) {
 	b.points = append(b.points, b.history.Applied)
 }
 
-// init sets the cluster's id, unless it has one.
+// init sets the cluster's id, unless it is already set.
 func (b *batch) init(id []byte) error {
 	known, err := b.store.ClusterID()
 	if err != nil || known != nil || b.cluster != nil {
@@ -142,12 +143,12 @@ func (b *batch) configure(c storage.Configuration) error {
 		return err
 	}
 	next := Members{c.Index, members}
-	if b.configured.Index == 0 { // the first one in this batch
+	if b.configured.Index == 0 { // the first configuration in this batch
 		b.configured = b.m.Members()
 	}
 	for _, old := range b.configured.List {
 		if _, still := next.Find(old.Address); !still {
-			b.changes.DeleteLocation(old.Address) // so there are no more than members
+			b.changes.DeleteLocation(old.Address) // keep locations for members only
 		}
 	}
 	b.configured = next
@@ -165,8 +166,9 @@ func (b *batch) recordLocation(address string, l command.Location) error {
 	return b.changes.SetLocation(address, storage.Location(l))
 }
 
-// applyWrite applies a write if its caller may do so and all its conditions hold. Otherwise it returns
-// the first one that does not. An append has the additional condition that its key does not exist.
+// applyWrite applies a write if the caller has permission, the write respects owned prefixes, and
+// all its conditions hold. Otherwise it returns the first reason for rejection. An append has the
+// implicit condition that its key does not exist.
 func (b *batch) applyWrite(w command.Write, seq, index uint64) (violated *command.Rejection, err error) {
 	conditions := w.Conditions
 	for i, op := range w.Ops {
@@ -196,7 +198,7 @@ func (b *batch) applyWrite(w command.Write, seq, index uint64) (violated *comman
 
 func (b *batch) op(op command.Op, version uint64) {
 	if op.Kind == command.OpAppend {
-		b.m.versions.forget(op.Key) // its key is new, and few of them are ever in a condition
+		b.m.versions.forget(op.Key) // the key is new, and conditions rarely refer to appended keys
 	}
 	if op.Kind == command.OpDelete {
 		b.changes.Delete(op.Key)
@@ -217,7 +219,7 @@ func (b *batch) op(op command.Op, version uint64) {
 	}
 }
 
-// record adds a write to an overlay, in the form that is stored.
+// record adds a write to an overlay, with the value in its stored form.
 func (w versionedOp) record(o *overlay.Overlay) {
 	if w.Kind == command.OpDelete {
 		o.Delete(w.Key)
@@ -226,8 +228,8 @@ func (w versionedOp) record(o *overlay.Overlay) {
 	}
 }
 
-// commit writes the batch, and then answers requests for views of the state before the entry
-// at next, which follows the batch.
+// commit writes the batch, and then serves the ViewAt requests for indexes below next, the index of
+// the entry that follows the batch.
 func (b *batch) commit(next uint64) error {
 	if err := b.flush(); err != nil {
 		return err
@@ -238,7 +240,7 @@ func (b *batch) commit(next uint64) error {
 	return nil
 }
 
-// flush writes the batch, and then publishes what it has changed.
+// flush writes the batch to the store, and then publishes its changes to readers and callbacks.
 func (b *batch) flush() error {
 	if b.last.Index == 0 {
 		return nil
@@ -258,8 +260,9 @@ func (b *batch) flush() error {
 	}
 	write := func() error { return b.store.Write(&b.changes) }
 	if b.ends {
-		// After a crash this replica still has the beginning of each term that it has applied. So
-		// it detects a leader of another history, see internal/consensus/completeness.go.
+		// Sync at the start of each term, so that after a crash this replica still knows every term
+		// that it has applied. That lets it detect a leader with a different history, see
+		// internal/consensus/completeness.go.
 		write = func() error { return b.store.WriteSynced(&b.changes) }
 	}
 	newRights := b.rights != b.m.rights.current()

@@ -13,10 +13,10 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// violated returns the first condition that does not hold at this place in the log, that is,
-// in the state with the batch so far; nil if all hold. It never walks a range: how many deleted
-// keys goleveldb steps over differs between nodes, and so neither the result nor the cost may
-// depend on it.
+// checkConditions evaluates conditions against the store plus the batch's writes so far. It returns
+// a rejection for the first condition that fails, or nil if all hold. It never iterates over a
+// range: the number of tombstones that goleveldb must skip differs between nodes, and neither the
+// result nor the cost may depend on it.
 func (b *batch) violated(conditions []command.Condition) (*command.Rejection, error) {
 	for i, c := range conditions {
 		holds, tooOld, err := b.holds(c)
@@ -48,7 +48,7 @@ func (b *batch) holds(c command.Condition) (holds, tooOld bool, err error) {
 	return false, false, fmt.Errorf("condition of kind %d", c.Kind)
 }
 
-// written returns an overlay with the writes of the batch so far.
+// pendingWrites returns an overlay of the batch's writes so far.
 func (b *batch) written() *overlay.Overlay {
 	if b.pending == nil {
 		b.pending = overlay.New()
@@ -75,7 +75,7 @@ func (b *batch) get(key []byte) (value []byte, version uint64, err error) {
 	return value, version, err
 }
 
-// version returns the version of a key as get does. Usually it is in the cache.
+// version returns the version of a key, like get, but tries the version cache first.
 func (b *batch) version(key []byte) (uint64, error) {
 	s, known := b.m.versions.get(key)
 	if known {
@@ -97,8 +97,9 @@ func (b *batch) version(key []byte) (uint64, error) {
 	return s.version, nil
 }
 
-// hasValue reports whether a key exists and has a value. It reads a value of another size at most once, so
-// that the cost is in proportion to the condition.
+// hasValue reports whether a key exists and its value equals want. A value of a different size is
+// read at most once, because its size is cached. So the cost is proportional to the size of the
+// condition.
 func (b *batch) hasValue(key, want []byte) (bool, error) {
 	s, known := b.m.versions.get(key)
 	if known && (s.version == 0 || s.size != len(want)) {

@@ -9,18 +9,19 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// The log has the history of the state, except for one thing: which writes had no effect, because a
-// condition did not hold, the caller had no right to them, or they had been applied before. The state
-// records that, for the entries that have such writes.
+// Watches reconstruct the change history from the Raft log. The log alone does not show which
+// writes were skipped: writes whose condition failed, whose caller lacked permission, or that were
+// duplicates. So the state store keeps a "no effect" record for each entry with skipped writes.
 
-// HistoryLength is for how many log entries the state records which writes had no effect.
+// HistoryLength is the number of most recent log entries for which skipped writes are recorded.
 const HistoryLength = 1 << 20
 
-// skippedWrites has the entries with a record. Which ones are deleted depends on the log alone.
+// skippedWrites tracks which log entries have a "no effect" record, so that old records can be
+// deleted. The deletions are deterministic: they depend only on the log.
 type skippedWrites struct {
 	recorded [HistoryLength / 64]uint64 // a bit for each index modulo HistoryLength
-	upTo     uint64                     // entries up to here have been considered
-	latest   *atomic.Uint64             // no later entry has a record
+	upTo     uint64                     // the last index that was passed to advance
+	latest   *atomic.Uint64             // no entry after this index has a record
 }
 
 func loadEffects(store *storage.Store, applied uint64, latest *atomic.Uint64) (*skippedWrites, error) {
@@ -30,10 +31,11 @@ func loadEffects(store *storage.Store, applied uint64, latest *atomic.Uint64) (*
 
 func (e *skippedWrites) set(index uint64) {
 	e.recorded[index%HistoryLength/64] |= 1 << (index % 64)
-	e.latest.Store(max(index, e.latest.Load())) // never lower: others read it while another state is loaded
+	e.latest.Store(max(index, e.latest.Load())) // never decrease: readers use it while a new store is loaded
 }
 
-// advance deletes the records of the entries that are too old when the one at index is applied.
+// advance deletes the records that fall out of the last HistoryLength entries when the entry at
+// index is applied.
 func (e *skippedWrites) advance(index uint64, changes *storage.Batch) {
 	for ; e.upTo < index; e.upTo++ {
 		next := e.upTo + 1
@@ -45,13 +47,15 @@ func (e *skippedWrites) advance(index uint64, changes *storage.Batch) {
 	}
 }
 
-// record records that writes of an entry had no effect. none means all its writes.
+// record stores the positions of an entry's skipped writes. Empty positions mean that all its
+// writes were skipped.
 func (e *skippedWrites) record(index uint64, positions []int, changes *storage.Batch) {
 	e.set(index)
 	changes.SetNoEffect(index, encodePositions(positions))
 }
 
-// encodePositions encodes ascending positions by their distances. No positions mean all.
+// encodePositions delta-encodes ascending positions as uvarints. An empty encoding means all
+// positions.
 func encodePositions(positions []int) []byte {
 	b, last := []byte{}, 0
 	for _, p := range positions {
@@ -61,7 +65,7 @@ func encodePositions(positions []int) []byte {
 	return b
 }
 
-// dropPositions removes the writes at encoded positions.
+// dropPositions zeroes the writes at the positions that b encodes.
 func dropPositions(writes []command.Write, b []byte) error {
 	if len(b) == 0 {
 		clear(writes)
@@ -79,10 +83,11 @@ func dropPositions(writes []command.Write, b []byte) error {
 	return nil
 }
 
-// Effective removes the writes that had no effect from those of the log entry at index, which the
-// machine has applied. They stay in their places, empty. It returns false if that was too long ago.
+// ClearSkippedWrites takes the writes of the applied log entry at index, and zeroes those that had
+// no effect. The other writes keep their positions. known is false if the entry is older than
+// HistoryLength, so that its record may be gone.
 func (m *Machine) Effective(index uint64, writes []command.Write) (known bool, err error) {
-	if index <= m.skipped.Load() { // most entries are later, and watches ask for each of them
+	if index <= m.skipped.Load() { // avoids a read for most entries; watches call this for every entry
 		err = m.Read(func(store *storage.Store) error {
 			data, found, err := store.NoEffect(index)
 			if err != nil || !found {
@@ -91,5 +96,5 @@ func (m *Machine) Effective(index uint64, writes []command.Write) (known bool, e
 			return dropPositions(writes, data)
 		})
 	}
-	return index+HistoryLength > m.Applied(), err // after reading: a record may have been deleted meanwhile
+	return index+HistoryLength > m.Applied(), err // checked last: the record may be deleted during the read
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// OutdatedError means that this program is too old for a state or a log: it does not support the
-// cluster's feature level.
+// OutdatedError means that this program is too old for a state store or a log: it does not support
+// the cluster's feature level.
 type OutdatedError struct {
 	Level     uint64
 	Since     string // the first version of Skiff that supports Level
@@ -20,11 +20,11 @@ func (e *OutdatedError) Error() string {
 		e.Level, e.Since, e.Supported)
 }
 
-// Level returns the cluster's feature level, as far as the machine has applied the log.
+// Level returns the cluster's feature level as of the last applied entry.
 func (m *Machine) Level() uint64 { return m.level.Load() }
 
-// LevelOf returns the feature level of a state. It fails with an [OutdatedError] if it is not one
-// of the supported ones.
+// LevelOf returns the feature level of a store. It returns an [OutdatedError] if that level is not
+// supported.
 func LevelOf(store *storage.Store, supported command.Levels) (uint64, error) {
 	level, err := store.Level()
 	if err != nil {
@@ -40,14 +40,14 @@ func checkSupport(level storage.Level, supported command.Levels) error {
 	return nil
 }
 
-// levelChanged reports the feature level if it was another one before.
+// levelChanged calls OnLevel if the feature level differs from before.
 func (m *Machine) levelChanged(before uint64) {
 	if level := m.Level(); level != before && m.config.OnLevel != nil {
 		m.config.OnLevel(level)
 	}
 }
 
-// raise sets the feature level from this entry on. It never falls.
+// raiseLevel raises the feature level, starting with this entry. The level never decreases.
 func (b *batch) raise(to storage.Level) error {
 	if err := checkSupport(to, b.m.config.Levels); err != nil {
 		return err
@@ -59,8 +59,8 @@ func (b *batch) raise(to storage.Level) error {
 	return b.changes.SetLevel(to)
 }
 
-// checkLevel returns an error if the feature level does not allow a command yet. That is a bug: it
-// was proposed without a check that all members support it.
+// checkLevel returns an error if a command needs a higher feature level than the cluster's. That
+// indicates a bug: the command was proposed without checking that all members support it.
 func (b *batch) checkLevel(c *command.Command) error {
 	if needed := b.m.config.Levels.Needed(c.Kind, c.Writes...); needed > b.level {
 		return fmt.Errorf("the entry needs feature level %d, and the cluster is at level %d", needed, b.level)

@@ -1,20 +1,20 @@
-// Package statemachine applies log entries to the state. What an entry does depends on the
-// entry and on the state alone: there is no clock, no network and no randomness in here, so
-// that all replicas which apply the same log have the same state. A test can step it: open a
-// store in memory, [Machine.Apply] entries, and look at the results and the store.
+// Package statemachine applies Raft log entries to the state store. It is deterministic: the effect
+// of an entry depends only on the entry and the state, never on a clock, the network or randomness.
+// So all replicas that apply the same log have the same state. A test can drive it directly: open
+// an in-memory store, call [Machine.Apply], and inspect the results and the store.
 //
-// Replicas can run different versions of Skiff. So what an entry does to the state stays as it is in released
-// versions, also where that was a mistake, or changes with the feature level, see [command.SupportedLevels].
+// Replicas can run different versions of Skiff. So the effect of an entry must stay as it is in
+// released versions, even where that was a mistake, unless a new feature level changes it. See
+// [command.SupportedLevels].
 //
 // Invariants:
-//
-//   - How the log is cut into batches makes no difference, for the results or the state.
-//   - The data, the sessions, the membership and the applied index change in one atomic write
-//     of the store. A crash leaves the state of one log index. After a restart the log is
-//     replayed from any earlier place, and entries that the state has already do nothing.
-//   - A write under a session is applied at most once (Ongaro's thesis, section 6.3).
-//   - A machine that cannot apply an entry, or write the state, has failed, and applies nothing
-//     more: to skip an entry that the others have applied would make the replicas differ.
+//   - How the log is split into batches affects neither the results nor the state.
+//   - The data, the sessions, the membership and the applied index change in one atomic write, so
+//     after a crash the store is consistent at some log index. After a restart the log may be
+//     replayed from any earlier index; entries that were already applied are ignored.
+//   - A write in a session is applied at most once (Ongaro's thesis, section 6.3).
+//   - If the machine cannot apply an entry or write to the store, it fails permanently. Skipping an
+//     entry that other replicas have applied would make the replicas diverge.
 package statemachine
 
 import (
@@ -31,8 +31,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// MaxBatch is how many bytes of changes are written to the state at once. One entry may
-// exceed it.
+// MaxBatch is the target size of one atomic write to the store, in bytes. The last entry of a batch
+// may exceed it.
 const MaxBatch = 4 << 20
 
 // Entry is a committed log entry.
@@ -40,22 +40,21 @@ type Entry struct {
 	Index, Term uint64
 	Kind        EntryKind
 	Data        []byte
-	Stamp       []byte // its caller and time, see [command.Stamp]; may be nil
+	Stamp       []byte // the encoded [command.Stamp] with caller and time; may be nil
 }
 
 // EntryKind is the kind of an entry's data.
 type EntryKind uint8
 
 const (
-	// Command is the kind of an entry whose data package command has encoded.
+	// Command marks an entry whose data is a command, see package command.
 	Command EntryKind = iota
-	// Membership is the kind of an entry whose data is the members from there on, see
-	// [Config.DecodeMembers].
+	// Membership marks an entry whose data is a new Raft configuration, see [Config.DecodeMembers].
 	Membership
 )
 
-// Config is what a machine needs from its owner. Callbacks run on the goroutine that applies
-// entries, which waits for them. OnFailure can run on others too.
+// Config configures a [Machine]. Callbacks run synchronously on the goroutine that applies entries.
+// OnFailure and OnDamage can also run on other goroutines.
 type Config struct {
 	// DecodeMembers decodes the data of a Membership entry.
 	DecodeMembers func(data []byte) ([]Member, error)
@@ -70,13 +69,13 @@ type Config struct {
 	// OnMembership is called after entries have changed the membership or an admission, and after
 	// Replace. changes may be empty. It may be nil.
 	OnMembership func(changes []MemberChange)
-	// OnRights is called after entries have changed the rights, and after Replace. It may be nil.
+	// OnRights is called after entries have changed the permissions, and after Replace. It may be
+	// nil.
 	OnRights func()
-	// OnFailure is called once, with the error after which the machine applies nothing more. It
-	// may be nil.
+	// OnFailure is called once, with the error that has stopped the machine. It may be nil.
 	OnFailure func(error)
-	// OnDamage is called with the name of the state each time a read or write meets damage in it, on
-	// any goroutine. It may be nil.
+	// OnDamage is called with the store's name each time a read or write detects corruption in the
+	// current store, on any goroutine. It may be nil.
 	OnDamage func(state string, err error)
 }
 
@@ -92,8 +91,8 @@ type Machine struct {
 	store      atomic.Pointer[storage.Store]
 	rights     rights
 	level      atomic.Uint64
-	kept       atomic.Pointer[storage.Kept] // for which keys there are previous values
-	skipped    atomic.Uint64                // the last entry that may have writes without effect
+	kept       atomic.Pointer[storage.Kept] // the keys whose previous values are retained
+	skipped    atomic.Uint64                // no entry after this index has skipped writes
 	sessions   *command.Sessions
 
 	// Used only by Apply and Replace.
@@ -103,13 +102,13 @@ type Machine struct {
 	previous *previousValues
 	owners   *owners
 	versions *versions
-	latest   *batch // nil before the first
+	latest   *batch // nil before the first batch
 
 	failOnce sync.Once
 	failed   atomic.Pointer[error]
 }
 
-// New returns a machine on the state in store. The caller closes the store.
+// New returns a machine that continues from the state in store. The caller closes the store.
 func New(store *storage.Store, c Config) (*Machine, error) {
 	if c.Levels == nil {
 		c.Levels = command.SupportedLevels
@@ -118,13 +117,14 @@ func New(store *storage.Store, c Config) (*Machine, error) {
 	if err := m.load(store); err != nil {
 		return nil, err
 	}
-	m.membership.takeChanges() // the existing members have not just joined
+	m.membership.takeChanges() // do not report the existing members as joined
 	return m, nil
 }
 
-// Replace makes store the state, as after a snapshot transfer. It also reports the cluster's id in
-// it, since no log may have the entry that set it any more. The caller closes the old state. After
-// an error the machine still has it.
+// Replace switches the machine to another store, for example after a snapshot transfer. It also
+// passes the store's cluster id to OnClusterID, since the entry that set the id may have been
+// compacted from every log. The caller closes the old store. After an error the machine keeps using
+// the old store.
 func (m *Machine) Replace(store *storage.Store) error {
 	id, err := store.ClusterID()
 	if err == nil && id != nil {
@@ -195,7 +195,7 @@ func (m *Machine) load(store *storage.Store) error {
 	m.kept.Store(previous.saved)
 	m.times.replace(history.Time, rows)
 	m.trail.Begin(history.Applied)
-	_ = m.rights.change(table, func() error { m.store.Store(store); return nil }) // there is no error
+	_ = m.rights.change(table, func() error { m.store.Store(store); return nil }) // cannot fail
 	store.OnFailure(func(err error) { m.writeFailed(store, err) })
 	store.OnDamage(func(err error) {
 		if m.config.OnDamage != nil && m.store.Load() == store {
@@ -207,9 +207,9 @@ func (m *Machine) load(store *storage.Store) error {
 	return nil
 }
 
-// Apply applies entries, in the order of the log, and returns the result of each. An entry that the
-// state already has gives a zero result. Many entries become one atomic write, together with the
-// applied index. After an error the machine has failed, and each further call returns the same
+// Apply applies entries in log order, and returns a result for each. An entry that was already
+// applied yields a zero result. Many entries are combined into one atomic write, together with the
+// applied index. After an error the machine has failed, and every later call returns the same
 // error.
 func (m *Machine) Apply(entries []Entry) ([]command.Result, error) {
 	results := make([]command.Result, len(entries))
@@ -257,7 +257,7 @@ func (m *Machine) Fail(err error) {
 	})
 }
 
-// Failure returns the error after which the machine applies nothing more, nil if it works.
+// Failure returns the error that has stopped the machine, or nil.
 func (m *Machine) Failure() error {
 	if err := m.failed.Load(); err != nil {
 		return *err
@@ -272,18 +272,20 @@ func (m *Machine) clusterNamed(id []byte) error {
 	return m.config.OnClusterID(id)
 }
 
-// writeFailed stops the machine if its state cannot be written. goleveldb also writes in the
-// background, and retries endlessly while Apply waits for it.
+// writeFailed stops the machine if its current store cannot be written. The error can come from
+// goleveldb's background work, which would otherwise retry forever while Apply waits for it.
 func (m *Machine) writeFailed(store *storage.Store, err error) {
 	if m.store.Load() == store {
 		m.Fail(fmt.Errorf("write state: %w", err))
 	}
 }
 
-// Store returns the state. Replace can replace it at any time, and then it is closed: see Read.
+// Store returns the current state store. It can be replaced and closed at any time; [Machine.Read]
+// handles that.
 func (m *Machine) Store() *storage.Store { return m.store.Load() }
 
-// Read calls fn with the state, and again if that was replaced and closed meanwhile.
+// Read calls fn with the current store. It retries if fn fails because the store was replaced and
+// closed.
 func (m *Machine) Read(fn func(*storage.Store) error) error {
 	for {
 		store := m.store.Load()
@@ -293,7 +295,7 @@ func (m *Machine) Read(fn func(*storage.Store) error) error {
 	}
 }
 
-// Get reads one key as Read does.
+// Get reads one key, and retries like Read.
 func (m *Machine) Get(key []byte, ro *opt.ReadOptions) (value []byte, version uint64, err error) {
 	for {
 		store := m.store.Load()
@@ -303,7 +305,7 @@ func (m *Machine) Get(key []byte, ro *opt.ReadOptions) (value []byte, version ui
 	}
 }
 
-// isReplaced reports whether err is that of a store which is not the state any more.
+// isReplaced reports whether err means that store was closed because it was replaced.
 func (m *Machine) isReplaced(store *storage.Store, err error) bool {
 	return err != nil && errors.Is(err, leveldb.ErrClosed) && m.store.Load() != store
 }

@@ -16,9 +16,9 @@ type Member struct {
 	Voter   bool
 }
 
-// Members is the membership from one log entry on. It must not be changed.
+// Members is a Raft configuration: the membership from one log entry on. It must not be modified.
 type Members struct {
-	Index uint64 // of that entry
+	Index uint64 // log index of the configuration entry
 	List  []Member
 }
 
@@ -31,9 +31,9 @@ func (m Members) Find(address string) (Member, bool) {
 	return m.List[i], true
 }
 
-// Admission is the log entry by which the cluster has admitted a process at a member's address. A
-// process with another incarnation, such as an earlier one with another data directory, is no
-// longer a member.
+// Admission identifies the log entry that admitted a process at a member's address. A process with
+// a different incarnation, such as an earlier process with another data directory, is no longer a
+// member.
 type Admission struct {
 	Incarnation [16]byte
 	Term, Index uint64
@@ -55,33 +55,33 @@ func decodeAdmission(b []byte) (Admission, error) {
 	return Admission{[16]byte(b[:16]), binary.BigEndian.Uint64(b[16:24]), binary.BigEndian.Uint64(b[24:])}, nil
 }
 
-// pastMembers is how many earlier memberships the machine remembers.
+// pastMembers is how many earlier configurations the machine remembers.
 const pastMembers = 64
 
-// MemberChange is a change of the membership that entries have made.
+// MemberChange describes a committed change to one member.
 type MemberChange struct {
 	Kind   MemberChangeKind
-	Member Member // as it is now; of a member that has left, as it was
+	Member Member // after the change; for Left, before it
 }
 
-// MemberChangeKind is what has happened to a member.
+// MemberChangeKind is the kind of a [MemberChange].
 type MemberChangeKind uint8
 
 // The kinds of changes.
 const (
 	Joined MemberChangeKind = iota
 	Promoted
-	Demoted    // it has no vote any more
-	Readmitted // another process was admitted at its address
+	Demoted    // the voter became a nonvoter
+	Readmitted // a new incarnation was admitted at the member's address
 	Left
 )
 
-// membership is the membership that the machine has applied, so it is committed. raft's own
-// configuration may be ahead of it. The machine changes it; it may be read concurrently.
+// membership is the applied, and therefore committed, membership. raft's own configuration may be
+// ahead of it. Only the machine modifies it; it may be read concurrently.
 type membership struct {
 	mu       sync.Mutex
 	members  Members
-	past     []Members // earlier ones without a gap, the latest last; in memory only
+	past     []Members // consecutive earlier configurations, oldest first; not persisted
 	admitted map[string]Admission
 	located  map[string]command.Location
 	changes  []MemberChange // not yet reported
@@ -94,9 +94,9 @@ func (m *Machine) Members() Members {
 	return m.membership.members
 }
 
-// MembersAt returns the membership that applied to the log entry at index, which the machine must have
-// applied. It is not known for entries from before a restart or a snapshot transfer that were followed by
-// changes, nor after many changes.
+// MembersAt returns the configuration that was in effect at a log index, which must already be
+// applied. known is false if that configuration was superseded before the last restart or snapshot
+// transfer, or more than pastMembers changes ago.
 func (m *Machine) MembersAt(index uint64) (at Members, known bool) {
 	m.membership.mu.Lock()
 	defer m.membership.mu.Unlock()
@@ -133,7 +133,7 @@ func (m *Machine) membershipChanged() {
 	}
 }
 
-// load replaces the membership by that of a state.
+// load replaces the membership with the membership in a store.
 func (m *membership) load(store *storage.Store, decode func([]byte) ([]Member, error)) error {
 	c, err := store.Configuration()
 	if err != nil {
@@ -162,11 +162,11 @@ func (m *membership) load(store *storage.Store, decode func([]byte) ([]Member, e
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.admitted, m.located = admitted, located
-	m.past = nil // there may be a gap
+	m.past = nil // configurations may have been skipped
 	return nil
 }
 
-// configure replaces the members.
+// configure switches to a new configuration, and records the differences as changes.
 func (m *membership) configure(next Members) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -202,8 +202,8 @@ func (m *membership) recordLocation(address string, l command.Location) {
 	m.located[address] = l
 }
 
-// admit records an admission. For a nonvoter that has not been admitted before it is no
-// change: it is a part of joining.
+// admit records an admission. The first admission of a nonvoter is a normal part of joining, and is
+// not reported as Readmitted.
 func (m *membership) admit(address string, a Admission) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -9,14 +9,15 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// owners has the prefixes whose keys only the writes of an owner can change. They are keys in
-// keyspace.Owners, so a write can change them together with others.
+// owners is the set of owned key prefixes. Keys under an owned prefix are read-only, except for
+// writes that prove ownership (see provesOwner). Ownership is stored as ordinary keys in
+// keyspace.Owners, so one write can change both an owner and data atomically.
 type owners struct {
-	prefixes map[string]bool // of names
-	lengths  map[int]int     // how many prefixes have a length
+	prefixes map[string]bool // prefixes of internal keys
+	lengths  map[int]int     // number of prefixes of each length
 }
 
-// maxOwners bounds the memory for them.
+// maxOwners limits the number of owned prefixes.
 const maxOwners = 1 << 14
 
 func loadOwners(store *storage.Store) (*owners, error) {
@@ -29,7 +30,8 @@ func loadOwners(store *storage.Store) (*owners, error) {
 	return o, it.Error()
 }
 
-// ownedBy returns the prefix of users' keys that a key in keyspace.Owners is about.
+// ownedPrefix converts a key in keyspace.Owners to the internal prefix of the user keys that it
+// protects.
 func ownedBy(name []byte) []byte { return keyspace.Users.Name(keyspace.Owners.Key(name)) }
 
 func (o *owners) clone() *owners {
@@ -60,16 +62,17 @@ func (o *owners) apply(op command.Op) {
 	}
 }
 
-// changeOwner applies an operation to the owners after the batch.
+// changeOwner applies an operation on a key in keyspace.Owners to the batch's set of owners.
 func (b *batch) changeOwner(op command.Op) {
-	if b.owners == b.m.owners { // that of the state, which changes with it
+	if b.owners == b.m.owners { // copy on write: the machine's set changes only when the batch is flushed
 		b.owners = b.owners.clone()
 	}
 	b.owners.apply(op)
 }
 
-// readOnly returns the position of the first operation that is about a key of an owner, unless the write
-// has a condition on the value of each owner's key. It is false if there is none.
+// readOnly returns the position of the first operation that must be rejected, and whether there is
+// such an operation. An operation is rejected if its key is under an owned prefix for which the
+// write does not prove ownership, or if it would exceed maxOwners.
 func (o *owners) readOnly(ops []command.Op, conditions []command.Condition) (int, bool) {
 	count := len(o.prefixes)
 	for i, op := range ops {
@@ -87,8 +90,9 @@ func (o *owners) readOnly(ops []command.Op, conditions []command.Condition) (int
 	return 0, false
 }
 
-// provesOwner reports whether there is a condition on the value of the key that makes somebody the owner of
-// a prefix. If the value is another one, that rejects the write.
+// provesOwner reports whether the conditions include a CondValue on the prefix's key in
+// keyspace.Owners. It does not compare the value: if the caller is not the owner, that condition
+// fails and rejects the write.
 func provesOwner(conditions []command.Condition, prefix []byte) bool {
 	return slices.ContainsFunc(conditions, func(c command.Condition) bool {
 		return c.Kind == command.CondValue && keyspace.Owners.Has(c.Key) &&

@@ -12,26 +12,29 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// The state keeps the values that writes have overwritten, for the keys that a KindPrevious names, up to a
-// size. What is kept, and when it is deleted, depends on the log alone.
+// For the key prefixes that a KindPrevious command has set, the store retains the values that
+// writes overwrite, up to these limits. Retention is deterministic: it depends only on the log.
 const (
-	maxPrevious      = 64 << 20 // bytes of all
-	maxPreviousEntry = 16 << 20 // bytes of one log entry; its further values are left out
-	previousCost     = 256      // bytes that each log entry counts in addition
+	maxPrevious      = 64 << 20 // total bytes
+	maxPreviousEntry = 16 << 20 // bytes per log entry; further values are omitted
+	previousCost     = 256      // overhead that is charged per log entry, in bytes
 )
 
-// previousValues has the log entries with previous values.
+// previousValues records previous values, and tracks the stored records so that the oldest can be
+// deleted. There is one record per log entry. For each overwritten key it contains three uvarints
+// and the old value: the change number as a delta, the old version, and the value's length plus 1
+// (0 if the value is omitted).
 type previousValues struct {
-	kept  *atomic.Pointer[storage.Kept] // that of the machine
-	saved *storage.Kept                 // what the state has
-	rows  []previousRow                 // ascending
+	kept  *atomic.Pointer[storage.Kept] // points to Machine.prevConfig
+	saved *storage.Kept                 // the configuration that was last saved
+	rows  []previousRow                 // the stored records, by ascending index
 	bytes int
 
-	// Of the entry that is being applied:
-	changes int // so far
+	// These fields describe the entry that is being applied.
+	changes int // number of changes so far
 	size    int
 	values  []byte
-	last    int // the change with the latest of values
+	last    int // number of the last change in values
 }
 
 type previousRow struct {
@@ -58,12 +61,13 @@ func (p *previousValues) set(prefixes [][]byte, index uint64) {
 	p.kept.Store(&storage.Kept{Prefixes: prefixes, Since: index})
 }
 
-// keeps reports whether the previous values of all names with a prefix are kept.
+// keeps reports whether previous values are retained for all internal keys with a prefix.
 func keeps(k *storage.Kept, prefix []byte) bool {
 	return slices.ContainsFunc(k.Prefixes, func(p []byte) bool { return bytes.HasPrefix(prefix, p) })
 }
 
-// recordPrevious records what the next change of an entry overwrites.
+// recordPrevious records the value that the entry's next change overwrites, if it is to be
+// retained. It must be called for every change, because it also numbers the changes.
 func (b *batch) recordPrevious(name []byte) error {
 	p := b.m.previous
 	change := p.changes
@@ -82,7 +86,7 @@ func (b *batch) recordPrevious(name []byte) error {
 	if err != nil || version == 0 {
 		return err
 	}
-	left := 0 // the value is left out
+	left := 0 // 0 means that the value is omitted
 	if p.size += len(value); p.size <= maxPreviousEntry && value != nil {
 		left = len(value) + 1
 	} else {
@@ -95,7 +99,8 @@ func (b *batch) recordPrevious(name []byte) error {
 	return nil
 }
 
-// endEntry stores the previous values of an entry, and deletes the oldest ones if there are too many.
+// endEntry stores the previous values of an entry, and deletes the oldest records while the total
+// exceeds maxPrevious.
 func (p *previousValues) endEntry(index uint64, changes *storage.Batch) {
 	if len(p.values) > 0 {
 		changes.SetPrevious(index, p.values)
@@ -112,7 +117,7 @@ func (p *previousValues) endEntry(index uint64, changes *storage.Batch) {
 	}
 }
 
-// save adds what has changed to a batch.
+// save adds the configuration to a batch if it has changed.
 func (p *previousValues) save(changes *storage.Batch) error {
 	kept := p.kept.Load()
 	if kept == p.saved {
@@ -122,7 +127,7 @@ func (p *previousValues) save(changes *storage.Batch) error {
 	return changes.SetKept(*kept)
 }
 
-// setPrevious sets for which keys previous values are kept, if the caller may administer.
+// setPrevious sets the prefixes whose previous values are retained. The caller must be an admin.
 func (b *batch) setPrevious(c *command.Command, index uint64) command.Result {
 	r := command.Result{Index: index}
 	if b.rights.Check(b.caller, access.Administration) != nil {
@@ -135,12 +140,13 @@ func (b *batch) setPrevious(c *command.Command, index uint64) command.Result {
 
 // Previous is the value that a change has overwritten.
 type Previous struct {
-	Version uint64 // of the key before; it did not exist if that is 0
-	Value   []byte // nil if it was too large to be kept
+	Version uint64 // the key's version before the change; 0 if it did not exist
+	Value   []byte // nil if the size limit was exceeded
 }
 
-// Previous returns the previous values of a log entry, by the number of the change in it. known is false if
-// the state does not have them any more, or not yet.
+// Previous returns the previous values of a log entry, keyed by the position of the change within
+// the entry. known is false if the entry is outside the range for which previous values are
+// retained.
 func (m *Machine) Previous(index uint64) (values map[int]Previous, known bool, err error) {
 	if len(m.kept.Load().Prefixes) == 0 {
 		return nil, false, nil
@@ -153,13 +159,13 @@ func (m *Machine) Previous(index uint64) (values map[int]Previous, known bool, e
 	if err == nil {
 		values, err = decodePrevious(data)
 	}
-	return values, index > m.kept.Load().Since, err // after reading: they may have been deleted meanwhile
+	return values, index > m.kept.Load().Since, err // checked last: the record may be deleted during the read
 }
 
-// KeepsPrevious reports whether the previous values of all names with a prefix are kept.
+// KeepsPrevious reports whether previous values are retained for all internal keys with a prefix.
 func (m *Machine) KeepsPrevious(prefix []byte) bool { return keeps(m.kept.Load(), prefix) }
 
-// PreviousSince returns the log index after which the state has previous values.
+// PreviousSince returns the log index after which previous values are available.
 func (m *Machine) PreviousSince() uint64 { return m.kept.Load().Since }
 
 func decodePrevious(b []byte) (map[int]Previous, error) {

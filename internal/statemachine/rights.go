@@ -13,14 +13,15 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// rights are the rights in the state. A read is checked against the rights in the state that it reads,
-// and does not wait while they change: meanwhile both the old and the new ones have to allow it.
+// permissions holds the access control table for lock-free reads. A read must be allowed by the
+// table that belongs to the state that it reads. Reads do not wait while the table changes.
+// Instead, during the change both the old and the new table must allow them.
 type rights struct{ inUse atomic.Pointer[rightsInUse] }
 
-// rightsInUse never changes.
+// permissionTables is the immutable set of tables that a read must satisfy.
 type rightsInUse struct {
 	table *access.Table
-	next  *access.Table // while that is being written to the state; otherwise nil
+	next  *access.Table // the new table while it is being written to the store; otherwise nil
 }
 
 func (r *rightsInUse) check(c access.Caller, n access.Need) error {
@@ -38,7 +39,8 @@ func (r *rights) current() *access.Table {
 	return &access.Table{}
 }
 
-// change replaces the table together with the state, which write changes.
+// change replaces the table. It calls write to make the corresponding change to the store, and
+// enforces both tables until write returns.
 func (r *rights) change(table *access.Table, write func() error) error {
 	r.inUse.Store(&rightsInUse{r.current(), table})
 	if err := write(); err != nil {
@@ -48,15 +50,15 @@ func (r *rights) change(table *access.Table, write func() error) error {
 	return nil
 }
 
-// read calls fn, which reads the state, if the rights in that state allow it. Otherwise the result of
-// fn must not be used.
+// read calls fn, which reads the store, and checks the caller's permission before and after the
+// call. If the second check fails, the data that fn has read must not be used.
 func (r *rights) read(c access.Caller, n access.Need, fn func() error) error {
 	before := r.inUse.Load()
 	if err := before.check(c, n); err != nil {
 		return err
 	}
 	err := fn()
-	if after := r.inUse.Load(); after != before { // they have changed while fn was reading
+	if after := r.inUse.Load(); after != before { // the table changed while fn was reading
 		if denied := after.check(c, n); denied != nil {
 			return denied
 		}
@@ -76,17 +78,18 @@ func loadRights(store interface{ Access() ([]byte, error) }) (*access.Table, err
 	return table, nil
 }
 
-// Rights returns the rights in the state.
+// Rights returns the current table of roles and permissions.
 func (m *Machine) Rights() *access.Table { return m.rights.current() }
 
-// rightsChanged reports that there can be other rights.
+// permissionsChanged calls OnRights.
 func (m *Machine) rightsChanged() {
 	if m.config.OnRights != nil {
 		m.config.OnRights()
 	}
 }
 
-// ReadAs is Read for a caller that needs a right. After an error, what fn has read must not be used.
+// ReadAs is like Read, but checks that the caller has the permission n. After an error, the data
+// that fn has read must not be used.
 func (m *Machine) ReadAs(c access.Caller, n access.Need, fn func(*storage.Store) error) error {
 	if c == "" {
 		return m.Read(fn)
@@ -94,7 +97,7 @@ func (m *Machine) ReadAs(c access.Caller, n access.Need, fn func(*storage.Store)
 	return m.rights.read(c, n, func() error { return m.Read(fn) })
 }
 
-// GetAs is Get for a caller.
+// GetAs is like Get, but checks that the caller may read the key.
 func (m *Machine) GetAs(c access.Caller, key []byte, ro *opt.ReadOptions) (value []byte, version uint64, err error) {
 	if c == "" {
 		return m.Get(key, ro)
@@ -109,13 +112,14 @@ func (m *Machine) GetAs(c access.Caller, key []byte, ro *opt.ReadOptions) (value
 	return value, version, nil
 }
 
-// RightsIn returns the rights in a snapshot of the state.
+// RightsIn returns the table of roles and permissions in a read view.
 func (m *Machine) RightsIn(s *storage.Snapshot) (*access.Table, error) { return loadRights(s) }
 
-// changeRights applies changes of the rights, if the caller may make them.
+// changePermissions applies encoded changes to the access control table, if the caller is allowed
+// to make them.
 func (b *batch) changeRights(changes []byte, index uint64) command.Result {
 	r := command.Result{Index: index}
-	preparing := !b.rights.On() && b.caller != "" // only a member may
+	preparing := !b.rights.On() && b.caller != "" // until access control is on, only members may change it
 	if preparing || b.rights.Check(b.caller, access.Administration) != nil {
 		r.Status = command.StatusDenied
 		return r
@@ -123,7 +127,7 @@ func (b *batch) changeRights(changes []byte, index uint64) command.Result {
 	decoded, err := access.DecodeChanges(changes)
 	for i := range decoded {
 		if decoded[i].Right == access.Create && b.level < command.LevelCreate {
-			decoded[i].Right = 0 // there is no such right yet, as there is none for members of earlier versions
+			decoded[i].Right = 0 // reject it as an unknown permission, as members of earlier versions do
 		}
 	}
 	var next *access.Table
@@ -141,8 +145,9 @@ func (b *batch) changeRights(changes []byte, index uint64) command.Result {
 	return r
 }
 
-// denied returns nil if the caller may make a write. A condition reveals what it is about, so it needs
-// the right to read that. The keys of appends are complete.
+// checkPermissions returns a rejection if the caller lacks a permission that a write needs, and
+// otherwise nil. A condition reveals information about its keys, so it needs read permission for
+// them. The keys of appends must already include their suffix.
 func (b *batch) denied(ops []command.Op, conditions []command.Condition) *command.Rejection {
 	if b.caller == "" || len(b.rights.Roles) == 0 {
 		return nil
@@ -155,7 +160,7 @@ func (b *batch) denied(ops []command.Op, conditions []command.Condition) *comman
 		if n.Right == access.Create && b.level < command.LevelCreate {
 			n.Right = access.Write
 			if i >= len(ops) {
-				n.Right = access.Read // of a condition
+				n.Right = access.Read // the need comes from a condition
 			}
 		}
 		if b.rights.Check(b.caller, n) != nil {

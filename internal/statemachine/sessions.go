@@ -4,21 +4,22 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// The state has a session for each writer, with the results of its writes. Which sessions are
-// deleted depends on the log alone, so that all replicas delete the same ones.
+// The state contains a session for each writer, with the outcomes of its writes, for deduplication.
+// Eviction depends only on the log, so that all replicas evict the same sessions.
 const (
-	// MaxSessions bounds the sessions. When one more registers, the one without a command for the
-	// longest time is deleted, if that was longer than sessionInUse.
+	// MaxSessions limits the number of sessions. At the limit, a new session evicts the least
+	// recently used session, provided that it has been idle for more than minSessionIdle entries.
 	MaxSessions = 1 << 16
-	// sessionInUse is for how many log entries a session without a command is not deleted for a new
-	// one. With MaxSessions writers, each has several turns within as many entries.
+	// minSessionIdle is the number of log entries for which an idle session is safe from eviction.
+	// Even with MaxSessions active writers, each writer gets to send several commands within that
+	// many entries.
 	sessionInUse = 4 * MaxSessions
 	// SessionLife is after how many log entries without a command a session expires.
 	SessionLife = 1 << 20
 )
 
-// HasSession reports whether a session is in the state, or may still get there. It is true if
-// the state cannot be read.
+// HasSession reports whether a session exists, or may still be created because the entry that would
+// open it has not been applied yet. It also returns true if the store cannot be read.
 func (m *Machine) HasSession(id uint64) bool {
 	applied := m.Applied()
 	if id > applied {
@@ -32,14 +33,15 @@ func (m *Machine) HasSession(id uint64) bool {
 	return err != nil || applied-min(applied, s.LastIndex) <= SessionLife
 }
 
-// SilentSessions returns the commands that end the sessions without a command after a log index, the
-// oldest first: at most as many as there are sessions above keep, and at most most. Its cost does not
-// depend on the number of sessions.
+// SilentSessions returns commands that close the sessions that have been idle since a log index,
+// least recently used first. The parameter most limits the number of commands, and keep is the
+// number of sessions that must remain. The cost does not depend on the total number of sessions.
 func (m *Machine) SilentSessions(index uint64, keep, most int) (ends [][]byte) {
 	return m.sessions.Silent(index, keep, most)
 }
 
-// register opens a session, whose id is the index of the entry, unless too many are in use.
+// register opens a session whose id is the entry's index. It first deletes expired sessions. It
+// fails if MaxSessions exist and none of them can be evicted.
 func (b *batch) register(c *command.Command, index uint64) command.Result {
 	sessions := b.m.sessions
 	for id, last, ok := sessions.Oldest(); ok && index-last > SessionLife; id, last, ok = sessions.Oldest() {
@@ -64,10 +66,10 @@ func (b *batch) forget(id uint64) {
 	b.changes.DeleteSession(id)
 }
 
-// session returns the session of the command at index, and whether the session's owner has sent
-// the command. It returns nil if there is no such session, and also if the command does not prove
-// that it may use the session: the sender cannot distinguish the two. A command that may use
-// the session extends its life.
+// session returns the session of the command at index, and marks it as used. owner reports whether
+// the command carries the session's secret rather than a single-write token. session returns nil if
+// the session does not exist, has expired, or the command's proof is invalid; the sender cannot
+// tell these cases apart.
 func (b *batch) session(c *command.Command, index uint64) (s *command.Session, owner bool) {
 	s = b.m.sessions.Get(c.Session)
 	if s == nil {
@@ -86,14 +88,14 @@ func (b *batch) session(c *command.Command, index uint64) (s *command.Session, o
 	return s, owner
 }
 
-// hasToken reports whether a command carries the proof for a single write, and is about that
-// write only.
+// hasToken reports whether a command concerns exactly one write, and carries that write's token
+// (see [command.Proof.ForWrite]).
 func hasToken(c *command.Command, secret command.Proof) bool {
 	single := c.Kind == command.KindResolve || c.Kind == command.KindWrite && len(c.Writes) == 1
 	return single && c.Proof.Equal(secret.ForWrite(c.Session, c.Seq))
 }
 
-// end deletes the session of a writer that writes no more.
+// closeSession deletes the command's session.
 func (b *batch) end(c *command.Command, index uint64) command.Result {
 	if s, _ := b.session(c, index); s == nil {
 		return command.Result{Index: index, Status: command.StatusNoSession}
@@ -102,8 +104,9 @@ func (b *batch) end(c *command.Command, index uint64) command.Result {
 	return command.Result{Index: index}
 }
 
-// write applies those writes of a command that have not been applied before. The session may drop
-// the outcome of a new write at once, so that is not read back from it.
+// write applies the command's writes that have not been applied before, and returns the outcomes of
+// all its writes. It does not read a new outcome back from the session, because the session may
+// drop it immediately.
 func (b *batch) write(c *command.Command, index uint64) (command.Result, error) {
 	r := command.Result{Index: index}
 	s, owner := b.session(c, index)
@@ -113,8 +116,8 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 		return r, nil
 	}
 	defer b.m.sessions.Account(s)
-	var without []int // the positions of writes without effect
-	if owner {        // a token is for one write only
+	var without []int // positions of the writes without effect
+	if owner {        // a single-write token must not advance the low-water mark
 		s.Advance(c.Low, c.Kept)
 	}
 	for i := 0; i < len(c.Writes); {
@@ -145,7 +148,8 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 	return r, nil
 }
 
-// applyWrites applies writes numbered from seq on, each if its conditions hold.
+// applyWrites applies writes with consecutive sequence numbers that start at seq, and returns the
+// rejections.
 func (b *batch) applyWrites(writes []command.Write, seq, index uint64) (rejected []command.Rejection, err error) {
 	for i, w := range writes {
 		violated, err := b.applyWrite(w, seq+uint64(i), index)
@@ -160,8 +164,8 @@ func (b *batch) applyWrites(writes []command.Write, seq, index uint64) (rejected
 	return rejected, nil
 }
 
-// resolve returns the result of a write. A write that has not arrived is cancelled, and will
-// never be applied.
+// resolve returns the outcome of a write. If the write has not arrived yet, resolve cancels it, so
+// that it will never be applied.
 func (b *batch) resolve(c *command.Command, index uint64) command.Result {
 	r := command.Result{Index: index}
 	s, _ := b.session(c, index)

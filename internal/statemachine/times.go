@@ -7,30 +7,34 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// The time of the state is the latest with which a leader has stamped one of its entries. It never
-// goes back, and no decision depends on it. Times are in microseconds since 1970, 0 if no entry had
-// one.
+// The state's time is the highest timestamp that a leader has put on an applied entry. It never
+// decreases, and no decision depends on it. Times are in microseconds since 1970; 0 means that no
+// entry had a timestamp.
 //
-// A table has the times at which versions were written. It gets a row for the first entry of each
-// second, and keeps fewer of the older ones. The level of a row is the highest bit in which its
-// second differs from that of the row before: the row is the first in its span of 2^level seconds.
-// Each level is a ring with its latest 32 rows. So for a version that was written some time ago,
-// there is a row that is older by at most a thirtieth of that time.
+// The time table maps versions to the times at which they were written. It gains a row for the
+// first entry of each second, and thins out exponentially with age. A row's level is the highest
+// bit in which its second differs from the previous row's second, so the row is the first in an
+// aligned span of 2^level seconds. With one write per second, for example, seconds 1, 3, 5, … are
+// in level 0, seconds 2, 6, 10, … in level 1, and seconds 4, 12, 20, … in level 2. Each level is a
+// ring buffer of 32 rows. So for every version there is an earlier row whose distance is at most
+// about 1/30 of the version's age.
 
 const (
 	second       = 1_000_000 // microseconds
-	rowsPerLevel = 32        // in 32 levels, until the year 2106
+	rowsPerLevel = 32        // 32 levels suffice until the year 2106
 )
 
-// times has the state's time and the table, as the machine has applied them. They are also in
-// memory: rows are overwritten again and again, and goleveldb would have to pass all old ones.
+// timeTable is an in-memory copy of the state's time and of the time table. Reading the rows from
+// the store would be slow: they are overwritten constantly, and goleveldb would have to skip all
+// their old versions.
 type times struct {
 	mu   sync.Mutex
 	now  int64
-	rows map[uint64]storage.Written // by place
+	rows map[uint64]storage.Written // by slot
 }
 
-// tick advances the state's time to that of an entry.
+// advanceTime advances the state's time to an entry's timestamp, and adds a row to the time table
+// if a new second has started.
 func (b *batch) tick(stamped int64, index uint64) {
 	last := b.history.Time
 	if stamped <= last {
@@ -39,14 +43,14 @@ func (b *batch) tick(stamped int64, index uint64) {
 	b.history.Time = stamped
 	if now, before := uint64(stamped/second), uint64(last/second); now > before {
 		level := bits.Len64(now^before) - 1
-		ring := now >> (level + 1) % rowsPerLevel // all rows of the level have the bit below
+		ring := now >> (level + 1) % rowsPerLevel // bit number level is set in all rows of the level, so skip it
 		row := storage.Written{Place: uint64(level)*rowsPerLevel + ring, Version: index, Time: stamped}
 		b.changes.SetWritten(row)
 		b.rows = append(b.rows, row)
 	}
 }
 
-// advance publishes the time after a batch, and its rows.
+// advance publishes the time and the new rows of a written batch.
 func (t *times) advance(now int64, rows []storage.Written) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -56,7 +60,7 @@ func (t *times) advance(now int64, rows []storage.Written) {
 	}
 }
 
-// replace replaces the times by those of another state.
+// replace replaces the time and all rows, when a store is loaded.
 func (t *times) replace(now int64, rows []storage.Written) {
 	byPlace := make(map[uint64]storage.Written, len(rows))
 	for _, row := range rows {
@@ -67,7 +71,7 @@ func (t *times) replace(now int64, rows []storage.Written) {
 	t.now, t.rows = now, byPlace
 }
 
-// last returns the row with the greatest version of those for which ok returns true.
+// last returns the row with the highest version among the rows for which ok returns true.
 func (t *times) last(ok func(storage.Written) bool) (last storage.Written) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -79,21 +83,21 @@ func (t *times) last(ok func(storage.Written) bool) (last storage.Written) {
 	return last
 }
 
-// Time returns the time of the state.
+// Time returns the highest timestamp of an applied entry, in microseconds since 1970.
 func (m *Machine) Time() int64 {
 	m.times.mu.Lock()
 	defer m.times.mu.Unlock()
 	return m.times.now
 }
 
-// TimeOf returns when a version that the state has was written, 0 if that is not known. It is too
-// early by at most a second and a thirtieth of the version's age.
+// TimeOf returns approximately when an applied version was written, or 0 if that is unknown. The
+// result is too early by at most one second plus 1/30 of the version's age.
 func (m *Machine) TimeOf(version uint64) int64 {
 	return m.times.last(func(w storage.Written) bool { return w.Version <= version }).Time
 }
 
-// VersionAt returns the last version that was written at a time or before, or an earlier one.
-// Between the two lie at most a second and a thirtieth of their age.
+// VersionAt approximates the last version that was written at or before a time. The result may be
+// an earlier version, by at most one second plus 1/30 of that version's age.
 func (m *Machine) VersionAt(time int64) uint64 {
 	return m.times.last(func(w storage.Written) bool { return w.Time <= time }).Version
 }

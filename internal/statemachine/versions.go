@@ -1,18 +1,18 @@
 package statemachine
 
-// versions caches the versions of keys, since goleveldb reads a whole value to find out the version in
-// it. It is never ahead of the state or behind it: each write of a key updates what is cached. So it makes
-// conditions faster, and has no influence on their results.
+// versionCache caches the versions of keys, because goleveldb must read a whole value to get its
+// version. The cache is write-through: every write of a key updates the cached entry. So it speeds
+// up conditions without affecting their results.
 //
-// It has two generations. When the newer one is full, it replaces the older one.
+// Eviction uses two generations. When the newer generation is full, it replaces the older
+// generation.
 type versions struct {
-	limit        int // bytes of a generation
+	limit        int // bytes per generation
 	newer, older map[string]stored
-	size         int // bytes of newer
+	size         int // bytes in newer
 }
 
-// stored is what a condition may have to know of a key: the log entry that wrote it, 0 if the key does not
-// exist, and the size of its value.
+// keyInfo is a key's version and the size of its value. The version is 0 if the key does not exist.
 type stored struct {
 	version uint64
 	size    int
@@ -21,10 +21,10 @@ type stored struct {
 const (
 	// versionsLimit is enough for the read sets of several transactions of the default maximum size.
 	versionsLimit = 16 << 20
-	// versionCost is what a key takes besides its bytes.
+	// versionCost is the memory overhead of a cached key, in bytes.
 	versionCost = 64
-	// largeValue is the size from which on a value is so expensive to read that its version is cached
-	// when it is written.
+	// largeValue is the size, in bytes, from which a value is so expensive to read that its version
+	// is cached as soon as it is written.
 	largeValue = 4 << 10
 )
 
@@ -56,7 +56,7 @@ func (v *versions) forget(key []byte) {
 	delete(v.older, string(key))
 }
 
-// wrote must be called for each write of a key.
+// wrote updates the cache. It must be called for every write of a key.
 func (v *versions) wrote(key []byte, s stored) {
 	if _, known := v.newer[string(key)]; known {
 		v.newer[string(key)] = s

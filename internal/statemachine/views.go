@@ -7,19 +7,19 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// viewRequests has the requests for a snapshot of the state at a certain log index, with which
-// nodes are compared while writes go on. It is safe for concurrent use. The machine checks it
-// before each entry.
+// viewRequests holds pending requests for a read view at an exact log index. Such views allow
+// comparing replicas while writes continue. The machine checks for due requests before each entry.
+// It is safe for concurrent use.
 type viewRequests struct {
-	lowest atomic.Uint64 // the lowest index in waiting; 0 if there is none
+	lowest atomic.Uint64 // the lowest index in waiting; 0 if waiting is empty
 
 	mu      sync.Mutex
-	waiting map[chan *storage.Snapshot]uint64 // the index that each waits for
+	waiting map[chan *storage.Snapshot]uint64 // the requested log index, by reply channel
 }
 
-// ViewAt requests a snapshot of the state at a log index. The channel receives it when the machine
-// has reached the index, or nil if it is already past it. The caller must call cancel, and release
-// a snapshot that it has received.
+// ViewAt requests a read view of the state at a log index. The channel receives the view when the
+// machine has reached the index, or nil if the machine is already past it. The caller must call
+// cancel, and must release a view that it has received.
 func (m *Machine) ViewAt(index uint64) (view <-chan *storage.Snapshot, cancel func()) {
 	return m.views.wait(index)
 }
@@ -42,7 +42,7 @@ func (v *viewRequests) cancel(at chan *storage.Snapshot) {
 	delete(v.waiting, at)
 	v.update()
 	select {
-	case view := <-at: // not received
+	case view := <-at: // the caller never received it
 		if view != nil {
 			view.Release()
 		}
@@ -61,14 +61,14 @@ func (v *viewRequests) update() {
 	v.lowest.Store(lowest)
 }
 
-// due reports whether a request is for the state before the entry at next.
+// due reports whether any request is for an index below next.
 func (v *viewRequests) due(next uint64) bool {
 	lowest := v.lowest.Load()
 	return lowest != 0 && lowest < next
 }
 
-// serve answers the requests for indexes before next. The state is at the entry last, and next
-// is the one that follows it.
+// serve answers the requests for indexes below next. last is the applied index, and next is the
+// index of the next entry to apply.
 func (v *viewRequests) serve(store *storage.Store, last, next uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -78,9 +78,9 @@ func (v *viewRequests) serve(store *storage.Store, last, next uint64) {
 		}
 		var view *storage.Snapshot
 		if index >= last {
-			view, _ = store.Snapshot() // after an error the caller gets nil, as if it came late
+			view, _ = store.Snapshot() // on error the caller gets nil, as for a late request
 		}
-		at <- view // does not block: each channel has room for the one answer
+		at <- view // does not block: the channel is buffered
 		delete(v.waiting, at)
 	}
 	v.update()

@@ -10,15 +10,15 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Batch collects writes that take effect together. Keys and values are copied.
+// Batch collects writes that are applied atomically. It copies keys and values.
 type Batch struct {
 	b       leveldb.Batch
-	value   []byte // scratch
-	deletes bool   // has deletions of user keys
+	value   []byte // scratch buffer
+	deletes bool   // Delete has been called
 }
 
-// Reset makes a batch empty. It keeps the memory of one that was no larger than the store's write
-// buffer, so that the many small stores of a Network hold little.
+// Reset empties a batch for reuse. It keeps the batch's memory only if the batch was no larger than
+// the store's write buffer, so that the many small stores of a Network hold little memory.
 func (s *Store) Reset(b *Batch) {
 	if b.Size() > s.pace.buffer {
 		*b = Batch{}
@@ -39,27 +39,27 @@ func (b *Batch) Delete(key []byte) {
 	b.deletes = true
 }
 
-// SetApplied records the position of the last entry in the batch.
+// SetApplied records the position of the last log entry in the batch.
 func (b *Batch) SetApplied(p Position) error { return b.setSystem(keyApplied, &p) }
 
-// SetConfiguration records a membership.
+// SetConfiguration records the Raft configuration.
 func (b *Batch) SetConfiguration(c Configuration) error { return b.setSystem(keyConfig, &c) }
 
 // SetLevel records the feature level.
 func (b *Batch) SetLevel(l Level) error { return b.setSystem(keyLevel, &l) }
 
-// SetAccess records the rights of roles.
+// SetAccess records the encoded table of roles and their permissions.
 func (b *Batch) SetAccess(table []byte) { b.b.Put(keyAccess, table) }
 
 // SetClusterID records the cluster's id.
 func (b *Batch) SetClusterID(id []byte) { b.b.Put(keyCluster, id) }
 
-// SetAdmitted records the identity that was admitted last at an address.
+// SetAdmitted records the identity of the process that was most recently admitted at an address.
 func (b *Batch) SetAdmitted(address string, identity []byte) {
 	b.b.Put(append(append([]byte(nil), admitted...), address...), identity)
 }
 
-// DeleteAdmitted deletes the identity at an address.
+// DeleteAdmitted deletes the admission record of an address.
 func (b *Batch) DeleteAdmitted(address string) {
 	b.b.Delete(append(append([]byte(nil), admitted...), address...))
 }
@@ -74,13 +74,14 @@ func (b *Batch) DeleteLocation(address string) {
 	b.b.Delete(slices.Concat(locations, []byte(address)))
 }
 
-// SetSession records a session's stored form.
+// SetSession records an encoded session.
 func (b *Batch) SetSession(id uint64, data []byte) { b.b.Put(sessionKey(id), data) }
 
 // DeleteSession deletes a session.
 func (b *Batch) DeleteSession(id uint64) { b.b.Delete(sessionKey(id)) }
 
-// SetRecentHead records the head of the record of recent writes; nil deletes it.
+// SetRecentHead records the header of the recent-writes record (see package conflict). If data is
+// nil, it deletes the header.
 func (b *Batch) SetRecentHead(data []byte) {
 	if data == nil {
 		b.b.Delete(keyRecent)
@@ -92,22 +93,22 @@ func (b *Batch) SetRecentHead(data []byte) {
 // SetRecentEntry records the keys that a log entry has written.
 func (b *Batch) SetRecentEntry(index uint64, data []byte) { b.b.Put(numbered(recent, index), data) }
 
-// DeleteRecentEntry deletes the record of a log entry.
+// DeleteRecentEntry deletes the record that [Batch.SetRecentEntry] stored for a log entry.
 func (b *Batch) DeleteRecentEntry(index uint64) { b.b.Delete(numbered(recent, index)) }
 
-// SetKept records which previous values the state has.
+// SetPrevValueConfig records for which keys, and since when, previous values are stored.
 func (b *Batch) SetKept(k Kept) error { return b.setSystem(keyKept, &k) }
 
 // SetPrevious records the values that a log entry has overwritten.
 func (b *Batch) SetPrevious(index uint64, data []byte) { b.b.Put(numbered(previous, index), data) }
 
-// DeletePrevious deletes the record of a log entry.
+// DeletePrevious deletes the record that [Batch.SetPrevious] stored for a log entry.
 func (b *Batch) DeletePrevious(index uint64) { b.b.Delete(numbered(previous, index)) }
 
 // SetNoEffect records which writes of a log entry had no effect.
 func (b *Batch) SetNoEffect(index uint64, data []byte) { b.b.Put(numbered(noEffect, index), data) }
 
-// DeleteNoEffect deletes the record of a log entry.
+// DeleteNoEffect deletes the record that [Batch.SetNoEffect] stored for a log entry.
 func (b *Batch) DeleteNoEffect(index uint64) { b.b.Delete(numbered(noEffect, index)) }
 
 func (b *Batch) setSystem(key []byte, value any) error {
@@ -119,7 +120,8 @@ func (b *Batch) setSystem(key []byte, value any) error {
 	return nil
 }
 
-// ForgetEntries deletes the records that belong to entries of the log, for a state whose log is emptied.
+// DeleteEntryRecords deletes the per-entry records of previous values and of writes without effect.
+// It is for a state store whose Raft log is about to be emptied.
 func (s *Store) ForgetEntries() error {
 	var b Batch // at most a million short keys
 	for _, prefix := range [][]byte{noEffect, previous} {
@@ -141,7 +143,7 @@ func (b *Batch) Size() int { return len(b.b.Dump()) }
 // store accepts no more writes.
 func (s *Store) Write(b *Batch) error { return s.writeBatch(b, nil) }
 
-// WriteSynced is [Store.Write], and durable when it returns nil.
+// WriteSynced is like [Store.Write], but the batch is durable when it returns nil.
 func (s *Store) WriteSynced(b *Batch) error { return s.writeBatch(b, &opt.WriteOptions{Sync: true}) }
 
 func (s *Store) writeBatch(b *Batch, wo *opt.WriteOptions) error {
@@ -166,8 +168,8 @@ func (s *Store) write(b *Batch, wo *opt.WriteOptions) error {
 // may be called while another goroutine writes.
 func (s *Store) Mark(m Marker) error { return s.WriteMarked(&Batch{}, m) }
 
-// WriteMarked is [Store.Write] and [Store.Mark] in one: after a crash the state has both or
-// neither.
+// WriteMarked combines [Store.Write] and [Store.Mark] atomically: after a crash the store contains
+// both the batch and the marker, or neither.
 func (s *Store) WriteMarked(b *Batch, m Marker) error {
 	if err := b.setSystem(keyMarker, &m); err != nil {
 		return err

@@ -8,15 +8,16 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// The layout of journals and manifests, see goleveldb's journal package: blocks of chunks, each
-// chunk with its CRC-32C, length and type.
+// The layout of journal (write-ahead log) and manifest files, see goleveldb's journal package. A
+// file is a sequence of blocks that contain chunks. A chunk's header is its CRC-32C, length and
+// type.
 const (
 	chunkBlock  = 32 << 10
 	chunkHeader = 7
 	sectorSize  = 512
 )
 
-// The types of chunks.
+// Chunk types. A record is either one full chunk, or a first chunk, middle chunks and a last chunk.
 const (
 	fullChunk = iota + 1
 	firstChunk
@@ -24,19 +25,20 @@ const (
 	lastChunk
 )
 
-// chunksEnd returns where the readable part of a journal or manifest ends, and the problem there,
-// nil if it is the end of the file. torn reports whether a crash during the last write explains the
-// problem. Then the rest was not durable. goleveldb itself skips what it cannot read, and does not
-// distinguish the two cases.
+// chunksEnd returns the offset after the last intact record of a journal or manifest. problem
+// describes why reading stopped there; it is nil if the whole file is intact. torn reports whether
+// a crash during the last write explains the problem, in which case the rest of the file was never
+// durable. goleveldb itself skips unreadable records, and does not distinguish a torn write from
+// corruption.
 func chunksEnd(data []byte) (end int, torn bool, problem error) {
 	inRecord := false
 	for at := 0; at < len(data); {
 		left := chunkBlock - at%chunkBlock
-		if left < chunkHeader { // filled up
+		if left < chunkHeader { // padding at the end of a block
 			at += left
 			continue
 		}
-		if allZero(data[min(len(data), at+chunkHeader-1):]) { // its type comes last
+		if allZero(data[min(len(data), at+chunkHeader-1):]) { // the type is the header's last byte
 			return end, true, fmt.Errorf("torn at offset %d", at)
 		}
 		if neverBegun(data, at) {
@@ -62,8 +64,9 @@ func chunksEnd(data []byte) (end int, torn bool, problem error) {
 	return end, false, nil
 }
 
-// nextChunk returns the size of the chunk at the beginning of rest, the remainder of a block.
-// offset is its position in the file. last reports whether the block is the file's last one.
+// nextChunk verifies the chunk at the start of rest, which is the remainder of a block, and returns
+// the chunk's size. offset is the chunk's position in the file. last reports whether the block is
+// the file's last block.
 func nextChunk(rest []byte, offset int, last bool) (size int, torn bool, err error) {
 	if len(rest) < chunkHeader {
 		return 0, true, fmt.Errorf("torn at offset %d", offset)
@@ -83,8 +86,9 @@ func nextChunk(rest []byte, offset int, last bool) (size int, torn bool, err err
 	return 0, last, fmt.Errorf("torn at offset %d", offset)
 }
 
-// neverBegun reports whether the record at an offset is the last one, and its first sector was not
-// written, although later ones were: a disk may write them in any order.
+// firstSectorUnwritten reports whether the record at offset at is the file's last record, and its
+// first sector is all zeros. A crash can cause that even if later sectors were written, because a
+// disk may write sectors in any order.
 func neverBegun(data []byte, at int) bool {
 	sector := at + max(chunkHeader, sectorSize-at%sectorSize)
 	if sector > len(data) || !allZero(data[at:sector]) {
@@ -97,7 +101,7 @@ func neverBegun(data []byte, at int) bool {
 		}
 		size := chunkHeader + int(binary.LittleEndian.Uint16(rest[4:]))
 		if size <= len(rest) && chunkSum(rest, size) {
-			return false // another record follows: what was lost had been in use
+			return false // a valid record follows, so this is corruption and not a torn tail
 		}
 	}
 	return true
@@ -107,8 +111,9 @@ func chunkSum(chunk []byte, size int) bool {
 	return binary.LittleEndian.Uint32(chunk) == util.NewCRC(chunk[6:size]).Value()
 }
 
-// whole reports whether a chunk that seems to extend past the end of the file is complete, so that
-// only its length is wrong.
+// hasValidPrefix reports whether the checksum in a chunk's header matches some prefix of rest. If
+// so, a chunk that seems to extend past the end of the file is complete, and only its length field
+// is corrupt.
 func whole(rest []byte) bool {
 	var sum util.CRC
 	for i := chunkHeader - 1; i < len(rest); i++ {
@@ -119,10 +124,10 @@ func whole(rest []byte) bool {
 	return false
 }
 
-// zeroSectors reports whether a sector of a chunk, or the chunk's part of its last sector, was
-// never written.
+// hasZeroSector reports whether a sector of the chunk, or the chunk's part of its last sector, is
+// all zeros, which means that it was never written.
 func zeroSectors(chunk []byte, offset int) bool {
-	const least = 16 // zeros: more than a record ends with
+	const least = 16 // bytes; more zeros than a valid record ends with
 	for at := (sectorSize - offset%sectorSize) % sectorSize; at+least <= len(chunk); at += sectorSize {
 		if allZero(chunk[at:min(len(chunk), at+sectorSize)]) {
 			return true

@@ -9,8 +9,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// CompactRange compacts a range of keys, in parts of up to maxCompaction bytes. During a part
-// goleveldb does no other compaction of tables, and writes may wait for one.
+// CompactRange compacts a range of keys, in parts of up to maxCompaction bytes. While goleveldb
+// compacts a part it runs no other table compaction, so writes may stall.
 func (s *Store) CompactRange(r util.Range) error { return s.compactInParts(r, maxCompaction) }
 
 func (s *Store) compactInParts(r util.Range, most int64) error {
@@ -25,8 +25,9 @@ func (s *Store) compactInParts(r util.Range, most int64) error {
 	return nil
 }
 
-// compactKeys compacts a range of users' keys. Each flush overlaps such a range, so goleveldb
-// repeats the compaction until one pass ends without a flush. [Store.Pace] ensures that one does.
+// compactKeys compacts a range of user keys. Every memtable flush overlaps such a range, and
+// goleveldb repeats a manual compaction until one pass finishes without a flush. [Store.Throttle]
+// slows writes down until that happens.
 func (s *Store) compactKeys(r util.Range) error {
 	s.manual.running.Add(1)
 	defer s.manual.written.Store(0)
@@ -37,7 +38,7 @@ func (s *Store) compactKeys(r util.Range) error {
 // manualCompactions tracks the calls of compactKeys. goleveldb runs them one at a time.
 type manualCompactions struct {
 	running atomic.Int32
-	written atomic.Int64 // bytes, since the current one began
+	written atomic.Int64 // bytes written since the current compaction started
 }
 
 // wrote counts a write, and returns how many bytes were written during the current compaction.
@@ -48,7 +49,7 @@ func (m *manualCompactions) wrote(bytes int) int {
 	return int(m.written.Add(int64(bytes)))
 }
 
-// compact compacts a range that is not large. Close waits for it: if goleveldb closes during a
+// compact compacts a small range. Close waits for it to finish: if goleveldb is closed during a
 // compaction, the caller closes a channel while the compaction sends on it, which is a data race
 // (TestCloseDuringCompaction).
 func (s *Store) compact(r util.Range) error {
@@ -59,18 +60,18 @@ func (s *Store) compact(r util.Range) error {
 	}
 	err := s.db.CompactRange(r)
 	if err == leveldb.ErrClosed && !s.Closed() {
-		// goleveldb has ended only its compactions, because of damage. A second call returns that
-		// error.
+		// The store is open, but goleveldb has stopped compacting because of corruption. A second
+		// call returns the corruption error.
 		err = s.db.CompactRange(r)
 	}
 	return err
 }
 
-// maxCompaction is about how many bytes are compacted at a time.
+// maxCompaction is the approximate number of bytes that are compacted at a time.
 const maxCompaction = 32 << 20
 
-// endOfPart returns where to end the first part of a range, which should have half of most bytes or
-// more, and whether there is another part.
+// endOfPart splits a range for compaction. It returns the limit of the first part, and whether more
+// parts follow. It aims at a part of between most/2 and most bytes.
 func (s *Store) endOfPart(r util.Range, most int64) (limit []byte, more bool) {
 	s.compacting.RLock()
 	defer s.compacting.RUnlock()
@@ -87,8 +88,8 @@ func (s *Store) endOfPart(r util.Range, most int64) (limit []byte, more bool) {
 	if size(r.Limit) <= most {
 		return r.Limit, false
 	}
-	// The part up to low is too small, and the one up to high is too large. If a single value is
-	// larger than a part, there is nothing between.
+	// Binary search: the part up to low is too small, and the part up to high is too large. If a
+	// single value is larger than a part, no limit in between fits.
 	low, high := r.Start, r.Limit
 	for range 1024 {
 		middle := keyBetween(low, high)
@@ -104,8 +105,8 @@ func (s *Store) endOfPart(r util.Range, most int64) (limit []byte, more bool) {
 	return high, !bytes.Equal(high, r.Limit)
 }
 
-// keyBetween returns a key halfway between two keys, which it compares as binary fractions. If high
-// is nil, it is the end of all keys.
+// keyBetween returns the key halfway between low and high, treating keys as binary fractions. A nil
+// high means the end of the key space.
 func keyBetween(low, high []byte) []byte {
 	size := max(len(low), len(high)) + 1
 	fraction := func(key []byte) *big.Int {

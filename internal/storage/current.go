@@ -11,15 +11,15 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 )
 
-// NewStateName returns a name that no other state has.
+// NewStateName returns a new, random name for a state store.
 func NewStateName() string {
 	b := make([]byte, 8)
 	rand.Read(b) // never fails, see its documentation
 	return statePrefix + hex.EncodeToString(b)
 }
 
-// OpenCurrent opens the current state below root, or creates an empty one if there has been none.
-// It removes all other states, which an interrupted snapshot transfer has left there.
+// OpenCurrent opens the current state store in root, or creates an empty store if root never had
+// one. It removes all other stores, such as those left by an interrupted snapshot transfer.
 func OpenCurrent(root Root, o *opt.Options) (*Store, error) {
 	states, err := root.List()
 	if err != nil {
@@ -44,8 +44,8 @@ func OpenCurrent(root Root, o *opt.Options) (*Store, error) {
 	return Open(root, current, o)
 }
 
-// CurrentState returns the name of the current state below root, or "" if there has been none. A
-// crash during the first start can leave a name without a state.
+// CurrentState returns the name of the current state store in root, or "" if root never had one.
+// After a crash during the first start, the named store may not exist yet.
 func CurrentState(root Root) (string, error) {
 	states, err := root.List()
 	if err != nil {
@@ -65,7 +65,7 @@ func CurrentState(root Root) (string, error) {
 	case !IsStateName(current):
 		return "", damaged("names %q", current)
 	case len(states) > 0 && !slices.Contains(states, current):
-		// A crash does not cause this, and one of the other states may be worth a look.
+		// A crash cannot cause this. Fail, so that the other stores remain for inspection.
 		return "", damaged("names %q, which is not there", current)
 	}
 	return current, nil

@@ -11,20 +11,19 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// DamageError is the error for a file that does not have the content that was written, or cannot
-// be read. It matches [ErrCorrupt].
+// DamageError reports a file that is corrupt or unreadable. It matches [ErrCorrupt].
 type DamageError struct {
-	File string // its path, or that of the state if goleveldb does not name the file
+	File string // the file's path, or the store's directory if goleveldb names no file
 	Err  error
 }
 
 func (e *DamageError) Error() string   { return fmt.Sprintf("%s: %v", e.File, e.Err) }
 func (e *DamageError) Unwrap() []error { return []error{ErrCorrupt, e.Err} }
 
-// damaged converts goleveldb's errors about damage in the state at place to a DamageError. It
-// returns other errors unchanged.
+// asDamageError converts goleveldb's corruption errors to a [*DamageError]. place is the store's
+// directory. Other errors are returned unchanged.
 func damaged(place string, err error) error {
-	if err == nil || err == leveldb.ErrNotFound { // the frequent cases
+	if err == nil || err == leveldb.ErrNotFound { // fast path
 		return err
 	}
 	var known *DamageError
@@ -47,21 +46,22 @@ func damaged(place string, err error) error {
 	return err
 }
 
-// OnDamage sets the function that is called each time a read, a write or a scrub meets damage. It
-// must neither block nor use the store. fn may be nil.
+// OnDamage sets a callback that is called each time a read, a write or a scrub detects corruption.
+// fn must neither block nor use the store. It may be nil.
 func (s *Store) OnDamage(fn func(error)) { s.onDamage.fn.Store(&fn) }
 
-// damageHook has the function of [Store.OnDamage].
+// damageHook holds the callback of [Store.OnDamage].
 type damageHook struct{ fn atomic.Pointer[func(error)] }
 
-// report calls the function if err is damage.
+// report calls the callback if err matches ErrCorrupt.
 func (h *damageHook) report(err error) {
 	if fn := h.fn.Load(); fn != nil && *fn != nil && errors.Is(err, ErrCorrupt) {
 		(*fn)(err)
 	}
 }
 
-// damaged is the function damaged for this store, and reports the damage.
+// checkDamage converts err with asDamageError, and reports corruption to the [Store.OnDamage]
+// callback.
 func (s *Store) damaged(err error) error {
 	if err == nil || err == leveldb.ErrNotFound {
 		return err

@@ -15,37 +15,40 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// An iterator has to pass deleted keys too, until goleveldb compacts the tables that have them, and
-// goleveldb compacts by size alone. So a queue, whose first key is read again and again, would
-// become slower with each job. The store therefore compacts ranges with many deletions itself, in
-// the background.
+// An iterator has to skip over tombstones until goleveldb compacts the tables that contain them,
+// and goleveldb schedules compactions by size only. A queue, whose first key is read repeatedly,
+// would get slower with every job that is deleted. So the store "sweeps": it compacts ranges with
+// many tombstones itself, in the background.
 const (
-	// deletionPays is how many bytes of tables may be compacted for each deletion.
+	// bytesPerDeletion is the compaction budget: how many bytes of tables may be compacted for each
+	// tombstone.
 	deletionPays = 4 << 10
-	// fewDeletions are not worth a compaction: an iterator passes them in about a millisecond.
+	// minDeletions is the number of tombstones that starts a sweep. An iterator skips that many in
+	// about a millisecond, so fewer are not worth a compaction.
 	fewDeletions = 4096
-	// maxDeletionKeys bounds the memory for deleted keys.
+	// maxDeletionKeys limits the size of the sample of deleted keys.
 	maxDeletionKeys = 1 << 14
-	// deletionGroup is how many neighbouring keys sweepable considers together.
+	// deletionGroup is how many adjacent sampled keys rangesToSweep evaluates together.
 	deletionGroup = 64
-	// sweepRest is the pause after a compaction, as a multiple of its duration.
+	// sweepPauseFactor is the pause after a compaction, as a multiple of its duration.
 	sweepRest = 4
-	// sweepAgain is the interval between checks for ranges that are worth a compaction.
+	// sweepInterval is the time between checks for ranges that are worth compacting.
 	sweepAgain = 2 * time.Second
 )
 
-// deletions has a sample of the keys that were deleted since their ranges were compacted last.
+// deletionSample is a sample of the keys that were deleted since the last sweep. When the sample is
+// full, every second key is dropped and the stride doubles.
 type deletions struct {
 	mu       sync.Mutex
 	keys     []string // every stride-th deleted key
 	stride   int      // 0 means 1
-	passed   int      // deletions since the last one in keys
+	passed   int      // deletions since the last sampled key
 	sweeping bool
 
 	count atomic.Uint64 // all deletions since the store was opened
 }
 
-// deleted records the deletions of a batch that was written.
+// recordDeletions samples the deletions of a written batch, and starts a sweep if there are enough.
 func (s *Store) deleted(b *leveldb.Batch) {
 	d := &s.deletions
 	d.mu.Lock()
@@ -83,9 +86,9 @@ func everySecond(keys []string) []string {
 	return keys[:len(keys)/2]
 }
 
-// take returns the deleted keys, and clears them. It returns none if more than half of them were
-// deleted after the oldest open snapshot, since compaction cannot remove those. oldest is from
-// oldestView.
+// take returns the sample and clears it. It returns nothing if more than half of the deletions
+// happened after the oldest open snapshot was opened, because compaction cannot drop those
+// tombstones yet. oldest is the result of oldestView.
 func (d *deletions) take(oldest uint64) (keys []string, stride int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -97,7 +100,7 @@ func (d *deletions) take(oldest uint64) (keys []string, stride int) {
 	return keys, stride
 }
 
-// putBack returns some of the keys from take. There may be new ones meanwhile.
+// restore merges keys that take returned back into the sample, which may have grown since.
 func (d *deletions) putBack(keys []string, stride int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -112,7 +115,7 @@ func (d *deletions) putBack(keys []string, stride int) {
 	}
 }
 
-// sweep compacts ranges until few deletions are left.
+// sweep compacts ranges with many tombstones until fewer than minDeletions remain in the sample.
 func (s *Store) sweep() {
 	for {
 		begun := time.Now()
@@ -120,9 +123,9 @@ func (s *Store) sweep() {
 		for _, r := range ranges {
 			err := s.compactKeys(r)
 			if errors.Is(err, errs.ErrNoSpace) {
-				break // goleveldb's own compactions, or an operator's, remove these deletions
+				break // leave these tombstones to automatic or manual compactions
 			}
-			// Any other error has ended the store's compactions, and OnFailure reports it.
+			// After any other error the store no longer compacts, and OnFailure reports the error.
 			if err != nil || !s.rest(sweepRest*time.Since(begun)) {
 				return
 			}
@@ -150,9 +153,10 @@ func (s *Store) rest(d time.Duration) bool {
 	}
 }
 
-// sweepable takes the deleted keys, and returns the ranges that are worth a compaction. If there
-// are too few yet, it puts back the keys that are close to each other. It can take long, but no
-// caller waits for it.
+// rangesToSweep takes the sample, and returns the ranges whose tombstones are dense enough to be
+// worth compacting. If the dense ranges together do not justify the fixed cost of a compaction yet,
+// it returns nil and restores their keys to the sample. It can be slow, but runs only in the
+// background.
 func (s *Store) sweepable() (ranges []util.Range) {
 	var stats leveldb.DBStats
 	oldest := s.oldestView()
@@ -163,17 +167,17 @@ func (s *Store) sweepable() (ranges []util.Range) {
 	if len(keys) == 0 {
 		return nil
 	}
-	// The first levels are not divided: they are compacted as a whole for any range.
+	// The fixed cost: levels 0 and 1 are rewritten as a whole for any range.
 	price := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
 	pays := int64(stride) * deletionPays
 	slices.Sort(keys)
 	var dense []string
-	size := int64(maxCompaction) // of the last range
+	size := int64(maxCompaction) // bytes in the last range of ranges
 	for group := range slices.Chunk(keys, deletionGroup) {
 		r := util.Range{Start: []byte(group[0]), Limit: append([]byte(group[len(group)-1]), 0)}
 		sizes, err := s.db.SizeOf([]util.Range{r})
 		if err != nil || sizes.Sum() > pays*int64(len(group)) {
-			size = maxCompaction // the next group begins a new range
+			size = maxCompaction // the next group starts a new range
 			continue
 		}
 		dense = append(dense, group...)
@@ -191,7 +195,8 @@ func (s *Store) sweepable() (ranges []util.Range) {
 	return ranges
 }
 
-// oldestView returns how many deletions there had been when the oldest open snapshot was opened.
+// oldestView returns the store's deletion count at the time when the oldest open snapshot was
+// opened, or the current count if no snapshot is open.
 func (s *Store) oldestView() uint64 {
 	oldest := s.deletions.count.Load()
 	s.viewsMu.Lock()

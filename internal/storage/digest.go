@@ -13,26 +13,26 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// Checksum returns a hash that is equal on all replicas: of all keys and values with their
-// versions, and of the system keys, such as sessions, cluster id and admitted members, in key
-// order. It leaves out the marker, which each node has for itself, and the applied position, its
-// history and the configuration, so that the hash depends on content alone.
+// Checksum returns a hash of the snapshot's content, which is equal on all replicas at the same log
+// index. It covers, in key order, all keys with their values and versions, and the system keys such
+// as sessions, the cluster id and admissions. It excludes the snapshot marker, which is local to
+// each node, as well as the applied position, the history and the Raft configuration.
 func (v *Snapshot) Checksum(ctx context.Context) ([sha256.Size]byte, error) {
 	return v.ChecksumEach(ctx, func(_, _ []byte) {})
 }
 
-// Verify returns the first damage in the tables of the snapshot's store. Unlike other reads, it
-// bypasses all caches.
+// Verify reads all tables of the snapshot's store, and returns the first corruption that it finds.
+// Unlike other reads, it bypasses all caches.
 func (v *Snapshot) Verify(ctx context.Context) (damage error) {
-	if _, inMemory := v.store.files.(memoryFiles); inMemory { // these files can be open only once
+	if _, inMemory := v.store.files.(memoryFiles); inMemory { // an in-memory file cannot be opened twice
 		return nil
 	}
 	err := v.store.VerifyTables(ctx, func(err error) { damage = cmp.Or(damage, err) })
 	return cmp.Or(err, damage)
 }
 
-// ChecksumEach is Checksum, and also calls fn with each pair in its stored form. fn must not keep
-// the slices.
+// ChecksumEach is like [Snapshot.Checksum], and also calls fn with each key and value as stored. fn
+// must not keep the slices.
 func (v *Snapshot) ChecksumEach(ctx context.Context, fn func(key, value []byte)) ([sha256.Size]byte, error) {
 	var sum [sha256.Size]byte
 	it := v.newIterator(&util.Range{}, nil)
@@ -53,7 +53,7 @@ func (v *Snapshot) ChecksumEach(ctx context.Context, fn func(key, value []byte))
 	return sum, nil
 }
 
-// isPosition reports whether a key is about the position of a state in the log, not about its
+// isPosition reports whether a system key describes the store's position in the log rather than its
 // content.
 func isPosition(key []byte) bool {
 	return slices.ContainsFunc([][]byte{keyMarker, keyApplied, keyConfig, keyTerms, keyReached}, func(k []byte) bool {
@@ -61,7 +61,8 @@ func isPosition(key []byte) bool {
 	})
 }
 
-// hashPair hashes the lengths too, so that different sequences of pairs never have the same input.
+// hashPair adds a key and a value to h. It includes their lengths, so that different sequences of
+// pairs never produce the same hash input.
 func hashPair(h hash.Hash, key, value []byte) {
 	var lengths [16]byte
 	binary.BigEndian.PutUint64(lengths[:8], uint64(len(key)))

@@ -9,14 +9,15 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// failure stores the first error of a write to the files of a state. No write is tried after it.
-// goleveldb may have written a record in spite of the error, and would give the next one the same
-// number. A sync that succeeds after a failed one proves nothing, and goleveldb repeats failed
-// background work until it succeeds.
+// failure makes the first write error of a state store sticky: no write is attempted after it.
+// There are three reasons:
+//   - goleveldb may have written a record despite the error, and would reuse its sequence number.
+//   - An fsync that succeeds after a failed fsync does not prove that the data is on disk.
+//   - goleveldb retries failed background work until it succeeds.
 type failure struct {
 	mu    sync.Mutex // guards the fields below
 	first error
-	last  error       // the latest error of any change, also of a removal
+	last  error       // the latest error of a write or a file removal
 	tell  func(error) // called with first; may be nil
 }
 
@@ -26,7 +27,7 @@ func (f *failure) get() error {
 	return f.first
 }
 
-// note records the error of a write.
+// record stores the error of a write, and calls notify if it is the first.
 func (f *failure) note(err error) {
 	f.mu.Lock()
 	f.last = err
@@ -41,7 +42,8 @@ func (f *failure) note(err error) {
 	}
 }
 
-// write calls do, unless a write has failed before.
+// write calls do and records its error. If an earlier write failed, it returns that error without
+// calling do.
 func (f *failure) write(do func() error) error {
 	if err := f.get(); err != nil {
 		return err
@@ -53,7 +55,7 @@ func (f *failure) write(do func() error) error {
 	return err
 }
 
-// remove calls do. An error does not end writing, but explain may need it as a cause.
+// remove calls do, which removes a file. Its error is not sticky, but is kept for withCause.
 func (f *failure) remove(do func() error) error {
 	err := do()
 	if err != nil {
@@ -64,7 +66,8 @@ func (f *failure) remove(do func() error) error {
 	return err
 }
 
-// explain adds the cause to an error of goleveldb's that only mentions it in its text.
+// withCause restores an error chain that goleveldb has flattened: if the text of err contains the
+// latest file system error, the result wraps that error too.
 func (f *failure) explain(err error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -74,15 +77,15 @@ func (f *failure) explain(err error) error {
 	return &causedError{err, f.last}
 }
 
-// causedError is an error with the cause that its text mentions.
+// causedError wraps an error together with the cause that its text mentions.
 type causedError struct{ err, cause error }
 
 func (e *causedError) Error() string   { return e.err.Error() }
 func (e *causedError) Unwrap() []error { return []error{e.err, e.cause} }
 
-// OnFailure sets the function that is called with the first error of a write, at once if there has
-// been one. It replaces an earlier function. goleveldb's background goroutines may call fn, so it
-// must not use the store. fn may be nil.
+// OnFailure sets a callback for the store's first write error, replacing any earlier callback. If a
+// write has already failed, fn is called immediately. goleveldb's background goroutines may call
+// fn, so it must not use the store. fn may be nil.
 func (s *Store) OnFailure(fn func(error)) {
 	s.failure.mu.Lock()
 	err := s.failure.first
@@ -108,8 +111,10 @@ func (s *prefixSafe) Create(fd storage.FileDesc) (w storage.Writer, err error) {
 	if fd.Type == storage.TypeJournal {
 		s.journals.begin(created)
 		s.unflushed.Store(0)
-		// goleveldb has just woken the goroutine that flushes, and is about to ask it again, without waiting (rotateMem). If that is not
-		// back at its channel by then, the full write buffer stays in memory, where compactions miss it, until the next one is full.
+		// Yield to the flush goroutine. goleveldb has just woken it, and is about to signal it
+		// again with a non-blocking send (rotateMem). If the goroutine is not waiting on its
+		// channel by then, the full memtable stays in memory until the next memtable is full, and
+		// compactions miss it.
 		runtime.Gosched()
 	}
 	return created, nil
@@ -123,7 +128,8 @@ func (s *prefixSafe) Remove(fd storage.FileDesc) error {
 	return s.failure.remove(func() error { return s.Files.Remove(fd) })
 }
 
-// safeWriter is a file that is being written.
+// safeWriter is a file that crashSafeStorage has created. Its write and sync errors are sticky, see
+// failure.
 type safeWriter struct {
 	storage.Writer
 	state *prefixSafe
@@ -166,7 +172,7 @@ func (w *safeWriter) sync() error {
 // Close implements storage.Writer.
 func (w *safeWriter) Close() error {
 	if w.fd.Type == storage.TypeJournal && w.state.journals.replaced(w) {
-		return nil // it is closed later
+		return nil // syncFull or discard closes it later
 	}
 	if w.fd.Type != storage.TypeJournal {
 		return w.Writer.Close()

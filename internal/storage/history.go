@@ -5,29 +5,29 @@ import (
 	"slices"
 )
 
-// Point is a position in a history, with the hash of all entries up to it. The hash is 0 if it is
-// unknown.
+// Point is a log position together with a running hash of all applied entries up to it. Sum is 0 if
+// the hash is unknown.
 type Point struct {
 	Position
 	Sum uint64
 }
 
-// History identifies the entries of the raft log that led to a state, so that two replicas can
-// detect that they have applied different ones. Terms alone are not enough: a majority that was
-// restored from older copies of data directories uses the same terms again.
+// History identifies the sequence of Raft log entries that produced a state, so that two replicas
+// can detect that they have applied different entries. Indexes and terms are not enough: a majority
+// whose data directories were rolled back reuses the same terms.
 type History struct {
-	// Ends are the last entries of earlier terms that the state has applied, in order.
+	// Ends lists the last applied entry of each earlier term, oldest first.
 	Ends []Point
 	// Applied is the last applied entry.
 	Applied Point
-	// Time is the latest time stamp of an entry, in microseconds since 1970. It is not compared.
+	// Time is the latest timestamp of an entry, in microseconds since 1970. Comparisons ignore it.
 	Time int64
 }
 
-// maxEnds bounds History.Ends. The ends of older terms are dropped.
+// maxEnds limits the length of History.Ends. The oldest terms are dropped first.
 const maxEnds = 256
 
-// Follow adds the entry that is applied next, and reports whether that has changed Ends.
+// Follow extends the history by the next applied entry, and reports whether that changed Ends.
 func (h *History) Follow(next Position, stamp, data []byte) (changed bool) {
 	last := h.Applied
 	h.Applied = Point{next, last.Sum}
@@ -60,8 +60,8 @@ func (p Point) Differs(other Point) bool {
 	return p.Term != other.Term || p.Sum != other.Sum && p.Sum != 0 && other.Sum != 0
 }
 
-// Contradicts reports whether two replicas have applied different entries, as far as their
-// histories show it.
+// Contradicts reports whether the two histories prove that their replicas have applied different
+// entries.
 func (h History) Contradicts(other History) bool {
 	for _, end := range h.Ends {
 		i := slices.IndexFunc(other.Ends, func(e Point) bool { return e.Term == end.Term })
@@ -72,8 +72,8 @@ func (h History) Contradicts(other History) bool {
 	return !h.contains(other.Applied) && !other.contains(h.Applied)
 }
 
-// contains reports whether this history has the last applied entry of another replica. It returns
-// true if the entry is too old to decide.
+// contains reports whether this history includes p, the last applied entry of another replica. It
+// also returns true if p is too old to decide.
 func (h History) contains(p Point) bool {
 	switch {
 	case p.Index == h.Applied.Index:
@@ -81,16 +81,16 @@ func (h History) contains(p Point) bool {
 	case p.Term >= h.Applied.Term:
 		return p.Term == h.Applied.Term && p.Index < h.Applied.Index
 	}
-	// One leader writes all entries of a term. So this history has all entries of that term up to
-	// the term's end here.
+	// A single leader writes all entries of a term. So this history contains every entry of p's
+	// term up to the last entry that it records for that term.
 	i := slices.IndexFunc(h.Ends, func(end Point) bool { return end.Term >= p.Term })
 	if i >= 0 && h.Ends[i].Term == p.Term {
 		return p.Index <= h.Ends[i].Index
 	}
-	return i == 0 || len(h.Ends) == 0 // older than what is known
+	return i == 0 || len(h.Ends) == 0 // p is older than all recorded terms
 }
 
-// History returns the history of the state.
+// History returns the store's history.
 func (s *Store) History() (h History, err error) {
 	if h.Ends, err = getSystem[[]Point](s.getSystem, keyTerms); err != nil {
 		return h, err
@@ -103,8 +103,8 @@ func (s *Store) History() (h History, err error) {
 	return h, err
 }
 
-// SetHistory records the position of the last entry in the batch, and the hash and time of the
-// history. ends reports whether History.Ends has changed.
+// SetHistory records the position of the last entry in the batch, and the history's hash and time.
+// Pass ends as true if History.Ends has changed; only then is it written.
 func (b *Batch) SetHistory(h History, ends bool) error {
 	b.b.Put(keyReached, reached{h.Applied.Sum, h.Time}.encode())
 	if ends {

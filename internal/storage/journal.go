@@ -14,23 +14,24 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// prefixSafe ensures that a crash loses at most a tail of the unsynced writes, and nothing that was
-// synced. goleveldb alone has three gaps. Each could lose writes in the middle of the state, but
-// keep a later applied index:
+// crashSafeStorage wraps goleveldb's storage so that a crash loses at most a suffix of the unsynced
+// writes, and never a synced write. Plain goleveldb has three weaknesses, each of which could lose
+// earlier writes while keeping a later applied index:
+//   - When the memtable is full, goleveldb starts a new journal (write-ahead log), and closes the
+//     old journal without syncing it. Usually it deletes the old journal soon, after the flush.
+//     Until then, crashSafeStorage syncs the old journal before any sync of the new journal. So a
+//     synced write makes all earlier writes durable.
+//   - A power loss may keep a later page of a journal and lose an earlier page. goleveldb skips
+//     corrupt records and continues after them. crashSafeStorage stops recovery, across all
+//     journals, at the first record that is corrupt or missing. The manifest gives the sequence
+//     number of the first record.
+//   - goleveldb does not sync the directory in which it creates files. crashSafeStorage does.
 //
-//   - When its write buffer is full, goleveldb begins a new journal, and closes the old one without
-//     syncing it. Usually it removes that soon, when a table has the same writes. Until then, prefixSafe
-//     syncs it before the next journal is synced. So a synced write makes all earlier writes durable.
-//   - A power loss may keep a later page of a journal and lose an earlier one. goleveldb skips
-//     damaged records and continues after them. prefixSafe stops reading, for all journals, at the
-//     first record that is damaged or missing. The manifest says which one is the first.
-//   - goleveldb does not sync the directory in which it creates files. prefixSafe does.
-//
-// Of a manifest, prefixSafe drops only a record that was never complete. goleveldb would skip
-// damaged records there, and lose tables.
+// In a manifest, crashSafeStorage drops only a torn last record, and any other corruption is an
+// error. goleveldb would skip corrupt records there, and lose tables.
 type prefixSafe struct {
 	Files
-	place string // the path of the state, for errors
+	place string // the store's directory, for errors
 
 	failure  failure
 	onDamage damageHook
@@ -38,12 +39,12 @@ type prefixSafe struct {
 	journals  journals
 	unflushed atomic.Int64 // bytes in the current journal
 
-	// The progress of goleveldb's recovery, which reads the journals one after the other: the next
-	// expected sequence number (0 if it is not known), and whether reading has ended.
+	// These fields track goleveldb's recovery, which reads the journals in order. next is the
+	// expected sequence number, or 0 if it is unknown. stopped is set at the first bad record.
 	next  uint64
-	first bool // next is from the manifest
+	first bool // next comes from the manifest
 	ended bool
-	// cut has an error for each journal or manifest whose end was left out.
+	// truncated lists an error for each journal or manifest whose tail was ignored.
 	cut []error
 }
 
@@ -82,7 +83,8 @@ func (s *prefixSafe) Open(fd storage.FileDesc) (storage.Reader, error) {
 	return memoryReader{bytes.NewReader(data)}, nil
 }
 
-// intactManifest cuts off a record that a crash has torn.
+// intactManifest returns a manifest without its torn last record, if any. Other corruption is an
+// error.
 func (s *prefixSafe) intactManifest(fd storage.FileDesc, data []byte) ([]byte, error) {
 	end, torn, problem := chunksEnd(data)
 	switch {
@@ -99,19 +101,20 @@ func (s *prefixSafe) note(fd storage.FileDesc, problem error) {
 	s.cut = append(s.cut, &DamageError{fileOf(s.place, fd), problem})
 }
 
-// memoryReader is a file in memory. A journal holds about one write buffer.
+// memoryReader is a file that was read into memory. A journal is about as large as one write
+// buffer.
 type memoryReader struct {
 	*bytes.Reader
 }
 
 func (memoryReader) Close() error { return nil }
 
-// batchHeader precedes each record of a journal: the sequence number of its first
-// write and the count of its writes (goleveldb's batch.go).
+// batchHeader is the size of the header of each journal record: the sequence number of the record's
+// first write, and the number of writes (goleveldb's batch.go).
 const batchHeader = 8 + 4
 
-// intactPrefix copies the records of a journal up to the first one that is damaged or out of
-// sequence.
+// intactPrefix returns a copy of a journal that stops before the first corrupt or out-of-sequence
+// record.
 func (s *prefixSafe) intactPrefix(fd storage.FileDesc, data []byte) ([]byte, error) {
 	var intact bytes.Buffer
 	w := journal.NewWriter(&intact)
@@ -131,8 +134,9 @@ func (s *prefixSafe) intactPrefix(fd storage.FileDesc, data []byte) ([]byte, err
 			break
 		}
 		seq := binary.LittleEndian.Uint64(record)
-		// While goleveldb recovers several journals, it notes a number that is too high by one. A write to the state has more than one
-		// key, so no gap is as small.
+		// When goleveldb recovers several journals, it records a sequence number in the manifest
+		// that is too high by one. Tolerating that hides no lost batch, because every batch of the
+		// state store has more than one key.
 		if s.next != 0 && seq != s.next && (!s.first || seq+1 != s.next) {
 			s.ended = true
 			s.note(fd, fmt.Errorf("record %d where %d should follow", seq, s.next))
@@ -149,8 +153,8 @@ func (s *prefixSafe) intactPrefix(fd storage.FileDesc, data []byte) ([]byte, err
 	return intact.Bytes(), nil
 }
 
-// nextRecord returns the next record, io.EOF at the end of a journal, and another error if the
-// journal is damaged.
+// nextRecord returns the next record of a journal. The error is io.EOF at the end of the journal;
+// any other error means corruption.
 func nextRecord(r *journal.Reader) ([]byte, error) {
 	from, err := r.Next()
 	if err != nil {

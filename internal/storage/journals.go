@@ -11,12 +11,14 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// journals are those that goleveldb has begun and not removed. It writes to the last one only. A load can fill and remove one every
-// few milliseconds, and then the disk need not get what is in tables anyway.
+// journals tracks the journals that goleveldb has created and not yet removed. goleveldb writes
+// only to the last journal. Full journals are synced lazily: a bulk load can fill and remove a
+// journal every few milliseconds, and data that was flushed to tables need not reach the disk
+// twice.
 type journals struct {
 	mu   sync.Mutex
 	last *safeWriter
-	full []*safeWriter // closed by goleveldb, and neither synced nor removed; the oldest first
+	full []*safeWriter // closed by goleveldb, but neither synced nor removed; oldest first
 }
 
 func (j *journals) begin(w *safeWriter) {
@@ -25,7 +27,8 @@ func (j *journals) begin(w *safeWriter) {
 	j.last = w
 }
 
-// replaced takes a journal that goleveldb closes, and returns false if there is no later one.
+// deferClose queues a journal that goleveldb closes, for syncFull or discard. It returns false, and
+// does not queue the journal, if no newer journal exists.
 func (j *journals) replaced(w *safeWriter) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -36,7 +39,7 @@ func (j *journals) replaced(w *safeWriter) bool {
 	return true
 }
 
-// settle syncs and closes the journals that were replaced.
+// syncFull syncs and closes all full journals, oldest first.
 func (j *journals) settle() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -50,7 +53,7 @@ func (j *journals) settle() error {
 	return nil
 }
 
-// forget closes a journal that is about to be removed.
+// discard closes a full journal that is about to be removed, without syncing it.
 func (j *journals) forget(fd storage.FileDesc) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -63,7 +66,7 @@ func (j *journals) forget(fd storage.FileDesc) error {
 	return w.Writer.Close()
 }
 
-// The fields of a manifest's records, see goleveldb's session_record.go.
+// Field tags in manifest records, see goleveldb's session_record.go.
 const (
 	fieldComparer = iota + 1
 	fieldJournal
@@ -76,8 +79,9 @@ const (
 	fieldFormerJournal
 )
 
-// sequenceAfter returns the sequence number of the first write that is in no table, according to a manifest: that of the first record
-// in the journals. It returns 0 if the manifest does not say that.
+// sequenceAfter returns the first sequence number that, according to a manifest, has not been
+// flushed to a table. The first journal record must have this number. It returns 0 if the manifest
+// has no sequence number.
 func sequenceAfter(manifest []byte) (next uint64) {
 	for r := journal.NewReader(bytes.NewReader(manifest), nil, true, true); ; {
 		from, err := r.Next()
@@ -94,7 +98,8 @@ func sequenceAfter(manifest []byte) (next uint64) {
 	}
 }
 
-// sequenceIn returns the last sequence number in a record of a manifest.
+// sequenceIn returns the "last sequence number" field of a manifest record, if the record has that
+// field.
 func sequenceIn(record []byte) (sequence uint64, found bool) {
 	number := func() uint64 {
 		n, width := binary.Uvarint(record)

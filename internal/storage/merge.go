@@ -7,25 +7,28 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// A read has to ask the filter of each table of level 0. goleveldb merges a table into level 1 after some
-// hundred reads that asked more than one, and beside writes that rewrites the first level after each flush, which
-// can cost far more than the reads save. So that is off (see options), and the store merges level 0 itself, if the
-// reads until the next flush are going to pay for it: a store that is mostly read has no tables in level 0.
+// Every read checks the Bloom filter of each table in level 0. goleveldb's seek compaction merges a
+// table into level 1 after a few hundred reads that checked more than one table. Under write load
+// that rewrites level 1 after every flush, which can cost far more than the reads save. So seek
+// compaction is disabled (see options). Instead, the store merges level 0 itself if enough reads
+// are expected before the next flush. A read-mostly store thus has no tables in level 0.
 const (
-	// readPays is how many bytes of tables may be compacted for each read and each table that it asks.
+	// bytesPerRead is the compaction budget: how many bytes of tables may be compacted for each
+	// read and each table that the read checks.
 	readPays = 32
-	// readsPerLook is how many reads there are between two looks at level 0.
+	// readsPerCheck is the number of reads between two checks of level 0.
 	readsPerLook = 1 << 13
 )
 
-// merging is what the store knows of its reads and writes since the last look at level 0.
+// readStats counts reads and writes, to decide whether merging level 0 is worthwhile.
 type merging struct {
 	reads   atomic.Uint64
-	written atomic.Int64 // bytes
-	busy    atomic.Bool  // a look has not ended
+	written atomic.Int64 // bytes since the last check
+	busy    atomic.Bool  // a check is running
 }
 
-// look counts a read. The caller keeps the store open.
+// countRead counts a read, and starts a check of level 0 every readsPerCheck reads. The caller must
+// keep the store open.
 func (s *Store) look() {
 	if s.merging.reads.Add(1)%readsPerLook == 0 && s.merging.busy.CompareAndSwap(false, true) {
 		s.background.Go(func() {
@@ -42,7 +45,8 @@ func (s *Store) mergeIfReadsPay() {
 		return
 	}
 	readsPerFlush := readsPerLook * float64(s.pace.buffer) / float64(max(written, 1))
-	// Of the levels below the first, one table is compacted, with those that it overlaps in the next.
+	// The merge rewrites levels 0 and 1. In each deeper level it compacts one table, together with
+	// the tables that it overlaps in the next level.
 	price := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum() + int64(max(len(stats.LevelSizes)-2, 0))*(levelRatio+1)*tableSize
 	if readsPerFlush*float64(stats.LevelTablesCounts[0])*readPays < float64(price) {
 		return
@@ -52,9 +56,10 @@ func (s *Store) mergeIfReadsPay() {
 
 // mergeLevel0 compacts level 0 into level 1, in one pass.
 //
-// goleveldb repeats a manual compaction until no table of level 0 overlaps its range. So the range
-// is a key that sorts before all others, and that only the next flush has. The second deletion
-// makes that table span keyApplied, so that it overlaps all other tables of level 0.
+// goleveldb repeats a manual compaction until no table in level 0 overlaps its range. So the range
+// is just keyFirst, which sorts before all other keys, and which only the next flushed table
+// contains. Deleting keyLast too makes that table span keyApplied, so that it overlaps all other
+// tables in level 0, and pulls them into the compaction.
 func (s *Store) mergeLevel0() error {
 	var b Batch
 	b.b.Delete(keyFirst)
@@ -70,5 +75,5 @@ func (s *Store) mergeLevel0() error {
 	return s.compact(util.Range{Start: keyFirst, Limit: keyFirst})
 }
 
-// keyFirst and keyLast enclose the system keys. They never have a value.
+// keyFirst and keyLast sort before and after all other system keys. They never have a value.
 var keyFirst, keyLast = systemKey(""), systemKey("\xff")

@@ -12,18 +12,19 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// oneJournal presents all journals to goleveldb as one. There are two if a process ended while
-// goleveldb wrote its write buffer to a table. In read-only mode, goleveldb then fails with io.EOF
-// at the second one.
+// oneJournal presents several journals to goleveldb as a single journal. Two journals exist if the
+// process exited during a memtable flush. In read-only mode, goleveldb then fails with io.EOF on
+// the second journal.
 type oneJournal struct {
 	storage.Storage
-	// first is the first journal that goleveldb needs: earlier ones are in tables. The manifest
-	// names it, and goleveldb opens it first.
+	// first is the oldest journal that goleveldb needs; older journals were flushed to tables. The
+	// manifest names it, and goleveldb opens it first.
 	first storage.FileDesc
-	join  bool // joins the journals; otherwise Open only records first
+	join  bool // concatenate the journals; if false, Open only records first
 }
 
-// openReadOnlyDB opens the files that layer returns. A second attempt needs a new layer.
+// openReadOnlyDB opens the storage that layer returns. If goleveldb fails on a second journal,
+// openReadOnlyDB calls layer again for a fresh storage, and retries with the journals concatenated.
 func openReadOnlyDB(layer func() storage.Storage, o *opt.Options) (*leveldb.DB, error) {
 	stor := &oneJournal{Storage: layer()}
 	db, err := openDB(stor, o)
@@ -33,7 +34,7 @@ func openReadOnlyDB(layer func() storage.Storage, o *opt.Options) (*leveldb.DB, 
 	return db, err
 }
 
-// List implements storage.Storage. If the journals are joined, it lists only the last one.
+// List implements storage.Storage. If join is set, the only journal that it lists is the last.
 func (s *oneJournal) List(types storage.FileType) ([]storage.FileDesc, error) {
 	fds, err := s.Storage.List(types)
 	if !s.join || err != nil {
@@ -45,7 +46,7 @@ func (s *oneJournal) List(types storage.FileType) ([]storage.FileDesc, error) {
 	}), err
 }
 
-// journals returns the journals from the first one on, in order.
+// journals returns s.first and all later journals, in order.
 func (s *oneJournal) journals() ([]storage.FileDesc, error) {
 	fds, err := s.Storage.List(storage.TypeJournal)
 	fds = slices.DeleteFunc(fds, func(fd storage.FileDesc) bool { return fd.Num < s.first.Num })

@@ -9,7 +9,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// DirFiles opens the files of a goleveldb in a directory, and locks it. A new directory survives a power loss.
+// DirFiles opens and locks the directory of a goleveldb database. If the directory is missing,
+// DirFiles creates it durably.
 func DirFiles(path string) (Files, error) {
 	path, err := filepath.Abs(path)
 	if err == nil {
@@ -21,8 +22,9 @@ func DirFiles(path string) (Files, error) {
 	return openDirFiles(path)
 }
 
-// OpenDB opens a goleveldb that is not the state of a node, with the same settings and safeguards. The caller closes the
-// files after the database. place is their directory, for errors about damage.
+// OpenDB opens a goleveldb database that is not a node's state store, with the same options and
+// crash safety as a state store. The caller closes the files after the database. place is the
+// directory of the files, for corruption errors.
 func OpenDB(files Files, place string, o *opt.Options) (*leveldb.DB, error) {
 	stor := &prefixSafe{Files: files, place: place}
 	db, err := openDB(stor, o)

@@ -9,41 +9,49 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 )
 
-// When level 0 has too many tables, goleveldb stops all writes until the next compaction of that
-// level has ended, which can take seconds. Replicas write the same, so all of them stop at about the
-// same time, and then none can lead. [Store.Pace] slows the writer down before that, by more with each
-// table, so that compactions keep up.
+// This file implements write backpressure. When level 0 has too many tables, goleveldb stalls all
+// writes until the next compaction of level 0 finishes, which can take seconds. Replicas apply the
+// same writes, so they all stall at about the same time, and then none of them can lead.
+// [Store.Throttle] slows the writer down before that, more with each additional table, so that
+// compactions keep up.
 //
-// Only the leader's pace reaches the callers. A follower that is slower than that falls behind, and its reads wait until it has caught
-// up. It has a few tables more or less than its leader, so it slows down only half-way to the stop.
+// Only the leader's backpressure reaches the clients. A follower that is slower than the leader
+// falls behind, and its reads wait until it has caught up. A follower may have a few more tables
+// than its leader, so followers start to throttle later: halfway between the slowdown and the stop
+// trigger.
 
 const (
-	// leastRate is the lowest rate that Pace slows the writer down to, in bytes per second. The rate falls to it with
-	// each table by the same factor: with the defaults, the writer goes on for a minute while level 0 waits for a
-	// compaction. goleveldb merges a large level 1 first, which takes ten seconds with millions of keys. If compactions
-	// take longer than that minute, goleveldb stops the writer: the disk hardly works, and another member should lead.
+	// minWriteRate is the lowest rate to which Throttle slows the writer, in bytes per second. Each
+	// additional table lowers the rate by a constant factor. With the default options the writer
+	// can continue for a minute while level 0 waits for a compaction. goleveldb compacts an
+	// oversized level 1 first, which takes ten seconds with millions of keys. If compactions take
+	// longer than that minute, goleveldb stalls the writer: the disk is barely working, and another
+	// member should lead.
 	leastRate = 256 << 10
-	// rates is how many times as fast the writer is before the first table too many.
+	// maxRateFactor is the rate at the start of throttling, as a multiple of minWriteRate.
 	rates = 128
-	// looks is how often Pace counts the tables while one write buffer fills.
+	// checksPerBuffer is how often Throttle counts the tables while one write buffer fills.
 	looks = 16
-	// overtakes is after how many flushes during one manual compaction the rate is leastRate.
+	// flushesToMinRate is the number of flushes during one manual compaction after which the rate
+	// is minWriteRate.
 	overtakes = 8
-	// pause is how long the writer waits each time while it is slowed down. Reads wait as long for the next writes.
+	// throttlePause is the target length of each sleep of a throttled writer. Reads that wait for
+	// the next writes are delayed by as much.
 	pause = 20 * time.Millisecond
 )
 
-// pace is what Pace needs between two calls. Only the writer uses what changes.
+// writeThrottle is the state of [Store.Throttle]. Only the writer uses the fields that change.
 type pace struct {
-	slow, stop int // tables of level 0 from which on writes are delayed, and at which goleveldb stops them
-	buffer     int // bytes of one flush
-	interval   int // bytes that are written before the tables are counted again
-	written    int // bytes since then
+	slow, stop int // number of tables in level 0 at which throttling starts, and at which goleveldb stalls
+	buffer     int // size of the write buffer, in bytes
+	interval   int // bytes to write before the tables are counted again
+	written    int // bytes written since the tables were last counted
 }
 
-// newPace returns the pace for a store that has just been opened. A start after a crash writes up to
-// two write buffers again, and is not delayed. With the user's options there can be more tables than
-// WriteL0SlowdownTrigger while no compaction is due, and then there is nothing to wait for.
+// newWriteThrottle returns the throttle for a newly opened store. The first two write buffers are
+// not throttled, because a start after a crash replays up to that much. Throttling never starts
+// below the compaction trigger: with custom options, level 0 can exceed WriteL0SlowdownTrigger
+// while no compaction is due, and then there is nothing to wait for.
 func newPace(o *opt.Options) pace {
 	buffer := o.GetWriteBuffer()
 	return pace{
@@ -52,8 +60,9 @@ func newPace(o *opt.Options) pace {
 	}
 }
 
-// delay returns how long to wait after the bytes that were written, and begins the next interval.
-// tables are those of level 0, flushes those since a manual compaction began that is still running.
+// delay returns how long to sleep for the bytes written since the last call, and starts the next
+// interval. tables is the number of tables in level 0. flushes is the number of flushes during the
+// running manual compaction, if any.
 func (p *pace) delay(tables, flushes int, leads bool, longest time.Duration) time.Duration {
 	written, slow := p.written, p.slow
 	p.written, p.interval = 0, p.buffer/looks
@@ -69,13 +78,14 @@ func (p *pace) delay(tables, flushes int, leads bool, longest time.Duration) tim
 	return min(time.Duration(float64(written)/rate*float64(time.Second)), longest)
 }
 
-// Pace waits while compactions fall behind the writes, but not longer than longest. The writer calls it
-// after its writes, when their effects are visible. leads is whether its member is the leader. ctx ends the waiting.
+// Throttle sleeps if compactions are falling behind the writes, for at most longest or until ctx is
+// done. The writer calls it after its writes have become visible. leads reports whether this node
+// is the leader.
 func (s *Store) Pace(ctx context.Context, leads bool, longest time.Duration) {
 	if s.pace.written < s.pace.interval {
 		return
 	}
-	// An error means that the store is closed, and then there are 0 tables.
+	// An error means that the store is closed. That counts as 0 tables.
 	count, _ := s.GetProperty("leveldb.num-files-at-level0")
 	tables, _ := strconv.Atoi(count)
 	delay := s.pace.delay(tables, s.manual.wrote(s.pace.written)/max(s.pace.buffer, 1), leads, longest)

@@ -14,26 +14,30 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// A backup is read in parts, each in a request of its own. Together they are a stream that Import reads.
+// A backup reads the state store in parts, one request per part. Concatenated, the parts form a
+// stream that Import can read.
 
-// Part is the part of a state after some key, in the form of a chunk of the stream.
+// Part is a run of consecutive key-value pairs of a state store, encoded as one chunk of the export
+// stream (see stream.go).
 type Part struct {
-	Packed []byte // empty if there are no pairs
+	Packed []byte // snappy-compressed pairs; empty if there are no pairs
 	Sum    uint32 // CRC-32C of Packed
 	Pairs  uint64
-	Keys   uint64 // those of users among them
-	Last   []byte // the last stored key in the part, empty if no more follow
+	Keys   uint64 // how many of the pairs are user keys
+	Last   []byte // the last internal key in the part; empty if this is the final part
 }
 
-// partSize is the size in bytes of the pairs in a part. One pair may exceed it.
+// partSize is the target size of the uncompressed pairs in a part, in bytes. The last pair may
+// exceed it.
 const partSize = 1 << 20
 
-// leftOut has the prefixes of what only the cluster itself can use: sessions, its members, and what belongs to entries of its
-// log. Among those are values that were deleted.
+// backupExcluded lists the system key prefixes that a backup omits, because only the original
+// cluster can use them: sessions, member records, and per-entry records. The latter can contain
+// deleted values.
 var leftOut = [][]byte{sessions, admitted, locations, noEffect, previous}
 
-// Part returns the pairs after a stored key; nil is before the first one. It has neither the marker, which is about a node's
-// disk, nor what leftOut lists.
+// Part returns the next part after the internal key after, or the first part if after is nil. It
+// omits the keys in backupExcluded, and the snapshot marker, which describes one node's disk.
 func (v *Snapshot) Part(after []byte) (p Part, err error) {
 	start := util.Range{}
 	if len(after) > 0 {
@@ -53,7 +57,7 @@ func (v *Snapshot) Part(after []byte) (p Part, err error) {
 			break
 		}
 		content = appendBytes(appendBytes(content, it.key), it.value)
-		p.Pairs, p.Last = p.Pairs+1, append(p.Last[:0], it.key...) // which the next move overwrites
+		p.Pairs, p.Last = p.Pairs+1, append(p.Last[:0], it.key...) // copy: Next overwrites it.key
 		if keyspace.Users.Has(it.key) {
 			p.Keys++
 		}
@@ -71,7 +75,7 @@ func (v *Snapshot) Part(after []byte) (p Part, err error) {
 	return p, nil
 }
 
-// skip moves an iterator over the keys that leftOut lists. It returns false at the end.
+// skipExcluded moves the iterator past keys in backupExcluded. It returns false if no keys remain.
 func skip(it *Iterator) bool {
 	for keyspace.IsSystem(it.key) {
 		i := slices.IndexFunc(leftOut, func(prefix []byte) bool { return bytes.HasPrefix(it.key, prefix) })
@@ -85,7 +89,8 @@ func skip(it *Iterator) bool {
 	return true
 }
 
-// WriteParts writes a stream from the parts that next returns, one after the other, see [Snapshot.Part].
+// WriteParts writes an export stream to w. It calls next for one part after the other, see
+// [Snapshot.Part].
 func WriteParts(w io.Writer, next func(after []byte) (Part, error)) error {
 	out := chunkWriter{w: w}
 	var pairs uint64
@@ -109,7 +114,7 @@ func WriteParts(w io.Writer, next func(after []byte) (Part, error)) error {
 	}
 }
 
-// StreamReader reads the pairs of a stream without a store.
+// StreamReader reads the pairs of an export stream without importing them into a store.
 type StreamReader struct {
 	in    chunkReader
 	pairs uint64
@@ -118,8 +123,8 @@ type StreamReader struct {
 // NewStreamReader returns a reader for a stream that Export or WriteParts has written.
 func NewStreamReader(r io.Reader) *StreamReader { return &StreamReader{in: chunkReader{r: r}} }
 
-// Next calls fn with each pair of the next chunk, as it is stored. The error is io.EOF after the last chunk of a complete
-// stream. fn must not keep its arguments.
+// Next calls fn with each key and value of the next chunk, as stored. It returns io.EOF after the
+// last chunk of a complete stream. fn must not keep its arguments.
 func (s *StreamReader) Next(fn func(key, value []byte) error) error {
 	content, err := s.in.next()
 	if errors.Is(err, io.EOF) && s.in.pairs != s.pairs {

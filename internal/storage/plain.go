@@ -12,11 +12,12 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// OpenPlain opens a goleveldb that another program has written, without changing anything there. The caller closes
-// the files after the database. place is their directory, for errors about damage, see [Damaged].
+// OpenPlain opens a goleveldb database that another program wrote, read-only. The caller closes the
+// files after the database. place is the directory of the files, for corruption errors; see
+// [Damaged].
 //
-// The writes at the end of a journal that a crash has interrupted are left out, as goleveldb does. All other damage is an
-// error, where goleveldb would skip what it cannot read.
+// Like goleveldb, OpenPlain ignores a torn tail of a journal. Any other corruption is an error,
+// whereas goleveldb would skip the unreadable records.
 func OpenPlain(files storage.Storage, place string) (*leveldb.DB, error) {
 	db, err := openReadOnlyDB(
 		func() storage.Storage { return plainFiles{files} },
@@ -25,11 +26,11 @@ func OpenPlain(files storage.Storage, place string) (*leveldb.DB, error) {
 	return db, damaged(place, err)
 }
 
-// Damaged returns a [*DamageError] that names the file if err is goleveldb's error about damage in a directory, and
-// other errors unchanged.
+// Damaged converts one of goleveldb's corruption errors to a [*DamageError] that names the file in
+// the directory place. Other errors are returned unchanged.
 func Damaged(place string, err error) error { return damaged(place, err) }
 
-// IsState reports whether a goleveldb is the state of a node.
+// IsState reports whether a goleveldb database is a node's state store.
 func IsState(db *leveldb.DB) (bool, error) { return db.Has(keyApplied, nil) }
 
 // plainFiles verifies the files that goleveldb opens.

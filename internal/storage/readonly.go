@@ -15,8 +15,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// OpenReadOnly opens the state in a directory without changing anything there. No process may have
-// it open. If a crash interrupted the creation of the state, it is empty.
+// OpenReadOnly opens the state store in a directory without modifying any file. No other process
+// may have the store open. If a crash interrupted the store's creation, the result is an empty
+// store.
 func OpenReadOnly(path string, o *opt.Options) (*Store, error) {
 	files := readOnlyFiles(path)
 	unborn, err := files.unborn()
@@ -42,11 +43,11 @@ func OpenReadOnly(path string, o *opt.Options) (*Store, error) {
 	return s, nil
 }
 
-// readOnlyFiles are the files in a directory.
+// readOnlyFiles implements [Files] for a directory path, and rejects all changes.
 type readOnlyFiles string
 
-// unborn reports whether the state has neither a CURRENT nor content, because its creation was
-// interrupted.
+// creationInterrupted reports whether the directory has no CURRENT file, and no goleveldb files
+// other than manifests.
 func (f readOnlyFiles) unborn() (bool, error) {
 	if _, err := os.Stat(filepath.Join(string(f), CurrentFile)); !errors.Is(err, fs.ErrNotExist) {
 		return false, err
@@ -100,14 +101,14 @@ type noLock struct{}
 
 func (noLock) Unlock() {}
 
-// Place returns the path of the state.
+// Path returns the store's directory.
 func (s *Store) Place() string { return s.place }
 
-// Name returns the name of the state in its root.
+// Name returns the store's name within its [Root].
 func (s *Store) Name() string { return filepath.Base(s.place) }
 
-// CheckPair returns what is wrong with a stored pair of a state at log index applied. It does not
-// decode values that other packages encode, such as sessions.
+// CheckPair validates a key and its value as stored, for a store whose applied index is applied. It
+// does not decode values that other packages encode, such as sessions.
 func CheckPair(key, value []byte, applied uint64) error {
 	var decoded error
 	switch {

@@ -15,40 +15,41 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// Root has the states of a node: the current one, one that is being received, and replaced ones
-// that are still read. All methods may be called concurrently, for different states.
+// Root is the parent directory of a node's state stores: the current store, a store that is being
+// received, and replaced stores that still have open read views. All methods may be called
+// concurrently for different stores.
 type Root interface {
-	// List returns the names of all states.
+	// List returns the names of all stores.
 	List() ([]string, error)
-	// Open returns the files of a state. A state that does not exist is empty.
+	// Open returns the files of a store. A store that does not exist is empty.
 	Open(name string) (Files, error)
-	// Remove removes a state.
+	// Remove deletes a store's files.
 	Remove(name string) error
-	// Current returns the name of the current state, fs.ErrNotExist if there has been none.
+	// Current returns the name of the current store, or fs.ErrNotExist if it was never set.
 	Current() (string, error)
-	// SetCurrent makes a state the current one, durably. After an error, either state may be the
-	// current one.
+	// SetCurrent durably makes a store the current store. After an error, either the old or the new
+	// store may be current.
 	SetCurrent(name string) error
-	// Place returns the path of a file or state, for messages.
+	// Path returns the path of a file or store, for messages.
 	Place(name string) string
-	// Free returns the bytes that can still be written to the disk, if that is known.
+	// Free returns the free space on the disk in bytes, if that is known.
 	Free() (bytes int64, known bool)
 }
 
-// Files are the files of one state.
+// Files is the goleveldb storage of one state store.
 type Files interface {
 	storage.Storage
-	// SyncNames makes the names of files durable.
+	// SyncNames syncs the directory, which makes the names of its files durable.
 	SyncNames() error
 }
 
-// CurrentFile names the file that holds the name of the current state.
+// CurrentFile is the file in a [Root] that contains the name of the current store.
 const CurrentFile = "CURRENT"
 
 const statePrefix = "state-"
 
-// IsStateName reports whether a state may have this name. The content of a damaged CURRENT may not
-// even be a path.
+// IsStateName reports whether name is a valid name for a state store. A corrupt CURRENT file may
+// not even contain a valid path.
 func IsStateName(name string) bool {
 	strange := func(r rune) bool {
 		return !strings.ContainsRune("0123456789abcdefghijklmnopqrstuvwxyz-", r)
@@ -56,10 +57,10 @@ func IsStateName(name string) bool {
 	return strings.HasPrefix(name, statePrefix) && !strings.ContainsFunc(name, strange)
 }
 
-// dirRoot is a directory, with a directory for each state.
+// dirRoot is a [Root] on the file system, with one subdirectory per store.
 type dirRoot string
 
-// NewDirRoot returns the root in a directory, and creates the directory if necessary.
+// NewDirRoot returns the [Root] at path, and creates the directory if necessary.
 func NewDirRoot(path string) (Root, error) {
 	return dirRoot(path), os.MkdirAll(path, 0o700)
 }
@@ -91,14 +92,14 @@ func (r dirRoot) Current() (string, error) {
 }
 
 func (r dirRoot) SetCurrent(name string) error {
-	// The state's directory entry has to be durable first.
+	// The store's directory entry must be durable before CURRENT refers to it.
 	if err := datadir.SyncDir(string(r)); err != nil {
 		return err
 	}
 	return datadir.WriteFileAtomic(r.Place(CurrentFile), []byte(name))
 }
 
-// dirFiles are files in a directory.
+// dirFiles implements [Files] for a directory.
 type dirFiles struct {
 	storage.Storage
 	path string
@@ -127,8 +128,8 @@ func (f dirFiles) Open(fd storage.FileDesc) (storage.Reader, error) {
 	return descriptors.Await(func() (storage.Reader, error) { return f.Storage.Open(fd) })
 }
 
-// SetMeta implements storage.Storage. It always syncs the directory: a failed attempt may have
-// changed the file, and then goleveldb's next attempt does not sync it.
+// SetMeta implements storage.Storage. It always syncs the directory: a failed attempt may already
+// have changed CURRENT, and then goleveldb's retry skips the sync.
 func (f dirFiles) SetMeta(fd storage.FileDesc) error {
 	if err := descriptors.AwaitDone(func() error { return f.Storage.SetMeta(fd) }); err != nil {
 		return err
@@ -136,8 +137,8 @@ func (f dirFiles) SetMeta(fd storage.FileDesc) error {
 	return f.SyncNames()
 }
 
-// GetMeta implements storage.Storage. It refuses a damaged CURRENT, for which goleveldb would use
-// an older manifest.
+// GetMeta implements storage.Storage. It returns an error for a corrupt CURRENT file, where
+// goleveldb would fall back to an older manifest.
 func (f dirFiles) GetMeta() (storage.FileDesc, error) {
 	if _, err := readCurrent(f.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return storage.FileDesc{}, err
@@ -166,7 +167,7 @@ func readCurrent(dir string) (fd storage.FileDesc, err error) {
 
 func (f dirFiles) SyncNames() error { return datadir.SyncDir(f.path) }
 
-// memoryRoot has states in memory. They exist only while they are open.
+// memoryRoot is an in-memory [Root]. Its stores exist only while they are open.
 type memoryRoot struct {
 	mu      sync.Mutex
 	current string

@@ -20,15 +20,15 @@ import (
 // scrubRate is how fast [Store.Scrub] reads, in bytes per second.
 const scrubRate = 8 << 20
 
-// Table is a table file of a state. Later tables have higher numbers.
+// Table is a table file (SSTable) of a state store. Newer tables have higher numbers.
 type Table struct{ Number, Size int64 }
 
-// Tables returns the tables in use, ordered by number; none if the store is closed.
+// Tables returns the live tables, ordered by number, or nil if the store is closed.
 func (s *Store) Tables() (tables []Table) {
 	list, _ := s.GetProperty("leveldb.sstables")
 	for line := range strings.Lines(list) {
 		var t Table
-		if _, err := fmt.Sscanf(line, "%d:%d[", &t.Number, &t.Size); err == nil { // not the title of a level
+		if _, err := fmt.Sscanf(line, "%d:%d[", &t.Number, &t.Size); err == nil { // skips level headings
 			tables = append(tables, t)
 		}
 	}
@@ -36,8 +36,8 @@ func (s *Store) Tables() (tables []Table) {
 	return tables
 }
 
-// VerifyTables reads every block of every table in use from the disk, and calls found with an
-// error for each table that is damaged or cannot be read.
+// VerifyTables reads every block of every live table from the disk. It calls found with an error
+// for each table that is corrupt or unreadable.
 func (s *Store) VerifyTables(ctx context.Context, found func(error)) error {
 	for _, t := range s.Tables() {
 		if err := s.verifyLive(ctx, t, rate.Inf); ctx.Err() != nil {
@@ -49,11 +49,11 @@ func (s *Store) VerifyTables(ctx context.Context, found func(error)) error {
 	return nil
 }
 
-// Scrub reads every block of a table from the disk, at a low rate.
+// Scrub verifies every block of a table on the disk, reading at a limited rate.
 func (s *Store) Scrub(ctx context.Context, t Table) error { return s.verifyLive(ctx, t, scrubRate) }
 
-// verifyLive verifies a table, and reports damage to [Store.OnDamage]. It returns nil for a table
-// that a compaction has removed meanwhile.
+// verifyLive verifies a table, and reports corruption to [Store.OnDamage]. It returns nil if a
+// compaction has removed the table in the meantime.
 func (s *Store) verifyLive(ctx context.Context, t Table, bytesPerSecond rate.Limit) error {
 	fd := storage.FileDesc{Type: storage.TypeTable, Num: t.Number}
 	err := s.verifyTable(ctx, fd, t, bytesPerSecond)
@@ -66,8 +66,8 @@ func (s *Store) verifyLive(ctx context.Context, t Table, bytesPerSecond rate.Lim
 	return s.damaged(unreadable(s.place, fd, err))
 }
 
-// verifyTable bypasses the block cache and the page cache. Both can have a good copy of a sector
-// that is bad on the medium.
+// verifyTable bypasses the block cache and the page cache. Either may hold a good copy of a sector
+// that is bad on the disk.
 func (s *Store) verifyTable(ctx context.Context, fd storage.FileDesc, t Table, bytesPerSecond rate.Limit) error {
 	file := fileOf(s.place, fd)
 	datadir.DropCache(file)
@@ -103,8 +103,8 @@ func verifyBlocks(f io.ReaderAt, fd storage.FileDesc, size int64) error {
 	return it.Error()
 }
 
-// watchedReader limits the rate of reads, and keeps their first error. The checks of a table would
-// report that as damage, even if only the context is done.
+// scrubReader rate-limits reads, and remembers the first read error. The table checks would
+// otherwise report any read error as corruption, even a canceled context.
 type watchedReader struct {
 	ctx     context.Context
 	r       io.ReaderAt

@@ -8,18 +8,20 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// DiskUsage returns the bytes of the tables and of the current journal, which will become one.
+// DiskUsage returns the size in bytes of the tables plus the current journal, which will be flushed
+// to a table.
 func (s *Store) DiskUsage() int64 { return s.Size() + s.Unflushed() }
 
-// Unflushed returns the bytes of the current journal.
+// Unflushed returns the size of the current journal, in bytes.
 func (s *Store) Unflushed() int64 { return s.unflushed.Load() }
 
-// CompactionSpace returns the free bytes that the largest step of a compaction needs. It
+// CompactionSpace returns the free space, in bytes, that the largest step of a compaction needs. It
 // returns 0 if the store is closed.
 //
-// goleveldb compacts level by level, and removes the input of each step when its output is complete.
-// The first step merges all of level 0 into level 1. Each later one takes a table, and the tables of
-// the next level that it overlaps; compactions cut their output so that these are about levelRatio.
+// goleveldb compacts level by level, and removes the input of each step when its output is
+// complete. The first step merges all of level 0 into level 1. Each later step merges one table
+// with the tables that it overlaps in the next level. Compactions split their output so that a
+// table overlaps about levelRatio tables.
 func (s *Store) CompactionSpace() int64 {
 	if s.enter() != nil {
 		return 0
@@ -39,8 +41,8 @@ func (s *Store) compactionSpace() (int64, error) {
 	return max(upper, lower), nil
 }
 
-// checkSpace returns an [errs.ErrNoSpace] unless the largest step of a manual compaction fits on the
-// disk. A write that fails would stop the node.
+// checkSpace returns an [errs.ErrNoSpace] unless the largest step of a manual compaction fits on
+// the disk. A failed write would stop the node.
 func (s *Store) checkSpace() error {
 	free, known := s.free()
 	if !known {

@@ -1,9 +1,10 @@
-// Package storage stores the replicated state in a goleveldb: user data, and in the same atomic
-// batches the records of the state machine.
+// Package storage implements the state store: a goleveldb database that holds the replicated state.
+// User data and the state machine's own records (system keys) are written in the same atomic
+// batches.
 //
-// Writes are not synced. Applied entries are also in the raft log, which is synced, so after a
-// crash the node applies the lost tail again. But a crash must not lose writes in the middle, see
-// journal.go. [Store.Mark] syncs.
+// Writes are normally not synced. Applied entries are also in the Raft log, which is synced, so
+// after a crash the node reapplies the lost suffix. A crash must never lose a write while keeping a
+// later write, see journal.go. [Store.Mark] syncs.
 package storage
 
 import (
@@ -32,11 +33,11 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Store is one state. All methods are safe for concurrent use, except that only
-// one goroutine may write.
+// Store is a state store. All methods are safe for concurrent use, except that only one goroutine
+// may write.
 type Store struct {
 	db     *leveldb.DB
-	place  string // its path, for errors
+	place  string // the store's directory, for errors
 	cut    []error
 	files  storage.Storage
 	remove func() error // removes the files after they were closed
@@ -45,7 +46,7 @@ type Store struct {
 	mu     sync.RWMutex
 	closed bool
 
-	free      func() (bytes int64, known bool) // on its disk
+	free      func() (bytes int64, known bool) // free space on the store's disk
 	unflushed *atomic.Int64                    // bytes in the current journal
 	tableSize int64
 
@@ -53,11 +54,11 @@ type Store struct {
 	failure  *failure
 	pace     pace
 
-	compacting sync.RWMutex // held for reading during a compaction that was asked for, for writing to close db
+	compacting sync.RWMutex // read-locked during a manual compaction, write-locked to close db
 	manual     manualCompactions
 	deletions  deletions
 	merging    merging
-	background sync.WaitGroup // the store's own goroutines, which end with ctx
+	background sync.WaitGroup // the store's own goroutines, which exit when ctx is canceled
 	ctx        context.Context
 	cancel     context.CancelFunc
 
@@ -66,14 +67,14 @@ type Store struct {
 	retired bool              // close and remove the store when the last view is released
 }
 
-// view is a snapshot or an iterator.
+// view is a read view: a snapshot or an iterator.
 type view interface {
-	// abandon releases the view because the store closes. From then on the view returns
+	// abandon releases the view because the store is closing. Afterwards the view returns
 	// leveldb.ErrClosed.
 	abandon()
 }
 
-// Open opens the state name in root, and creates it if necessary.
+// Open opens the named store in root, and creates it if necessary.
 func Open(root Root, name string, o *opt.Options) (*Store, error) {
 	files, err := root.Open(name)
 	if err != nil {
@@ -87,10 +88,10 @@ func Open(root Root, name string, o *opt.Options) (*Store, error) {
 	return s, nil
 }
 
-// OpenMemory returns an empty state in memory.
+// OpenMemory returns an empty in-memory store.
 func OpenMemory(o *opt.Options) (*Store, error) { return Open(NewMemoryRoot(), "", o) }
 
-// OpenDir opens the state in a directory of its own, and creates it if necessary.
+// OpenDir opens the store in the directory path, and creates it if necessary.
 func OpenDir(path string, o *opt.Options) (*Store, error) {
 	return Open(dirRoot(filepath.Dir(path)), filepath.Base(path), o)
 }
@@ -122,14 +123,14 @@ func wrap(db *leveldb.DB, files storage.Storage) *Store {
 	return s
 }
 
-// Cut returns an error for each file whose end could not be read, and was left out, when the store
-// was opened. A crash causes that for unsynced writes; otherwise it is damage. The log still has
-// these writes, unless it was truncated.
+// TruncatedFiles returns an error for each journal or manifest whose unreadable tail was ignored
+// when the store was opened. That is expected for unsynced writes after a crash; otherwise it
+// indicates corruption. The Raft log still contains the lost writes, unless it was compacted.
 func (s *Store) Cut() []error { return s.cut }
 
-// removeUnborn removes what is left if a crash interrupts goleveldb while it creates a state: a
-// manifest without a CURRENT. goleveldb treats that as damage. If there is also a journal, it is
-// damage.
+// removeOrphanManifests cleans up after a crash during the creation of a store, which leaves a
+// manifest without a CURRENT file. goleveldb would treat that as corruption. If other files such as
+// a journal exist, it really is corruption, and nothing is removed.
 func removeUnborn(stor storage.Storage) error {
 	if _, err := stor.GetMeta(); !errors.Is(err, os.ErrNotExist) {
 		return nil // goleveldb returns the error, if there is one
@@ -152,35 +153,39 @@ func removeUnborn(stor storage.Storage) error {
 }
 
 const (
-	// writeBuffer is twice goleveldb's default. If the same keys are written again and again, that
-	// halves what compaction writes. A start after a crash may have to read that much.
+	// writeBuffer is the memtable size, twice goleveldb's default. If the same keys are overwritten
+	// repeatedly, that halves the bytes that compactions write. A start after a crash may have to
+	// replay that much.
 	writeBuffer = 8 << 20
 	// blockCache is four times goleveldb's default: decoding a block costs more than
 	// finding a key in it.
 	blockCache = 32 << 20
-	// block is four times goleveldb's default: moving to the next block costs as much as some
-	// twenty keys. Reading a key that is not in the cache costs a fifth more.
+	// block is the block size, four times goleveldb's default: moving to the next block costs as
+	// much as iterating over about twenty keys. In return, reading an uncached key costs 20% more.
 	block = 16 << 10
-	// firstLevel is the maximum size of level 1. Each compaction of level 0 rewrites most of it, and
-	// no other compaction runs meanwhile. That is so for ascending keys, too: each table of level 0 also
-	// has system keys, which are before those of users. goleveldb's default is 100 MiB: its
-	// CompactionTotalSize is that of level 0, and levelRatio times as much that of level 1.
+	// level1Size is the maximum size of level 1. Each compaction of level 0 rewrites most of level
+	// 1, and blocks all other compactions. That is true even for ascending keys, because each table
+	// in level 0 also contains system keys, which sort before user keys. goleveldb's default is 100
+	// MiB. Its option CompactionTotalSize is the size of level 0, and level 1 is levelRatio times
+	// as large.
 	firstLevel = 64 << 20
 	levelRatio = 10
-	// tableSize is four times goleveldb's default: compactions sync each table.
+	// tableSize is four times goleveldb's default, because compactions sync each table.
 	tableSize = 8 << 20
-	// flushes is how many tables of level 0, each from one flush, start a compaction into level 1.
-	// It is twice goleveldb's default, since each such compaction rewrites most of level 1. In
-	// return, reads check the filters of more tables. With more of them, gets right after many writes are slow.
+	// l0CompactionTrigger is the number of tables in level 0, one per flush, that starts a
+	// compaction into level 1. It is twice goleveldb's default, since each such compaction rewrites
+	// most of level 1. In return, reads check the filters of more tables. A higher value makes gets
+	// slow right after a burst of writes.
 	flushes = 8
-	// slowFlushes is how many of them slow writes down (pace.go), and stopFlushes how many make goleveldb
-	// stop them. It compacts the level that is furthest above its limit first, and after a merge level 1
-	// can have twice its size. Until then level 0 has to wait, and so should not the writes.
+	// l0SlowdownTrigger is the number of tables in level 0 at which [Store.Throttle] slows writes
+	// down, and l0StopTrigger the number at which goleveldb stalls them. Both are high because
+	// goleveldb first compacts the level that is furthest above its limit, and after a merge level
+	// 1 can be twice its size. Level 0 has to wait for that compaction, but writes should not.
 	slowFlushes = flushes * 4
 	stopFlushes = flushes * 6
 )
 
-// Defaults returns the options for a state whose user sets none.
+// Defaults returns the goleveldb options that are used if the user sets no options.
 func Defaults() *opt.Options {
 	return &opt.Options{
 		Filter:              filter.NewBloomFilter(10),
@@ -190,13 +195,14 @@ func Defaults() *opt.Options {
 		CompactionTotalSize: firstLevel / levelRatio, CompactionTotalSizeMultiplier: levelRatio,
 		CompactionTableSize: tableSize,
 		CompactionL0Trigger: flushes, WriteL0SlowdownTrigger: slowFlushes, WriteL0PauseTrigger: stopFlushes,
-		// Pooled buffers are up to twice as large as the blocks in them, and the cache
-		// counts the buffers.
+		// Pooled buffers are up to twice as large as the blocks in them, and the block cache is
+		// charged for the whole buffer.
 		DisableBufferPool: true,
 	}
 }
 
-// options returns the user's options or the defaults, with the settings that the state depends on.
+// options returns the user's options or the defaults, overriding the settings that the store
+// depends on.
 func options(user *opt.Options) *opt.Options {
 	if user == nil {
 		user = Defaults()
@@ -208,18 +214,17 @@ func options(user *opt.Options) *opt.Options {
 	// A rotated manifest can lose the sequence number, and with it committed keys
 	// (TestManifestRotationLosesKeys).
 	o.MaxManifestFileSize = math.MaxInt64
-	// Large batches go through the journal like all others, so that there is one
-	// order of writes.
+	// Large batches must go through the journal too, so that all writes have a single order.
 	o.DisableLargeBatchTransaction = true
-	// A table can get the number of one that was removed. Then the cache must not have the old
-	// table's blocks any more (TestReusedFileNumberReturnsOldBlocks).
+	// A new table can reuse the file number of a removed table. The removed table's blocks must be
+	// evicted from the cache by then (TestReusedFileNumberReturnsOldBlocks).
 	o.BlockCacheEvictRemoved = true
 	o.NoSync = false                // a table is complete only after its sync (tablewriter.go)
 	o.DisableSeeksCompaction = true // the store merges level 0 itself (merge.go)
-	// If no compaction is due when writes stop, goleveldb never continues them.
+	// If writes stall while no compaction is due, goleveldb never resumes them.
 	o.CompactionL0Trigger = max(o.GetCompactionL0Trigger(), 1)
 	o.WriteL0PauseTrigger = max(o.GetWriteL0PauseTrigger(), o.CompactionL0Trigger)
-	// Damage is an error, not something to skip.
+	// Report corruption as an error instead of skipping it.
 	o.Strict = opt.StrictManifest | opt.StrictBlockChecksum | opt.StrictCompaction | opt.StrictReader | opt.StrictJournalChecksum
 	return &o
 }
@@ -257,8 +262,8 @@ func (s *Store) Closed() bool {
 	return s.closed
 }
 
-// Retire closes the store and removes its directory as soon as no view of it is open. It is for a
-// store that was replaced by another one.
+// Retire closes the store and removes its directory as soon as no view is open. It is for a store
+// that has been replaced.
 func (s *Store) Retire() error {
 	s.viewsMu.Lock()
 	s.retired = true
@@ -280,8 +285,9 @@ func (s *Store) track(v view) {
 	s.viewsMu.Unlock()
 }
 
-// trackFirst is track for a view that was not opened from another one. It returns false if the
-// store is retired, because it could close under the view.
+// trackFirst is like track, for a view that is opened directly on the store and not from a
+// snapshot. It returns false if the store is retired, because the store could close while the view
+// is in use.
 func (s *Store) trackFirst(v view) bool {
 	s.viewsMu.Lock()
 	defer s.viewsMu.Unlock()
@@ -300,12 +306,12 @@ func (s *Store) untrack(v view) {
 	last := known && s.retired && len(s.views) == 0
 	s.viewsMu.Unlock()
 	if last {
-		// No caller could handle an error. The next start removes leftover files.
+		// There is no caller to return an error to. The next start removes leftover files.
 		_ = s.closeAndRemove()
 	}
 }
 
-// enter takes the read lock, unless the store is closed.
+// enter read-locks s.mu. If the store is closed, it returns leveldb.ErrClosed without the lock.
 func (s *Store) enter() error {
 	s.mu.RLock()
 	if s.closed {
@@ -364,7 +370,7 @@ func (s *Store) GetProperty(name string) (string, error) {
 		return "", err
 	}
 	defer s.mu.RUnlock()
-	// goleveldb panics at a level that does not fit an int.
+	// goleveldb panics on a level number that overflows an int.
 	if level, ok := strings.CutPrefix(name, "leveldb.num-files-at-level"); ok && len(level) > 9 {
 		return "", leveldb.ErrNotFound
 	}
@@ -389,7 +395,7 @@ func (s *Store) Size() int64 {
 	return stats.LevelSizes.Sum()
 }
 
-// SizeOf estimates the bytes on disk that ranges of keys take.
+// SizeOf estimates the size on disk of each key range, in bytes.
 func (s *Store) SizeOf(ranges []util.Range) (leveldb.Sizes, error) {
 	if err := s.enter(); err != nil {
 		return nil, err
@@ -403,12 +409,12 @@ func (s *Store) SizeOf(ranges []util.Range) (leveldb.Sizes, error) {
 	return sizes, s.damaged(err)
 }
 
-// versionSize is the size of the version before each value, except those of system keys. The
-// version is the index of the log entry that wrote the value, big-endian.
+// versionSize is the length of the version that precedes each stored value, except the values of
+// system keys. The version is the index of the log entry that wrote the value, big-endian.
 const versionSize = 8
 
-// withoutSystem returns the part of a range that has no system keys; nil has all others. Methods
-// that take a key or a range act as if there were no system keys.
+// withoutSystem clips a range so that it excludes the system keys. A nil range means all other
+// keys. Methods that take a key or a range behave as if system keys did not exist.
 func withoutSystem(r *util.Range) *util.Range {
 	callers := &util.Range{Start: []byte{keyspace.System + 1}}
 	if r == nil {
@@ -418,14 +424,14 @@ func withoutSystem(r *util.Range) *util.Range {
 		callers.Start = r.Start
 	}
 	if r.Limit != nil {
-		// goleveldb panics at a limit below the start.
+		// goleveldb panics if the limit is below the start.
 		callers.Limit = slices.MaxFunc([][]byte{callers.Start, r.Limit}, bytes.Compare)
 	}
 	return callers
 }
 
-// splitGet splits and copies a stored value. Without pooled buffers, goleveldb returns a part of a
-// cached block, which others read.
+// splitGet splits the result of a goleveldb Get into value and version, and copies the value. With
+// the buffer pool disabled, goleveldb returns a slice of a cached block, which other readers share.
 func (s *Store) splitGet(stored []byte, err error) ([]byte, uint64, error) {
 	if err != nil {
 		return nil, 0, s.damaged(err)
@@ -437,7 +443,7 @@ func (s *Store) splitGet(stored []byte, err error) ([]byte, uint64, error) {
 	return append([]byte{}, value...), version, nil
 }
 
-// readOptions returns the user's options, except that damage is never skipped.
+// readOptions returns the user's read options, except that corruption is never skipped.
 func readOptions(ro *opt.ReadOptions) *opt.ReadOptions {
 	if ro == nil || ro.Strict&opt.StrictOverride == 0 {
 		return ro
@@ -453,5 +459,5 @@ func splitValue(stored []byte) (value []byte, version uint64, err error) {
 	return stored[versionSize:], binary.BigEndian.Uint64(stored), nil
 }
 
-// ErrCorrupt means that stored data is not what this package wrote.
+// ErrCorrupt means that stored data is corrupt or unreadable.
 var ErrCorrupt = errors.New("state is damaged")

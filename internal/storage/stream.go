@@ -14,21 +14,22 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// The stream of a state is a sequence of chunks, each with its length and CRC-32C (both uint32,
-// big-endian). The last chunk has length 0, and the number of pairs follows it (uint64). A chunk is
-// a snappy block of pairs: stored keys and values, each preceded by its length as a uvarint.
+// The export stream of a state store is a sequence of chunks. Each chunk is preceded by its length
+// and CRC-32C (both uint32, big-endian). The last chunk has length 0, and is followed by the total
+// number of pairs (uint64). A chunk is a snappy block of pairs: keys and values as stored, each
+// preceded by its length as a uvarint.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// maxChunk bounds the content of a chunk, and so the memory that a peer can make this node
-// allocate. A pair is never split, so a chunk can exceed the requested size by one pair.
+// maxChunk limits the uncompressed size of a chunk, and thus the memory that a peer can make this
+// node allocate. A pair is never split, so a chunk can exceed the requested size by one pair.
 const maxChunk = 64 << 20
 
-// onceOnly leaves the cache of blocks to others when a whole state is read.
+// noCacheFill keeps a scan of the whole store from evicting the block cache.
 var onceOnly = &opt.ReadOptions{DontFillCache: true}
 
-// Export writes the state in the snapshot, except the marker, in chunks of about chunkSize bytes.
-// It needs memory for about two of them.
+// Export writes the snapshot's content, except the marker, in chunks of about chunkSize bytes. It
+// needs memory for about two chunks.
 func (v *Snapshot) Export(w io.Writer, chunkSize int) error {
 	it := v.newIterator(&util.Range{}, onceOnly)
 	defer it.Release()
@@ -63,7 +64,7 @@ func (v *Snapshot) Export(w io.Writer, chunkSize int) error {
 // chunkWriter writes the chunks of a stream.
 type chunkWriter struct {
 	w      io.Writer
-	packed []byte // scratch
+	packed []byte // scratch buffer
 }
 
 func (c *chunkWriter) write(content []byte) error {
@@ -89,9 +90,9 @@ func appendBytes(to, b []byte) []byte {
 	return append(binary.AppendUvarint(to, uint64(len(b))), b...)
 }
 
-// Import creates a state in root from a stream written by Export, and marks it. When it returns,
-// the state is complete and durable. The applied index of the state must be that of the marker.
-// After an error, the caller has to remove the state.
+// Import creates a store in root from a stream that Export wrote, and sets its snapshot marker to
+// m. The imported applied index must equal m.Applied. On success the store is complete and durable.
+// After an error, the caller must remove the store.
 func Import(root Root, name string, o *opt.Options, r io.Reader, m Marker) (*Store, error) {
 	s, err := Open(root, name, o)
 	if err != nil {
@@ -121,8 +122,8 @@ func (s *Store) checkAgainst(m Marker) error {
 	return nil
 }
 
-// fill writes the received pairs in one transaction of goleveldb, which writes tables directly,
-// without the journal.
+// importPairs writes the received pairs in one goleveldb transaction, which bypasses the journal
+// and writes tables directly.
 func (s *Store) fill(r io.Reader) error {
 	tr, err := s.db.OpenTransaction()
 	if err != nil {
@@ -161,9 +162,9 @@ const chunkHead = 4 + 4
 type chunkReader struct {
 	r       io.Reader
 	packed  bytes.Buffer
-	content []byte // scratch
+	content []byte // scratch buffer
 
-	pairs uint64 // from the end of the stream
+	pairs uint64 // the number of pairs, from the stream's trailer
 }
 
 // next returns the content of the next chunk, which is valid until the next call, or io.EOF at the
@@ -204,7 +205,7 @@ func (c *chunkReader) unpack() ([]byte, error) {
 	return c.content, nil
 }
 
-// maxUnpacked is the highest compression ratio of snappy: a copy of 64 bytes takes 3.
+// maxUnpacked is snappy's highest compression ratio: a 3-byte element encodes a copy of 64 bytes.
 const maxUnpacked = 22
 
 func (c *chunkReader) end() error {

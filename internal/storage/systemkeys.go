@@ -21,16 +21,16 @@ var (
 	keyConfig  = systemKey("config")  // Configuration: the latest membership
 	keyMarker  = systemKey("marker")  // Marker: the latest snapshot
 	keyLevel   = systemKey("level")   // Level: the feature level
-	keyAccess  = systemKey("access")  // the rights of roles
+	keyAccess  = systemKey("access")  // the roles and their permissions
 	keyTerms   = systemKey("terms")   // History.Ends
 	keyReached = systemKey("reached") // History.Applied.Sum and History.Time
 	sessions   = systemKey("session/")
 	admitted   = systemKey("admitted/") // incarnations of members, by address
 	locations  = systemKey("location/") // Locations of members, by address
-	keyRecent  = systemKey("recent")    // the head of the record of recent writes
+	keyRecent  = systemKey("recent")    // header of the recent-writes record, see package conflict
 	recent     = systemKey("recent/")   // the keys that a log entry has written, by index
-	written    = systemKey("written/")  // the table of times, by place
-	keyKept    = systemKey("kept")      // Kept: for which keys there are previous values
+	written    = systemKey("written/")  // VersionTime rows, by slot
+	keyKept    = systemKey("kept")      // PrevValueConfig
 	previous   = systemKey("previous/") // the values that a log entry has overwritten, by index
 	noEffect   = systemKey("noeffect/") // the writes of a log entry that had no effect, by index
 )
@@ -43,65 +43,66 @@ func numbered(prefix []byte, n uint64) []byte {
 	return binary.BigEndian.AppendUint64(append([]byte(nil), prefix...), n)
 }
 
-// Position is a place in the raft log.
+// Position identifies an entry of the Raft log.
 type Position struct {
 	Index, Term uint64
 }
 
-// Configuration is a raft configuration with its log index.
+// Configuration is an encoded Raft configuration with its log index.
 type Configuration struct {
 	Index uint64
 	Data  []byte
 }
 
-// Level is the feature level of the cluster: it determines what the state and the log may contain.
-// All versions must be able to read it, also in states that they do not support. Fields can be
-// added, and none removed.
+// Level is the cluster's feature level, which determines what the state store and the log may
+// contain. Every Skiff version must be able to decode it, even in a store that it does not
+// otherwise support. Fields may be added, but never removed.
 type Level struct {
 	Number uint64
 	Since  string // the first version of Skiff that supports it
 }
 
-// Kept says which previous values the state has.
+// PrevValueConfig describes for which keys, and since when, the store retains the values that
+// writes have overwritten. Watches can request these previous values.
 type Kept struct {
-	Prefixes [][]byte // of names
-	Since    uint64   // those of later log entries
+	Prefixes [][]byte // prefixes of internal keys
+	Since    uint64   // previous values exist for the log entries after this index
 }
 
-// Location is command.Location as it is stored.
+// Location is the stored form of command.Location.
 type Location struct {
 	Region, Zone string
 	Standby      bool
 }
 
-// Marker is the whole content of a snapshot: the statement that the state is durable up to a
-// position. The state may be ahead of it, never behind.
+// Marker is all that a Raft snapshot consists of: a record that the state store is durable up to a
+// log position. The store may be ahead of its marker, but never behind it.
 type Marker struct {
 	Position
-	// Applied is the applied index of the state when it was marked. It is below Index if raft does
-	// not pass the entries in between to the state machine (no-ops and barriers).
+	// Applied is the store's applied index when the marker was written. It is below Index if the
+	// entries in between are no-ops or barriers, which raft does not pass to the state machine.
 	Applied       uint64
 	Configuration Configuration
 }
 
-// Applied returns the position of the last applied entry, zero if there is none.
+// Applied returns the position of the last applied entry, or zero if no entry was applied.
 func (s *Store) Applied() (Position, error) { return getSystem[Position](s.getSystem, keyApplied) }
 
-// Configuration returns the latest applied membership, zero if there is none.
+// Configuration returns the latest applied Raft configuration, or zero if none was applied.
 func (s *Store) Configuration() (Configuration, error) {
 	return getSystem[Configuration](s.getSystem, keyConfig)
 }
 
-// Marker returns the marker of the latest snapshot, zero if there is none.
+// Marker returns the marker of the latest Raft snapshot, or zero if no snapshot was taken.
 func (s *Store) Marker() (Marker, error) { return getSystem[Marker](s.getSystem, keyMarker) }
 
 // Level returns the feature level, zero if no entry has raised it.
 func (s *Store) Level() (Level, error) { return getSystem[Level](s.getSystem, keyLevel) }
 
-// Access returns what [Batch.SetAccess] has stored, nil if there is nothing.
+// Access returns the table that [Batch.SetAccess] stored, or nil.
 func (s *Store) Access() ([]byte, error) { return s.optionalSystem(keyAccess) }
 
-// ClusterID returns the id of the cluster, nil if it has none yet.
+// ClusterID returns the cluster's id, or nil if it is not set yet.
 func (s *Store) ClusterID() ([]byte, error) {
 	return s.optionalSystem(keyCluster)
 }
@@ -114,24 +115,25 @@ func (s *Store) optionalSystem(key []byte) ([]byte, error) {
 	return value, err
 }
 
-// Sessions calls fn with the stored form of each session.
+// Sessions calls fn with each encoded session.
 func (s *Store) Sessions(fn func(id uint64, data []byte) error) error {
 	return s.eachNumbered(sessions, 0, fn)
 }
 
-// Session returns the stored form of a session, nil if there is none with this id.
+// Session returns an encoded session, or nil if the session does not exist.
 func (s *Store) Session(id uint64) ([]byte, error) { return s.optionalSystem(sessionKey(id)) }
 
-// RecentHead returns what [Batch.SetRecentHead] has stored, nil if there is nothing.
+// RecentHead returns the header that [Batch.SetRecentHead] stored, or nil.
 func (s *Store) RecentHead() ([]byte, error) { return s.optionalSystem(keyRecent) }
 
-// RecentEntries calls fn with what [Batch.SetRecentEntry] has stored for each log entry from
-// index first on, in order.
+// RecentEntries calls fn with each record that [Batch.SetRecentEntry] stored, in log order,
+// starting at index first.
 func (s *Store) RecentEntries(first uint64, fn func(index uint64, data []byte) error) error {
 	return s.eachNumbered(recent, first, fn)
 }
 
-// NoEffect returns what [Batch.SetNoEffect] has stored for a log entry, and whether there is anything.
+// NoEffect returns the record that [Batch.SetNoEffect] stored for a log entry, and whether it
+// exists.
 func (s *Store) NoEffect(index uint64) (data []byte, found bool, err error) {
 	data, err = s.getSystem(numbered(noEffect, index))
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -140,22 +142,22 @@ func (s *Store) NoEffect(index uint64) (data []byte, found bool, err error) {
 	return data, err == nil, err
 }
 
-// Kept returns which previous values the state has.
+// PrevValueConfig returns for which keys, and since when, previous values are stored.
 func (s *Store) Kept() (Kept, error) { return getSystem[Kept](s.getSystem, keyKept) }
 
-// Previous returns what [Batch.SetPrevious] has stored for a log entry, nil if there is nothing.
+// Previous returns the record that [Batch.SetPrevious] stored for a log entry, or nil.
 func (s *Store) Previous(index uint64) ([]byte, error) {
 	return s.optionalSystem(numbered(previous, index))
 }
 
-// EachPrevious calls fn with the index of each log entry for which [Batch.SetPrevious] has stored
-// something, and its size.
+// EachPrevious calls fn with the log index and the size of each record that [Batch.SetPrevious]
+// stored.
 func (s *Store) EachPrevious(fn func(index uint64, size int)) error {
 	return s.eachNumbered(previous, 0, func(index uint64, data []byte) error { fn(index, len(data)); return nil })
 }
 
-// EachNoEffect calls fn with the index of each log entry for which [Batch.SetNoEffect] has stored
-// something, from first on.
+// EachNoEffect calls fn with the log index of each record that [Batch.SetNoEffect] stored, starting
+// at index first.
 func (s *Store) EachNoEffect(first uint64, fn func(index uint64)) error {
 	return s.eachNumbered(noEffect, first, func(index uint64, _ []byte) error { fn(index); return nil })
 }
@@ -177,8 +179,8 @@ func (s *Store) Locations(fn func(address string, l Location)) error {
 	})
 }
 
-// eachNumbered calls fn with the number after prefix in each system key, from first on, and its
-// value. fn must not keep the value.
+// eachNumbered iterates over the system keys that consist of prefix and a number, starting at the
+// number first. It calls fn with the number and the value. fn must not keep the value.
 func (s *Store) eachNumbered(prefix []byte, first uint64, fn func(n uint64, value []byte) error) error {
 	return s.eachSystem(prefix, numbered(nil, first), func(rest, value []byte) error {
 		if len(rest) != 8 {
@@ -188,8 +190,8 @@ func (s *Store) eachNumbered(prefix []byte, first uint64, fn func(n uint64, valu
 	})
 }
 
-// eachSystem calls fn with the rest after prefix of each system key, from first on, and its value.
-// fn must not keep them.
+// eachSystem iterates over the system keys with a prefix, starting at prefix+first. It calls fn
+// with the rest of the key and the value. fn must not keep either slice.
 func (s *Store) eachSystem(prefix, first []byte, fn func(rest, value []byte) error) error {
 	if err := s.enter(); err != nil {
 		return err
@@ -219,15 +221,15 @@ func (s *Store) getSystem(key []byte) ([]byte, error) {
 // Applied returns the position of the last entry in the snapshot.
 func (v *Snapshot) Applied() (Position, error) { return getSystem[Position](v.getSystem, keyApplied) }
 
-// Configuration returns the latest membership in the snapshot.
+// Configuration returns the latest Raft configuration in the snapshot.
 func (v *Snapshot) Configuration() (Configuration, error) {
 	return getSystem[Configuration](v.getSystem, keyConfig)
 }
 
-// Access returns what [Batch.SetAccess] has stored, nil if there is nothing.
+// Access returns the table that [Batch.SetAccess] stored, or nil.
 func (v *Snapshot) Access() ([]byte, error) { return v.optionalSystem(keyAccess) }
 
-// ClusterID returns the id of the cluster, nil if it has none yet.
+// ClusterID returns the cluster's id, or nil if it is not set yet.
 func (v *Snapshot) ClusterID() ([]byte, error) { return v.optionalSystem(keyCluster) }
 
 // Level returns the feature level, zero if no entry has raised it.

@@ -15,8 +15,8 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// goleveldb does not verify the footer of a table, which has no checksum, nor its filters. This
-// file does. For the layout see goleveldb's table package.
+// goleveldb verifies neither a table's footer, which has no checksum, nor its filter blocks. This
+// file verifies both. For the layout, see goleveldb's table package.
 const (
 	tableFooter  = 48
 	blockTrailer = 5 // type, CRC-32C
@@ -26,7 +26,8 @@ const (
 // handle is the position of a block.
 type handle struct{ offset, length uint64 }
 
-// cutHandle decodes a handle of a block that lies in a file of size bytes.
+// cutHandle decodes a block handle from the start of b, and checks that the block lies within a
+// file of size bytes.
 func cutHandle(b []byte, size int64) (h handle, rest []byte, err error) {
 	for _, v := range []*uint64{&h.offset, &h.length} {
 		n := 0
@@ -41,8 +42,8 @@ func cutHandle(b []byte, size int64) (h handle, rest []byte, err error) {
 	return h, b, nil
 }
 
-// readFooter returns the handle of the metaindex block, and verifies both handles. goleveldb would
-// allocate any length in them.
+// readFooter verifies both block handles in a table's footer, and returns the metaindex handle.
+// goleveldb would allocate whatever length a corrupt handle specifies.
 func readFooter(r io.ReaderAt, size int64) (metaindex handle, err error) {
 	footer := make([]byte, tableFooter)
 	if size < tableFooter {
@@ -68,7 +69,7 @@ func checkFooter(r storage.Reader, fd storage.FileDesc) error {
 		return err
 	}
 	switch _, err := readFooter(r, size); {
-	case errs.FromOS(err): // goleveldb never retries a compaction after ErrCorrupted
+	case errs.FromOS(err): // not ErrCorrupted, after which goleveldb never retries a compaction
 		return err
 	case err != nil:
 		return ldberrors.NewErrCorrupted(fd, err)
@@ -77,7 +78,7 @@ func checkFooter(r storage.Reader, fd storage.FileDesc) error {
 	return err
 }
 
-// verifyFilters verifies the filters of a table. goleveldb ignores damaged ones.
+// verifyFilters verifies the filter blocks of a table. goleveldb ignores corrupt filters.
 func verifyFilters(r io.ReaderAt, fd storage.FileDesc, size int64) error {
 	metaindex, err := readFooter(r, size)
 	var content []byte
@@ -105,7 +106,7 @@ func verifyFilters(r io.ReaderAt, fd storage.FileDesc, size int64) error {
 	return nil
 }
 
-// verifyBlock verifies a block of any size.
+// verifyBlock verifies the checksum of a block, with constant memory.
 func verifyBlock(r io.ReaderAt, h handle) error {
 	var sum util.CRC
 	var trailer [blockTrailer]byte

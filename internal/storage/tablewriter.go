@@ -8,11 +8,12 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// tablePart is how many bytes of a table go to the kernel at a time.
+// tablePart is how many bytes of a table are passed to the kernel at a time.
 const tablePart = 256 << 10
 
-// tableWriter is the file of a table that a flush or compaction writes, block by block. It passes the blocks on in large, aligned parts,
-// which cost the kernel less. goleveldb reads no table before it is closed.
+// tableWriter buffers a table file that a flush or a compaction writes block by block. Large,
+// aligned writes are cheaper for the kernel. Buffering is safe, because goleveldb reads a table
+// only after closing it.
 type tableWriter struct {
 	file      storage.Writer
 	buffer    *bufio.Writer
@@ -29,8 +30,10 @@ func (w *tableWriter) Write(b []byte) (int, error) {
 	return w.buffer.Write(b)
 }
 
-// yield lets other goroutines run. Otherwise a compaction keeps its processor for 10 ms, and on a machine with few of them each step of a
-// request can wait as long. It then works for as long as it has waited, so that busy goroutines of the program cannot starve it.
+// yield lets other goroutines run. Otherwise a compaction occupies its CPU for 10 ms at a time, and
+// on a machine with few cores each step of a request can wait that long. After a yield, the
+// compaction runs for as long as it had to wait, so that busy application goroutines cannot starve
+// it.
 func (w *tableWriter) yield() {
 	if before := time.Now(); !before.Before(w.nextYield) {
 		runtime.Gosched()
@@ -46,6 +49,7 @@ func (w *tableWriter) Sync() error {
 	return w.file.Sync()
 }
 
-// Close implements storage.Writer. It drops what was not synced. goleveldb syncs each table that it keeps (see options), and removes an
-// unfinished one only if it could close it, which has to work on a full disk.
+// Close implements storage.Writer. It discards buffered data instead of flushing it. goleveldb
+// syncs every table that it keeps (see options). It removes an unfinished table only if Close
+// succeeds, so Close must succeed on a full disk.
 func (w *tableWriter) Close() error { return w.file.Close() }

@@ -5,22 +5,23 @@ import (
 	"fmt"
 )
 
-// Written is a row of the table of times: when a version was written.
+// VersionTime is a row of the time table, which records when versions were written. See
+// internal/statemachine/times.go.
 type Written struct {
-	Place   uint64 // the key of the row
+	Place   uint64 // the row's slot in the table
 	Version uint64
 	Time    int64 // microseconds since 1970
 }
 
 const writtenLen = 8 + 8
 
-// SetWritten stores a row in the table of times, and replaces the one at the same place.
+// SetVersionTime stores a row of the time table, replacing any row in the same slot.
 func (b *Batch) SetWritten(w Written) {
 	value := binary.BigEndian.AppendUint64(make([]byte, 0, writtenLen), w.Version)
 	b.b.Put(numbered(written, w.Place), binary.BigEndian.AppendUint64(value, uint64(w.Time)))
 }
 
-// Written returns the table of times.
+// VersionTimes returns all rows of the time table.
 func (s *Store) Written() (rows []Written, err error) {
 	err = s.eachNumbered(written, 0, func(place uint64, value []byte) error {
 		w, err := decodeWritten(place, value)
@@ -37,7 +38,8 @@ func decodeWritten(place uint64, value []byte) (Written, error) {
 	return Written{place, binary.BigEndian.Uint64(value), int64(binary.BigEndian.Uint64(value[8:]))}, nil
 }
 
-// reached is what the state stores of [History] for each entry, except the position.
+// historyHead is the running hash and the time of a [History]. It is stored with every batch of
+// entries; the position has a key of its own.
 type reached struct {
 	sum  uint64
 	time int64
@@ -50,7 +52,7 @@ func (r reached) encode() []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(r.time))
 }
 
-// reached returns zero for an empty state.
+// historyHead returns the stored historyHead, or zero for an empty store.
 func (s *Store) reached() (reached, error) {
 	b, err := s.optionalSystem(keyReached)
 	if err != nil || b == nil {

@@ -2,23 +2,25 @@ package storage
 
 import "sync"
 
-// trailLength is how many of the latest points a Trail has.
+// trailLength is how many log indexes a Trail covers.
 const trailLength = 4096
 
-// Trail has the latest points of a history, to compare them with those of other replicas. Use
-// [NewTrail]. It is safe for concurrent use.
+// Trail is a ring buffer of the most recent points of a [History]. It detects divergence by
+// comparing them with points from other replicas. Create it with [NewTrail]. It is safe for
+// concurrent use.
 type Trail struct {
 	mu     sync.Mutex
-	begun  uint64 // index of the first point
+	begun  uint64 // log index at which the trail starts
 	latest Point
 	points []Point // by index modulo trailLength
-	wanted Point   // another replica's point that is ahead of latest; zero if there is none
+	wanted Point   // a point from Compare that is ahead of latest, or zero
 }
 
 // NewTrail returns an empty trail.
 func NewTrail() *Trail { return &Trail{points: make([]Point, trailLength)} }
 
-// Begin restarts the trail at the history of another state.
+// Reset clears the trail and restarts it at a point, for example after the state store was
+// replaced.
 func (t *Trail) Begin(at Point) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -27,8 +29,8 @@ func (t *Trail) Begin(at Point) {
 	t.add(at)
 }
 
-// Add appends the points that were applied next. ok is false if they contradict an earlier argument
-// of Compare.
+// Add appends newly applied points. It returns false if they contradict a point that was passed to
+// Compare earlier.
 func (t *Trail) Add(points []Point) (ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -43,11 +45,12 @@ func (t *Trail) Add(points []Point) (ok bool) {
 	return t.has(wanted)
 }
 
-// has reports whether a point that is not ahead of latest is in the trail, and true if it is too
-// old to decide. Not every log entry is applied, but all replicas apply the same ones.
+// has reports whether the trail contains a point, which must not be ahead of latest. It also
+// returns true if the point is too old to decide. Not every log entry reaches the state machine,
+// but all replicas apply the same entries, so a missing index is a mismatch.
 func (t *Trail) has(other Point) bool {
 	if other.Index < t.begun || t.latest.Index-other.Index >= trailLength {
-		return true // not known
+		return true // too old to decide
 	}
 	p := t.points[other.Index%trailLength]
 	return p.Index == other.Index && !p.Differs(other)
@@ -65,8 +68,9 @@ func (t *Trail) Latest() Point {
 	return t.latest
 }
 
-// Compare reports whether another replica's point is in this history, as far as is known. If the
-// point is ahead of this replica, Add compares it later.
+// Compare returns false if another replica's point contradicts this history. If the point is ahead
+// of this replica, Compare returns true, and Add checks the point later, unless another point is
+// already pending.
 func (t *Trail) Compare(other Point) (ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

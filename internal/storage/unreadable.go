@@ -8,23 +8,24 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// errMissing is the cause of a [DamageError] for a table that is in use, and has no file.
+// errMissing is the cause of a [DamageError] for a live table whose file does not exist.
 var errMissing = errors.New("is missing")
 
-// IsUnreadable reports whether an error is damage that a failed read has shown, not wrong bytes.
-// Unlike wrong bytes, that can be transient, as when shared storage is offline for a moment.
+// IsUnreadable reports whether err is a corruption error that was caused by an I/O error or a
+// missing file, and not by wrong bytes. Such an error can be transient, for example while shared
+// storage is offline.
 func IsUnreadable(err error) bool {
 	return errors.Is(err, ErrCorrupt) && (isMediumError(err) || errors.Is(err, errMissing))
 }
 
 // isMediumError reports whether the disk or the file system could not return stored data. ZFS and
-// btrfs report their checksum errors as EIO, ext4 and XFS those of metadata as EBADMSG.
+// btrfs report checksum errors as EIO. ext4 and XFS report metadata checksum errors as EBADMSG.
 func isMediumError(err error) bool {
 	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG)
 }
 
-// unreadable converts the error of opening or reading a file to a [DamageError] if the content is
-// lost. It returns other errors, such as a lack of descriptors, unchanged.
+// asReadDamage converts an error from opening or reading a file to a [DamageError] if it means that
+// data is lost. Other errors, such as running out of file descriptors, are returned unchanged.
 func unreadable(place string, fd storage.FileDesc, err error) error {
 	switch {
 	case isMediumError(err):
@@ -35,22 +36,23 @@ func unreadable(place string, fd storage.FileDesc, err error) error {
 	return err
 }
 
-// readFailed is unreadable for this state, and reports the damage. A compaction has no caller that
-// could do so: goleveldb retries it silently.
+// readFailed converts err with asReadDamage, and reports corruption to the [Store.OnDamage]
+// callback. It must report here, because a background compaction has no caller: goleveldb retries
+// it silently.
 func (s *prefixSafe) readFailed(fd storage.FileDesc, err error) error {
 	err = unreadable(s.place, fd, err)
 	s.onDamage.report(err)
 	return err
 }
 
-// tableReader is an open table whose read errors count as damage.
+// tableReader is an open table file that passes its read errors to readFailed.
 type tableReader struct {
 	storage.Reader
 	state *prefixSafe
 	fd    storage.FileDesc
 }
 
-// ReadAt implements io.ReaderAt. goleveldb reads tables in no other way.
+// ReadAt implements io.ReaderAt. goleveldb reads tables only through this method.
 func (r tableReader) ReadAt(b []byte, at int64) (int, error) {
 	n, err := r.Reader.ReadAt(b, at)
 	if err != nil {

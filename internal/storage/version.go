@@ -2,7 +2,7 @@ package storage
 
 import "encoding/binary"
 
-// EncodeValue returns the stored form of a value: the version that wrote it, and the value.
+// EncodeValue returns the stored form of a value: its version, followed by the value.
 func EncodeValue(value []byte, version uint64) []byte {
 	return append(binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(value)), version), value...)
 }

@@ -11,17 +11,17 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Snapshot is an unchanging view of the state. It is safe for concurrent use.
+// Snapshot is a read view of the store at one point in time. It is safe for concurrent use.
 type Snapshot struct {
 	store *Store
 
-	mu        sync.RWMutex // held for reading inside snap, for writing to release it
+	mu        sync.RWMutex // read-locked while snap is in use, write-locked to release it
 	snap      *leveldb.Snapshot
 	abandoned bool
 	deletions uint64 // the store's count of deletions when the snapshot was opened
 }
 
-// Snapshot opens a view of the state as it is now.
+// Snapshot opens a read view of the store's current content.
 func (s *Store) Snapshot() (*Snapshot, error) {
 	if err := s.enter(); err != nil {
 		return nil, err
@@ -76,8 +76,8 @@ func (v *Snapshot) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 	return ret, v.store.damaged(err)
 }
 
-// NewIterator returns an iterator over the keys in slice (nil: all). It stays valid after the
-// snapshot is released.
+// NewIterator returns an iterator over the range slice. A nil slice means all keys. The iterator
+// stays valid after the snapshot is released.
 func (v *Snapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) *Iterator {
 	return v.newIterator(withoutSystem(slice), ro)
 }
@@ -115,7 +115,8 @@ func (v *Snapshot) abandon() {
 	v.mu.Unlock()
 }
 
-// NewIterator returns an iterator over the current state of the keys in slice (nil: all).
+// NewIterator returns an iterator over the store's current content in the range slice. A nil slice
+// means all keys.
 func (s *Store) NewIterator(slice *util.Range, ro *opt.ReadOptions) *Iterator {
 	if err := s.enter(); err != nil {
 		return &Iterator{store: s, Iterator: iterator.NewEmptyIterator(err)}
@@ -129,18 +130,19 @@ func (s *Store) NewIterator(slice *util.Range, ro *opt.ReadOptions) *Iterator {
 	return it
 }
 
-// Iterator returns keys, values and versions. Like goleveldb's, it is for one goroutine at a time.
+// Iterator iterates over keys, values and versions. Like goleveldb's iterators, it is not safe for
+// concurrent use.
 type Iterator struct {
 	iterator.Iterator
 	store *Store
 
-	// The current pair in its stored form, nil if there is none. goleveldb copies both out of its
-	// blocks, so they remain valid after the store has closed, and are read without the lock: an
-	// iteration takes it once for each key.
+	// key and value are the current pair as stored, or nil. goleveldb copies both out of its
+	// blocks, so they stay valid after the store is closed. They are read without the lock, so that
+	// a scan locks only once per key.
 	key, value []byte
 
-	// mu is held during calls of the goleveldb iterator, so that the store does not close
-	// meanwhile.
+	// mu is held during calls of the goleveldb iterator, so that the store cannot close during a
+	// call.
 	mu        sync.Mutex
 	abandoned bool
 	released  bool
@@ -162,7 +164,8 @@ func (it *Iterator) First() bool { return it.move(iterator.Iterator.First) }
 // Last moves to the last key.
 func (it *Iterator) Last() bool { return it.move(iterator.Iterator.Last) }
 
-// Next moves to the next key. It is move without the indirect call, because scans call it for each key.
+// Next moves to the next key. It inlines move to avoid the indirect call, because scans call Next
+// for every key.
 func (it *Iterator) Next() bool {
 	it.mu.Lock()
 	defer it.mu.Unlock()
@@ -200,7 +203,7 @@ func (it *Iterator) Value() []byte {
 
 // Version returns the index of the log entry that wrote the value.
 func (it *Iterator) Version() uint64 {
-	_, version, _ := splitValue(it.value) // 0 where there is none
+	_, version, _ := splitValue(it.value) // 0 if the iterator is not at a key
 	return version
 }
 
@@ -241,7 +244,7 @@ func (it *Iterator) Release() {
 	}
 }
 
-// SetReleaser sets what Release releases together with the iterator.
+// SetReleaser registers r to be released together with the iterator.
 func (it *Iterator) SetReleaser(r util.Releaser) {
 	it.mu.Lock()
 	defer it.mu.Unlock()

@@ -10,21 +10,22 @@ import (
 )
 
 const (
-	// writeBackSize is after how many bytes the kernel begins to write them to the disk.
+	// writeBackSize is how many bytes accumulate before the kernel is asked to write them back.
 	writeBackSize = 256 << 10
-	// journalRest is the age at which that begins for a journal. During a load, a journal is full sooner, and removed before the disk
-	// gets it.
+	// journalWriteBackDelay is the age at which write-back starts for a journal. During a bulk load
+	// a journal fills sooner, and is removed before it reaches the disk.
 	journalRest = time.Second
 )
 
-// writeBack returns a writer that has the kernel write a journal or table to the disk while it grows. Otherwise, the file's sync
-// writes megabytes at once, and each sync of the log waits behind them in the disk's queue.
+// writeBack returns a writer that makes the kernel write a journal or table back to the disk
+// incrementally (sync_file_range). Otherwise the file's final sync writes megabytes at once, and
+// every sync of the Raft log waits behind them in the disk's queue.
 //
-// Nothing is durable before the file's own sync.
+// This does not make anything durable; only the file's sync does.
 func writeBack(w storage.Writer, fd storage.FileDesc) storage.Writer {
 	file, ok := w.(interface{ Fd() uintptr })
 	switch {
-	case ok && fd.Type == storage.TypeJournal: // writers of the state must not wait
+	case ok && fd.Type == storage.TypeJournal: // writes to the store must not wait for the disk
 		return &writtenBack{Writer: w, file: file, syncFileRange: unix.SyncFileRange, early: true, from: time.Now().Add(journalRest)}
 	case ok && fd.Type == storage.TypeTable:
 		return &writtenBack{Writer: w, file: file, syncFileRange: unix.SyncFileRange, early: true, waits: true}
@@ -37,11 +38,11 @@ type writtenBack struct {
 	file          interface{ Fd() uintptr }
 	syncFileRange func(fd int, offset, size int64, flags int) error
 
-	early bool // false: the file system cannot do it
-	waits bool // for each part, once the next one is on its way
+	early bool // cleared if sync_file_range turns out to be unsupported
+	waits bool // wait for the previous range after submitting the next
 	from  time.Time
 
-	before, done, size int64 // the kernel writes what is between before and done
+	before, done, size int64 // file offsets; the range from before to done was submitted last
 }
 
 // Write implements storage.Writer.
@@ -57,14 +58,15 @@ func (w *writtenBack) Write(b []byte) (int, error) {
 		err = w.syncRange(w.before, w.done, unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WAIT_AFTER)
 	}
 	w.before, w.done = w.done, w.size
-	return n, err // a failed write to the disk: waiting for it has taken the error away from the file's sync
+	return n, err // the kernel reports a write-back error only once, so Sync would miss it
 }
 
 // syncRange calls sync_file_range. If the call is not supported, it turns early write-back off.
 func (w *writtenBack) syncRange(from, to int64, flags int) error {
 	call := func() error { return w.syncFileRange(int(w.file.Fd()), from, to-from, flags) }
 	err := call()
-	// The kernel reports a failed write-back once. A refusal of the call itself repeats.
+	// Call twice to tell the cases apart: the kernel reports a failed write-back only once, whereas
+	// an unsupported call fails every time.
 	if datadir.Unsupported(err) && datadir.Unsupported(call()) {
 		w.early = false
 		return nil

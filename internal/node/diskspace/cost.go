@@ -15,12 +15,12 @@ const (
 	controlBudget = 256 << 10
 )
 
-// Cost is what a command adds to the state.
+// Cost describes how much data a command adds to the state store.
 type Cost struct {
-	writes bool // it puts or deletes keys; other commands are tiny, and always admitted
-	data   bool // it puts something other than control records
-	// growth has the bytes by which the control records grow, by prefix. Overwriting a record with
-	// one of the same size is free, so heartbeats never use up a budget.
+	writes bool // the command puts or deletes keys; other commands are tiny, and always admitted
+	data   bool // the command puts keys other than control records (keyspace.ControlRecords)
+	// growth is the number of bytes by which control records grow, by prefix. Overwriting a record
+	// with a value of the same size is free, so heartbeats never use up a budget.
 	growth map[keyspace.Space]int64
 }
 
@@ -51,7 +51,7 @@ func CostOf(c *command.Command, stored func(name []byte) (size int, exists bool)
 	return cost
 }
 
-// budget has the bytes by which control records have grown, by prefix.
+// budget is the number of bytes by which control records have grown, by prefix.
 type budget map[keyspace.Space]int64
 
 // spend adds a command's growth if all of it fits, and reports whether it did.

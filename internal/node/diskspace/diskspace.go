@@ -1,29 +1,30 @@
 // Package diskspace keeps a cluster from filling its disks. Each node keeps a reserve of free space
-// for compactions and for its log. The leader admits a command by the free space of a majority:
+// for compactions and for its Raft log. The leader admits a command depending on the free space of
+// a majority of voters:
 //
 //	above the reserve     everything
 //	below the reserve     deletions, and small control records within a budget
 //	below the floor       nothing; deletions wait for the nodes to free space
 //
-// Bulk deletions stop earlier, so that the compaction which frees their space still fits.
+// Bulk deletions are rejected earlier, so that the compaction that reclaims their space still fits.
 //
-// The leader decides before the log, so the state machine is the same in all versions.
+// The leader decides before it appends a command to the log, so the state machine behaves the same
+// in all versions.
 package diskspace
 
 import "fmt"
 
-// Report is the disk space of one node, in bytes. Nodes send it to each other, so the field names
-// are a format.
+// Report describes the disk space of one node, in bytes. Nodes send it to each other, so the field
+// names are part of the wire format.
 type Report struct {
 	Free    int64
-	Reserve int64 // 0 if the node keeps none, or does not know its free space
+	Reserve int64 // 0 if the node keeps no reserve, or does not know its free space
 
-	// Floor is the free space below which the node's next writes could fail. Compaction is what it
-	// needs in addition for the compaction that frees the space of deleted keys. Version 0.8.0 sends
-	// neither.
+	// Floor is the free space below which the node's next writes could fail. Compaction is the
+	// additional space for the compaction that reclaims deleted keys. Version 0.8.0 sends neither.
 	Floor, Compaction int64
-	// Others is how many other nodes of the process write to the same file system. The figures
-	// above, except Free, include theirs.
+	// Others is the number of other nodes in the process that write to the same file system.
+	// Reserve, Floor and Compaction include their needs.
 	Others int
 }
 
@@ -31,17 +32,18 @@ type Report struct {
 // all of level 1, at twice their target size.
 const maxStateReserve = 256 << 20
 
-// minLogReserve is the least space that is kept for the log.
+// minLogReserve is the minimum space that is reserved for the log, in bytes.
 const minLogReserve = 1 << 20
 
-// Reserve returns the default reserve of a node, whose log grows by logStep at a time. A compaction
-// writes its output before it removes its input, and the state keeps growing meanwhile.
+// Reserve returns a node's default reserve. logStep is the number of bytes by which its log grows
+// at a time, and state is the size of its state store. A compaction writes its output before it
+// removes its input, and the store keeps growing during the compaction.
 func Reserve(logStep, state int64) int64 {
 	return max(logStep, minLogReserve) + min(2*state, maxStateReserve)
 }
 
-// Floor returns the floor of a node whose log grows by logStep at a time, and whose state has so
-// many bytes to flush. The rest is for metadata and snapshot markers.
+// Floor returns a node's floor: the log's next growth step, the store's unflushed bytes, and a
+// margin for metadata and snapshot markers.
 func Floor(logStep, unflushed int64) int64 { return logStep + unflushed + 256<<10 }
 
 // Low reports whether it is time to warn: the free space is below twice the reserve.

@@ -15,26 +15,28 @@ import (
 )
 
 const (
-	// pollInterval is how often a voter is asked while commands arrive.
+	// pollInterval is how often each voter is polled while commands arrive.
 	pollInterval = time.Second
-	// A voter is asked earlier when 1/pollFraction of its space above the reserve has been logged.
-	// A fast disk can fill within pollInterval.
+	// A voter is polled early once 1/pollFraction of its space above the threshold has been logged,
+	// because a fast disk can fill within pollInterval.
 	pollFraction = 16
-	// copies is how often a logged byte is on disk: in the log and in the state.
+	// copies is how many times a logged byte is stored: once in the log, and once in the state
+	// store.
 	copies = 2
 	// maxWait bounds how long a command waits for current reports before it is refused.
 	maxWait = 250 * time.Millisecond
 	// floorWait bounds how long a deletion waits for log truncation and compaction to free space.
 	floorWait = 5 * time.Second
-	// bulkSize is the size in bytes from which a command of deletions must leave room for compaction.
+	// bulkSize is the size, in bytes, from which a deletion command must leave space for a
+	// compaction.
 	bulkSize = 32 << 10
 )
 
-// Config is what a [Guard] needs from its node.
+// Config connects a [Guard] to its node.
 type Config struct {
 	Voters func() []string // addresses, including the leader's
-	// Ask returns a voter's report, within a timeout. For a version without reports it returns the
-	// zero Report.
+	// Ask fetches a voter's report, with a timeout. It returns the zero Report if the voter runs a
+	// version without reports.
 	Ask   func(voter string) (Report, error)
 	Tasks *syncutil.Group // runs Ask
 }
@@ -45,10 +47,11 @@ type Guard struct {
 	config Config
 
 	mu      sync.Mutex
-	logged  int64 // bytes of all commands that were admitted
+	logged  int64 // total bytes of all admitted commands
 	voters  map[string]*voter
-	changed chan struct{} // closed when a poll has ended
-	// Commands are admitted without a look at the voters until logged reaches limit, or until due.
+	changed chan struct{} // closed when a poll finishes
+	// Fast path: commands are admitted without checking the voters until logged reaches limit, or
+	// until the time due.
 	limit int64
 	due   time.Time
 
@@ -64,12 +67,12 @@ func halfReserve(r Report) int64 { return r.Reserve / 2 }
 func floor(r Report) int64       { return r.Floor }
 func bulkFloor(r Report) int64   { return r.Floor + r.Compaction }
 
-// voter is what the leader knows about the disk of one voter. The zero value counts as space.
+// voter is the leader's view of one voter's disk. The zero value counts as having enough space.
 type voter struct {
 	report     Report
-	loggedThen int64     // when report was requested
-	asked      time.Time // when the latest poll began
-	askedAt    int64     // logged at that time
+	loggedThen int64     // Guard.logged when report was requested
+	asked      time.Time // when the latest poll started
+	askedAt    int64     // Guard.logged at polledAt
 	polling    bool
 	silent     bool // the latest poll has failed
 }
@@ -97,8 +100,8 @@ func (g *Guard) Admit(ctx context.Context, size int, cost func() Cost) error {
 	return g.admitExempt(ctx, int64(size))
 }
 
-// admitData waits briefly for current reports before it refuses, so that writes resume at once when
-// space has been freed.
+// admitData admits a command that adds data. It waits briefly for fresh reports before it rejects
+// the command, so that writes resume as soon as space has been freed.
 func (g *Guard) admitData(ctx context.Context, size int64) error {
 	timeout := time.NewTimer(maxWait)
 	defer timeout.Stop()
@@ -120,7 +123,8 @@ func (g *Guard) admitData(ctx context.Context, size int64) error {
 	}
 }
 
-// admitExempt waits until deletions or control records fit above the floor.
+// admitExempt admits deletions and control records, which may use the reserve. It waits up to
+// floorWait until they fit above the floor.
 func (g *Guard) admitExempt(ctx context.Context, size int64) error {
 	least := floor
 	if size >= bulkSize {
@@ -145,8 +149,8 @@ func (g *Guard) admitExempt(ctx context.Context, size int64) error {
 }
 
 // spend charges a command to the budgets for control records, and reports whether it fits. The
-// budgets are renewed once per pollInterval while a majority has half of its reserve. So control
-// records keep working indefinitely, and can never take the other half.
+// budgets are renewed once per pollInterval while a majority still has half of its reserve free. So
+// control records keep working indefinitely, but renewals never let them use the other half.
 func (g *Guard) spend(c Cost) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -157,8 +161,9 @@ func (g *Guard) spend(c Cost) bool {
 	return g.spent.spend(c)
 }
 
-// try admits a command if a majority stays above a threshold. Otherwise it describes the full
-// voters; pending is then not nil if a poll in progress may change that, and is closed when one ends.
+// try admits a command if a majority of voters stays above a threshold. Otherwise it returns
+// descriptions of the full voters. If a running poll may change the result, pending is a channel
+// that is closed when any poll finishes.
 func (g *Guard) try(size int64, least threshold) (pending <-chan struct{}, full []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -171,7 +176,7 @@ func (g *Guard) try(size int64, least threshold) (pending <-chan struct{}, full 
 	g.limit, g.due = math.MaxInt64, now.Add(pollInterval)
 	for address, v := range g.voters {
 		g.pollIfDue(address, v, now, size, least)
-		if v.polling && (!v.silent || now.Sub(v.asked) < maxWait) { // it may be back
+		if v.polling && (!v.silent || now.Sub(v.asked) < maxWait) { // an unreachable voter may have recovered
 			pending = g.changed
 		}
 	}
@@ -186,14 +191,14 @@ func (g *Guard) try(size int64, least threshold) (pending <-chan struct{}, full 
 	return pending, full
 }
 
-// full describes the voters that size more bytes would take below a threshold. It returns nil if a
-// majority stays above it, or if no disk is full: a missing majority is raft's to report. The caller
-// holds mu.
+// fullVoters describes the voters that would fall below a threshold if size more bytes were logged.
+// It returns nil if a majority stays above the threshold. It also returns nil if no reachable voter
+// is full, because reporting a lost quorum is raft's job. The caller holds mu.
 func (g *Guard) full(size int64, least threshold) (full []string) {
 	withSpace := 0
 	for address, v := range g.voters {
 		switch {
-		case v.silent: // its report is of unknown age
+		case v.silent: // its last report may be outdated
 		case v.lacks(g.logged+size, least):
 			full = append(full, fmt.Sprintf("%s has %v", address, v.report))
 		default:
@@ -207,7 +212,7 @@ func (g *Guard) full(size int64, least threshold) (full []string) {
 	return full
 }
 
-// Remedies says how to free space.
+// Remedies is advice on how to free space, for error messages.
 const Remedies = "delete keys ('skiff del') and run 'skiff compact', lower --trailing-bytes, close open snapshots and iterators, or enlarge the disks"
 
 // track makes g.voters match the configuration. The caller holds mu.
@@ -220,17 +225,19 @@ func (g *Guard) track(addresses []string) {
 	}
 }
 
-// lacks reports whether the voter would be below a threshold once so many bytes were logged.
+// belowThreshold estimates whether the voter would be below a threshold once Guard.logged has
+// reached logged.
 func (v *voter) lacks(logged int64, least threshold) bool {
 	return least(v.report) > 0 && v.report.Free-copies*(logged-v.loggedThen) < least(v.report)
 }
 
-// pollIfDue asks a voter in the background if its report is old, or too much was logged since. It
-// lowers g.limit and g.due to the next such moment. The caller holds mu.
+// pollIfDue polls a voter in the background if its report is old, or too many bytes were logged
+// since the last poll. It lowers g.limit and g.due to the point at which the next poll is due. The
+// caller holds mu.
 func (g *Guard) pollIfDue(address string, v *voter, now time.Time, size int64, least threshold) {
 	step := int64(math.MaxInt64 / 2)
 	if spare := v.report.Free - least(v.report); least(v.report) > 0 && spare > 0 && !v.silent {
-		step = spare/pollFraction/int64(max(v.report.Others, 0)+1) + 1 // the others write too
+		step = spare/pollFraction/int64(max(v.report.Others, 0)+1) + 1 // other nodes share the disk
 	}
 	unreported := g.logged - v.askedAt
 	due := now.Sub(v.asked) >= pollInterval || unreported >= step ||

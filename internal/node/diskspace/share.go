@@ -6,7 +6,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// shares has the open shares of this process, with the latest report of each node by itself.
+// shares is the registry of this process's open shares, with each node's latest own report.
 var shares = struct {
 	sync.Mutex
 	reports map[*Share]Report
@@ -31,8 +31,8 @@ func NewShare(dir string) *Share {
 	return s
 }
 
-// Total stores the node's own report, and returns it with the needs of the other
-// nodes added. A node that keeps no reserve gets none.
+// Total stores the node's own report. It returns the report with the needs of the other nodes on
+// the same file system added. A report without a reserve is returned unchanged.
 func (s *Share) Total(own Report) Report {
 	shares.Lock()
 	defer shares.Unlock()

@@ -23,7 +23,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog/walfile"
 )
 
-// Report is the result of [Check]. What could not be read is zero, with the reason in Problems.
+// Report is the result of [Check]. Fields that could not be read are zero, and Problems gives the
+// reason.
 type Report struct {
 	Format      int
 	Address     string
@@ -32,7 +33,7 @@ type Report struct {
 	LogStore    raftlog.Kind
 
 	Term              uint64
-	AppliedIndex      uint64 // the last entry in the state
+	AppliedIndex      uint64 // the last entry in the state store
 	AppliedTerm       uint64
 	SnapshotIndex     uint64 // of the snapshot marker
 	LogFirst, LogLast uint64 // 0 if the log is empty
@@ -41,7 +42,7 @@ type Report struct {
 	Keys uint64
 	Sum  string // the checksum of the state, hexadecimal
 
-	Problems []Problem // empty if the directory is sound
+	Problems []Problem // empty if the directory is intact
 }
 
 // Problem is one problem in a data directory.
@@ -50,12 +51,12 @@ type Problem struct {
 	Text       string
 	Repairable bool // the next start repairs it from the log
 	Recovering bool // an interrupted recovery or relocation has to be completed
-	InState    bool // a file of the state is damaged
+	InState    bool // a file of the state store is corrupt
 }
 
-// Check verifies a data directory. It reads all of it, changes nothing, and prevents nodes from
-// starting there meanwhile. Damage is in the report. An error means that the directory could not be
-// checked.
+// Check verifies a data directory. It reads the whole directory, modifies nothing, and keeps nodes
+// from starting there until it returns. Corruption is listed in the report. An error means that the
+// directory could not be checked.
 func Check(ctx context.Context, dir string) (Report, error) {
 	c := &checker{ctx: ctx, dir: dir}
 	err := c.run()
@@ -65,10 +66,10 @@ func Check(ctx context.Context, dir string) (Report, error) {
 	return c.report, err
 }
 
-// maxProblems bounds the reported problems of one file.
+// maxProblems limits the number of problems that are reported per file.
 const maxProblems = 20
 
-// checker is a Check in progress.
+// checker holds the state of one call of Check.
 type checker struct {
 	ctx    context.Context
 	dir    string
@@ -77,11 +78,11 @@ type checker struct {
 	store *storage.Store // nil if it cannot be read
 	log   *raftlog.Log   // nil if it cannot be read
 
-	outdated error // why this version cannot distinguish damage from newer data; nil if it can
+	outdated error // set if the store's feature level is too new for this version to check
 
-	recovery   *datadir.Recovery // in progress; nil if there is none
+	recovery   *datadir.Recovery // the interrupted recovery, or nil
 	relocating bool
-	older      bool // see [Upgrade]
+	older      bool // the directory needs an [Upgrade]
 }
 
 func (c *checker) run() error {
@@ -98,10 +99,10 @@ func (c *checker) run() error {
 	return c.examine()
 }
 
-// examine reads all of a directory that is locked.
+// examine checks the whole directory, which the caller has locked.
 func (c *checker) examine() error {
 	if err := c.identity(); err != nil || c.relocating {
-		return err // state and log may be of two clusters until the relocation is completed
+		return err // during a relocation, the store and the log may belong to different clusters
 	}
 	c.guard(c.path("state"), c.state)
 	defer func() {
@@ -141,12 +142,12 @@ func (c *checker) guard(file string, check func() error) {
 	}
 }
 
-// found records a problem with the file that err names, or else with the given one.
+// addProblem records a problem. It is attributed to the file that err names, or else to file.
 func (c *checker) found(file string, err error) { c.note(file, err, false) }
 
 func (c *checker) note(file string, err error, repairable bool) {
 	if c.ctx.Err() != nil {
-		return // the error may only be a consequence
+		return // the error may be caused by the cancellation
 	}
 	text := err.Error()
 	var inState *storage.DamageError
@@ -207,7 +208,7 @@ func (c *checker) identity() error {
 	return nil
 }
 
-// state opens the current state and reads all of it.
+// state opens the current state store and verifies all of it.
 func (c *checker) state() (err error) {
 	place, err := c.currentState()
 	if err != nil {
@@ -243,7 +244,7 @@ func (c *checker) state() (err error) {
 	return nil
 }
 
-// currentState returns the path of the current state, or "" if there is none yet.
+// currentState returns the path of the current state store, or "" if it does not exist yet.
 func (c *checker) currentState() (string, error) {
 	if _, err := os.Stat(c.path("state")); errors.Is(err, fs.ErrNotExist) {
 		return "", nil
@@ -289,7 +290,7 @@ func (c *checker) positions() error {
 	return nil
 }
 
-// recovers reports whether a recovery in progress gives the state this id.
+// isRecoveryID reports whether id is the new cluster id of an interrupted recovery.
 func (c *checker) recovers(id []byte) bool {
 	return c.recovery != nil && c.recovery.ClusterID == hex.EncodeToString(id)
 }
@@ -316,7 +317,8 @@ func (c *checker) content() error {
 	return nil
 }
 
-// continuity checks that state, marker and log fit together, as a start does.
+// continuity checks that the store, its marker and the log are consistent, as a node does at
+// startup.
 func (c *checker) continuity() {
 	whole := c.store != nil && c.log != nil
 	if whole {
@@ -329,6 +331,6 @@ func (c *checker) continuity() {
 		return
 	}
 	for _, cut := range c.store.Cut() {
-		c.note(c.dir, cut, whole) // the log must have the writes that were cut off
+		c.note(c.dir, cut, whole) // repairable only if the log still contains the lost writes
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// entries reads all entries, in order.
+// entries reads all log entries in order, and checks that their terms never decrease.
 func (c *checker) entries(path string) error {
 	first, err := c.log.FirstIndex()
 	if err != nil {
@@ -36,7 +36,7 @@ func (c *checker) entries(path string) error {
 	return nil
 }
 
-// term reads the term, and compares it with the log's.
+// term reads the stored term, and checks that it is not below the term of the log's last entry.
 func (c *checker) term(dir string) error {
 	inLog := c.report.Term
 	term, err := raftlog.ReadTerm(c.ctx, dir, c.found)

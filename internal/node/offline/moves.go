@@ -20,15 +20,15 @@ import (
 // Moves maps canonical addresses of members to their new addresses.
 type Moves map[string]string
 
-// MovesError means that moves are invalid.
+// MovesError means that a set of [Moves] is invalid.
 type MovesError struct{ Reason string }
 
 func (e *MovesError) Error() string { return "the moves " + e.Reason }
 
 func badMoves(format string, args ...any) error { return &MovesError{fmt.Sprintf(format, args...)} }
 
-// ParseMoves returns the moves from old to new addresses in any spelling, without those that change
-// nothing. Errors are a [*MovesError].
+// ParseMoves converts a map from old to new addresses to canonical form, and drops the pairs that
+// change nothing. The error is a [*MovesError].
 func ParseMoves(given map[string]string) (Moves, error) {
 	m, targets := Moves{}, map[string]bool{}
 	for old, next := range given {
@@ -68,7 +68,8 @@ func (m Moves) String() string {
 	return strings.Join(all, " ")
 }
 
-// cluster returns the id of a cluster after the moves. The opposite moves restore the id before.
+// cluster derives the cluster's id after the moves. Applying the reverse moves restores the
+// original id.
 func (m Moves) cluster(id wire.ClusterID) wire.ClusterID {
 	pairs := make([]string, 0, len(m))
 	for from, to := range m {
@@ -84,7 +85,7 @@ func (m Moves) cluster(id wire.ClusterID) wire.ClusterID {
 
 func (m Moves) configuration(data []byte) ([]byte, error) {
 	if len(data) == 0 {
-		return nil, nil // there is none yet
+		return nil, nil // no configuration yet
 	}
 	c, err := consensus.DecodeConfiguration(data)
 	if err != nil {
@@ -145,8 +146,9 @@ func (m Moves) plan(s *survey) (plan datadir.Relocation, err error) {
 	return plan, nil
 }
 
-// check returns an error if a new address is that of another member, or was before: the records
-// about that member would apply to the one that moves there.
+// check returns an error if an old address is not a member's, or if a new address belongs or
+// belonged to another member that does not move. The records of that other member would otherwise
+// apply to the member that moves there.
 func (m Moves) check(s *survey) error {
 	for from, to := range m {
 		_, moves := m[to]

@@ -1,14 +1,12 @@
-// Package offline checks, recovers, relocates and upgrades the data directories of nodes that are not
-// running.
+// Package offline checks, recovers, relocates and upgrades the data directories of stopped nodes.
 //
 // Invariants:
-//
 //   - Nothing is changed before the whole directory has been read and verified.
-//   - First, skiff.json records the plan, and prevents nodes from starting there until everything
-//     is done and durable. Each step can be repeated, so that an interrupted operation is completed
-//     by running it again.
+//   - The first change records the plan in skiff.json, which keeps nodes from starting there until
+//     everything is done and durable. Each step is idempotent, so an interrupted operation is
+//     completed by running it again.
 //
-// Functions without I/O make the plans, from a [survey] of the directory.
+// The plans are computed by functions without I/O, from a [survey] of the directory.
 package offline
 
 import (
@@ -28,8 +26,8 @@ func notMember(format string, args ...any) error {
 	return &NotMemberError{fmt.Sprintf(format, args...)}
 }
 
-// refuseDamaged returns an error if a locked directory is damaged. The usual repair, to delete the
-// directory, would lose the data here.
+// refuseDamaged returns an error if a locked directory is corrupt. The error does not give the
+// usual advice to delete the directory, because here that would lose the data.
 func refuseDamaged(ctx context.Context, dir string) error {
 	c := &checker{ctx: ctx, dir: dir}
 	if err := c.examine(); err != nil {

@@ -21,11 +21,11 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// NewFSM returns the state machine that applies raft's entries to a state, as in a node.
+// NewFSM returns the state machine that applies Raft entries to a store, as in a running node.
 type NewFSM func(*storage.Store) (raft.FSM, error)
 
-// Recover makes the node of a directory the only member of a new cluster, or completes an
-// interrupted Recover. It returns the node's address, and what was done.
+// Recover makes a directory's node the only member of a new cluster, or completes an interrupted
+// Recover. It returns the node's address, and the plan that was carried out.
 func Recover(ctx context.Context, dir string, newFSM NewFSM) (address string, done datadir.Recovery, err error) {
 	d, err := disk.OpenStopped(dir)
 	if err != nil {
@@ -55,25 +55,27 @@ func Recover(ctx context.Context, dir string, newFSM NewFSM) (address string, do
 	return r.self.Address, r.Plan, nil
 }
 
-// Recovery is a [Recover] in progress.
-//
-// It opens state and log as a node does, and changes them in steps that can be repeated. First,
-// skiff.json records the plan, so that no node starts there. Then the log is applied to the state.
-// One synced write makes the state that of the new cluster, as if it had applied one more entry, of
-// a new term. Then the log is emptied, since the state has all of it. Last, skiff.json lets nodes
-// start again.
+// Recovery is a [Recover] in progress. It opens the state store and the log as a node does, and
+// changes them in idempotent steps:
+//  1. Record the plan in skiff.json, which keeps nodes from starting.
+//  2. Raise the term.
+//  3. Apply the rest of the log to the store.
+//  4. Switch the store to the new cluster in one synced write, as if it had applied one more entry
+//     in the new term.
+//  5. Empty the log, which the store now covers.
+//  6. Clear the plan from skiff.json, so that the node can start.
 type Recovery struct {
 	Plan datadir.Recovery
 
-	self   datadir.Identity // before the recovery
+	self   datadir.Identity // the identity before the recovery
 	volume disk.Volume
 	newFSM NewFSM
 	store  *storage.Store
 	log    *raftlog.Log
 }
 
-// OpenRecovery opens the state and the log on a volume, and makes the plan, or continues with that
-// of an interrupted recovery. o may be nil. The caller closes the volume.
+// OpenRecovery opens the state store and the log on a volume. It computes the plan, or reuses the
+// plan of an interrupted recovery. o may be nil. The caller closes the volume.
 func OpenRecovery(v disk.Volume, o *opt.Options, newFSM NewFSM) (*Recovery, error) {
 	r := &Recovery{self: v.Identity(), volume: v, newFSM: newFSM}
 	if r.self.Relocation != nil {
@@ -98,7 +100,7 @@ func OpenRecovery(v disk.Volume, o *opt.Options, newFSM NewFSM) (*Recovery, erro
 	return r, nil
 }
 
-// Close closes state and log.
+// Close closes the state store and the log.
 func (r *Recovery) Close() error { return errors.Join(r.store.Close(), r.log.Close()) }
 
 func (r *Recovery) prepare() error {
@@ -116,8 +118,8 @@ func (r *Recovery) prepare() error {
 	return err
 }
 
-// planRecovery returns the plan that makes the node the only member of the cluster with an id. That
-// cluster begins now, in a new term.
+// planRecovery returns the plan that makes the node the only member of a new cluster with the given
+// id. The new cluster starts in a new term, at an index that is derived from the time now.
 func planRecovery(s *survey, id wire.ClusterID, now int64) (datadir.Recovery, error) {
 	switch {
 	case s.last.Index == 0:
@@ -132,10 +134,14 @@ func planRecovery(s *survey, id wire.ClusterID, now int64) (datadir.Recovery, er
 	}, nil
 }
 
-// beginning returns the log index at which a new cluster begins whose state has a last entry: the present time. All times are
-// in microseconds since 1970. An old cluster that began at 1, or at an earlier time, has not got there unless it has made
-// a million entries in each second since. lastTime helps if this machine's clock is behind. If the last entry is ahead of both, a
-// clock was wrong when the old cluster began, and only a distance is left of what it may have written since.
+// startIndex returns the log index at which a recovered cluster starts. The index must be higher
+// than any index that the old cluster may have reached, so it is the current time. All times are in
+// microseconds since 1970. An old cluster that started at index 1, or at an earlier time, could
+// only have got there by appending a million entries per second.
+//
+// last is the last known index, and lastTime the state's time, which helps if this machine's clock
+// is behind. If last is ahead of both times, a clock was wrong when the old cluster started, and
+// the only option is to skip indexGap entries.
 func beginning(last uint64, lastTime, now int64) uint64 {
 	if at := uint64(max(lastTime, now, 0)); at > last {
 		return at
@@ -143,10 +149,10 @@ func beginning(last uint64, lastTime, now int64) uint64 {
 	return last + writtenSince
 }
 
-// writtenSince is more entries than a cluster makes in a year, at 30,000 in a second.
+// indexGap is more entries than a cluster appends in a year at 30,000 entries per second.
 const writtenSince = 1_000_000_000_000
 
-// Steps returns the steps of the recovery, in order. After a crash, all have to be done again.
+// Steps returns the steps of the recovery, in order. After a crash, all steps must be repeated.
 func (r *Recovery) Steps() []func(context.Context) error {
 	return []func(context.Context) error{
 		r.begin, r.raiseTerm, r.applyLog, r.found, r.emptyLog, r.end,
@@ -161,7 +167,8 @@ func (r *Recovery) end(context.Context) error {
 	return r.volume.Update((*datadir.Identity).EndRecovery)
 }
 
-// raiseTerm comes before found: a node does not start if its state is ahead of the stored term.
+// raiseTerm must run before bootstrap: a node does not start if its state is ahead of the stored
+// term.
 func (r *Recovery) raiseTerm(context.Context) error { return r.log.SetTerm(r.Plan.Term) }
 
 // applyLog applies the rest of the log to the state, as raft does with committed entries.
@@ -192,7 +199,7 @@ func (r *Recovery) applyLog(ctx context.Context) error {
 	return nil
 }
 
-// found makes the state that of the new cluster, durably.
+// bootstrap durably switches the store to the new cluster, with this node as the only voter.
 func (r *Recovery) found(context.Context) error {
 	id, err := hex.DecodeString(r.Plan.ClusterID)
 	if err != nil {
@@ -211,7 +218,7 @@ func (r *Recovery) found(context.Context) error {
 	if err != nil {
 		return err
 	}
-	if history.Applied.Position != at { // otherwise the step is repeated
+	if history.Applied.Position != at { // already done if the step is being repeated
 		history.Follow(at, nil, nil)
 	}
 	if err := r.store.ForgetEntries(); err != nil {
@@ -226,7 +233,7 @@ func (r *Recovery) found(context.Context) error {
 	return r.store.WriteMarked(&b, storage.Marker{Position: at, Applied: at.Index, Configuration: c})
 }
 
-// beginning returns the position at which the new cluster begins.
+// startPosition returns the log position at which the new cluster starts.
 func (r *Recovery) beginning() storage.Position {
 	return storage.Position{Index: r.Plan.Index, Term: r.Plan.Term}
 }

@@ -30,12 +30,12 @@ func Relocate(ctx context.Context, dir string, m Moves) (done datadir.Relocation
 	return (&relocation{dir: d, moves: m}).run(ctx)
 }
 
-// relocation is a Relocate in progress.
+// relocation is a [Relocate] in progress.
 //
-// It writes the new raft directory beside the old one, and changes the state in one synced write.
-// Then skiff.json records that both are written, the new directory replaces the old one, and
-// skiff.json lets the node start again. Each step can be repeated. The cluster's id in the state
-// shows whether that has been changed.
+// It writes a new raft directory next to the old directory, and updates the state store in one
+// synced write. Then it records in skiff.json that both are written, replaces the old raft
+// directory, and clears the plan so that the node can start. Each step is idempotent. The cluster
+// id in the store shows whether the store has already been updated.
 type relocation struct {
 	dir   disk.Dir
 	moves Moves
@@ -70,7 +70,7 @@ func (r *relocation) run(ctx context.Context) (done datadir.Relocation, err erro
 	return done, r.complete()
 }
 
-// movedRaft is the name of the new raft directory until it replaces the old one.
+// movedRaft is the temporary name of the new raft directory.
 const movedRaft = "raft.moved"
 
 func (r *relocation) write(ctx context.Context) (err error) {
@@ -106,7 +106,7 @@ func (r *relocation) write(ctx context.Context) (err error) {
 	return nil
 }
 
-// prepare makes the plan, or returns that of an interrupted relocation.
+// prepare computes the plan, or returns the plan of an interrupted relocation.
 func (r *relocation) prepare(store *storage.Store, log *raftlog.Log) (datadir.Relocation, error) {
 	id := r.dir.Identity()
 	if id.Relocation != nil {
@@ -124,7 +124,7 @@ func (r *relocation) begin() error {
 	return r.dir.Update(func(id *datadir.Identity) { id.BeginRelocation(r.plan) })
 }
 
-// step runs a step that can be repeated. Tests interrupt before it.
+// step runs an idempotent step. Tests can inject an interruption before it.
 func (r *relocation) step(do func() error) error {
 	if r.interrupt != nil {
 		if err := r.interrupt(); err != nil {
@@ -155,7 +155,8 @@ func (r *relocation) writeRaft(ctx context.Context, old *raftlog.Log) (err error
 	return datadir.SyncDir(path)
 }
 
-// copyVote copies term and vote. It leaves out the node's notes about others.
+// copyVote copies the term and the vote. It omits the node's notes about other members (see
+// [raftlog.Log.Note]).
 func (r *relocation) copyVote(old, next *raftlog.Log) error {
 	term, err := old.Term()
 	if err != nil || term == 0 {
@@ -261,7 +262,7 @@ func (r *relocation) writeState(store *storage.Store) error {
 	return store.WriteMarked(&b, marker)
 }
 
-// complete replaces the old raft directory by the new one.
+// complete replaces the old raft directory with the new directory, and updates the identity.
 func (r *relocation) complete() error {
 	moved, raftDir := r.dir.Path(movedRaft), r.dir.Path("raft")
 	switch _, err := os.Stat(moved); {

@@ -14,10 +14,10 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Restore creates a data directory with the state in a backup, for the node at an address, the only member of a new cluster.
-// The directory must be empty or missing. After an error, the caller has to remove it.
+// Restore creates a data directory from a backup. Its node, at address, is the only member of a new
+// cluster. The directory must be empty or missing. After an error, the caller must remove it.
 //
-// That is a [Recover] whose state comes from the backup, and which has no log to apply.
+// A restore is a [Recover] whose state comes from the backup, and which has no log to apply.
 func Restore(ctx context.Context, dir, address string, b *backup.Reader) (err error) {
 	v, err := disk.Directory(dir).Open(address, "")
 	if err != nil {
@@ -46,8 +46,8 @@ func Restore(ctx context.Context, dir, address string, b *backup.Reader) (err er
 	return nil
 }
 
-// planRestore returns the plan for the state in a backup. The old cluster may still exist, so the new one does not count as
-// made from it.
+// planRestore returns the recovery plan for a backup. It leaves OldClusterID empty: the old cluster
+// may still exist, so the new cluster does not count as its successor.
 func planRestore(m *backup.Manifest, now int64) datadir.Recovery {
 	var id wire.ClusterID
 	rand.Read(id[:]) // never fails, see its documentation

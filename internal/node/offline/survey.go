@@ -17,27 +17,27 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// survey is what a node's state and log contain about its cluster.
+// survey summarizes the information about the cluster in a node's state store and log.
 type survey struct {
-	address   string // the node's
-	movedFrom string // its address in the cluster, if the cluster has not recorded the new one yet
+	address   string // the node's address
+	movedFrom string // the node's old address, if the cluster has not recorded the move yet
 
 	clusterID string   // hexadecimal; empty if it is not known
 	members   []string // of the latest configuration, sorted
 	admitted  []string // addresses at which a process has been admitted
-	wasMember bool     // a configuration has the node
+	wasMember bool     // some configuration contains the node
 
-	applied   uint64           // the last entry in the state
-	last      storage.Position // of the last entry in the state or the log
-	unapplied uint64           // how many entries the state does not have yet
-	term      uint64           // the highest that the node has seen
-	time      int64            // of the state, see [storage.History]
+	applied   uint64           // index of the last entry in the store
+	last      storage.Position // the last entry in the store or the log
+	unapplied uint64           // number of entries that are not applied yet
+	term      uint64           // the highest term that the node has seen
+	time      int64            // the state's time, see [storage.History]
 
-	configuration uint64           // index of the latest one
+	configuration uint64           // log index of the latest configuration
 	reached       storage.Position // see disk.Reached
 }
 
-// inspect reads state and log, and returns an error if the log cannot be applied.
+// inspect surveys the store and the log. It returns an error if this version cannot apply the log.
 func inspect(id datadir.Identity, store *storage.Store, log *raftlog.Log) (*survey, error) {
 	s, err := inspectReadOnly(id, store, log)
 	if err != nil {
@@ -48,7 +48,8 @@ func inspect(id datadir.Identity, store *storage.Store, log *raftlog.Log) (*surv
 	return s, err
 }
 
-// inspectReadOnly is inspect for a log that was opened read-only, and has no term.
+// inspectReadOnly is like inspect, for a log that was opened read-only and so has no stable store
+// to read the term from.
 func inspectReadOnly(id datadir.Identity, store *storage.Store, log *raftlog.Log) (*survey, error) {
 	s := &survey{address: id.Address, movedFrom: id.MovedFrom, clusterID: id.ClusterID}
 	if err := disk.CheckContinuity(store, log); err != nil {
@@ -154,7 +155,7 @@ func (s *survey) addEntry(entry *raft.Log) error {
 	return nil
 }
 
-// eachEntry calls fn with each entry of a log, in its order.
+// eachEntry calls fn with each entry of a log, in order.
 func eachEntry(log raft.LogStore, fn func(*raft.Log) error) error {
 	first, err := log.FirstIndex()
 	if err != nil {

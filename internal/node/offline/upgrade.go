@@ -14,25 +14,27 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Upgrade gives a data directory of commit 12eff52 the format of this version. It does nothing if the
-// directory has that already.
+// Upgrade converts a data directory from the format of commit 12eff52 to the current format. It
+// does nothing if the directory is already in the current format.
 //
-// Both versions store records in the same form, but not sessions and log entries. So Upgrade ends the
-// sessions, takes a snapshot, and removes the log up to there. raft does the same while a node runs, so
-// the upgraded node is one that has just compacted its log: it has the same last entry, term, vote and
-// members as before, and elections are as safe as ever.
+// Both formats store keys and values in the same way, but sessions and log entries differ. So
+// Upgrade deletes all sessions, takes a snapshot, and compacts the log up to the snapshot. To raft,
+// the upgraded node looks as if it had just compacted its log. It has the same last entry, term,
+// vote and members as before, so elections stay safe.
 //
-// This version cannot apply the older entries. If the state lacks one, Upgrade returns an
-// [*UpgradeError] and changes nothing: the entry may be committed, and only the cluster can tell.
+// This version cannot apply entries in the old format. If any entry is unapplied, Upgrade returns
+// an [*UpgradeError] and changes nothing: the entry may be committed, and only the cluster can
+// tell.
 //
-// An interrupted Upgrade is completed by the next one, which does all steps again. Until then, no other
-// version opens the directory: a node of commit 12eff52 without sessions would skip writes that the other
-// members apply.
+// The next Upgrade completes an interrupted Upgrade by repeating all steps. Until then, no other
+// version opens the directory: without its sessions, a node of commit 12eff52 would skip writes
+// that the other members apply.
 func Upgrade(ctx context.Context, v disk.Volume, logger *slog.Logger) error {
 	return upgradeFor(ctx, v, logger, nil)
 }
 
-// upgradeFor is [Upgrade] for a command. If refuse returns an error, nothing changes. It may be nil.
+// upgradeFor is like [Upgrade], for use by another offline operation. If refuse returns an error,
+// nothing is changed. refuse may be nil.
 func upgradeFor(ctx context.Context, v disk.Volume, logger *slog.Logger, refuse func(*survey) error) error {
 	d, ok := v.(disk.Dir)
 	if !ok || !d.Identity().Outdated() {
@@ -57,7 +59,8 @@ func upgradeFor(ctx context.Context, v disk.Volume, logger *slog.Logger, refuse 
 	return nil
 }
 
-// UpgradeError means that a directory cannot be upgraded as it is. It is a [errs.ErrMismatch].
+// UpgradeError means that a directory cannot be upgraded in its present condition. It matches
+// [errs.ErrMismatch].
 type UpgradeError struct{ Dir, Reason string }
 
 func (e *UpgradeError) Error() string {
@@ -105,7 +108,8 @@ func verifyUpgrade(ctx context.Context, d disk.Dir, refuse func(*survey) error) 
 	return refuse(s)
 }
 
-// openState opens the state at a path read-only, or an empty one if that is "".
+// openState opens the store at a path read-only, or an empty store if the path is "". A non-nil err
+// is returned as is.
 func openState(place string, err error) (*storage.Store, error) {
 	switch {
 	case err != nil:
@@ -116,7 +120,8 @@ func openState(place string, err error) (*storage.Store, error) {
 	return storage.OpenReadOnly(place, nil)
 }
 
-// refuseUnapplied returns an [*UpgradeError] if the log of a directory has entries that its state lacks.
+// refuseUnapplied returns an [*UpgradeError] if the log contains entries that the store has not
+// applied.
 func refuseUnapplied(dir string, store *storage.Store, log *raftlog.Log) error {
 	reached, err := disk.Reached(store)
 	if err != nil {
@@ -134,7 +139,7 @@ func refuseUnapplied(dir string, store *storage.Store, log *raftlog.Log) error {
 	return nil
 }
 
-// upgrade is an [Upgrade] of a directory that was verified.
+// upgrade is an [Upgrade] in progress, of a directory that has been verified.
 type upgrade struct {
 	dir   disk.Dir
 	store *storage.Store
@@ -159,7 +164,7 @@ func openUpgrade(d disk.Dir) (*upgrade, error) {
 
 func (u *upgrade) close() error { return errors.Join(u.store.Close(), u.log.Close()) }
 
-// steps returns the steps, in order. After a crash, all are done again.
+// steps returns the steps, in order. After a crash, all steps are repeated.
 func (u *upgrade) steps() []func() error {
 	return []func() error{
 		u.dir.SyncNames,
@@ -169,7 +174,7 @@ func (u *upgrade) steps() []func() error {
 	}
 }
 
-// takeSnapshot ends all sessions, and sets the marker of a snapshot at the last applied entry.
+// takeSnapshot deletes all sessions, and sets the snapshot marker at the last applied entry.
 func (u *upgrade) takeSnapshot() error {
 	applied, err := u.store.Applied()
 	if err != nil || applied.Index == 0 {
@@ -185,7 +190,8 @@ func (u *upgrade) takeSnapshot() error {
 			return err
 		}
 	}
-	// Replicas that have applied the same entries begin with the same history.
+	// Restart the history at the applied position, so that replicas at the same position get the
+	// same history.
 	var history storage.History
 	history.Follow(applied, nil, nil)
 	var b storage.Batch

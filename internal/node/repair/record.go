@@ -10,11 +10,12 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// maxRepairs is how often a state is repaired in a day. More damage means a failing disk, and each
-// repair costs another member a whole export.
+// maxRepairs is the maximum number of repairs per day. More frequent corruption indicates a failing
+// disk, and each repair costs another member a full export.
 const maxRepairs = 3
 
-// Allowed returns why the state in a data directory is not to be repaired now, or nil.
+// Allowed returns nil if the state store in a data directory may be repaired now, and otherwise the
+// reason.
 func Allowed(id datadir.Identity) error {
 	switch {
 	case id.ClusterID == "":
@@ -29,8 +30,8 @@ func Allowed(id datadir.Identity) error {
 	return nil
 }
 
-// recentRepairs returns the entries of id.Repairs that are less than a day away. If the clock was set
-// back, entries in the future expire too.
+// recentRepairs returns the entries of id.Repairs that are within 24 hours of now, in either
+// direction. So entries in the future expire too if the clock was set back.
 func recentRepairs(id datadir.Identity) (recent []string) {
 	for entry := range strings.FieldsSeq(id.Repairs) {
 		if at, err := strconv.ParseInt(entry, 10, 64); err == nil && time.Since(time.Unix(at, 0)).Abs() < 24*time.Hour {
@@ -40,7 +41,7 @@ func recentRepairs(id datadir.Identity) (recent []string) {
 	return recent
 }
 
-// noteRepair records a repair that has just succeeded.
+// recordRepair records a repair that has just succeeded, and clears the record of the corruption.
 func noteRepair(id *datadir.Identity) {
 	id.Repairs = strings.Join(append(recentRepairs(*id), strconv.FormatInt(time.Now().Unix(), 10)), " ")
 	id.DamagedState, id.Damage = "", ""

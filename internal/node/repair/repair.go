@@ -1,15 +1,16 @@
-// Package repair replaces a damaged state with a copy from another member, and scrubs tables so that
-// damage is found while healthy copies exist.
+// Package repair replaces a corrupt state store with a copy from another member. It also scrubs
+// tables, so that corruption is found while healthy copies still exist.
 //
-// A repair runs before raft starts: under a running raft, an older state would skip entries. It needs
-// no leader, since every member's state is a committed prefix of the log.
+// A repair runs before raft starts: if raft were running, installing an older state would skip
+// entries. A repair needs no leader, since every member's state is the result of a committed prefix
+// of the log.
 //
 // Invariants:
-//
-//   - The node keeps every entry that it has acknowledged: the new state and the log together reach as
-//     far as the old ones did. So its votes stay valid, and it needs no readmission.
-//   - Nothing is deleted before the new state is verified, durable and current. After an earlier crash
-//     the node has the old state, and the record of its damage.
+//   - The node keeps every entry that it has acknowledged: the new store and the log together reach
+//     at least as far as the old store and the log did. So its votes stay valid, and it needs no
+//     readmission.
+//   - Nothing is deleted before the new store is verified, durable and current. After a crash
+//     before that point, the node still has the old store and the record of its corruption.
 package repair
 
 import (
@@ -33,30 +34,31 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// ErrNoSource means that no other member could be asked for its state.
+// ErrNoSource means that no other member was reachable to provide its state.
 var ErrNoSource = errors.New("no other member answers")
 
-// Repair is one attempt to repair the state of a node that starts.
+// Repair is one attempt to repair the state store of a starting node.
 type Repair struct {
 	Volume       disk.Volume
 	Root         storage.Root
 	Log          *raftlog.Log
-	Old          *storage.Store // nil if it does not open
+	Old          *storage.Store // the corrupt store; nil if it cannot be opened
 	StateOptions *opt.Options
 
-	// Sources are the addresses of nodes that may be members. Dial connects to one for its state,
-	// and is called concurrently.
+	// Sources are the addresses of nodes that may be members. Dial opens a connection to fetch a
+	// source's state, and is called concurrently.
 	Sources []string
 	Dial    func(ctx context.Context, source string) (net.Conn, error)
-	// Load returns an error unless this version can run a state machine on a state.
+	// Load returns an error unless this version can run a state machine on a store.
 	Load func(*storage.Store) error
 
 	history *storage.History // of Old; nil if it cannot be read
 	reached uint64           // the last log index in Old
 }
 
-// Run fetches a state from the most recent source whose export completes, and makes it the current
-// one. The caller then closes Old, and opens the current state, which removes the old one.
+// Run fetches a copy of the state, trying the most up-to-date source first, and makes it the
+// current store. The caller then closes Old and opens the current store, which removes the old
+// store.
 func (r *Repair) Run(ctx context.Context) (source string, index uint64, err error) {
 	if err := r.prepare(); err != nil {
 		return "", 0, err
@@ -71,7 +73,7 @@ func (r *Repair) Run(ctx context.Context) (source string, index uint64, err erro
 				return source.address, state.Marker.Index, r.install(state)
 			}
 		}
-		if source.answered { // the error of a dial names the address
+		if source.answered { // a dial error already names the address
 			source.err = fmt.Errorf("from %s: %w", address.Short(source.address), source.err)
 		}
 		failures = append(failures, source.err)
@@ -90,8 +92,8 @@ type candidate struct {
 	err      error
 }
 
-// rank asks all sources for their index, and returns them with the highest first. The state of a
-// lagging source would make this node's stale reads go back in time.
+// rank asks all sources for their index, and returns them with the highest index first. The state
+// of a lagging source would make this node's stale reads go back in time.
 func (r *Repair) rank(ctx context.Context) []candidate {
 	candidates := make([]candidate, len(r.Sources))
 	var asking sync.WaitGroup
@@ -125,7 +127,8 @@ func (r *Repair) withConn(ctx context.Context, source string, use func(net.Conn)
 	return err
 }
 
-// prepare reads what is left of the old state, and checks that log, term and vote can be trusted.
+// prepare reads whatever is still readable from the old store, and checks that the log, the term
+// and the vote can be trusted.
 func (r *Repair) prepare() error {
 	if err := Allowed(r.Volume.Identity()); err != nil {
 		return err
@@ -145,7 +148,7 @@ func (r *Repair) prepare() error {
 	return errors.Join(err, r.Log.CheckTerm(term))
 }
 
-// fetch receives and verifies a state. After an error nothing is left of it.
+// fetch receives and verifies a copy of the state. After an error, the copy is removed.
 func (r *Repair) fetch(ctx context.Context, source string) (state snapshot.Fetched, err error) {
 	err = r.withConn(ctx, source, func(conn net.Conn) (err error) {
 		state, err = snapshot.Fetch(conn, r.Root, r.StateOptions, r.accept)
@@ -160,7 +163,7 @@ func (r *Repair) fetch(ctx context.Context, source string) (state snapshot.Fetch
 	return state, nil
 }
 
-// accept decides by its announcement whether a state is worth receiving.
+// accept decides from the transfer's header whether a state is usable, before it is received.
 func (r *Repair) accept(m storage.Marker, size int64) error {
 	if free, known := r.Root.Free(); known && size > free {
 		return snapshot.NoSpace(size, free)
@@ -176,13 +179,13 @@ func (r *Repair) accept(m storage.Marker, size int64) error {
 	return nil
 }
 
-// covers reports whether a state at index, and a log from first to last (0 if it is empty), have no
-// gap, and together have all entries up to reached.
+// covers reports whether a state at index and a log from first to last have no gap between them,
+// and together contain all entries up to reached. first and last are 0 for an empty log.
 func covers(index, first, last, reached uint64) bool {
 	return first <= index+1 && max(index, last) >= reached
 }
 
-// verify returns an error if next must not replace the old state.
+// verify returns an error if next must not replace the old store.
 func (r *Repair) verify(next *storage.Store) error {
 	id, err := next.ClusterID()
 	if err != nil {
@@ -201,8 +204,8 @@ func (r *Repair) verify(next *storage.Store) error {
 	return r.Load(next)
 }
 
-// install makes a verified state the current one. Like a snapshot from a leader, a state of a later
-// term raises the node's term first.
+// install makes a verified store the current store. If the state is from a later term, install
+// first raises the node's term, as a snapshot from a leader would.
 func (r *Repair) install(state snapshot.Fetched) error {
 	term, err := r.Log.Term()
 	if err == nil && state.Marker.Term > term {
@@ -220,14 +223,15 @@ func (r *Repair) install(state snapshot.Fetched) error {
 	return nil
 }
 
-// InstallError is a failed write while the new state became the current one. Either state may be
-// current now, so the node must not run.
+// InstallError means that a write failed while the new store was being made current. Either store
+// may be current now, so the node must not run.
 type InstallError struct{ Err error }
 
 func (e *InstallError) Error() string { return "install the repaired state: " + e.Err.Error() }
 func (e *InstallError) Unwrap() error { return e.Err }
 
-// HasGap reports whether a state ends before the log begins, as after the loss of its journal.
+// HasGap reports whether entries are missing between a store's snapshot marker and the start of the
+// log, for example because the store has lost its journal.
 func HasGap(state *storage.Store, log *raftlog.Log) bool {
 	marker, errMarker := state.Marker()
 	first, errFirst := log.FirstIndex()

@@ -10,15 +10,15 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 )
 
-// scrubDelay is the least wait after a start, which has enough to read.
+// scrubDelay is the minimum delay after a start, when the disk is busy enough.
 const scrubDelay = time.Minute
 
-// Scrubber reads all tables of a state about once per interval, one at a time, evenly spread. The
-// store reports the damage that is found. The position is in the data directory, so a node that
-// restarts often still reaches every table.
+// Scrubber verifies all tables of the state store about once per Interval, one table at a time and
+// evenly spaced. The store itself reports any corruption. The scrubber's position is saved in the
+// data directory, so that a node that restarts often still reaches every table.
 type Scrubber struct {
 	Volume   disk.Volume
-	State    func() *storage.Store // the current one
+	State    func() *storage.Store // returns the current store
 	Interval time.Duration
 }
 
@@ -37,7 +37,7 @@ func (s Scrubber) Run(ctx context.Context) {
 	}
 }
 
-// step verifies the next table, and returns how long to wait for the one after it.
+// step verifies the next table, and returns how long to wait before the following table.
 func (s Scrubber) step(ctx context.Context) (wait time.Duration) {
 	state, id := s.State(), s.Volume.Identity()
 	tables := state.Tables()
@@ -49,16 +49,17 @@ func (s Scrubber) step(ctx context.Context) (wait time.Duration) {
 		return s.Interval
 	}
 	wait = s.Interval / time.Duration(len(tables))
-	// If the position cannot be written, the table is read again. The node stops at a failed write
-	// that matters.
+	// If the position cannot be saved, the table is simply read again. A write error that matters
+	// stops the node elsewhere.
 	_ = s.Volume.Update(func(id *datadir.Identity) {
 		id.ScrubTable, id.ScrubEnd, id.ScrubDue = table.Number, end, time.Now().Add(wait).Unix()
 	})
 	return wait
 }
 
-// nextTable returns the table after the one numbered last, and the end of its pass. A pass ends at
-// the newest table of its beginning; otherwise a busy state would never return to its old tables.
+// nextTable returns the table that follows the table numbered last, and the number of the last
+// table in its pass. A pass stops at the table that was newest when the pass started. Otherwise a
+// busy store would never have its old tables verified again.
 func nextTable(tables []storage.Table, last, end int64) (storage.Table, int64) {
 	if i := slices.IndexFunc(tables, func(t storage.Table) bool { return t.Number > last }); i >= 0 && tables[i].Number <= end {
 		return tables[i], end
@@ -66,7 +67,7 @@ func nextTable(tables []storage.Table, last, end int64) (storage.Table, int64) {
 	return tables[0], tables[len(tables)-1].Number
 }
 
-// Intact reads all tables of a state without pauses, and reports whether none is damaged.
+// Intact scrubs all tables of a store back to back, and reports whether all of them are intact.
 func Intact(ctx context.Context, state *storage.Store) bool {
 	for _, table := range state.Tables() {
 		if state.Scrub(ctx, table) != nil {

@@ -16,23 +16,24 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// A member that repairs its state opens the connection itself, and writes the byte fetchRequest. The
-// rest is an ordinary transfer. A connection that is closed before that byte only checks whether the
-// other member would answer.
+// fetchRequest is the byte with which a member that repairs its store requests a transfer, on a
+// connection that it has opened itself. The rest is an ordinary snapshot transfer. A connection
+// that is closed before this byte is only a probe of whether the other member is available.
 const fetchRequest = 1
 
-// maxExports bounds how many members fetch this node's state at a time.
+// maxExports limits how many members can fetch this node's state concurrently.
 const maxExports = 4
 
-// Fetched is a state that [Fetch] has received. It is open, and not the current one.
+// Fetched is a store that [Fetch] has received. It is open, but not yet the current store.
 type Fetched struct {
 	Store  *storage.Store
 	Name   string
 	Marker storage.Marker
 }
 
-// Fetch requests another member's state, and imports it into root if accept returns nil for its
-// marker and its estimated size. After an error nothing is left of it.
+// Fetch requests another member's state, and calls accept with its marker and its estimated size.
+// If accept returns nil, Fetch imports the state into root. After an error, the partial store is
+// removed.
 func Fetch(conn net.Conn, root storage.Root, o *opt.Options, accept func(m storage.Marker, size int64) error) (Fetched, error) {
 	conn, r, h, err := request(conn)
 	if err == nil {
@@ -48,7 +49,7 @@ func Fetch(conn net.Conn, root storage.Root, o *opt.Options, accept func(m stora
 	if err != nil {
 		return Fetched{}, errors.Join(explainEnd(err), root.Remove(state.Name))
 	}
-	_ = writeFrame(conn, []byte(state.Name)) // only tells the sender that it is done
+	_ = writeFrame(conn, []byte(state.Name)) // only tells the sender that the transfer is complete
 	return state, nil
 }
 
@@ -59,7 +60,8 @@ func Peek(conn net.Conn) (storage.Marker, error) {
 	return h.Marker, explainEnd(err)
 }
 
-// request begins a transfer. The rest of it is read from r, and answered on the returned connection.
+// request starts a transfer and reads its header. The caller reads the rest from r, and writes
+// replies to the returned connection.
 func request(conn net.Conn) (_ net.Conn, r *bufio.Reader, h head, err error) {
 	conn = flowcontrol.WithTimeout(conn, StallTimeout)
 	if _, err := conn.Write([]byte{fetchRequest}); err != nil {
@@ -78,7 +80,7 @@ func explainEnd(err error) error {
 	return err
 }
 
-// Serve answers a [Fetch] of the member to. delay is that of [flowcontrol.Sender].
+// Serve handles a [Fetch] by the member at the address to. delay is passed to [flowcontrol.Sender].
 func (t *Transfers) Serve(ctx context.Context, to string, conn net.Conn, delay time.Duration) error {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	var request [1]byte
@@ -100,7 +102,7 @@ func (t *Transfers) Serve(ctx context.Context, to string, conn net.Conn, delay t
 	}
 	_, err = out.Send(ctx, to, flowcontrol.Sender(conn, StallTimeout, delay, nil))
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
-		err = nil // a [Peek], or the receiver logs why it has stopped
+		err = nil // either a [Peek], or the receiver has aborted and logs the reason
 	}
 	return errors.Join(err, out.Close())
 }

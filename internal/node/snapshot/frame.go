@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// maxHead bounds an encoded head, whose one large part is the configuration.
+	// maxHead limits the size of an encoded head. Its only large part is the configuration.
 	maxHead = 1 << 20
-	// maxToken bounds a token. raft's transport carries 64 bytes at most.
+	// maxToken limits the size of a token. The Raft transport carries at most 64 bytes.
 	maxToken = 64
 )
 
@@ -26,7 +26,7 @@ func writeFrame(w io.Writer, b []byte) error {
 	return err
 }
 
-// readFrame reads what writeFrame has written, of at most limit bytes.
+// readFrame reads a frame that writeFrame wrote. It rejects a payload of more than limit bytes.
 func readFrame(r io.Reader, limit uint32) ([]byte, error) {
 	var start [8]byte
 	if _, err := io.ReadFull(r, start[:]); err != nil {
@@ -36,7 +36,7 @@ func readFrame(r io.Reader, limit uint32) ([]byte, error) {
 	if n > limit {
 		return nil, fmt.Errorf("a frame of %d bytes where at most %d are allowed", n, limit)
 	}
-	var b bytes.Buffer // which grows as bytes arrive
+	var b bytes.Buffer // grows as bytes arrive, instead of trusting n
 	if _, err := io.CopyN(&b, r, int64(n)); errors.Is(err, io.EOF) {
 		return nil, io.ErrUnexpectedEOF
 	} else if err != nil {

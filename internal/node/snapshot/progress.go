@@ -11,7 +11,7 @@ type Transfer struct {
 	Total     int64  // the expected total of Bytes
 }
 
-// UnderWay returns the transfers in progress, in the order in which they began.
+// InProgress returns the running transfers, oldest first.
 func (t *Transfers) UnderWay() []Transfer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -22,7 +22,7 @@ func (t *Transfers) UnderWay() []Transfer {
 	return list
 }
 
-// begin adds a transfer to those in progress until end is called. count adds to its bytes.
+// track lists a transfer as in progress until end is called. count adds to its byte count.
 func (t *Transfers) begin(started Transfer) (count func(n int), end func()) {
 	const step = 1 << 20
 	reported := int64(0)

@@ -13,8 +13,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// Receive imports a state that a leader sends. When the state is complete, verified and synced,
-// Receive replies with a token for it. It ends an earlier transfer that is still in progress.
+// Receive imports a state that the leader sends. When the state is complete, verified and synced,
+// Receive replies with a token that identifies it. Receive aborts any earlier transfer that is
+// still in progress.
 func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 	defer t.exclude(conn)()
 	r := bufio.NewReaderSize(conn, pieceSize)
@@ -22,7 +23,7 @@ func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 	if err != nil {
 		return fmt.Errorf("receive snapshot: %w", err)
 	}
-	if err := t.keep(nil); err != nil { // its token never arrived, and the new state needs the space
+	if err := t.keep(nil); err != nil { // an earlier state was never restored; free its space
 		return fmt.Errorf("receive snapshot: remove an unused state: %w", err)
 	}
 	free, _ := t.config.Root.Free()
@@ -54,14 +55,14 @@ func readHead(r io.Reader) (h head, err error) {
 	return h, err
 }
 
-// reception is a state that is being received.
+// incomingTransfer is a running call of Receive.
 type reception struct {
 	conn io.Closer
 	done chan struct{}
 }
 
-// exclude ends an earlier reception and waits until it has returned: each may have a whole
-// state in memory or on disk.
+// preempt aborts the previous call of Receive, and waits until it has returned, because each call
+// may hold a whole state in memory or on disk. The caller must call end when it returns.
 func (t *Transfers) exclude(conn io.Closer) (end func()) {
 	r := &reception{conn, make(chan struct{})}
 	t.mu.Lock()
@@ -69,14 +70,14 @@ func (t *Transfers) exclude(conn io.Closer) (end func()) {
 	t.incoming = r
 	t.mu.Unlock()
 	if earlier != nil {
-		_ = earlier.conn.Close() // its reads fail
+		_ = earlier.conn.Close() // makes its reads fail
 		<-earlier.done
 	}
 	return func() { close(r.done) }
 }
 
-// keepAlive sends empty frames regularly: after the last byte has arrived, goleveldb may take
-// longer than StallTimeout.
+// keepAlive periodically sends empty frames until stop is called. After the last byte has arrived,
+// goleveldb may need longer than StallTimeout to finish the import.
 func keepAlive(w io.Writer) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})

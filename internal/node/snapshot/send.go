@@ -13,30 +13,30 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// A transfer on the wire: the sender writes a head, then the chunks of storage.Snapshot.Export. The
-// receiver replies with empty frames while it is working, and finally with a token. Head, empty
-// frames and token are framed by writeFrame.
+// The wire protocol of a transfer: the sender writes a head, then the chunks of
+// storage.Snapshot.Export. The receiver replies with empty frames while it is working, and finally
+// with a token. The head, the empty frames and the token are framed by writeFrame.
 
-// head announces a state.
+// head is the header of a transfer.
 type head struct {
 	Marker storage.Marker
-	Size   int64 // about how many bytes follow, for progress reports
+	Size   int64 // approximate number of bytes that follow
 }
 
-// Outgoing is a view of the state that will be sent to a follower.
+// Outgoing is a read view of the state store that will be sent to a follower.
 type Outgoing struct {
-	Marker storage.Marker // describes the view, which may be ahead of the state's own marker
+	Marker storage.Marker // describes the view, which may be ahead of the store's own marker
 
 	transfers *Transfers
 	view      *storage.Snapshot
 	size      int64
-	hold      *raftlog.Hold // on the entries that the follower needs next
+	hold      *raftlog.Hold // protects the log entries that the follower needs next
 }
 
-// Open returns the current state. The caller must close it.
+// Open returns a view of the current state. The caller must close it.
 func (t *Transfers) Open() (*Outgoing, error) {
-	// The hold comes first, so that no entry after the view is removed in between. It includes the
-	// last entry in the state, whose term raft needs first.
+	// Take the hold first, so that no entry after the view is compacted in between. The hold
+	// includes the last applied entry, because raft needs its term for the next AppendEntries.
 	hold := t.config.Log.Hold(t.config.Machine.Applied())
 	out, err := t.open(hold)
 	if err != nil {
@@ -75,7 +75,8 @@ func markerOf(view *storage.Snapshot) (storage.Marker, error) {
 	}
 	m := storage.Marker{Position: applied, Applied: applied.Index, Configuration: c}
 	if marker.Index > applied.Index {
-		// The log may be truncated up to the marker, and has no entries for the state in between.
+		// The log may be compacted up to the marker. The entries between the applied index and the
+		// marker do not affect the state.
 		m.Position = marker.Position
 	}
 	return m, nil
@@ -90,7 +91,8 @@ func (o *Outgoing) Close() error {
 	return nil
 }
 
-// TakeHold returns the hold on the log entries after the state. The caller must release it.
+// TakeHold transfers ownership of the hold on the log entries after the view. The caller must
+// release it.
 func (o *Outgoing) TakeHold() *raftlog.Hold {
 	h := o.hold
 	o.hold = nil
@@ -123,7 +125,7 @@ func (o *Outgoing) Send(ctx context.Context, to string, conn net.Conn) ([]byte, 
 		if err != nil || len(token) > 0 {
 			return token, err
 		}
-		o.hold.Use() // the receiver is still at work
+		o.hold.Use() // a keep-alive: the receiver is still importing
 	}
 }
 

@@ -1,23 +1,22 @@
-// Package snapshot sends and receives Raft snapshots, for followers that need entries which the log
-// no longer has.
+// Package snapshot sends and receives Raft snapshots, for followers that need entries that were
+// compacted from the leader's log.
 //
-// The goleveldb on disk is the state machine, so a snapshot copies nothing. It is a marker in the
-// state, written with a sync ([storage.Store.Mark]): up to its position, the state is durable, and
-// the log may be truncated. Data is copied only in a snapshot transfer:
-//
-//  1. The leader opens a view of its current state ([Transfers.Open]).
+// The state store on disk is the state machine, so taking a snapshot copies nothing. It only writes
+// a synced marker to the store ([storage.Store.Mark]): the store is durable up to the marker's
+// position, and the log may be compacted up to there. Data is copied only in a snapshot transfer:
+//  1. The leader opens a read view of its current state ([Transfers.Open]).
 //  2. It streams the view to the follower ([Outgoing.Send]).
-//  3. The follower imports it into a new state beside its own, verifies and syncs it, and
-//     replies with a token ([Transfers.Receive]).
-//  4. raft sends that token from the leader to the follower's state machine, which makes the
-//     new state the current one ([Transfers.Restore]).
+//  3. The follower imports the view into a second store, verifies and syncs it, and replies with a
+//     token ([Transfers.Receive]).
+//  4. raft sends that token from the leader to the follower's state machine, which makes the new
+//     store the current store ([Transfers.Restore]).
 //
 // Invariants:
-//
-//   - A received state is used only after Restore has made it the current one, in one atomic step.
-//     After an earlier crash, the node has the old state, and the next start removes the other.
+//   - A received store is used only after Restore has made it current, in one atomic step. After a
+//     crash before that point, the node keeps the old store, and the next start removes the
+//     received store.
 //   - A node receives one state at a time, and keeps only the latest.
-//   - The entries that a follower needs after the state stay in the sender's log, see
+//   - The entries that the follower needs after the snapshot stay in the sender's log, see
 //     [Outgoing.TakeHold].
 package snapshot
 
@@ -41,15 +40,15 @@ import (
 // StallTimeout is how long a transfer may make no progress.
 const StallTimeout = 30 * time.Second
 
-// Config is what [Transfers] need.
+// Config configures [Transfers].
 type Config struct {
 	Machine *statemachine.Machine // whose state is sent and replaced
 	Log     *raftlog.Log
-	Root    storage.Root // of the machine's state
+	Root    storage.Root // the parent directory of the state stores
 
-	StateOptions *opt.Options // for states that are received; may be nil
-	ChunkSize    int          // of the chunks that a state is sent in, in bytes
-	Rate         int64        // bytes per second for all that is sent, at least [MinRate]
+	StateOptions *opt.Options // for received stores; may be nil
+	ChunkSize    int          // size of the stream's chunks, in bytes
+	Rate         int64        // bytes per second across all outgoing transfers; at least [MinRate]
 
 	// OnProgress is called about once for each MiB of a transfer, on its goroutine. It may be nil.
 	OnProgress func(Transfer)
@@ -61,15 +60,15 @@ type Transfers struct {
 	config  Config
 	limiter *rate.Limiter
 	full    lastFull
-	exports atomic.Int32 // calls of Serve
+	exports atomic.Int32 // running calls of Serve
 
 	mu       sync.Mutex
-	received *receivedState   // the latest, until it is restored
-	incoming *reception       // the latest, which may have ended
-	running  []*Transfer      // in the order in which they began
-	retired  []*storage.Store // replaced, and perhaps still read from
+	received *receivedState   // the latest received state, until it is restored
+	incoming *reception       // the latest call of Receive, which may have returned
+	running  []*Transfer      // oldest first
+	retired  []*storage.Store // replaced stores, which may still have open views
 
-	removals sync.WaitGroup // of retired states; grows under mu, while raft runs
+	removals sync.WaitGroup // removals of retired stores; added to under mu, while raft runs
 }
 
 // receivedState is a state that was received and is not current yet.
@@ -81,7 +80,7 @@ type receivedState struct {
 	marker storage.Marker
 }
 
-// New returns transfers that are ready for use. [Transfers.Close] ends them.
+// New returns a Transfers that is ready for use. The caller must call [Transfers.Close].
 func New(c Config) *Transfers {
 	if c.OnProgress == nil {
 		c.OnProgress = func(Transfer) {}
@@ -89,8 +88,8 @@ func New(c Config) *Transfers {
 	return &Transfers{config: c, limiter: rate.NewLimiter(rate.Limit(c.Rate), MinRate)}
 }
 
-// Close removes a received state that was not restored, and closes those that were replaced, which
-// ends views of them. All calls of Receive and Restore must have returned.
+// Close removes a received store that was not restored. It also closes the replaced stores, which
+// invalidates their open views. All calls of Receive and Restore must have returned.
 func (t *Transfers) Close() error {
 	errs := []error{t.keep(nil)}
 	t.removals.Wait()
@@ -100,7 +99,7 @@ func (t *Transfers) Close() error {
 	return errors.Join(errs...)
 }
 
-// keep stores a received state, and removes the one before.
+// setReceived remembers a received state, or nil, and removes the previously received state.
 func (t *Transfers) keep(next *receivedState) error {
 	t.mu.Lock()
 	old := t.received
@@ -112,7 +111,7 @@ func (t *Transfers) keep(next *receivedState) error {
 	return old.store.Retire()
 }
 
-// take returns the received state with a token.
+// take returns the received state if its token matches, and passes its ownership to the caller.
 func (t *Transfers) take(token string) (*receivedState, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -124,14 +123,14 @@ func (t *Transfers) take(token string) (*receivedState, error) {
 	return next, nil
 }
 
-// Restored is a received state that is now the current one.
+// Restored describes a received state that has become the current state.
 type Restored struct {
 	Peer  string // the node that sent it
 	Index uint64 // the last log entry in it
 }
 
-// Restore makes the received state with a token that of the machine. After an error the machine
-// still has the old state, or has failed.
+// Restore switches the state machine to the received store that a token identifies. After an error,
+// the machine either still uses the old store, or has failed.
 func (t *Transfers) Restore(token string) (Restored, error) {
 	next, err := t.take(token)
 	if err != nil {
@@ -147,12 +146,12 @@ func (t *Transfers) Restore(token string) (Restored, error) {
 			next.store.Retire())
 	}
 	if err := t.config.Root.SetCurrent(next.name); err != nil {
-		// Either of the two may be the current one. The next start reads which.
+		// Either store may be current on disk now, so keep both. The next start finds out which.
 		return Restored{}, errors.Join(err, next.store.Close())
 	}
 	old := t.config.Machine.Store()
 	if err := t.adopt(next); err != nil {
-		// On disk the new state is current; the machine may have the old one.
+		// On disk the new store is current, but the machine may still use the old store.
 		t.config.Machine.Fail(err)
 		unused := next.store
 		if t.config.Machine.Store() == unused {
@@ -160,13 +159,13 @@ func (t *Transfers) Restore(token string) (Restored, error) {
 		}
 		return Restored{}, errors.Join(err, unused.Close())
 	}
-	// From here on there must be no error: raft would not use the new state, but the log already
+	// No error may be returned from here on: raft would ignore the new state, but the log already
 	// relies on it.
 	t.retire(old)
 	return Restored{Peer: next.from, Index: next.marker.Index}, nil
 }
 
-// adopt gives the machine a received state, and then adapts the log to it.
+// adopt switches the machine to a received store, and then reconciles the log with it.
 func (t *Transfers) adopt(next *receivedState) error {
 	if err := t.config.Machine.Replace(next.store); err != nil {
 		return err
@@ -174,12 +173,12 @@ func (t *Transfers) adopt(next *receivedState) error {
 	return t.config.Log.Settle(raftlog.Position(next.marker.Position), true)
 }
 
-// retire removes a state that was replaced, in the background: it can be large.
+// retire removes a replaced store in the background, because it can be large.
 func (t *Transfers) retire(old *storage.Store) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.retired = append(slices.DeleteFunc(t.retired, (*storage.Store).Closed), old)
 	t.removals.Go(func() {
-		_ = old.Retire() // the next start removes what is left
+		_ = old.Retire() // the next start removes leftover files
 	})
 }

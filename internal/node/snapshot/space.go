@@ -10,19 +10,21 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// retryFullAfter is how long transfers are refused although nothing has changed. The announced size
-// includes deleted data, so only an attempt shows whether a state fits.
+// retryFullAfter is how long transfers are rejected after a transfer has filled the disk, unless
+// the state's size or the free space changes. The announced size includes deleted data, so only an
+// attempt shows whether a state fits.
 const retryFullAfter = 10 * time.Minute
 
-// lastFull remembers a transfer that did not fit on the disk, so that the leader does not send the
-// same state again and again. It is safe for concurrent use.
+// noSpaceBackoff remembers the last transfer that did not fit on the disk, so that the leader does
+// not send the same state over and over. It is safe for concurrent use.
 type lastFull struct {
 	mu         sync.Mutex
-	at         time.Time // zero if there was none
-	size, free int64     // announced, and free after the partial state was removed
+	at         time.Time // when the transfer failed; zero if no transfer did
+	size, free int64     // the announced size, and the free space after the cleanup
 }
 
-// note records a failed transfer if the disk was full, and returns its error with the figures.
+// record remembers a failed transfer if the disk was full, and then adds the sizes to the error.
+// Other errors are returned unchanged.
 func (l *lastFull) note(err error, size, free int64) error {
 	if !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
 		return err
@@ -33,8 +35,8 @@ func (l *lastFull) note(err error, size, free int64) error {
 	return fmt.Errorf("%w: %w", NoSpace(size, free), err)
 }
 
-// check returns an error if a transfer would fail like the last one. Small changes do not count:
-// both figures fluctuate.
+// check returns an error if a transfer would likely fail like the recorded transfer. It ignores
+// small changes, because both the size and the free space fluctuate.
 func (l *lastFull) check(size, free int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -44,7 +46,7 @@ func (l *lastFull) check(size, free int64) error {
 	return NoSpace(size, free)
 }
 
-// NoSpace returns the error for a state of about size bytes that does not fit into free.
+// NoSpace returns the error for a state of about size bytes that does not fit into free bytes.
 func NoSpace(size, free int64) error {
 	return fmt.Errorf("%w: a second copy of the state needs about %d MiB, has %d; free space on this node's disk", errs.ErrNoSpace, size>>20+1, free>>20)
 }

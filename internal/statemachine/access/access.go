@@ -1,5 +1,5 @@
 // Package access implements role-based access control (RBAC) for key prefixes. The table of roles
-// is part of the replicated state; a decision depends on the table and on the operation alone.
+// is part of the replicated state. A decision depends only on the table and the operation.
 package access
 
 import (
@@ -17,16 +17,18 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Right is what a role may do. The numbers are part of the format.
+// Right is a kind of permission. The numbers are part of the stored format.
 type Right uint8
 
 const (
 	Read  Right = 1 // read keys with a prefix
 	Write Right = 2 // write and delete keys with a prefix
-	// Administer is the right to change the membership, the leader and these rights, to see and
-	// compact what is on a node's disk, and to read and write the keys of extensions.
+	// Administer is the admin permission. It allows changing the membership, the leader and the
+	// permissions, inspecting and compacting a node's storage, and reading and writing the keys of
+	// extensions.
 	Administer Right = 3
-	// Create is the right to add keys with a prefix, but not to change or delete any. Write includes it.
+	// Create permits adding keys with a prefix, but not changing or deleting them. Write includes
+	// Create.
 	Create Right = 4
 )
 
@@ -44,13 +46,13 @@ func (r Right) String() string {
 	return fmt.Sprintf("right %d", uint8(r))
 }
 
-// Role is a name with its rights.
+// Role is a named set of permissions.
 type Role struct {
 	Name        string
-	Read, Write [][]byte // prefixes of users' keys, ascending; an empty one means all keys
-	Create      [][]byte `msgpack:",omitempty"` // the same; earlier versions, which do not have it, store the same table
+	Read, Write [][]byte // prefixes of user keys, sorted; an empty prefix means all keys
+	Create      [][]byte `msgpack:",omitempty"` // likewise; omitted if empty, to match earlier versions' encoding
 	Administer  bool
-	Tokens      []Token // with which a client without a certificate has the role
+	Tokens      []Token // access tokens that grant the role to clients without a certificate
 }
 
 // Token is the hash of an access token.
@@ -59,51 +61,51 @@ type Token [sha256.Size]byte
 // HashToken returns the hash of an access token. A token is random, so the hash needs no salt.
 func HashToken(token string) Token { return sha256.Sum256([]byte(token)) }
 
-// Table has the roles of a cluster, in the order of their names. It never changes: a change makes
-// another one. While no role may administer the cluster, everybody may do everything: the roles are being
-// prepared.
+// Table is a cluster's list of roles, sorted by name. It is immutable: [Table.Apply] returns a new
+// table. Access control is off until some role is an admin, so that the roles can be prepared
+// first.
 type Table struct{ Roles []Role }
 
-// On reports whether the rights are in force.
+// On reports whether access control is enabled, which is the case once a role is an admin.
 func (t *Table) On() bool {
 	return slices.ContainsFunc(t.Roles, func(r Role) bool { return r.Administer })
 }
 
-// HasToken reports whether a role has an access token.
+// HasToken reports whether any role has the access token with this hash.
 func (t *Table) HasToken(hash Token) bool {
 	return slices.ContainsFunc(t.Roles, func(r Role) bool { return r.hasToken(hash) })
 }
 
-// Caller says on whose behalf an operation runs, as the node has found out that serves the caller.
-// It is the empty Caller for the cluster's own programs, which may do everything. Otherwise it has
-// one or more roles, and may do what each of them may do.
+// Caller identifies on whose behalf an operation runs, as authenticated by the node that serves the
+// request. The empty Caller is a cluster member's own process, which may do everything. Any other
+// Caller names one or more roles, and is allowed an operation only if all of them allow it.
 type Caller string
 
-// Separator is between several roles. No role's name has it.
+// Separator separates the roles in a Caller. It cannot occur in a role's name.
 const Separator = "\x00"
 
 const (
-	client = "client:" // the beginning of a Caller that is not empty
-	token  = "token:"  // a role that is that of a token, followed by the token's hash
+	client = "client:" // prefix of every nonempty Caller
+	token  = "token:"  // prefix of a pseudo-role that stands for a token, followed by the token's hash
 )
 
-// Client returns the Caller with a role.
+// Client returns the Caller for a client with a role.
 func Client(role string) Caller { return Caller(client + role) }
 
-// ClientWithToken returns the Caller that has the role of a token, whichever that is at the time of
-// a check.
+// ClientWithToken returns the Caller for a client with an access token. The token is resolved to a
+// role at each check.
 func ClientWithToken(hash Token) Caller { return Client(RoleOfToken(hash)) }
 
-// RoleOfToken returns the name under which an access token is a role of its own, see [Caller.As].
+// RoleOfToken returns the pseudo-role that stands for an access token, for use with [Caller.As].
 func RoleOfToken(hash Token) string { return token + hex.EncodeToString(hash[:]) }
 
-// As returns a Caller that may do only what c and the role may both do.
+// As returns a Caller that is allowed only the operations that both c and the role allow.
 func (c Caller) As(role string) Caller {
 	next := c + Separator + Caller(role)
 	if c == "" {
 		next = Client(role)
 	}
-	if len(next) > command.MaxCaller { // a stamp cannot have it
+	if len(next) > command.MaxCaller { // too long for a stamp; fall back to a client without a role
 		return Client("")
 	}
 	return next
@@ -133,24 +135,25 @@ func (c Caller) String() string {
 	return strings.Join(roles, " as ")
 }
 
-// Need is what an operation needs: a right, for Read and Write on a range of names.
+// Need is the permission that an operation requires. For Read, Write and Create, it includes a
+// range of internal keys (see package keyspace).
 type Need struct {
 	Right Right
-	Names util.Range // a nil Limit means no end
+	Names util.Range // a nil Limit means no upper bound
 }
 
-// Any is the need of an operation that each role may perform.
+// Any is the Need of an operation that every role may perform.
 var Any Need
 
-// Administration is the need of an operation that only administrators may perform.
+// Administration is the Need of an operation that only admins may perform.
 var Administration = Need{Right: Administer}
 
-// Key returns the need for a right on the key that has a name.
+// Key returns the Need for a permission on one internal key.
 func Key(r Right, name []byte) Need {
 	return Need{r, util.Range{Start: name, Limit: append(slices.Clip(name), 0)}}
 }
 
-// Range returns the need for a right on a range of names.
+// Range returns the Need for a permission on a range of internal keys.
 func Range(r Right, names util.Range) Need { return Need{r, names} }
 
 func (n Need) String() string {
@@ -168,7 +171,7 @@ func (n Need) String() string {
 	return fmt.Sprintf("%v all keys from %s on", n.Right, keyspace.Describe(n.Names.Start))
 }
 
-// DeniedError says what was missing.
+// DeniedError means that a caller lacks a permission.
 type DeniedError struct {
 	Caller Caller
 	Need   Need
@@ -176,7 +179,7 @@ type DeniedError struct {
 
 func (e *DeniedError) Error() string { return fmt.Sprintf("%v may not %v", e.Caller, e.Need) }
 
-// Check returns a [*DeniedError] unless a caller may do what needs n.
+// Check returns a [*DeniedError] if the caller lacks the permission n.
 func (t *Table) Check(c Caller, n Need) error {
 	if c == "" || len(t.Roles) == 0 {
 		return nil
@@ -189,7 +192,8 @@ func (t *Table) Check(c Caller, n Need) error {
 	return nil
 }
 
-// role returns the role with a name, or that of a token. It is nil if there is none.
+// role looks up a role by name, or by token if name is a result of RoleOfToken. It returns nil if
+// no role matches.
 func (t *Table) role(name string) *Role {
 	if hash, ok := strings.CutPrefix(name, token); ok {
 		return t.roleOfToken(hash)
@@ -218,7 +222,7 @@ func (t *Table) roleOfToken(hash string) *Role {
 	return nil
 }
 
-// hasToken compares in constant time, so that answers do not reveal a part of a hash.
+// hasToken compares in constant time, so that response times do not reveal part of a hash.
 func (r *Role) hasToken(hash Token) bool {
 	return slices.ContainsFunc(r.Tokens, func(t Token) bool { return subtle.ConstantTimeCompare(t[:], hash[:]) == 1 })
 }
@@ -232,7 +236,7 @@ func (r *Role) allows(n Need) bool {
 	case keyspace.InExtensions(n.Names):
 		return r.Administer || r.allowsInExtension(n)
 	case !keyspace.Users.Covers(n.Names):
-		return false // not in one key space, as only a faulty client asks for
+		return false // the range is not within one key space; only a faulty client sends that
 	}
 	start, limit := keyspace.Users.Key(n.Names.Start), []byte(nil)
 	if keyspace.Users.Has(n.Names.Limit) {
@@ -248,13 +252,13 @@ func (r *Role) allows(n Need) bool {
 	return slices.ContainsFunc(r.Read, within)
 }
 
-// allowsInExtension reports whether the role may do something with keys of an extension, although it may not administer.
+// allowsInExtension reports whether a role that is not an admin may access keys of an extension.
 func (r *Role) allowsInExtension(n Need) bool {
-	if name, ok := keyspace.Attached(n.Names.Start); ok { // it makes the key called name live as long as a lease
+	if name, ok := keyspace.Attached(n.Names.Start); ok { // a lease attachment needs the permission for the attached key
 		return n.isKey() && !keyspace.Leases.Has(name) && r.allows(Key(n.Right, name))
 	}
 	if n.isKey() && (n.Right == Read && keyspace.IsLease(n.Names.Start) || keyspace.IsLeaseUsed(n.Names.Start)) {
-		return true // who knows the id of a lease may use it
+		return true // any client that knows a lease's id may use the lease
 	}
 	users, ok := keyspace.AsUsers(n.Names)
 	return ok && (r.allows(Need{n.Right, users}) || r.allows(Need{Write, users}))
@@ -266,13 +270,13 @@ func (n Need) isKey() bool {
 	return len(next) == len(key)+1 && next[len(key)] == 0 && bytes.HasPrefix(next, key)
 }
 
-// covers reports whether all keys from start up to but not including limit begin with a prefix. A
-// nil limit means no end. It allocates nothing.
+// covers reports whether all keys in [start, limit) have a prefix. A nil limit means no upper
+// bound. It does not allocate.
 func covers(prefix, start, limit []byte) bool {
 	if !bytes.HasPrefix(start, prefix) {
 		return false
 	}
-	last := prefix // the keys with the prefix end before last with its last byte increased
+	last := prefix // last with its final byte incremented is the prefix's exclusive upper bound
 	for len(last) > 0 && last[len(last)-1] == 0xff {
 		last = last[:len(last)-1]
 	}
@@ -288,15 +292,18 @@ func covers(prefix, start, limit []byte) bool {
 	}
 }
 
-// usesLease reports whether an operation says no more than that a lease is used which exists. Everybody may do that.
+// usesLease reports whether an operation only touches the usage marker of a lease, with an empty
+// value and on the condition that the lease exists. Every role may do that.
 func usesLease(op command.Op, conditions []command.Condition) bool {
 	return len(op.Value) == 0 && slices.ContainsFunc(conditions, func(c command.Condition) bool {
 		return c.Kind == command.CondPresent && keyspace.IsLease(c.Key) && bytes.Equal(keyspace.LeaseUsedOf(c.Key), op.Key)
 	})
 }
 
-// Needs returns what a write needs: first the right to write each of its keys, and then to read what each of its conditions is
-// about, since their result reveals it. For a users' key that the write can only create, both are the right to create it.
+// Needs returns the permissions that a write requires: first Write for the key of each operation,
+// then Read for the keys of each condition, because a condition's result reveals data. If the write
+// can only create a user key, both the operation and its "must not exist" condition require just
+// Create.
 func Needs(ops []command.Op, conditions []command.Condition) []Need {
 	needs := make([]Need, 0, len(ops)+len(conditions))
 	created := createdBy(ops, conditions)
@@ -323,9 +330,9 @@ func Needs(ops []command.Op, conditions []command.Condition) []Need {
 	return needs
 }
 
-// createdBy returns the users' keys that a write puts under the condition that they do not exist.
+// createdBy returns the user keys that a write puts on the condition that they do not exist.
 func createdBy(ops []command.Op, conditions []command.Condition) map[string]bool {
-	var created map[string]bool // whether the write puts the key, which has to be absent
+	var created map[string]bool // for each key that must be absent: whether the write puts it
 	for _, c := range conditions {
 		if isAbsent(c) && keyspace.Users.Has(c.Key) {
 			if created == nil {

@@ -14,27 +14,27 @@ import (
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
 )
 
-// Change is a change of a role's rights. It has the same effect if it is applied again.
+// Change is an idempotent change to a role.
 type Change struct {
 	Op     Op
 	Role   string
-	Right  Right  // of Grant and Revoke
-	Prefix []byte // of Grant and Revoke, with Read, Write or Create
-	Token  Token  // of AddToken
+	Right  Right  // for Grant and Revoke
+	Prefix []byte // for Grant and Revoke of Read, Write or Create
+	Token  Token  // for AddToken
 }
 
-// Op is what a Change does. The numbers are part of the format.
+// Op is the kind of a Change. The numbers are part of the stored format.
 type Op uint8
 
 const (
-	Grant        Op = 1 // gives a right, and makes the role if there is none
-	Revoke       Op = 2 // takes a right
+	Grant        Op = 1 // grants a permission, and creates the role if necessary
+	Revoke       Op = 2 // revokes a permission
 	Remove       Op = 3 // removes the role
 	AddToken     Op = 4 // adds an access token to the role
 	RemoveTokens Op = 5 // removes all access tokens of the role
 )
 
-// Limits of a table. All nodes must have the same.
+// Limits of a table. They must be the same on all nodes.
 const (
 	maxName  = 64      // bytes of a role's name
 	maxTable = 1 << 20 // bytes of the encoded table
@@ -47,7 +47,7 @@ var (
 	ErrTableFull       = errors.New("too many roles and prefixes")
 )
 
-// CheckName returns an error for a name that no role can have.
+// CheckName returns an error if name is not a valid role name.
 func CheckName(name string) error {
 	switch {
 	case name == "" || len(name) > maxName:
@@ -58,7 +58,7 @@ func CheckName(name string) error {
 	return nil
 }
 
-// Apply returns the table after changes, which take effect together or not at all.
+// Apply returns a new table with the changes applied, either all of them or none.
 func (t *Table) Apply(changes []Change) (*Table, error) {
 	next := &Table{slices.Clone(t.Roles)}
 	for _, c := range changes {
@@ -107,7 +107,8 @@ func (t *Table) apply(c Change) error {
 	return fmt.Errorf("%w: kind %d", ErrInvalid, c.Op)
 }
 
-// set gives or takes a right. It does not change the slices of the table before.
+// set grants or revokes a permission. It copies slices instead of modifying them, because the
+// previous table shares them.
 func (r *Role) set(right Right, prefix []byte, allowed bool) error {
 	var prefixes *[][]byte
 	switch right {
@@ -156,7 +157,7 @@ func DecodeChanges(b []byte) (changes []Change, err error) {
 func encode(v any) []byte {
 	b, err := msgpack.Marshal(v)
 	if err != nil {
-		panic(fmt.Sprintf("access: encoding into memory: %v", err)) // there is no such error
+		panic(fmt.Sprintf("access: encoding into memory: %v", err)) // unreachable
 	}
 	return b
 }

@@ -1,15 +1,15 @@
-// Package command defines the entries of the raft log: versioned commands in msgpack, and the
+// Package command defines the entries of the Raft log: versioned commands in msgpack, and the
 // results of applying them.
 //
-// An entry is one version byte followed by msgpack values, the command's kind first. Each writer
-// encodes its own writes ([EncodeWrite]). [EncodeWrites] concatenates them to a command, without
-// encoding them again.
+// An entry is one version byte followed by msgpack values, starting with the command's kind. Each
+// write is encoded separately ([EncodeWrite]). [EncodeWrites] concatenates encoded writes into one
+// command, without encoding them again.
 //
 // All members must decode an entry in the same way. A node that receives an unknown version or kind
-// must stop, not skip the entry: the others have applied it.
+// must stop rather than skip the entry, because the other members have applied it.
 //
-// Nodes of released versions write and read the same log. So what is here stays, and what is new has a new
-// kind and a feature level, see [SupportedLevels].
+// Nodes of released versions write and read the same log. So existing encodings must never change.
+// A new feature needs a new kind and a new feature level, see [SupportedLevels].
 package command
 
 import (
@@ -26,31 +26,31 @@ import (
 // Version is the first byte of each entry.
 const Version = 3
 
-// Kind is what a command does.
+// Kind is the type of a command.
 type Kind uint8
 
 // The kinds of commands. The numbers are part of the format.
 const (
-	// KindInit sets the cluster's id. Only the first one in the log has an effect.
+	// KindInit sets the cluster's id. Only the first such command in the log has an effect.
 	KindInit Kind = 1
 	// KindRegister opens a session, whose id is the log index of the entry. It carries the
 	// session's secret.
 	KindRegister Kind = 2
 	// KindWrite applies writes under a session, each atomically.
 	KindWrite Kind = 3
-	// KindAdmit admits an incarnation of a member, such as one that has come with an empty disk.
-	// From this entry on, it replaces the one before.
+	// KindAdmit admits an incarnation of a member, for example after the member restarted with an
+	// empty disk. From this entry on, it replaces the member's previous incarnation.
 	KindAdmit Kind = 4
-	// KindResolve returns the outcome of a write of a session. If the write has not arrived yet, it
-	// is cancelled.
+	// KindResolve returns the outcome of one of a session's writes. If the write has not arrived
+	// yet, it is canceled.
 	KindResolve Kind = 5
-	// KindEnd deletes a session whose owner writes no more.
+	// KindEnd closes a session.
 	KindEnd Kind = 6
 	// KindLevel raises the feature level, see [Level].
 	KindLevel Kind = 7
-	// KindAccess changes the rights of roles, if its caller may administer the cluster.
+	// KindAccess changes roles and permissions. It requires the admin permission.
 	KindAccess Kind = 8
-	// KindPrevious sets for which keys the state keeps previous values, for watches.
+	// KindPrevious sets the key prefixes for which previous values are retained, for watches.
 	KindPrevious Kind = 9
 	// KindLocation sets the location of a member.
 	KindLocation Kind = 10
@@ -59,88 +59,91 @@ const (
 // ErrMalformed means that bytes are not a command of this version.
 var ErrMalformed = errors.New("malformed command")
 
-// ErrUnknown means that a command or a condition is of a kind that this version does not have. It
-// implies [ErrMalformed].
+// ErrUnknown means that this version does not know the kind of a command or a condition. It matches
+// [ErrMalformed].
 var ErrUnknown = fmt.Errorf("%w: perhaps a newer version of Skiff has made it", ErrMalformed)
 
-// Command is one entry of the log.
+// Command is a decoded log entry. Kind determines which fields are set.
 type Command struct {
 	Kind      Kind
-	ClusterID []byte // of an Init: 16 bytes
+	ClusterID []byte // KindInit: 16 bytes
 
-	Address string // of an Admit and a Location: the member's
+	Address string // KindAdmit and KindLocation: the member's address
 
-	Incarnation []byte // of an Admit: 16 bytes
+	Incarnation []byte // KindAdmit: 16 bytes
 
 	Location Location
 
-	// Of a Level: its number, and the first version of Skiff that supports it.
+	// KindLevel: the level's number, and the first version of Skiff that supports it.
 	Level uint64
 	Since string
 
-	// Of an Access: see access.EncodeChanges.
+	// KindAccess: see access.EncodeChanges.
 	Access []byte
 
-	// Of a Previous: prefixes of names, see package keyspace.
+	// KindPrevious: prefixes of internal keys, see package keyspace.
 	Prefixes [][]byte
 
-	// Proof is the session's secret in a Register. In a Write, a Resolve and an End it proves that
-	// the sender may use the session.
+	// Proof is the session's secret for KindRegister. For KindWrite, KindResolve and KindEnd, it
+	// proves that the sender may use the session.
 	Proof Proof
 
-	// Session is set in a Write, a Resolve and an End, Seq in a Write and a Resolve. Seq is the
-	// number of the first write in its session. The other writes have the numbers that follow.
+	// Session is set for KindWrite, KindResolve and KindEnd. Seq is set for KindWrite and
+	// KindResolve. It is the sequence number of the first write; further writes are numbered
+	// consecutively.
 	Session, Seq uint64
 
-	// Of a Write. The sender will never again send or ask for a write numbered below Low, unless it
-	// is in one of the spans in Kept. So the outcomes of the others are dropped.
+	// KindWrite: Low is the session's low-water mark. The sender will never again send or resolve a
+	// write with a sequence number below Low, unless the number is in one of the spans in Kept. So
+	// all other outcomes below Low are dropped.
 	Low    uint64
 	Kept   []Span // ascending, without overlap, below Low; at most MaxKept
 	Writes []Write
 }
 
-// Location is where a member runs, and what it runs there for.
+// Location is where a member runs, and whether it is a standby.
 type Location struct {
 	Region, Zone string // empty if not known
-	// Standby means that the placement policy may give the member a vote. Read replicas never get one.
+	// Standby means that the placement policy may promote the member to a voter. Read replicas are
+	// never promoted.
 	Standby bool
 }
 
-// Write is a batch that is applied atomically, if all its conditions hold at its place in the log.
+// Write is a batch of operations that is applied atomically, if all its conditions hold when its
+// log entry is applied.
 type Write struct {
 	Conditions []Condition
 	Ops        []Op
 }
 
-// Op puts or deletes one key. Keys in operations and conditions are in the form of package
-// keyspace. Decoding refuses system keys.
+// Op puts or deletes one key. Operations and conditions use internal keys, see package keyspace.
+// Decoding rejects system keys.
 type Op struct {
 	Kind       OpKind
 	Key, Value []byte // no Value with OpDelete
 }
 
-// OpKind is what an operation does.
+// OpKind is the type of an operation.
 type OpKind uint8
 
-// The kinds of operations. In the log, the value distinguishes OpPut from OpDelete; the number of
-// OpAppend is part of the format.
+// The kinds of operations. The encoding distinguishes OpDelete from OpPut by a nil value. Only the
+// number of OpAppend is part of the format.
 const (
 	OpPut    OpKind = 0
 	OpDelete OpKind = 1
-	// OpAppend puts the value under a key that does not exist: Key, followed by
-	// [AppendSuffix].
+	// OpAppend puts the value under a new key: Key followed by [AppendSuffix].
 	OpAppend OpKind = 2
 )
 
-// sortable is an encoding that preserves the order.
+// sortable is a base32 encoding that preserves byte order.
 var sortable = base32.NewEncoding("0123456789abcdefghijklmnopqrstuv").WithPadding(base32.NoPadding)
 
 // SuffixLen is the length of an AppendSuffix.
 const SuffixLen = 20
 
-// AppendSuffix returns the suffix of the key that an OpAppend writes, in the write numbered seq,
-// when it is applied at a log index. Later entries have greater suffixes. Those of one entry differ
-// by seq, since all its writes are of one session.
+// AppendSuffix returns the key suffix for an OpAppend in the write with sequence number seq,
+// applied at a log index. Later entries yield greater suffixes. Within one entry, seq makes the
+// suffixes differ between writes, since all its writes belong to one session.
 func AppendSuffix(index, seq uint64) string {
 	b := binary.BigEndian.AppendUint64(nil, index)
 	b = binary.BigEndian.AppendUint32(b, uint32(seq))
@@ -156,9 +159,11 @@ func VersionOf(appended []byte) uint64 {
 	return binary.BigEndian.Uint64(b)
 }
 
-// AppendedAt returns the log index in the [AppendSuffix] of any key, 0 if it has none. Other keys are hardly
-// ever taken for one: those that end with a number have no letter there, and a hash would be an index that no
-// log reaches. A log begins at 1, or at a time in microseconds since 1970 if the cluster was recovered or restored.
+// AppendedAt returns the log index in a key's [AppendSuffix], or 0 if the key does not appear to
+// end with such a suffix. Unlike [VersionOf], it accepts arbitrary keys. False positives are very
+// unlikely: it rejects suffixes that consist only of digits, and a hash would almost always decode
+// to an index that no log reaches. A log starts at 1, or, if the cluster was recovered or restored,
+// at a time in microseconds since 1970.
 func AppendedAt(key []byte) (index uint64) {
 	suffix := string(key[max(0, len(key)-SuffixLen):])
 	b, err := sortable.DecodeString(suffix)
@@ -171,8 +176,8 @@ func AppendedAt(key []byte) (index uint64) {
 	return 0
 }
 
-// Written returns the key that an operation writes, in the write numbered seq, when it is applied at a
-// log index.
+// Written returns the key that an operation writes, including the suffix of an append. index is the
+// log index, and seq the write's sequence number.
 func (op Op) Written(index, seq uint64) []byte {
 	if op.Kind == OpAppend {
 		return append(op.Key[:len(op.Key):len(op.Key)], AppendSuffix(index, seq)...)
@@ -180,7 +185,7 @@ func (op Op) Written(index, seq uint64) []byte {
 	return op.Key
 }
 
-// ConditionKind is what a condition compares.
+// ConditionKind is the type of a condition.
 type ConditionKind uint8
 
 // The kinds of conditions. The numbers are part of the format.
@@ -188,8 +193,8 @@ const (
 	// CondVersion holds if Key was last written at log index Version; 0 means
 	// that it does not exist.
 	CondVersion ConditionKind = 1
-	// CondRange holds if no key from Key up to but not including Limit was written or deleted after
-	// log index Version. It does not hold if that is too long ago to decide, see Rejection.TooOld.
+	// CondRange holds if no key in [Key, Limit) was written or deleted after log index Version. It
+	// fails if Version is too old to decide, see Rejection.TooOld.
 	CondRange ConditionKind = 2
 	// CondPresent holds if Key exists.
 	CondPresent ConditionKind = 3
@@ -197,7 +202,7 @@ const (
 	CondValue ConditionKind = 4
 )
 
-// Condition is something that must hold for a write to be applied.
+// Condition is a precondition that must hold for a write to be applied.
 type Condition struct {
 	Kind    ConditionKind
 	Key     []byte
@@ -238,9 +243,9 @@ func EncodeLocation(address string, l Location) []byte {
 	})
 }
 
-// EncodeLevel encodes the command that raises the feature level. Its format, [Version] included,
-// can never change: versions that do not support the level have to read it, to report which one
-// does.
+// EncodeLevel encodes the command that raises the feature level. Its format, including [Version],
+// must never change: a Skiff version that does not support the level must still decode the command,
+// to report which version is needed.
 func EncodeLevel(l Level) []byte {
 	return encode(KindLevel, func(e *msgpack.Encoder) error {
 		must(e.EncodeUint(l.Number))
@@ -248,12 +253,12 @@ func EncodeLevel(l Level) []byte {
 	})
 }
 
-// EncodeAccess encodes the command that changes rights, see access.EncodeChanges.
+// EncodeAccess encodes the command that changes roles and permissions, see access.EncodeChanges.
 func EncodeAccess(changes []byte) []byte {
 	return encode(KindAccess, func(e *msgpack.Encoder) error { return e.EncodeBytes(changes) })
 }
 
-// EncodePrevious encodes the command that sets for which keys the state keeps previous values.
+// EncodePrevious encodes the command that sets the prefixes for which previous values are retained.
 func EncodePrevious(prefixes [][]byte) []byte {
 	return encode(KindPrevious, func(e *msgpack.Encoder) error {
 		must(e.EncodeArrayLen(len(prefixes)))
@@ -313,7 +318,7 @@ func EncodeResolve(session uint64, proof Proof, seq uint64) []byte {
 	})
 }
 
-// EncodeEnd encodes the command that ends a session.
+// EncodeEnd encodes the command that closes a session.
 func EncodeEnd(session uint64, proof Proof) []byte {
 	return encode(KindEnd, func(e *msgpack.Encoder) error {
 		must(e.EncodeUint(session))
@@ -342,8 +347,8 @@ func EncodeWrite(w Write) []byte {
 	return buf.Bytes()
 }
 
-// An op is its key followed by its value, by nil for a deletion, or by OpAppend and
-// its value.
+// encodeOp encodes the key, followed by the value for a put, by nil for a deletion, or by OpAppend
+// and the value for an append.
 func encodeOp(e *msgpack.Encoder, op Op) {
 	must(encodeBytes(e, op.Key))
 	switch op.Kind {
@@ -371,7 +376,7 @@ func encodeCondition(e *msgpack.Encoder, c Condition) {
 	}
 }
 
-// encodeBytes encodes nil as an empty slice: msgpack's nil has another meaning here.
+// encodeBytes encodes a nil slice as an empty slice, because msgpack's nil marks a deletion.
 func encodeBytes(e *msgpack.Encoder, b []byte) error {
 	if b == nil {
 		b = []byte{}
@@ -396,7 +401,7 @@ func encoderTo(buf *bytes.Buffer) *msgpack.Encoder {
 	return e
 }
 
-// must panics on an error. There is none, since a bytes.Buffer accepts every write.
+// must panics on an error. That cannot happen, because writes to a bytes.Buffer never fail.
 func must(err error) {
 	if err != nil {
 		panic(fmt.Sprintf("command: encoding into memory: %v", err))

@@ -12,9 +12,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Decode decodes an entry. It never panics, and needs memory in proportion to len(b), whatever
-// lengths b contains. Keys and values in the command alias b, so b must not change. Appending to
-// one copies it.
+// Decode decodes a log entry. It never panics, and its memory use is proportional to len(b),
+// whatever lengths b claims. Keys and values in the command alias b, so b must not be modified.
+// Appending to a key or value is safe, and copies it.
 func Decode(b []byte) (*Command, error) {
 	if len(b) == 0 {
 		return nil, fmt.Errorf("%w: empty", ErrMalformed)
@@ -30,8 +30,8 @@ func Decode(b []byte) (*Command, error) {
 	return c, nil
 }
 
-// DecodeWrite decodes a write from EncodeWrite, with the guarantees of Decode: it may come from a
-// peer or client.
+// DecodeWrite decodes the result of EncodeWrite. It gives the same guarantees as Decode, because
+// the input may come from a peer or a client.
 func DecodeWrite(b []byte) (Write, error) {
 	d := newDecoder(b)
 	w := d.write()
@@ -41,7 +41,7 @@ func DecodeWrite(b []byte) (Write, error) {
 // decoder stores the first error, so that callers do not have to check each step.
 type decoder struct {
 	input []byte
-	src   bytes.Reader // over input
+	src   bytes.Reader // reads input
 	mp    *msgpack.Decoder
 	err   error
 }
@@ -56,7 +56,7 @@ func newDecoder(b []byte) *decoder {
 // left returns the number of unread bytes. msgpack does not buffer a bytes.Reader.
 func (d *decoder) left() int { return d.src.Len() }
 
-// end returns the first error, also if there is input left. The decoder must not be used after it.
+// end releases the decoder, and returns the first error. Unread input is an error too.
 func (d *decoder) end() error {
 	d.release()
 	if d.err == nil && d.left() != 0 {
@@ -65,7 +65,7 @@ func (d *decoder) end() error {
 	return d.err
 }
 
-// release gives the decoder's memory back.
+// release returns the msgpack decoder to its pool.
 func (d *decoder) release() {
 	msgpack.PutDecoder(d.mp)
 	d.mp = nil
@@ -122,7 +122,7 @@ func (d *decoder) command() *Command {
 	return c
 }
 
-// MaxPrefixes is the maximum number of prefixes in a Previous.
+// MaxPrefixes is the maximum number of prefixes in a KindPrevious command.
 const MaxPrefixes = 1024
 
 func (d *decoder) prefixes() (prefixes [][]byte) {
@@ -139,7 +139,7 @@ func (d *decoder) prefixes() (prefixes [][]byte) {
 	return prefixes
 }
 
-// writes reads writes whose numbers begin at seq.
+// writes reads an array of writes whose sequence numbers start at seq.
 func (d *decoder) writes(seq uint64) []Write {
 	n := d.arrayLen()
 	if n > MaxWrites || uint64(n) > math.MaxUint64-seq {
@@ -205,7 +205,8 @@ func (d *decoder) uint() uint64 {
 	return n
 }
 
-// uintUpTo reads a number, and refuses one above max: truncated, it would have another meaning.
+// uintUpTo reads a number, and rejects it if it exceeds max. Truncating it would change its
+// meaning.
 func (d *decoder) uintUpTo(max uint64) uint64 {
 	n := d.uint()
 	if n > max {
@@ -215,8 +216,8 @@ func (d *decoder) uintUpTo(max uint64) uint64 {
 	return n
 }
 
-// arrayLen reads the length of an array. Each element takes at least one byte, so it can refuse a
-// length beyond the remaining input before memory is allocated.
+// arrayLen reads the length of an array. Each element takes at least one byte, so arrayLen rejects
+// a length that exceeds the remaining input, before any memory is allocated.
 func (d *decoder) arrayLen() int {
 	if d.err != nil {
 		return 0

@@ -6,11 +6,12 @@ import (
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
-// What the leader has to know of a command to decide when to take it.
+// This file provides the priority and the cost of a command, which the leader uses to schedule it.
 
-// InBackground returns a command with the mark that others go first. It applies to the leader only: the mark is
-// the longer one of msgpack's encodings of the command's kind, so all decoders, also those of versions without
-// the mark, read the same command.
+// InBackground returns a copy of a command that is marked as a background (low-priority) command.
+// The mark affects only the leader's scheduling. It consists of encoding the command's kind as a
+// msgpack uint8 instead of a fixint, so all decoders read the same command, including those of
+// versions that do not know the mark.
 func InBackground(cmd []byte) []byte {
 	return slices.Concat(cmd[:1], []byte{msgpcode.Uint8}, cmd[1:])
 }
@@ -18,34 +19,36 @@ func InBackground(cmd []byte) []byte {
 // IsInBackground reports whether a command was made by InBackground.
 func IsInBackground(cmd []byte) bool { return len(cmd) > 1 && cmd[1] == msgpcode.Uint8 }
 
-// Large is the cost from which on a write is large. Below it, a write takes hardly more time than a few writes of one small
-// key, most of which is for the command itself.
+// Large is the [Cost] at which a write counts as large. A cheaper write takes hardly longer than a
+// few single-key writes, whose time is mostly per-command overhead.
 const Large = 64
 
 const (
-	// bytesPerCost are the bytes that take as long as an operation or a condition.
+	// bytesPerCost is the number of bytes that take as long to process as one operation or
+	// condition.
 	bytesPerCost = 256
-	// smallestPart is the minimum number of bytes that an operation or a condition takes.
+	// smallestPart is the minimum encoded size of an operation or a condition, in bytes.
 	smallestPart = 4
 )
 
-// Cost estimates how much time a write takes at the leader, while those of others wait. It has so many conditions and
-// operations, and so many bytes when it is encoded.
+// Cost estimates how long a write occupies the leader, and so delays other writes. The arguments
+// are the write's number of conditions, number of operations, and encoded size.
 func Cost(conditions, ops, bytes int) int { return conditions + ops + bytes/bytesPerCost }
 
-// LargeCost returns the cost of all writes of a command together, and 0 if none of them is large.
+// LargeCost returns the total cost of a command's writes if at least one of them is [Large], and
+// otherwise 0.
 func LargeCost(cmd []byte) (cost int) {
 	if len(cmd) < Large*smallestPart || cmd[0] != Version {
 		return 0
 	}
 	d := newDecoder(cmd[1:])
-	defer d.release() // not end, which would make an error of the input that is left
+	defer d.release() // not d.end, which would create an error for the unread input
 	if Kind(d.uint()) != KindWrite {
 		return 0
 	}
 	d.uint() // session
 	d.proof()
-	d.uint() // number
+	d.uint() // sequence number
 	d.spansBelow(d.uint())
 	large := false
 	for left := d.arrayLen(); left > 0 && d.err == nil; left-- {
@@ -59,7 +62,8 @@ func LargeCost(cmd []byte) (cost int) {
 	return cost
 }
 
-// cost returns the cost of the next write. It does not read the operations of the last one.
+// cost returns the cost of the next write. For the last write of a command, it skips decoding the
+// operations.
 func (d *decoder) cost(last bool) int {
 	begin := d.left()
 	conditions := d.arrayLen()

@@ -1,14 +1,15 @@
 package command
 
-// Level is a feature level: which entries the log can have, and what applying them does. A
-// cluster has one, which is part of the replicated state and only rises. It rises when all
-// members support the next one, so that no member receives an entry that it does not support.
+// Level is a feature level. It defines which entries the log may contain, and what applying them
+// does. A cluster's level is part of the replicated state, and never decreases. It is raised only
+// when all members support the next level, so that no member receives an entry that it does not
+// support.
 type Level struct {
 	Number uint64
 	Since  string // the first version of Skiff that supports it
 	Brings string // a description for users
 
-	// The latest kinds that an entry can have at this level. Kinds are numbered in the order of
+	// The highest kinds that an entry may use at this level. Kinds are numbered in the order of
 	// their introduction.
 	Kind      Kind
 	Condition ConditionKind
@@ -18,13 +19,14 @@ type Level struct {
 // Levels are the feature levels that a program supports, from level 1 on.
 type Levels []Level
 
-// SupportedLevels has one line for each feature level. A new kind of command, condition or
-// operation needs a new line, and so does each change in what applying an old one does, which
-// includes limits. The state machine does what is new only from that level on. Changes that
-// are released together share a line.
+// SupportedLevels lists the feature levels. A new kind of command, condition or operation needs a
+// new level. So does any change to the effect of an existing kind, including its limits. The state
+// machine enables the new behavior only from that level on. Changes that are released together
+// share a level.
 //
-// The line of a released version never changes, and what an entry does to the state stays as it is in that
-// version until the cluster has reached a later level: its nodes apply the same log.
+// A released level must never change. Until the cluster reaches a later level, every entry must
+// have the same effect as in the released version, because nodes of that version apply the same
+// log.
 var SupportedLevels = Levels{
 	{1, "0.1.0", "the first release", KindLocation, CondValue, OpAppend},
 	{2, "0.2.0", "cursors with a hash, by which a watch notices another history", KindLocation, CondValue, OpAppend},
@@ -33,34 +35,39 @@ var SupportedLevels = Levels{
 	{5, "0.7.0", "the right to create keys without changing any, and writes that wait for several regions", KindLocation, CondValue, OpAppend},
 }
 
-// LevelHashes is the level from which on nodes return hashes of places in the history, so that cursors have them.
+// LevelHashes is the first level at which nodes return history hashes, which watch cursors then
+// include.
 const LevelHashes = 2
 
-// LevelUserExtensions is the level from which on keys of extensions called user/… need the rights to the users' keys of the
-// same name.
+// LevelUserExtensions is the first level at which a key in an extension named user/… requires only
+// the permissions for the user key that is spelled the same, and not the admin permission.
 const LevelUserExtensions = 3
 
-// LevelLeases is the level from which on each leader ends leases, and a key that is attached to one needs the right to the key
-// that it is about.
+// LevelLeases is the first level at which every leader expires leases, and at which attaching a key
+// to a lease requires only the permission for that key.
 const LevelLeases = 4
 
-// LevelCreate is the level from which on roles can have the right to create keys, and a write that only creates keys needs no more.
+// LevelCreate is the first level at which roles can have the create permission, and at which that
+// permission suffices for a write that only creates keys.
 const LevelCreate = 5
 
-// LevelRegions is the level from which on all members know that a write can have to reach several regions.
+// LevelRegions is the first level at which all members support commit levels that wait for several
+// regions.
 const LevelRegions = 5
 
-// LevelGroups is the level from which on all members can connect to one whose address has a group.
+// LevelGroups is the first level at which all members can connect to an address that names a Raft
+// group.
 const LevelGroups = 2
 
-// LevelSources is the level from which on all members know what package discover takes.
+// LevelSources is the first level at which all members understand the address sources of package
+// discover.
 const LevelSources = 2
 
 // Latest returns the highest level.
 func (l Levels) Latest() Level { return l[len(l)-1] }
 
-// Needed returns the number of the lowest level at which an entry can be of kind k and have
-// these writes. If there is none, it is one above the latest.
+// Needed returns the lowest level that supports a command of kind k with these writes. If no level
+// does, it returns the latest level plus 1.
 func (l Levels) Needed(k Kind, writes ...Write) uint64 {
 	var condition ConditionKind
 	var op OpKind

@@ -7,13 +7,13 @@ import (
 	"encoding/binary"
 )
 
-// Proof authorizes a command to use a session. Without it, every client could write under another
-// client's session, whose id is easy to guess. The secret with which a session was opened is a
-// proof for all its writes. [Proof.ForWrite] derives one for a single write.
+// Proof authorizes a command to use a session. Without it, any client could write under another
+// client's session, since session ids are easy to guess. The secret with which a session was opened
+// is a proof for all its writes. [Proof.ForWrite] derives a token that is valid for a single write.
 type Proof [16]byte
 
-// ForWrite returns the proof for the write numbered seq of a session, given the session's secret.
-// It does not reveal the secret, so it may be passed on.
+// ForWrite derives from a session's secret the token for the write with sequence number seq. The
+// token does not reveal the secret, so it may be passed on.
 func (secret Proof) ForWrite(session, seq uint64) (p Proof) {
 	mac := hmac.New(sha256.New, secret[:])
 	mac.Write(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, session), seq))

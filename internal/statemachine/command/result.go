@@ -13,82 +13,89 @@ type Status uint8
 
 // The statuses. The numbers are part of the format.
 const (
-	// StatusOK means that the writes were applied, except those whose conditions did not hold.
+	// StatusOK means that the command succeeded. Individual writes may still have been rejected,
+	// see Outcome.Rejected.
 	StatusOK Status = 0
-	// StatusNoSession means that the session is unknown, or no longer known. This entry has applied
-	// nothing, and the outcomes of earlier ones are lost.
+	// StatusNoSession means that the session does not exist, or has expired. This entry had no
+	// effect, and the outcomes of the session's earlier writes are lost.
 	StatusNoSession Status = 1
-	// StatusForgotten means that the numbers are below the session's Low and were not kept. This
-	// entry has applied nothing, and the outcomes of earlier ones are lost.
+	// StatusForgotten means that the sequence numbers are below the session's low-water mark, and
+	// their outcomes were dropped. This entry did not apply the writes, and it is unknown whether
+	// an earlier entry did.
 	StatusForgotten Status = 2
-	// StatusCancelled means that a Resolve came first. The writes were not applied, and never will
-	// be.
+	// StatusCancelled means that a KindResolve command arrived before the writes. They were not
+	// applied, and never will be.
 	StatusCancelled Status = 3
-	// StatusNoRoom means that no session was opened, because the maximum number of sessions is in
-	// use.
+	// StatusTooManySessions means that no session was opened, because the maximum number of
+	// sessions is in use.
 	StatusNoRoom Status = 4
-	// StatusDenied means that the caller may not change rights.
+	// StatusDenied means that the caller lacks the permission for a KindAccess or KindPrevious
+	// command.
 	StatusDenied Status = 5
-	// StatusNoAdministrator and StatusInvalid mean that rights cannot be changed in this way.
+	// StatusNoAdministrator means that a KindAccess command would leave no admin role.
+	// StatusInvalid means that it was rejected for another reason.
 	StatusNoAdministrator Status = 6
 	StatusInvalid         Status = 7
 )
 
 // Result is the result of applying a command.
 type Result struct {
-	Status Status // of an Outcome, only StatusOK to StatusCancelled
-	// Index is the log index of the entry. For a Register it is the session's id.
+	Status Status // an Outcome uses only StatusOK to StatusCancelled
+	// Index is the log index of the entry. For KindRegister it is also the session's id.
 	Index uint64
-	// Outcomes has the outcomes of the command's writes, in their order and without a gap.
+	// Outcomes covers all writes of the command, in order.
 	Outcomes []Outcome
 }
 
-// Outcome is the outcome of consecutively numbered writes of a session. It is part of the
-// replicated state: a write that arrives again gets its first outcome.
+// Outcome is the outcome of a session's writes with consecutive sequence numbers. It is part of the
+// replicated state, so that a retried write gets its original outcome.
 type Outcome struct {
 	Span
 	Status Status
-	// Index is the log index at which the writes were applied, and so the version of the keys that
-	// they wrote. It is 0 for cancelled writes.
+	// Index is the log index at which the writes were applied, and thus the version of the keys
+	// that they wrote. It is 0 for canceled writes.
 	Index uint64
-	// Rejected has the writes whose conditions did not hold, ascending.
+	// Rejected lists the rejected writes, by ascending sequence number.
 	Rejected []Rejection
 }
 
-// Rejection names the first condition of a write that did not hold.
+// Rejection gives the reason why a write was not applied, usually its first failed condition. The
+// upper ranges of Condition encode other reasons: [Denied] counts down from MaxUint32, and
+// [ReadOnly] from MaxUint32/2. No write has that many conditions.
 type Rejection struct {
-	Write     uint64 // number in the session
+	Write     uint64 // the write's sequence number
 	Condition uint32 // position in Write.Conditions; see also Denied and ReadOnly
 	TooOld    bool   // the condition is a CondRange that is too old to decide
 }
 
-// Denied returns the Rejection of a write that its caller may not make. missing is the position of
-// the right that is missing among those that the write needs, see access.Needs.
+// Denied returns the Rejection for a write whose caller lacks a permission. missing is the position
+// of that permission in the result of access.Needs.
 func Denied(missing int) *Rejection { return &Rejection{Condition: math.MaxUint32 - uint32(missing)} }
 
-// Missing returns the argument of Denied, if r is its result. No write has so many conditions.
+// Missing reports whether r was created by [Denied], and if so returns Denied's argument.
 func (r Rejection) Missing() (missing int, denied bool) {
 	return int(math.MaxUint32 - r.Condition), r.Condition > math.MaxUint32/2
 }
 
-// ReadOnly returns the Rejection of a write to a key that has an owner. op is the position of the first
-// such operation.
+// ReadOnly returns the Rejection for a write to a key under an owned prefix. op is the position of
+// the first such operation.
 func ReadOnly(op int) *Rejection { return &Rejection{Condition: math.MaxUint32/2 - uint32(op)} }
 
-// Owned returns the argument of ReadOnly, if r is its result.
+// Owned reports whether r was created by [ReadOnly], and if so returns ReadOnly's argument.
 func (r Rejection) Owned() (op int, readOnly bool) {
 	return int(math.MaxUint32/2 - r.Condition), r.Condition > math.MaxUint32/4 && r.Condition <= math.MaxUint32/2
 }
 
-// Span is a range of numbers.
+// Span is a range of sequence numbers.
 type Span struct {
 	First, Count uint64
 }
 
-// End returns the number after the last one.
+// End returns the first sequence number after the span.
 func (s Span) End() uint64 { return s.First + s.Count }
 
-// RejectionOf returns the rejection of the write numbered seq, if it was rejected.
+// RejectionOf returns the rejection of the write with sequence number seq, if that write was
+// rejected.
 func (o Outcome) RejectionOf(seq uint64) (Rejection, bool) {
 	i := sort.Search(len(o.Rejected), func(i int) bool { return o.Rejected[i].Write >= seq })
 	if i < len(o.Rejected) && o.Rejected[i].Write == seq {
@@ -97,7 +104,7 @@ func (o Outcome) RejectionOf(seq uint64) (Rejection, bool) {
 	return Rejection{}, false
 }
 
-// Slice returns the part of o that lies in s, which must not be empty.
+// Slice returns the part of o that lies in s. The two must overlap.
 func (o Outcome) Slice(s Span) Outcome {
 	part := o
 	part.First = max(o.First, s.First)
@@ -132,9 +139,9 @@ func DecodeResult(b []byte) (Result, error) {
 	return r, d.end()
 }
 
-// encodeOutcomes encodes outcomes that are ascending and do not overlap. First is relative to the
-// end of the outcome before, and Index to last, the greatest one. So each takes one byte instead of
-// five.
+// encodeOutcomes encodes outcomes that are ascending and do not overlap. It uses deltas, which
+// typically take one byte instead of five: First is relative to the end of the previous outcome,
+// and Index is relative to last, which must be at least as high as every Index.
 func encodeOutcomes(e *msgpack.Encoder, outcomes []Outcome, last uint64) {
 	must(e.EncodeArrayLen(len(outcomes)))
 	var before uint64
@@ -152,7 +159,7 @@ func encodeOutcomes(e *msgpack.Encoder, outcomes []Outcome, last uint64) {
 	}
 }
 
-// reason returns the condition, with TooOld in the lowest bit.
+// reason packs Condition and TooOld into one number, with TooOld in the lowest bit.
 func (r Rejection) reason() uint64 {
 	reason := uint64(r.Condition) << 1
 	if r.TooOld {
@@ -187,7 +194,7 @@ func (d *decoder) rejections(of Span) (rejected []Rejection) {
 	return rejected
 }
 
-// span reads a span whose first number is relative to before. It refuses an empty one.
+// span reads a span whose first number is encoded relative to before. It rejects an empty span.
 func (d *decoder) span(before uint64) Span {
 	s := Span{First: before + d.uintUpTo(math.MaxUint64-before)}
 	s.Count = d.uintUpTo(math.MaxUint64 - s.First)

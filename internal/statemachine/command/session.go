@@ -10,42 +10,50 @@ import (
 
 // Limits that must be the same on all nodes and clients.
 const (
-	// MaxWrites bounds the writes of a command.
+	// MaxWrites is the maximum number of writes in a command.
 	MaxWrites = 4096
-	// MaxAhead bounds the writes that a sender numbers from its lowest outstanding one on.
+	// MaxAhead is the size of a sender's window: how many sequence numbers it may assign, counted
+	// from its lowest outstanding write.
 	MaxAhead = 4 * MaxWrites
-	// MaxKept bounds the spans that a sender asks to keep below its low mark.
+	// MaxKept is the maximum number of spans below its low-water mark that a sender may ask to
+	// retain.
 	MaxKept = 64
-	// MaxRemembered bounds the weight of a session: an outcome counts one, or one for each rejected
-	// write. A sender that respects MaxAhead never loses an outcome that is not below its low mark.
-	// Of the others, the lowest are dropped first.
+	// MaxRemembered is the maximum weight of a session. An outcome weighs 1, or 1 per rejected
+	// write if it has several. Above the limit, the outcomes with the lowest sequence numbers are
+	// dropped. A sender that respects MaxAhead never loses an outcome at or above its low-water
+	// mark.
 	MaxRemembered = 2 * MaxAhead
 )
 
-// Session is the state machine's record of one writer, so that a write that arrives again is not
-// applied again (Ongaro's thesis, section 6.3). It is not safe for concurrent use.
+// Session is the state machine's record of one writer. It deduplicates retried writes (Ongaro's
+// thesis, section 6.3). It is not safe for concurrent use.
+//
+// For example, suppose that low is 10, kept contains only the number 4, and outcomes covers 4, 10
+// and 11. A retry of write 4, 10 or 11 gets its stored outcome. Write 12 is new, and is applied.
+// Write 7 gets StatusForgotten, and is not applied.
 type Session struct {
 	// LastIndex is the log index of the session's latest command. If there are too many sessions,
 	// the one with the lowest LastIndex is deleted first.
 	LastIndex uint64
-	// Secret is known to the writer, and to everyone who can read the log or the state.
+	// Secret is known to the writer, and to anything that can read the log or the state store.
 	Secret Proof
 
-	// The sender asks for no write numbered below low, except for those in kept, so the other
-	// outcomes are dropped. Both lists are ascending and without overlap.
+	// low is the low-water mark. The sender asks about no sequence number below it, except the
+	// numbers in kept, so all other outcomes below low are dropped. Both lists are ascending and
+	// free of overlaps.
 	low      uint64
 	kept     []Span
 	outcomes []Outcome
 
-	// Used by the [Sessions] that has this session.
+	// These fields belong to the [Sessions] table that contains this session.
 	id           uint64
 	older, newer *Session
 	accounted    int
 }
 
-// Lookup returns the outcome of the writes at the beginning of a span, as many as have the same
-// one. If seen is false, they have not arrived before, and o only has their span. Writes that have
-// been seen must not be applied.
+// Lookup returns the outcome of the longest prefix of span whose writes share one outcome. If seen
+// is true, these writes must not be applied. If seen is false, they are new, and only the span of o
+// is set.
 func (s *Session) Lookup(span Span) (o Outcome, seen bool) {
 	i, found := slices.BinarySearchFunc(s.outcomes, span.First, func(o Outcome, seq uint64) int { return o.compare(seq) })
 	if found {
@@ -66,7 +74,8 @@ func (s *Session) Lookup(span Span) (o Outcome, seen bool) {
 	return Outcome{Span: span, Status: StatusForgotten}, true
 }
 
-// known returns the numbers whose outcomes are never dropped.
+// retained returns the sequence numbers that the sender may still ask about: kept, and all numbers
+// from low on.
 func (s *Session) known() []Span {
 	return append(slices.Clone(s.kept), Span{First: s.low, Count: math.MaxUint64 - s.low})
 }
@@ -81,8 +90,8 @@ func (s Span) compare(seq uint64) int {
 	return 0
 }
 
-// Record stores the outcome of writes that have not been seen. It may be dropped at once if the
-// session exceeds MaxRemembered.
+// Record stores the outcome of new writes. The outcome may be dropped immediately if the session
+// exceeds MaxRemembered.
 func (s *Session) Record(o Outcome) {
 	i, _ := slices.BinarySearchFunc(s.outcomes, o.First, func(o Outcome, seq uint64) int { return o.compare(seq) })
 	s.outcomes = slices.Insert(s.outcomes, i, o)
@@ -91,8 +100,8 @@ func (s *Session) Record(o Outcome) {
 	s.trim(MaxRemembered)
 }
 
-// join merges the outcomes at i and i+1, if both are of cancelled writes and consecutive. So it
-// costs little if the writes of one command are all cancelled.
+// join merges the outcomes at i and i+1 if they are adjacent and both canceled. So canceling all
+// writes of a command, one at a time, leaves a single outcome.
 func (s *Session) join(i int) {
 	if i < 0 || i+1 >= len(s.outcomes) {
 		return
@@ -104,9 +113,9 @@ func (s *Session) join(i int) {
 	}
 }
 
-// Advance raises the low mark. Below it, the sender only asks for the spans in kept, which are
-// ascending and below low. Advance does nothing if a later command has raised the mark further.
-// Dropped outcomes stay dropped.
+// Advance raises the low-water mark to low, and drops the outcomes below it, except for the spans
+// in kept. These spans must be ascending and below low. Advance does nothing if the mark is already
+// higher. Dropped outcomes stay dropped.
 func (s *Session) Advance(low uint64, kept []Span) {
 	if low < s.low {
 		return
@@ -122,7 +131,7 @@ func (s *Session) Advance(low uint64, kept []Span) {
 	s.trim(MaxRemembered)
 }
 
-// restrict drops the outcomes that known does not contain.
+// restrict drops the outcomes that are outside the retained sequence numbers.
 func (s *Session) restrict() {
 	known := s.known()
 	var outcomes []Outcome
@@ -142,7 +151,8 @@ func (s *Session) weight() (weight int) {
 	return weight
 }
 
-// trim drops the lowest outcomes until the weight is at most room.
+// trim drops the outcomes with the lowest sequence numbers until the weight is at most maxWeight,
+// and moves the low-water mark past them.
 func (s *Session) trim(room int) {
 	weight, drop := s.weight(), 0
 	for ; weight > room; drop++ {

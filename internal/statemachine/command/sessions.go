@@ -6,19 +6,20 @@ import (
 	"sync"
 )
 
-// MaxAllRemembered bounds the weight of all sessions, as MaxRemembered does for one. Above it, a
-// session that changes is trimmed to an equal share. So the total is never more than twice as much.
+// MaxAllRemembered limits the total weight of all sessions, as MaxRemembered does for one session.
+// Above the limit, each session that changes is trimmed to an equal share. So the total never
+// exceeds twice the limit.
 const MaxAllRemembered = 1 << 19
 
-// Sessions has the sessions of the state machine, in the order of their latest commands. The cost
-// of an operation does not depend on the number of sessions. One goroutine may use it at a time,
-// except that [Sessions.Silent] is safe for concurrent use.
+// Sessions is the state machine's session table, kept in least-recently-used order. The cost of an
+// operation does not depend on the number of sessions. It is not safe for concurrent use, except
+// that [Sessions.CloseIdleCommands] may be called at any time.
 type Sessions struct {
-	kept int // the weight of all sessions
+	kept int // total weight of all sessions
 
-	mu   sync.Mutex // held to change what follows, and by Silent to read it
+	mu   sync.Mutex // held to modify the fields below, and by CloseIdleCommands to read them
 	byID map[uint64]*Session
-	ends Session // of the list: older is the latest session, newer the oldest one
+	ends Session // of the circular list: older is the most recently used session, newer the least
 }
 
 // NewSessions returns a table with the sessions in byID.
@@ -28,7 +29,7 @@ func NewSessions(byID map[uint64]*Session) *Sessions {
 	return t
 }
 
-// Replace replaces all sessions by those in byID.
+// Replace replaces all sessions with the sessions in byID.
 func (t *Sessions) Replace(byID map[uint64]*Session) {
 	t.mu.Lock()
 	t.byID, t.kept = map[uint64]*Session{}, 0
@@ -48,11 +49,11 @@ func (t *Sessions) Replace(byID map[uint64]*Session) {
 // Len returns the number of sessions.
 func (t *Sessions) Len() int { return len(t.byID) }
 
-// Get returns a session, nil if there is none.
+// Get returns a session, or nil if it does not exist.
 func (t *Sessions) Get(id uint64) *Session { return t.byID[id] }
 
-// Add adds a session whose latest command is later than those of all others. It drops nothing: a
-// loaded session must stay the same as on nodes that did not restart.
+// Add adds a session as the most recently used session. It never trims outcomes: a session that was
+// loaded from the store must stay identical to the session on nodes that did not restart.
 func (t *Sessions) Add(id uint64, s *Session) {
 	t.mu.Lock()
 	s.id = id
@@ -62,7 +63,7 @@ func (t *Sessions) Add(id uint64, s *Session) {
 	t.count(s)
 }
 
-// Use records that the session has the latest command, which is at a log index.
+// Use marks a session as the most recently used, by the command at a log index.
 func (t *Sessions) Use(s *Session, index uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -82,14 +83,15 @@ func (t *Sessions) Remove(id uint64) {
 	}
 }
 
-// Oldest returns the session without a command for the longest time; ok is false if there is none.
+// Oldest returns the least recently used session. ok is false if the table is empty.
 func (t *Sessions) Oldest() (id, lastIndex uint64, ok bool) {
 	s := t.ends.newer
 	return s.id, s.LastIndex, s != &t.ends
 }
 
-// Silent returns the commands that end the sessions without a command after a log index, the oldest
-// first: at most as many as there are sessions above keep, and at most most.
+// CloseIdleCommands returns commands that close the sessions that have been idle since a log index,
+// least recently used first. The parameter most limits the number of commands, and keep is the
+// number of sessions that must remain.
 func (t *Sessions) Silent(index uint64, keep, most int) (ends [][]byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

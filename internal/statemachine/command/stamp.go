@@ -5,15 +5,16 @@ import (
 	"fmt"
 )
 
-// Stamp has the caller of a command, and the time at which the leader put it into the log. It is
-// separate from the command in the log entry, so that the leader adds it without copying the
-// command.
+// Stamp is the metadata that the leader attaches to a command: its caller, and the time at which it
+// was proposed. The log entry stores the stamp separately, so that the leader can add it without
+// copying the command.
 type Stamp struct {
 	// Time is the cluster's time in microseconds since 1970, 0 if the leader did not know it. No
 	// decision may depend on it.
 	Time int64
-	// Caller is the caller, as found out by the node that served it; "" is a member itself. Its
-	// rights decide about the command, see package access. It has at most MaxCaller bytes.
+	// Caller identifies the caller, as authenticated by the node that served it; "" is a member
+	// itself. The caller's permissions decide whether the command is allowed, see package access.
+	// It is at most MaxCaller bytes long.
 	Caller string
 }
 
@@ -23,8 +24,8 @@ const MaxCaller = 255
 const stampedTime = 8 // bytes
 
 // EncodeStamp encodes a stamp: the time, the length of the caller's name in one byte, and the name.
-// A later version may append more, which earlier ones ignore. No decision may depend on that without
-// a new feature level.
+// A later version may append more data, which earlier versions ignore. No decision may depend on
+// such data without a new feature level.
 func EncodeStamp(s Stamp) []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, stampedTime+1+len(s.Caller)), uint64(s.Time))
 	return append(append(b, byte(len(s.Caller))), s.Caller...)

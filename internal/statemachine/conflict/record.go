@@ -1,11 +1,11 @@
-// Package conflict reports whether a key in a range was written since a version.
+// Package conflict detects whether any key in a range was written after a given version.
 //
-// Optimistic transactions check that when they commit. As in FoundationDB's resolver, the answer
-// comes from a record of recent writes. Its cost is logarithmic in their number, whatever the range
-// contains and however many of its keys were deleted.
+// Optimistic transactions need that check when they commit. As in FoundationDB's resolver, the
+// answer comes from a record of recent writes. A query's cost is logarithmic in the number of
+// recorded writes, regardless of how many keys or tombstones the range contains.
 //
-// The record is part of the replicated state, and each answer depends on the log alone: the record
-// reaches back equally far on all nodes, also after a restart and a snapshot transfer.
+// The record is part of the replicated state, and every answer depends only on the log: the record
+// reaches back equally far on all nodes, even after a restart or a snapshot transfer.
 package conflict
 
 import (
@@ -15,38 +15,39 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// A record has two generations of log entries. When the newer one has reached a limit, the next
-// entry begins another, and the older one is dropped. An entry that exceeds a limit by itself is
-// not recorded: the record begins again after it.
+// Limits of one generation. A record consists of two generations of log entries. When the newer
+// generation has reached a limit, the next entry starts a new generation, and the older generation
+// is dropped. An entry that exceeds a limit by itself is not recorded; the record restarts after
+// it.
 const (
 	MaxKeys  = 1 << 14
 	MaxBytes = 4 << 20 // of keys
 )
 
-// Idle is for how many log entries a record is kept without a query.
+// MaxIdleEntries is the number of log entries without a query after which recording stops.
 const Idle = 1 << 20
 
-// Record has the keys that recent log entries have written. It begins with the first query, and
-// ends after Idle entries without one. Without a record, writes cost nothing. It is not safe for
-// concurrent use.
+// Record tracks the keys that recent log entries have written. Recording starts with the first
+// query, and stops after MaxIdleEntries entries without a query. While it is off, writes have no
+// overhead. It is not safe for concurrent use.
 type Record struct {
 	maxKeys int
 	head
 	older, newer generation
 
-	// What the stored state has.
+	// These fields track which parts of the record are in the store.
 	savedHead head
-	saved     uint64   // entries up to this one,
-	dropped   []uint64 // without these, which are to be deleted
+	saved     uint64   // entries up to this index have been saved
+	dropped   []uint64 // saved entries that the next Save deletes
 }
 
 type head struct {
-	horizon uint64 // every write of a later log entry is in the record
+	horizon uint64 // all writes after this log index are recorded
 	divide  uint64 // the last log entry of the older generation
-	asked   uint64 // the latest log entry with a query; 0: there is no record
+	asked   uint64 // the latest log entry with a query; 0 if recording is off
 }
 
-// generation has the writes of consecutive log entries.
+// generation holds the keys that a run of consecutive log entries has written.
 type generation struct {
 	entries     []entry // ascending
 	keys, bytes int
@@ -59,7 +60,7 @@ type entry struct {
 	bytes int
 }
 
-// Load returns the record in a state.
+// Load reads the record from a state store.
 func Load(s *storage.Store) (*Record, error) {
 	r := &Record{maxKeys: MaxKeys}
 	data, err := s.RecentHead()
@@ -72,7 +73,8 @@ func Load(s *storage.Store) (*Record, error) {
 	number := func(i int) uint64 { return binary.BigEndian.Uint64(data[8*i:]) }
 	r.head = head{number(0), number(1), number(2)}
 	r.savedHead = r.head
-	// Dropped entries are not after the horizon, so the iterator does not pass their deleted keys.
+	// All dropped entries are at or below the horizon, so the iterator does not have to skip their
+	// tombstones.
 	err = s.RecentEntries(r.horizon+1, func(index uint64, data []byte) error {
 		keys, err := decodeKeys(data)
 		if err != nil {
@@ -91,8 +93,8 @@ func Load(s *storage.Store) (*Record, error) {
 	return r, err
 }
 
-// Save adds the changes since the last Save to a batch for the state that the record was loaded
-// from. The batch has to be written, and must have whole log entries only.
+// Save adds the changes since the last Save to a batch for the store that the record was loaded
+// from. The caller must write the batch, and may call Save only between log entries.
 func (r *Record) Save(b *storage.Batch) {
 	if r.head != r.savedHead {
 		b.SetRecentHead(r.encode())
@@ -115,7 +117,7 @@ func (r *Record) Save(b *storage.Batch) {
 	}
 }
 
-// encode returns nil if there is no record.
+// encode returns the stored form of the head, or nil if recording is off.
 func (h head) encode() (data []byte) {
 	if h.asked == 0 {
 		return nil
@@ -151,7 +153,7 @@ func (r *Record) Write(key []byte, index uint64) {
 	}
 }
 
-// begin restarts the record after the log entry at index.
+// restart discards all recorded writes, and moves the horizon to index.
 func (r *Record) begin(index uint64) {
 	r.drop(&r.older)
 	r.drop(&r.newer)
@@ -167,7 +169,8 @@ func (r *Record) drop(g *generation) {
 	*g = generation{}
 }
 
-// add adds a key to the log entry at index, which is the latest one, and returns that entry.
+// add records that the log entry at index wrote a key, and returns the entry's record. index must
+// not be lower than any index in the generation.
 func (g *generation) add(key string, index uint64) *entry {
 	last := len(g.entries) - 1
 	if last < 0 || g.entries[last].index != index {
@@ -194,8 +197,8 @@ const (
 	TooOld // the record does not reach back to the version
 )
 
-// Since reports whether a log entry after version, up to and including the one at index so far, has
-// written a key from start up to but not including limit. The entry at index makes the query.
+// Since reports whether any key in [start, limit) was written after version. index is the log entry
+// that makes the query. Its own earlier writes count too.
 func (r *Record) Since(version uint64, start, limit []byte, index uint64) Answer {
 	if r.asked == 0 {
 		r.begin(index)
@@ -211,7 +214,7 @@ func (r *Record) Since(version uint64, start, limit []byte, index uint64) Answer
 	return Unchanged
 }
 
-// Keys are stored one after the other, each after its length as a uvarint.
+// encodeKeys concatenates keys, each preceded by its length as a uvarint.
 func encodeKeys(keys []string) []byte {
 	size := 0
 	for _, key := range keys {

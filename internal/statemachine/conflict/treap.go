@@ -6,7 +6,8 @@ import (
 )
 
 // node is the root of a treap: a search tree by key that is also a heap by random priorities, which
-// keep it balanced. Each node has the newest version of its subtree. A nil node is an empty tree.
+// keep it balanced. Each node caches the highest version in its subtree. A nil node is an empty
+// tree.
 type node struct {
 	key         string
 	version     uint64
@@ -24,7 +25,7 @@ func (n *node) update() {
 	}
 }
 
-// put sets the version of a key, and returns the one before, 0 if there was none.
+// put sets the version of a key, and returns its previous version, or 0 if the key is new.
 func put(root **node, key string, version uint64) (before uint64) {
 	n := *root
 	if n == nil {
@@ -50,8 +51,7 @@ func put(root **node, key string, version uint64) (before uint64) {
 	return before
 }
 
-// newestIn returns the newest version of the keys from lo up to but not including hi, where
-// nil means no end.
+// newestIn returns the highest version of the keys in [lo, hi). A nil bound means unbounded.
 func (n *node) newestIn(lo, hi *string) uint64 {
 	switch {
 	case n == nil:

@@ -1,6 +1,6 @@
-// Package overlay buffers uncommitted writes, and reads a database with them on top. It is used for
-// the pending writes of a transaction, and for those of a batch, which later conditions in the
-// batch have to see.
+// Package overlay buffers uncommitted writes, and merges them into reads of a database
+// (read-your-writes). It holds the pending writes of a transaction, and the writes of a state
+// machine batch, which later conditions in the batch must see.
 package overlay
 
 import (
@@ -17,8 +17,8 @@ const (
 	present = 1
 )
 
-// Overlay is a sorted set of puts and deletes, which has the last one of each key. It is for one
-// goroutine at a time, but its iterators are independent of it.
+// Overlay is a sorted set of puts and deletes that keeps the last write of each key. It is not safe
+// for concurrent use, but its iterators are unaffected by later writes.
 type Overlay struct {
 	root  *node
 	epoch uint64 // the number of iterators that were opened
@@ -30,7 +30,7 @@ func New() *Overlay { return &Overlay{} }
 // Put records that key has value. Both are copied.
 func (o *Overlay) Put(key, value []byte) { o.set(key, present, value) }
 
-// Delete records that key is absent. It is copied.
+// Delete records that key is deleted. The key is copied.
 func (o *Overlay) Delete(key []byte) { o.set(key, deleted, nil) }
 
 func (o *Overlay) set(key []byte, flag byte, value []byte) {
@@ -39,8 +39,8 @@ func (o *Overlay) set(key []byte, flag byte, value []byte) {
 	o.root = o.root.insert(o.epoch, key, append(v, value...))
 }
 
-// Get returns the value that the overlay has for key. known is false if it has no write of key. The
-// error is leveldb.ErrNotFound if it deletes key. The value must not be modified.
+// Get returns the overlay's value for key. known is false if the overlay contains no write of key.
+// The error is leveldb.ErrNotFound if the overlay deletes key. The value must not be modified.
 func (o *Overlay) Get(key []byte) (value []byte, known bool, err error) {
 	n := o.root.at(key)
 	switch {
@@ -61,9 +61,9 @@ func (o *Overlay) Each(fn func(key, value []byte, deleted bool)) {
 	o.root.each(func(n *node) { fn(n.key, n.value[1:], n.value[0] == deleted) })
 }
 
-// NewIterator returns an iterator over base with the overlay on top, as it is now: the iterator does
-// not see later writes. It takes the same time for any number of writes. base must be limited to
-// slice, and is released with the returned iterator, which behaves like goleveldb's own.
+// NewIterator returns an iterator that merges the overlay's current writes over base. It does not
+// see later writes. NewIterator takes constant time. base must be limited to slice, and is released
+// with the returned iterator, which behaves like a goleveldb iterator.
 func (o *Overlay) NewIterator(base iterator.Iterator, slice *util.Range) iterator.Iterator {
 	o.epoch++
 	return &merged{
@@ -72,7 +72,7 @@ func (o *Overlay) NewIterator(base iterator.Iterator, slice *util.Range) iterato
 	}
 }
 
-// position is where an iterator is.
+// position is the state of an iterator.
 type position uint8
 
 const (
@@ -98,9 +98,9 @@ func (c *child) seekBefore(key []byte) {
 	}
 }
 
-// merged iterates over two sorted iterators as one. Invariant while it is at a key: the child with
-// that key is at it, and the other one is at the nearest key at or past it, in the direction of the
-// last move.
+// mergeIterator merges two sorted iterators. While it is at a key, the child that provides the key
+// is positioned on it. The other child is on the same key, or on its nearest key in the direction
+// of the last move.
 type merged struct {
 	util.BasicReleaser
 	base, over child
@@ -181,7 +181,7 @@ func (m *merged) Prev() bool {
 	return m.settle(true)
 }
 
-// settle moves to the nearest key that is not deleted, from the positions of the children.
+// findVisible moves to the nearest key that is not deleted, starting from the children's positions.
 func (m *merged) settle(backward bool) bool {
 	m.backward = backward
 	for m.base.ok || m.over.ok {
@@ -200,7 +200,8 @@ func (m *merged) settle(backward bool) bool {
 	return m.end()
 }
 
-// overIsNearest reports whether the overlay has the nearest key. If both have it, the overlay wins.
+// overIsNearest reports whether the overlay provides the nearest key. If both children are on the
+// same key, the overlay wins.
 func (m *merged) overIsNearest() bool {
 	switch {
 	case !m.over.ok:

@@ -9,17 +9,18 @@ import (
 // node is the root of a balanced tree of writes: an AA tree (Arne Andersson, Balanced Search Trees
 // Made Simple, 1993). Keys are never removed, since a deletion is a write, too.
 //
-// An iterator keeps the root that it was opened with. Writes change a node in place only if it was
-// made after the latest iterator was opened, and copy it otherwise. So opening an iterator costs
-// nothing, and a write copies the path to its key at most once for each iterator.
+// The tree is copy-on-write. An iterator keeps the root that it was opened with. A write modifies a
+// node in place only if the node was created after the latest iterator was opened, and copies it
+// otherwise. So opening an iterator is free, and the path to a key is copied at most once per
+// iterator.
 type node struct {
-	epoch       uint64 // of the overlay when this node was made
+	epoch       uint64 // the overlay's epoch when this node was created
 	level       int
 	left, right *node
-	key, value  []byte // the first byte of value is deleted or present; neither changes
+	key, value  []byte // never modified in place; value[0] is the flag deleted or present
 }
 
-// insert returns the root of the tree with one more write. It keeps value.
+// insert adds a write, and returns the new root. It copies key, and retains value.
 func (n *node) insert(epoch uint64, key, value []byte) *node {
 	if n == nil {
 		return &node{epoch: epoch, level: 1, key: append([]byte{}, key...), value: value}
@@ -40,9 +41,9 @@ func (n *node) insert(epoch uint64, key, value []byte) *node {
 	return n.skew().split()
 }
 
-// skew and split restore the invariants after an insertion: the level of a left child is lower than
-// its parent's, and that of a right grandchild, too. The nodes that they change are on the path of
-// the insertion, which has copied them already.
+// skew and split restore the AA tree's invariants after an insertion: a node's level must be higher
+// than the levels of its left child and of its right grandchild. They modify only nodes on the
+// insertion path, which insert has already copied.
 
 func (n *node) skew() *node {
 	l := n.left
@@ -63,7 +64,7 @@ func (n *node) split() *node {
 	return r
 }
 
-// at returns the node with a key, nil if there is none.
+// at returns the node with a key, or nil.
 func (n *node) at(key []byte) *node {
 	for n != nil {
 		switch c := bytes.Compare(key, n.key); {
@@ -78,7 +79,7 @@ func (n *node) at(key []byte) *node {
 	return nil
 }
 
-// from returns the first node after a key, or at it if including is set.
+// from returns the first node whose key is greater than key, or equal to it if including is set.
 func (n *node) from(key []byte, including bool) (found *node) {
 	for n != nil {
 		if c := bytes.Compare(n.key, key); c > 0 || c == 0 && including {
@@ -123,7 +124,7 @@ type treeIterator struct {
 	util.BasicReleaser
 	root  *node
 	slice util.Range
-	now   *node // nil at the ends
+	now   *node // nil before the first and after the last key
 }
 
 func newTreeIterator(root *node, slice *util.Range) *treeIterator {
@@ -134,7 +135,8 @@ func newTreeIterator(root *node, slice *util.Range) *treeIterator {
 	return it
 }
 
-// stand moves to a node, unless that is nil or outside the slice.
+// moveTo moves the iterator to a node. It returns false, and invalidates the position, if the node
+// is nil or outside the slice.
 func (it *treeIterator) stand(n *node) bool {
 	it.now = n
 	if n != nil && (bytes.Compare(n.key, it.slice.Start) < 0 || it.slice.Limit != nil && bytes.Compare(n.key, it.slice.Limit) >= 0) {

@@ -38,14 +38,17 @@ type Dir struct {
 	identity Identity
 	closed   bool
 
-	// reading is held, besides mu, to change identity. Readers do not wait for a disk that hangs.
+	// identityMu is held, in addition to mu, to change identity. Readers take only identityMu, so
+	// that they never wait for a hung disk.
 	reading sync.Mutex
 }
 
-// Open locks the directory for this process, and checks that it belongs to address and has
-// logStore, unless that is "". It creates the directory if it is missing, and the identity if the
-// directory is empty. Errors are [*InUseError], [*MismatchError], [*CorruptError], [ErrForeign],
-// [ErrRecovering], [ErrRelocating] or of the file system.
+// Open locks a data directory for this process. It checks that the directory belongs to address
+// and, unless logStore is "", that it uses that log store. It creates the directory if it is
+// missing, and the identity if the directory is empty.
+//
+// The error is an [*InUseError], [*MismatchError], [*CorruptError], [ErrForeign], [ErrRecovering],
+// [ErrRelocating] or a file system error.
 func Open(path, address, logStore string) (*Dir, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -66,7 +69,7 @@ func Open(path, address, logStore string) (*Dir, error) {
 	}
 	d := &Dir{path: path, lock: lock}
 	if err := d.load(address, logStore); err != nil {
-		_ = lock.Close() // err is the reason
+		_ = lock.Close() // err is the more useful error
 		return nil, err
 	}
 	return d, nil
@@ -90,7 +93,7 @@ func (d *Dir) Update(change func(*Identity)) error {
 	return d.change("identity", func(next *Identity) error { change(next); return nil })
 }
 
-// change changes the identity, and writes skiff.json if it is another one then.
+// change applies a function to the identity, and rewrites skiff.json if the identity has changed.
 func (d *Dir) change(what string, change func(*Identity) error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -110,8 +113,8 @@ func (d *Dir) change(what string, change func(*Identity) error) error {
 	return nil
 }
 
-// Move changes the address that a directory belongs to. It does nothing if that is to already.
-// Errors are those of Open, and fs.ErrNotExist.
+// Move changes the node address that a directory belongs to. It does nothing if the address is
+// already to. It returns the same errors as Open, or fs.ErrNotExist.
 func Move(path, from, to string) error {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -125,7 +128,7 @@ func Move(path, from, to string) error {
 		return err
 	}
 	d := &Dir{path: path, lock: lock}
-	defer func() { _ = d.Close() }() // what was written is synced
+	defer func() { _ = d.Close() }() // all writes are already synced
 	if d.identity, err = ReadIdentity(path); err != nil {
 		return err
 	}
@@ -133,7 +136,7 @@ func Move(path, from, to string) error {
 }
 
 // Fresh reports whether this Open created the identity. If a node is killed before it writes
-// anything else, its next start is not fresh, although there is no raft state.
+// anything else, its next start is not fresh, although it has no Raft state.
 func (d *Dir) Fresh() bool { return d.fresh }
 
 // Path joins elem to the directory's absolute path.
@@ -141,7 +144,8 @@ func (d *Dir) Path(elem ...string) string {
 	return filepath.Join(append([]string{d.path}, elem...)...)
 }
 
-// Close releases the lock, when all files are closed, see [KeepOwner]. It may be called twice.
+// Close calls [KeepOwner] and releases the lock. All files in the directory must be closed first.
+// Close is idempotent.
 func (d *Dir) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -193,8 +197,8 @@ func (d *Dir) write(id Identity) error {
 	return WriteFileAtomic(d.Path(identityName), data)
 }
 
-// acquire locks the directory, and writes the name of this process into LOCK. The file is never
-// removed: another process could be about to lock the removed file.
+// acquire locks the directory, and writes this process's pid and address into LOCK. The file is
+// never removed: another process could be about to lock the removed file.
 func acquire(dir, address string) (*flock.Flock, error) {
 	file := filepath.Join(dir, lockName)
 	lock := flock.New(file)
@@ -213,7 +217,7 @@ func acquire(dir, address string) (*flock.Flock, error) {
 	return lock, nil
 }
 
-// readHolder returns the process that has the lock, if it has already written its name.
+// readHolder describes the process that holds the lock, from the content of LOCK.
 func readHolder(file string) string {
 	data, _ := os.ReadFile(file)
 	if holder := strings.TrimSpace(string(data)); holder != "" {
@@ -222,12 +226,12 @@ func readHolder(file string) string {
 	return "another process"
 }
 
-// isOfFileSystem reports whether a file is one that a file system, or a tool that manages it,
-// creates at the root of a volume. A directory that has only such files counts as empty.
+// isFileSystemEntry reports whether name is an entry that a file system, or a tool that manages it,
+// creates at the root of a volume. A directory with only such entries counts as empty.
 func isOfFileSystem(name string) bool {
 	switch name {
 	case "lost+found",
-		".snapshot", ".snapshots", ".zfs", // views of earlier states
+		".snapshot", ".snapshots", ".zfs", // file system snapshots
 		".Trashes", ".DS_Store", ".Spotlight-V100", ".fseventsd", ".TemporaryItems",
 		"System Volume Information", "$RECYCLE.BIN":
 		return true
@@ -235,15 +239,16 @@ func isOfFileSystem(name string) bool {
 	return name == ".Trash" || strings.HasPrefix(name, ".Trash-") // followed by a user id
 }
 
-// isEmptyFile reports whether an entry is a file without content, as .keep is, which makes a directory
-// exist in a volume or a repository.
+// isEmptyFile reports whether an entry is an empty regular file, such as a .keep placeholder in a
+// volume or a repository.
 func isEmptyFile(e fs.DirEntry) bool {
 	info, err := e.Info()
 	return err == nil && info.Mode().IsRegular() && info.Size() == 0
 }
 
-// refuseForeign returns an error if a directory has anything but empty files, and is not a data
-// directory. It needs no lock, since skiff.json is never removed.
+// refuseForeign returns an [ErrForeign] if dir is neither empty nor a data directory. Empty files
+// and file system entries do not count as content. It needs no lock, since skiff.json is never
+// removed.
 func refuseForeign(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

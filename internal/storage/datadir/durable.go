@@ -13,10 +13,10 @@ import (
 
 const tempSuffix = ".tmp"
 
-// WriteFileAtomic replaces the content of a file. After a crash or a power loss, the file has
-// either the old content or the new one. Once WriteFileAtomic has returned nil, it has the new one.
-// A path must have only one writer at a time. A crash can leave path+".tmp", which the next call
-// overwrites.
+// WriteFileAtomic replaces the content of a file. After a crash or a power loss, the file contains
+// either the old or the new content. Once WriteFileAtomic has returned nil, the new content is
+// durable. A path must have only one writer at a time. A crash can leave path+".tmp", which the
+// next call overwrites.
 func WriteFileAtomic(path string, data []byte) error {
 	temp := path + tempSuffix
 	err := writeSynced(temp, data)
@@ -47,9 +47,9 @@ func writeSynced(path string, data []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// MakeDir creates an absolute path durably. It syncs each level into its parent before it creates
-// the next one. So after a crash, only the deepest level that exists can be missing from its parent
-// on disk. MakeDir therefore syncs that one too.
+// MakeDir durably creates a directory and its missing parents. path must be absolute. MakeDir syncs
+// each new directory's parent before it creates the next level. So if an earlier call crashed, only
+// the entry of the deepest existing directory can be unsynced, and MakeDir syncs that entry too.
 func MakeDir(path string) error {
 	parent := filepath.Dir(path)
 	if isDir(path) {
@@ -68,7 +68,7 @@ func MakeDir(path string) error {
 	switch err := os.Mkdir(path, 0o700); {
 	case err == nil:
 		inherit(path)
-	case !isDir(path): // otherwise another process was faster
+	case !isDir(path): // otherwise another process created it first
 		return err
 	}
 	return SyncDir(parent)
@@ -82,7 +82,7 @@ func isDir(path string) bool {
 // SyncDir makes created, renamed and removed names in a directory durable.
 func SyncDir(path string) error {
 	if runtime.GOOS == "windows" {
-		return nil // which has no such call
+		return nil // Windows cannot sync directories
 	}
 	f, err := descriptors.Await(func() (*os.File, error) { return os.Open(path) })
 	if err != nil {

@@ -6,15 +6,16 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// These errors are of the kind [errs.ErrMismatch].
+// These errors match [errs.ErrMismatch].
 var (
 	// ErrForeign means that a directory is not empty and not a data directory either.
 	ErrForeign error = &kindError{"holds other files", errs.ErrMismatch}
-	// ErrNone means that there is no data directory.
+	// ErrNone means that a path is not a data directory: it has no skiff.json.
 	ErrNone error = &kindError{"not the data directory of a node", errs.ErrMismatch}
 )
 
-// kindError is an error of a kind. Its text does not repeat the kind's.
+// kindError is an error that matches a sentinel error, its kind, without repeating the sentinel's
+// text.
 type kindError struct {
 	text string
 	kind error
@@ -23,7 +24,7 @@ type kindError struct {
 func (e *kindError) Error() string { return e.text }
 func (e *kindError) Unwrap() error { return e.kind }
 
-// InUseError is an [errs.ErrInUse] with the process that has the directory open.
+// InUseError means that another process has the directory open. It matches [errs.ErrInUse].
 type InUseError struct {
 	Dir    string
 	Holder string // "pid 123, /ip4/…", as far as known
@@ -35,12 +36,13 @@ func (e *InUseError) Error() string {
 
 func (e *InUseError) Unwrap() error { return errs.ErrInUse }
 
-// MismatchError is an [errs.ErrMismatch] with what the directory belongs to.
+// MismatchError means that the directory's identity differs from the requested identity. It matches
+// [errs.ErrMismatch].
 type MismatchError struct {
 	Dir   string
 	Field string // "format", "address", "log store" or "cluster id"
 	Have  string // recorded in the directory
-	Want  string // asked for
+	Want  string // requested by the caller
 }
 
 func (e *MismatchError) Error() string {
@@ -65,7 +67,7 @@ func (e *MismatchError) advice() string {
 	}
 }
 
-// CorruptError is a [errs.ErrCorrupt] with the file whose content is not what was written.
+// CorruptError means that a file is corrupt. It matches [errs.ErrCorrupt].
 type CorruptError struct {
 	File string
 	Err  error

@@ -2,11 +2,11 @@
 
 package datadir
 
-// FreeSpace returns the free bytes on the disk of a directory, where that is known.
+// FreeSpace always reports that the free space is unknown on this operating system.
 func FreeSpace(string) (bytes int64, known bool) { return 0, false }
 
-// Capacity returns the size of the disk of a directory, which is unknown on this system.
+// Capacity returns 0: the size of a file system is unknown on this operating system.
 func Capacity(string) int64 { return 0 }
 
-// Device returns the number of the file system that a directory is on, which is unknown on this system.
+// Device always reports that the device number is unknown on this operating system.
 func Device(string) (device uint64, known bool) { return 0, false }

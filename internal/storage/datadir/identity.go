@@ -12,13 +12,14 @@ import (
 	"time"
 )
 
-// format is the version of the directory's layout, and of the formats of the state and the log in
-// it. Of the others, this package reads only olderFormat, that of commit 12eff52. Its identities have
-// the same form, see [Identity.Outdated].
+// format is the version of the directory's layout, including the formats of the state store and the
+// Raft log. The only earlier format that this package reads is olderFormat, which commit 12eff52
+// wrote. Its identity file has the same structure, see [Identity.Outdated].
 const (
 	format      = 3
 	olderFormat = 2
-	// upgradingFormat is that of a directory in which an upgrade has begun. No other version opens it.
+	// upgradingFormat marks a directory whose upgrade is in progress. No other Skiff version opens
+	// such a directory.
 	upgradingFormat = -format
 )
 
@@ -32,70 +33,75 @@ type Identity struct {
 	Address     string `json:"address"`    // the node's canonical multiaddr
 	ClusterID   string `json:"cluster_id"` // hexadecimal, empty until known
 	LogStore    string `json:"log_store"`
-	Incarnation string `json:"incarnation"` // random; a new one if the directory was emptied
+	Incarnation string `json:"incarnation"` // random; regenerated if the directory is wiped
 
-	// Start counts the starts of the node with this directory. StartNonce is random, and
-	// distinguishes the latest start from one with the same number on a copy.
+	// Start counts the node's starts with this directory. StartNonce is random. It distinguishes
+	// the latest start from a start with the same number on a copy of the directory.
 	Start      uint64 `json:"start,omitempty"`
 	StartNonce string `json:"start_nonce,omitempty"`
 	// Used is when the node last started, or stopped as the only member of its cluster, in seconds
 	// since 1970.
 	Used int64 `json:"used,omitempty"`
-	// RolledBack means that the directory is an older copy of itself, and that the node has not
-	// been readmitted yet.
+	// RolledBack means that the directory was restored from an earlier copy, and that the node has
+	// not been readmitted yet.
 	RolledBack bool `json:"rolled_back,omitempty"`
 
-	// Diverged is the log index at which, or before, the node has applied something that its cluster
-	// does not have; 0 if it has not. It takes no part in the cluster then.
+	// Diverged is nonzero if the node has applied an entry that is not in its cluster's history.
+	// The difference is at or before this log index. A diverged node takes no part in the cluster.
 	Diverged uint64 `json:"diverged,omitempty"`
 
-	// Stickiness is the longest time for which the node may have promised to vote only for its
-	// leader.
+	// Stickiness is the longest period for which the node may have promised its leader not to vote
+	// for another candidate (leader stickiness). A restarted node must still honor that promise.
 	Stickiness time.Duration `json:"stickiness,omitempty"`
 
-	// The log entry that admitted the node; zero if it founded the cluster.
+	// AdmittedTerm and AdmittedIndex identify the log entry that admitted the node. They are zero
+	// if the node is an initial member.
 	AdmittedTerm  uint64 `json:"admitted_term,omitempty"`
 	AdmittedIndex uint64 `json:"admitted_index,omitempty"`
 
-	// Founders are the members of the cluster that the node has agreed to found, itself included, separated by line
-	// breaks. It founds no other one, see package membership. Empty if there was no agreement.
+	// Founders lists the initial members of the cluster that the node has agreed to bootstrap,
+	// including the node itself, separated by newlines. The node never bootstraps a different
+	// cluster, see package membership. It is empty if there was no such agreement.
 	Founders string `json:"founders,omitempty"`
 
-	// MovedFrom is the member's address in the cluster, until that is Address.
+	// MovedFrom is the node's old address, for as long as the cluster still knows the node by it.
 	MovedFrom string `json:"moved_from,omitempty"`
-	// MovedReplica means that the member had no vote when it moved.
+	// MovedReplica means that the member was a nonvoter when it moved.
 	MovedReplica bool `json:"moved_replica,omitempty"`
-	// Gone is why the node is no longer a member; empty if it is one.
+	// Gone is the reason why the node is no longer a member, or empty while it is a member.
 	Gone string `json:"gone,omitempty"`
 
-	// RecoveredFrom has the ids of the clusters from whose data recoveries have made a new cluster,
-	// as far as they were known, separated by spaces.
+	// RecoveredFrom lists the ids of the clusters from whose data this cluster was recovered,
+	// separated by spaces. Ids that were unknown are omitted.
 	RecoveredFrom string `json:"recovered_from,omitempty"`
 
-	// YieldsTo has the addresses of nodes that took writes as another cluster, separated by spaces. While
-	// they may still do so, this node takes none, see package membership.
+	// YieldsTo lists the addresses of nodes that have accepted writes as a separate cluster,
+	// separated by spaces. To prevent split brain, this node refuses writes while they may still
+	// accept writes, see package membership.
 	YieldsTo string `json:"yields_to,omitempty"`
 
-	// Untried means that a recovery or a restore has made the directory, and that its node has not served since. Another cluster
-	// may still count on the address, see package membership.
+	// Untried means that a recovery or a restore created the directory, and that its node has not
+	// served requests since. Another cluster may still have a member at this address, see package
+	// membership.
 	Untried bool `json:"untried,omitempty"`
 
-	// DamagedState names a state in which the node has found Damage. The record has no effect once
-	// another state is current. Repairs has the times of recent repairs, in seconds since 1970,
-	// separated by spaces. See package repair.
+	// DamagedState is the name of a state store in which the node has found corruption, and Damage
+	// describes the corruption. Both are ignored once a different store is current. Repairs lists
+	// the times of recent repairs, in seconds since 1970, separated by spaces. See package repair.
 	DamagedState string `json:"damaged_state,omitempty"`
 	Damage       string `json:"damage,omitempty"`
 	Repairs      string `json:"repairs,omitempty"`
 
-	// The position of the scrub: the numbers of the table that it has read last, and of the last one
-	// in this pass, and when the next one is due, in seconds since 1970.
+	// The scrubber's position. ScrubTable is the number of the table that was verified last, and
+	// ScrubEnd the number of the last table in this pass. ScrubDue is when the next table is due,
+	// in seconds since 1970.
 	ScrubTable int64 `json:"scrub_table,omitempty"`
 	ScrubEnd   int64 `json:"scrub_end,omitempty"`
 	ScrubDue   int64 `json:"scrub_due,omitempty"`
 
-	// Recovery is the recovery in progress, nil if there is none.
+	// Recovery is the plan of the recovery in progress, or nil.
 	Recovery *Recovery `json:"recovery,omitempty"`
-	// Relocation is the relocation in progress, nil if there is none.
+	// Relocation is the plan of the relocation in progress, or nil.
 	Relocation *Relocation `json:"relocation,omitempty"`
 }
 
@@ -130,8 +136,9 @@ func NewIdentity(address, logStore string) Identity {
 	}
 }
 
-// Check returns an error if the node at address must not use dir, which has this identity, with a
-// log store; "" is any. Errors are [*MismatchError], [ErrRecovering] and [ErrRelocating].
+// Check returns an error if the node at address must not use dir, whose identity is id. An empty
+// logStore matches any log store. The error is a [*MismatchError], [ErrRecovering] or
+// [ErrRelocating].
 func (id Identity) Check(dir, address, logStore string) error {
 	for _, f := range []struct{ field, have, want string }{
 		{"address", id.Address, address},
@@ -150,25 +157,25 @@ func (id Identity) Check(dir, address, logStore string) error {
 	return nil
 }
 
-// Outdated reports whether state and log have an earlier format. Then nothing but offline.Upgrade may
-// change them.
+// Outdated reports whether the state store and the log are not yet in the current format. Only
+// offline.Upgrade may modify them then.
 func (id Identity) Outdated() bool { return id.Format != format }
 
-// BeginUpgrade records that state and log may have parts of both formats.
+// BeginUpgrade records that the state store and the log may contain a mix of both formats.
 func (id *Identity) BeginUpgrade() { id.Format = upgradingFormat }
 
-// EndUpgrade records that state and log have the format of this version.
+// EndUpgrade records that the state store and the log are in the current format.
 func (id *Identity) EndUpgrade() { id.Format = format }
 
-// Move changes the address in the identity of dir. It returns a [*MismatchError] if that is neither
-// from nor to.
+// Move changes the identity's address. It returns a [*MismatchError] for dir if the current address
+// is neither from nor to.
 func (id *Identity) Move(dir, from, to string) error {
 	switch id.Address {
 	case to:
 		return nil
 	case from:
-		if id.MovedFrom == "" || id.MovedFrom == to { // else the member has an older address
-			// If the node moves back, the member may have either address, or both.
+		if id.MovedFrom == "" || id.MovedFrom == to { // otherwise keep the address from an earlier move
+			// If the node moves back, the cluster may know it by either address, or by both.
 			id.MovedFrom = from
 		}
 		id.Address = to
@@ -177,8 +184,8 @@ func (id *Identity) Move(dir, from, to string) error {
 	return &MismatchError{Dir: dir, Field: "address", Have: id.Address, Want: from}
 }
 
-// SetClusterID records the cluster of dir, which has this identity. It returns a [*MismatchError]
-// if dir belongs to another one.
+// SetClusterID records the cluster that dir belongs to. It returns a [*MismatchError] if dir
+// already belongs to a different cluster.
 func (id *Identity) SetClusterID(dir, cluster string) error {
 	if raw, err := hex.DecodeString(cluster); err != nil || len(raw) == 0 {
 		return fmt.Errorf("data directory %s: cluster id %q is not hexadecimal", dir, cluster)
@@ -199,7 +206,8 @@ func encode(id Identity) ([]byte, error) {
 	return append(data, '\n'), err
 }
 
-// decode returns an identity whose checksum matches. If it has another format, only Format is set.
+// decode verifies the checksum and decodes an identity. If the format is unknown, only Format is
+// set.
 func decode(data []byte) (Identity, error) {
 	var e envelope
 	if err := json.Unmarshal(data, &e); err != nil {

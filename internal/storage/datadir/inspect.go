@@ -11,9 +11,9 @@ import (
 	"github.com/gofrs/flock"
 )
 
-// Hold prevents that a data directory is opened, until release is called. It changes nothing there.
-// Several processes may hold a directory at a time. Errors are [*InUseError], [ErrForeign] or of
-// the file system.
+// Hold takes a shared lock that keeps nodes from opening a data directory until release is called.
+// It modifies no file. Several processes may hold a directory at the same time. The error is an
+// [*InUseError], [ErrForeign] or a file system error.
 func Hold(path string) (release func() error, err error) {
 	path, err = filepath.Abs(path)
 	if err != nil {
@@ -26,7 +26,7 @@ func Hold(path string) (release func() error, err error) {
 	lock := flock.New(file, flock.SetFlag(os.O_RDONLY))
 	switch locked, err := lock.TryRLock(); {
 	case errors.Is(err, fs.ErrNotExist):
-		return func() error { return nil }, nil // a copy without LOCK, which Open creates
+		return func() error { return nil }, nil // a copied directory may lack LOCK; only Open creates it
 	case err != nil:
 		return nil, fmt.Errorf("lock data directory: %w", err)
 	case !locked:
@@ -35,9 +35,9 @@ func Hold(path string) (release func() error, err error) {
 	return lock.Close, nil
 }
 
-// ReadIdentity returns the content of skiff.json in a directory of any node, which may be
-// [Identity.Outdated]. Errors are [ErrNone], [*MismatchError] for another format, [*CorruptError] or of
-// the file system.
+// ReadIdentity reads skiff.json from any node's directory. The identity may be [Identity.Outdated].
+// The error is [ErrNone], a [*MismatchError] for an unknown format, a [*CorruptError] or a file
+// system error.
 func ReadIdentity(path string) (Identity, error) {
 	file := filepath.Join(path, identityName)
 	data, err := os.ReadFile(file)

@@ -4,7 +4,7 @@ package datadir
 
 import "io/fs"
 
-// KeepOwner does nothing: new files have the rights of their directory.
+// KeepOwner does nothing: new files inherit the permissions of their directory.
 func KeepOwner(string) {}
 
 // GiveTo does nothing.

@@ -9,9 +9,10 @@ import (
 	"syscall"
 )
 
-// KeepOwner gives the files below a directory that belong to root to the owner of the directory. Call it where root may have
-// created some: an administrator repairs a directory with sudo, and then the service has to open it. A process without
-// root's rights does nothing. What cannot be changed stays as it is, and the service names it.
+// KeepOwner changes the owner of all root-owned files below dir to the owner of dir. Call it
+// wherever root may have created files: an operator repairs a directory with sudo, and the service
+// must be able to open it afterwards. It does nothing unless the process runs as root. Errors are
+// ignored; the service will report any file that it cannot open.
 func KeepOwner(dir string) {
 	info, err := os.Stat(dir)
 	if err != nil || !fromRoot(info) {
@@ -32,7 +33,7 @@ func KeepOwner(dir string) {
 		case isOfFileSystem(path):
 			return nil
 		}
-		// A file with another name elsewhere may be none of the directory's.
+		// Skip files with several hard links: they may belong to something outside the directory.
 		if file, err := root.Lstat(path); err == nil && owner(file).Uid == 0 && (e.IsDir() || owner(file).Nlink == 1) {
 			_ = root.Lchown(path, int(owner(info).Uid), int(owner(info).Gid))
 		}
@@ -40,14 +41,15 @@ func KeepOwner(dir string) {
 	})
 }
 
-// GiveTo gives a new file or directory to the owner of another one, if this process has root's rights.
+// GiveTo changes the owner of a new file or directory to the owner of the file of, if this process
+// runs as root.
 func GiveTo(path string, of fs.FileInfo) {
 	if fromRoot(of) {
 		_ = os.Lchown(path, int(owner(of).Uid), int(owner(of).Gid))
 	}
 }
 
-// fromRoot reports whether what this process creates has to be given to the owner of a file.
+// needsChown reports whether this process runs as root while file belongs to another user.
 func fromRoot(file fs.FileInfo) bool { return os.Geteuid() == 0 && owner(file).Uid != 0 }
 
 func owner(file fs.FileInfo) *syscall.Stat_t {
@@ -57,7 +59,8 @@ func owner(file fs.FileInfo) *syscall.Stat_t {
 	return &syscall.Stat_t{}
 }
 
-// inherit gives a new directory to the owner of its parent.
+// inheritOwner changes the owner of a new directory to the owner of its parent, if this process
+// runs as root.
 func inherit(path string) {
 	if parent, err := os.Stat(filepath.Dir(path)); err == nil {
 		GiveTo(path, parent)

@@ -10,35 +10,36 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// ErrRecovering means that a recovery of the directory was interrupted: its content belongs neither
-// to the old cluster any more nor to the new one yet. Only [OpenExisting] opens it, to complete the
-// recovery. It is an [errs.ErrRecovering].
+// ErrRecovering means that a recovery of the directory was interrupted: its content belongs to
+// neither the old nor the new cluster. Only [OpenExisting] opens such a directory, to complete the
+// recovery. It matches [errs.ErrRecovering].
 var ErrRecovering error = &kindError{"a recovery was interrupted here; run it again", errs.ErrRecovering}
 
-// Recovery is the plan of a recovery, which makes the directory that of the only member of a new
-// cluster. It has everything that is needed to complete an interrupted recovery with the same
-// result and the same report.
+// Recovery is the plan of a disaster recovery, which turns the directory's node into the only
+// member of a new cluster. It contains everything needed to complete an interrupted recovery with
+// the same result and the same report.
 type Recovery struct {
 	ClusterID string `json:"cluster_id"` // of the new cluster, hexadecimal
-	// Index and Term are the position at which the new cluster begins. The index is the time in microseconds since 1970: no
-	// member of the old cluster can have got as far, so no version is given twice.
+	// Index and Term are the log position at which the new cluster starts. The index is the time in
+	// microseconds since 1970. No member of the old cluster can have reached that index, so no
+	// version is ever reused.
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
 
-	// What was found of the old cluster.
+	// The remaining fields describe the old cluster.
 	OldClusterID string   `json:"old_cluster_id"` // empty if it was not known
 	Members      []string `json:"members"`
-	LastIndex    uint64   `json:"last_index,omitempty"` // of the last entry; 0 in a plan of commit d00be48, where Index follows it
+	LastIndex    uint64   `json:"last_index,omitempty"` // of the last entry; 0 in plans from commit d00be48, where it is Index-1
 	LastTerm     uint64   `json:"last_term"`            // of the last entry
-	Applied      uint64   `json:"applied"`              // the last entry in the state
-	Unapplied    uint64   `json:"unapplied"`            // how many entries the state did not have
+	Applied      uint64   `json:"applied"`              // index of the last entry in the state store
+	Unapplied    uint64   `json:"unapplied"`            // number of entries that were not applied yet
 }
 
 // Last returns the index of the last entry of the old cluster.
 func (r *Recovery) Last() uint64 { return cmp.Or(r.LastIndex, r.Index-1) }
 
-// OpenExisting locks a directory of any node, also if a recovery or relocation was interrupted.
-// Errors are those of [ReadIdentity], and [*InUseError].
+// OpenExisting locks any node's data directory, even if a recovery or a relocation was interrupted.
+// It returns the same errors as [ReadIdentity], or an [*InUseError].
 func OpenExisting(path string) (*Dir, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -53,13 +54,13 @@ func OpenExisting(path string) (*Dir, error) {
 	}
 	d := &Dir{path: path, lock: lock}
 	if d.identity, err = ReadIdentity(path); err != nil {
-		_ = lock.Close() // err is the reason
+		_ = lock.Close() // err is the more useful error
 		return nil, err
 	}
 	return d, nil
 }
 
-// SetUntried sets [Identity.Untried] in the directory of a node that does not run.
+// SetUntried sets [Identity.Untried] in the directory of a stopped node.
 func SetUntried(path string) error {
 	d, err := OpenExisting(path)
 	if err != nil {
@@ -72,8 +73,8 @@ func SetUntried(path string) error {
 // until [Identity.EndRecovery].
 func (id *Identity) BeginRecovery(r Recovery) { id.Recovery = &r }
 
-// EndRecovery makes the directory that of the new cluster's founder. The entry that admitted the
-// node to the old cluster has no meaning there.
+// EndRecovery makes the identity belong to the new cluster, as its initial member. It clears all
+// membership state of the old cluster, such as the entry that admitted the node.
 func (id *Identity) EndRecovery() {
 	if id.Recovery == nil {
 		return

@@ -3,19 +3,18 @@ package datadir
 import "github.com/skiffdb/skiff/internal/base/errs"
 
 // ErrRelocating means that a relocation of the directory was interrupted: some of its content may
-// already have the members' new addresses. Only [OpenExisting] opens it, to complete the
-// relocation. It is an [errs.ErrRecovering].
+// already use the members' new addresses. Only [OpenExisting] opens such a directory, to complete
+// the relocation. It matches [errs.ErrRecovering].
 var ErrRelocating error = &kindError{"a relocation was interrupted here; run it again, with the same addresses", errs.ErrRecovering}
 
-// Relocation is the plan of a relocation, which gives the members of the directory's cluster other
-// addresses.
+// Relocation is the plan of a relocation, which changes the addresses of the cluster's members.
 type Relocation struct {
 	Moves     string   `json:"moves"`      // as old=new, separated by spaces
 	ClusterID string   `json:"cluster_id"` // of the cluster at the new addresses, hexadecimal
-	Address   string   `json:"address"`    // of this node there
-	Members   []string `json:"members"`    // all addresses there
-	// Written means that state and log have been written with the new addresses, and that the old
-	// raft directory may have been removed.
+	Address   string   `json:"address"`    // this node's address after the relocation
+	Members   []string `json:"members"`    // all members' addresses after the relocation
+	// Written means that the state store and the log have been rewritten with the new addresses,
+	// and that the old raft directory may have been removed.
 	Written bool `json:"written,omitempty"`
 }
 

@@ -2,5 +2,5 @@
 
 package datadir
 
-// DropCache does nothing on this system, where checks may read the page cache.
+// DropCache does nothing on this operating system, so checks may read from the page cache.
 func DropCache(string) {}

@@ -6,8 +6,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// CheckContinuity returns an error if there is a gap between the state and the log. It removes
-// entries from the log that a crash has left there, although the snapshot has replaced them.
+// CheckContinuity returns an error if there is a gap between the state store and the Raft log. It
+// also removes log entries that a snapshot has superseded, and that a crash left behind.
 func CheckContinuity(store *storage.Store, log *raftlog.Log) error {
 	applied, err := store.Applied()
 	if err != nil {
@@ -21,7 +21,8 @@ func CheckContinuity(store *storage.Store, log *raftlog.Log) error {
 		return errs.Corruptf("the state is at log index %d, behind its own snapshot marker at %d", applied.Index, marker.Applied)
 	}
 	if applied.Index > marker.Index {
-		// The state has these entries from the log.
+		// The entries after the marker were applied from the log, so the log must still contain the
+		// last of them.
 		gone, err := log.Conflicts(raftlog.Position(applied))
 		if err != nil {
 			return err
@@ -33,7 +34,8 @@ func CheckContinuity(store *storage.Store, log *raftlog.Log) error {
 	return log.Settle(raftlog.Position(marker.Position), false)
 }
 
-// Reached returns the position up to which a state needs no entries from the log.
+// Reached returns the last log position that a store covers: its applied position or its snapshot
+// marker, whichever is later. The store needs no log entries up to that position.
 func Reached(store *storage.Store) (storage.Position, error) {
 	applied, err := store.Applied()
 	if err != nil {

@@ -42,8 +42,8 @@ func (v Dir) SyncNames() error {
 	return nil
 }
 
-// OpenStopped opens and locks the data directory of any node that is not running. Errors are those
-// of [datadir.OpenExisting].
+// OpenStopped opens and locks the data directory of a stopped node, whatever its address. It
+// returns the same errors as [datadir.OpenExisting].
 func OpenStopped(path string) (Dir, error) {
 	dir, err := datadir.OpenExisting(path)
 	return Dir{dir}, err

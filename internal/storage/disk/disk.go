@@ -1,5 +1,5 @@
-// Package disk abstracts from where a node stores its data: in a data directory, in memory, or on a
-// disk that a test simulates.
+// Package disk abstracts where a node stores its data: in a data directory, in memory, or on a
+// simulated disk in tests.
 package disk
 
 import (
@@ -12,13 +12,14 @@ import (
 
 // Disk is the storage of a node, which only one node can open at a time.
 type Disk interface {
-	// Move changes the address that the disk belongs to. Errors are those of [datadir.Move].
+	// Move changes the node address that the disk belongs to. It returns the same errors as
+	// [datadir.Move].
 	Move(from, to string) error
-	// Open opens the disk for the node at an address. Errors are those of [datadir.Open].
+	// Open opens the disk for the node at an address. It returns the same errors as [datadir.Open].
 	Open(address, logStore string) (Volume, error)
 }
 
-// Volume is a disk that a node has open. All methods may be called concurrently.
+// Volume is an open [Disk]. All methods may be called concurrently.
 type Volume interface {
 	// Identity returns which node and cluster the disk belongs to.
 	Identity() datadir.Identity
@@ -28,26 +29,26 @@ type Volume interface {
 	// SetClusterID returns nil.
 	SetClusterID(id string) error
 
-	// State returns the root of the states.
+	// State returns the parent directory of the state stores.
 	State() (storage.Root, error)
-	// Raft opens the stores under raft.
+	// Raft opens the Raft log store and the stable store.
 	Raft() (*raftlog.Stores, error)
-	// SyncNames makes the names of all opened files durable.
+	// SyncNames syncs the directories, which makes the names of all opened files durable.
 	SyncNames() error
 
-	// Close releases the disk. Everything that was opened on it must be closed before.
+	// Close releases the disk. All stores that were opened on it must be closed first.
 	Close() error
 }
 
 type contextKey struct{}
 
-// With returns a context for the start of a node that stores everything on d, and nothing in its
-// directory.
+// With returns a context that makes a node that is started with it store everything on d instead of
+// in its data directory.
 func With(ctx context.Context, d Disk) context.Context {
 	return context.WithValue(ctx, contextKey{}, d)
 }
 
-// From returns the disk that With has put into ctx, nil if there is none.
+// From returns the disk that [With] stored in ctx, or nil.
 func From(ctx context.Context) Disk {
 	d, _ := ctx.Value(contextKey{}).(Disk)
 	return d

@@ -8,10 +8,10 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Memory stores everything in the memory of the process. It is lost when the volume is closed.
+// Memory is an in-memory [Disk]. Its data is lost when the volume is closed.
 type Memory struct{}
 
-// Move implements Disk. Nothing has to be moved.
+// Move implements Disk. It does nothing.
 func (Memory) Move(_, _ string) error { return nil }
 
 // Open implements Disk.

@@ -1,8 +1,8 @@
-// Package goleveldb opens a goleveldb with options that avoid two upstream bugs, see
-// docs/internals/upstream.md. It is the only place in this module that opens one.
+// Package goleveldb opens goleveldb databases with options that avoid two upstream bugs, see
+// docs/internals/upstream.md. No other package in this module opens a goleveldb database directly.
 //
-// The functions have the arguments and results of goleveldb's. They do not change the caller's
-// options, which may be nil.
+// The functions have the same signatures as goleveldb's. They do not modify the caller's options,
+// which may be nil.
 package goleveldb
 
 import (
@@ -44,8 +44,8 @@ func safe(user *opt.Options) *opt.Options {
 	if o.MaxManifestFileSize <= 0 {
 		o.MaxManifestFileSize = math.MaxInt64
 	}
-	// A table can get the number of a removed one, whose blocks must not stay in the cache
-	// (TestReusedFileNumberReturnsOldBlocks).
+	// A new table can reuse the file number of a removed table, whose blocks must not stay in the
+	// cache (TestReusedFileNumberReturnsOldBlocks).
 	o.BlockCacheEvictRemoved = true
 	return &o
 }

@@ -7,9 +7,9 @@ const (
 	PlacementExtension = "skiff/placement"
 )
 
-// ControlRecords are the prefixes of the small records that can be written while the disks are
-// full, so that leases and locks keep working, and operators can stop whatever fills the disks. The
-// first prefix that matches counts. A link's per-key records and conflicts grow with the data, and
+// ControlRecords lists the prefixes of small records that may still be written when the disks are
+// full. That keeps leases and locks working, and lets operators stop whatever is filling the disks.
+// The first matching prefix applies. A link's per-key records and conflicts grow with the data, and
 // must never be listed here.
 var ControlRecords = []Space{
 	Leases + leaseRecord, Leases + leaseUsed, Leases + leaseAttached, Leases,

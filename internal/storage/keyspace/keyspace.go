@@ -1,9 +1,10 @@
-// Package keyspace defines the key spaces of users and of extensions. Users' keys and those of each
-// extension are in spaces of their own, where no other keys exist.
+// Package keyspace partitions the store's keys into key spaces (namespaces): one for user keys, and
+// one for each extension.
 //
-// Only the public API uses keys as callers give them. Below it, in commands, conditions, read
-// sets and the state, a key is its name: the prefix of its space, and the key. So all keys take
-// the same way, and a range of names in one space has no key of another.
+// Only the public API sees keys as callers pass them. Commands, conditions, read sets and the state
+// store use internal keys, which identifiers call "names". An internal key is the prefix of a key
+// space followed by the caller's key; for example, the user key "a" is stored as "\x01a". So all
+// keys take the same code path, and a range within one key space never contains keys of another.
 package keyspace
 
 import (
@@ -16,33 +17,38 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// System is the first byte of the names under which the state machine keeps what it decides by.
-// No caller's key has such a name, and nothing but the state machine reads or writes them.
+// System is the first byte of the system keys, which hold the state machine's own records. No
+// caller's key maps to a system key, and only the state machine reads or writes them.
 const System = 0x00
 
-// IsSystem reports whether a name cannot be that of a caller's key.
+// IsSystem reports whether an internal key is a system key or empty. No caller's key maps to
+// either.
 func IsSystem(name []byte) bool { return len(name) == 0 || name[0] == System }
 
-// Space is the prefix of the names in a space. It does not begin with that of another space.
+// Space is the prefix of all internal keys in a key space. No key space's prefix starts with the
+// prefix of another key space.
 type Space string
 
-// Users is the space of users' keys.
+// Users is the key space of user keys.
 const Users Space = "\x01"
 
-// extensions is followed by the length of an extension's name as a uvarint, and the name.
+// extensions is the first byte of every extension's prefix. It is followed by the length of the
+// extension's name as a uvarint, and the name.
 const extensions = "\x02"
 
-// Extension returns the space of an extension. Each name has another one, whatever its bytes.
+// Extension returns the key space of an extension. Different names yield disjoint key spaces,
+// whatever bytes they contain.
 func Extension(name string) Space {
 	prefix := binary.AppendUvarint([]byte(extensions), uint64(len(name)))
 	return Space(append(prefix, name...))
 }
 
-// UserExtension is how the names of extensions begin whose keys need the same rights as users' keys.
+// UserExtension is the name prefix of extensions whose keys require the same permissions as the
+// user keys that are spelled the same.
 const UserExtension = "user/"
 
-// AsUsers returns the users' keys that are called like the keys in r, if r is within an extension whose name begins with
-// UserExtension.
+// AsUsers maps a range within a user extension (see [UserExtension]) to the range of user keys that
+// are spelled the same. ok is false if r is not within one user extension.
 func AsUsers(r util.Range) (users util.Range, ok bool) {
 	rest, ok := bytes.CutPrefix(r.Start, []byte(extensions))
 	n, width := binary.Uvarint(rest)
@@ -60,38 +66,39 @@ func AsUsers(r util.Range) (users util.Range, ok bool) {
 	return *Users.Range(&keys), true
 }
 
-// Owners has a key for each prefix of users' keys that has an owner, with the owner as its value. See
-// package statemachine for what that means.
+// Owners is the key space that records owned prefixes. Each key is a prefix of user keys, and its
+// value identifies the owner. Only the owner may write under that prefix, see package statemachine.
 var Owners = Extension("skiff/owners")
 
-// IsReserved reports whether a name is in none of the spaces that there are. A later version may give
-// it a meaning, so nobody can write there before.
+// IsReserved reports whether an internal key sorts after all defined key spaces. A later version
+// may give such keys a meaning, so they must not be written until then.
 func IsReserved(name []byte) bool { return len(name) > 0 && name[0] > extensions[0] }
 
-// Name returns the name of a key.
+// Name returns the internal key for a key in this space.
 func (s Space) Name(key []byte) []byte {
 	return s.AppendName(make([]byte, 0, len(s)+len(key)), key)
 }
 
-// AppendName appends the name of a key to buf.
+// AppendName appends the internal key for key to buf.
 func (s Space) AppendName(buf, key []byte) []byte { return append(append(buf, s...), key...) }
 
-// Key returns the key that has a name in the space. It aliases name.
+// Key strips the space's prefix from an internal key. The result aliases name.
 func (s Space) Key(name []byte) []byte { return name[len(s):] }
 
-// Has reports whether a name is in the space.
+// Has reports whether an internal key is in the space.
 func (s Space) Has(name []byte) bool { return bytes.HasPrefix(name, []byte(s)) }
 
-// Covers reports whether all names in r are in the space. Those of Range are.
+// Covers reports whether r lies entirely within the space. That is true for every result of
+// [Space.Range].
 func (s Space) Covers(r util.Range) bool {
 	return s.Has(r.Start) && r.Limit != nil && bytes.Compare(r.Limit, util.BytesPrefix([]byte(s)).Limit) <= 0
 }
 
-// InExtensions reports whether all names in r are in spaces of extensions.
+// InExtensions reports whether r contains only keys of extensions.
 func InExtensions(r util.Range) bool { return Space(extensions).Covers(r) }
 
-// Range returns the names of the keys in r, where a nil Limit means no upper end; nil has all
-// keys of the space. The result always has a limit, which is not below its start.
+// Range converts a range of keys to a range of internal keys. A nil Limit means no upper bound, and
+// a nil r means the whole space. The result always has a limit, which is not below its start.
 func (s Space) Range(r *util.Range) *util.Range {
 	if r == nil {
 		r = &util.Range{}
@@ -105,8 +112,8 @@ func (s Space) Range(r *util.Range) *util.Range {
 	return names
 }
 
-// Iterator shows keys where names, which must be an iterator over a range of the space and is
-// released with it, shows their names.
+// Iterator wraps an iterator over internal keys, and strips the space's prefix from them. names
+// must be limited to a range within the space. Releasing the result releases names.
 func (s Space) Iterator(names iterator.Iterator) *Iterator {
 	return &Iterator{Iterator: names, space: s}
 }
@@ -115,7 +122,7 @@ func (s Space) Iterator(names iterator.Iterator) *Iterator {
 type Iterator struct {
 	iterator.Iterator
 	space  Space
-	sought []byte // kept for its memory
+	sought []byte // reused buffer for Seek
 }
 
 // Seek moves to the first key at or after key.
@@ -133,7 +140,7 @@ func (k *Iterator) Key() []byte {
 	return k.space.Key(name)
 }
 
-// Describe quotes the key that has a name, for messages.
+// Describe formats an internal key for messages: the quoted key, and its extension if any.
 func Describe(name []byte) string {
 	if Users.Has(name) {
 		return fmt.Sprintf("%.100q", Users.Key(name))

@@ -7,57 +7,58 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// Leases has what the cluster stores about leases, see package lease: a record for each of them, and a key for each key that
-// lives as long as a lease.
+// Leases is the key space of package lease. It contains a record for each lease, and an attachment
+// for each key that is deleted when its lease expires or is revoked.
 var Leases = Extension("skiff/leases")
 
 const (
 	leaseRecord   = "a" // followed by an id
 	leaseUsed     = "u" // followed by an id
-	leaseAttached = "n" // followed by an id and a name
+	leaseAttached = "n" // followed by an id and an internal key
 	leaseIDLen    = 8
 )
 
-// Lease returns the name of the record of a lease. It exists as long as the lease.
+// Lease returns the internal key of a lease's record. The record exists as long as the lease does.
 func Lease(id uint64) []byte {
 	return binary.BigEndian.AppendUint64(Leases.Name([]byte(leaseRecord)), id)
 }
 
-// LeaseUsed returns the name of a key that each write under a lease writes, too. So its version says whether there are new
-// attachments.
+// LeaseUsed returns the internal key of a lease's usage marker. Every write under the lease also
+// writes the marker, so its version shows whether there are new attachments.
 func LeaseUsed(id uint64) []byte {
 	return binary.BigEndian.AppendUint64(Leases.Name([]byte(leaseUsed)), id)
 }
 
-// LeaseUsedOf returns that name for the name of a lease's record.
+// LeaseUsedOf returns the [LeaseUsed] key of a lease, given its [Lease] key.
 func LeaseUsedOf(record []byte) []byte {
 	return append(Leases.Name([]byte(leaseUsed)), record[len(Leases)+len(leaseRecord):]...)
 }
 
-// IsLease reports whether a name is that of a lease's record, and IsLeaseUsed whether it is one of LeaseUsed.
+// IsLease reports whether an internal key is a [Lease] key.
 func IsLease(name []byte) bool { return isOfLease(name, leaseRecord) }
 
-// IsLeaseUsed is described at [IsLease].
+// IsLeaseUsed reports whether an internal key is a [LeaseUsed] key.
 func IsLeaseUsed(name []byte) bool { return isOfLease(name, leaseUsed) }
 
 func isOfLease(name []byte, kind Space) bool {
 	return len(name) == len(Leases)+len(kind)+leaseIDLen && (Leases + kind).Has(name)
 }
 
-// AllLeases returns the names of the records of all leases after an id.
+// AllLeases returns the range of the records of all leases whose id is greater than after.
 func AllLeases(after uint64) *util.Range {
 	return &util.Range{Start: append(Lease(after), 0), Limit: util.BytesPrefix(Leases.Name([]byte(leaseRecord))).Limit}
 }
 
-// Attachment returns the name of the key which says that the key called name lives as long as a lease.
+// Attachment returns the internal key of the record that attaches the internal key name to a lease.
 func Attachment(id uint64, name []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(Leases.Name([]byte(leaseAttached)), id), name...)
 }
 
-// Attachments returns the names of all attachments of a lease.
+// Attachments returns the range of all attachments of a lease.
 func Attachments(id uint64) *util.Range { return util.BytesPrefix(Attachment(id, nil)) }
 
-// Attached returns which name an attachment is about.
+// Attached returns the internal key that an attachment refers to. ok is false if the argument is
+// not an attachment.
 func Attached(attachment []byte) (name []byte, ok bool) {
 	rest, ok := bytes.CutPrefix(attachment, []byte(Leases+leaseAttached))
 	if !ok || len(rest) < leaseIDLen {

@@ -9,30 +9,32 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// Position is a place in the log.
+// Position identifies a log entry.
 type Position struct{ Index, Term uint64 }
 
-// basedLog is a log beside a snapshot, its base, which another node may have sent. The entries up
-// to the base are committed, whatever the log has.
+// basedLog is a log that knows the position of the latest installed snapshot, its base. The
+// snapshot may have come from another node. All entries up to the base are committed, regardless of
+// what the log contains at those indexes.
 //
-// After a snapshot transfer, raft compares the first entries that follow with the entry that its
-// log has at the snapshot's index. That can be one of another term, or none. Then raft refuses all
-// entries, and the leader sends the snapshot again and again (hashicorp/raft issue 697). So
-// [Log.AtBase] makes that comparison instead.
+// After a snapshot transfer, raft runs the AppendEntries consistency check against the entry that
+// its log contains at the snapshot's index. That entry may be missing, or have a different term.
+// raft then rejects all entries, and the leader sends the snapshot over and over (hashicorp/raft
+// issue 697). [Log.AtBase] performs that check instead.
 type basedLog struct {
 	raft.LogStore
 
 	mu   sync.Mutex
 	base Position
-	// stale is set while the log has another entry at the base, and entries after it. They stay
-	// until raft removes those after the base: it remembers the index of the last one, and expects
-	// the entry.
+	// stale is set while the log contains a conflicting entry at the base, followed by more
+	// entries. They cannot be removed before raft truncates the log after the base: raft caches the
+	// last index, and expects to find that entry.
 	stale bool
 }
 
-// Settle removes what contradicts a snapshot at a position from the log. It is called before raft
-// starts, or, with running, while raft waits for the snapshot to be installed. After Settle has
-// returned nil, that installation must not fail, since the log relies on it.
+// ReconcileSnapshot removes log entries that conflict with a snapshot at a position, and makes the
+// snapshot the base. Call it before raft starts, or, with running set, while raft waits for the
+// snapshot to be installed. Once it has returned nil, the installation must not fail, because the
+// log relies on the snapshot.
 func (l *basedLog) Settle(at Position, running bool) error {
 	first, err := l.FirstIndex()
 	if err != nil {
@@ -48,7 +50,7 @@ func (l *basedLog) Settle(at Position, running bool) error {
 	case first > at.Index+1:
 		return errs.Corruptf("the snapshot is at log index %d, and the log begins after that, at %d", at.Index, first)
 	case last < at.Index:
-		// The state has all entries. raft-wal would refuse a log with a gap.
+		// The snapshot covers all entries. raft-wal would reject the gap before the next entry.
 		err = l.LogStore.DeleteRange(first, last)
 	case first <= at.Index:
 		var conflict bool
@@ -67,7 +69,7 @@ func (l *basedLog) Settle(at Position, running bool) error {
 	return nil
 }
 
-// Conflicts reports whether the log has another entry at a position, or none.
+// Conflicts reports whether the log's entry at a position is missing or has a different term.
 func (l *basedLog) Conflicts(at Position) (bool, error) {
 	var entry raft.Log
 	err := l.GetLog(at.Index, &entry)
@@ -77,16 +79,16 @@ func (l *basedLog) Conflicts(at Position) (bool, error) {
 	return entry.Term != at.Term, err
 }
 
-// AtBase reports whether the snapshot ends with the entry at index, of term, so that the entries
-// after that one follow the snapshot.
+// AtBase reports whether index and term identify the snapshot's last entry. If so, entries that
+// follow that entry may be appended.
 func (l *basedLog) AtBase(index, term uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return index != 0 && l.base == Position{index, term}
 }
 
-// Committed reads an entry that is committed. The error is raft.ErrLogNotFound if the log does not have
-// it any more.
+// Committed reads a committed entry, and never returns a stale entry that a snapshot has
+// superseded. It returns raft.ErrLogNotFound if the log no longer contains the entry.
 func (l *basedLog) Committed(index uint64, entry *raft.Log) error {
 	l.mu.Lock()
 	stale := l.stale && index <= l.base.Index
@@ -97,7 +99,7 @@ func (l *basedLog) Committed(index uint64, entry *raft.Log) error {
 	return l.GetLog(index, entry)
 }
 
-// ContradictsBase reports whether the snapshot ends at index, but with an entry of another term.
+// ContradictsBase reports whether the snapshot's last entry has this index but a different term.
 func (l *basedLog) ContradictsBase(index, term uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -105,11 +107,11 @@ func (l *basedLog) ContradictsBase(index, term uint64) bool {
 }
 
 // DeleteRange implements raft.LogStore. When raft removes the stale entries after the base,
-// DeleteRange removes those before it too. Then the log is consistent again.
+// DeleteRange also removes all earlier entries, which makes the log consistent again.
 func (l *basedLog) DeleteRange(first, last uint64) error {
 	end, err := l.LastIndex()
 	if err != nil || end == 0 {
-		return err // raft may compact a log that is empty by now, which InmemStore does not support
+		return err // raft may compact a log that has become empty, which InmemStore does not support
 	}
 	l.mu.Lock()
 	whole := l.stale && first == l.base.Index+1

@@ -23,12 +23,13 @@ var entryFormat = func() *codec.MsgpackHandle {
 	return format
 }()
 
-// boltStore implements raft.LogStore and raft.StableStore in a file of bbolt. It replaces
-// github.com/hashicorp/raft-boltdb/v2, whose files it reads and writes, until a release of that module
-// builds with current versions of go-metrics, see docs/internals/upstream.md.
+// boltStore implements raft.LogStore and raft.StableStore in a bbolt file. It is a file-compatible
+// replacement for github.com/hashicorp/raft-boltdb/v2, needed until a release of that module builds
+// with current versions of go-metrics. See docs/internals/upstream.md.
 type boltStore struct{ db *bbolt.DB }
 
-// openBoltStore opens a file, and creates it if necessary, unless the options are read-only.
+// openBoltStore opens a bbolt file. Unless the options are read-only, it creates the file and its
+// buckets if necessary.
 func openBoltStore(path string, options *bbolt.Options) (*boltStore, error) {
 	db, err := bbolt.Open(path, 0o600, options)
 	if err != nil {
@@ -50,8 +51,8 @@ func openBoltStore(path string, options *bbolt.Options) (*boltStore, error) {
 // Close implements io.Closer.
 func (b *boltStore) Close() error { return b.db.Close() }
 
-// view calls read with a bucket. It does not if there is none: the first start was interrupted, and
-// the file is open read-only.
+// view calls read with a bucket in a read-only transaction. It skips the call if the bucket is
+// missing, which happens if the first start was interrupted and the file is opened read-only.
 func (b *boltStore) view(bucket string, read func(*bbolt.Bucket) error) error {
 	return b.db.View(func(tx *bbolt.Tx) error {
 		if found := tx.Bucket([]byte(bucket)); found != nil {
@@ -136,7 +137,7 @@ func (b *boltStore) DeleteRange(first, last uint64) error {
 	})
 }
 
-// errNoValue has the text that raft compares.
+// errNoValue reports a missing key. raft compares its text, which must not change.
 var errNoValue = errors.New("not found")
 
 // Get implements raft.StableStore.

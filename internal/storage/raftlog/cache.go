@@ -2,11 +2,11 @@ package raftlog
 
 import "github.com/hashicorp/raft"
 
-// cacheSize is how many of the latest entries are kept in memory, so that
-// followers that keep up are served without reading the log store.
+// cacheSize is how many of the latest entries are cached in memory, so that replication to in-sync
+// followers does not read the log store.
 const cacheSize = 128
 
-// cachedAndChecked adds checksums and a cache to the log store, unless that is in memory.
+// cachedAndChecked wraps the log store with checksums and a cache, unless the store is in memory.
 func cachedAndChecked(s *Stores) (raft.LogStore, error) {
 	if s.InMemory {
 		return s.Log, nil
@@ -14,8 +14,8 @@ func cachedAndChecked(s *Stores) (raft.LogStore, error) {
 	return newCachedLog(checkedLog{s.Log, s.LogPlace})
 }
 
-// cachedLog is raft's cache, which converts errors of the store below to text. cachedLog returns
-// the original errors.
+// cachedLog wraps raft.LogCache, which flattens the underlying store's write errors to text.
+// cachedLog returns the original errors.
 type cachedLog struct {
 	*raft.LogCache
 	below *writeResult
@@ -41,7 +41,8 @@ func (c cachedLog) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// writeResult stores the error of the latest write. There is one writer.
+// writeResult remembers the error of the latest write. It needs no lock, because the log has a
+// single writer.
 type writeResult struct {
 	raft.LogStore
 	err error

@@ -16,18 +16,19 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// sealSize is the size of the checksum after an entry's Extensions, or a value.
+// sealSize is the size of the checksum that is appended to an entry's Extensions, or to a value in
+// the stable store.
 const sealSize = 4
 
 // checkedLog adds a checksum to each entry when it is stored, and verifies it when the entry is
-// read: bbolt has none for its content. The checksum is at the end of the entry's Extensions, which
-// raft reserves for layers over a log store.
+// read, because bbolt does not checksum its data. The checksum is appended to the entry's
+// Extensions, which raft reserves for middleware around a log store.
 //
-// bbolt panics on some damage, and maps its file into memory, where a read error of the disk is a
-// fault. checkedLog returns both as errors.
+// bbolt panics on some kinds of corruption. It also memory-maps its file, so a read error of the
+// disk causes a memory fault. checkedLog converts both to errors.
 type checkedLog struct {
 	raft.LogStore
-	file string // for the error
+	file string // for error messages
 }
 
 // FirstIndex implements raft.LogStore.
@@ -61,7 +62,8 @@ func (c checkedLog) DeleteRange(first, last uint64) error {
 	return inFile(c.file, errs.CatchCorruption(func() error { return c.LogStore.DeleteRange(first, last) }))
 }
 
-// inFile adds the file to an error, except to ErrLogNotFound, which raft compares.
+// inFile prefixes an error with the file's path. raft.ErrLogNotFound is returned unchanged, because
+// raft compares it with ==.
 func inFile(file string, err error) error {
 	if err == nil || err == raft.ErrLogNotFound {
 		return err
@@ -69,8 +71,8 @@ func inFile(file string, err error) error {
 	return fmt.Errorf("%s: %w", file, withErrno(err))
 }
 
-// withErrno makes errors.Is match the system's error if err has only its text: bbolt returns such
-// errors when it cannot grow its file, or map it.
+// withErrno makes errors.Is match a syscall.Errno that err contains only as text. bbolt returns
+// such errors when it cannot grow or map its file.
 func withErrno(err error) error {
 	if errno := syscall.Errno(0); errors.As(err, &errno) {
 		return err
@@ -83,7 +85,7 @@ func withErrno(err error) error {
 	return err
 }
 
-// textError is an error with the system's error that its text ends with.
+// textError wraps an error together with the errno that its text ends with.
 type textError struct {
 	error
 	errno syscall.Errno
@@ -106,7 +108,8 @@ func (c checkedLog) GetLog(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// sealEntry returns a copy of an entry, which others may be reading, with its checksum.
+// sealEntry returns a copy of an entry with its checksum appended. It copies because other
+// goroutines may be reading the entry.
 func sealEntry(l *raft.Log) *raft.Log {
 	s := *l
 	s.Extensions = append(make([]byte, 0, len(l.Extensions)+sealSize), l.Extensions...)
@@ -114,7 +117,7 @@ func sealEntry(l *raft.Log) *raft.Log {
 	return &s
 }
 
-// unsealEntry takes the checksum out of an entry, and reports whether it matches.
+// unsealEntry strips the checksum from an entry, and reports whether it matches.
 func unsealEntry(l *raft.Log) bool {
 	end := len(l.Extensions) - sealSize
 	if end < 0 {
@@ -123,12 +126,12 @@ func unsealEntry(l *raft.Log) bool {
 	sum := binary.BigEndian.Uint32(l.Extensions[end:])
 	l.Extensions = l.Extensions[:end:end]
 	if end == 0 {
-		l.Extensions = nil // as it was stored
+		l.Extensions = nil // restore the original nil
 	}
 	return sum == entryChecksum(l) || end == 0 && sum == olderChecksum(l)
 }
 
-// entryChecksum returns the CRC-32C of those parts of an entry that are equal on all nodes.
+// entryChecksum returns the CRC-32C of the entry's fields that are equal on all nodes.
 func entryChecksum(l *raft.Log) uint32 {
 	head := binary.BigEndian.AppendUint64(make([]byte, 0, 21+len(l.Extensions)), l.Index)
 	head = binary.BigEndian.AppendUint64(head, l.Term)
@@ -137,10 +140,10 @@ func entryChecksum(l *raft.Log) uint32 {
 	return crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, l.Data)
 }
 
-// checkedStable stores each value with a checksum of its key and itself.
+// checkedStable stores each value with a checksum that covers the key and the value.
 type checkedStable struct {
 	raft.StableStore
-	file string // for the error
+	file string // for error messages
 }
 
 func sealed(key, value []byte) []byte {
@@ -167,7 +170,7 @@ func (c checkedStable) SetUint64(key []byte, value uint64) error {
 	return c.Set(key, binary.BigEndian.AppendUint64(nil, value))
 }
 
-// Get implements raft.StableStore. The error for a missing value stays as it is: raft
+// Get implements raft.StableStore. The error for a missing key is returned unchanged, because raft
 // compares its text.
 func (c checkedStable) Get(key []byte) (value []byte, err error) {
 	var stored []byte

@@ -21,22 +21,23 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog/walfile"
 )
 
-// Kind is the type of the store that has the log.
+// Kind selects the implementation of the log store.
 type Kind string
 
 const (
-	Bolt Kind = "bolt" // one file of bbolt, in raft-boltdb's format
-	WAL  Kind = "wal"  // segment files, by raft-wal
+	Bolt Kind = "bolt" // a single bbolt file, in raft-boltdb's format
+	WAL  Kind = "wal"  // segment files, in raft-wal's format
 )
 
-// stableFile has term and vote, for each Kind. All files are verified before their libraries open
-// them: those trust what they read, and ignore what is missing.
+// stableFile is the name of the stable store, which holds the term and the vote for every Kind. All
+// files are verified before their libraries open them, because the libraries trust the data that
+// they read, and ignore missing data.
 const stableFile = "stable.db"
 
-// StablePath returns the path of the file of term and vote in a directory.
+// StablePath returns the path of the stable store (term and vote) in a directory.
 func StablePath(dir string) string { return filepath.Join(dir, stableFile) }
 
-// LogPath returns the path of the log in a directory, which for WAL is a directory too.
+// LogPath returns the path of the log store in a directory. For WAL, that path is a directory.
 func LogPath(dir string, kind Kind) string {
 	if kind == WAL {
 		return filepath.Join(dir, "wal")
@@ -70,7 +71,8 @@ func MemoryStores() *Stores {
 	return &Stores{Log: store, Stable: store, InMemory: true, Close: func() error { return nil }}
 }
 
-// sizeOf returns the size of the files at path. It ignores files that are removed meanwhile.
+// sizeOf returns the total size of the files at or below path. It ignores files that are removed
+// concurrently.
 func sizeOf(path string) (bytes int64) {
 	_ = filepath.WalkDir(path, func(_ string, f fs.DirEntry, err error) error {
 		if err == nil && !f.IsDir() {
@@ -83,8 +85,8 @@ func sizeOf(path string) (bytes int64) {
 	return bytes
 }
 
-// openLogStore opens the store under the log. With readOnly it changes nothing on disk, and returns
-// a nil log if there is none.
+// openLogStore opens the underlying log store. With readOnly it modifies nothing on disk, and may
+// return a nil log if the file is missing or empty.
 func openLogStore(ctx context.Context, path string, kind Kind, readOnly bool) (log raft.LogStore, closeLog func() error, err error) {
 	open := openBolt
 	if kind == WAL {
@@ -100,8 +102,8 @@ func openLogStore(ctx context.Context, path string, kind Kind, readOnly bool) (l
 	return log, closeLog, nil
 }
 
-// openError adds the file to an error, and [errs.ErrCorrupt] if the file's content is the
-// problem.
+// openError adds the path to an error. The result matches [errs.ErrCorrupt] if the file's content
+// caused the error.
 func openError(path string, err error) error {
 	if undecodable(err) {
 		return errs.Corruptf("open %s: %w", path, err)
@@ -109,8 +111,9 @@ func openError(path string, err error) error {
 	return fmt.Errorf("open %s: %w", path, err)
 }
 
-// undecodable reports whether an error is about the content of a file, and neither about
-// the file system nor about how a store was used. The libraries have no common type for it.
+// undecodable reports whether an error indicates corrupt or missing files that are not yet reported
+// as [errs.ErrCorrupt]. The libraries have no common error type for that, so undecodable rules out
+// the other causes: cancellation, operating system errors, and misuse of a store.
 func undecodable(err error) bool {
 	switch {
 	case err == nil, errors.Is(err, errs.ErrCorrupt), errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
@@ -136,8 +139,8 @@ func openBolt(ctx context.Context, path string, readOnly bool) (raft.LogStore, f
 	return log, log.Close, nil
 }
 
-// openVerified opens a file that has been verified. With readOnly it returns nil for an
-// empty one.
+// openVerified opens a bbolt file that has already been verified. With readOnly it returns nil if
+// the file is empty or missing.
 func openVerified(path string, readOnly bool) (*boltStore, error) {
 	if !readOnly {
 		return openBoltStore(path, boltOptions())
@@ -148,12 +151,12 @@ func openVerified(path string, readOnly bool) (*boltStore, error) {
 	return openBoltStore(path, boltReadOnly())
 }
 
-// boltOptions returns options with the faster of bbolt's two freelists. The freelist stays on disk:
-// to rebuild it, bbolt reads all pages at the start, on its own goroutine, where a damaged page is
-// a panic that cannot be recovered.
+// boltOptions selects the faster of bbolt's two freelist types. The freelist is still persisted.
+// Otherwise bbolt would rebuild it at startup by reading all pages on its own goroutine, where a
+// corrupt page causes a panic that cannot be recovered.
 func boltOptions() *bbolt.Options { return &bbolt.Options{FreelistType: bbolt.FreelistMapType} }
 
-// boltReadOnly returns options to read the file of a node that is not running.
+// boltReadOnly returns the options for reading a stopped node's file.
 func boltReadOnly() *bbolt.Options { return &bbolt.Options{ReadOnly: true, Timeout: time.Second} }
 
 func isEmpty(path string) (bool, error) {
@@ -164,8 +167,8 @@ func isEmpty(path string) (bool, error) {
 	return err == nil && !info.IsDir() && info.Size() == 0, err
 }
 
-// verifyBoltLog verifies the file of a log, and that no entry is missing in the
-// middle. checkedLog verifies the entries.
+// verifyBoltLog verifies the structure of a bbolt log file, and that its indexes have no gap.
+// checkedLog verifies the content of the entries.
 func verifyBoltLog(ctx context.Context, path string) error {
 	var last uint64
 	return boltfile.Verify(ctx, path, []string{bucketLogs, bucketConf}, func(bucket string, key, _ []byte) error {
@@ -181,7 +184,7 @@ func verifyBoltLog(ctx context.Context, path string) error {
 	})
 }
 
-// openStable opens the file of term and vote.
+// openStable verifies and opens the stable store.
 func openStable(path string) (stable *boltStore, err error) {
 	err = errs.CatchCorruption(func() error {
 		if err := verifyStable(context.Background(), path); err != nil {
@@ -229,8 +232,8 @@ func openWAL(_ context.Context, path string, readOnly bool) (raft.LogStore, func
 type walLog struct {
 	*walfile.Log
 	meta *walfile.Meta
-	// failed is set when a change has failed. Then the entries that can be read may not be those on
-	// disk.
+	// failed is set when a write has failed. After that, the readable entries may differ from the
+	// entries on disk.
 	failed atomic.Bool
 }
 
@@ -250,8 +253,8 @@ func (w *walLog) note(err error) error {
 	return err
 }
 
-// close records the last index, with which the next open verifies the end of the log. After a
-// failed change it does not.
+// close closes the log and records its last index, so that the next open can detect a lost tail.
+// After a failed write it records nothing.
 func (w *walLog) close() error {
 	last, err := w.LastIndex()
 	err = errors.Join(err, w.Close())

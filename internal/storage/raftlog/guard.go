@@ -13,23 +13,24 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// Why this file ends goroutines of raft with runtime.Goexit: raft v1.7.3 panics when it cannot
-// store its term (raft.go, setCurrentTerm; hashicorp/raft issue 717) or read an entry that it is
-// about to apply (raft.go, processLogs). That is on purpose (issue 163), but ends the host program,
-// which cannot recover from a panic on raft's goroutines. Hiding the error from raft would be
-// worse: it would continue with a vote that is not durable, or without an entry. Goexit runs the
-// deferred calls of the goroutine, so that raft's Shutdown still works. There is no cleaner way
-// until raft itself stops when a store returns an error.
-
-// StartRaft calls start, which starts raft on the two stores. Where raft would panic on an error,
-// the stores call Config.Muted and end the goroutine instead.
+// This file terminates raft's goroutines with runtime.Goexit when a store fails.
 //
-// Until start returns, errors of the log are returned to it. raft converts some to text, so
-// StartRaft reads the log again to return the cause.
+// raft v1.7.3 panics when it cannot store its term (raft.go, setCurrentTerm; hashicorp/raft issue
+// 717), or cannot read an entry that it is about to apply (raft.go, processLogs). That is
+// intentional (issue 163), but it kills the host program, which cannot recover a panic on raft's
+// goroutines. Hiding the error from raft would be worse: raft would continue with a vote that is
+// not durable, or skip an entry. Goexit runs the goroutine's deferred calls, so raft's Shutdown
+// still works. There is no cleaner way until raft itself stops when a store returns an error.
+
+// StartRaft calls start, which must start raft on the two given stores. Where raft would panic on
+// an error, these stores call Config.Muted and terminate the calling goroutine instead.
+//
+// Until start returns, the log returns its errors normally. raft flattens some of them to text, so
+// after a failure StartRaft reads the log again to return the original error.
 func (l *Log) StartRaft(start func(raft.LogStore, raft.StableStore) error) error {
 	err := errors.New("term or vote cannot be stored")
 	done := make(chan struct{})
-	go func() { // a goroutine that the stable store may end
+	go func() { // separate goroutine, because the stable store may call Goexit
 		defer close(done)
 		err = errs.CatchCorruption(func() error { return start(l.raft, newGuardedStable(l.stable, l.config.Muted)) })
 	}()
@@ -62,23 +63,24 @@ func (l *Log) readEnds() error {
 	return nil
 }
 
-// guardedLog is the log as raft gets it.
+// guardedLog is the log store that raft uses. It keeps raft from panicking on read errors, and
+// makes the first write error sticky.
 type guardedLog struct {
 	*basedLog
 	config Config
 	// running is set when raft has started. From then on, only raft's goroutines read this log.
 	running atomic.Bool
-	// refused is the error of the first write that failed. No write is tried after it.
+	// writeErr is the error of the first failed write. No write is attempted after it.
 	refused atomic.Pointer[error]
 }
 
-// GetLog implements raft.LogStore. On an error it ends the calling goroutine, see above, except
-// where raft reads for a follower (replication.go, setupAppendEntries). There raft handles the
-// error, and if the goroutine ended, pipelineDecode would never end, and Shutdown would wait for
-// it.
+// GetLog implements raft.LogStore. On an error it terminates the calling goroutine (see the top of
+// this file), except when raft reads entries to replicate them (replication.go,
+// setupAppendEntries). raft handles the error there. If that goroutine exited, pipelineDecode would
+// never return, and Shutdown would wait for it forever.
 //
-// The stack trace is the only way to distinguish the two: raft does not pass the purpose of a read,
-// and reads the same entries for both. It is taken after an error only.
+// Only the stack trace distinguishes the two cases: raft does not pass the purpose of a read, and
+// reads the same entries for both. The trace is taken only after an error.
 func (g *guardedLog) GetLog(index uint64, out *raft.Log) error {
 	err := errs.CatchCorruption(func() error { return g.basedLog.GetLog(index, out) })
 	if errors.Is(err, raft.ErrLogNotFound) && g.lacks(index) {
@@ -96,8 +98,9 @@ func (g *guardedLog) GetLog(index uint64, out *raft.Log) error {
 	return err
 }
 
-// lacks reports whether an entry in the middle of the log is missing, on which raft would panic. It
-// reads the entry again, since it may have been stored meanwhile.
+// hasGapAt reports whether the entry at index is missing although index is within the log's bounds.
+// raft would panic on that. It reads the entry again, since the entry may have been stored after
+// the failed read.
 func (g *guardedLog) lacks(index uint64) bool {
 	first, err := g.FirstIndex()
 	if err != nil || index < first {
@@ -122,9 +125,9 @@ func (g *guardedLog) StoreLogs(logs []*raft.Log) error {
 	return err
 }
 
-// DeleteRange implements raft.LogStore. A removal that reaches the end of the log makes
-// room for another leader's entries, see retainedLog. If that is not allowed, raft rejects these
-// entries and continues.
+// DeleteRange implements raft.LogStore. A range that reaches the end of the log means that raft is
+// replacing conflicting entries with a new leader's entries, see retainedLog. If Config.MayTruncate
+// forbids that, raft rejects the leader's entries and keeps running.
 func (g *guardedLog) DeleteRange(first, last uint64) error {
 	if end, err := g.LastIndex(); err == nil && end > 0 && last >= end {
 		if err := g.config.MayTruncate(first); err != nil {
@@ -147,7 +150,7 @@ func (g *guardedLog) write(what string, do func() error) error {
 // writeFailed is called for a write that fails after StoreLogs has returned.
 func (g *guardedLog) writeFailed(err error) { _ = g.refuse("write to the log", err) }
 
-// refuse reports an error, and refuses all later writes.
+// fail reports a write error to Config.Failed, and makes all later writes fail.
 func (g *guardedLog) refuse(what string, err error) error {
 	err = fmt.Errorf("%s: %w", what, err)
 	g.refused.CompareAndSwap(nil, &err)
@@ -155,15 +158,15 @@ func (g *guardedLog) refuse(what string, err error) error {
 	return err
 }
 
-// guardedStable is the stable store as raft gets it. It ends the calling goroutine when term
-// or vote cannot be stored, see above. That is raft's main goroutine, or one that serves a
-// heartbeat.
+// guardedStable is the stable store that raft uses. When the term or the vote cannot be stored, it
+// terminates the calling goroutine (see the top of this file). The caller is raft's main goroutine,
+// or a goroutine that handles a heartbeat.
 type guardedStable struct {
 	raft.StableStore
 	failed func(error)
 
-	storing chan struct{} // has a token while a term is stored, which a disk can make long
-	term    uint64        // the latest, 0 before there is one; guarded by storing
+	storing chan struct{} // a mutex, held while a term is stored, which a slow disk can prolong
+	term    uint64        // the latest stored term, initially 0; guarded by storing
 }
 
 func newGuardedStable(store raft.StableStore, failed func(error)) *guardedStable {
@@ -175,9 +178,9 @@ func (s *guardedStable) Set(key, value []byte) error {
 	return s.check(s.StableStore.Set(key, value))
 }
 
-// SetUint64 implements raft.StableStore. It also ends the calling goroutine if the term would
-// decrease. raft handles heartbeats outside its main goroutine. One that arrives while the node
-// becomes a candidate would restore the term before (raft.go, appendEntries).
+// SetUint64 implements raft.StableStore. It also terminates the calling goroutine if the term would
+// decrease. raft handles heartbeats outside its main goroutine, so a heartbeat that arrives while
+// the node becomes a candidate would restore the previous term (raft.go, appendEntries).
 func (s *guardedStable) SetUint64(key []byte, value uint64) error {
 	if bytes.Equal(key, keyCurrentTerm) {
 		s.storing <- struct{}{}

@@ -1,28 +1,34 @@
-// Package raftlog stores the raft log, term and vote. They must survive a crash, because other
-// nodes rely on them.
+// Package raftlog stores the Raft log, the term and the vote. They must survive a crash, because
+// other nodes rely on them.
 //
 // # Invariants
 //
-//   - When StoreLogs or a method of the stable store has returned nil, the data is on disk, and
+//   - When StoreLogs or a write to the stable store has returned nil, the data is on disk, and
 //     survives a kill and a power loss. There is one exception: a leader may send entries to its
-//     followers before they are on its own disk. raft commits none of them before they are
+//     followers before they are on its own disk. raft does not commit such entries until they are
 //     (parallel.go).
-//   - A read returns the entry, term or vote that was stored, or an error that names the file
-//     ([errs.ErrCorrupt]): everything has a checksum, and files are verified before their
-//     libraries open them (checksum.go, files.go).
-//   - No write is tried after one has failed. A disk that accepts writes again may still have lost
-//     earlier ones (guard.go).
-//   - Nothing panics, although raft does if it cannot read or write (guard.go), and bbolt does on
-//     damaged files (checksum.go).
-//   - There is no gap between the state and the log beside it: the log has the last entry of the
-//     snapshot, or begins right after it (base.go).
+//   - A read returns the entry, term or vote that was stored, or an [errs.ErrCorrupt] that names
+//     the file. Everything has a checksum, and files are verified before their libraries open them
+//     (checksum.go, files.go).
+//   - No write is attempted after a write has failed. A disk that accepts writes again may still
+//     have lost earlier writes (guard.go).
+//   - Nothing panics, although raft would on a failed read or write (guard.go), and bbolt would on
+//     a corrupt file (checksum.go).
+//   - There is no gap between the state store and the log: the log contains the snapshot's last
+//     entry, or starts right after it (base.go).
 //
 // # Layers
 //
-// A [Log] is a stack. From raft down to the disk: guardedLog (guard.go), basedLog (base.go),
-// observedLog (observer.go), retainedLog (retention.go), parallelLog (parallel.go), raft's cache
-// (cache.go), checkedLog (checksum.go), and the store itself (files.go, boltstore.go), for which internal/storage/raftlog/walfile
-// and internal/storage/raftlog/boltfile verify the files.
+// A [Log] is a stack of wrappers. From raft down to the disk:
+//   - guardedLog handles I/O errors (guard.go).
+//   - basedLog keeps the log consistent with the snapshot (base.go).
+//   - observedLog reports changes (observer.go).
+//   - retainedLog decides which entries log compaction keeps (retention.go).
+//   - parallelLog lets the leader write and replicate concurrently (parallel.go).
+//   - cachedLog caches the latest entries (cache.go).
+//   - checkedLog adds checksums (checksum.go).
+//   - The log store itself is last (files.go, boltstore.go). The subpackages walfile and boltfile
+//     verify its files.
 package raftlog
 
 import (
@@ -35,42 +41,44 @@ import (
 	"github.com/skiffdb/skiff/internal/base/latency"
 )
 
-// Stores has the log, and term and vote. A write is durable when it has returned nil.
+// Stores bundles the underlying log store and stable store. A write is durable when it has returned
+// nil.
 type Stores struct {
 	Log    raft.LogStore
 	Stable raft.StableStore // term and vote
 
-	// LogPlace and StablePlace are their paths, for messages.
+	// LogPlace and StablePlace are the paths of the two stores, for messages.
 	LogPlace, StablePlace string
 
-	// InMemory means that the log ends with the process. It needs neither a cache nor checksums.
+	// InMemory means that the log is not persistent. It needs neither a cache nor checksums.
 	InMemory bool
 
-	// Size returns how many bytes the log takes. It may be nil in memory.
+	// Size returns the log's size on disk, in bytes. It may be nil if InMemory is set.
 	Size  func() int64
 	Close func() error
 }
 
-// Config is what a log needs from its node. Functions may be nil. They are called on the goroutine
-// that uses the log, and must neither wait for the log nor write to it.
+// Config holds a log's retention policy and its callbacks into the node. The callbacks may be nil.
+// They run on the goroutine that uses the log, and must neither wait for the log nor write to it.
 type Config struct {
 	Retention Retention
 	Observer  Observer
 
-	// Leads reports whether this node is the leader, and OnlyVoter whether it is then the only
-	// voter. Leads becomes true on raft's main goroutine only. Without it, entries are always
-	// stored before StoreLogs returns.
+	// Leads reports whether this node is the leader, and OnlyVoter whether the leader is the only
+	// voter. Leads must change to true only on raft's main goroutine. If Leads is nil, entries are
+	// always on disk before StoreLogs returns.
 	Leads, OnlyVoter func() bool
 
-	// MayTruncate is called before the entries from first to the end of the log are removed,
-	// because a leader has replaced them. An error prevents the removal.
+	// MayTruncate is called before the entries from first to the end of the log are removed because
+	// they conflict with a leader's log. An error prevents the removal.
 	MayTruncate func(first uint64) error
 
 	// Stored is called when raft has stored entries.
 	Stored func()
 
 	// Failed is called when the log cannot be written, or raft cannot read it. Muted is called
-	// instead if that ends a goroutine of raft: then raft may no longer respond.
+	// instead if the error terminates one of raft's goroutines, after which raft may be
+	// unresponsive.
 	Failed, Muted func(error)
 }
 
@@ -97,12 +105,12 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Log is a node's raft log, with term and vote. It implements raft.LogStore for the node itself,
-// and returns errors. Raft gets other stores, on whose errors it does not panic, see
+// Log is a node's Raft log, with the term and the vote. It implements raft.LogStore for the node's
+// own use, and returns errors normally. raft itself gets wrappers that keep it from panicking, see
 // [Log.StartRaft].
 //
-// All methods may be called concurrently, but there is one writer at a time: raft, once it has
-// started.
+// All methods may be called concurrently, but there must be only one writer at a time. Once raft
+// has started, raft is that writer.
 type Log struct {
 	*basedLog
 	retained *retainedLog
@@ -113,7 +121,7 @@ type Log struct {
 	config   Config
 }
 
-// Open opens the stores with open, and adds the layers.
+// Open calls open to get the underlying stores, and wraps them in the layers of a Log.
 func Open(open func() (*Stores, error), c Config) (*Log, error) {
 	stores, err := open()
 	if err != nil {
@@ -142,7 +150,7 @@ func (l *Log) Close() error {
 	return l.stores.Close()
 }
 
-// Size returns how many bytes the log takes.
+// Size returns the log's size in bytes.
 func (l *Log) Size() int64 {
 	if l.stores.InMemory {
 		return l.retained.total()
@@ -150,8 +158,8 @@ func (l *Log) Size() int64 {
 	return l.stores.Size()
 }
 
-// NextGrowth returns how many bytes the log's files take when they grow next; 0 for a store that
-// allocates nothing in advance.
+// NextGrowth returns how many bytes the log's files will allocate the next time they grow. It
+// returns 0 for a store that does not preallocate.
 func (l *Log) NextGrowth() int64 {
 	switch store := l.stores.Log.(type) {
 	case *walLog:
@@ -162,25 +170,27 @@ func (l *Log) NextGrowth() int64 {
 	return 0
 }
 
-// AwaitStored returns when the entries up to index are on disk. It returns an error if a write
-// fails, or ended is closed first.
+// AwaitStored waits until the entries up to index are on disk. It returns an error if a write
+// fails, or if cancel is closed first.
 func (l *Log) AwaitStored(ended <-chan struct{}, index uint64) error {
 	return l.parallel.awaitStored(ended, index)
 }
 
-// Writing returns how long the current write has taken so far, 0 if there is none, and the duration
-// of the longest write that has ended. Both exclude the time that a write may take for its size.
+// WriteTimes returns how long the current write has been running, or 0 if the log is idle, and the
+// duration of the longest completed write. Both exclude an allowance for the write's size, see
+// [Stopwatch].
 func (l *Log) Writing() (now, longest time.Duration) { return l.parallel.writing.Times() }
 
-// WriteLatency returns how long the last write of entries took, excluding the time that they may
-// take for their size.
+// WriteLatency returns how long the last write of entries took, excluding an allowance for its
+// size.
 func (l *Log) WriteLatency() time.Duration { return time.Duration(l.parallel.writing.latest.Load()) }
 
-// Synced has how long it took to write entries to the disk and sync it, once for each group of them.
+// SyncLatency returns a histogram of the time to write and sync entries, with one sample per batch.
 func (l *Log) Synced() *latency.Histogram { return &l.parallel.synced }
 
-// CheckTerm returns an error if the log, or the state, whose term is seen, is ahead of the stored
-// term. Then term and vote have been lost, and the node could vote twice in a term.
+// CheckTerm returns an error if the stored term is lower than the term of the log's last entry, or
+// than seen, the state store's term. That means that the term and the vote were lost, so the node
+// could vote twice in a term.
 func (l *Log) CheckTerm(seen uint64) error {
 	last, err := l.LastIndex()
 	if err != nil {

@@ -2,19 +2,19 @@ package raftlog
 
 import "github.com/hashicorp/raft"
 
-// Observer is notified of changes of the log. Some entries take effect as soon as a node has them,
-// such as raft's configurations.
+// Observer is notified of changes to the log. Some entries, such as Raft configurations, take
+// effect as soon as they are appended, before they are committed.
 type Observer interface {
-	// Appending is called before entries are stored, so that the log never has an entry that the
-	// observer has not received.
+	// Appending is called before entries are stored, so that the log never contains an entry that
+	// the observer has not seen.
 	Appending(logs []*raft.Log)
-	// Removed is called after the entries from first to last were removed: a leader has replaced
-	// them, or they are in a snapshot.
+	// Removed is called after the entries from first to last were removed, either because they
+	// conflicted with a leader's log or because a snapshot covers them.
 	Removed(first, last uint64)
 }
 
-// Replay calls Observer.Appending for the entries after the one at applied. It is for a log from
-// before this process.
+// Replay calls Observer.Appending for the entries after index applied. It informs the observer of
+// entries that were stored before this process started.
 func (l *Log) Replay(applied uint64) error {
 	last, err := l.LastIndex()
 	if err != nil {
@@ -34,7 +34,7 @@ func (l *Log) Replay(applied uint64) error {
 	return nil
 }
 
-// observedLog calls an observer.
+// observedLog reports changes to an [Observer].
 type observedLog struct {
 	raft.LogStore
 	observer Observer

@@ -7,9 +7,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// olderChecksum returns the checksum that commit 12eff52 has stored with an entry, which has no
-// Extensions of its own. offline.Upgrade reads such entries, and leaves those at the end of the log that
-// raft does not pass to the state machine.
+// olderChecksum returns an entry's checksum in the format of commit 12eff52, whose entries had no
+// other Extensions. offline.Upgrade reads such entries, and leaves trailing no-op and barrier
+// entries in the log.
 func olderChecksum(l *raft.Log) uint32 {
 	head := binary.BigEndian.AppendUint64(nil, l.Index)
 	head = binary.BigEndian.AppendUint64(head, l.Term)

@@ -12,43 +12,42 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// maxUnstored bounds the data, in bytes, that waits for the leader's own disk. One call of
-// StoreLogs may exceed it.
+// maxUnstored limits the entry data, in bytes, that is queued for the leader's own disk. One call
+// of StoreLogs may exceed it.
 const maxUnstored = 4 << 20
 
-// parallelLog lets a leader send entries to its followers while it writes them to its own disk. So
-// a commit takes as long as the slower of the two, not both together (Ongaro's thesis, section
-// 10.2.1).
+// parallelLog lets a leader replicate entries while it writes them to its own disk. A commit then
+// takes as long as the slower of the two, not their sum (Ongaro's thesis, section 10.2.1).
 //
-// raft assumes that an entry is stored on this node when StoreLogs has returned (raft.go,
-// dispatchLogs). To prevent that raft commits it too early, the transport holds back a follower's
+// raft assumes that an entry is durable on this node when StoreLogs returns (raft.go,
+// dispatchLogs). To keep raft from committing too early, the transport holds back a follower's
 // acknowledgement until this node has stored the entry too, see [Log.AwaitStored]. So a committed
-// entry is on the disks of a majority that includes this node. StoreLogs waits for the disk if this
-// node could commit something alone, if an entry changes the voters, and if this node is not the
-// leader.
+// entry is on the disks of a majority that includes this node. StoreLogs does wait for the disk in
+// three cases: this node is not the leader, it is the only voter, or an entry changes the
+// configuration.
 //
-// A leader may be replaced before its disk has an entry. It must not acknowledge that entry to the
-// next leader, and must not apply it: after a crash, its state would be ahead of its log. raft
-// reads each entry that it receives and already has (raft.go, appendEntries), and each that it
-// applies as a follower (processLogs). There, GetLog waits until the entry is stored. The reply to
-// a request without entries acknowledges nothing (replication.go, updateLastAppended).
+// A leader may be deposed before an entry reaches its disk. It must not acknowledge that entry to
+// the new leader. It must not apply the entry either: after a crash, its state store would be ahead
+// of its log. In both cases raft reads the entry first (raft.go, appendEntries and processLogs), so
+// on a follower GetLog waits until the entry is stored. The reply to an AppendEntries without
+// entries acknowledges nothing (replication.go, updateLastAppended).
 //
-// raft calls StoreLogs from its main goroutine, GetLog and DeleteRange from any.
+// raft calls StoreLogs from its main goroutine, and GetLog and DeleteRange from any goroutine.
 type parallelLog struct {
 	raft.LogStore
 
-	leads, alone func() bool // whether this node is the leader, and then the only voter
+	leads, alone func() bool // see Config.Leads and Config.OnlyVoter
 	failed       func(error) // called for a write that fails after StoreLogs has returned
 
-	writing Stopwatch         // how long entries take to be stored
-	synced  latency.Histogram // the same, for all that were stored
+	writing Stopwatch         // times the current write
+	synced  latency.Histogram // durations of all successful writes
 	wg      sync.WaitGroup
 
 	mu       sync.Mutex
-	unstored []*raft.Log // the entries after those in LogStore, in order
+	unstored []*raft.Log // queued entries that follow the last entry in LogStore, in order
 	bytes    int         // size of their data
 	running  bool        // whether run is active
-	err      error       // of the write that failed; nothing is stored after it
+	err      error       // the first write error; nothing is stored after it
 	progress chan struct{}
 }
 
@@ -89,13 +88,13 @@ func (l *parallelLog) mayReturnEarly(logs []*raft.Log) bool {
 	return l.leads() && !l.alone() && !slices.ContainsFunc(logs, votersChange)
 }
 
-// run stores the waiting entries until there are none, or a write fails.
+// run stores queued entries until the queue is empty or a write fails.
 func (l *parallelLog) run() {
 	syncutil.GrowStack()
 	for logs := l.next(); logs != nil; logs = l.next() {
 		err := l.store(logs)
 		if err != nil {
-			l.failed(err) // before others see its effects
+			l.failed(err) // report the error before waiters see it
 		}
 		l.done(logs, err)
 	}
@@ -122,7 +121,8 @@ func (l *parallelLog) done(logs []*raft.Log, err error) {
 	l.progress = make(chan struct{})
 }
 
-// store is called by one goroutine at a time.
+// store writes entries to the underlying store, and times the write. Only one goroutine may call it
+// at a time.
 func (l *parallelLog) store(logs []*raft.Log) error {
 	l.writing.Start(logs)
 	defer l.writing.Stop()
@@ -134,22 +134,22 @@ func (l *parallelLog) store(logs []*raft.Log) error {
 	return err
 }
 
-// errGivenUp means that ended was closed before the entries were stored.
+// errWaitCanceled means that the wait was canceled before the entries were stored.
 var errGivenUp = errors.New("not stored yet")
 
-// awaitStored returns when entries up to index are stored, or ended is closed.
+// awaitStored waits until the entries up to index are stored, or cancel is closed.
 func (l *parallelLog) awaitStored(ended <-chan struct{}, index uint64) error {
 	return l.until(ended, func() bool { return len(l.unstored) == 0 || l.unstored[0].Index > index })
 }
 
-// flush returns when all entries that are waiting now are stored.
+// flush waits until all currently queued entries are stored.
 func (l *parallelLog) flush() error {
 	_, last := l.ends()
 	return l.awaitStored(nil, last)
 }
 
-// ends returns the indexes of the first and the last entry that are not stored; 0 if all
-// are.
+// unstoredRange returns the indexes of the first and the last queued entry, or zeros if the queue
+// is empty.
 func (l *parallelLog) ends() (first, last uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -159,8 +159,8 @@ func (l *parallelLog) ends() (first, last uint64) {
 	return first, last
 }
 
-// until waits until ok, which is called with mu held, returns true. It returns an error when
-// a write has failed or ended is closed.
+// waitUntil waits until ok returns true. It calls ok with mu held. It returns an error if a write
+// has failed or cancel is closed.
 func (l *parallelLog) until(ended <-chan struct{}, ok func() bool) error {
 	for {
 		l.mu.Lock()
@@ -180,7 +180,7 @@ func (l *parallelLog) until(ended <-chan struct{}, ok func() bool) error {
 	}
 }
 
-// find returns an entry that is not stored yet, and nil for all others.
+// find returns the queued entry at index, or nil if that entry is not in the queue.
 func (l *parallelLog) find(index uint64) *raft.Log {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -206,7 +206,7 @@ func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
 
 // FirstIndex implements raft.LogStore.
 func (l *parallelLog) FirstIndex() (uint64, error) {
-	unstored, _ := l.ends() // before LogStore is read, where run may store them meanwhile
+	unstored, _ := l.ends() // read the queue first: run may move entries from it to LogStore
 	first, err := l.LogStore.FirstIndex()
 	if err == nil && first == 0 {
 		first = unstored

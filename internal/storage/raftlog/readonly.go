@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// OpenReadOnly opens the log of a node that is not running, without changing anything on disk:
-// DeleteRange has no effect. It does not open term and vote, see [ReadTerm]. found is called for
-// each problem that bbolt's check finds in a file that could be opened.
+// OpenReadOnly opens the log of a stopped node without modifying anything on disk; DeleteRange has
+// no effect. It does not open the stable store, see [ReadTerm]. found is called for each problem
+// that bbolt's consistency check finds in a file that could be opened.
 func OpenReadOnly(ctx context.Context, dir string, kind Kind, found func(file string, err error)) (*Log, error) {
 	path := LogPath(dir, kind)
 	empty, err := isEmpty(path)
@@ -41,8 +41,8 @@ type frozenLog struct{ raft.LogStore }
 
 func (frozenLog) DeleteRange(uint64, uint64) error { return nil }
 
-// ReadTerm verifies the file of term and vote of a node that is not running, and returns the term.
-// For found see OpenReadOnly.
+// ReadTerm verifies the stable store of a stopped node, and returns the term. For found, see
+// [OpenReadOnly].
 func ReadTerm(ctx context.Context, dir string, found func(file string, err error)) (uint64, error) {
 	path := StablePath(dir)
 	if err := verifyStable(ctx, path); err != nil {
@@ -57,7 +57,8 @@ func ReadTerm(ctx context.Context, dir string, found func(file string, err error
 	return storedTerm(checkedStable{stable, path})
 }
 
-// checkBolt runs bbolt's own check. The file must have been verified before, or bbolt could panic.
+// checkBolt runs bbolt's consistency check. The file must already have been verified, or bbolt
+// could panic.
 func checkBolt(path string, found func(file string, err error)) {
 	if empty, err := isEmpty(path); empty || err != nil {
 		return

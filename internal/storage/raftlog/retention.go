@@ -8,51 +8,52 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Retention configures how much of the log stays after a snapshot, and when a snapshot is due.
+// Retention configures how much of the log is kept after a snapshot, and when a snapshot is due.
 type Retention struct {
-	Entries uint64        // how many entries stay, at least one
-	Time    time.Duration // entries that are younger than this stay, too
-	Bytes   int64         // how much data they may have together; the last entry always stays
+	Entries uint64        // number of trailing entries to keep; at least 1
+	Time    time.Duration // entries younger than this are kept too
+	Bytes   int64         // limit on the data of the kept entries; the last entry is always kept
 
 	// Grown is how many bytes the log may grow by before a snapshot is due.
 	Grown int64
 
-	// HoldTimeout is how long a [Hold] counts after its last use.
+	// HoldTimeout is how long after its last use a [Hold] expires.
 	HoldTimeout time.Duration
 }
 
-// heldFactor bounds what stays for followers that receive a snapshot: this many times
-// Retention.Bytes. Otherwise, one that is slower than the writes would keep the whole log.
+// maxHoldFactor limits the entries that are kept for followers that are receiving a snapshot, as a
+// multiple of Retention.Bytes. Otherwise a follower that is slower than the write rate would keep
+// the log from ever being compacted.
 const heldFactor = 16
 
-// retainedLog keeps more entries than raft would when it removes those that a snapshot covers. raft
-// only considers their number. It considers neither their size, nor that a follower which receives
-// a snapshot needs the entries after it.
+// retainedLog applies the retention policy to log compaction, by removing fewer entries than raft
+// requests. raft only counts entries. It considers neither their size, nor that a follower that is
+// receiving a snapshot needs the entries after the snapshot.
 //
-// raft is configured to keep one entry behind a snapshot. So a removal that reaches the end of the
-// log is not for a snapshot, and is done as requested.
+// raft is configured to keep one trailing entry after a snapshot. So a DeleteRange that reaches the
+// end of the log is not a compaction, and is passed through unchanged.
 type retainedLog struct {
 	raft.LogStore
 	policy Retention
 	opened time.Time
-	due    chan struct{} // has a token when the log has grown enough for a snapshot
+	due    chan struct{} // signaled when the log has grown enough for a snapshot
 
 	mu    sync.Mutex
 	grown int64
-	// stored has the entries from index first to the end of the log. Those from before the log was
-	// opened are unknown.
+	// entries describes the entries from index first to the end of the log. It does not cover
+	// entries that were stored before the log was opened.
 	first  uint64
 	stored []stored
-	// idle has the indexes of those entries that raft does not pass to the state machine.
+	// raftOnly is the set of indexes of entries that raft does not pass to the state machine.
 	idle  map[uint64]bool
 	holds map[*Hold]struct{}
-	shed  uint64 // the policy does not keep entries up to this index, see Log.Shed
+	shed  uint64 // the policy is overridden for entries up to this index, see Log.Shed
 }
 
-// stored is what is known of an entry.
+// entryInfo is the data size and the append time of an entry.
 type stored struct {
 	size int
-	at   time.Duration // since the log was opened; 0 for earlier ones
+	at   time.Duration // since the log was opened; 0 for older entries
 }
 
 func newRetainedLog(store raft.LogStore, policy Retention) *retainedLog {
@@ -74,7 +75,7 @@ func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 	}
 	for _, entry := range logs {
 		l.stored = append(l.stored, stored{len(entry.Data), time.Since(l.opened)})
-		delete(l.idle, entry.Index) // of an entry that this one replaces
+		delete(l.idle, entry.Index) // the entry may overwrite an earlier entry at this index
 		if !IsForState(entry) {
 			l.idle[entry.Index] = true
 		}
@@ -125,7 +126,7 @@ func IsForState(entry *raft.Log) bool {
 }
 
 // ForState reports whether raft passes the entry at index to the state machine. It reads the entry
-// only if that is from before the log was opened.
+// only if the entry was stored before the log was opened.
 func (l *Log) ForState(index uint64) (bool, error) { return l.retained.forState(index) }
 
 func (l *retainedLog) forState(index uint64) (bool, error) {
@@ -140,10 +141,11 @@ func (l *retainedLog) forState(index uint64) (bool, error) {
 	return IsForState(&entry), err
 }
 
-// cut returns the last index that may be removed from a log that ends at end. It is at most last.
+// lastRemovable returns the last index, at most last, that compaction may remove under the
+// retention policy and the holds. first and end are the first and the last index of the log.
 func (l *retainedLog) cut(first, last, end uint64) (uint64, error) {
-	kept, bytes := end, int64(0)                   // entries from kept on stay
-	recent := time.Since(l.opened) - l.policy.Time // when the oldest entry was stored that is young
+	kept, bytes := end, int64(0)                   // the first entry to keep
+	recent := time.Since(l.opened) - l.policy.Time // entries appended after this are young
 	for index := end; index >= first; index-- {
 		entry, err := l.entry(index)
 		if err != nil {
@@ -163,12 +165,12 @@ func (l *retainedLog) cut(first, last, end uint64) (uint64, error) {
 	return l.cutForHolds(first, min(last, kept-1), end)
 }
 
-// entryOverhead is about how many bytes an entry takes on disk besides its data.
+// entryOverhead is the approximate size of an entry on disk in addition to its data, in bytes.
 const entryOverhead = 64
 
-// Shed overrides the retention policy when disk space is short: the next snapshot removes the
-// oldest entries, about so many bytes of them, unless a [Hold] keeps them. The latest entries of
-// keep bytes stay. Shed reports whether there is anything to remove.
+// Shed overrides the retention policy when disk space is low. It lets the next snapshot remove the
+// oldest entries, up to roughly the given number of bytes, unless a [Hold] protects them. The
+// newest entries, up to keep bytes, are not shed. Shed reports whether there is anything to remove.
 func (l *Log) Shed(bytes, keep int64) bool {
 	first, errFirst := l.retained.FirstIndex()
 	end, errEnd := l.retained.LastIndex()
@@ -176,7 +178,7 @@ func (l *Log) Shed(bytes, keep int64) bool {
 		return false
 	}
 	size := func(index uint64) int64 {
-		entry, _ := l.retained.entry(index) // removed meanwhile, or raft reports the error
+		entry, _ := l.retained.entry(index) // the entry was just removed, or raft will report the error
 		return int64(entry.size) + entryOverhead
 	}
 	for ; end > first && keep > size(end); end-- {
@@ -195,7 +197,8 @@ func (l *Log) Shed(bytes, keep int64) bool {
 	return true
 }
 
-// cutForHolds is cut for the entries that followers need which are receiving a snapshot.
+// applyHolds lowers last, the last index to remove, so that held entries are kept. It ignores the
+// holds if the held entries exceed maxHoldFactor times Retention.Bytes.
 func (l *retainedLog) cutForHolds(first, last, end uint64) (uint64, error) {
 	from, held := l.held(first)
 	if !held || from > last {
@@ -226,7 +229,7 @@ func (l *retainedLog) entry(index uint64) (stored, error) {
 	return stored{size: len(entry.Data)}, err
 }
 
-// SizeOf returns how many bytes the entries from first to last have, if that is known
+// SizeOf returns the data size of the entries from first to last, in bytes, if that is known
 // without reading them.
 func (l *Log) SizeOf(first, last uint64) (bytes int64, known bool) {
 	return l.retained.known(first, last)
@@ -247,7 +250,7 @@ func (l *retainedLog) known(first, last uint64) (bytes int64, ok bool) {
 	return bytes, true
 }
 
-// total returns how many bytes all entries have, as far as that is known.
+// total returns the data size, in bytes, of the log's entries that were stored since it was opened.
 func (l *retainedLog) total() (bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -257,23 +260,23 @@ func (l *retainedLog) total() (bytes int64) {
 	return bytes
 }
 
-// SnapshotDue returns a channel that has a token when the log has grown by Retention.Grown
-// since the last token.
+// SnapshotDue returns a channel that is signaled each time the log has grown by Retention.Grown
+// bytes.
 func (l *Log) SnapshotDue() <-chan struct{} { return l.retained.due }
 
-// Hold keeps entries in the log for a follower that receives a snapshot, and needs those
-// that follow it.
+// Hold protects entries from log compaction, for a follower that is receiving a snapshot and will
+// need the entries after it.
 type Hold struct {
 	log   *retainedLog
 	index uint64
 	used  time.Time // guarded by log.mu
 }
 
-// Hold keeps the entries from index on until the hold is released, or has not been used for
+// Hold protects the entries from index on, until the hold is released or has not been used for
 // Retention.HoldTimeout.
 func (l *Log) Hold(index uint64) *Hold { return l.retained.hold(index) }
 
-// Held returns the lowest index that is held; false if none is.
+// Held returns the lowest held index, and whether there is any hold.
 func (l *Log) Held() (lowest uint64, held bool) { return l.retained.held(0) }
 
 func (l *retainedLog) hold(index uint64) *Hold {
@@ -284,23 +287,24 @@ func (l *retainedLog) hold(index uint64) *Hold {
 	return h
 }
 
-// Use is called when the follower makes progress.
+// Use renews the hold. Call it whenever the follower makes progress.
 func (h *Hold) Use() {
 	h.log.mu.Lock()
 	defer h.log.mu.Unlock()
 	h.used = time.Now()
 }
 
-// Release ends the hold. It may be called again.
+// Release releases the hold. It is idempotent.
 func (h *Hold) Release() {
 	h.log.mu.Lock()
 	defer h.log.mu.Unlock()
 	delete(h.log.holds, h)
 }
 
-// held is Held in a log that begins at first. It also removes holds that have expired, or whose
-// entries are gone: this node may have received a snapshot itself, which replaced its log. The
-// entry at the index of a hold is in the snapshot; only those after it are needed.
+// lowestHold implements [Log.Held] for a log that starts at first. It also removes holds that have
+// expired, or whose entries are gone: this node may itself have received a snapshot, which replaced
+// its log. The entry at a hold's index is covered by the snapshot, so only the entries after it
+// must exist.
 func (l *retainedLog) held(first uint64) (lowest uint64, any bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

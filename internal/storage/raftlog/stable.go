@@ -13,7 +13,7 @@ var (
 	keyLastVoteCandidate = []byte("LastVoteCand")
 )
 
-// Term returns raft's current term, 0 before the first.
+// Term returns raft's current term, or 0 if no term was stored.
 func (l *Log) Term() (uint64, error) { return storedTerm(l.stable) }
 
 func storedTerm(stable raft.StableStore) (uint64, error) {
@@ -24,13 +24,15 @@ func storedTerm(stable raft.StableStore) (uint64, error) {
 	return term, err
 }
 
-// isNotFound reports whether a stable store has no value for a key. raft compares the text too.
+// isNotFound reports whether a stable store has no value for a key. Like raft, it compares the
+// error's text.
 func isNotFound(err error) bool { return err != nil && err.Error() == "not found" }
 
-// SetTerm stores raft's current term. Raft must not run.
+// SetTerm stores raft's current term. Raft must not be running.
 func (l *Log) SetTerm(term uint64) error { return l.stable.SetUint64(keyCurrentTerm, term) }
 
-// Vote returns the latest vote of this node and its term; 0 if there is none.
+// Vote returns the term and the candidate of this node's latest vote. The term is 0 if the node has
+// never voted.
 func (l *Log) Vote() (term uint64, candidate []byte, err error) {
 	term, err = l.stable.GetUint64(keyLastVoteTerm)
 	if isNotFound(err) {
@@ -40,12 +42,12 @@ func (l *Log) Vote() (term uint64, candidate []byte, err error) {
 	return term, candidate, errors.Join(err, errCandidate)
 }
 
-// SetVote stores a vote. Raft must not run.
+// SetVote stores a vote. Raft must not be running.
 func (l *Log) SetVote(term uint64, candidate []byte) error {
 	return errors.Join(l.stable.SetUint64(keyLastVoteTerm, term), l.stable.Set(keyLastVoteCandidate, candidate))
 }
 
-// Note returns the value that SetNote has stored under a key, nil if there is none.
+// Note returns the value that SetNote stored under a key, or nil.
 func (l *Log) Note(key []byte) ([]byte, error) {
 	value, err := l.stable.Get(key)
 	if isNotFound(err) {
@@ -54,5 +56,6 @@ func (l *Log) Note(key []byte) ([]byte, error) {
 	return value, err
 }
 
-// SetNote stores a value of the node beside term and vote. Raft may run.
+// SetNote stores a value of the node's own in the stable store. It may be called while raft is
+// running.
 func (l *Log) SetNote(key, value []byte) error { return l.stable.Set(key, value) }

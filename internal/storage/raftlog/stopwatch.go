@@ -7,13 +7,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Stopwatch measures how long entries take to be written to the log or applied to the state, one
-// batch at a time. It may be read concurrently.
+// Stopwatch times batches of entries that are written to the log or applied to the state store, one
+// batch at a time. It subtracts an allowance for a batch's size, so that a large batch does not
+// look like a hung disk. It may be read concurrently.
 type Stopwatch struct {
-	since   atomic.Pointer[time.Time] // when the current batch began; nil if there is none
-	allowed atomic.Int64              // how long that batch may take for its size
-	longest atomic.Int64              // the longest time of a batch that has ended
-	latest  atomic.Int64              // the time of the last batch that has ended
+	since   atomic.Pointer[time.Time] // start of the current batch; nil if idle
+	allowed atomic.Int64              // the current batch's allowance: its size at writeRate
+	longest atomic.Int64              // duration of the longest completed batch
+	latest  atomic.Int64              // duration of the last completed batch
 }
 
 // writeRate is the throughput of the slowest disk that still counts as working, in bytes per
@@ -35,8 +36,9 @@ func (s *Stopwatch) Stop() {
 	s.since.Store(nil)
 }
 
-// Times returns how long the current batch has taken so far, 0 if there is none, and the longest
-// time of one that has ended. Both exclude the time that a batch may take for its size.
+// Times returns how long the current batch has been running, or 0 if no batch is, and the duration
+// of the longest completed batch. Both exclude the allowance for the batch's size, so now can be
+// negative.
 func (s *Stopwatch) Times() (now, longest time.Duration) {
 	if since := s.since.Load(); since != nil {
 		now = time.Since(*since) - time.Duration(s.allowed.Load())

@@ -1,10 +1,10 @@
 // Package boltfile verifies files of go.etcd.io/bbolt before bbolt opens them.
 //
-// bbolt maps its file into memory and trusts the content. Damage can make it panic, fault, overflow
-// the stack, hide keys or return overwritten ones. If one of its two meta pages is damaged, it
-// silently returns to the transaction before. [Verify] checks every step instead. It finds each
-// damaged byte, except in keys, in values, and in unused data: free pages, the unused end of a
-// page, and sequence numbers.
+// bbolt memory-maps its file and trusts the content. Corruption can make it panic, fault, overflow
+// the stack, hide keys or return overwritten values. If one of its two meta pages is corrupt, it
+// silently falls back to the previous transaction. [Verify] validates the whole structure instead.
+// It detects any corrupt byte, except in keys, in values, and in unused data: free pages, the
+// unused end of a page, and sequence numbers.
 package boltfile
 
 import (
@@ -20,15 +20,15 @@ import (
 	"strings"
 )
 
-// ErrDamaged means that a file does not have the content that bbolt wrote.
+// ErrDamaged means that a bbolt file is corrupt.
 var ErrDamaged = errors.New("not as bbolt wrote it")
 
 // Visitor is called with each pair of a top-level bucket, in key order. It must not keep key and
 // value. Verify returns its errors unchanged.
 type Visitor func(bucket string, key, value []byte) error
 
-// Verify reads a file, which must not be written meanwhile, and returns the problems with it. The
-// file may only have the given buckets. A file that is empty or missing is valid.
+// Verify reads a bbolt file, and returns the problems that it finds. The file must not be written
+// concurrently. It may contain only the given buckets. An empty or missing file is valid.
 func Verify(ctx context.Context, path string, buckets []string, visit Visitor) error {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -69,19 +69,19 @@ const (
 
 var order = binary.NativeEndian
 
-// verifier is a Verify in progress.
+// verifier holds the state of one call of Verify.
 type verifier struct {
 	ctx      context.Context
 	file     io.ReaderAt
 	size     int64
 	pageSize int
 	meta     meta
-	used     []bool // by page: reached, or free
+	used     []bool // by page id: seen in a tree or in the freelist
 	visit    Visitor
 	problems problems
 }
 
-// problems is a list of errors, whose text is on one line.
+// problems is a list of errors that is formatted on one line.
 type problems []error
 
 func (p problems) Unwrap() []error { return p }
@@ -115,7 +115,7 @@ func verify(ctx context.Context, file io.ReaderAt, size int64, buckets []string,
 	return v.problems
 }
 
-// found records a problem. One defect can cause many.
+// reportf records a problem. One defect can cause many problems.
 func (v *verifier) found(format string, args ...any) {
 	v.add(damaged(format, args...))
 }
@@ -130,14 +130,15 @@ func (v *verifier) add(err error) {
 	}
 }
 
-// readMeta reads the two meta pages, which bbolt writes in turn.
+// readMeta reads the two meta pages, which bbolt writes alternately.
 func (v *verifier) readMeta() error {
 	first, err := v.metaAt(0)
 	if err == nil {
 		second, err := v.metaAt(int64(v.pageSize))
 		return v.choose(first, second, 0, err)
 	}
-	// The page size is only in the second meta page, which begins where the first page ends.
+	// The first meta page is unreadable, so the page size, and with it the offset of the second
+	// meta page, is unknown. Try every size.
 	for size := minPageSize; size <= maxPageSize; size *= 2 {
 		second, secondErr := v.metaAt(int64(size))
 		if secondErr == nil && v.pageSize == size {
@@ -147,13 +148,13 @@ func (v *verifier) readMeta() error {
 	return damaged("no meta page: %w", err)
 }
 
-// choose takes the newer of the two meta pages. m is the page with the number which, and err is the
-// error of the other page.
+// choose selects the newer of the two meta pages. m is the valid meta page, and which is its page
+// number. err is the error from reading the other meta page.
 func (v *verifier) choose(m, other meta, which uint64, err error) error {
 	switch {
 	case err != nil && (m.txid > 1 || !v.blank(1-which)):
 		return damaged("meta page %d: %w", 1-which, err)
-	case err != nil: // its creation was interrupted, and there is nothing in it
+	case err != nil: // the file's creation was interrupted, and it contains no data
 	case m.txid+1 != other.txid && other.txid+1 != m.txid:
 		return damaged("the meta pages are of transactions %d and %d", m.txid, other.txid)
 	case other.txid > m.txid:
@@ -208,7 +209,7 @@ type page struct {
 	data  []byte
 }
 
-// read reads a page. There must be only one reference to it.
+// read reads a page and marks it as used. A second reference to a page is a problem.
 func (v *verifier) read(id uint64) (page, bool) {
 	if v.ctx.Err() != nil {
 		if len(v.problems) == 0 || !errors.Is(v.problems[len(v.problems)-1], context.Cause(v.ctx)) {
@@ -253,7 +254,7 @@ func (v *verifier) freelist() {
 	}
 	ids := p.data[pageHeader:]
 	count := uint64(p.count)
-	if p.count == 0xFFFF { // the count does not fit there
+	if p.count == 0xFFFF { // the count overflowed the header, and is the first element
 		count, ids = order.Uint64(ids), ids[8:]
 	}
 	if p.flags != freelistPage || count > uint64(len(ids)/8) {
@@ -269,14 +270,14 @@ func (v *verifier) freelist() {
 		v.used[id] = true
 	}
 	if len(v.problems) > 0 {
-		return // lost pages would be a consequence
+		return // unreachable pages would only be a follow-on error
 	}
 	if lost := slices.Index(v.used, false); lost >= 0 {
 		v.found("page %d is neither in use nor free", lost)
 	}
 }
 
-// top walks the bucket of buckets.
+// top walks the root bucket, which contains the top-level buckets.
 func (v *verifier) top(buckets []string) {
 	tree := walk{v: v, leaf: func(flags uint32, key, value []byte) {
 		switch {
@@ -318,8 +319,8 @@ type walk struct {
 	leaf func(flags uint32, key, value []byte)
 }
 
-// page walks the subtree of a page. Its keys must not be below low, nor at or above limit, unless
-// that is nil.
+// page walks the subtree of a page. All its keys must be at least low, and below limit unless limit
+// is nil.
 func (w walk) page(id uint64, low, limit []byte, depth int) {
 	p, ok := w.v.read(id)
 	switch {
@@ -345,7 +346,7 @@ func (w walk) branches(p page, low, limit []byte, depth int) {
 		all = append(all, branch{key, order.Uint64(head[8:])})
 	})
 	if !ok {
-		return // its references may be wrong
+		return // the page's child references cannot be trusted
 	}
 	for i, b := range all {
 		next := limit
@@ -363,7 +364,7 @@ func (w walk) leaves(p page, low, limit []byte) {
 }
 
 // each calls fn with the entries of a page, and reports whether the page is valid. Keys and values
-// follow each other without a gap, which reveals a damaged length or count.
+// are stored back to back, so a gap or an overlap reveals a corrupt length or count.
 func (w walk) each(p page, low, limit []byte, fn func(head, key, value []byte)) bool {
 	place := fmt.Sprintf("page %d", p.id)
 	end := pageHeader + p.count*element

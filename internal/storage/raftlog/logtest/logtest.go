@@ -1,4 +1,4 @@
-// Package logtest has what tests need of raft logs.
+// Package logtest provides helpers and fake stores for tests of Raft logs.
 package logtest
 
 import (
@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Span is entries of one term: the index of the first and of the last one, and the term.
+// Span is a run of entries of one term: {first index, last index, term}.
 type Span [3]uint64
 
 // Last returns the index of the last entry.
@@ -18,7 +18,7 @@ func (s Span) Last() uint64 { return s[1] }
 // Term returns the term of the entries.
 func (s Span) Term() uint64 { return s[2] }
 
-// Entries returns the entries of a span. Each has data of its own.
+// Entries returns the entries of a span. Each entry has distinct data.
 func (s Span) Entries() []*raft.Log {
 	var logs []*raft.Log
 	for i := s[0]; i <= s.Last(); i++ {
@@ -27,7 +27,7 @@ func (s Span) Entries() []*raft.Log {
 	return logs
 }
 
-// Spans lists what is in a log, and fails the test unless the log is without gaps.
+// Spans returns the content of a log as spans. It fails the test if the log has a gap.
 func Spans(t testing.TB, l raft.LogStore) []Span {
 	t.Helper()
 	first, err := l.FirstIndex()
@@ -53,7 +53,7 @@ func Spans(t testing.TB, l raft.LogStore) []Span {
 	return spans
 }
 
-// Fill stores spans.
+// Fill appends the entries of the spans to a log. It skips spans whose first index is 0.
 func Fill(t testing.TB, l raft.LogStore, spans ...Span) {
 	t.Helper()
 	for _, s := range spans {
@@ -66,23 +66,24 @@ func Fill(t testing.TB, l raft.LogStore, spans ...Span) {
 	}
 }
 
-// Slow is a log whose writes wait while it is held, as on a disk that takes its time.
+// Slow is a log store that simulates a slow disk: its writes block between Hold and Release.
 type Slow struct {
 	raft.LogStore
 
 	mu     sync.Mutex
-	held   chan struct{} // closed when it is let go; nil if it is not held
+	held   chan struct{} // closed by Release; nil if writes do not block
 	broken error
 }
 
-// Hold makes writes wait from now on.
+// Hold makes writes block until Release is called.
 func (s *Slow) Hold() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.held = make(chan struct{})
 }
 
-// LetGo lets writes go on, or fail with an error. It does nothing if they do not wait.
+// Release unblocks writes. If broken is not nil, they and all later writes fail with it. Release
+// does nothing unless Hold was called.
 func (s *Slow) LetGo(broken error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 // ErrBadDisk is the error of stores that a test has broken.
 var ErrBadDisk = errors.New("bad disk")
 
-// Stable is a store of term and vote that refuses to store while it is broken.
+// Stable is a stable store whose writes fail with ErrBadDisk while Broken is set.
 type Stable struct {
 	raft.StableStore
 	Broken atomic.Bool

@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// entryCodec is the number of the only format of entries in a segment, raft-wal's
-// BinaryCodec: index, term, type, data, extensions and time, numbers and lengths as varints.
+// entryCodec is the id of the only supported entry format, raft-wal's BinaryCodec: index, term,
+// type, data, extensions and time, with numbers and lengths as varints.
 const entryCodec = 1
 
 // AppendEntry appends an entry to buf, in the format of a segment.

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// NewFiler returns raft-wal's access to segments. With readOnly it changes nothing on disk:
-// creating and deleting segments has no effect, and writes fail.
+// NewFiler returns a raft-wal SegmentFiler for a directory. With readOnly it modifies nothing on
+// disk: creating and deleting segments has no effect, and writes fail.
 func NewFiler(dir string, readOnly bool) types.SegmentFiler {
 	var vfs types.VFS = osFiles{}
 	if readOnly {
@@ -20,9 +20,10 @@ func NewFiler(dir string, readOnly bool) types.SegmentFiler {
 
 type filer struct{ *segment.Filer }
 
-// Open implements types.SegmentFiler. A segment has no index if the end of the log was removed in
-// it, or after a crash, see [Log.completeTail]. raft-wal's filer cannot open such a segment as a
-// sealed one, only as a tail. docs/internals/upstream.md has why such segments are not avoided.
+// Open implements types.SegmentFiler. A sealed segment lacks its index if the log's tail was
+// truncated within it, or after a crash, see [Log.completeTail]. raft-wal's filer can open such a
+// segment only as a tail, not as a sealed segment. docs/internals/upstream.md explains why such
+// segments are not avoided.
 func (f filer) Open(info types.SegmentInfo) (types.SegmentReader, error) {
 	if info.IndexStart == 0 {
 		return f.RecoverTail(info)
@@ -51,7 +52,7 @@ type readOnlyFile struct{ types.ReadableFile }
 func (readOnlyFile) WriteAt([]byte, int64) (int, error) { return 0, errors.ErrUnsupported }
 func (readOnlyFile) Sync() error                        { return errors.ErrUnsupported }
 
-// nothing is an empty file.
+// emptyFile is a readable file without content.
 type nothing struct{}
 
 func (nothing) ReadAt([]byte, int64) (int, error) { return 0, io.EOF }

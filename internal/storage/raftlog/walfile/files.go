@@ -27,8 +27,8 @@ func (osFiles) ListDir(dir string) ([]string, error) {
 	return names, err
 }
 
-// Create implements types.VFS. The file has its full size from the start, so that later syncs do
-// not have to write the size too.
+// Create implements types.VFS. It preallocates the file, so that later syncs do not have to update
+// the file size.
 func (osFiles) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	if size > math.MaxInt32 {
 		return nil, fmt.Errorf("a segment of %d bytes is too large", size)
@@ -60,7 +60,8 @@ func (osFiles) OpenReader(dir, name string) (types.ReadableFile, error) {
 	return f, nil
 }
 
-// OpenWriter implements types.VFS. The name may not be durable yet, if there was a crash.
+// OpenWriter implements types.VFS. After a crash the file's directory entry may not be durable yet,
+// so the first Sync also syncs the directory.
 func (osFiles) OpenWriter(dir, name string) (types.WritableFile, error) {
 	f, err := openFile(filepath.Join(dir, name), os.O_RDWR)
 	if err != nil {
@@ -73,7 +74,7 @@ func openFile(path string, flag int) (*os.File, error) {
 	return descriptors.Await(func() (*os.File, error) { return os.OpenFile(path, flag, 0o644) })
 }
 
-// createdFile makes its name durable with the first Sync.
+// createdFile is a file whose first successful Sync also syncs its directory.
 type createdFile struct {
 	*os.File
 	dir   string

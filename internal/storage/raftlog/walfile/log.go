@@ -16,23 +16,25 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// DefaultSegmentSize is how many bytes a segment has, unless a batch needs more. The first has firstSegmentSize, and
-// each next one twice as many as the one before: a segment takes its whole size on disk, and a process can have hundreds
-// of logs that hardly grow. A segment takes at most 1/freeFraction of the free space, so that the log
-// grows in small steps on a nearly full disk.
+// DefaultSegmentSize is the maximum size of a segment in bytes, unless a batch needs more. The
+// first segment is firstSegmentSize bytes, and each later segment is twice as large as its
+// predecessor: segments are preallocated, and a process can have hundreds of logs that hardly grow.
+// A segment also takes at most 1/freeFraction of the free space, so that the log grows in small
+// steps on a nearly full disk.
 const (
 	DefaultSegmentSize = 64 << 20
 	firstSegmentSize   = 1 << 20
 	freeFraction       = 16
 )
 
-// Log implements raft.LogStore in segment files. It reads and writes the directories of raft-wal's
-// own type WAL, whose package cannot be linked: it imports coreos/etcd, which redirects the output
-// of package log when a program starts.
+// Log implements raft.LogStore in segment files. It is file-compatible with raft-wal's WAL type.
+// That type's package cannot be linked, because it imports coreos/etcd, which redirects the output
+// of the standard log package at program start.
 //
-// The metadata names the segments, in order. All but the last one, the tail, are sealed: nothing is
-// appended to them. Metadata that names a new segment is durable before its file exists. So a file
-// that the metadata does not name is a leftover, and a tail without a file is empty.
+// The metadata lists the segments in order. The last segment is the tail. All others are sealed:
+// nothing is appended to them. The metadata for a new segment is durable before its file is
+// created. So a file that the metadata does not list is a leftover, and a tail without a file is
+// empty.
 //
 // Methods can be called concurrently. Reads do not wait for appends.
 type Log struct {
@@ -41,14 +43,14 @@ type Log struct {
 	segmentSize uint32
 	dir         string
 
-	// changing is held while the log is appended to, shortened, sealed or closed.
+	// writeMu is held while the log is appended to, truncated, sealed or closed.
 	changing sync.Mutex
-	nextID   uint64 // of a segment
-	stuck    error  // why there is no segment to append to
+	nextID   uint64 // id of the next segment
+	stuck    error  // why the last attempt to create a tail segment failed, or nil
 
-	// mu guards the fields below. It is locked for writing only while changing is held, so the
-	// holder of changing can read them without mu. Readers hold mu while they read a file, so that
-	// it is not closed meanwhile.
+	// mu guards the fields below. It is write-locked only while writeMu is held, so the holder of
+	// writeMu can read the fields without mu. Readers hold mu while they read a file, so that the
+	// file cannot be closed under them.
 	mu       sync.RWMutex
 	segments []logSegment // never changed in place
 	tail     types.SegmentWriter
@@ -60,8 +62,8 @@ type logSegment struct {
 	reader types.SegmentReader
 }
 
-// OpenLog opens the log that meta and filer have in dir, or creates an empty one. [Meta.Settle]
-// must be called before the log is changed. Closing the log does not close meta.
+// OpenLog opens the log in dir, or creates an empty log. [Meta.RewriteTail] must be called before
+// the log is modified. Closing the log does not close meta.
 func OpenLog(dir string, meta types.MetaStore, filer types.SegmentFiler, segmentSize uint32) (*Log, error) {
 	l := &Log{meta: meta, filer: filer, segmentSize: segmentSize, dir: dir}
 	if err := l.open(dir); err != nil {
@@ -124,12 +126,12 @@ func (l *Log) openSegment(info types.SegmentInfo) error {
 	return err
 }
 
-// completeTail ensures that the tail can be appended to. After a crash, the tail can be full, but
-// not sealed in the metadata. Its index may be incomplete, so completeTail does not record it, and
-// [filer.Open] reads the segment from its beginning.
+// completeTail ensures that the tail can be appended to. After a crash, the tail can be full
+// without being sealed in the metadata. Its index may be incomplete, so completeTail seals it
+// without an index, and [filer.Open] later scans the segment from its start.
 //
-// That waits for the first append: [Meta.Settle] first has to make the tail's content durable, and
-// the metadata must not state it earlier.
+// This is deferred until the first append, because [Meta.RewriteTail] must make the tail's content
+// durable before the metadata marks the segment as sealed.
 func (l *Log) completeTail() error {
 	full, _, err := l.tail.Sealed()
 	if err != nil || !full {
@@ -215,12 +217,13 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 	}
 	go func() {
 		defer l.changing.Unlock()
-		_ = l.seal(index) // the next append returns it
+		_ = l.seal(index) // the next append returns the error
 	}()
 	return nil
 }
 
-// append appends entries. It returns whether the tail is full, and the offset of its index then.
+// append appends entries to the tail. It reports whether the tail is now full, and if so returns
+// the file offset of the segment's index.
 func (l *Log) append(entries []*raft.Log) (full bool, index uint64, err error) {
 	_, last, err := l.bounds()
 	if err != nil {
@@ -231,7 +234,7 @@ func (l *Log) append(entries []*raft.Log) (full bool, index uint64, err error) {
 	}
 	empty := last == 0
 	if empty {
-		last = max(entries[0].Index, 1) - 1 // an empty log begins anywhere
+		last = max(entries[0].Index, 1) - 1 // an empty log may start at any index
 	}
 	encoded := make([]types.LogEntry, len(entries))
 	for i, entry := range entries {
@@ -244,7 +247,7 @@ func (l *Log) append(entries []*raft.Log) (full bool, index uint64, err error) {
 			return false, 0, err
 		}
 		if len(data) > segment.MaxEntrySize {
-			return false, 0, fmt.Errorf("entry %d: %w", entry.Index, segment.ErrTooBig) // it could not be read
+			return false, 0, fmt.Errorf("entry %d: %w", entry.Index, segment.ErrTooBig) // it could not be read back
 		}
 		encoded[i] = types.LogEntry{Index: entry.Index, Data: data}
 	}
@@ -262,7 +265,7 @@ func (l *Log) append(entries []*raft.Log) (full bool, index uint64, err error) {
 	return l.tail.Sealed()
 }
 
-// DeleteRange implements raft.LogStore. It only removes the beginning or the end of the log.
+// DeleteRange implements raft.LogStore. The range must be a prefix or a suffix of the log.
 func (l *Log) DeleteRange(from, to uint64) error {
 	l.changing.Lock()
 	defer l.changing.Unlock()
@@ -313,7 +316,8 @@ func (l *Log) deleteAfter(last uint64) error {
 	return l.addSegment(kept, last+1)
 }
 
-// seal seals the tail, which has its index at the offset index, and adds a new one.
+// seal seals the tail and adds a new tail. index is the file offset of the segment's index, or 0 if
+// the segment has no index.
 func (l *Log) seal(index uint64) error {
 	segments := slices.Clone(l.segments)
 	end := &segments[len(segments)-1]
@@ -321,14 +325,14 @@ func (l *Log) seal(index uint64) error {
 	return l.addSegment(segments, end.MaxIndex+1)
 }
 
-// addSegment replaces the segments by the sealed ones and a new tail. If that fails, the metadata
-// may already name the new tail, so nothing more is appended to the old one.
+// addSegment replaces the segment list with sealed plus a new tail that starts at base. If that
+// fails, the metadata may already list the new tail, so nothing more is appended to the old tail.
 func (l *Log) addSegment(sealed []logSegment, base uint64) (err error) {
 	defer func() { l.stuck = err }()
 	info := types.SegmentInfo{
 		ID: l.nextID, BaseIndex: base, MinIndex: base, SizeLimit: l.sizeAfter(sealed), Codec: entryCodec, CreateTime: time.Now(),
 	}
-	l.nextID++ // also if this fails: there may be a file
+	l.nextID++ // even on failure, because the file may exist
 	segments := append(slices.Clip(sealed), logSegment{SegmentInfo: info})
 	if err := l.commit(segments); err != nil {
 		return err
@@ -342,7 +346,7 @@ func (l *Log) addSegment(sealed []logSegment, base uint64) (err error) {
 	return nil
 }
 
-// sizeAfter returns the size of the segment that follows others.
+// sizeAfter returns the size for a new segment that follows segments.
 func (l *Log) sizeAfter(segments []logSegment) uint32 {
 	size := int64(0)
 	if n := len(segments); n > 0 {
@@ -371,7 +375,8 @@ func (l *Log) commit(segments []logSegment) error {
 	return l.meta.CommitState(state)
 }
 
-// replace makes committed segments visible to readers, and removes the others.
+// replace publishes a committed segment list to readers, and deletes the segments that are no
+// longer in it.
 func (l *Log) replace(segments []logSegment, tail types.SegmentWriter) {
 	before := l.segments
 	l.mu.Lock() // waits for readers, which may use files in before
@@ -381,15 +386,15 @@ func (l *Log) replace(segments []logSegment, tail types.SegmentWriter) {
 	removed := map[uint64]uint64{}
 	for _, old := range before {
 		if !slices.ContainsFunc(segments, func(s logSegment) bool { return s.ID == old.ID }) {
-			_ = old.reader.Close() // nothing in it is needed
+			_ = old.reader.Close() // the segment is being deleted
 			removed[old.ID] = old.BaseIndex
 		}
 	}
 	l.remove(removed)
 }
 
-// remove deletes files that the metadata does not name, given by id and first index. If that fails,
-// OpenLog deletes them later.
+// remove deletes segment files that the metadata does not list. segments maps ids to base indexes.
+// If a deletion fails, the next OpenLog retries it.
 func (l *Log) remove(segments map[uint64]uint64) {
 	for id, base := range segments {
 		_ = l.filer.Delete(base, id)

@@ -1,12 +1,12 @@
-// Package walfile stores the raft log in segment files, in the format of
-// github.com/hashicorp/raft-wal and with its package segment.
+// Package walfile stores the Raft log in segment files. It uses the file format and the segment
+// package of github.com/hashicorp/raft-wal.
 //
-// [Log] replaces raft-wal's top package, which links coreos/etcd: that redirects the output of
-// package log in every program that imports it.
+// [Log] replaces raft-wal's top-level package. That package links coreos/etcd, which redirects the
+// output of the standard log package in every program that imports it.
 //
-// [Meta] and [VerifyTail] detect damage that raft-wal does not. The first invalid data in a tail
-// counts as the end of the log, and segments that the metadata does not name, or names wrongly, are
-// removed. So a flipped bit could silently lose the whole log.
+// [Meta] and [VerifyTail] detect corruption that raft-wal misses. raft-wal treats the first invalid
+// data in a tail as the end of the log, and deletes segments that the metadata does not list, or
+// lists wrongly. So a flipped bit could silently lose the whole log.
 package walfile
 
 import (
@@ -30,7 +30,7 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// ErrDamaged means that a file of the log does not have the content that was written.
+// ErrDamaged means that a file of the log is corrupt.
 var ErrDamaged = errors.New("not as raft-wal wrote it")
 
 // DamageError is the error for a damaged file. It matches [ErrDamaged].
@@ -46,22 +46,22 @@ func damaged(file, format string, args ...any) error {
 	return &DamageError{file, fmt.Errorf(format, args...)}
 }
 
-// The keys in the bucket of metadb.
+// Keys in metadb's bucket.
 var (
 	keyState  = []byte(metadb.MetaKey)
 	keySum    = []byte("sum")    // CRC-32C of the state
-	keyClosed = []byte("closed") // the last index of a closed log; CommitState deletes it
+	keyClosed = []byte("closed") // the last index at a clean close; CommitState deletes it
 )
 
-// Meta is a types.MetaStore in the file of metadb.BoltMetaDB, with checksums. It verifies the
-// metadata, and the segments that have to be searched for the end of the log, before raft-wal reads
-// them.
+// Meta is a types.MetaStore that uses the file of metadb.BoltMetaDB, and adds checksums. Before
+// raft-wal reads anything, Meta verifies the metadata, and the segments without an index, which
+// must be scanned to find their end.
 type Meta struct {
 	// ReadOnly prevents all changes on disk.
 	ReadOnly bool
 
 	db     *bbolt.DB
-	tail   string // the last segment
+	tail   string // path of the last segment
 	closed uint64
 }
 
@@ -95,7 +95,7 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 	for _, s := range state.Segments {
 		m.tail = filepath.Join(dir, segment.FileName(s))
 		if s.IndexStart != 0 {
-			continue // it has an index, and is not searched for its end
+			continue // the segment has an index, so it is not scanned
 		}
 		if err := VerifyTail(m.tail); err != nil {
 			return state, err
@@ -104,15 +104,15 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 	if m.ReadOnly || m.closed != 0 {
 		return state, nil
 	}
-	// The last commit may have been interrupted during its sync. Then it can be read as long as the
-	// system runs, but may not be on disk. An empty commit makes it durable, before files are
-	// removed that only the previous commit names, and before entries are written to files that
-	// only this one names.
+	// The last commit may have been interrupted during its sync. It is then readable from the page
+	// cache, but may not be on disk. An empty commit makes it durable. That must happen before
+	// files are deleted that only the previous commit lists, and before entries are written to
+	// files that only the last commit lists.
 	return state, m.update(func(*bbolt.Bucket) error { return nil })
 }
 
-// decodeState verifies and decodes the state. last is the last index when the log was closed, 0 if
-// it was not.
+// decodeState verifies and decodes the segment list. last is the log's last index at its last clean
+// close, or 0 if it was not closed cleanly.
 func decodeState(data, sum, closed []byte) (state types.PersistentState, last uint64, err error) {
 	if !bytes.Equal(sum, seal(keySum, data)) {
 		return state, 0, errors.New("the state does not match its checksum")
@@ -140,7 +140,7 @@ func (m *Meta) open(dir, file string) error {
 		if err := noSegments(dir, file); err != nil || m.ReadOnly {
 			return err
 		}
-		// BoltMetaDB creates the file so that a crash does no harm.
+		// BoltMetaDB creates the file in a crash-safe way.
 		var maker metadb.BoltMetaDB
 		_, err := maker.Load(dir)
 		if err = errors.Join(err, maker.Close()); err != nil {
@@ -151,7 +151,8 @@ func (m *Meta) open(dir, file string) error {
 	return err
 }
 
-// wrongIn adds the file to an error, and returns a DamageError if its content is the problem.
+// fileError adds the file's path to an error. It returns a DamageError if the error indicates
+// corruption.
 func wrongIn(file string, err error) error {
 	if errors.Is(err, boltfile.ErrDamaged) || errors.Is(err, ErrDamaged) {
 		return &DamageError{file, err}
@@ -168,8 +169,8 @@ func knownKey(bucket string, key, _ []byte) error {
 	return fmt.Errorf("%w: key %q in bucket %q", ErrDamaged, key, bucket)
 }
 
-// noSegments returns an error if there are segments, although the metadata names none. They would
-// be removed.
+// noSegments is called when the metadata is empty. It returns an error if dir contains segment
+// files nevertheless, which would otherwise be deleted as leftovers.
 func noSegments(dir, file string) error {
 	segments, err := filepath.Glob(filepath.Join(dir, "*.wal"))
 	if err == nil && len(segments) > 0 {
@@ -178,7 +179,7 @@ func noSegments(dir, file string) error {
 	return err
 }
 
-// seal returns the checksum of a value under a key.
+// seal returns the checksum of a key and its value.
 func seal(key, value []byte) []byte {
 	return binary.BigEndian.AppendUint32(nil, crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value))
 }
@@ -202,7 +203,8 @@ func (m *Meta) update(fn func(*bbolt.Bucket) error) error {
 	return m.db.Update(func(tx *bbolt.Tx) error { return fn(tx.Bucket([]byte(metadb.MetaBucket))) })
 }
 
-// VerifyEnd returns an error if a log that ends at last had more entries when it was closed.
+// VerifyEnd returns an error if last, the log's last index, is lower than it was at the last clean
+// close.
 func (m *Meta) VerifyEnd(last uint64) error {
 	if last < m.closed {
 		return damaged(m.tail, "the log ends at entry %d, and had %d", last, m.closed)
@@ -210,10 +212,10 @@ func (m *Meta) VerifyEnd(last uint64) error {
 	return nil
 }
 
-// Settle makes the content of a log that ends at last durable, unless the log was closed there. A
-// sync may have failed before. On Linux, the data can then be read as long as the system runs, but
-// it is not on disk, and later syncs do not write it. So Settle writes the last segment again. Load
-// does the same for the list of segments. The log must not be written meanwhile.
+// RewriteTail makes the log's content durable by rewriting and syncing the last segment. It does
+// nothing if the log was closed cleanly at index last. An earlier sync may have failed. On Linux
+// the data then stays readable in the page cache, but it is not on disk, and later syncs do not
+// write it. Load does the same for the segment list. The log must not be written concurrently.
 func (m *Meta) Settle(last uint64) error {
 	if m.ReadOnly || m.tail == "" || last == m.closed {
 		return nil
@@ -221,8 +223,8 @@ func (m *Meta) Settle(last uint64) error {
 	return rewrite(m.tail)
 }
 
-// SetClosed records the last index of a log that is closed. It is valid until the next CommitState,
-// which comes before the log gets shorter.
+// SetClosed records the log's last index at a clean close. The record is valid until the next
+// CommitState, which precedes every truncation.
 func (m *Meta) SetClosed(last uint64) error {
 	if m.ReadOnly || last == m.closed {
 		return nil

@@ -8,7 +8,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// preallocate gives a new file its size and, where the file system can, its blocks.
+// preallocate sets the size of a new file, and allocates its blocks if the file system supports
+// that.
 func preallocate(f *os.File, size int64) error {
 	if size == 0 {
 		return nil

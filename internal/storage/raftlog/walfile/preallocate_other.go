@@ -4,5 +4,5 @@ package walfile
 
 import "os"
 
-// preallocate gives a new file its size.
+// preallocate sets the size of a new file.
 func preallocate(f *os.File, size int64) error { return f.Truncate(size) }

@@ -14,9 +14,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// A segment is a header and frames, each a multiple of 8 bytes. A batch is what one sync makes
-// durable. It ends with a commit frame, which has the CRC-32C of everything since the previous
-// commit frame (see raft-wal's segment package).
+// A segment consists of a header and frames, each a multiple of 8 bytes. A batch is the sequence of
+// frames that one sync makes durable. Its last frame is a commit frame, which contains the CRC-32C
+// of everything since the previous commit frame (see raft-wal's segment package).
 const (
 	segmentHeader = 32
 	frameHeader   = 8
@@ -26,12 +26,12 @@ const (
 	frameCommit = 3
 )
 
-// VerifyTail detects damage in a segment that raft-wal reads from its beginning to find the end of
-// the log. After the last complete batch, a crash may have left a part of another one. But if a
-// complete batch follows that part, it is damage: a batch is written only when the one before is
-// durable.
+// VerifyTail detects corruption in a segment that raft-wal scans from its start to find the end of
+// the log. A crash may leave a torn batch after the last complete batch. But if a complete batch
+// follows the invalid data, the segment is corrupt, because a batch is written only after the
+// previous batch is durable.
 //
-// VerifyTail does not detect damage in the last batch, nor in the commit frame of the one before
+// VerifyTail cannot detect corruption in the last batch, or in the commit frame of the batch before
 // it: a torn write looks the same.
 func VerifyTail(file string) error {
 	f, err := os.Open(file)
@@ -53,7 +53,8 @@ func VerifyTail(file string) error {
 	return err
 }
 
-// rewrite writes the batches of a segment once more, and syncs them and the file's name.
+// rewrite overwrites the valid batches of a segment with the same bytes, and syncs the file and its
+// directory.
 func rewrite(file string) (err error) {
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
 	if errors.Is(err, os.ErrNotExist) {
@@ -73,7 +74,7 @@ func rewrite(file string) (err error) {
 	return errors.Join(f.Sync(), datadir.SyncDir(filepath.Dir(file)))
 }
 
-// intact returns the end of the last batch before which all batches are complete.
+// validPrefixLen returns the offset after the last batch that precedes any torn or corrupt data.
 func intact(f io.ReaderAt) (end int64, err error) {
 	sum := crc32.New(castagnoli)
 	r := bufio.NewReaderSize(io.NewSectionReader(f, 0, 1<<62), 64<<10)
@@ -116,12 +117,12 @@ var zeros [64 << 10]byte
 // frames.
 func batchAfter(r io.Reader) (bool, error) {
 	sum := crc32.New(castagnoli)
-	within := false // after something that looks like a commit frame
+	within := false // a possible commit frame has been seen
 	buf := make([]byte, len(zeros))
 	for {
 		n, err := io.ReadFull(r, buf)
 		block := buf[:n-n%frameHeader]
-		if bytes.Equal(block, zeros[:len(block)]) { // most of a file that was allocated in advance
+		if bytes.Equal(block, zeros[:len(block)]) { // fast path for preallocated space
 			sum.Write(block)
 			block = nil
 		}
