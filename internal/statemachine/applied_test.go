@@ -14,11 +14,11 @@ func TestAdvancedIsClosedWhenTheAppliedIndexGrows(t *testing.T) {
 	m := freshMachine(t)
 	for _, step := range []struct {
 		apply, awaited, want uint64
-		before, after        bool // closed
+		before, after        bool // whether the channel is closed
 	}{
 		{1, 0, 1, true, true},
 		{2, 2, 2, false, true},
-		{5, 9, 5, false, true}, // it has grown, and the caller looks again
+		{5, 9, 5, false, true}, // the index has grown, so the caller checks again
 		{4, 9, 5, false, false},
 		{5, 6, 5, false, false},
 		{7, 5, 7, true, true},

@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Wherever a crash cuts off the writes, the rest is the state of one moment: the data, the sessions
-// with their results, and everything else are those of the stored applied index. Otherwise entries
-// would be applied twice, or never.
+// Wherever a crash truncates the journal, the remaining state is consistent: the data, the sessions
+// and everything else match the stored applied index. Otherwise entries would be applied twice, or
+// never.
 func TestCrashLeavesConsistentState(t *testing.T) {
 	testmode.OnlyFull(t)
 	path := filepath.Join(t.TempDir(), "state")
@@ -40,7 +40,7 @@ func TestCrashLeavesConsistentState(t *testing.T) {
 	journal, err := os.ReadFile(journals[0])
 	noError(t, err)
 	seen := map[uint64]bool{}
-	for size := len(journal); size >= 0; size -= 16 { // each record is longer
+	for size := len(journal); size >= 0; size -= 16 { // every record is longer than 16 bytes
 		left := filepath.Join(t.TempDir(), "state")
 		noError(t, os.CopyFS(left, os.DirFS(path)))
 		noError(t, os.WriteFile(filepath.Join(left, filepath.Base(journals[0])), journal[:size], 0o600))

@@ -9,8 +9,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Below its feature level there is no right to create: members of earlier versions refuse it, and need the rights to write and to
-// read for the same writes.
+// The create permission does not exist below its feature level. Members of earlier versions reject
+// granting it, and require the write and read permissions for a put-if-absent.
 func TestRightToCreateNeedsLevel(t *testing.T) {
 	m := machineWith(t, command.SupportedLevels...)
 	index := uint64(0)
@@ -45,7 +45,7 @@ func TestRightToCreateNeedsLevel(t *testing.T) {
 		t.Errorf("the right is given below its level: %v", s)
 	}
 	if s := change(access.Change{Op: access.Revoke, Role: "nobody", Right: access.Create}); s != command.StatusOK {
-		t.Errorf("taken from a role that does not exist: %v", s) // so do members of earlier versions
+		t.Errorf("taken from a role that does not exist: %v", s) // earlier versions accept this too
 	}
 	if missing, denied := putIfAbsent("writer"); !denied || missing != 1 {
 		t.Errorf("below the level, the condition needs no right to read: %d, %v", missing, denied)

@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// The log without the writes that had no effect gives the state, also after a restart.
+// Replaying the log without the skipped writes yields the state, also after a restart.
 func TestEffective(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store, err := storage.OpenMemory(nil)
@@ -38,7 +38,7 @@ func TestEffective(t *testing.T) {
 			case 0:
 				log = append(log, writeEntry(index, 77, seq, seq, writes...)) // no session
 			case 1, 2:
-				from := seq - min(seq-1, uint64(len(writes))) // some of them again
+				from := seq - min(seq-1, uint64(len(writes))) // retry some earlier writes
 				log = append(log, writeEntry(index, 1, from, 1, writes...))
 				seq = max(seq, from+uint64(len(writes)))
 			default:
@@ -80,7 +80,7 @@ func TestEffective(t *testing.T) {
 	})
 }
 
-// Records that are too old are deleted, and Effective says so.
+// Records that are too old are deleted, and ClearSkippedWrites then reports the entry as unknown.
 func TestEffectsAreForgotten(t *testing.T) {
 	m := freshMachine(t)
 	failing := command.Write{Conditions: []command.Condition{{Kind: command.CondPresent, Key: []byte("\x01k")}}, Ops: []command.Op{putOp("\x01k", "v")}}
@@ -92,7 +92,7 @@ func TestEffectsAreForgotten(t *testing.T) {
 	for _, test := range []struct {
 		index uint64
 		left  int
-		known bool // the entry at 2
+		known bool // whether the entry at index 2 is known
 	}{
 		{HistoryLength + 1, 2, true}, {HistoryLength + 2, 1, false}, {HistoryLength + 3, 0, false},
 	} {

@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// Replicas of different versions of Skiff must get the same state from the same log, bit for bit,
-// as long as the feature level is the same. If this test fails, the change needs a level of its own
-// (see command.SupportedLevels), not new hex.
+// At the same feature level, all versions of Skiff must compute the same state from the same log,
+// bit for bit. If this test fails, do not update the hex: the change needs a new feature level (see
+// command.SupportedLevels).
 func TestGoldenState(t *testing.T) {
 	m := freshMachine(t)
 	write := func(index, seq uint64, w command.Write) Entry { return writeEntry(index, 3, seq, seq, w) }
@@ -51,7 +51,8 @@ func TestGoldenState(t *testing.T) {
 "\x02\x01em" 000000000000000778`)
 }
 
-// The same for rights, locations, previous values, the feature level and the marker of a snapshot.
+// Like TestGoldenState, for permissions, locations, previous values, the feature level and the
+// snapshot marker.
 func TestGoldenStateOfSettings(t *testing.T) {
 	m := freshMachine(t)
 	put := func(index uint64, value string) Entry {

@@ -7,7 +7,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// logOf returns entries of which entry i has the term terms[i-1].
+// logOf returns a log whose entry i has the term terms[i-1].
 func logOf(terms ...uint64) (log []Entry) {
 	for i, term := range terms {
 		e := registerEntry(uint64(i + 1))
@@ -17,7 +17,7 @@ func logOf(terms ...uint64) (log []Entry) {
 	return log
 }
 
-// other returns the log with other data in the last entry.
+// other changes the data of the log's last entry, and returns the log.
 func other(log []Entry) []Entry {
 	last := &log[len(log)-1]
 	last.Data = writeEntry(last.Index, 1, 1, 0, ops(putOp("k", "other"))).Data
@@ -37,7 +37,7 @@ func TestDivergedReplicasAreDetected(t *testing.T) {
 		{"another term at the same index", logOf(1, 1, 2), logOf(1, 1, 3), false, false},
 		{"another entry at the same index and term", logOf(1, 1, 2), other(logOf(1, 1, 2)), false, false},
 		{"another stamp at the same index and term", logOf(1, 1, 2), append(logOf(1, 1), stamped(logOf(1, 1, 2)[2], 1)), false, false},
-		{"another entry before, where theirs ends", logOf(1, 1, 2), other(logOf(1, 1)), false, true}, // a state has no hash within a term
+		{"another entry before, where theirs ends", logOf(1, 1, 2), other(logOf(1, 1)), false, true}, // a store keeps no hashes from within a term
 		{"another entry before, at the end of a term", logOf(1, 1, 2, 2), append(other(logOf(1, 1)), logOf(1, 1, 2, 2)[2:]...), false, false},
 	} {
 		m, them := freshMachine(t), freshMachine(t)
@@ -53,8 +53,8 @@ func TestDivergedReplicasAreDetected(t *testing.T) {
 	}
 }
 
-// A machine that was compared with one that is ahead fails if it applies another entry there,
-// before it writes that to its state.
+// After a machine was compared with a replica that is ahead, it fails if it applies a different
+// entry at that index. It fails before it writes the entry to its store.
 func TestStateMachineFailsWhereItDiverges(t *testing.T) {
 	for _, test := range []struct {
 		name string

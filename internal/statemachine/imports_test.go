@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// The effect of an entry must not depend on a clock, the network or chance, and the package must
-// not import raft.
+// The effect of an entry must not depend on a clock, the network or randomness, and the package
+// must not import raft.
 func TestImports(t *testing.T) {
 	allowed := []string{"bytes", "encoding/binary", "errors", "fmt", "math/bits", "slices", "sync", "sync/atomic"}
 	own := []string{

@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// testLevels are the levels of a program that is newer than this one: OpAppend needs level 2.
+// testLevels are made-up feature levels, in which OpAppend needs level 2.
 var testLevels = command.Levels{
 	{Number: 1, Since: "0.1", Kind: command.KindLevel, Condition: command.CondValue, Op: command.OpDelete},
 	{Number: 2, Since: "0.2", Kind: command.KindLevel, Condition: command.CondValue, Op: command.OpAppend},
@@ -28,7 +28,7 @@ func machineWith(t *testing.T, levels ...command.Level) *machine {
 	t.Helper()
 	store, err := storage.OpenMemory(nil)
 	noError(t, err)
-	t.Cleanup(func() { _ = store.Close() }) // twice is fine
+	t.Cleanup(func() { _ = store.Close() }) // Close is idempotent
 	m, err := openMachine(store, levels)
 	noError(t, err)
 	return m
@@ -47,8 +47,8 @@ func TestFeatureLevel(t *testing.T) {
 		name     string
 		supports uint64
 		entries  []Entry
-		want     uint64   // the level after them
-		reported []uint64 // what OnLevel was called with
+		want     uint64   // the level after the entries
+		reported []uint64 // the arguments of OnLevel
 		fails    bool
 		outdated bool // with an OutdatedError
 	}{
@@ -86,8 +86,8 @@ func TestFeatureLevel(t *testing.T) {
 	}
 }
 
-// A program that does not support the level of a state refuses it, whether the state is its own or
-// another replica's, and does not change it.
+// A program that does not support a store's feature level rejects the store and leaves it
+// unchanged, whether the store is its own or another replica's.
 func TestOutdatedVersionRefusesState(t *testing.T) {
 	raised, behind := machineAt(t, 2), machineAt(t, 1)
 	raised.results(t, registerEntry(1), levelEntry(2, 2))

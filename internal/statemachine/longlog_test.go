@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Like TestSameLogGivesSameState, but with logs that exceed what a session remembers, with
-// more data at once than MaxBatch, and with writers that repeat their commands.
+// Like TestSameLogGivesSameState, but with more outcomes than a session retains, with more data per
+// Apply than MaxBatch, and with writers that retry their commands.
 func TestSameLongLogGivesSameState(t *testing.T) {
 	testmode.OnlyDeep(t)
 	for seed := range uint64(2) {
@@ -70,7 +70,7 @@ func longLog(r *rand.Rand) (logs []Entry) {
 		}
 		w := writers[r.IntN(len(writers))]
 		if r.IntN(500) > 0 {
-			w = writers[0] // it has more in flight than a session remembers
+			w = writers[0] // this writer has more in flight than a session retains
 		}
 		logs = append(logs, entry(index, w.send(r, index)))
 	}
@@ -95,7 +95,7 @@ func (w *writer) send(r *rand.Rand, index uint64) []byte {
 		writes = append(writes, command.EncodeWrite(randomWrite(r, index)))
 	}
 	cmd := command.EncodeWrites(w.session, secretOf(w.session), w.next, w.low, kept, writes)
-	w.next += uint64(len(writes) + r.IntN(2)) // one may be lost
+	w.next += uint64(len(writes) + r.IntN(2)) // sometimes skip a number, as if a write was lost
 	w.sent = append(w.sent, cmd)
 	return cmd
 }

@@ -36,7 +36,7 @@ func noError(t tester, err error) {
 	}
 }
 
-// machine is a state machine with everything that it has reported.
+// machine is a state machine that records the arguments of its callbacks.
 type machine struct {
 	*Machine
 	clusters []string
@@ -52,7 +52,7 @@ func newMachine(t tester, store *storage.Store) *machine {
 	return m
 }
 
-// openMachine opens a machine that supports some feature levels; nil means all.
+// openMachine opens a machine that supports the given feature levels; nil means all.
 func openMachine(store *storage.Store, levels command.Levels) (*machine, error) {
 	m := &machine{}
 	var err error
@@ -67,7 +67,8 @@ func openMachine(store *storage.Store, levels command.Levels) (*machine, error) 
 	return m, err
 }
 
-// decodeMembers decodes what membershipEntry encodes: addresses, those of voters with a star.
+// decodeMembers decodes the data of a membershipEntry: a list of addresses, in which a trailing "*"
+// marks a voter.
 func decodeMembers(data []byte) (members []Member, err error) {
 	for _, word := range strings.Fields(string(data)) {
 		address, voter := strings.CutSuffix(word, "*")
@@ -81,11 +82,11 @@ func freshMachine(t *testing.T) *machine {
 	t.Helper()
 	store, err := storage.OpenMemory(nil)
 	noError(t, err)
-	t.Cleanup(func() { _ = store.Close() }) // twice is fine
+	t.Cleanup(func() { _ = store.Close() }) // Close is idempotent
 	return newMachine(t, store)
 }
 
-// results applies entries, none of which makes the machine fail.
+// results applies entries and returns their results. It fails the test on an error.
 func (m *machine) results(t tester, logs ...Entry) []command.Result {
 	t.Helper()
 	results, err := m.Apply(logs)
@@ -135,7 +136,7 @@ func writeEntry(index, session, seq, low uint64, writes ...command.Write) Entry 
 	return keepingEntry(index, session, seq, low, nil, writes...)
 }
 
-// keepingEntry returns a writeEntry whose sender asks to keep outcomes below its low mark.
+// keepingEntry is like writeEntry, but the sender asks to retain outcomes below its low-water mark.
 func keepingEntry(index, session, seq, low uint64, kept []command.Span, writes ...command.Write) Entry {
 	encoded := make([][]byte, len(writes))
 	for i, w := range writes {
@@ -152,7 +153,7 @@ func endEntry(index, session uint64) Entry {
 	return entry(index, command.EncodeEnd(session, secretOf(session)))
 }
 
-// proving returns an entry of a session with another proof instead of the secret.
+// proving returns the entry with the session's secret replaced by proof.
 func (e Entry) proving(session uint64, proof command.Proof) Entry {
 	secret := secretOf(session)
 	e.Data = bytes.Replace(e.Data, secret[:], proof[:], 1)
@@ -203,10 +204,10 @@ func unchanged(start, limit string, since uint64) command.Condition {
 // The first user key, and the end of all keys.
 const first, end = "\x01", "\xff"
 
-// Machines that apply the same log have the same results, the same state and the same hash of their
-// history, whatever the batches. Some restart in between, and receive a part of the log again.
-// Others continue with the state of another replica, as a new machine or in place of their own. One has no
-// room for the versions of more than two keys.
+// Machines that apply the same log get the same results, the same state and the same history hash,
+// however the log is split into batches. Some machines restart, and replay part of the log. Some
+// continue from a transferred snapshot, either as a new machine or through Replace. One machine has
+// a version cache that holds only two keys.
 func TestSameLogGivesSameState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		logs, want, model := drawLog(t)
@@ -306,7 +307,7 @@ func TestCommandIsAppliedOnce(t *testing.T) {
 		name string
 		log  Entry
 		want string
-		then string // the content
+		then string // the store's content afterwards
 	}{
 		{"the first", put(2, 1, 0, "a"), "1:@2", "k=a@2"},
 		{"the first again", put(3, 1, 0, "a"), "1:@2", "k=a@2"},
@@ -347,12 +348,12 @@ func TestCommandIsAppliedOnce(t *testing.T) {
 		if m.Applied() != test.log.Index {
 			t.Errorf("%s: applied %d, want %d", test.name, m.Applied(), test.log.Index)
 		}
-		// The result is also in the stored state.
+		// Restart, to check that the outcome was persisted.
 		m = newMachine(t, m.Store())
 	}
 }
 
-// The same holds for a command that comes twice in one batch.
+// A command that occurs twice in one batch is also applied only once.
 func TestCommandIsAppliedOnceInOneBatch(t *testing.T) {
 	m := freshMachine(t)
 	got := m.results(t, registerEntry(1),
@@ -366,9 +367,9 @@ func TestCommandIsAppliedOnceInOneBatch(t *testing.T) {
 	}
 }
 
-// With MaxSessions sessions, a new one replaces the one that has been idle for the longest time, if
-// that is longer than sessionInUse entries. Otherwise it is refused. The batches make no
-// difference.
+// At MaxSessions, a new session evicts the least recently used session, if that session has been
+// idle for more than minSessionIdle entries. Otherwise the new session is rejected. Batching makes
+// no difference.
 func TestLongestIdleSessionIsReplaced(t *testing.T) {
 	testmode.OnlyDeep(t)
 	const first, second, third, long = 1, 2, 3, sessionInUse
@@ -378,13 +379,13 @@ func TestLongestIdleSessionIsReplaced(t *testing.T) {
 		logs = append(logs, registerEntry(i))
 	}
 	logs = append(logs,
-		writeEntry(last+1, first, 1, 0, ops(putOp("first", "a"))), // so that the second is the one
+		writeEntry(last+1, first, 1, 0, ops(putOp("first", "a"))), // makes the second session the oldest
 		registerEntry(last+2),
 		registerEntry(second+long),
 		registerEntry(second+long+1),
 		writeEntry(long+4, second, 1, 0, ops(putOp("second", "b"))),
-		writeEntry(long+5, first, 1, 0, ops(putOp("first", "b"))), // a repetition counts as use
-		registerEntry(long+6),                                     // the third is deleted
+		writeEntry(long+5, first, 1, 0, ops(putOp("first", "b"))), // a retry counts as use
+		registerEntry(long+6),                                     // evicts the third session
 		writeEntry(long+7, third, 1, 0, ops(putOp("third", "c"))),
 		writeEntry(long+8, second+long+1, 1, 0, ops(putOp("new", "d"))),
 		writeEntry(long+9, first, 1, 0, ops(putOp("first", "e"))),
@@ -420,17 +421,18 @@ func TestLongestIdleSessionIsReplaced(t *testing.T) {
 	}
 }
 
-// A condition is checked against the state at its place in the log: after all earlier entries,
-// in the same batch or not, and after the earlier writes of its own entry.
+// A condition sees all earlier entries, whether or not they are in the same batch, and the earlier
+// writes of its own entry.
 func TestConditionsSeeEarlierWrites(t *testing.T) {
-	// The state is a, b, c, all written by entry 2, which also makes the first query of a range.
+	// Entry 2 writes the keys a, b and c. It also makes the first range query, which starts the
+	// record of recent writes.
 	ask := command.Write{Conditions: []command.Condition{unchanged(first, end, 0)}}
 	for _, test := range []struct {
 		name    string
 		earlier []command.Op
 		cond    command.Condition
 		holds   bool
-		// Version 5 is that of the earlier ops.
+		// The earlier ops are applied at version 5.
 	}{
 		{"nothing before, version", nil, versionIs("a", 2), true},
 		{"nothing before, another version", nil, versionIs("a", 1), false},
@@ -482,12 +484,12 @@ func TestConditionsSeeEarlierWrites(t *testing.T) {
 	}
 }
 
-// The condition for a range depends neither on the keys in it nor on deleted keys that goleveldb
-// would have to pass.
+// A range condition does not read the store, so it depends neither on the keys in the range nor on
+// tombstones.
 func TestRangeConditionReadsNoState(t *testing.T) {
 	m := freshMachine(t)
 	m.results(t, registerEntry(1),
-		writeEntry(2, 1, 1, 0, command.Write{Conditions: []command.Condition{unchanged(first, end, 0)}}), // from here on ranges can be checked
+		writeEntry(2, 1, 1, 0, command.Write{Conditions: []command.Condition{unchanged(first, end, 0)}}), // starts the record of recent writes
 		writeEntry(3, 1, 2, 0, ops(putOp("job/1", ""))),
 		writeEntry(4, 1, 3, 0, ops(deleteOp("job/1"))))
 	noError(t, m.Store().Close())
@@ -524,7 +526,8 @@ func TestWriteIsAtomic(t *testing.T) {
 	}
 }
 
-// One Apply of more than MaxBatch bytes is several writes of the state, with the same results.
+// An Apply of more than MaxBatch bytes takes several writes to the store, and gives the same
+// results.
 func TestALargeBatchIsWrittenInParts(t *testing.T) {
 	m := freshMachine(t)
 	large := string(make([]byte, MaxBatch/2+1))
@@ -606,7 +609,7 @@ func TestFailedApplyStopsStateMachine(t *testing.T) {
 	}
 }
 
-// After a failure, the state is that after a whole entry, from which a machine can continue.
+// After a failure, the store is at an entry boundary, from which a new machine can continue.
 func TestStateAfterFailureIsUsable(t *testing.T) {
 	m := freshMachine(t)
 	logs := []Entry{registerEntry(1), writeEntry(2, 1, 1, 0, ops(putOp("k", "v")))}
@@ -614,7 +617,7 @@ func TestStateAfterFailureIsUsable(t *testing.T) {
 	if len(m.failures) != 1 {
 		t.Fatal("no failure")
 	}
-	again := newMachine(t, m.Store()) // of a program that supports the entry
+	again := newMachine(t, m.Store()) // stands for a version that supports the entry
 	got := again.results(t, append(logs[:2:2], writeEntry(3, 1, 2, 0, ops(putOp("l", "w"))))...)
 	if got[2].Index != 3 || !slices.Equal(contents(t, again.Store()), []string{"k=v@2", "l=w@3"}) {
 		t.Errorf("got %+v, state %q", got, contents(t, again.Store()))
@@ -633,7 +636,7 @@ func TestDamagedSessionIsCorruption(t *testing.T) {
 	}
 }
 
-// A read is repeated on the new state if the old one was replaced and closed.
+// A read is retried on the new store if the old store was replaced and closed.
 func TestReadsDuringRestore(t *testing.T) {
 	m := freshMachine(t)
 	old := m.Store()

@@ -57,7 +57,7 @@ func TestMembershipChangesAreReported(t *testing.T) {
 	}
 }
 
-// The membership that applied to an entry is known, unless there may be a gap before it.
+// MembersAt knows the configuration at an index, unless it is too old or from before a restart.
 func TestMembersAt(t *testing.T) {
 	m := freshMachine(t)
 	for index := uint64(1); index <= 3*pastMembers; index += 3 {
@@ -80,8 +80,8 @@ func TestMembersAt(t *testing.T) {
 	check(again.Machine, last+9, last+9)
 }
 
-// A location is forgotten with its member, also if the same batch has several memberships. That of a node that joins is
-// there before.
+// A member's location is deleted when the member is removed, even if one batch contains several
+// configurations. A joining node's location may be recorded before the node is a member.
 func TestLocationsOfFormerMembers(t *testing.T) {
 	at := command.Location{Zone: "a"}
 	log := []Entry{

@@ -14,20 +14,19 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// stateModel is the simplest form of the state machine: it applies one entry after the other to
-// maps.
+// stateModel is a reference model of the state machine. It applies entries to maps, one at a time.
 type stateModel struct {
 	values   map[string]string
 	versions map[string]uint64
 	sessions map[uint64]*sessionModel
 
-	// For conditions on ranges: keys with the latest entries that wrote or deleted them. If asked,
-	// the last entry with a query, is not 0, all writes after horizon are there.
+	// For range conditions: written maps each key to the latest entry that wrote or deleted it.
+	// asked is the last entry with a query. If asked is not 0, all writes after horizon are known.
 	written        map[string]uint64
 	horizon, asked uint64
 }
 
-// sessionModel stores all outcomes, and which of them a session would have dropped.
+// sessionModel stores all outcomes, and marks the outcomes that a real session would have dropped.
 type sessionModel struct {
 	last      uint64 // the index of its last command
 	low       uint64
@@ -57,7 +56,7 @@ func (o outcomeModel) String() string {
 	return fmt.Sprintf("@%d", o.index)
 }
 
-// membershipEntry returns an entry with the members. Voters have a star.
+// membershipEntry returns a configuration entry. A trailing "*" marks a voter.
 func membershipEntry(index uint64, members ...string) Entry {
 	return Entry{Index: index, Term: 1, Kind: Membership, Data: []byte(strings.Join(members, " "))}
 }
@@ -206,15 +205,15 @@ func (m *stateModel) contents() []string {
 	return pairs
 }
 
-// drawLog draws a log in which sessions, numbers, keys and conditions often collide. The conditions
-// are drawn with the help of a model, so that many of them hold.
+// drawLog draws a log in which sessions, sequence numbers, keys and conditions often collide. It
+// uses the model to draw conditions of which many hold.
 func drawLog(t *rapid.T) (logs []Entry, results []string, m *stateModel) {
 	m = newStateModel()
 	var sessions []uint64
 	index, term := uint64(0), uint64(1)
 	key := rapid.SampledFrom([]string{first, "a", "b", "ba", "c"})
 	for range rapid.IntRange(1, 40).Draw(t, "entries") {
-		index += rapid.Uint64Range(1, 2).Draw(t, "step") // no-ops do not get here
+		index += rapid.Uint64Range(1, 2).Draw(t, "step") // gaps stand for no-op entries, which are not applied
 		if rapid.IntRange(0, 9).Draw(t, "silence") == 0 {
 			index += rapid.Uint64Range(SessionLife/2, SessionLife).Draw(t, "of so many")
 		}
@@ -271,7 +270,7 @@ func drawSpans(t *rapid.T, low uint64) (spans []command.Span) {
 }
 
 func drawWrites(t *rapid.T, m *stateModel, index, seq uint64, key *rapid.Generator[string]) []command.Write {
-	// Each write sees the earlier ones of its entry.
+	// Each write sees the earlier writes of its entry.
 	ahead := *m
 	ahead.values, ahead.versions, ahead.written = maps.Clone(m.values), maps.Clone(m.versions), maps.Clone(m.written)
 	writes := make([]command.Write, rapid.IntRange(0, 4).Draw(t, "writes"))
@@ -312,7 +311,7 @@ func drawWrites(t *rapid.T, m *stateModel, index, seq uint64, key *rapid.Generat
 	return writes
 }
 
-// install returns the state as another node receives it.
+// install exports a store and imports it into a new store, as a snapshot transfer does.
 func install(t tester, store *storage.Store) *storage.Store {
 	t.Helper()
 	applied, err := store.Applied()

@@ -8,7 +8,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// The number of owners is bounded, also within one write. Public tests have the rest: TestOwners.
+// The number of owned prefixes is bounded, even within one write. TestOwners covers the rest
+// through the public API.
 func TestOwnersAreBounded(t *testing.T) {
 	o := &owners{map[string]bool{}, map[int]int{}}
 	var ops []command.Op

@@ -14,7 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// The state has what each change has overwritten, for the keys that are set, also after a restart.
+// The store retains the overwritten value of each change under the configured prefixes, also after
+// a restart.
 func TestPreviousValues(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store, err := storage.OpenMemory(nil)
@@ -72,7 +73,8 @@ func TestPreviousValues(t *testing.T) {
 	})
 }
 
-// Previous values have a bound. The oldest are deleted first, and one that is too large is left out.
+// Previous values are bounded in size. The oldest are deleted first, and values beyond an entry's
+// limit are omitted.
 func TestPreviousValuesAreBounded(t *testing.T) {
 	testmode.OnlyDeep(t)
 	m := freshMachine(t)

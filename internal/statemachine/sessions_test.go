@@ -11,14 +11,14 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// A session without a command for more than SessionLife entries expires, whether or not another one
-// registers, and whatever the batches.
+// A session that is idle for more than SessionLife entries expires, whether or not another session
+// is opened, and however the log is batched.
 func TestIdleSessionExpires(t *testing.T) {
 	put := func(index, session, seq uint64) Entry {
 		return writeEntry(index, session, seq, 0, ops(putOp("k", fmt.Sprint(index))))
 	}
 	const alive, late = 1, 2
-	end := uint64(late) + SessionLife // the last entry at which the second session lives
+	end := uint64(late) + SessionLife // the last index at which the second session is alive
 	for name, test := range map[string]struct {
 		logs []Entry
 		want []string
@@ -64,8 +64,8 @@ func TestIdleSessionExpires(t *testing.T) {
 	}
 }
 
-// The sender of a command has to prove that it may use the session. Otherwise nothing changes, and
-// the result is that for a session that does not exist.
+// The sender of a command must prove that it may use the session. Otherwise nothing changes, and
+// the result is the same as for an unknown session.
 func TestSessionNeedsProof(t *testing.T) {
 	const session, next = 1, 3
 	token := secretOf(session).ForWrite(session, next)
@@ -82,7 +82,7 @@ func TestSessionNeedsProof(t *testing.T) {
 		proof command.Proof
 		want  string
 		k     string // the key's value afterwards
-		after string // the result of the owner's write of the next number
+		after string // the result when the owner then sends write number next
 	}{
 		{"the owner's write", put(next, 1, "other"), secretOf(session), "3:@5", "other@5", "3:@5"},
 		{"the owner's resolve", resolveEntry(5, session, next), secretOf(session), "3:cancelled", "mine@3", "3:cancelled"},
@@ -128,7 +128,7 @@ func TestHasSession(t *testing.T) {
 	for _, step := range []struct {
 		name  string
 		entry Entry
-		want  []uint64 // of the sessions 1 to 4
+		want  []uint64 // which of the sessions 1 to 4 exist
 	}{
 		{"ended", resolveEntry(5, 2, 1), []uint64{1, 2}},
 		{"at the last entry of its life", resolveEntry(1+SessionLife, 2, 1), []uint64{1, 2}},
@@ -173,7 +173,7 @@ func TestAppendNeverOverwrites(t *testing.T) {
 	}
 }
 
-// The keys of appends are in the order of the log.
+// Appended keys sort in log order.
 func TestAppendSuffixesAreOrdered(t *testing.T) {
 	last := ""
 	for _, index := range []uint64{0, 1, 2, 31, 32, 33, 255, 256, 1 << 20, 1<<32 - 1, 1 << 32, 1<<64 - 1} {
@@ -187,20 +187,20 @@ func TestAppendSuffixesAreOrdered(t *testing.T) {
 	}
 }
 
-// The entry that applies a write returns its result, even if the session has no room to store it.
+// The entry that applies a write returns its outcome, even if the session is too full to retain it.
 func TestResolveReturnsAppliedWrite(t *testing.T) {
 	t.Parallel()
 	m := freshMachine(t)
 	m.results(t, registerEntry(1))
 	s := m.sessions.Get(1)
-	for i := range uint64(command.MaxRemembered / command.MaxWrites) { // as much as can be remembered
+	for i := range uint64(command.MaxRemembered / command.MaxWrites) { // fill the session to MaxRemembered
 		o := command.Outcome{Span: command.Span{First: 10 + i*(command.MaxWrites+1), Count: command.MaxWrites}, Index: 1}
 		for seq := o.First; seq < o.End(); seq++ {
 			o.Rejected = append(o.Rejected, command.Rejection{Write: seq})
 		}
 		s.Record(o)
 	}
-	const behind = 10 + command.MaxWrites // not used
+	const behind = 10 + command.MaxWrites // an unused sequence number
 	got := summaries(m.results(t,
 		writeEntry(2, 1, 5, 0, ops(putOp("k", "5")), ops(putOp("k", "6"))),
 		writeEntry(3, 1, 5, 0, ops(putOp("k", "again"))),
@@ -236,8 +236,9 @@ func TestResolvingManyWrites(t *testing.T) {
 	}
 }
 
-// The cost of sessions: the same writes in groups, with and without sessions. log-B/write and
-// state-B/write are the bytes written to the log and to the state's journal, for each write.
+// BenchmarkSessions measures the overhead of sessions, by applying the same grouped writes with and
+// without them. log-B/write and state-B/write are the bytes per write that go to the log and to the
+// store's journal.
 func BenchmarkSessions(b *testing.B) {
 	const maxInFlight = 4                       // entries that a node has in flight
 	for _, writers := range []int{1, 64, 256} { // callers that write at the same time
@@ -249,7 +250,7 @@ func BenchmarkSessions(b *testing.B) {
 	}
 }
 
-// benchSessions applies entries of group writes each, several at a time.
+// benchSessions applies batches of entries. Each entry contains group writes.
 func benchSessions(b *testing.B, group, entries int, sessions bool) {
 	store, err := storage.OpenMemory(nil)
 	noError(b, err)
@@ -274,10 +275,10 @@ func benchSessions(b *testing.B, group, entries int, sessions bool) {
 				encoded = append(encoded, command.EncodeWrite(w))
 			}
 			first := (index-2)*uint64(group) + 1
-			low := max(1, int64(first)-int64(i*group)) // of what is in flight with it
+			low := max(1, int64(first)-int64(i*group)) // the first write that is still in flight
 			cmd := command.EncodeWrites(1, secretOf(1), first, uint64(low), nil, encoded)
 			if !sessions {
-				cmd = command.EncodeWrites(0, command.Proof{}, 0, 0, nil, encoded) // as short as can be
+				cmd = command.EncodeWrites(0, command.Proof{}, 0, 0, nil, encoded) // the shortest possible header
 			}
 			e := stamped(entry(index, cmd), int64(index)*100)
 			logBytes += len(e.Data) + len(e.Stamp)
@@ -291,7 +292,7 @@ func benchSessions(b *testing.B, group, entries int, sessions bool) {
 	b.ReportMetric(float64(stateBytes)/float64(b.N), "state-B/write")
 }
 
-// benchEntry applies an entry. Without sessions, it leaves out everything that they need.
+// benchEntry applies an entry. If sessions is false, it skips all session bookkeeping.
 func benchEntry(b *batch, e Entry, sessions bool) error {
 	if sessions {
 		_, err := b.entry(e)

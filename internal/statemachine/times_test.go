@@ -41,7 +41,8 @@ func TestTimeNeverDecreases(t *testing.T) {
 	}
 }
 
-// The table stays small, and has the time of each version, more precisely for later versions.
+// The time table stays small, and approximates the time of every version, more precisely for recent
+// versions.
 func TestTimesOfVersions(t *testing.T) {
 	const begin = 1_700_000_000 * second
 	r := rand.New(rand.NewPCG(1, 1))
@@ -57,7 +58,7 @@ func TestTimesOfVersions(t *testing.T) {
 			now += r.Int64N(3 * second)
 		}
 		times = append(times, now)
-		log = append(log, stamped(resolveEntry(index, 1, 1), now)) // which does nothing
+		log = append(log, stamped(resolveEntry(index, 1, 1), now)) // an entry without effect
 	}
 	for len(log) > 0 {
 		n := min(1+r.IntN(1000), len(log))
@@ -80,7 +81,7 @@ func TestTimesOfVersions(t *testing.T) {
 	}
 	for range 2000 {
 		version := uint64(1 + r.IntN(len(times)-1))
-		if r.IntN(2) == 0 { // a late one
+		if r.IntN(2) == 0 { // a recent version
 			version = uint64(len(times)-1) - version%200
 		}
 		check(fmt.Sprintf("version %d", version), m.TimeOf(version), times[version])

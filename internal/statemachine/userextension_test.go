@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Who may write a key may attach it to a lease, from a feature level on.
+// From LevelLeases on, a role that may write a key may also attach it to a lease.
 func TestRightsToLeases(t *testing.T) {
 	m := machineWith(t, command.SupportedLevels...)
 	m.results(t, registerEntry(1), entry(2, command.EncodeAccess(access.EncodeChanges([]access.Change{
@@ -38,8 +38,8 @@ func TestRightsToLeases(t *testing.T) {
 	}
 }
 
-// Who may write a users' key may write that of the same name in a user's extension, from a feature level on: nodes that do
-// not have it decide differently.
+// From LevelUserExtensions on, a role that may write a user key may also write the same key in a
+// user extension. That needs a feature level, because earlier versions deny it.
 func TestRightsToUserExtensions(t *testing.T) {
 	m := machineWith(t, command.SupportedLevels...)
 	m.results(t, registerEntry(1), entry(2, command.EncodeAccess(access.EncodeChanges([]access.Change{

@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// However many keys there are, the cache has a bound, and the keys in use stay in it.
+// The cache is bounded, however many keys there are, and keys in use stay cached.
 func TestVersionsAreBounded(t *testing.T) {
 	const keys = 100
 	v := newVersions(keys * (versionCost + 8))
@@ -28,8 +28,9 @@ func TestVersionsAreBounded(t *testing.T) {
 	}
 }
 
-// The version of a large value is in the cache from its write on, and that of a small one from the first
-// condition on. The test gives the cache other versions than the state has, to see where they are read.
+// The version of a large value is cached when it is written, and the version of a small value at
+// its first condition. The test puts wrong versions into the cache to prove that conditions read
+// them from there.
 func TestConditionsReadTheCache(t *testing.T) {
 	m := freshMachine(t)
 	large, small := first+"large", first+"small"
@@ -51,7 +52,8 @@ func TestConditionsReadTheCache(t *testing.T) {
 	}
 }
 
-// Whatever changes the state after a condition on a key, the next condition sees it.
+// However a key changes after a condition has cached its version, the next condition sees the
+// change.
 func TestCacheFollowsTheState(t *testing.T) {
 	key := []byte(first + "k")
 	holds := func(m *machine, index uint64, c command.Condition) bool {
@@ -61,8 +63,8 @@ func TestCacheFollowsTheState(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name   string
-		change func(m *machine) // with entries 10 and 11
-		want   uint64           // version
+		change func(m *machine) // may use the indexes 10 and 11
+		want   uint64           // the key's version afterwards
 	}{
 		{"a write", func(m *machine) { m.results(t, writeEntry(10, 1, 10, 1, ops(putOp(string(key), "new")))) }, 10},
 		{"a deletion", func(m *machine) { m.results(t, writeEntry(10, 1, 10, 1, ops(deleteOp(string(key))))) }, 0},
@@ -92,7 +94,7 @@ func TestCacheFollowsTheState(t *testing.T) {
 	}
 }
 
-// An appended key takes no room, and a condition that was checked before it existed is not remembered.
+// An appended key is not cached, and the append invalidates a cached "does not exist" for it.
 func TestAppendAfterCondition(t *testing.T) {
 	m := freshMachine(t)
 	key := first + "log/" + command.AppendSuffix(3, 2)

@@ -7,7 +7,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// A view that is requested in time is that of the requested index, whatever the batches.
+// A view that is requested in time shows exactly the requested index, however the log is batched.
 func TestViewAt(t *testing.T) {
 	const last = 12
 	entries := []Entry{registerEntry(1)}
@@ -24,7 +24,7 @@ func TestViewAt(t *testing.T) {
 			defer cancel()
 			waiting[i] = at
 		}
-		_, cancel := m.ViewAt(3) // a cancelled request changes nothing for the others
+		_, cancel := m.ViewAt(3) // canceling a request does not affect other requests
 		cancel()
 		for from := 0; from < len(entries); from += size {
 			m.results(t, entries[from:min(from+size, len(entries))]...)

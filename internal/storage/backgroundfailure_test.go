@@ -11,8 +11,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 )
 
-// The first background write of goleveldb that fails is reported, and no write follows it.
-// goleveldb would repeat it until it succeeds, which proves nothing, while writers wait.
+// The first failed background write of goleveldb is reported, and no write follows it. Otherwise
+// goleveldb would block writers and retry until it succeeds, and that success would not prove that
+// the data is durable.
 func TestBackgroundFailureIsReported(t *testing.T) {
 	for _, test := range []struct {
 		name        string
@@ -62,7 +63,7 @@ func TestBackgroundFailureIsReported(t *testing.T) {
 			if len(told) > 0 {
 				t.Error("told twice")
 			}
-			_ = s.Close() // its error is known already
+			_ = s.Close() // its error was already checked
 
 			s, err = storage.Open(root, "state-a", nil)
 			must(t, err)

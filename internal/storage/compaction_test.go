@@ -12,7 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// Run with -race: if goleveldb is closed while it compacts a range, it has a data race.
+// Run with -race: closing goleveldb during a manual compaction is a data race.
 func TestCloseDuringCompaction(t *testing.T) {
 	for range 20 {
 		s, err := OpenMemory(&opt.Options{WriteBuffer: 64 << 10, CompactionTableSize: 64 << 10})
@@ -34,8 +34,8 @@ func TestCloseDuringCompaction(t *testing.T) {
 	}
 }
 
-// A large range is compacted in parts, so that goleveldb does its other compactions in between, and
-// Close does not wait for all of it.
+// A large range is compacted in parts, so that goleveldb can run other compactions in between, and
+// Close does not wait for the whole range.
 func TestLargeRangeIsCompactedInParts(t *testing.T) {
 	s, err := OpenMemory(&opt.Options{Compression: opt.NoCompression, WriteBuffer: 1 << 20})
 	must(t, err)
@@ -69,7 +69,7 @@ func TestLargeRangeIsCompactedInParts(t *testing.T) {
 	}
 }
 
-// A value that is larger than a part makes a part of its own.
+// A value that is larger than a part becomes a part of its own.
 func TestHugeValueIsOnePart(t *testing.T) {
 	s, err := OpenMemory(&opt.Options{Compression: opt.NoCompression, WriteBuffer: 1 << 16})
 	must(t, err)

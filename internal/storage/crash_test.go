@@ -16,12 +16,12 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// disk is a goleveldb storage in memory that records each change, so that a test can compute what a
-// crash after any of them would leave.
+// disk is an in-memory goleveldb storage that records every change, so that a test can compute the
+// result of a crash after any change.
 type disk struct {
 	mu     sync.Mutex
 	image  image
-	start  image // before the first of changes
+	start  image // the image before the first change
 	locked bool
 
 	changes []change
@@ -33,11 +33,11 @@ type image struct {
 	files map[storage.FileDesc]*file
 }
 
-// file is a file. Its first synced bytes survive a crash.
+// file is a file on a disk. Its first synced bytes survive a crash.
 type file struct {
 	data    []byte
 	synced  int
-	removed bool // a crash may bring it back
+	removed bool // a crash may undo the removal
 }
 
 // change is one step from one image to the next.
@@ -90,7 +90,7 @@ func (u unlocker) Unlock() {
 	u.d.locked = false
 }
 
-func (d *disk) SyncNames() error { return nil } // a crash loses no names here
+func (d *disk) SyncNames() error { return nil } // directory entries are always durable here
 
 func (d *disk) Log(string)   {}
 func (d *disk) Close() error { return nil }
@@ -168,15 +168,15 @@ func (w *diskWriter) Sync() error {
 
 func (w *diskWriter) Close() error { w.closed = true; return nil }
 
-// loss changes the bytes of a file that were not synced, as a crash does. It must not change those
-// before synced. It is called with the files in the order of their numbers. newest reports whether
-// the file is the newest one of its kind.
+// loss simulates a crash for one file, by dropping or zeroing unsynced bytes. It must not change
+// the synced bytes. It is called for the files in the order of their numbers. newest reports
+// whether the file is the newest of its type.
 type loss func(r *rand.Rand, f *file, newest bool)
 
 var losses = map[string]loss{
 	// A process that is killed loses nothing.
 	"nothing is lost": func(*rand.Rand, *file, bool) {},
-	// The harshest power loss.
+	// The worst-case power loss.
 	"all that was not synced is lost": func(_ *rand.Rand, f *file, _ bool) { f.data = f.data[:f.synced] },
 	// Files are written back in any order.
 	"only the newest files keep it": func(_ *rand.Rand, f *file, newest bool) {
@@ -190,7 +190,8 @@ var losses = map[string]loss{
 			f.removed = false
 		}
 	},
-	// The pages of one file too. Its size is durable at once.
+	// The pages of one file are also written back in any order, while its size is durable
+	// immediately.
 	"pages are lost": func(r *rand.Rand, f *file, _ bool) {
 		const page = 4096
 		for at := f.synced; at < len(f.data); {
@@ -203,7 +204,7 @@ var losses = map[string]loss{
 	},
 }
 
-// crash returns what is left after a crash of this image.
+// crash returns the image that remains after a crash.
 func (i image) crash(r *rand.Rand, l loss) image {
 	left := i.clone()
 	fds := make([]storage.FileDesc, 0, len(left.files))
@@ -242,17 +243,17 @@ func openOn(d *disk, over layer, o *opt.Options) (*Store, error) {
 	return wrap(db, stor), nil
 }
 
-// history is the writes of a test. Each entry can be recognized by the keys that it leaves.
+// history generates the batches of a test. The resulting keys show which entries were applied.
 type history struct {
 	o     *opt.Options
-	value int // bytes of a value
-	large int // bytes of some, above the write buffer
+	value int // size of a normal value
+	large int // size of a large value, which exceeds the write buffer
 }
 
 const hotKeys = 7
 
-// entry fills the batch of entry i: a key of its own, one that others overwrite,
-// one that the next entry deletes, and sometimes a value beyond the write buffer.
+// entry returns the batch of entry i. It writes a unique key, a key that other entries overwrite,
+// and a key that the next entry deletes. Some entries have a value that exceeds the write buffer.
 func (h history) entry(t tb, i uint64) *Batch {
 	var b Batch
 	value := bytes.Repeat([]byte{byte(i)}, h.value)
@@ -288,13 +289,13 @@ func (h history) content(i uint64) []string {
 	return want
 }
 
-// marked is a moment at which Mark had returned.
+// marked records the number of disk changes at the time when Mark returned for an index.
 type marked struct {
 	moment int
 	index  uint64
 }
 
-// run applies the entries after the state's position up to last. It marks the state regularly.
+// run applies the entries from the store's applied index up to last. It calls Mark regularly.
 func (h history) run(t tb, d *disk, over layer, last uint64) []marked {
 	t.Helper()
 	s, err := openOn(d, over, h.o)
@@ -313,11 +314,11 @@ func (h history) run(t tb, d *disk, over layer, last uint64) []marked {
 	return marks
 }
 
-// errHole means that a state is not a prefix of the history.
+// errHole means that a store's content does not match any prefix of the history.
 var errHole = errors.New("hole")
 
-// check opens what is left on a disk. It returns the position of the state if the content is
-// exactly that of the entries up to there.
+// check opens the store in a crash image, and returns its applied position. It returns an error
+// unless the content matches exactly the entries up to that position.
 func (h history) check(t *testing.T, left image, over layer) (Position, error) {
 	t.Helper()
 	s, err := openOn(newDisk(t, left), over, h.o)
@@ -360,8 +361,8 @@ func (h history) check(t *testing.T, left image, over layer) (Position, error) {
 	return applied, nil
 }
 
-// eachCrash calls fn with what a crash leaves, for the first changes of the disk, about n others,
-// and each loss, until fn returns false.
+// eachCrash calls fn with crash images until fn returns false. It simulates each kind of loss after
+// each of the disk's first changes, and after about n random later changes.
 func (d *disk) eachCrash(r *rand.Rand, n int, fn func(moment int, name string, left image) bool) {
 	now := d.start.clone()
 	changes := d.changes
@@ -380,8 +381,8 @@ func (d *disk) eachCrash(r *rand.Rand, n int, fn func(moment int, name string, l
 	}
 }
 
-// The small write buffer gives many journals and compactions, the large one
-// journals of more than one block.
+// histories returns two configurations. The small write buffer causes many journals and
+// compactions, and the large write buffer causes journals of more than one block.
 func histories() map[string]history {
 	return map[string]history{
 		"many journals":  {&opt.Options{WriteBuffer: 4 << 10, CompactionTableSize: 4 << 10, CompactionL0Trigger: 2}, 200, 8 << 10},
@@ -389,8 +390,8 @@ func histories() map[string]history {
 	}
 }
 
-// After any crash, the state is that after some entry, no entry before the last Mark is missing,
-// and the node can continue from there.
+// After any crash, the store matches some prefix of the entries, contains all entries up to the
+// last Mark, and can continue from there.
 func TestCrashKeepsEverythingBeforeMarker(t *testing.T) {
 	testmode.OnlyDeep(t)
 	for name, h := range histories() {
@@ -433,7 +434,7 @@ func TestCrashKeepsEverythingBeforeMarker(t *testing.T) {
 			for _, left := range again {
 				d := newDisk(t, left.image)
 				h.run(t, d, asSkiffDoes, entries)
-				d.eachCrash(r, 5, func(moment int, loss string, again image) bool { // also while the state is opened
+				d.eachCrash(r, 5, func(moment int, loss string, again image) bool { // including crashes during Open
 					applied, err := h.check(t, again, asSkiffDoes)
 					if err != nil || applied.Index < left.marked {
 						t.Fatalf("second crash after %d of %d changes, %s: %v, applied up to %d, marked at %d", moment, len(d.changes), loss, err, applied.Index, left.marked)
@@ -445,7 +446,7 @@ func TestCrashKeepsEverythingBeforeMarker(t *testing.T) {
 	}
 }
 
-// prefixSafe is necessary: without it, the same crashes leave holes.
+// crashSafeStorage is necessary: without it, the same crashes leave holes.
 func TestPlainGoleveldbLosesWritesInTheMiddle(t *testing.T) {
 	for _, test := range []struct {
 		name          string
@@ -499,8 +500,8 @@ func (w brokenWriter) Sync() error {
 	return w.Writer.Sync()
 }
 
-// A journal that cannot be synced ends all writes. Otherwise later ones could become durable
-// without it.
+// A failed journal sync stops all writes. Otherwise later writes could become durable without the
+// earlier writes.
 func TestFailedSyncStopsWrites(t *testing.T) {
 	h := histories()["many journals"]
 	d := newDisk(t, image{files: map[storage.FileDesc]*file{}})

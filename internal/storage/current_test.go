@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// dirRootAt is the root in a directory.
+// dirRootAt returns the Root at a path.
 func dirRootAt(t *testing.T, path string) Root {
 	t.Helper()
 	root, err := NewDirRoot(path)
@@ -28,8 +28,8 @@ func names(t *testing.T, dir string) []string {
 	return list
 }
 
-// An interrupted snapshot transfer can leave states that are not current. A start removes only
-// those.
+// An interrupted snapshot transfer can leave stores that are not current. OpenCurrent removes them,
+// and nothing else.
 func TestOpenCurrentRemovesUnfinishedTransfer(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "a", "state")
 	s, err := OpenCurrent(dirRootAt(t, root), nil)
@@ -53,7 +53,7 @@ func TestOpenCurrentRemovesUnfinishedTransfer(t *testing.T) {
 	}
 }
 
-// A pointer that no crash can leave is damage, and nothing is removed.
+// A CURRENT file that no crash could have left is corruption, and nothing is removed.
 func TestOpenCurrentRefusesInvalidPointer(t *testing.T) {
 	for _, current := range []string{"", "\n", "state", "other", "../state-a", "state-a/..", "state-a/../../x", "/state-a", "state-gone", "missing file"} {
 		for _, states := range [][]string{nil, {"state-a"}} {
@@ -81,7 +81,7 @@ func TestOpenCurrentRefusesInvalidPointer(t *testing.T) {
 	}
 }
 
-// A first start may be interrupted after the pointer was written.
+// A first start may be interrupted after CURRENT was written, but before the store was created.
 func TestOpenCurrentAfterInterruptedFirstStart(t *testing.T) {
 	root := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(root, CurrentFile), []byte("state-a\n"), 0o600))

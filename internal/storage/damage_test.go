@@ -22,7 +22,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// aJournal returns a journal with records of all sizes, and the end of each.
+// aJournal returns a journal with records of various sizes, and the end offset of each record.
 func aJournal(t testing.TB) (data []byte, ends []int) {
 	t.Helper()
 	var buf bytes.Buffer
@@ -68,14 +68,14 @@ func TestChunksEnd(t *testing.T) {
 	for range 2000 {
 		at := rnd.IntN(len(data))
 
-		// A crash leaves part of a write, and maybe room for the rest.
+		// A crash leaves part of a write, possibly followed by zeros.
 		cut := at
 		torn := data[:cut]
 		if rnd.IntN(2) == 0 {
 			cut -= at % sectorSize
 			torn = append(bytes.Clone(data[:cut]), make([]byte, 16+rnd.IntN(sectorSize))...)
 			if next := endBefore(ends, cut+15); next > cut {
-				continue // so little of a record cannot be distinguished from damage
+				continue // so few missing bytes cannot be distinguished from corruption
 			}
 		}
 		end, isTorn, problem := chunksEnd(torn)
@@ -87,7 +87,7 @@ func TestChunksEnd(t *testing.T) {
 		flipped[at] ^= byte(1 + rnd.IntN(255))
 		end, isTorn, problem = chunksEnd(flipped)
 		if chunkBlock-at%chunkBlock < chunkHeader && problem == nil {
-			continue // what a block is filled up with
+			continue // the flipped byte is block padding
 		}
 		if end > at || isTorn || problem == nil {
 			t.Fatalf("flipped at %d of %d: ends at %d, torn %v, %v", at, len(data), end, isTorn, problem)
@@ -95,14 +95,14 @@ func TestChunksEnd(t *testing.T) {
 	}
 }
 
-// After a crash, the last record may have its end without its beginning. In the middle of a file,
-// that is damage.
+// After a crash, the last record may have lost its first sector but not its later sectors. In the
+// middle of a file, that is corruption.
 func TestChunksEndWithoutTheBeginningOfARecord(t *testing.T) {
 	data, ends := aJournal(t)
 	tried := 0
 	for i, end := range ends[1:] {
 		begin := ends[i]
-		for chunkBlock-begin%chunkBlock < chunkHeader { // filled up
+		for chunkBlock-begin%chunkBlock < chunkHeader { // skip block padding
 			begin++
 		}
 		sector := begin + sectorSize - begin%sectorSize
@@ -127,7 +127,7 @@ func TestChunksEndWithoutTheBeginningOfARecord(t *testing.T) {
 	}
 }
 
-// goleveldb can read what chunksEnd accepts.
+// goleveldb can read every prefix that chunksEnd accepts.
 func FuzzChunksEnd(f *testing.F) {
 	data, ends := aJournal(f)
 	f.Add(data[:ends[2]])
@@ -187,7 +187,7 @@ func aState(t testing.TB) (dir string, content map[string]string) {
 
 func userContent(s *Store) (map[string]string, error) {
 	content := map[string]string{}
-	it := s.NewIterator(nil, &opt.ReadOptions{Strict: opt.StrictOverride}) // which would skip damage
+	it := s.NewIterator(nil, &opt.ReadOptions{Strict: opt.StrictOverride}) // this option would normally skip corruption
 	defer it.Release()
 	for it.Next() {
 		content[string(it.Key())] = string(it.Value())
@@ -264,8 +264,8 @@ func TestOpenReadOnly(t *testing.T) {
 	}
 }
 
-// VerifyTables detects a flipped byte in a table. A read returns what was written, or an error that
-// names the file.
+// VerifyTables detects a flipped byte in a table. A read returns either the written value, or an
+// error that names the file.
 func TestFlippedBytesInATable(t *testing.T) {
 	testmode.OnlyFull(t)
 	dir, content := aState(t)
@@ -273,7 +273,7 @@ func TestFlippedBytesInATable(t *testing.T) {
 	if err != nil || len(tables) == 0 {
 		t.Fatal(tables, err)
 	}
-	file := tables[len(tables)-1] // an older one may have been compacted, and not be removed yet
+	file := tables[len(tables)-1] // an older table may be obsolete, but not yet removed
 	data, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -312,7 +312,7 @@ func TestFlippedBytesInATable(t *testing.T) {
 		}
 		gets := 0
 		for key, value := range content {
-			if gets++; gets > 50 { // of others each time
+			if gets++; gets > 50 { // map order picks different keys each time
 				break
 			}
 			v, _, err := s.Get([]byte(key), nil)
@@ -336,7 +336,7 @@ func wantNamed(t *testing.T, err error, file string) {
 	}
 }
 
-// The files that name the current files of a state.
+// Corruption in a store's CURRENT file or manifest is detected.
 func TestDamagedEntryPoint(t *testing.T) {
 	dir, _ := aState(t)
 	current := filepath.Join(dir, CurrentFile)
@@ -355,7 +355,7 @@ func TestDamagedEntryPoint(t *testing.T) {
 			wantNamed(t, err, file)
 		}
 	}
-	// goleveldb would use an older manifest, if there is one.
+	// goleveldb would fall back to an older manifest.
 	old := filepath.Join(dir, "MANIFEST-000999")
 	if err := errors.Join(os.WriteFile(old, nil, 0o600), os.WriteFile(current+".bak", []byte("MANIFEST-000999\n"), 0o600)); err != nil {
 		t.Fatal(err)
@@ -381,7 +381,7 @@ func TestDamagedEntryPoint(t *testing.T) {
 		}
 		wantRefused(manifest)
 	}
-	// A record that a crash has torn was never in use.
+	// A torn last record is tolerated, because it never took effect.
 	if err := os.WriteFile(manifest, append(data, data[:20]...), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -432,7 +432,7 @@ func TestCheckPair(t *testing.T) {
 	}
 }
 
-// No table makes this package's own readers panic, or allocate the length that it contains.
+// No input makes this package's table readers panic, or allocate a length that the input claims.
 func FuzzVerifyFilters(f *testing.F) {
 	dir, _ := aState(f)
 	tables, _ := filepath.Glob(filepath.Join(dir, "*.ldb"))

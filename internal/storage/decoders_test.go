@@ -17,10 +17,10 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// The fuzz tests for streams, tables and the chunks of journals are beside their other tests:
-// FuzzImport, FuzzVerifyFilters, FuzzChunksEnd.
+// The fuzz tests for streams, tables and journal chunks are in the files of their other tests:
+// FuzzImport, FuzzVerifyFilters and FuzzChunksEnd.
 
-// A pair of a state reads back as it was written, or both CheckPair and a read report damage.
+// A stored pair either round-trips, or both CheckPair and a read report corruption.
 func FuzzCheckPair(f *testing.F) {
 	encoded := func(v any) []byte {
 		b, err := msgpack.Marshal(v)
@@ -58,7 +58,7 @@ func FuzzCheckPair(f *testing.F) {
 	})
 }
 
-// sameSystemValue compares the result of reading a system value with that of CheckPair.
+// sameSystemValue checks that reading a system value agrees with checked, the result of CheckPair.
 func sameSystemValue[T any](t *testing.T, data []byte, checked error) {
 	t.Helper()
 	read := func(data []byte) (T, error) {
@@ -80,8 +80,8 @@ func sameSystemValue[T any](t *testing.T, data []byte, checked error) {
 	}
 }
 
-// goleveldb receives consecutive records from the beginning of a journal, and can read all of them.
-// Applied again, the cut loses nothing more.
+// intactPrefix returns consecutive records from the start of a journal, and goleveldb can read all
+// of them. It is idempotent.
 func FuzzIntactPrefix(f *testing.F) {
 	d := newDisk(nil, image{files: map[storage.FileDesc]*file{}})
 	s, err := openOn(d, asSkiffDoes, nil)
@@ -147,7 +147,8 @@ func intactRecords(t tb, data []byte) (whole []byte, cut []error) {
 	return whole, s.cut
 }
 
-// CURRENT names an existing manifest exactly, or is damaged.
+// readCurrent accepts only the exact name of an existing manifest, and reports anything else as
+// corruption.
 func FuzzReadCurrent(f *testing.F) {
 	for _, content := range []string{"MANIFEST-000001\n", "MANIFEST-000002\n", "MANIFEST-1\n", "MANIFEST-000001", "../x\n", ""} {
 		f.Add([]byte(content))

@@ -12,13 +12,13 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// The store compacts ranges with many deletions, as soon as no snapshot from before is open.
-// goleveldb alone would not.
+// The store compacts ranges with many tombstones as soon as no older snapshot is open. goleveldb
+// alone would not.
 func TestDeletedKeysAreCompactedAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := OpenMemory(&opt.Options{WriteBuffer: 64 << 10, CompactionL0Trigger: 1000, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 1000})
 		must(t, err)
-		defer time.Sleep(time.Minute) // goleveldb has a goroutine that stays for a moment
+		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 		defer s.Close()
 		const jobs = 2 * fewDeletions
 		each := func(format string, do func(b *Batch, key []byte)) {
@@ -52,8 +52,8 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 		time.Sleep(time.Minute)
 		gone := func() bool { return size("a/") < 1<<10 && size("z/") < 1<<10 }
 		for range 3 {
-			// goleveldb can have merged deletions into its last level while the snapshot was
-			// open. They stay there until something is written and deleted near them again.
+			// goleveldb may have moved tombstones into its last level while the snapshot was open.
+			// They stay there until nearby keys are written and deleted again.
 			if gone() {
 				break
 			}
@@ -72,7 +72,7 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 	})
 }
 
-// Compacting all of it would cost more than to pass them.
+// Sparse tombstones are not compacted, because that would cost more than skipping them.
 func TestNoCompactionForFewDeletions(t *testing.T) {
 	s := newStore(t, "")
 	for i := range 100 {
@@ -94,7 +94,7 @@ func TestNoCompactionForFewDeletions(t *testing.T) {
 	}
 }
 
-// The sample is bounded, and from the whole range.
+// The sample of deleted keys is bounded, and still represents all deletions.
 func TestDeletionCountsAreBounded(t *testing.T) {
 	var d deletions
 	const n = 10 * maxDeletionKeys
@@ -110,11 +110,11 @@ func TestDeletionCountsAreBounded(t *testing.T) {
 	}
 }
 
-// slowTables are files whose tables open only when the test allows it.
+// slowTables wraps Files so that a test can block the opening of tables.
 type slowTables struct {
 	Files
 	mu      sync.Mutex
-	opening chan struct{} // gets a token, and takes one back; nil: nothing is slow
+	opening chan struct{} // Open sends on it, then waits to receive; nil disables blocking
 }
 
 func (f *slowTables) Open(fd storage.FileDesc) (storage.Reader, error) {
@@ -128,7 +128,7 @@ func (f *slowTables) Open(fd storage.FileDesc) (storage.Reader, error) {
 	return f.Files.Open(fd)
 }
 
-// sweepable may have to read from a slow disk, while the state machine writes.
+// rangesToSweep may have to read from a slow disk. That must not block the state machine's writes.
 func TestDeletionScanDoesNotBlockWrites(t *testing.T) {
 	files := &slowTables{Files: newMemoryFiles()}
 	s, err := openFiles(files, "", nil)

@@ -12,9 +12,9 @@ import (
 	"github.com/skiffdb/skiff/internal/base/descriptors/exhaust"
 )
 
-// A state that needs new files while the process has no free descriptors waits for them. That is
-// not a broken disk.
-func TestOutOfDescriptors(t *testing.T) { // not in parallel: it is so for the whole process
+// If the process is out of file descriptors, a store that needs a new file waits. That does not
+// count as a disk failure.
+func TestOutOfDescriptors(t *testing.T) { // not parallel: the limit affects the whole process
 	s, err := OpenDir(t.TempDir(), &opt.Options{WriteBuffer: 64 << 10})
 	must(t, err)
 	defer s.Close()

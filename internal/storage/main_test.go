@@ -23,8 +23,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// leaks reports goroutines that do not end by themselves. It does not wait for one of goleveldb's, which lives for a
-// second after Close: a store that is open has others.
+// leaks reports goroutines that do not exit by themselves. It ignores goleveldb's mpoolDrain, which
+// outlives Close by a second. A leaked store is still detected by its other goroutines.
 func leaks() error {
 	deadline := time.Now().Add(time.Minute)
 	for {

@@ -44,10 +44,10 @@ func keysAfterReopening(t *testing.T, o *opt.Options, n int) int {
 	return found
 }
 
-// This is why options sets MaxManifestFileSize: when goleveldb's manifest exceeds it, goleveldb
-// writes a new one without the record that is being committed, and so with an old sequence number.
-// After a clean close and reopen, committed keys above it are lost. If plain goleveldb no longer
-// loses them, the limit can be removed.
+// This test shows why options sets MaxManifestFileSize. When the manifest exceeds that size,
+// goleveldb writes a new manifest without the record that is being committed, and so with an old
+// sequence number. After a clean close and reopen, committed keys with higher sequence numbers are
+// lost. If plain goleveldb no longer loses them, the workaround can be removed.
 func TestManifestRotationLosesKeys(t *testing.T) {
 	const n = 1000
 	user := &opt.Options{WriteBuffer: 4 << 10, MaxManifestFileSize: 100}

@@ -13,13 +13,13 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Reads make the store merge level 0 into level 1 if they go on for long enough between two flushes, and not otherwise.
+// The store merges level 0 into level 1 only if there are enough reads between two flushes.
 func TestReadsPayForMerges(t *testing.T) {
 	testmode.OnlyFull(t)
 	synctest.Test(t, func(t *testing.T) {
 		s, err := OpenMemory(&opt.Options{WriteBuffer: 256 << 10, CompactionL0Trigger: 1000, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 1000, Compression: opt.NoCompression})
 		must(t, err)
-		defer time.Sleep(time.Minute) // goleveldb has a goroutine that stays for a moment
+		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 		defer s.Close()
 		const keys = 1500
 		key := func(i int) []byte { return fmt.Appendf(nil, "k/%06d", i*7919%keys) }
@@ -39,7 +39,7 @@ func TestReadsPayForMerges(t *testing.T) {
 				must(t, err)
 			}
 			synctest.Wait()
-			must(t, s.CompactRange(util.Range{Start: []byte{0xff}})) // waits until goleveldb has ended its compactions
+			must(t, s.CompactRange(util.Range{Start: []byte{0xff}})) // waits for goleveldb's running compactions
 		}
 		tables := func() int {
 			var stats leveldb.DBStats
@@ -63,8 +63,9 @@ func TestReadsPayForMerges(t *testing.T) {
 	})
 }
 
-// goleveldb repeats a manual compaction while level 0 overlaps its range, and compacts nothing else
-// meanwhile. Here each pass takes longer than the writer needs to fill a write buffer.
+// goleveldb repeats a manual compaction while level 0 overlaps its range, and runs no other
+// compaction until it is done. Here each pass takes longer than the writer needs to fill a write
+// buffer, and the compaction must still finish.
 func TestCompactionsEndDuringALoad(t *testing.T) {
 	for _, test := range []struct {
 		name    string
@@ -83,7 +84,7 @@ func TestCompactionsEndDuringALoad(t *testing.T) {
 					CompactionL0Trigger: flushes, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 2000,
 				})
 				must(t, err)
-				defer time.Sleep(time.Minute) // goleveldb has a goroutine that stays for a moment
+				defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 				defer s.Close()
 
 				const before, most = 256, 4096 // writes of 4 KiB, at 16 MiB/s

@@ -10,10 +10,11 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// model is the simplest world: maps, which are copied for each view.
+// model is the reference implementation of world. It consists of maps, which are copied for each
+// view.
 type model struct {
 	state modelState
-	views *bool // whether those opened since the last reopening are gone
+	views *bool // shared with the current views; set to true by the next reopen
 }
 
 type modelState struct {
@@ -110,7 +111,7 @@ func (m *model) system() string {
 	return systemText(id, m.state.sessions, m.state.admitted)
 }
 
-// systemText returns the system's values besides positions.
+// systemText formats the system values other than positions.
 func systemText(cluster string, sessions map[uint64]string, admitted map[string]string) string {
 	return fmt.Sprintf("cluster %q, sessions %#v, admitted %q", cluster, sessions, admitted)
 }
@@ -185,8 +186,8 @@ func (v *modelView) iterator(slice *util.Range) walker {
 	return it
 }
 
-// modelIterator is before the first key (-1), at one, or after the last. It returns the content of
-// the moment at which it was opened.
+// modelIterator iterates over a copy of the content from when it was opened. Its position at is -1
+// before the first key, and len(keys) after the last.
 type modelIterator struct {
 	keys     []string
 	values   map[string]modelValue
@@ -196,7 +197,7 @@ type modelIterator struct {
 	err      error
 }
 
-// move moves to a position, or to the nearest one.
+// move moves to a position, clamped to the valid range.
 func (it *modelIterator) move(to int) bool {
 	if it.Error() == nil && it.released {
 		it.err = leveldb.ErrIterReleased
@@ -246,6 +247,6 @@ func (it *modelIterator) shown() modelValue {
 }
 
 func (it *modelIterator) Release() {
-	_ = it.Error() // records the store's end
+	_ = it.Error() // records whether the store was closed
 	it.released = true
 }

@@ -17,7 +17,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// setting is a configuration of a store. It must not make a difference.
+// setting is a configuration of a store. No setting may affect the results.
 type setting struct {
 	WriteBuffer  int
 	Block, Table int // sizes; 0: goleveldb's default
@@ -26,20 +26,20 @@ type setting struct {
 	Uncached     bool
 
 	Medium medium
-	Split  bool        // each edit of a batch comes in a batch of its own
-	Before disturbance // what happens before each step that changes something
+	Split  bool        // write each edit in a separate batch
+	Before disturbance // runs before each step that modifies the store
 }
 
-// medium is where the files are, and how a process that has them open ends.
+// medium selects where the files are, and how a restart is simulated.
 type medium int
 
 const (
 	inMemory  medium = iota
-	killed           // in memory; may also lose power
-	directory        // with a read-only check in between
+	killed           // in memory; a restart simulates a kill or a power loss
+	directory        // on disk; a restart includes a read-only verification
 )
 
-// disturbance is what happens in addition to the history.
+// disturbance is an extra operation that is inserted into the history.
 type disturbance int
 
 const (
@@ -88,12 +88,12 @@ func (s setting) options() *opt.Options {
 	return o
 }
 
-// subject is a world with a store. An install replaces the store.
+// subject is a world that is backed by a real store. An install replaces the store.
 type subject struct {
 	setting
 	root   Root
 	live   *Store
-	stores []*Store // all that are not known to be closed
+	stores []*Store // all stores that may still be open
 	names  int
 }
 
@@ -112,7 +112,7 @@ func newSubject(t tb, dir string, s setting) *subject {
 	return w
 }
 
-// open opens the current state, or creates one, and removes others.
+// open opens or creates the current store, and removes all other stores.
 func (w *subject) open() error {
 	current, err := w.root.Current()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -145,7 +145,7 @@ func (w *subject) newName() string {
 	return statePrefix + strconv.Itoa(w.names)
 }
 
-// disturb does something that must not make a difference.
+// disturb runs the setting's disturbance, which must not affect the results.
 func (w *subject) disturb() error {
 	switch w.Before {
 	case compaction:
@@ -160,7 +160,7 @@ func (w *subject) disturb() error {
 	return nil
 }
 
-// viewed reports whether there are views or iterators that a reopening would end.
+// viewed reports whether there are open views or iterators that a reopen would invalidate.
 func (w *subject) viewed() bool {
 	return slices.ContainsFunc(w.stores, func(s *Store) bool {
 		s.viewsMu.Lock()
@@ -169,7 +169,7 @@ func (w *subject) viewed() bool {
 	})
 }
 
-// move installs the current state, with its marker.
+// move transfers the current state to a new store, and keeps its marker.
 func (w *subject) move() error {
 	m, err := w.live.Marker()
 	if err != nil {
@@ -272,7 +272,7 @@ func (w *subject) install(from reader, index uint64, chunkSize int, flaw flaw) e
 	return w.transfer(from, index, chunkSize, flaw)
 }
 
-// transfer moves the state to a new store, like a leader and a follower.
+// transfer copies the state to a new store, as a snapshot transfer does.
 func (w *subject) transfer(from reader, index uint64, chunkSize int, flaw flaw) error {
 	v, done, err := from.(*subjectView).snapshot()
 	if err != nil {
@@ -314,7 +314,7 @@ func (w *subject) transfer(from reader, index uint64, chunkSize int, flaw flaw) 
 
 func (w *subject) reopen(lossy bool) error { return errors.Join(w.disturb(), w.restart(lossy)) }
 
-// restart ends the process that has the stores open, and starts another one.
+// restart simulates a process restart: it closes all stores, and reopens the current store.
 func (w *subject) restart(lossy bool) error {
 	next := w.root
 	if w.Medium == killed {
@@ -355,7 +355,7 @@ func (w *subject) inspect() error {
 	return errors.Join(append(problems, err, s.Close())...)
 }
 
-// close verifies that only the current state is left.
+// close closes all stores, and verifies that only the current store remains.
 func (w *subject) close() error {
 	names, err := w.root.List()
 	if len(names) != 1 {
@@ -370,7 +370,8 @@ type subjectView struct {
 	v *Snapshot // nil: the current state
 }
 
-// snapshot returns a snapshot for a short use.
+// snapshot returns the view's snapshot, or a temporary snapshot of the current state. The caller
+// must call done.
 func (r *subjectView) snapshot() (v *Snapshot, done func(), err error) {
 	if r.v != nil {
 		return r.v, func() {}, nil
@@ -449,7 +450,7 @@ func (r *subjectView) content() (string, int, error) {
 
 func (r *subjectView) release() { r.v.Release() }
 
-// disks is a root in memory that survives the process.
+// disks is an in-memory Root whose stores survive a simulated restart.
 type disks struct {
 	memoryRoot
 	states map[string]*disk
@@ -476,7 +477,7 @@ func (d *disks) List() ([]string, error) {
 	return names, nil
 }
 
-// crash returns what is left after a kill, or with lossy after a power loss.
+// crash returns the Root that remains after a kill or, with lossy, after a power loss.
 func (d *disks) crash(lossy bool) *disks {
 	loss := losses["nothing is lost"]
 	if lossy {

@@ -39,7 +39,7 @@ func TestMetamorphic(t *testing.T) {
 	})
 }
 
-// world is what a history is applied to: a store with some setting, or the model.
+// world is the target of a history: a store with some setting, or the model.
 type world interface {
 	write(index uint64, edits []edit, marked bool) error
 	mark(index uint64) error
@@ -48,27 +48,28 @@ type world interface {
 	system() string
 	now() reader
 	view() (reader, error)
-	// install moves the state to a new store, through a stream from a view, or from the current
-	// state. If the stream has a flaw, the state stays where it is.
+	// install moves the state to a new store, through an export stream of a view or of the current
+	// state. If the stream has a flaw, the old store stays current.
 	install(from reader, index uint64, chunkSize int, flaw flaw) error
-	// reopen ends all views. With lossy, unsynced data may be lost.
+	// reopen restarts the store, which invalidates all views. With lossy, unsynced data may be
+	// lost.
 	reopen(lossy bool) error
 	close() error
 }
 
-// reader reads the state of some moment.
+// reader reads a view or the current state.
 type reader interface {
 	get(key []byte) ([]byte, uint64, error)
 	has(key []byte) (bool, error)
 	iterator(slice *util.Range) walker
 	positions() (Position, Configuration, Marker, error)
-	// content returns the checksum, and the number of pairs, including those of the node itself,
-	// but not the marker.
+	// content returns the checksum and the number of pairs, including system keys but not the
+	// marker.
 	content() (sum string, pairs int, err error)
 	release()
 }
 
-// walker has the methods of Iterator that the test uses.
+// walker is the subset of Iterator's methods that the test uses.
 type walker interface {
 	First() bool
 	Last() bool
@@ -83,16 +84,16 @@ type walker interface {
 	Release()
 }
 
-// flaw is what is wrong with a stream.
+// flaw is a defect in an export stream.
 type flaw int
 
 const (
 	flawless flaw = iota
 	truncated
-	ofAnotherIndex // than was announced
+	ofAnotherIndex // the applied index differs from the marker's
 )
 
-// player is a world with the views and iterators of its user.
+// player is a world together with the views and iterators that the test has opened on it.
 type player struct {
 	name string
 	world
@@ -101,7 +102,7 @@ type player struct {
 	sums    map[string]int
 }
 
-// trial is a history in progress. Its indexes are those of a raft log: each step has its own.
+// trial is a history in progress. As in a Raft log, each step has its own index.
 type trial struct {
 	players []*player
 	index   uint64
@@ -131,7 +132,7 @@ func (tr *trial) end(t *rapid.T) {
 	}
 }
 
-// reader returns the view in a slot, or the current state if there is none.
+// reader returns the view in a slot, or the current state if the slot is empty.
 func (p *player) reader(slot int) reader {
 	if slot < len(p.views) && p.views[slot] != nil {
 		return p.views[slot]
@@ -139,7 +140,7 @@ func (p *player) reader(slot int) reader {
 	return p.now()
 }
 
-// hold puts a view into a slot, and releases the one before.
+// hold puts a view into a slot, and releases the slot's previous view.
 func (p *player) hold(slot int, v reader) {
 	if p.views[slot] != nil {
 		p.views[slot].release()
@@ -147,7 +148,7 @@ func (p *player) hold(slot int, v reader) {
 	p.views[slot] = v
 }
 
-// walk puts an iterator into a slot, and releases the one before.
+// walk puts an iterator into a slot, and releases the slot's previous iterator.
 func (p *player) walk(slot int, it walker) {
 	if p.walkers[slot] != nil {
 		p.walkers[slot].Release()
@@ -155,8 +156,8 @@ func (p *player) walk(slot int, it walker) {
 	p.walkers[slot] = it
 }
 
-// number gives equal sums of one player equal numbers, so that those of different players can be
-// compared: the model has no checksums, only contents.
+// number maps each distinct checksum of a player to a small number, in order of first appearance.
+// That makes players comparable, although the model uses its content instead of a checksum.
 func (p *player) number(sum string) int {
 	if p.sums == nil {
 		p.sums = map[string]int{}
@@ -251,7 +252,7 @@ func (tr *trial) list(t *rapid.T) {
 	})
 }
 
-// look compares the positions, the system's values and the checksum.
+// look compares the positions, the system values and the checksum.
 func (tr *trial) look(t *rapid.T) {
 	from := anySlot.Draw(t, "from")
 	tr.all(t, func(p *player) string {
@@ -295,7 +296,8 @@ func (tr *trial) move(t *rapid.T) {
 	})
 }
 
-// release keeps the released view or iterator in its slot, so that it is used again.
+// release releases a view or an iterator, but keeps it in its slot, so that later steps test use
+// after release.
 func (tr *trial) release(t *rapid.T) {
 	slot, view := anyFullSlot.Draw(t, "slot"), rapid.Bool().Draw(t, "view")
 	tr.all(t, func(p *player) string {
@@ -309,9 +311,8 @@ func (tr *trial) release(t *rapid.T) {
 	})
 }
 
-// kind returns the kind of an error. Views are gone when they are released or their store is
-// closed, whichever comes first: after an install, stores with different settings close at
-// different times.
+// kind classifies an error. Released views and views of a closed store both count as "gone",
+// because after an install, stores with different settings close at different times.
 func kind(err error) string {
 	switch {
 	case err == nil:
@@ -345,8 +346,8 @@ func brief(value []byte) string {
 	return fmt.Sprintf("%q and so on (%d bytes, CRC %08x)", value[:10], len(value), crc32.ChecksumIEEE(value))
 }
 
-// There are few keys, so that they collide, and they are at the limits of the key space. Ranges and
-// moves may begin and end outside of it, at system keys.
+// There are few keys, so that they collide, and they include the extremes of the key space. Range
+// bounds and seeks may also fall outside it, on system keys.
 var (
 	anyPlace = rapid.Map(rapid.SliceOfN(rapid.SampledFrom([]byte{'a', 'b', 0x00, 0xff}), 0, 3), func(key []byte) []byte {
 		return append([]byte{}, key...) // never nil
@@ -359,12 +360,12 @@ var (
 		slice := rangeOf(t)
 		return &slice
 	})
-	// A slot that is not full means the current state.
+	// anySlot includes one index past the last slot, which selects the current state.
 	anySlot     = rapid.IntRange(0, len(player{}.views))
 	anyFullSlot = rapid.IntRange(0, len(player{}.views)-1)
 )
 
-// rangeOf draws a range, whose ends may be missing or in the wrong order.
+// rangeOf draws a range, whose bounds may be missing or in the wrong order.
 func rangeOf(t *rapid.T) (slice util.Range) {
 	if rapid.Bool().Draw(t, "start") {
 		slice.Start = rapid.OneOf(anyPlace, anyKey).Draw(t, "from")
@@ -408,13 +409,13 @@ type edit struct {
 	what  string
 	key   string
 	word  string
-	times int // the word is in the value
+	times int // how often word is repeated in the value
 	id    uint64
 }
 
 func (e edit) value() string { return strings.Repeat(e.word, e.times) }
 
-// sessionIDs has neighbours, and one id that needs all its bytes.
+// sessionIDs includes adjacent ids, and an id that needs all eight bytes.
 var sessionIDs = []uint64{1, 2, 255, 256, 1 << 63}
 
 var anyEdit = rapid.Custom(func(t *rapid.T) edit {
@@ -429,7 +430,7 @@ var anyEdit = rapid.Custom(func(t *rapid.T) edit {
 	}
 	if e.what != "delete" && e.what != "end session" {
 		e.word = rapid.SampledFrom([]string{"a", "b", "cd"}).Draw(t, "word")
-		// Sometimes as much as a write buffer or a table has.
+		// Some values are as large as a write buffer or a table.
 		e.times = rapid.SampledFrom([]int{1, 1, 1, 0, 100, 3000}).Draw(t, "times")
 	}
 	if e.what == "cluster" {

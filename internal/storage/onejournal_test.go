@@ -7,8 +7,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// After any crash, the state can be read without changing anything, however many journals there
-// are, and however many of them are already in tables.
+// After any crash, the store can be opened read-only, however many journals there are, and however
+// many of them were already flushed to tables.
 func TestReadOnlyOpenAfterCrash(t *testing.T) {
 	for name, h := range histories() {
 		t.Run(name, func(t *testing.T) {

@@ -18,7 +18,7 @@ func TestPaceOfWrites(t *testing.T) {
 		name    string
 		tables  int
 		leads   bool
-		fastest time.Duration // for a MiB
+		fastest time.Duration // bounds for the delay after writing 1 MiB
 		slowest time.Duration
 	}{
 		{"few tables", slowFlushes - 1, true, 0, 0},
@@ -59,7 +59,7 @@ func TestPaceWithOptionsOfUsers(t *testing.T) {
 	}
 }
 
-// With each of these options alone, goleveldb stops writes for ever.
+// Without the corrections in options, each of these settings makes goleveldb stall writes forever.
 func TestStoppedWritesContinue(t *testing.T) {
 	defer time.AfterFunc(5*time.Minute, func() { panic("a write hangs") }).Stop()
 	for _, o := range []opt.Options{{CompactionL0Trigger: 16}, {CompactionL0Trigger: -1}, {WriteL0PauseTrigger: -1}} {
@@ -97,8 +97,8 @@ func (w slowTable) Sync() error {
 	return w.Writer.Sync()
 }
 
-// A writer that calls Pace is delayed a little and often, instead of waiting for a whole compaction
-// of level 0, also if that takes much longer than it takes to fill the level.
+// A writer that calls Throttle gets many short delays instead of stalling for a whole compaction of
+// level 0, even if that compaction takes much longer than filling the level.
 func TestPacedWriterIsNeverStopped(t *testing.T) {
 	for _, test := range []struct {
 		table time.Duration

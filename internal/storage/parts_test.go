@@ -12,7 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// partsOf returns the stream that the parts of a state make, and their number.
+// partsOf returns the stream that WriteParts writes for a store, and the number of parts.
 func partsOf(t tb, s *Store) (stream []byte, parts int) {
 	t.Helper()
 	v := snapshot(t, s)
@@ -22,7 +22,8 @@ func partsOf(t tb, s *Store) (stream []byte, parts int) {
 	return w.Bytes(), parts
 }
 
-// The parts of a state have all but what only its own cluster can use, however large the values are.
+// The parts contain the whole store except the keys in backupExcluded, however large the values
+// are.
 func TestParts(t *testing.T) {
 	testmode.OnlyFull(t)
 	for _, test := range []struct{ pairs, size, least int }{{0, 0, 1}, {10, 0, 1}, {5000, 1000, 5}, {7, partSize, 7}, {3, partSize - 200, 2}} {
@@ -61,7 +62,7 @@ func TestParts(t *testing.T) {
 	}
 }
 
-// A reader of the stream gets the same pairs as a store.
+// A StreamReader returns the same pairs as the store.
 func TestStreamReader(t *testing.T) {
 	s := sampleStore(t, "")
 	stream, _ := partsOf(t, s)
@@ -82,7 +83,7 @@ func TestStreamReader(t *testing.T) {
 	}
 }
 
-// A node that sends a damaged part, or the same one again, does not get into the stream.
+// WriteParts rejects a corrupt part, and a part that makes no progress.
 func TestWrongParts(t *testing.T) {
 	for name, p := range map[string]Part{
 		"a wrong checksum": {Packed: []byte("x")},

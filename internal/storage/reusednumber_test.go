@@ -12,9 +12,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// This is why options sets BlockCacheEvictRemoved: when goleveldb removes the table with the
-// highest number, the next file gets the same number, and cached blocks of the old table are used
-// for the new one. Then reads and compactions find nothing, or deleted data.
+// This test shows why options sets BlockCacheEvictRemoved. When goleveldb removes the table with
+// the highest number, the next file reuses that number, and the old table's cached blocks are
+// served for the new table. Reads and compactions then miss keys, or return deleted data.
 func TestReusedFileNumberReturnsOldBlocks(t *testing.T) {
 	testmode.OnlyDeep(t)
 	const rounds = 150
@@ -29,8 +29,8 @@ func TestReusedFileNumberReturnsOldBlocks(t *testing.T) {
 	}
 }
 
-// keysBehindOldBlocks writes a key each round, after a table was read and compacted away,
-// and returns how often it is not found.
+// keysBehindOldBlocks writes a key in each round, after a table was read and then compacted away.
+// It returns the number of rounds in which the key is not found.
 func keysBehindOldBlocks(t *testing.T, o *opt.Options, rounds int) (lost int) {
 	t.Helper()
 	for range rounds {
@@ -49,7 +49,7 @@ func keysBehindOldBlocks(t *testing.T, o *opt.Options, rounds int) (lost int) {
 		must(db.Delete(key, nil))
 		transact(t, db, func(tr *leveldb.Transaction) error { return tr.Delete(key, nil) })
 		_, _ = db.Get(key, nil)
-		must(db.CompactRange(everything)) // leaves none
+		must(db.CompactRange(everything)) // leaves no table
 		must(db.Put(key, []byte("value"), nil))
 		must(db.Delete(other, nil))
 		transact(t, db, func(*leveldb.Transaction) error { return nil })
@@ -61,7 +61,7 @@ func keysBehindOldBlocks(t *testing.T, o *opt.Options, rounds int) (lost int) {
 	return lost
 }
 
-// transact writes the memory to a table, and then the writes of do to another.
+// transact flushes the memtable to a table, and then writes the changes of do to a second table.
 func transact(t *testing.T, db *leveldb.DB, do func(*leveldb.Transaction) error) {
 	t.Helper()
 	tr, err := db.OpenTransaction()

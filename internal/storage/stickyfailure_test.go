@@ -9,9 +9,9 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// After a failed sync the state accepts no more writes, even if the disk works again. A kernel
-// reports an error once, and drops the pages that it could not write. A later sync succeeds all the
-// same.
+// After a failed sync the store accepts no more writes, even if the disk works again. The kernel
+// reports the error once, and drops the pages that it could not write, so a later sync would
+// succeed despite the lost data.
 func TestLaterSyncDoesNotHideLostWrites(t *testing.T) {
 	d := newDisk(t, image{files: map[storage.FileDesc]*file{}})
 	broken := false
@@ -43,12 +43,12 @@ func TestLaterSyncDoesNotHideLostWrites(t *testing.T) {
 	if err := s.Mark(marker(3)); !errors.Is(err, errSync) {
 		t.Errorf("a mark after that: %v, want the error of before", err)
 	}
-	// It can still be read.
+	// The store can still be read.
 	if _, _, err := s.Get([]byte("marked"), nil); err != nil {
 		t.Errorf("a read after that: %v", err)
 	}
 
-	// After a crash, only the earlier marker counts, and what was written before it.
+	// After a crash, only the earlier marker and the writes before it remain.
 	d.mu.Lock()
 	left := newDisk(t, d.image.crash(rand.New(rand.NewPCG(1, 2)), losses["all that was not synced is lost"]))
 	d.mu.Unlock()

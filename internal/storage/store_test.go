@@ -130,7 +130,7 @@ func TestValuesHaveVersions(t *testing.T) {
 	}
 }
 
-// get2 has Get and Has without read options.
+// get2 adapts Get and Has to signatures without read options.
 type get2 struct {
 	g interface {
 		Get([]byte, *opt.ReadOptions) ([]byte, uint64, error)
@@ -152,8 +152,8 @@ func TestGetReturnsCopy(t *testing.T) {
 	}
 }
 
-// Ranges are like goleveldb's: a nil limit is open-ended, an empty one makes the range empty. No
-// range has system keys.
+// Ranges behave like goleveldb's: a nil limit is unbounded, and an empty limit makes the range
+// empty. No range includes system keys.
 func TestRanges(t *testing.T) {
 	s := newStore(t, "")
 	write(t, s, func(b *Batch) {
@@ -326,7 +326,7 @@ func TestClosedStore(t *testing.T) {
 		t.Fatal("no first key")
 	}
 	must(t, s.Close())
-	must(t, s.Close()) // twice is fine
+	must(t, s.Close()) // Close is idempotent
 
 	_, snapErr := s.Snapshot()
 	late := s.NewIterator(nil, nil)
@@ -422,7 +422,8 @@ type releaser func()
 
 func (r releaser) Release() { r() }
 
-// A replaced state stays readable for its open views, and is removed with the last one.
+// A replaced store stays readable through its open views, and is removed when the last view is
+// released.
 func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 	type views struct {
 		snap     *Snapshot
@@ -540,8 +541,8 @@ func TestCloseAndRetireDuringReads(t *testing.T) {
 			readers := []func() error{
 				func() error { return walk(s.NewIterator(nil, nil)) },
 				func() error { return second(s.Get([]byte("007"), nil)) },
-				// Not CompactRange: goleveldb closes the channel for the result while sending on
-				// it, and recovers from the panic.
+				// CompactRange is omitted: goleveldb closes its result channel while sending on it,
+				// and recovers from the panic.
 				func() error {
 					v, err := s.Snapshot()
 					if err != nil {
@@ -581,21 +582,22 @@ func TestCloseAndRetireDuringReads(t *testing.T) {
 			}
 			must(t, end(s))
 			if name == "Retire" {
-				must(t, s.Close()) // there may always be an open view
+				must(t, s.Close()) // the readers may keep some view open at all times
 			}
 			wg.Wait()
 		})
 	}
 }
 
-// The caller owns all that Get returns: it is not a part of the cache, which others read.
+// The caller owns the value that Get returns. It does not alias the block cache, which other
+// readers share.
 func TestValueIsCopied(t *testing.T) {
 	s := newStore(t, t.TempDir())
 	var b Batch
 	for i := range 100 {
 		b.Put(fmt.Appendf(nil, "key %02d", i), fmt.Appendf(nil, "value %02d", i), 7)
 	}
-	if err := errors.Join(s.Write(&b), s.CompactRange(util.Range{})); err != nil { // from memory to a table
+	if err := errors.Join(s.Write(&b), s.CompactRange(util.Range{})); err != nil { // flush to a table
 		t.Fatal(err)
 	}
 	view, err := s.Snapshot()

@@ -61,7 +61,7 @@ func sampleStore(t *testing.T, path string) *Store {
 		must(t, b.SetConfiguration(sampleConfig))
 		must(t, b.SetApplied(Position{Index: 10, Term: 2}))
 	})
-	must(t, s.Mark(Marker{Position: Position{Index: 5, Term: 1}, Applied: 5})) // the sender's own
+	must(t, s.Mark(Marker{Position: Position{Index: 5, Term: 1}, Applied: 5})) // the sender's marker, which is not exported
 	return s
 }
 
@@ -296,8 +296,7 @@ type pair struct {
 	version    uint64
 }
 
-// The checksum depends on content only: neither on how it was written, nor on what is each node's
-// own.
+// The checksum depends only on the content, not on how it was written or on node-local data.
 func TestChecksumOfContent(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pairs := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) pair {

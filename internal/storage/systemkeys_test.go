@@ -44,8 +44,8 @@ type pairs map[string][]byte
 func (p pairs) Put(key, value []byte) { p[string(key)] = value }
 func (p pairs) Delete([]byte)         {}
 
-// The states of released versions have system keys with these names. A check of a data directory must not
-// report them as damage.
+// The stores of released versions contain these system keys. Checking a data directory must not
+// report them as corruption.
 func TestSystemKeysOfReleasedVersions(t *testing.T) {
 	all := pairs{}
 	for _, name := range setters() {
@@ -67,7 +67,7 @@ func TestSystemKeysOfReleasedVersions(t *testing.T) {
 		}
 		maps.Copy(all, written)
 	}
-	var marked Batch // which only Store.WriteMarked writes
+	var marked Batch // the marker has no setter; only Store.WriteMarked writes it
 	if err := errors.Join(marked.setSystem(keyMarker, &Marker{}), marked.b.Replay(all)); err != nil {
 		t.Fatal(err)
 	}

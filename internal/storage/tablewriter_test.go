@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-// limitedFile is a file on a disk that has room for some bytes.
+// limitedFile is a fake file on a disk with limited free space.
 type limitedFile struct {
 	room   int
 	data   []byte
-	writes []int // sizes
+	writes []int // the size of each write
 	synced int
 	closed bool
 }
@@ -28,7 +28,8 @@ func (f *limitedFile) Write(b []byte) (int, error) {
 func (f *limitedFile) Sync() error  { f.synced = len(f.data); return nil }
 func (f *limitedFile) Close() error { f.closed = true; return nil }
 
-// A table goes to its file in large parts, and all of it before the sync. A full disk is reported, but never by Close.
+// A table is written to its file in large parts, and completely before the sync. A full disk is
+// reported, but never by Close.
 func TestTableWriter(t *testing.T) {
 	const rest = 1000
 	content := bytes.Repeat([]byte("0123456789"), tablePart)[:2*tablePart+rest]

@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A file has what was written, also where the kernel cannot write it back early, as in a pipe.
+// Writes succeed and are complete even if the kernel does not support early write-back for the
+// file, as for a pipe.
 func TestWriteBack(t *testing.T) {
 	content := bytes.Repeat([]byte("0123456789"), writeBackSize/3)
 	for _, kind := range []storage.FileType{storage.TypeJournal, storage.TypeTable} {
@@ -21,10 +22,10 @@ func TestWriteBack(t *testing.T) {
 		must(t, err)
 		r, pipe, err := os.Pipe()
 		must(t, err)
-		go func() { _, _ = io.Copy(io.Discard, r) }() // ends with the pipe
+		go func() { _, _ = io.Copy(io.Discard, r) }() // returns when the pipe is closed
 		for _, file := range []*os.File{f, pipe} {
 			w := writeBack(file, storage.FileDesc{Type: kind})
-			w.(*writtenBack).from = time.Time{} // as if it had been begun earlier
+			w.(*writtenBack).from = time.Time{} // skip journalWriteBackDelay
 			for rest := content; len(rest) > 0; {
 				n, err := w.Write(rest[:min(len(rest), 100_000)])
 				must(t, err)
@@ -43,7 +44,8 @@ func TestWriteBack(t *testing.T) {
 	}
 }
 
-// Any call of sync_file_range can be unsupported, but a failed write-back must not pass for that.
+// Any call of sync_file_range can turn out to be unsupported, but a failed write-back must not be
+// mistaken for that.
 func TestWriteBackErrors(t *testing.T) {
 	for _, test := range []struct {
 		name   string

@@ -25,7 +25,7 @@ var (
 	down    *Report
 )
 
-// disks plays the voters of a guard.
+// disks is a Guard with fake voters.
 type disks struct {
 	*Guard
 	mu      sync.Mutex
@@ -59,7 +59,7 @@ func (d *disks) set(r Report) {
 	}
 }
 
-// put asks for a command that adds data, and lets the polls end.
+// put requests admission for a command that adds data, and waits for the resulting polls to finish.
 func (d *disks) put(t *testing.T, size int) error {
 	defer synctest.Wait()
 	return d.Admit(t.Context(), size, func() Cost { return DataCost })
@@ -97,7 +97,8 @@ func TestMajorityNeedsSpace(t *testing.T) {
 	}
 }
 
-// No time passes here, so the interval of the polls is of no help.
+// No time passes in this test, so only the polls that are triggered by logged bytes can stop the
+// writer.
 func TestFastWriterStopsAtTheReserve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisks(t, roomy, roomy, roomy)
@@ -185,7 +186,7 @@ func TestCostOf(t *testing.T) {
 	}
 }
 
-// flood writes new control records until one is refused, and returns their bytes.
+// flood writes new control records until a write is rejected, and returns the bytes written.
 func (d *disks) flood(t *testing.T, extension string) (bytes int) {
 	for ; bytes < 100*mib && d.write(t, put(extension, "k", 1000)) == nil; bytes += 1000 {
 	}
@@ -258,7 +259,7 @@ func TestNodesOnOneFileSystemAddUpTheirReserves(t *testing.T) {
 	}
 }
 
-// Reports from before a pause must not refuse the first write after it.
+// Stale reports from before an idle period must not cause the first write after it to be rejected.
 func TestVoterThatWasDownIsAskedAgain(t *testing.T) {
 	for name, third := range map[string]*Report{"the third is down": down, "the third is full": full} {
 		synctest.Test(t, func(t *testing.T) {

@@ -95,7 +95,7 @@ func TestPlanOfARelocation(t *testing.T) {
 	}
 }
 
-// The opposite moves restore the cluster's id.
+// The reverse moves restore the cluster's id.
 func TestMovesAndMovesBack(t *testing.T) {
 	id := wire.ClusterID{1}
 	moves, back := Moves{"a": "x", "b": "c", "c": "b"}, Moves{"x": "a", "b": "c", "c": "b"}

@@ -14,7 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// A log that this version cannot apply is found before anything is changed. A node of a newer
+// Recover detects a log that this version cannot apply before it changes anything, so that a newer
 // version can still start in the directory.
 func TestRecoverRefusesALogOfANewerVersion(t *testing.T) {
 	dir := newDir(t)

@@ -30,8 +30,8 @@ const from, to = "/ip4/127.0.0.1/tcp/19490", "/ip4/127.0.0.1/tcp/19491"
 
 var clusterID = wire.ClusterID{1, 2, 3}
 
-// newDir creates the data directory of a cluster's only member. Its state has the first two of four
-// log entries.
+// newDir creates the data directory of a cluster's only member. Its log has five entries, of which
+// the first two are applied.
 func newDir(t *testing.T) string {
 	t.Helper()
 	path := t.TempDir()
@@ -67,7 +67,7 @@ func newDir(t *testing.T) string {
 	return path
 }
 
-// contents lists what a data directory contains about the cluster.
+// contents lists the cluster's information in a data directory, one item per string.
 func contents(t *testing.T, path string) (list []string) {
 	t.Helper()
 	d, err := disk.OpenStopped(path)
@@ -99,7 +99,7 @@ func contents(t *testing.T, path string) (list []string) {
 	return append(list, fmt.Sprintf("k is %s@%d in cluster %x of %q", value, version, id, c.Data))
 }
 
-// A relocation that is interrupted between any two of its steps is completed by the next one. Until
+// A relocation that is interrupted between any two steps is completed by running it again. Until
 // then no node starts.
 func TestInterruptedRelocation(t *testing.T) {
 	testmode.OnlyFull(t)
@@ -159,7 +159,7 @@ func TestInterruptedRelocation(t *testing.T) {
 		}
 	}
 
-	// The opposite moves undo it.
+	// The reverse moves undo the relocation.
 	_, err = Relocate(t.Context(), whole, Moves{to: from})
 	noError(t, err)
 	if got := contents(t, whole); !slices.Equal(got, before) {

@@ -19,8 +19,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// newOlderDir is newDir in the format of commit 12eff52. The state has the entries up to applied, and a session
-// that this version cannot decode.
+// newOlderDir is like newDir, in the format of commit 12eff52. The store is at index applied, and
+// contains a session that this version cannot decode. The log stops at index last.
 func newOlderDir(t *testing.T, applied, last uint64) string {
 	t.Helper()
 	dir := newDir(t)
@@ -49,8 +49,8 @@ func runUpgrade(t *testing.T, dir string) error {
 	return err
 }
 
-// An upgrade that is killed after any of its steps is completed by the next one. Term, vote, members and
-// records stay, and so do the entries after the snapshot.
+// An upgrade that is killed after any step is completed by running it again. It preserves the term,
+// the vote, the members, the keys, and the entries after the snapshot.
 func TestInterruptedUpgrade(t *testing.T) {
 	testmode.OnlyFull(t)
 	dir := newOlderDir(t, 3, 4)
@@ -80,8 +80,8 @@ func TestInterruptedUpgrade(t *testing.T) {
 	}
 }
 
-// A node of commit 12eff52 skips writes of a session that its state lacks, and the other members apply them. So that
-// commit must not open a directory whose sessions have ended.
+// A node of commit 12eff52 would skip the writes of a session that it does not know, while the
+// other members apply them. So that version must not open a directory whose sessions were deleted.
 func TestInterruptedUpgradeKeepsOlderNodesOut(t *testing.T) {
 	dir := newOlderDir(t, 5, 5)
 	d, err := disk.OpenStopped(dir)
@@ -101,8 +101,8 @@ func TestInterruptedUpgradeKeepsOlderNodesOut(t *testing.T) {
 	noError(t, errors.Join(u.close(), d.Close()))
 }
 
-// Entries that the state lacks may be committed. Neither a node nor an offline command changes the directory
-// then.
+// Unapplied entries may be committed. If there are any, neither a node nor an offline command
+// changes the directory.
 func TestUpgradeRefusesUnappliedEntries(t *testing.T) {
 	for name, dir := range map[string]string{"after a kill": newOlderDir(t, 2, 5), "after a power loss": loseLastWrite(t, newOlderDir(t, 5, 5))} {
 		before := files(t, dir)
@@ -121,7 +121,7 @@ func TestUpgradeRefusesUnappliedEntries(t *testing.T) {
 	}
 }
 
-// loseLastWrite cuts off the end of the state's journal, which was not synced.
+// loseLastWrite truncates the store's journal, as a power loss does with an unsynced write.
 func loseLastWrite(t *testing.T, dir string) string {
 	t.Helper()
 	journals, err := filepath.Glob(filepath.Join(dir, "state", "*", "*.log"))
@@ -148,7 +148,7 @@ func files(t *testing.T, dir string) (list []string) {
 	return list
 }
 
-// Nothing leads back from an upgrade, so commands that refuse a directory do not begin one.
+// An upgrade is irreversible, so a command that rejects a directory must not start to upgrade it.
 func TestRefusedCommandsDoNotUpgrade(t *testing.T) {
 	dir := newOlderDir(t, 5, 5)
 	before := files(t, dir)
@@ -172,7 +172,7 @@ func TestRefusedCommandsDoNotUpgrade(t *testing.T) {
 	}
 }
 
-// A recovery that was interrupted in the older format is not continued in this one.
+// A recovery that was interrupted in the old format is not continued in the current format.
 func TestUpgradeRefusesAnInterruptedRecovery(t *testing.T) {
 	dir := newOlderDir(t, 5, 5)
 	d, err := disk.OpenStopped(dir)

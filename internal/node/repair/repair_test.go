@@ -27,7 +27,7 @@ func TestCovers(t *testing.T) {
 	}
 }
 
-// New tables appear faster than the scrub reads, and it still returns to the old ones.
+// The scrubber returns to the old tables even if new tables appear faster than it reads them.
 func TestScrubPassesEnd(t *testing.T) {
 	tables := []storage.Table{{Number: 3}, {Number: 5}}
 	var read []int64

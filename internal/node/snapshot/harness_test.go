@@ -24,14 +24,14 @@ func noError(t testing.TB, err error) {
 	}
 }
 
-// node is a state machine with a log in memory, and its transfers. There is no raft.
+// node is a state machine with an in-memory log and its Transfers. It does not run raft.
 type node struct {
 	*Transfers
-	dir      string // of the states; empty if they are in memory
+	dir      string // the root of the stores; empty if they are in memory
 	clusters []string
 	failures []error
 
-	onCluster error // what to return for a cluster's id
+	onCluster error // the result of Config.OnClusterID
 }
 
 func rootAt(t testing.TB, dir string) storage.Root {
@@ -73,7 +73,7 @@ func newNode(t testing.TB, dir string) *node {
 func (n *node) state() *storage.Store { return n.config.Machine.Store() }
 func (n *node) applied() uint64       { return n.config.Machine.Applied() }
 
-// apply applies entries, none of which makes the machine fail.
+// apply applies entries, and fails the test on an error.
 func (n *node) apply(t testing.TB, entries ...statemachine.Entry) []command.Result {
 	t.Helper()
 	results, err := n.config.Machine.Apply(entries)
@@ -91,21 +91,22 @@ func (n *node) checksum(t testing.TB) [sha256.Size]byte {
 	return sum
 }
 
-// restore waits until the old state has been removed, unless views of it are open.
+// restore restores a received state. It waits until the old store has been removed, unless that
+// store has open views.
 func (n *node) restore(token []byte) error {
 	_, err := n.Restore(string(token))
 	n.removals.Wait()
 	return err
 }
 
-// states returns the directories of states.
+// states returns the names of the node's store directories.
 func (n *node) states(t testing.TB) []string {
 	t.Helper()
 	n.removals.Wait()
 	return slices.DeleteFunc(names(t, n.dir), func(name string) bool { return name == storage.CurrentFile })
 }
 
-// names returns the names in a directory, none if it is "".
+// names returns the entries of a directory, or nil if dir is "".
 func names(t testing.TB, dir string) (list []string) {
 	t.Helper()
 	if dir == "" {
@@ -119,7 +120,8 @@ func names(t testing.TB, dir string) (list []string) {
 	return list
 }
 
-// history returns a log: the members, a session, and a put in each further entry.
+// history returns entries of a log in which entry 1 sets the members, entry 2 opens a session, and
+// every later entry is a put.
 func history(first, last uint64) (entries []statemachine.Entry) {
 	for i := first; i <= last; i++ {
 		e := statemachine.Entry{Index: i, Term: 1}
@@ -136,7 +138,7 @@ func history(first, last uint64) (entries []statemachine.Entry) {
 	return entries
 }
 
-// put returns a write with a number, under the session of entry 2.
+// put returns a write command with a sequence number, in the session of entry 2.
 func put(number uint64, key string) []byte {
 	w := command.EncodeWrite(command.Write{Ops: []command.Op{{Key: []byte(key), Value: []byte("value")}}})
 	return command.EncodeWrites(2, command.Proof{}, number, 0, nil, [][]byte{w})
@@ -163,7 +165,7 @@ func send(t testing.TB, from, to *node) []byte {
 func transfer(t testing.TB, from, to *node, damage func(net.Conn) net.Conn) (token []byte, sent, received error) {
 	t.Helper()
 	near, far := net.Pipe()
-	near = impatient{near, func() { _ = far.SetReadDeadline(time.Now()) }} // or it is closed
+	near = impatient{near, func() { _ = far.SetReadDeadline(time.Now()) }} // fails only if the pipe is closed
 	done := make(chan error)
 	go func() {
 		err := to.Receive("leader", far)
@@ -179,9 +181,10 @@ func transfer(t testing.TB, from, to *node, damage func(net.Conn) net.Conn) (tok
 	return token, sent, received
 }
 
-// impatient is the sender's end of a pipe. When the sender waits for a reply, the receiver has read
-// everything. If it still waits for more, it has received a wrong length. Its read then fails at
-// once. Over a network it would fail after StallTimeout.
+// impatient is the sender's end of a pipe, and avoids waiting for timeouts. When the sender starts
+// to wait for a reply, the receiver has read everything. If the receiver still waits for more, it
+// has received a corrupt length, and impatient makes its read fail immediately. Over a network that
+// read would fail after StallTimeout.
 type impatient struct {
 	net.Conn
 	ended func()
@@ -192,7 +195,7 @@ func (i impatient) Read(b []byte) (int, error) {
 	return i.Conn.Read(b)
 }
 
-// spoiled ends after n bytes, or changes byte n.
+// spoiled is a connection that closes after n bytes or, with flip, corrupts byte n.
 type spoiled struct {
 	net.Conn
 	n    int
@@ -229,6 +232,6 @@ func (c counter) Write(b []byte) (int, error) {
 // hungUp returns a connection that the other side has closed.
 func hungUp() net.Conn {
 	c, _ := net.Pipe()
-	_ = c.Close() // a pipe's never fails
+	_ = c.Close() // never fails for a pipe
 	return c
 }

@@ -52,13 +52,13 @@ func TestInterruptedTransferLeavesNoFiles(t *testing.T) {
 	}
 }
 
-// stream is what a receiver reads. Its replies are dropped.
+// stream is a fake connection from which a receiver reads fixed input. It discards replies.
 type stream struct{ io.Reader }
 
 func (stream) Write(b []byte) (int, error) { return len(b), nil }
 func (stream) Close() error                { return nil }
 
-// hostile returns beginnings of streams that no sender writes.
+// hostile returns malformed starts of transfers.
 func hostile(t testing.TB) map[string][]byte {
 	framed := func(b ...byte) []byte {
 		var frame bytes.Buffer
@@ -92,7 +92,7 @@ func TestReceiveRefusesInvalidHeaders(t *testing.T) {
 	}
 }
 
-// recorder is a connection without a receiver.
+// recorder is a fake connection that records the sender's bytes, and never replies.
 type recorder struct {
 	net.Conn
 	bytes.Buffer
@@ -101,7 +101,7 @@ type recorder struct {
 func (r *recorder) Write(b []byte) (int, error) { return r.Buffer.Write(b) }
 func (r *recorder) Read([]byte) (int, error)    { return 0, io.EOF }
 
-// Any input leaves the current state unchanged, and is refused or can be restored.
+// Any input leaves the current state unchanged, and is either rejected or kept for Restore.
 func FuzzReceive(f *testing.F) {
 	for _, b := range hostile(f) {
 		f.Add(b)
@@ -123,7 +123,7 @@ func FuzzReceive(f *testing.F) {
 	})
 }
 
-// readFrame allocates memory for the bytes that arrive.
+// readFrame allocates memory only for the bytes that arrive, not for the announced length.
 func FuzzReadFrame(f *testing.F) {
 	var b bytes.Buffer
 	noError(f, writeFrame(&b, []byte("token")))
@@ -146,7 +146,7 @@ func FuzzReadFrame(f *testing.F) {
 	})
 }
 
-// A reception begins only after the one before has ended.
+// An incoming transfer starts only after the previous transfer has returned.
 func TestOneTransferIsReceivedAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Transfers{}
@@ -165,8 +165,8 @@ func TestOneTransferIsReceivedAtATime(t *testing.T) {
 	})
 }
 
-// A node receives one state at a time. A leader that sends one has given up an earlier one, and
-// there is memory or disk for only one.
+// A new incoming transfer aborts the previous transfer. The leader has abandoned that transfer, and
+// there may be memory or disk space for only one.
 func TestNextTransferEndsTheEarlierOne(t *testing.T) {
 	for _, kind := range []string{"memory", "disk"} {
 		t.Run(kind, func(t *testing.T) {
@@ -182,7 +182,7 @@ func TestNextTransferEndsTheEarlierOne(t *testing.T) {
 			announcement, err := msgpack.Marshal(&head{storage.Marker{Position: storage.Position{Index: 5, Term: 1}}, 1 << 20})
 			noError(t, err)
 			noError(t, writeFrame(near, announcement))
-			_, err = near.Write([]byte{0}) // when it has been read, the import has begun
+			_, err = near.Write([]byte{0}) // once this byte is read, the import has started
 			noError(t, err)
 
 			token := send(t, sender(t, 9), to)
@@ -207,7 +207,7 @@ func TestNextTransferEndsTheEarlierOne(t *testing.T) {
 	}
 }
 
-// A state whose token never arrived must not take disk space during the next transfer.
+// A received state that was never restored must not take disk space during the next transfer.
 func TestNextTransferFirstRemovesAnUnusedState(t *testing.T) {
 	from, to := sender(t, 9), newNode(t, filepath.Join(t.TempDir(), "state"))
 	size := 0

@@ -82,7 +82,7 @@ func TestRestoreReplacesState(t *testing.T) {
 				t.Errorf("after the last release there are %q; at first there was %q", states, before)
 			}
 
-			if kind == "disk" { // and so it is after a restart
+			if kind == "disk" { // the new state survives a restart
 				sum := to.checksum(t)
 				noError(t, to.state().Close())
 				again := newNode(t, dir)
@@ -131,8 +131,8 @@ func TestRestoreRequiresLatestToken(t *testing.T) {
 	}
 }
 
-// A state that is older than the current one is refused: the entries in between have been applied,
-// and would not be applied again.
+// A state that is older than the current state is rejected: raft has already delivered the entries
+// in between, and would not apply them again.
 func TestRestoreOfOlderStateIsRefused(t *testing.T) {
 	to := newNode(t, filepath.Join(t.TempDir(), "state"))
 	to.apply(t, history(1, 8)...)
@@ -143,12 +143,13 @@ func TestRestoreOfOlderStateIsRefused(t *testing.T) {
 	if to.checksum(t) != sum || len(to.failures) > 0 || len(to.states(t)) != 1 {
 		t.Errorf("the state was changed; failures %v, there are %q", to.failures, to.states(t))
 	}
-	// The same state, or a later one, is accepted.
+	// The same state, or a newer state, is accepted.
 	noError(t, to.restore(send(t, sender(t, 8), to)))
 	noError(t, to.restore(send(t, sender(t, 9), to)))
 }
 
-// A state that cannot be adopted stops the node, since it is already the current one on disk.
+// If a received store cannot be adopted, the node stops, because that store is already current on
+// disk.
 func TestFailedRestoreStopsStateMachine(t *testing.T) {
 	for name, spoil := range map[string]func(*node, *receivedState){
 		"the cluster id cannot be kept": func(to *node, _ *receivedState) { to.onCluster = errors.New("bad disk") },
@@ -187,8 +188,8 @@ func TestFailedRestoreStopsStateMachine(t *testing.T) {
 	}
 }
 
-// A replaced state with an open view closes with the transfers. The view then returns ErrClosed,
-// and no file or lock is left behind.
+// Close also closes a replaced store that still has an open view. The view then returns ErrClosed,
+// and no open file or lock remains.
 func TestCloseClosesReplacedState(t *testing.T) {
 	to := newNode(t, filepath.Join(t.TempDir(), "state"))
 	to.apply(t, history(1, 4)...)
@@ -212,7 +213,7 @@ func TestCloseClosesReplacedState(t *testing.T) {
 		t.Errorf("the view answers with %v", err)
 	}
 	snap.Release()
-	for _, name := range to.states(t) { // what is left there is not locked by whatever is left of the node
+	for _, name := range to.states(t) { // the closed node holds no lock on the remaining stores
 		s, err := storage.Open(rootAt(t, to.dir), name, nil)
 		noError(t, err)
 		noError(t, s.Close())

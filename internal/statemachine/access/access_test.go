@@ -116,7 +116,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// A write that can only create users' keys needs no more than the right to do so.
+// A write that can only create user keys needs only the create permission.
 func TestNeeds(t *testing.T) {
 	user := func(key string) []byte { return keyspace.Users.Name([]byte(key)) }
 	put := func(name []byte) command.Op { return command.Op{Key: name} }
@@ -150,7 +150,7 @@ func TestNeeds(t *testing.T) {
 	}
 }
 
-// covers is the same as a comparison with the range of a prefix.
+// covers agrees with a comparison against util.BytesPrefix.
 func TestCovers(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	some := func() []byte {
@@ -209,7 +209,7 @@ func TestApply(t *testing.T) {
 	}
 }
 
-// The table and its changes are in the state and in the log.
+// The table is stored in the state, and its changes in the log, so their encodings must not change.
 func TestGoldenTable(t *testing.T) {
 	changes := []Change{grant("app", Read, "a"), {Op: AddToken, Role: "app", Token: HashToken("secret")}}
 	creates := grant("meter", Create, "event/")

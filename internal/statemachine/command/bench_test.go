@@ -25,11 +25,11 @@ func batchOf(n int) command.Write {
 	return w
 }
 
-// hotPaths has the operations that each write needs, on one node or on all.
+// hotPaths lists the operations that run for every write, on one node or on all nodes.
 var hotPaths = []struct {
 	name   string
 	do     func()
-	allocs float64 // at most
+	allocs float64 // the maximum
 }{
 	{"encode a write", func() func() {
 		w := batchOf(1)
@@ -46,11 +46,11 @@ var hotPaths = []struct {
 	{"decode 64 writes", func() func() {
 		c := command.EncodeWrites(1, secret, 2, 3, nil, writesOf(64))
 		return func() { mustDecode(c) }
-	}(), 3 + 64}, // for the operations of each write
+	}(), 3 + 64}, // one allocation for each write's operations
 	{"decode a batch of 100", func() func() {
 		c := command.EncodeWrites(1, secret, 2, 3, nil, [][]byte{command.EncodeWrite(batchOf(100))})
 		return func() { mustDecode(c) }
-	}(), 12}, // for a list that grows
+	}(), 12}, // for growing the slice of operations
 }
 
 func mustDecode(c []byte) {

@@ -22,7 +22,7 @@ var clusterID = []byte("0123456789abcdef")
 
 var secret = command.Proof([]byte("fedcba9876543210"))
 
-// sampleWrite has one of each condition and operation.
+// sampleWrite contains every kind of condition and operation.
 var sampleWrite = command.Write{
 	Conditions: []command.Condition{
 		{Kind: command.CondVersion, Key: []byte("k"), Version: 300},
@@ -41,14 +41,14 @@ var sampleWrite = command.Write{
 
 func span(first, count uint64) command.Span { return command.Span{First: first, Count: count} }
 
-// sampleOutcomes has one of each kind.
+// sampleOutcomes contains an applied, a partly rejected and a canceled outcome.
 var sampleOutcomes = []command.Outcome{
 	{Span: span(2, 1), Index: 7},
 	{Span: span(3, 300), Index: 9, Rejected: []command.Rejection{{Write: 3}, {Write: 302, Condition: 5, TooOld: true}}},
 	{Span: span(400, 1), Status: command.StatusCancelled, Index: 8},
 }
 
-// sampleSession has a low mark, and kept outcomes below it.
+// sampleSession returns a session with a low-water mark, and kept outcomes below it.
 func sampleSession() *command.Session {
 	s := &command.Session{LastIndex: 9, Secret: secret}
 	s.Record(sampleOutcomes[0])
@@ -57,7 +57,7 @@ func sampleSession() *command.Session {
 	return s
 }
 
-// Logs and states of clusters have these bytes.
+// Existing logs and state stores contain these encodings, so they must not change.
 func TestGoldenCommands(t *testing.T) {
 	write := command.EncodeWrite(sampleWrite)
 	golden.Compare(t, "testdata/format.golden", []golden.Encoding{
@@ -243,7 +243,7 @@ func TestEmptyValueIsNotADeletion(t *testing.T) {
 	}
 }
 
-// A node that misreads an entry differs from the others from then on. So anything but an exact
+// A node that misreads an entry diverges from the other nodes. So anything but a well-formed
 // command of this version is an error.
 func TestDecodersRefuseInvalidInput(t *testing.T) {
 	decode := func(b []byte) error { _, err := command.Decode(b); return err }
@@ -415,7 +415,7 @@ func TestDecodingMemoryIsProportional(t *testing.T) {
 	}
 }
 
-// addSeeds adds valid encodings and some damage to them.
+// addSeeds adds valid encodings to the fuzz corpus, along with truncated and corrupted variants.
 func addSeeds(f *testing.F, valid ...[]byte) {
 	for _, b := range valid {
 		f.Add(b)

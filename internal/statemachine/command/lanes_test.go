@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The mark changes nothing of a command, however it is decoded.
+// The background mark does not change how a command is decoded.
 func TestInBackground(t *testing.T) {
 	for _, cmd := range [][]byte{
 		EncodeWrites(7, Proof{1}, 3, 2, []Span{{First: 1, Count: 1}}, [][]byte{EncodeWrite(Write{Ops: []Op{{Key: []byte("\x01k")}}})}),
@@ -25,7 +25,8 @@ func TestInBackground(t *testing.T) {
 	}
 }
 
-// parts returns a write with conditions and operations, encoded.
+// parts returns an encoded write with the given numbers of conditions, puts and deletions. value is
+// the size of each put's value.
 func parts(conditions, puts, deletions, value int) []byte {
 	var w Write
 	for range conditions {

@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/golden"
 )
 
-// threeLevels has levels, of which each of the last two allows something new.
+// threeLevels is a list of feature levels in which levels 2 and 3 each allow something new.
 var threeLevels = command.Levels{
 	{Number: 1, Kind: command.KindRegister, Condition: command.CondVersion, Op: command.OpDelete},
 	{Number: 2, Kind: command.KindWrite, Condition: command.CondRange, Op: command.OpDelete},
@@ -41,7 +41,7 @@ func TestNeededFeatureLevel(t *testing.T) {
 	}
 }
 
-// Released versions have these levels, and check what the log can have by them.
+// Released versions validate log entries against these levels, so they must not change.
 func TestFeatureLevelsOfReleasedVersions(t *testing.T) {
 	var levels []string
 	for _, l := range command.SupportedLevels {

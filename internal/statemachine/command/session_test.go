@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// sessionModel is the simplest form of a session: a map, and a function for the numbers that are
-// forgotten.
+// sessionModel is a reference model of a session: a map of outcomes, and a predicate for the
+// sequence numbers whose outcomes were dropped.
 type sessionModel struct {
 	low       uint64
 	outcomes  map[uint64]string
@@ -57,7 +57,7 @@ func one(o command.Outcome, seen bool) string {
 	return fmt.Sprint(o.First, o.Status, o.Index, rejected, r.Condition)
 }
 
-// A session behaves like a map, also when it is stored and read back at any time.
+// A session behaves like the model, even if it is encoded and decoded at any point.
 func TestSessionModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := &command.Session{}
@@ -109,7 +109,8 @@ func TestSessionModel(t *testing.T) {
 						t.Fatalf("Lookup(%d) = %q, want %q", seq, got, want)
 					}
 				}
-				// A span in one call: each part has one outcome, and is as long as that.
+				// Look up a longer span piece by piece. Each result must match the model for all
+				// its writes.
 				asked := command.Span{First: seqs.Draw(t, "asked"), Count: 30}
 				for asked.Count > 0 {
 					o, seen := s.Lookup(asked)
@@ -128,8 +129,8 @@ func TestSessionModel(t *testing.T) {
 	})
 }
 
-// The size of a session is bounded, whatever its sender does. Outcomes that were dropped for that
-// are never reported as not seen.
+// The size of a session is bounded, whatever its sender does. A write whose outcome was dropped for
+// that reason is never reported as new.
 func TestSessionResultsAreBounded(t *testing.T) {
 	testmode.OnlyFull(t)
 	rapid.Check(t, func(t *rapid.T) {
@@ -142,7 +143,7 @@ func TestSessionResultsAreBounded(t *testing.T) {
 				if known {
 					continue
 				}
-				for seq := o.First; seq < o.End(); seq++ { // all of them
+				for seq := o.First; seq < o.End(); seq++ { // reject every write, for the maximum weight
 					o.Rejected = append(o.Rejected, command.Rejection{Write: seq})
 				}
 				s.Record(o)
@@ -172,7 +173,7 @@ func TestSessionResultsAreBounded(t *testing.T) {
 }
 
 // A sender that respects MaxAhead loses no outcome that it can still ask for, however its writes
-// were divided into commands.
+// were split into commands.
 func TestResultsAboveLowMarkAreKept(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := &command.Session{}
@@ -191,7 +192,7 @@ func TestResultsAboveLowMarkAreKept(t *testing.T) {
 			seen = append(seen, o.Span)
 			last = o.End()
 		}
-		// The lowest one, which was sent first and came last.
+		// The write with the lowest number was sent first, but arrives last.
 		s.Record(command.Outcome{Span: command.Span{First: low, Count: 1}})
 		for _, span := range append(seen, command.Span{First: low, Count: 1}) {
 			if o, known := s.Lookup(span); !known || o.Status != command.StatusOK || o.Span != span {
@@ -201,7 +202,8 @@ func TestResultsAboveLowMarkAreKept(t *testing.T) {
 	})
 }
 
-// Many callers may ask for the writes of one command, in any order.
+// Many callers may resolve, and so cancel, the writes of one command in any order. The outcomes
+// merge into one.
 func TestCancelledWritesAreMerged(t *testing.T) {
 	s := &command.Session{}
 	const n = 3 * command.MaxWrites

@@ -12,10 +12,10 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// The order by the latest command is right after any use, addition and removal.
+// The least-recently-used order is correct after any sequence of uses, additions and removals.
 func TestOldestSessions(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		model := map[uint64]uint64{} // ids with their last indices
+		model := map[uint64]uint64{} // LastIndex by session id
 		table := command.NewSessions(nil)
 		for index := uint64(1); index < 40; index++ {
 			id := rapid.Uint64Range(1, index).Draw(t, "session")
@@ -65,7 +65,8 @@ func TestOldestSessions(t *testing.T) {
 	})
 }
 
-// A session that records too much is trimmed if the total is too high. The others lose nothing.
+// When the total weight is too high, sessions that record too much are trimmed. Other sessions lose
+// nothing.
 func TestSessionsShareResultLimit(t *testing.T) {
 	const greedy = 2 * command.MaxAllRemembered / command.MaxRemembered
 	table := command.NewSessions(nil)
@@ -95,8 +96,9 @@ func TestSessionsShareResultLimit(t *testing.T) {
 	}
 }
 
-// After a restart, a node must decide like the others. A session that only sends Resolves records
-// nothing, and becomes the latest one with all its outcomes, although the total is too high.
+// Loading sessions must not trim them, or a restarted node would diverge from the other nodes. A
+// session that only resolves known writes records nothing. It becomes the most recently used
+// session with all its outcomes, although the total weight is too high.
 func TestLoadKeepsResults(t *testing.T) {
 	table := command.NewSessions(nil)
 	last := uint64(0)

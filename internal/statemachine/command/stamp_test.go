@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Logs of clusters have these bytes, see TestGoldenCommands.
+// Existing logs contain these encodings, see TestGoldenCommands.
 func TestGoldenStamps(t *testing.T) {
 	for _, test := range []struct {
 		stamp command.Stamp

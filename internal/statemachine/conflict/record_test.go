@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// model is the simplest form of a record: two lists of writes.
+// model is a reference model of a Record: two lists of writes.
 type model struct {
 	horizon, asked uint64
 	older, newer   []write // without duplicates
@@ -58,7 +58,7 @@ func (m *model) since(version uint64, start, limit string, index uint64) Answer 
 	return Unchanged
 }
 
-// The record gives the same answers as a list, however often it is saved and loaded.
+// The record gives the same answers as the model, however often it is saved and loaded.
 func TestRecordModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store, err := storage.OpenMemory(nil)

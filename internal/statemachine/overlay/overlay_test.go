@@ -101,9 +101,9 @@ func compareIterators(t tb, got, want iterator.Iterator) {
 	}
 }
 
-// For every move of an iterator, a database under an overlay looks like a goleveldb in which the
-// overlay's writes were made. That includes iterators that were opened before the latest writes:
-// goleveldb's are snapshots.
+// For every iterator move, a database with an overlay behaves like a goleveldb database to which
+// the overlay's writes were applied. That includes iterators that were opened before later writes,
+// since goleveldb's iterators are snapshots.
 func TestIteratorModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		base, model := openDB(t), openDB(t)
@@ -149,7 +149,7 @@ func TestIteratorModel(t *testing.T) {
 			"first": move("First", iterator.Iterator.First),
 			"last":  move("Last", iterator.Iterator.Last),
 			"next":  move("Next", iterator.Iterator.Next),
-			"next2": move("Next", iterator.Iterator.Next), // more often than to an end
+			"next2": move("Next", iterator.Iterator.Next), // makes steps more likely than First and Last
 			"prev":  move("Prev", iterator.Iterator.Prev),
 			"prev2": move("Prev", iterator.Iterator.Prev),
 			"seek": func(t *rapid.T) {
@@ -166,7 +166,7 @@ func TestIteratorModel(t *testing.T) {
 }
 
 // An iterator may be used while another goroutine writes. The race detector checks that they share
-// nothing that changes.
+// no mutable state.
 func TestIteratorsBesideWrites(t *testing.T) {
 	const keys = 500
 	o := overlay.New()
@@ -196,8 +196,8 @@ func TestIteratorsBesideWrites(t *testing.T) {
 	wg.Wait()
 }
 
-// What was overwritten takes no memory, unless an iterator shows it. The time to open one does not
-// depend on the number of writes.
+// Overwritten values take no memory, unless an open iterator still sees them. The time to open an
+// iterator does not depend on the number of writes.
 func BenchmarkOverlay(b *testing.B) {
 	for _, keys := range []int{100, 100_000} {
 		o := overlay.New()
@@ -255,7 +255,7 @@ func TestGetModel(t *testing.T) {
 			if !first && bytes.Compare(previous, key) >= 0 {
 				t.Fatalf("Each gives %q after %q", key, previous)
 			}
-			previous, first = key, false // kept, as is allowed
+			previous, first = key, false // Each allows keeping the key
 			delete(last, string(key))
 		})
 		if len(last) > 0 {
@@ -313,7 +313,8 @@ type releaser func()
 
 func (r releaser) Release() { r() }
 
-// An error of the base ends the iteration, and is not the end of the data.
+// An error of the base iterator stops the iteration and is reported, not mistaken for the end of
+// the data.
 func TestIteratorErrorOfBase(t *testing.T) {
 	cause := errors.New("bad disk")
 	for name, move := range map[string]func(iterator.Iterator) bool{

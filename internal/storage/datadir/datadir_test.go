@@ -18,8 +18,8 @@ const (
 	addressB = "/ip4/127.0.0.1/tcp/9491"
 )
 
-// holderEnv makes the test binary a second process, which opens the directory in the variable,
-// prints the result, and keeps the directory open until its standard input ends.
+// holderEnv turns the test binary into a helper process. It opens the directory that the variable
+// names, prints the result, and keeps the directory open until its standard input is closed.
 const holderEnv = "SKIFF_TEST_HOLD"
 
 func TestMain(m *testing.M) {
@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// startHolder returns the second process and its first line of output.
+// startHolder starts the helper process, and returns it with its first line of output.
 func startHolder(t *testing.T, dir string) (*exec.Cmd, string) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
@@ -158,7 +158,7 @@ func TestLockOfKilledProcess(t *testing.T) {
 	if err := holder.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	holder.Wait() // its end releases the lock
+	holder.Wait() // the lock is released when the process exits
 	if mustOpen(t, path, addressB).Fresh() {
 		t.Error("the killed process's identity is gone")
 	}
@@ -253,18 +253,19 @@ func TestCorrupt(t *testing.T) {
 func TestRefusesForeignDirectory(t *testing.T) {
 	for _, name := range []string{"CURRENT", "raft", "lost", "." + identityName} {
 		path := t.TempDir()
-		writeFile(t, filepath.Join(path, lockName), "") // goleveldb has one, too
+		writeFile(t, filepath.Join(path, lockName), "") // goleveldb directories have a LOCK file too
 		writeFile(t, filepath.Join(path, name), "precious")
 		_, err := Open(path, addressA, "bolt")
 		inside := filepath.Join(path, "skiff")
 		if !errors.Is(err, ErrForeign) || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), inside) {
 			t.Errorf("Open of a directory with %s: %v, want ErrForeign", name, err)
 		}
-		mustOpen(t, inside, addressA) // as the error proposes
+		mustOpen(t, inside, addressA) // as the error suggests
 	}
 }
 
-// The folder of several groups has their data directories. An error that proposed an empty one would lead to a node without data.
+// The parent folder of several groups contains their data directories. If the error suggested an
+// empty directory, the user would start a node without its data.
 func TestRefusesFolderOfGroups(t *testing.T) {
 	path := t.TempDir()
 	group := filepath.Join(path, "orders")
@@ -275,8 +276,8 @@ func TestRefusesFolderOfGroups(t *testing.T) {
 	}
 }
 
-// The root of a volume counts as an empty directory, whatever its file system has created there, and if
-// there are only empty files.
+// The root of a volume counts as an empty directory if it contains only the file system's own
+// entries and empty files.
 func TestRootOfAVolume(t *testing.T) {
 	path := t.TempDir()
 	for _, name := range []string{"lost+found/x", ".snapshot/hourly.0/file", ".Trash-1000/files/old", ".DS_Store", ".keep", ".gitkeep"} {
@@ -302,7 +303,7 @@ func TestOpenRefusesInvalidIdentity(t *testing.T) {
 	}
 }
 
-// The leftovers of an interrupted write are neither used nor an obstacle.
+// Leftovers of an interrupted write are ignored, and do not block later writes.
 func TestCrashLeftovers(t *testing.T) {
 	path := t.TempDir()
 	temp := filepath.Join(path, identityName+tempSuffix)
@@ -347,7 +348,7 @@ func TestWriteFileAtomic(t *testing.T) {
 	}
 }
 
-// writeFile creates the parents, too.
+// writeFile writes a file, and creates its parent directories.
 func writeFile(t *testing.T, path, content string) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// Each error has the problem and what to do.
+// Each error text states the problem and what to do about it.
 func TestErrorTexts(t *testing.T) {
 	for _, test := range []struct {
 		err  error

@@ -15,7 +15,7 @@ var example = Identity{
 	Incarnation: "000102030405060708090a0b0c0d0e0f",
 }
 
-// People can read the file too.
+// exampleFile is the encoding of example. It is indented, so that people can read it.
 const exampleFile = `{
   "identity": {
     "format": 3,

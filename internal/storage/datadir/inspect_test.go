@@ -25,7 +25,7 @@ func TestHold(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // at a time
+	for range 2 { // two holders at the same time
 		release, err := Hold(dir)
 		if err != nil {
 			t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// What root creates in the directory of a service belongs to the service.
+// Files that root creates in a service's directory are handed over to the service's user.
 func TestRootKeepsOwner(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give files away")
@@ -26,7 +26,7 @@ func TestRootKeepsOwner(t *testing.T) {
 	if err := os.Chown(filepath.Join(home, "service"), service, service); err != nil {
 		t.Fatal(err)
 	}
-	dir := filepath.Join(home, "service", "nodes", "n0") // neither of the two exists
+	dir := filepath.Join(home, "service", "nodes", "n0") // neither nodes nor n0 exists yet
 	d, err := Open(dir, addressA, "wal")
 	if err != nil {
 		t.Fatal(err)

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// From its begin to its end, a recovery prevents nodes from starting, and the plan can be read to
-// complete it.
+// Between BeginRecovery and EndRecovery, nodes cannot start, and the plan can be read to complete
+// the recovery.
 func TestRecovery(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node")
 	d := mustOpen(t, path, addressA)

@@ -33,7 +33,8 @@ func openLog(t *testing.T, kind raftlog.Kind) *raftlog.Log {
 	return log
 }
 
-// CheckContinuity accepts what a crash can leave, and refuses what only a loss of data can explain.
+// CheckContinuity accepts every condition that a crash can cause, and rejects conditions that only
+// data loss can explain.
 func TestContinuityOfStateAndLog(t *testing.T) {
 	at := func(index, term uint64) storage.Position { return storage.Position{Index: index, Term: term} }
 	for _, test := range []struct {
@@ -42,7 +43,7 @@ func TestContinuityOfStateAndLog(t *testing.T) {
 		marker  storage.Marker
 		log     []logtest.Span
 		ok      bool
-		left    []logtest.Span // nil: as it was
+		left    []logtest.Span // the log afterwards; nil if unchanged
 	}{
 		{"a new node", at(0, 0), storage.Marker{}, nil, true, nil},
 		{"a log and no state", at(0, 0), storage.Marker{}, []logtest.Span{{1, 9, 1}}, true, nil},

@@ -35,8 +35,8 @@ func TestSafeOptions(t *testing.T) {
 	}
 }
 
-// No other code of the module opens a goleveldb. Examples cannot use this package, so they pass
-// the option themselves.
+// No other code in the module opens a goleveldb database. Examples cannot import this package, so
+// they set the option themselves.
 func TestNoOtherCodeOpensGoleveldb(t *testing.T) {
 	here, err := os.Getwd()
 	if err != nil {
@@ -78,7 +78,7 @@ func isModule(dir string) bool {
 	return err == nil
 }
 
-// openers returns the functions of goleveldb that open a database and that a source file mentions.
+// openers returns the goleveldb functions for opening a database that a source file refers to.
 func openers(t *testing.T, source []byte) (names []string) {
 	file, err := parser.ParseFile(token.NewFileSet(), "", source, parser.SkipObjectResolution)
 	if err != nil {

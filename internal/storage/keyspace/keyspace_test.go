@@ -10,8 +10,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// FuzzSpaces: whatever bytes are in names and keys, no two keys have one name, none has a system
-// key's, and a range in one space has no key of another one.
+// For arbitrary extension names and keys, different keys have different internal keys, no key maps
+// to a system key, and a range in one key space contains no key of another.
 func FuzzSpaces(f *testing.F) {
 	f.Add("mirror", []byte("cursor"), "mirro", []byte("rcursor"), []byte("a"), []byte("z"))
 	f.Add("", []byte(""), "\x00", []byte("\x00"), []byte(""), []byte("\xff"))
@@ -44,7 +44,7 @@ func FuzzSpaces(f *testing.F) {
 	})
 }
 
-// has reports whether a range has a key, by goleveldb's rules.
+// has reports whether a range contains a key, by goleveldb's rules.
 func has(r *util.Range, key []byte) bool {
 	return r == nil || bytes.Compare(key, r.Start) >= 0 && (r.Limit == nil || bytes.Compare(key, r.Limit) < 0)
 }

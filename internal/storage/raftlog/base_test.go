@@ -12,15 +12,15 @@ import (
 
 type span = logtest.Span
 
-// Before raft starts, and after each installation, the log reaches the state or begins right after
-// it.
+// Before raft starts, and after each snapshot installation, the log contains the snapshot's last
+// entry or starts right after it.
 func TestReplayAlignsLogWithState(t *testing.T) {
 	at := Position{Index: 10, Term: 3}
 	for _, test := range []struct {
 		name string
 		log  []span
-		// The log after Settle: of a stopped node, and of a running one, in which raft removes a
-		// conflict later.
+		// The log after ReconcileSnapshot, on a stopped node and on a running node. On a running
+		// node, raft removes a conflict later.
 		stopped, running []span
 	}{
 		{"empty", nil, nil, nil},
@@ -45,8 +45,8 @@ func TestReplayAlignsLogWithState(t *testing.T) {
 					if got := logtest.Spans(t, l); !slices.Equal(got, want) {
 						t.Fatalf("then the log is %v, want %v", got, want)
 					}
-					// What raft does next: it compacts the log, removes a conflict, and stores the
-					// entries after the state.
+					// Simulate raft's next steps: compact the log, remove a conflict, and append
+					// the entries after the snapshot.
 					if first, err := l.FirstIndex(); err != nil {
 						t.Fatal(err)
 					} else if first > 0 && first <= at.Index {
@@ -69,7 +69,8 @@ func TestReplayAlignsLogWithState(t *testing.T) {
 	}
 }
 
-// A log that begins later than the state ends has a hole, and must not be changed.
+// A gap between the snapshot and the start of the log is corruption, and the log must be left
+// unchanged.
 func TestReplayRefusesGapAfterState(t *testing.T) {
 	for _, kind := range kinds {
 		for _, running := range []bool{false, true} {

@@ -14,7 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 )
 
-// raft-boltdb v2.3.1 writes the same bytes, so both read what the other one has written.
+// raft-boltdb v2.3.1 writes the same bytes, so each implementation can read the other's files.
 func TestBoltFormat(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log.db")
 	entries := []*raft.Log{
@@ -61,7 +61,7 @@ func TestBoltFormat(t *testing.T) {
 	noError(t, s.Close())
 }
 
-// A removal that spans many pages removes each entry of its range, and no other one.
+// A DeleteRange that spans many pages removes exactly the entries in its range.
 func TestBoltDeleteRange(t *testing.T) {
 	for _, test := range []struct {
 		first, last uint64

@@ -15,7 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog/walfile"
 )
 
-// Reading an entry that a disk has changed returns an error with the file.
+// Reading a corrupt entry returns an error that names the file.
 func TestLogEntryWithFlippedByte(t *testing.T) {
 	entry := raft.Log{Index: 7, Term: 3, Type: raft.LogCommand, Data: []byte("entry"), Extensions: []byte("stamp")}
 	for name, damage := range map[string]func(*raft.Log){
@@ -50,7 +50,7 @@ func TestLogEntryWithFlippedByte(t *testing.T) {
 	}
 }
 
-// damagedStore returns one entry for each index.
+// damagedStore returns the same entry for every index.
 type damagedStore struct {
 	raft.LogStore
 	entry raft.Log
@@ -58,11 +58,12 @@ type damagedStore struct {
 
 func (d damagedStore) GetLog(_ uint64, l *raft.Log) error { *l = d.entry; return nil }
 
-// errors.Is finds a system error that bbolt returns as text only, when its file cannot grow.
+// errors.Is matches an errno that bbolt returns only as text, for example when its file cannot
+// grow.
 func TestErrorsWrapSystemErrors(t *testing.T) {
 	for _, test := range []struct {
 		err  error
-		want error // nil: none
+		want error // nil if the error contains no errno
 	}{
 		{errors.New("file sync error: sync log.db: input/output error"), syscall.EIO},
 		{errors.New("file resize error: truncate log.db: no space left on device"), syscall.ENOSPC},
@@ -80,7 +81,7 @@ func TestErrorsWrapSystemErrors(t *testing.T) {
 	}
 }
 
-// The error of a write keeps its kind through raft's cache.
+// A write error still matches its sentinel after passing through raft's cache.
 func TestCacheKeepsErrors(t *testing.T) {
 	cache, err := newCachedLog(checkedLog{panickingLog{}, "raft/log.db"})
 	noError(t, err)
@@ -92,7 +93,7 @@ type panickingLog struct{ raft.LogStore }
 func (panickingLog) StoreLogs([]*raft.Log) error { panic("page 7 already freed") }
 func (panickingLog) LastIndex() (uint64, error)  { panic("page 7 is not a leaf") }
 
-// decodingLog has one entry, in its encoded form.
+// decodingLog is a log whose GetLog decodes fixed bytes.
 type decodingLog struct {
 	raft.LogStore
 	decode func(data []byte, l *raft.Log) error
@@ -108,8 +109,8 @@ func asBolt(data []byte, l *raft.Log) error {
 	return codec.NewDecoder(bytes.NewBuffer(data), &codec.MsgpackHandle{}).Decode(l)
 }
 
-// Whatever the files have, a read entry is the one that was stored, or damaged. The same holds for
-// term and vote.
+// Whatever the files contain, a read returns either the stored entry or a corruption error. The
+// same holds for the term and the vote.
 func FuzzStoredEntry(f *testing.F) {
 	entry := sealEntry(&raft.Log{Index: 7, Term: 1, Data: []byte("entry"), Extensions: []byte("stamp")})
 	var bolt bytes.Buffer
@@ -137,8 +138,8 @@ func FuzzStoredEntry(f *testing.F) {
 	})
 }
 
-// An entry's extensions, such as its caller, are returned by each log store, also if the entry is
-// no longer in the cache.
+// Every log store returns an entry's Extensions, which hold its stamp, even if the entry is no
+// longer cached.
 func TestExtensionsAreKept(t *testing.T) {
 	for _, kind := range kinds {
 		log := openKind(t, t.TempDir(), kind)

@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 )
 
-// Changed or missing term and vote are detected.
+// A corrupt or missing term or vote is detected.
 func TestDamagedTermAndVote(t *testing.T) {
 	for name, damage := range map[string]func(*bbolt.Bucket) error{
 		"value":       func(b *bbolt.Bucket) error { return b.Put([]byte("CurrentTerm"), make([]byte, 12)) },
@@ -56,7 +56,8 @@ func TestDamagedTermAndVote(t *testing.T) {
 	}
 }
 
-// bbolt panics on some damage when it opens a file, and keeps the file locked.
+// Corrupt files are rejected before bbolt opens them. bbolt would panic on some corruption, and
+// leave the file locked.
 func TestDamagedFilesAreNotOpened(t *testing.T) {
 	for _, file := range []string{stableFile, "log.db"} {
 		dir := t.TempDir()
@@ -68,12 +69,12 @@ func TestDamagedFilesAreNotOpened(t *testing.T) {
 		noError(t, err)
 		damaged := append([]byte(nil), sound...)
 		for page := 2 * os.Getpagesize(); page < len(damaged); page += os.Getpagesize() {
-			damaged[page] ^= 1 // its id
+			damaged[page] ^= 1 // the page's id
 		}
 		noError(t, os.WriteFile(path, damaged, 0o600))
 		_, err = Open(func() (*Stores, error) { return OpenDir(dir, Bolt) }, Config{})
 		wantCorrupt(t, err, path)
-		noError(t, os.WriteFile(path, sound, 0o600)) // from a backup
+		noError(t, os.WriteFile(path, sound, 0o600)) // as if restored from a backup
 		s = openKind(t, dir, Bolt)
 		if got := logtest.Spans(t, s); len(got) != 1 || got[0] != (span{1, 20, 1}) {
 			t.Errorf("then the log is %v", got)
@@ -81,7 +82,8 @@ func TestDamagedFilesAreNotOpened(t *testing.T) {
 	}
 }
 
-// Removed entries are not returned any more. raft-wal returns them as long as it has the segment.
+// Removed entries are no longer returned. raft-wal would return them as long as their segment
+// exists.
 func TestRemovedEntriesAreDeleted(t *testing.T) {
 	for _, kind := range kinds {
 		t.Run(string(kind), func(t *testing.T) {
@@ -98,8 +100,8 @@ func TestRemovedEntriesAreDeleted(t *testing.T) {
 	}
 }
 
-// The metadata no longer has the end of the log, and the next segment cannot be created. The log
-// can be opened again, and ends where it did or where it should.
+// A truncation fails halfway: the metadata already omits the log's tail, but the next segment
+// cannot be created. The log can be reopened, and has either its old or its new last index.
 func TestInterruptedRemoval(t *testing.T) {
 	dir := t.TempDir()
 	open := func() *Stores {

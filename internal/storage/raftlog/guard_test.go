@@ -11,8 +11,8 @@ import (
 
 var errBadDisk = logtest.ErrBadDisk
 
-// A node that cannot store its vote stops. It does not continue, which could elect two leaders in a
-// term, and it does not panic, as raft alone would.
+// A node that cannot store its vote stops. Continuing could elect two leaders in a term, and raft
+// alone would panic.
 func TestFailedWriteOfVoteEndsGoroutine(t *testing.T) {
 	for name, set := range map[string]func(raft.StableStore) error{
 		"Set":       func(s raft.StableStore) error { return s.Set([]byte("k"), nil) },
@@ -41,7 +41,7 @@ func TestFailedWriteOfVoteEndsGoroutine(t *testing.T) {
 	}
 }
 
-// holedLog lacks an entry, or panics when it is read.
+// holedLog is a log in which reading one entry returns ErrLogNotFound, or panics.
 type holedLog struct {
 	raft.LogStore
 	hole   uint64
@@ -83,7 +83,8 @@ func TestGapInLog(t *testing.T) {
 	}
 }
 
-// raft converts the error of a failed start to text. StartRaft returns one with its kind.
+// raft flattens the error of a failed start to text. StartRaft returns an error that still matches
+// ErrCorrupt.
 func TestStartWithGapInLog(t *testing.T) {
 	mem := raft.NewInmemStore()
 	logtest.Fill(t, mem, span{3, 9, 1})
@@ -117,7 +118,7 @@ func TestTermNeverDecreases(t *testing.T) {
 	}
 }
 
-// The node itself gets errors on its own goroutines. Only raft's goroutines are ended.
+// The node's own calls return errors normally. Only raft's goroutines are terminated.
 func TestErrorsReachTheNode(t *testing.T) {
 	disk := &logtest.Stable{StableStore: raft.NewInmemStore()}
 	disk.Broken.Store(true)
@@ -136,8 +137,8 @@ func TestErrorsReachTheNode(t *testing.T) {
 	wantCorrupt(t, err, "raft/log.db")
 }
 
-// raft removes entries that a leader has replaced, even if they were applied. Applied entries stay,
-// and the log remains usable. The beginning of the log may be removed.
+// raft truncates entries that conflict with a leader's log, even if they were applied. MayTruncate
+// prevents that, and the log remains usable. Compacting the start of the log is still allowed.
 func TestAppliedEntriesAreNotReplaced(t *testing.T) {
 	errApplied := errors.New("applied")
 	for _, test := range []struct {

@@ -11,10 +11,10 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// kinds has the log stores; "" is in memory.
+// kinds lists the log stores to test; "" is the in-memory store.
 var kinds = []Kind{Bolt, WAL, ""}
 
-// keepOne keeps one entry behind a snapshot, like raft's default.
+// keepOne keeps one trailing entry after a snapshot.
 var keepOne = Retention{Entries: 1, Bytes: 1 << 30, Grown: 1 << 30}
 
 // openKind opens a log, in dir unless it is in memory.
@@ -43,7 +43,7 @@ func noError(t testing.TB, err error) {
 	}
 }
 
-// wantCorrupt expects an error with the damaged file and the advice to repair the node.
+// wantCorrupt expects an ErrCorrupt whose text contains what, and the advice on repairing the node.
 func wantCorrupt(t *testing.T, err error, what string) {
 	t.Helper()
 	if !errors.Is(err, errs.ErrCorrupt) || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), errs.RepairAdvice) {

@@ -57,7 +57,7 @@ func (p *parallelTest) wantLast(want uint64) {
 	}
 }
 
-// Which calls wait for the disk, while entries 3 and 4 are being written to it.
+// This test checks which calls wait for the disk while entries 3 and 4 are still being written.
 func TestParallelLogWaits(t *testing.T) {
 	t.Parallel()
 	get := func(index uint64) func(*parallelTest) error {
@@ -125,7 +125,8 @@ func TestParallelLogWaits(t *testing.T) {
 	}
 }
 
-// A log that begins with entries which are still being written to disk.
+// FirstIndex and LastIndex are correct for a log whose only entries are still being written to
+// disk.
 func TestParallelLogEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -146,7 +147,7 @@ func TestParallelLogEnds(t *testing.T) {
 	})
 }
 
-// A leader whose disk is far behind waits for it.
+// StoreLogs blocks on a leader whose disk is far behind.
 func TestParallelLogIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -187,7 +188,7 @@ func TestParallelLogFails(t *testing.T) {
 		if failed := p.failure.Load(); failed == nil || !errors.Is(*failed, errBadDisk) {
 			t.Errorf("the node is told %v", failed)
 		}
-		p.below.Hold() // nothing may be written any more
+		p.below.Hold() // any further write would hang the test
 		for name, err := range map[string]error{
 			"who waited": <-waiting, "who asks": p.awaitStored(nil, 3), "more": p.StoreLogs(entries(4, 4, 1)), "removing": p.DeleteRange(1, 1),
 		} {
@@ -203,8 +204,8 @@ func TestParallelLogFails(t *testing.T) {
 	})
 }
 
-// In any order of operations, a crash loses no entry that others rely on: one that a follower has
-// stored or read, or one for which a leader has waited.
+// In any order of operations, a crash loses no entry that others rely on: an entry that a follower
+// has stored or read, or for which a leader has waited.
 func TestParallelLogKeepsAcknowledgedEntries(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(300) {
@@ -226,7 +227,7 @@ func TestParallelLogKeepsAcknowledgedEntries(t *testing.T) {
 	}
 }
 
-// parallelLife does with a log what raft does.
+// parallelLife drives a log with random operations, as raft would.
 type parallelLife struct {
 	*parallelTest
 	rnd     *rand.Rand
@@ -329,14 +330,14 @@ func (p *parallelLife) read(index uint64) {
 
 func (p *parallelLife) truncate(first uint64) {
 	p.soon(func() error { return p.DeleteRange(first, p.last()) })
-	synctest.Wait() // calls that waited for these entries
+	synctest.Wait() // let the calls that waited for these entries finish
 	p.terms = p.terms[:first]
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.promised, func(index, _ uint64) bool { return index >= first })
 }
 
-// crash checks what a crash would leave.
+// crash checks that every entry that was relied on has reached the underlying store.
 func (p *parallelLife) crash() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -16,16 +16,16 @@ func storeSizes(t *testing.T, l raft.LogStore, sizes ...int) {
 	}
 }
 
-// What stays after a snapshot at index 8 of a log of 10 entries, when raft removes as many as it
-// can.
+// This test checks which entries of a 10-entry log are kept when raft compacts it up to a snapshot
+// at index 8.
 func TestTrailingLogs(t *testing.T) {
 	tens := []int{10, 10, 10, 10, 10, 10, 10, 10, 10, 10}
 	for _, test := range []struct {
 		name    string
 		policy  Retention
 		sizes   []int
-		reopen  bool   // the sizes are only known by reading
-		hold    uint64 // 0: none
+		reopen  bool   // reopen the log, so that sizes must be read from the store
+		hold    uint64 // index of a hold; 0 for no hold
 		wasted  time.Duration
 		first   uint64
 		release bool
@@ -77,8 +77,8 @@ func TestTrailingLogs(t *testing.T) {
 	}
 }
 
-// A node sends a state, and then receives one, which replaces its log. The hold for the other node
-// then no longer prevents that later entries are removed.
+// A node sends a snapshot, and then receives a snapshot itself, which replaces its log. The hold
+// for the first transfer then no longer protects later entries.
 func TestHoldMovesWithLog(t *testing.T) {
 	l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 1, Bytes: 1000, HoldTimeout: time.Minute})
 	storeSizes(t, l, 10, 10, 10)
@@ -94,7 +94,8 @@ func TestHoldMovesWithLog(t *testing.T) {
 	h.Release()
 }
 
-// After a state that ends just before the log, the receiver needs the whole log.
+// If the snapshot's last entry is just before the log's first entry, the receiver needs the whole
+// log.
 func TestHoldJustBeforeLog(t *testing.T) {
 	l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 1, Bytes: 1000, HoldTimeout: time.Minute})
 	for index := uint64(101); index <= 110; index++ {
@@ -108,8 +109,8 @@ func TestHoldJustBeforeLog(t *testing.T) {
 	h.Release()
 }
 
-// Entries that raft removes at the end of the log are wrong, or replaced by a snapshot, and are
-// removed.
+// A range that reaches the end of the log is removed in full, despite policy and holds: its entries
+// conflict with the leader's, or a snapshot has replaced them.
 func TestTruncationOfConflictingEntries(t *testing.T) {
 	l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 50, Bytes: 1000, Grown: 1000, HoldTimeout: time.Minute})
 	storeSizes(t, l, 10, 10, 10, 10, 10)
@@ -144,8 +145,8 @@ func TestSnapshotIsDueByBytes(t *testing.T) {
 	}
 }
 
-// After any operations, retainedLog has removed no more than requested and nothing that is held,
-// and has the right sizes.
+// After any operations, retainedLog has removed no more than requested and no held entry, and knows
+// the correct sizes.
 func TestRetainingLogModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store := raft.NewInmemStore()

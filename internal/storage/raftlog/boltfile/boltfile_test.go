@@ -20,8 +20,8 @@ import (
 
 var buckets = []string{"logs", "conf"}
 
-// sample returns a file with pages of all kinds: branches, leaves, overflow pages, free pages, and
-// a bucket that is inline in a page of another one.
+// sample returns a file with all kinds of pages: branches, leaves, overflow pages, free pages, and
+// an inline bucket.
 func sample(t testing.TB, entries int) (file string, data []byte) {
 	t.Helper()
 	file = filepath.Join(t.TempDir(), "sample.db")
@@ -136,8 +136,8 @@ func TestVerifySound(t *testing.T) {
 	}
 }
 
-// A flipped byte is found, unless it is in a key or a value, which Visitor has to verify, or
-// changes nothing.
+// Verify detects a flipped byte, unless the byte has no effect, or is in a key or a value, which
+// the Visitor must verify.
 func TestVerifyFindsFlippedBytes(t *testing.T) {
 	testmode.OnlyFull(t)
 	file, data := sample(t, 120)
@@ -171,7 +171,7 @@ func TestVerifyFindsFlippedBytes(t *testing.T) {
 	}
 }
 
-// bbolt would return to the transaction before.
+// bbolt itself would silently fall back to the previous transaction.
 func TestVerifyFindsADamagedMetaPage(t *testing.T) {
 	_, data := sample(t, 20)
 	for page := range 2 {
@@ -194,7 +194,7 @@ func TestVerifyReportsAll(t *testing.T) {
 	for page := 2; page < len(data)/minPageSize; page++ {
 		head := data[page*minPageSize:]
 		if order.Uint16(head[8:]) == leafPage && order.Uint16(head[10:]) > 2 { // not the root
-			head[0] ^= 1 // its id
+			head[0] ^= 1 // the page's id
 		}
 	}
 	_, err := contents(data)
@@ -208,7 +208,7 @@ func TestVerifyReportsAll(t *testing.T) {
 	}
 }
 
-// bbolt can read what Verify accepts.
+// bbolt can read every file that Verify accepts.
 func FuzzVerify(f *testing.F) {
 	for _, entries := range []int{0, 10, 60} {
 		_, data := sample(f, entries)

@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/base/descriptors/exhaust"
 )
 
-// A log that needs new segments while the process has no free descriptors waits for them.
-func TestOutOfDescriptors(t *testing.T) { // not in parallel: it is so for the whole process
+// If the process is out of file descriptors, a log that needs a new segment waits.
+func TestOutOfDescriptors(t *testing.T) { // not parallel: the limit affects the whole process
 	log, err := open(t.TempDir(), false)
 	if err != nil {
 		t.Fatal(err)

@@ -19,9 +19,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// TestFailures applies random operations to a log whose disk returns errors, and whose process and
-// machine stop at any moment. The log has everything that was acknowledged, and all or nothing of
-// each failed operation.
+// TestFailures applies random operations to a log whose disk returns errors, with process crashes
+// and power losses at random points. The log must keep every acknowledged operation, and each
+// failed operation must be atomic.
 func TestFailures(t *testing.T) {
 	testmode.OnlyFull(t)
 	for seed := range uint64(20) {
@@ -49,7 +49,7 @@ func (c content) equal(d content) bool {
 	return slices.Equal(c.entries, d.entries) && (c.first == d.first || len(c.entries) == 0)
 }
 
-// without returns the content without the entries of a range that reaches one of its ends.
+// without returns the content after deleting a prefix or a suffix.
 func (c content) without(from, to uint64) content {
 	kept := content{}
 	for i, e := range c.entries {
@@ -69,9 +69,9 @@ type failureRun struct {
 	log  *Log
 
 	now      content
-	possible []content // after a crash; now is the first one
+	possible []content // the contents that a crash could leave; now is the first
 	failed   bool      // an operation has failed since the log was opened
-	number   uint64    // of the last entry
+	number   uint64    // the number in the most recently created entry
 }
 
 func (r *failureRun) step() {
@@ -113,7 +113,7 @@ func (r *failureRun) append() {
 		logs = append(logs, &raft.Log{Index: first + i, Term: 1, Data: data})
 	}
 	err := r.log.StoreLogs(logs)
-	r.log.changing.Lock() // the next segment has been created, or has failed
+	r.log.changing.Lock() // wait for the background creation of the next segment
 	r.failed = r.failed || r.log.stuck != nil
 	r.log.changing.Unlock()
 
@@ -138,7 +138,8 @@ func (r *failureRun) remove(from, to uint64) {
 	r.ended(err, after)
 }
 
-// ended records the possible contents after a change, given those if it was made.
+// ended updates the possible contents after an operation that returned err. after lists the
+// contents that result if the operation took effect.
 func (r *failureRun) ended(err error, after []content) {
 	if err == nil {
 		r.now, r.possible = after[0], after
@@ -167,7 +168,7 @@ func (r *failureRun) read() (c content) {
 	return c
 }
 
-// stop ends the process, and sometimes the machine.
+// stop simulates a clean shutdown, a process crash or a power loss.
 func (r *failureRun) stop() {
 	last, err := r.log.LastIndex()
 	if err := errors.Join(err, r.log.Close()); err != nil {
@@ -235,7 +236,7 @@ type disk struct {
 
 	files map[string][]byte // as of their last sync
 
-	failIn int // the operation that fails, 1 for the next
+	failIn int // countdown to the operation that fails; 1 means the next
 	failed bool
 }
 
@@ -245,7 +246,7 @@ func newDisk(dir string, rand *rand.Rand) *disk {
 
 var errDisk = errors.New("the disk has failed")
 
-// fail reports whether an operation fails, and whether it has an effect all the same.
+// fail reports whether the next operation fails, and whether it takes effect nevertheless.
 func (d *disk) fail() (fails, effect bool) {
 	d.failIn--
 	if d.failIn != 0 {
@@ -263,7 +264,7 @@ func (d *disk) sync(name string) {
 
 func (d *disk) syncMeta() { d.sync(metadb.FileName) }
 
-// stop closes the metadata. With powerFailure, some of what was not synced is lost.
+// stop closes the metadata. With powerFailure, some unsynced data is lost.
 func (d *disk) stop(t *testing.T, powerFailure bool) {
 	t.Helper()
 	if err := d.Close(); err != nil {
@@ -308,7 +309,7 @@ func (d *disk) stop(t *testing.T, powerFailure bool) {
 // Load implements types.MetaStore. It makes its changes durable.
 func (d *disk) Load(dir string) (types.PersistentState, error) {
 	file := filepath.Join(dir, metadb.FileName)
-	before, _ := os.ReadFile(file) // or there is none
+	before, _ := os.ReadFile(file) // the file may not exist
 	state, err := d.Meta.Load(dir)
 	if after, _ := os.ReadFile(file); !bytes.Equal(before, after) {
 		d.syncMeta()

@@ -122,7 +122,7 @@ func TestLogLikeModel(t *testing.T) {
 	})
 }
 
-// A crash may come when a segment is full, and before the metadata has the next one.
+// A crash may happen after a segment is full, but before the metadata lists the next segment.
 func TestCrashBeforeTheNextSegment(t *testing.T) {
 	dir := t.TempDir()
 	meta := &failingMeta{Meta: &Meta{}}
@@ -152,7 +152,7 @@ func TestCrashBeforeTheNextSegment(t *testing.T) {
 	}
 }
 
-// A log that hardly grows takes little of the disk. Its segments grow with it.
+// Segments start small and grow with the log, so that a small log takes little disk space.
 func TestSegmentsGrow(t *testing.T) {
 	dir := t.TempDir()
 	meta := &Meta{}
@@ -179,7 +179,7 @@ func TestSegmentsGrow(t *testing.T) {
 	}
 }
 
-// Refused entries leave an empty log unchanged.
+// Rejected entries leave an empty log unchanged.
 func TestRefusedEntries(t *testing.T) {
 	dir := t.TempDir()
 	o := mustOpen(t, dir, false)
@@ -246,7 +246,7 @@ func TestReadWhileTheLogChanges(t *testing.T) {
 				for i := first; i <= last; i++ {
 					var l raft.Log
 					if err := log.GetLog(i, &l); errors.Is(err, raft.ErrLogNotFound) {
-						continue // removed since
+						continue // removed concurrently
 					} else if err != nil || l.Index != i {
 						t.Errorf("entry %d: %d, %v", i, l.Index, err)
 						return

@@ -61,7 +61,7 @@ func (o opened) crash(t *testing.T) {
 
 func (o opened) append(t *testing.T, first, last uint64) {
 	t.Helper()
-	for i := first; i <= last; i += 2 { // two in a batch
+	for i := first; i <= last; i += 2 { // two entries per batch
 		var logs []*raft.Log
 		for j := i; j <= min(i+1, last); j++ {
 			logs = append(logs, &raft.Log{Index: j, Term: 1, Data: bytes.Repeat([]byte{byte(j)}, 50+int(j%30))})
@@ -81,7 +81,7 @@ func mustOpen(t *testing.T, dir string, readOnly bool) opened {
 	return o
 }
 
-// entries reads a log.
+// entries reads all entries of a log, and returns its first and last index.
 func entries(t *testing.T, o opened) (first, last uint64) {
 	t.Helper()
 	first, err := o.FirstIndex()
@@ -118,7 +118,8 @@ func tree(t *testing.T, dir string) map[string]string {
 	return files
 }
 
-// The segment before a removed end has no index, without which raft-wal's filer does not open it.
+// Truncating the log's tail leaves a sealed segment without an index, which raft-wal's filer cannot
+// open by itself.
 func TestEndRemovedAndOpenedAgain(t *testing.T) {
 	dir := t.TempDir()
 	o := mustOpen(t, dir, false)
@@ -128,7 +129,7 @@ func TestEndRemovedAndOpenedAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	o.append(t, 15, 300) // segments
+	o.append(t, 15, 300) // enough for several segments
 	o.close(t)
 	for _, readOnly := range []bool{true, false} {
 		o := mustOpen(t, dir, readOnly)
@@ -167,8 +168,8 @@ func TestReadOnlyChangesNothing(t *testing.T) {
 	}
 }
 
-// After any flipped byte, the log is refused, or has all its entries, or returns an error that
-// names the entry. If the log was not closed, the last two batches may be lost.
+// After any flipped byte, the log is rejected, or contains all its entries, or returns an error
+// that names the entry. If the log was not closed cleanly, the last two batches may be lost.
 func TestFlippedByteLosesNoEntry(t *testing.T) {
 	step := 53
 	if testmode.Deep {
@@ -221,7 +222,7 @@ func TestFlippedByteLosesNoEntry(t *testing.T) {
 	}
 }
 
-// What a crash leaves after the last batch is not damage.
+// A torn write after the last complete batch is not corruption.
 func TestTornBatch(t *testing.T) {
 	dir := t.TempDir()
 	o := mustOpen(t, dir, false)
@@ -243,7 +244,7 @@ func TestTornBatch(t *testing.T) {
 	from, to := len(bytes.TrimRight(before, "\x00")), len(bytes.TrimRight(after, "\x00"))
 	for at := from; at < to; at++ {
 		torn := slices.Concat(after[:at], before[at:])
-		if at%2 == 0 { // the beginning is lost
+		if at%2 == 0 { // the start of the batch is lost
 			torn = slices.Concat(before[:at], after[at:])
 		}
 		if err := os.WriteFile(segments[0], torn, 0o600); err != nil {
@@ -257,8 +258,8 @@ func TestTornBatch(t *testing.T) {
 	}
 }
 
-// A log that was not closed is written again, including its metadata, and has the same content. One
-// that was closed is not written.
+// After a crash, the log's tail and its metadata are rewritten with the same content. After a clean
+// close they are not rewritten.
 func TestSettle(t *testing.T) {
 	for _, inOrder := range []bool{false, true} {
 		dir := t.TempDir()
@@ -309,7 +310,7 @@ func readFile(t *testing.T, file string) []byte {
 	return content
 }
 
-// A log that is opened, changed and closed again still has the right last index in its metadata.
+// After a log is reopened, modified and closed again, its metadata records the correct last index.
 func TestClosedAfterAChange(t *testing.T) {
 	dir := t.TempDir()
 	o := mustOpen(t, dir, false)
@@ -443,7 +444,7 @@ func FuzzDecodeState(f *testing.F) {
 		}
 		encoded, err := json.Marshal(state)
 		if err != nil {
-			t.Skip() // a time that has no text
+			t.Skip() // a time that JSON cannot encode
 		}
 		again, _, err := decodeState(encoded, seal(keySum, encoded), nil)
 		if got, _ := json.Marshal(again); err != nil || !bytes.Equal(got, encoded) {
