@@ -37,7 +37,7 @@ func (a *appliedIndex) advance(to uint64) {
 }
 
 // closedChan is always closed.
-var reached = func() chan struct{} {
+var closedChan = func() chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
@@ -47,7 +47,7 @@ func (a *appliedIndex) next(index uint64) <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.current.Load() >= index {
-		return reached
+		return closedChan
 	}
 	if a.grown == nil {
 		a.grown = make(chan struct{})

@@ -11,23 +11,23 @@ import (
 // batch accumulates the effects of log entries for one atomic write to the state store. One call of
 // Apply uses one or more batches.
 type batch struct {
-	m          *Machine
-	store      *storage.Store
-	changes    storage.Batch
-	after      uint64                      // the applied index before this batch
-	last       storage.Position            // the last entry in the batch, if any
-	history    storage.History             // as of last
-	points     []storage.Point             // the history after each entry of the batch
-	ends       bool                        // the batch contains the first entry of a term
-	touched    map[uint64]*command.Session // sessions to be written
-	level      uint64                      // the feature level as of last
-	rights     *access.Table               // as of last
-	owners     *owners                     // as of last
-	configured Members                     // as of last; zero unless this batch changes the configuration
-	caller     access.Caller               // the caller of the entry at last
-	cluster    []byte                      // the cluster's id, if an entry of this batch sets it
-	members    []func(*membership)         // membership changes to publish after the write
-	rows       []storage.Written           // new rows of the time table
+	m           *Machine
+	store       *storage.Store
+	changes     storage.Batch
+	after       uint64                      // the applied index before this batch
+	last        storage.Position            // the last entry in the batch, if any
+	history     storage.History             // as of last
+	points      []storage.Point             // the history after each entry of the batch
+	newTerm     bool                        // the batch contains the first entry of a term
+	touched     map[uint64]*command.Session // sessions to be written
+	level       uint64                      // the feature level as of last
+	permissions *access.Table               // as of last
+	owners      *owners                     // as of last
+	configured  Members                     // as of last; zero unless this batch changes the configuration
+	caller      access.Caller               // the caller of the entry at last
+	cluster     []byte                      // the cluster's id, if an entry of this batch sets it
+	members     []func(*membership)         // membership changes to publish after the write
+	rows        []storage.VersionTime       // new rows of the time table
 
 	// pending is an overlay of this batch's writes, against which conditions are evaluated. It is
 	// built lazily from writes, when it is first needed.
@@ -46,10 +46,10 @@ const maxKeptOps = 4096
 // begin returns an empty batch. Only one batch exists at a time, and it reuses the memory of the
 // previous batch.
 func (m *Machine) begin() *batch {
-	b := m.latest
+	b := m.reusableBatch
 	if b == nil {
 		b = &batch{m: m, touched: map[uint64]*command.Session{}}
-		m.latest = b
+		m.reusableBatch = b
 	}
 	m.Store().Reset(&b.changes)
 	clear(b.touched)
@@ -59,7 +59,7 @@ func (m *Machine) begin() *batch {
 	clear(b.writes)
 	*b = batch{
 		m: m, store: m.store.Load(), changes: b.changes, after: m.applied.value(), history: m.history, level: m.level.Load(),
-		rights: m.rights.current(), owners: m.owners,
+		permissions: m.permissions.current(), owners: m.owners,
 		touched: b.touched, writes: b.writes[:0], points: b.points[:0],
 	}
 	return b
@@ -72,12 +72,12 @@ func (b *batch) entry(e Entry) (command.Result, error) {
 	}
 	b.last = storage.Position{Index: e.Index, Term: e.Term}
 	b.m.effects.advance(e.Index, &b.changes)
-	b.follow(e)
+	b.extendHistory(e)
 	stamp, err := command.DecodeStamp(e.Stamp)
 	if err != nil {
 		return command.Result{}, err
 	}
-	b.tick(stamp.Time, e.Index)
+	b.advanceTime(stamp.Time, e.Index)
 	b.caller = access.Caller(stamp.Caller)
 	if e.Kind == Membership {
 		return command.Result{}, b.configure(storage.Configuration{Index: e.Index, Data: e.Data})
@@ -95,15 +95,15 @@ func (b *batch) entry(e Entry) (command.Result, error) {
 	case command.KindRegister:
 		return b.register(c, e.Index), nil
 	case command.KindLevel:
-		return command.Result{Index: e.Index}, b.raise(storage.Level{Number: c.Level, Since: c.Since})
+		return command.Result{Index: e.Index}, b.raiseLevel(storage.Level{Number: c.Level, Since: c.Since})
 	case command.KindAccess:
-		return b.changeRights(c.Access, e.Index), nil
+		return b.changePermissions(c.Access, e.Index), nil
 	case command.KindPrevious:
 		return b.setPrevious(c, e.Index), nil
 	case command.KindResolve:
 		return b.resolve(c, e.Index), nil
 	case command.KindEnd:
-		return b.end(c, e.Index), nil
+		return b.closeSession(c, e.Index), nil
 	case command.KindAdmit:
 		b.admit(c.Address, Admission{Incarnation: [16]byte(c.Incarnation), Term: e.Term, Index: e.Index})
 		return command.Result{Index: e.Index}, nil
@@ -117,12 +117,12 @@ func (b *batch) entry(e Entry) (command.Result, error) {
 // extendHistory adds an entry to the history. The hash omits the data of entries that contain
 // member addresses or the cluster id, because a relocation rewrites those, so they can differ
 // between the logs of replicas.
-func (b *batch) follow(e Entry) {
+func (b *batch) extendHistory(e Entry) {
 	data := e.Data
 	if e.Kind == Membership || command.IsAdmit(data) || command.IsLocation(data) || command.IsInit(data) {
 		data = nil
 	}
-	b.ends = b.history.Follow(b.last, e.Stamp, data) || b.ends
+	b.newTerm = b.history.Follow(b.last, e.Stamp, data) || b.newTerm
 	b.points = append(b.points, b.history.Applied)
 }
 
@@ -178,13 +178,13 @@ func (b *batch) applyWrite(w command.Write, seq, index uint64) (violated *comman
 			w.Conditions = append(w.Conditions, absent)
 		}
 	}
-	if denied := b.denied(w.Ops, conditions); denied != nil {
+	if denied := b.checkPermissions(w.Ops, conditions); denied != nil {
 		return denied, nil
 	}
 	if op, readOnly := b.owners.readOnly(w.Ops, conditions); readOnly {
 		return command.ReadOnly(op), nil
 	}
-	if violated, err = b.violated(w.Conditions); err != nil || violated != nil {
+	if violated, err = b.checkConditions(w.Conditions); err != nil || violated != nil {
 		return violated, err
 	}
 	for _, op := range w.Ops {
@@ -202,10 +202,10 @@ func (b *batch) op(op command.Op, version uint64) {
 	}
 	if op.Kind == command.OpDelete {
 		b.changes.Delete(op.Key)
-		b.m.versions.wrote(op.Key, stored{})
+		b.m.versions.wrote(op.Key, keyInfo{})
 	} else {
 		b.changes.Put(op.Key, op.Value, version)
-		b.m.versions.wrote(op.Key, stored{version, len(op.Value)})
+		b.m.versions.wrote(op.Key, keyInfo{version, len(op.Value)})
 	}
 	b.m.recent.Write(op.Key, version)
 	if keyspace.Owners.Has(op.Key) {
@@ -248,7 +248,7 @@ func (b *batch) flush() error {
 	if !b.m.trail.Add(b.points) {
 		return &DivergedError{b.last.Index}
 	}
-	if err := b.changes.SetHistory(b.history, b.ends); err != nil {
+	if err := b.changes.SetHistory(b.history, b.newTerm); err != nil {
 		return err
 	}
 	for id, s := range b.touched {
@@ -259,23 +259,23 @@ func (b *batch) flush() error {
 		return err
 	}
 	write := func() error { return b.store.Write(&b.changes) }
-	if b.ends {
+	if b.newTerm {
 		// Sync at the start of each term, so that after a crash this replica still knows every term
 		// that it has applied. That lets it detect a leader with a different history, see
 		// internal/consensus/completeness.go.
 		write = func() error { return b.store.WriteSynced(&b.changes) }
 	}
-	newRights := b.rights != b.m.rights.current()
-	if newRights {
-		b.changes.SetAccess(b.rights.Encode())
-		if err := b.m.rights.change(b.rights, write); err != nil {
+	newPermissions := b.permissions != b.m.permissions.current()
+	if newPermissions {
+		b.changes.SetAccess(b.permissions.Encode())
+		if err := b.m.permissions.change(b.permissions, write); err != nil {
 			return err
 		}
 	} else if err := write(); err != nil {
 		return err
 	}
 	if b.cluster != nil {
-		if err := b.m.clusterNamed(b.cluster); err != nil {
+		if err := b.m.reportClusterID(b.cluster); err != nil {
 			return err
 		}
 	}
@@ -290,8 +290,8 @@ func (b *batch) flush() error {
 	if len(b.members) > 0 {
 		b.m.membershipChanged()
 	}
-	if newRights {
-		b.m.rightsChanged()
+	if newPermissions {
+		b.m.permissionsChanged()
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 // a rejection for the first condition that fails, or nil if all hold. It never iterates over a
 // range: the number of tombstones that goleveldb must skip differs between nodes, and neither the
 // result nor the cost may depend on it.
-func (b *batch) violated(conditions []command.Condition) (*command.Rejection, error) {
+func (b *batch) checkConditions(conditions []command.Condition) (*command.Rejection, error) {
 	for i, c := range conditions {
 		holds, tooOld, err := b.holds(c)
 		if err != nil {
@@ -49,7 +49,7 @@ func (b *batch) holds(c command.Condition) (holds, tooOld bool, err error) {
 }
 
 // pendingWrites returns an overlay of the batch's writes so far.
-func (b *batch) written() *overlay.Overlay {
+func (b *batch) pendingWrites() *overlay.Overlay {
 	if b.pending == nil {
 		b.pending = overlay.New()
 		for _, w := range b.writes {
@@ -62,7 +62,7 @@ func (b *batch) written() *overlay.Overlay {
 
 // get returns the value and the version of a key. The version is 0 if the key does not exist.
 func (b *batch) get(key []byte) (value []byte, version uint64, err error) {
-	pending, known, err := b.written().Get(key)
+	pending, known, err := b.pendingWrites().Get(key)
 	switch {
 	case !known:
 		value, version, err = b.store.Get(key, nil)
@@ -81,7 +81,7 @@ func (b *batch) version(key []byte) (uint64, error) {
 	if known {
 		return s.version, nil
 	}
-	pending, known, err := b.written().Get(key)
+	pending, known, err := b.pendingWrites().Get(key)
 	switch {
 	case !known:
 		s.version, s.size, err = b.store.Version(key)
@@ -107,7 +107,7 @@ func (b *batch) hasValue(key, want []byte) (bool, error) {
 	}
 	value, version, err := b.get(key)
 	if err == nil && !known {
-		b.m.versions.add(key, stored{version, len(value)})
+		b.m.versions.add(key, keyInfo{version, len(value)})
 	}
 	return version != 0 && bytes.Equal(value, want), err
 }

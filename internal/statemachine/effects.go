@@ -87,7 +87,7 @@ func dropPositions(writes []command.Write, b []byte) error {
 // no effect. The other writes keep their positions. known is false if the entry is older than
 // HistoryLength, so that its record may be gone.
 func (m *Machine) Effective(index uint64, writes []command.Write) (known bool, err error) {
-	if index <= m.skipped.Load() { // avoids a read for most entries; watches call this for every entry
+	if index <= m.lastSkipped.Load() { // avoids a read for most entries; watches call this for every entry
 		err = m.Read(func(store *storage.Store) error {
 			data, found, err := store.NoEffect(index)
 			if err != nil || !found {

@@ -48,7 +48,7 @@ func (m *Machine) levelChanged(before uint64) {
 }
 
 // raiseLevel raises the feature level, starting with this entry. The level never decreases.
-func (b *batch) raise(to storage.Level) error {
+func (b *batch) raiseLevel(to storage.Level) error {
 	if err := checkSupport(to, b.m.config.Levels); err != nil {
 		return err
 	}

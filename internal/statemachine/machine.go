@@ -82,27 +82,27 @@ type Config struct {
 // Machine is the replicated state machine. Apply and Replace must be called by one goroutine
 // at a time; all other methods are safe for concurrent use.
 type Machine struct {
-	config     Config
-	applied    appliedIndex
-	trail      *storage.Trail
-	views      viewRequests
-	membership membership
-	times      times
-	store      atomic.Pointer[storage.Store]
-	rights     rights
-	level      atomic.Uint64
-	kept       atomic.Pointer[storage.Kept] // the keys whose previous values are retained
-	skipped    atomic.Uint64                // no entry after this index has skipped writes
-	sessions   *command.Sessions
+	config      Config
+	applied     appliedIndex
+	trail       *storage.Trail
+	views       viewRequests
+	membership  membership
+	times       timeTable
+	store       atomic.Pointer[storage.Store]
+	permissions permissions
+	level       atomic.Uint64
+	prevConfig  atomic.Pointer[storage.PrevValueConfig] // the keys whose previous values are retained
+	lastSkipped atomic.Uint64                           // no entry after this index has skipped writes
+	sessions    *command.Sessions
 
 	// Used only by Apply and Replace.
-	recent   *conflict.Record
-	history  storage.History
-	effects  *skippedWrites
-	previous *previousValues
-	owners   *owners
-	versions *versions
-	latest   *batch // nil before the first batch
+	recent        *conflict.Record
+	history       storage.History
+	effects       *skippedWrites
+	previous      *previousValues
+	owners        *owners
+	versions      *versionCache
+	reusableBatch *batch // nil before the first batch
 
 	failOnce sync.Once
 	failed   atomic.Pointer[error]
@@ -128,7 +128,7 @@ func New(store *storage.Store, c Config) (*Machine, error) {
 func (m *Machine) Replace(store *storage.Store) error {
 	id, err := store.ClusterID()
 	if err == nil && id != nil {
-		err = m.clusterNamed(id)
+		err = m.reportClusterID(id)
 	}
 	if err != nil {
 		return err
@@ -139,7 +139,7 @@ func (m *Machine) Replace(store *storage.Store) error {
 	}
 	m.levelChanged(before)
 	m.membershipChanged()
-	m.rightsChanged()
+	m.permissionsChanged()
 	return nil
 }
 
@@ -165,7 +165,7 @@ func (m *Machine) load(store *storage.Store) error {
 	if err != nil {
 		return fmt.Errorf("read applied index: %w", err)
 	}
-	rows, err := store.Written()
+	rows, err := store.VersionTimes()
 	if err != nil {
 		return fmt.Errorf("read times: %w", err)
 	}
@@ -173,7 +173,7 @@ func (m *Machine) load(store *storage.Store) error {
 	if err != nil {
 		return fmt.Errorf("read previous values: %w", err)
 	}
-	effects, err := loadEffects(store, history.Applied.Index, &m.skipped)
+	effects, err := loadEffects(store, history.Applied.Index, &m.lastSkipped)
 	if err != nil {
 		return fmt.Errorf("read writes without effect: %w", err)
 	}
@@ -181,7 +181,7 @@ func (m *Machine) load(store *storage.Store) error {
 	if err != nil {
 		return fmt.Errorf("read owners: %w", err)
 	}
-	table, err := loadRights(store)
+	table, err := loadPermissions(store)
 	if err != nil {
 		return fmt.Errorf("read rights: %w", err)
 	}
@@ -191,11 +191,11 @@ func (m *Machine) load(store *storage.Store) error {
 	m.sessions.Replace(sessions)
 	m.recent, m.history = recent, history
 	m.effects, m.previous, m.owners = effects, previous, owners
-	m.versions = newVersions(versionsLimit)
-	m.kept.Store(previous.saved)
+	m.versions = newVersionCache(versionsLimit)
+	m.prevConfig.Store(previous.saved)
 	m.times.replace(history.Time, rows)
-	m.trail.Begin(history.Applied)
-	_ = m.rights.change(table, func() error { m.store.Store(store); return nil }) // cannot fail
+	m.trail.Reset(history.Applied)
+	_ = m.permissions.change(table, func() error { m.store.Store(store); return nil }) // cannot fail
 	store.OnFailure(func(err error) { m.writeFailed(store, err) })
 	store.OnDamage(func(err error) {
 		if m.config.OnDamage != nil && m.store.Load() == store {
@@ -265,7 +265,7 @@ func (m *Machine) Failure() error {
 	return nil
 }
 
-func (m *Machine) clusterNamed(id []byte) error {
+func (m *Machine) reportClusterID(id []byte) error {
 	if m.config.OnClusterID == nil {
 		return nil
 	}

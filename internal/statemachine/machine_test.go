@@ -261,7 +261,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 		}
 		forgetful := func(_ *machine, store *storage.Store) *machine {
 			m := newMachine(t, store)
-			m.versions = newVersions(versionCost + 3)
+			m.versions = newVersionCache(versionCost + 3)
 			return m
 		}
 		one := run("one by one", rapid.Just(1), nil)
@@ -372,7 +372,7 @@ func TestCommandIsAppliedOnceInOneBatch(t *testing.T) {
 // no difference.
 func TestLongestIdleSessionIsReplaced(t *testing.T) {
 	testmode.OnlyDeep(t)
-	const first, second, third, long = 1, 2, 3, sessionInUse
+	const first, second, third, long = 1, 2, 3, minSessionIdle
 	last := uint64(MaxSessions)
 	var logs []Entry
 	for i := uint64(1); i <= last; i++ {
@@ -496,7 +496,7 @@ func TestRangeConditionReadsNoState(t *testing.T) {
 	b := m.begin()
 	b.last.Index = 5
 	for since, want := range map[uint64]bool{4: true, 3: false} {
-		violated, err := b.violated([]command.Condition{unchanged("job/", end, since)})
+		violated, err := b.checkConditions([]command.Condition{unchanged("job/", end, since)})
 		if err != nil || (violated == nil) != want {
 			t.Errorf("since %d: %+v, %v", since, violated, err)
 		}

@@ -158,7 +158,7 @@ func (m *stateModel) write(ops []command.Op, version, seq uint64) {
 		if op.Kind == command.OpAppend {
 			key += command.AppendSuffix(version, seq)
 		}
-		if version-m.asked > conflict.Idle {
+		if version-m.asked > conflict.MaxIdleEntries {
 			m.asked = 0
 		}
 		m.written[key] = version

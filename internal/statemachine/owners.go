@@ -32,7 +32,7 @@ func loadOwners(store *storage.Store) (*owners, error) {
 
 // ownedPrefix converts a key in keyspace.Owners to the internal prefix of the user keys that it
 // protects.
-func ownedBy(name []byte) []byte { return keyspace.Users.Name(keyspace.Owners.Key(name)) }
+func ownedPrefix(name []byte) []byte { return keyspace.Users.Name(keyspace.Owners.Key(name)) }
 
 func (o *owners) clone() *owners {
 	c := &owners{make(map[string]bool, len(o.prefixes)), make(map[int]int, len(o.lengths))}
@@ -47,7 +47,7 @@ func (o *owners) clone() *owners {
 
 // apply applies an operation on a key in keyspace.Owners.
 func (o *owners) apply(op command.Op) {
-	prefix := ownedBy(op.Key)
+	prefix := ownedPrefix(op.Key)
 	exists := op.Kind != command.OpDelete
 	switch {
 	case o.prefixes[string(prefix)] == exists:
@@ -76,7 +76,7 @@ func (b *batch) changeOwner(op command.Op) {
 func (o *owners) readOnly(ops []command.Op, conditions []command.Condition) (int, bool) {
 	count := len(o.prefixes)
 	for i, op := range ops {
-		if keyspace.Owners.Has(op.Key) && op.Kind != command.OpDelete && !o.prefixes[string(ownedBy(op.Key))] {
+		if keyspace.Owners.Has(op.Key) && op.Kind != command.OpDelete && !o.prefixes[string(ownedPrefix(op.Key))] {
 			if count++; count > maxOwners {
 				return i, true
 			}

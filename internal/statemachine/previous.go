@@ -25,10 +25,10 @@ const (
 // and the old value: the change number as a delta, the old version, and the value's length plus 1
 // (0 if the value is omitted).
 type previousValues struct {
-	kept  *atomic.Pointer[storage.Kept] // points to Machine.prevConfig
-	saved *storage.Kept                 // the configuration that was last saved
-	rows  []previousRow                 // the stored records, by ascending index
-	bytes int
+	config *atomic.Pointer[storage.PrevValueConfig] // points to Machine.prevConfig
+	saved  *storage.PrevValueConfig                 // the configuration that was last saved
+	rows   []previousRow                            // the stored records, by ascending index
+	bytes  int
 
 	// These fields describe the entry that is being applied.
 	changes int // number of changes so far
@@ -43,11 +43,11 @@ type previousRow struct {
 }
 
 func (m *Machine) loadPrevious(store *storage.Store) (*previousValues, error) {
-	kept, err := store.Kept()
+	kept, err := store.PrevValueConfig()
 	if err != nil {
 		return nil, err
 	}
-	p := &previousValues{kept: &m.kept, saved: &kept}
+	p := &previousValues{config: &m.prevConfig, saved: &kept}
 	return p, store.EachPrevious(func(index uint64, size int) { p.add(index, size) })
 }
 
@@ -58,11 +58,11 @@ func (p *previousValues) add(index uint64, size int) {
 
 // set replaces the prefixes. Watches can ask for previous values from this entry on.
 func (p *previousValues) set(prefixes [][]byte, index uint64) {
-	p.kept.Store(&storage.Kept{Prefixes: prefixes, Since: index})
+	p.config.Store(&storage.PrevValueConfig{Prefixes: prefixes, Since: index})
 }
 
 // keeps reports whether previous values are retained for all internal keys with a prefix.
-func keeps(k *storage.Kept, prefix []byte) bool {
+func keeps(k *storage.PrevValueConfig, prefix []byte) bool {
 	return slices.ContainsFunc(k.Prefixes, func(p []byte) bool { return bytes.HasPrefix(prefix, p) })
 }
 
@@ -72,7 +72,7 @@ func (b *batch) recordPrevious(name []byte) error {
 	p := b.m.previous
 	change := p.changes
 	p.changes++
-	if !keeps(p.kept.Load(), name) {
+	if !keeps(p.config.Load(), name) {
 		return nil
 	}
 	var value []byte
@@ -86,15 +86,15 @@ func (b *batch) recordPrevious(name []byte) error {
 	if err != nil || version == 0 {
 		return err
 	}
-	left := 0 // 0 means that the value is omitted
+	sizePlusOne := 0 // 0 means that the value is omitted
 	if p.size += len(value); p.size <= maxPreviousEntry && value != nil {
-		left = len(value) + 1
+		sizePlusOne = len(value) + 1
 	} else {
 		value = nil
 	}
 	p.values = binary.AppendUvarint(p.values, uint64(change-p.last))
 	p.values = binary.AppendUvarint(p.values, version)
-	p.values = append(binary.AppendUvarint(p.values, uint64(left)), value...)
+	p.values = append(binary.AppendUvarint(p.values, uint64(sizePlusOne)), value...)
 	p.last = change
 	return nil
 }
@@ -111,26 +111,26 @@ func (p *previousValues) endEntry(index uint64, changes *storage.Batch) {
 		oldest := p.rows[0]
 		changes.DeletePrevious(oldest.index)
 		p.rows, p.bytes = p.rows[1:], p.bytes-oldest.size
-		if kept := p.kept.Load(); oldest.index > kept.Since {
-			p.kept.Store(&storage.Kept{Prefixes: kept.Prefixes, Since: oldest.index})
+		if kept := p.config.Load(); oldest.index > kept.Since {
+			p.config.Store(&storage.PrevValueConfig{Prefixes: kept.Prefixes, Since: oldest.index})
 		}
 	}
 }
 
 // save adds the configuration to a batch if it has changed.
 func (p *previousValues) save(changes *storage.Batch) error {
-	kept := p.kept.Load()
+	kept := p.config.Load()
 	if kept == p.saved {
 		return nil
 	}
 	p.saved = kept
-	return changes.SetKept(*kept)
+	return changes.SetPrevValueConfig(*kept)
 }
 
 // setPrevious sets the prefixes whose previous values are retained. The caller must be an admin.
 func (b *batch) setPrevious(c *command.Command, index uint64) command.Result {
 	r := command.Result{Index: index}
-	if b.rights.Check(b.caller, access.Administration) != nil {
+	if b.permissions.Check(b.caller, access.Administration) != nil {
 		r.Status = command.StatusDenied
 		return r
 	}
@@ -148,7 +148,7 @@ type Previous struct {
 // the entry. known is false if the entry is outside the range for which previous values are
 // retained.
 func (m *Machine) Previous(index uint64) (values map[int]Previous, known bool, err error) {
-	if len(m.kept.Load().Prefixes) == 0 {
+	if len(m.prevConfig.Load().Prefixes) == 0 {
 		return nil, false, nil
 	}
 	var data []byte
@@ -159,14 +159,14 @@ func (m *Machine) Previous(index uint64) (values map[int]Previous, known bool, e
 	if err == nil {
 		values, err = decodePrevious(data)
 	}
-	return values, index > m.kept.Load().Since, err // checked last: the record may be deleted during the read
+	return values, index > m.prevConfig.Load().Since, err // checked last: the record may be deleted during the read
 }
 
 // KeepsPrevious reports whether previous values are retained for all internal keys with a prefix.
-func (m *Machine) KeepsPrevious(prefix []byte) bool { return keeps(m.kept.Load(), prefix) }
+func (m *Machine) KeepsPrevious(prefix []byte) bool { return keeps(m.prevConfig.Load(), prefix) }
 
 // PreviousSince returns the log index after which previous values are available.
-func (m *Machine) PreviousSince() uint64 { return m.kept.Load().Since }
+func (m *Machine) PreviousSince() uint64 { return m.prevConfig.Load().Since }
 
 func decodePrevious(b []byte) (map[int]Previous, error) {
 	values := map[int]Previous{}

@@ -16,15 +16,17 @@ import (
 // permissions holds the access control table for lock-free reads. A read must be allowed by the
 // table that belongs to the state that it reads. Reads do not wait while the table changes.
 // Instead, during the change both the old and the new table must allow them.
-type rights struct{ inUse atomic.Pointer[rightsInUse] }
+type permissions struct {
+	inUse atomic.Pointer[permissionTables]
+}
 
 // permissionTables is the immutable set of tables that a read must satisfy.
-type rightsInUse struct {
+type permissionTables struct {
 	table *access.Table
 	next  *access.Table // the new table while it is being written to the store; otherwise nil
 }
 
-func (r *rightsInUse) check(c access.Caller, n access.Need) error {
+func (r *permissionTables) check(c access.Caller, n access.Need) error {
 	err := r.table.Check(c, n)
 	if err == nil && r.next != nil {
 		err = r.next.Check(c, n)
@@ -32,7 +34,7 @@ func (r *rightsInUse) check(c access.Caller, n access.Need) error {
 	return err
 }
 
-func (r *rights) current() *access.Table {
+func (r *permissions) current() *access.Table {
 	if u := r.inUse.Load(); u != nil {
 		return u.table
 	}
@@ -41,18 +43,18 @@ func (r *rights) current() *access.Table {
 
 // change replaces the table. It calls write to make the corresponding change to the store, and
 // enforces both tables until write returns.
-func (r *rights) change(table *access.Table, write func() error) error {
-	r.inUse.Store(&rightsInUse{r.current(), table})
+func (r *permissions) change(table *access.Table, write func() error) error {
+	r.inUse.Store(&permissionTables{r.current(), table})
 	if err := write(); err != nil {
 		return err
 	}
-	r.inUse.Store(&rightsInUse{table, nil})
+	r.inUse.Store(&permissionTables{table, nil})
 	return nil
 }
 
 // read calls fn, which reads the store, and checks the caller's permission before and after the
 // call. If the second check fails, the data that fn has read must not be used.
-func (r *rights) read(c access.Caller, n access.Need, fn func() error) error {
+func (r *permissions) read(c access.Caller, n access.Need, fn func() error) error {
 	before := r.inUse.Load()
 	if err := before.check(c, n); err != nil {
 		return err
@@ -66,7 +68,7 @@ func (r *rights) read(c access.Caller, n access.Need, fn func() error) error {
 	return err
 }
 
-func loadRights(store interface{ Access() ([]byte, error) }) (*access.Table, error) {
+func loadPermissions(store interface{ Access() ([]byte, error) }) (*access.Table, error) {
 	data, err := store.Access()
 	if err != nil {
 		return nil, err
@@ -79,10 +81,10 @@ func loadRights(store interface{ Access() ([]byte, error) }) (*access.Table, err
 }
 
 // Rights returns the current table of roles and permissions.
-func (m *Machine) Rights() *access.Table { return m.rights.current() }
+func (m *Machine) Rights() *access.Table { return m.permissions.current() }
 
 // permissionsChanged calls OnRights.
-func (m *Machine) rightsChanged() {
+func (m *Machine) permissionsChanged() {
 	if m.config.OnRights != nil {
 		m.config.OnRights()
 	}
@@ -94,7 +96,7 @@ func (m *Machine) ReadAs(c access.Caller, n access.Need, fn func(*storage.Store)
 	if c == "" {
 		return m.Read(fn)
 	}
-	return m.rights.read(c, n, func() error { return m.Read(fn) })
+	return m.permissions.read(c, n, func() error { return m.Read(fn) })
 }
 
 // GetAs is like Get, but checks that the caller may read the key.
@@ -102,7 +104,7 @@ func (m *Machine) GetAs(c access.Caller, key []byte, ro *opt.ReadOptions) (value
 	if c == "" {
 		return m.Get(key, ro)
 	}
-	err = m.rights.read(c, access.Key(access.Read, key), func() (err error) {
+	err = m.permissions.read(c, access.Key(access.Read, key), func() (err error) {
 		value, version, err = m.Get(key, ro)
 		return err
 	})
@@ -113,14 +115,14 @@ func (m *Machine) GetAs(c access.Caller, key []byte, ro *opt.ReadOptions) (value
 }
 
 // RightsIn returns the table of roles and permissions in a read view.
-func (m *Machine) RightsIn(s *storage.Snapshot) (*access.Table, error) { return loadRights(s) }
+func (m *Machine) RightsIn(s *storage.Snapshot) (*access.Table, error) { return loadPermissions(s) }
 
 // changePermissions applies encoded changes to the access control table, if the caller is allowed
 // to make them.
-func (b *batch) changeRights(changes []byte, index uint64) command.Result {
+func (b *batch) changePermissions(changes []byte, index uint64) command.Result {
 	r := command.Result{Index: index}
-	preparing := !b.rights.On() && b.caller != "" // until access control is on, only members may change it
-	if preparing || b.rights.Check(b.caller, access.Administration) != nil {
+	preparing := !b.permissions.On() && b.caller != "" // until access control is on, only members may change it
+	if preparing || b.permissions.Check(b.caller, access.Administration) != nil {
 		r.Status = command.StatusDenied
 		return r
 	}
@@ -132,7 +134,7 @@ func (b *batch) changeRights(changes []byte, index uint64) command.Result {
 	}
 	var next *access.Table
 	if err == nil {
-		next, err = b.rights.Apply(decoded)
+		next, err = b.permissions.Apply(decoded)
 	}
 	switch {
 	case errors.Is(err, access.ErrNoAdministrator):
@@ -140,7 +142,7 @@ func (b *batch) changeRights(changes []byte, index uint64) command.Result {
 	case err != nil:
 		r.Status = command.StatusInvalid
 	default:
-		b.rights = next
+		b.permissions = next
 	}
 	return r
 }
@@ -148,8 +150,8 @@ func (b *batch) changeRights(changes []byte, index uint64) command.Result {
 // checkPermissions returns a rejection if the caller lacks a permission that a write needs, and
 // otherwise nil. A condition reveals information about its keys, so it needs read permission for
 // them. The keys of appends must already include their suffix.
-func (b *batch) denied(ops []command.Op, conditions []command.Condition) *command.Rejection {
-	if b.caller == "" || len(b.rights.Roles) == 0 {
+func (b *batch) checkPermissions(ops []command.Op, conditions []command.Condition) *command.Rejection {
+	if b.caller == "" || len(b.permissions.Roles) == 0 {
 		return nil
 	}
 	for i, n := range access.Needs(ops, conditions) {
@@ -163,7 +165,7 @@ func (b *batch) denied(ops []command.Op, conditions []command.Condition) *comman
 				n.Right = access.Read // the need comes from a condition
 			}
 		}
-		if b.rights.Check(b.caller, n) != nil {
+		if b.permissions.Check(b.caller, n) != nil {
 			return command.Denied(i)
 		}
 	}

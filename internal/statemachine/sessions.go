@@ -13,7 +13,7 @@ const (
 	// minSessionIdle is the number of log entries for which an idle session is safe from eviction.
 	// Even with MaxSessions active writers, each writer gets to send several commands within that
 	// many entries.
-	sessionInUse = 4 * MaxSessions
+	minSessionIdle = 4 * MaxSessions
 	// SessionLife is after how many log entries without a command a session expires.
 	SessionLife = 1 << 20
 )
@@ -37,7 +37,7 @@ func (m *Machine) HasSession(id uint64) bool {
 // least recently used first. The parameter most limits the number of commands, and keep is the
 // number of sessions that must remain. The cost does not depend on the total number of sessions.
 func (m *Machine) SilentSessions(index uint64, keep, most int) (ends [][]byte) {
-	return m.sessions.Silent(index, keep, most)
+	return m.sessions.CloseIdleCommands(index, keep, most)
 }
 
 // register opens a session whose id is the entry's index. It first deletes expired sessions. It
@@ -45,14 +45,14 @@ func (m *Machine) SilentSessions(index uint64, keep, most int) (ends [][]byte) {
 func (b *batch) register(c *command.Command, index uint64) command.Result {
 	sessions := b.m.sessions
 	for id, last, ok := sessions.Oldest(); ok && index-last > SessionLife; id, last, ok = sessions.Oldest() {
-		b.forget(id)
+		b.deleteSession(id)
 	}
 	if sessions.Len() >= MaxSessions {
 		id, last, _ := sessions.Oldest()
-		if index-last <= sessionInUse {
+		if index-last <= minSessionIdle {
 			return command.Result{Index: index, Status: command.StatusNoRoom}
 		}
-		b.forget(id)
+		b.deleteSession(id)
 	}
 	s := &command.Session{LastIndex: index, Secret: c.Proof}
 	sessions.Add(index, s)
@@ -60,7 +60,7 @@ func (b *batch) register(c *command.Command, index uint64) command.Result {
 	return command.Result{Index: index}
 }
 
-func (b *batch) forget(id uint64) {
+func (b *batch) deleteSession(id uint64) {
 	b.m.sessions.Remove(id)
 	delete(b.touched, id)
 	b.changes.DeleteSession(id)
@@ -80,7 +80,7 @@ func (b *batch) session(c *command.Command, index uint64) (s *command.Session, o
 		return nil, false
 	}
 	if index-s.LastIndex > SessionLife {
-		b.forget(c.Session)
+		b.deleteSession(c.Session)
 		return nil, false
 	}
 	b.m.sessions.Use(s, index)
@@ -96,11 +96,11 @@ func hasToken(c *command.Command, secret command.Proof) bool {
 }
 
 // closeSession deletes the command's session.
-func (b *batch) end(c *command.Command, index uint64) command.Result {
+func (b *batch) closeSession(c *command.Command, index uint64) command.Result {
 	if s, _ := b.session(c, index); s == nil {
 		return command.Result{Index: index, Status: command.StatusNoSession}
 	}
-	b.forget(c.Session)
+	b.deleteSession(c.Session)
 	return command.Result{Index: index}
 }
 
@@ -116,7 +116,7 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 		return r, nil
 	}
 	defer b.m.sessions.Account(s)
-	var without []int // positions of the writes without effect
+	var skipped []int // positions of the writes without effect
 	if owner {        // a single-write token must not advance the low-water mark
 		s.Advance(c.Low, c.Kept)
 	}
@@ -131,19 +131,19 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 			}
 			s.Record(o)
 			for _, rejected := range o.Rejected {
-				without = append(without, int(rejected.Write-c.Seq))
+				skipped = append(skipped, int(rejected.Write-c.Seq))
 			}
 		} else {
 			for k := range o.Count {
-				without = append(without, i+int(k))
+				skipped = append(skipped, i+int(k))
 			}
 		}
 		r.Outcomes = append(r.Outcomes, o)
 		i += int(o.Count)
 	}
 	b.m.previous.endEntry(index, &b.changes)
-	if len(without) > 0 {
-		b.m.effects.record(index, without, &b.changes)
+	if len(skipped) > 0 {
+		b.m.effects.record(index, skipped, &b.changes)
 	}
 	return r, nil
 }

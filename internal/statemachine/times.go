@@ -27,15 +27,15 @@ const (
 // timeTable is an in-memory copy of the state's time and of the time table. Reading the rows from
 // the store would be slow: they are overwritten constantly, and goleveldb would have to skip all
 // their old versions.
-type times struct {
+type timeTable struct {
 	mu   sync.Mutex
 	now  int64
-	rows map[uint64]storage.Written // by slot
+	rows map[uint64]storage.VersionTime // by slot
 }
 
 // advanceTime advances the state's time to an entry's timestamp, and adds a row to the time table
 // if a new second has started.
-func (b *batch) tick(stamped int64, index uint64) {
+func (b *batch) advanceTime(stamped int64, index uint64) {
 	last := b.history.Time
 	if stamped <= last {
 		return
@@ -44,14 +44,14 @@ func (b *batch) tick(stamped int64, index uint64) {
 	if now, before := uint64(stamped/second), uint64(last/second); now > before {
 		level := bits.Len64(now^before) - 1
 		ring := now >> (level + 1) % rowsPerLevel // bit number level is set in all rows of the level, so skip it
-		row := storage.Written{Place: uint64(level)*rowsPerLevel + ring, Version: index, Time: stamped}
-		b.changes.SetWritten(row)
+		row := storage.VersionTime{Place: uint64(level)*rowsPerLevel + ring, Version: index, Time: stamped}
+		b.changes.SetVersionTime(row)
 		b.rows = append(b.rows, row)
 	}
 }
 
 // advance publishes the time and the new rows of a written batch.
-func (t *times) advance(now int64, rows []storage.Written) {
+func (t *timeTable) advance(now int64, rows []storage.VersionTime) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.now = now
@@ -61,8 +61,8 @@ func (t *times) advance(now int64, rows []storage.Written) {
 }
 
 // replace replaces the time and all rows, when a store is loaded.
-func (t *times) replace(now int64, rows []storage.Written) {
-	byPlace := make(map[uint64]storage.Written, len(rows))
+func (t *timeTable) replace(now int64, rows []storage.VersionTime) {
+	byPlace := make(map[uint64]storage.VersionTime, len(rows))
 	for _, row := range rows {
 		byPlace[row.Place] = row
 	}
@@ -72,7 +72,7 @@ func (t *times) replace(now int64, rows []storage.Written) {
 }
 
 // last returns the row with the highest version among the rows for which ok returns true.
-func (t *times) last(ok func(storage.Written) bool) (last storage.Written) {
+func (t *timeTable) last(ok func(storage.VersionTime) bool) (last storage.VersionTime) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, row := range t.rows {
@@ -93,11 +93,11 @@ func (m *Machine) Time() int64 {
 // TimeOf returns approximately when an applied version was written, or 0 if that is unknown. The
 // result is too early by at most one second plus 1/30 of the version's age.
 func (m *Machine) TimeOf(version uint64) int64 {
-	return m.times.last(func(w storage.Written) bool { return w.Version <= version }).Time
+	return m.times.last(func(w storage.VersionTime) bool { return w.Version <= version }).Time
 }
 
 // VersionAt approximates the last version that was written at or before a time. The result may be
 // an earlier version, by at most one second plus 1/30 of that version's age.
 func (m *Machine) VersionAt(time int64) uint64 {
-	return m.times.last(func(w storage.Written) bool { return w.Time <= time }).Version
+	return m.times.last(func(w storage.VersionTime) bool { return w.Time <= time }).Version
 }

@@ -6,14 +6,14 @@ package statemachine
 //
 // Eviction uses two generations. When the newer generation is full, it replaces the older
 // generation.
-type versions struct {
+type versionCache struct {
 	limit        int // bytes per generation
-	newer, older map[string]stored
+	newer, older map[string]keyInfo
 	size         int // bytes in newer
 }
 
 // keyInfo is a key's version and the size of its value. The version is 0 if the key does not exist.
-type stored struct {
+type keyInfo struct {
 	version uint64
 	size    int
 }
@@ -28,11 +28,11 @@ const (
 	largeValue = 4 << 10
 )
 
-func newVersions(limit int) *versions {
-	return &versions{limit: limit, newer: map[string]stored{}}
+func newVersionCache(limit int) *versionCache {
+	return &versionCache{limit: limit, newer: map[string]keyInfo{}}
 }
 
-func (v *versions) get(key []byte) (s stored, known bool) {
+func (v *versionCache) get(key []byte) (s keyInfo, known bool) {
 	if s, known = v.newer[string(key)]; known {
 		return s, true
 	}
@@ -43,21 +43,21 @@ func (v *versions) get(key []byte) (s stored, known bool) {
 }
 
 // add caches a key that is not in the newer generation.
-func (v *versions) add(key []byte, s stored) {
+func (v *versionCache) add(key []byte, s keyInfo) {
 	if v.size += len(key) + versionCost; v.size > v.limit {
-		v.older, v.newer, v.size = v.newer, map[string]stored{}, len(key)+versionCost
+		v.older, v.newer, v.size = v.newer, map[string]keyInfo{}, len(key)+versionCost
 	}
 	v.newer[string(key)] = s
 }
 
 // forget removes a key.
-func (v *versions) forget(key []byte) {
+func (v *versionCache) forget(key []byte) {
 	delete(v.newer, string(key))
 	delete(v.older, string(key))
 }
 
 // wrote updates the cache. It must be called for every write of a key.
-func (v *versions) wrote(key []byte, s stored) {
+func (v *versionCache) wrote(key []byte, s keyInfo) {
 	if _, known := v.newer[string(key)]; known {
 		v.newer[string(key)] = s
 	} else if _, known := v.older[string(key)]; known || s.size >= largeValue {

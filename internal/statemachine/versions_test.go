@@ -11,11 +11,11 @@ import (
 // The cache is bounded, however many keys there are, and keys in use stay cached.
 func TestVersionsAreBounded(t *testing.T) {
 	const keys = 100
-	v := newVersions(keys * (versionCost + 8))
+	v := newVersionCache(keys * (versionCost + 8))
 	hot := []byte("the hot1")
-	v.add(hot, stored{version: 7, size: 1})
+	v.add(hot, keyInfo{version: 7, size: 1})
 	for i := range 10 * keys {
-		v.add(fmt.Appendf(nil, "%08d", i), stored{version: uint64(i)})
+		v.add(fmt.Appendf(nil, "%08d", i), keyInfo{version: uint64(i)})
 		if got, known := v.get(hot); !known || got.version != 7 {
 			t.Fatalf("after %d others, the key has %+v, %v", i, got, known)
 		}
@@ -43,7 +43,7 @@ func TestConditionsReadTheCache(t *testing.T) {
 		if got, known := m.versions.get([]byte(key)); !known || got.version != 2 {
 			t.Fatalf("%s: %+v, %v", key, got, known)
 		}
-		m.versions.wrote([]byte(key), stored{version: 999})
+		m.versions.wrote([]byte(key), keyInfo{version: 999})
 		index, seq := uint64(4+i), uint64(3+i)
 		r := m.results(t, writeEntry(index, 1, seq, 1, command.Write{Conditions: []command.Condition{versionIs(key, 999)}}))
 		if got, want := summary(r[0]), fmt.Sprintf("%d:@%d", seq, index); got != want {

@@ -20,7 +20,7 @@ type Batch struct {
 // Reset empties a batch for reuse. It keeps the batch's memory only if the batch was no larger than
 // the store's write buffer, so that the many small stores of a Network hold little memory.
 func (s *Store) Reset(b *Batch) {
-	if b.Size() > s.pace.buffer {
+	if b.Size() > s.throttle.buffer {
 		*b = Batch{}
 	}
 	b.b.Reset()
@@ -97,7 +97,9 @@ func (b *Batch) SetRecentEntry(index uint64, data []byte) { b.b.Put(numbered(rec
 func (b *Batch) DeleteRecentEntry(index uint64) { b.b.Delete(numbered(recent, index)) }
 
 // SetPrevValueConfig records for which keys, and since when, previous values are stored.
-func (b *Batch) SetKept(k Kept) error { return b.setSystem(keyKept, &k) }
+func (b *Batch) SetPrevValueConfig(k PrevValueConfig) error {
+	return b.setSystem(keyPrevValueConfig, &k)
+}
 
 // SetPrevious records the values that a log entry has overwritten.
 func (b *Batch) SetPrevious(index uint64, data []byte) { b.b.Put(numbered(previous, index), data) }
@@ -122,7 +124,7 @@ func (b *Batch) setSystem(key []byte, value any) error {
 
 // DeleteEntryRecords deletes the per-entry records of previous values and of writes without effect.
 // It is for a state store whose Raft log is about to be emptied.
-func (s *Store) ForgetEntries() error {
+func (s *Store) DeleteEntryRecords() error {
 	var b Batch // at most a million short keys
 	for _, prefix := range [][]byte{noEffect, previous} {
 		err := s.eachSystem(prefix, nil, func(rest, _ []byte) error {
@@ -152,16 +154,16 @@ func (s *Store) writeBatch(b *Batch, wo *opt.WriteOptions) error {
 	}
 	defer s.mu.RUnlock()
 	err := s.write(b, wo)
-	s.pace.written += b.Size()
-	s.merging.written.Add(int64(b.Size()))
+	s.throttle.written += b.Size()
+	s.readStats.written.Add(int64(b.Size()))
 	if err == nil && b.deletes {
-		s.deleted(&b.b)
+		s.recordDeletions(&b.b)
 	}
 	return err
 }
 
 func (s *Store) write(b *Batch, wo *opt.WriteOptions) error {
-	return s.failure.write(func() error { return s.damaged(s.db.Write(&b.b, wo)) })
+	return s.failure.write(func() error { return s.checkDamage(s.db.Write(&b.b, wo)) })
 }
 
 // Mark makes all writes so far durable and records the marker of a snapshot. It

@@ -41,7 +41,7 @@ func chunksEnd(data []byte) (end int, torn bool, problem error) {
 		if allZero(data[min(len(data), at+chunkHeader-1):]) { // the type is the header's last byte
 			return end, true, fmt.Errorf("torn at offset %d", at)
 		}
-		if neverBegun(data, at) {
+		if firstSectorUnwritten(data, at) {
 			return end, true, fmt.Errorf("torn at offset %d, its beginning is lost", at)
 		}
 		size, torn, err := nextChunk(data[at:min(len(data), at+left)], at, len(data)-at <= left)
@@ -76,11 +76,11 @@ func nextChunk(rest []byte, offset int, last bool) (size int, torn bool, err err
 	switch {
 	case kind < fullChunk || kind > lastChunk:
 		return 0, false, fmt.Errorf("chunk of type %d at offset %d", kind, offset)
-	case size <= len(rest) && chunkSum(rest, size):
+	case size <= len(rest) && checksumMatches(rest, size):
 		return size, false, nil
 	case size <= len(rest):
-		return 0, last && allZero(rest[size:]) && zeroSectors(rest[:size], offset), fmt.Errorf("checksum of the chunk at offset %d", offset)
-	case last && whole(rest):
+		return 0, last && allZero(rest[size:]) && hasZeroSector(rest[:size], offset), fmt.Errorf("checksum of the chunk at offset %d", offset)
+	case last && hasValidPrefix(rest):
 		return 0, false, fmt.Errorf("length of the chunk at offset %d", offset)
 	}
 	return 0, last, fmt.Errorf("torn at offset %d", offset)
@@ -89,7 +89,7 @@ func nextChunk(rest []byte, offset int, last bool) (size int, torn bool, err err
 // firstSectorUnwritten reports whether the record at offset at is the file's last record, and its
 // first sector is all zeros. A crash can cause that even if later sectors were written, because a
 // disk may write sectors in any order.
-func neverBegun(data []byte, at int) bool {
+func firstSectorUnwritten(data []byte, at int) bool {
 	sector := at + max(chunkHeader, sectorSize-at%sectorSize)
 	if sector > len(data) || !allZero(data[at:sector]) {
 		return false
@@ -100,21 +100,21 @@ func neverBegun(data []byte, at int) bool {
 			continue
 		}
 		size := chunkHeader + int(binary.LittleEndian.Uint16(rest[4:]))
-		if size <= len(rest) && chunkSum(rest, size) {
+		if size <= len(rest) && checksumMatches(rest, size) {
 			return false // a valid record follows, so this is corruption and not a torn tail
 		}
 	}
 	return true
 }
 
-func chunkSum(chunk []byte, size int) bool {
+func checksumMatches(chunk []byte, size int) bool {
 	return binary.LittleEndian.Uint32(chunk) == util.NewCRC(chunk[6:size]).Value()
 }
 
 // hasValidPrefix reports whether the checksum in a chunk's header matches some prefix of rest. If
 // so, a chunk that seems to extend past the end of the file is complete, and only its length field
 // is corrupt.
-func whole(rest []byte) bool {
+func hasValidPrefix(rest []byte) bool {
 	var sum util.CRC
 	for i := chunkHeader - 1; i < len(rest); i++ {
 		if sum = sum.Update(rest[i : i+1]); sum.Value() == binary.LittleEndian.Uint32(rest) {
@@ -126,7 +126,7 @@ func whole(rest []byte) bool {
 
 // hasZeroSector reports whether a sector of the chunk, or the chunk's part of its last sector, is
 // all zeros, which means that it was never written.
-func zeroSectors(chunk []byte, offset int) bool {
+func hasZeroSector(chunk []byte, offset int) bool {
 	const least = 16 // bytes; more zeros than a valid record ends with
 	for at := (sectorSize - offset%sectorSize) % sectorSize; at+least <= len(chunk); at += sectorSize {
 		if allZero(chunk[at:min(len(chunk), at+sectorSize)]) {

@@ -18,7 +18,7 @@ func (s *Store) compactInParts(r util.Range, most int64) error {
 		part := rest
 		part.Limit, more = s.endOfPart(rest, most)
 		if err := s.compactKeys(part); err != nil {
-			return s.damaged(err)
+			return s.checkDamage(err)
 		}
 		rest.Start = part.Limit
 	}

@@ -230,7 +230,7 @@ func (i image) crash(r *rand.Rand, l loss) image {
 // layer returns the storage that goleveldb uses.
 type layer func(*disk) storage.Storage
 
-func asSkiffDoes(d *disk) storage.Storage     { return &prefixSafe{Files: d} }
+func asSkiffDoes(d *disk) storage.Storage     { return &crashSafeStorage{Files: d} }
 func asGoleveldbDoes(d *disk) storage.Storage { return d }
 
 // openOn opens a state on a disk.
@@ -507,7 +507,7 @@ func TestFailedSyncStopsWrites(t *testing.T) {
 	d := newDisk(t, image{files: map[storage.FileDesc]*file{}})
 	broken := false
 	s, err := openOn(d, func(d *disk) storage.Storage {
-		return &prefixSafe{Files: brokenSync{d, &broken}}
+		return &crashSafeStorage{Files: brokenSync{d, &broken}}
 	}, h.o)
 	must(t, err)
 	must(t, s.Mark(Marker{}))

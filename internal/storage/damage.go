@@ -22,7 +22,7 @@ func (e *DamageError) Unwrap() []error { return []error{ErrCorrupt, e.Err} }
 
 // asDamageError converts goleveldb's corruption errors to a [*DamageError]. place is the store's
 // directory. Other errors are returned unchanged.
-func damaged(place string, err error) error {
+func asDamageError(place string, err error) error {
 	if err == nil || err == leveldb.ErrNotFound { // fast path
 		return err
 	}
@@ -62,11 +62,11 @@ func (h *damageHook) report(err error) {
 
 // checkDamage converts err with asDamageError, and reports corruption to the [Store.OnDamage]
 // callback.
-func (s *Store) damaged(err error) error {
+func (s *Store) checkDamage(err error) error {
 	if err == nil || err == leveldb.ErrNotFound {
 		return err
 	}
-	err = damaged(s.place, err)
+	err = asDamageError(s.path, err)
 	s.onDamage.report(err)
 	return err
 }

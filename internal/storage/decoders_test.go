@@ -141,10 +141,10 @@ func withChunkSums(data []byte) []byte {
 
 func intactRecords(t tb, data []byte) (whole []byte, cut []error) {
 	t.Helper()
-	s := &prefixSafe{}
+	s := &crashSafeStorage{}
 	whole, err := s.intactPrefix(storage.FileDesc{Type: storage.TypeJournal, Num: 1}, data)
 	must(t, err)
-	return whole, s.cut
+	return whole, s.truncated
 }
 
 // readCurrent accepts only the exact name of an existing manifest, and reports anything else as

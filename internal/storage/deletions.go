@@ -22,45 +22,45 @@ import (
 const (
 	// bytesPerDeletion is the compaction budget: how many bytes of tables may be compacted for each
 	// tombstone.
-	deletionPays = 4 << 10
+	bytesPerDeletion = 4 << 10
 	// minDeletions is the number of tombstones that starts a sweep. An iterator skips that many in
 	// about a millisecond, so fewer are not worth a compaction.
-	fewDeletions = 4096
+	minDeletions = 4096
 	// maxDeletionKeys limits the size of the sample of deleted keys.
 	maxDeletionKeys = 1 << 14
 	// deletionGroup is how many adjacent sampled keys rangesToSweep evaluates together.
 	deletionGroup = 64
 	// sweepPauseFactor is the pause after a compaction, as a multiple of its duration.
-	sweepRest = 4
+	sweepPauseFactor = 4
 	// sweepInterval is the time between checks for ranges that are worth compacting.
-	sweepAgain = 2 * time.Second
+	sweepInterval = 2 * time.Second
 )
 
 // deletionSample is a sample of the keys that were deleted since the last sweep. When the sample is
 // full, every second key is dropped and the stride doubles.
-type deletions struct {
+type deletionSample struct {
 	mu       sync.Mutex
 	keys     []string // every stride-th deleted key
 	stride   int      // 0 means 1
-	passed   int      // deletions since the last sampled key
+	skipped  int      // deletions since the last sampled key
 	sweeping bool
 
 	count atomic.Uint64 // all deletions since the store was opened
 }
 
 // recordDeletions samples the deletions of a written batch, and starts a sweep if there are enough.
-func (s *Store) deleted(b *leveldb.Batch) {
+func (s *Store) recordDeletions(b *leveldb.Batch) {
 	d := &s.deletions
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	_ = b.Replay((*deletionCollector)(d)) // cannot fail: the batch was written
-	if !d.sweeping && len(d.keys)*d.stride >= fewDeletions {
+	if !d.sweeping && len(d.keys)*d.stride >= minDeletions {
 		d.sweeping = true
 		s.background.Go(s.sweep)
 	}
 }
 
-type deletionCollector deletions
+type deletionCollector deletionSample
 
 func (*deletionCollector) Put(_, _ []byte) {}
 
@@ -70,10 +70,10 @@ func (d *deletionCollector) Delete(key []byte) {
 	}
 	d.count.Add(1)
 	d.stride = max(d.stride, 1)
-	if d.passed++; d.passed < d.stride {
+	if d.skipped++; d.skipped < d.stride {
 		return
 	}
-	d.passed = 0
+	d.skipped = 0
 	if d.keys = append(d.keys, string(key)); len(d.keys) == maxDeletionKeys {
 		d.keys, d.stride = everySecond(d.keys), 2*d.stride
 	}
@@ -89,7 +89,7 @@ func everySecond(keys []string) []string {
 // take returns the sample and clears it. It returns nothing if more than half of the deletions
 // happened after the oldest open snapshot was opened, because compaction cannot drop those
 // tombstones yet. oldest is the result of oldestView.
-func (d *deletions) take(oldest uint64) (keys []string, stride int) {
+func (d *deletionSample) take(oldest uint64) (keys []string, stride int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if oldest+uint64(len(d.keys)*d.stride/2) < d.count.Load() {
@@ -101,7 +101,7 @@ func (d *deletions) take(oldest uint64) (keys []string, stride int) {
 }
 
 // restore merges keys that take returned back into the sample, which may have grown since.
-func (d *deletions) putBack(keys []string, stride int) {
+func (d *deletionSample) restore(keys []string, stride int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for d.stride < stride {
@@ -118,31 +118,31 @@ func (d *deletions) putBack(keys []string, stride int) {
 // sweep compacts ranges with many tombstones until fewer than minDeletions remain in the sample.
 func (s *Store) sweep() {
 	for {
-		begun := time.Now()
-		ranges := s.sweepable()
+		start := time.Now()
+		ranges := s.rangesToSweep()
 		for _, r := range ranges {
 			err := s.compactKeys(r)
 			if errors.Is(err, errs.ErrNoSpace) {
 				break // leave these tombstones to automatic or manual compactions
 			}
 			// After any other error the store no longer compacts, and OnFailure reports the error.
-			if err != nil || !s.rest(sweepRest*time.Since(begun)) {
+			if err != nil || !s.sleep(sweepPauseFactor*time.Since(start)) {
 				return
 			}
-			begun = time.Now()
+			start = time.Now()
 		}
 		d := &s.deletions
 		d.mu.Lock()
-		d.sweeping = len(d.keys)*d.stride >= fewDeletions
-		goOn := d.sweeping
+		d.sweeping = len(d.keys)*d.stride >= minDeletions
+		more := d.sweeping
 		d.mu.Unlock()
-		if !goOn || !s.rest(sweepAgain) {
+		if !more || !s.sleep(sweepInterval) {
 			return
 		}
 	}
 }
 
-func (s *Store) rest(d time.Duration) bool {
+func (s *Store) sleep(d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -157,7 +157,7 @@ func (s *Store) rest(d time.Duration) bool {
 // worth compacting. If the dense ranges together do not justify the fixed cost of a compaction yet,
 // it returns nil and restores their keys to the sample. It can be slow, but runs only in the
 // background.
-func (s *Store) sweepable() (ranges []util.Range) {
+func (s *Store) rangesToSweep() (ranges []util.Range) {
 	var stats leveldb.DBStats
 	oldest := s.oldestView()
 	if s.Stats(&stats) != nil {
@@ -168,15 +168,15 @@ func (s *Store) sweepable() (ranges []util.Range) {
 		return nil
 	}
 	// The fixed cost: levels 0 and 1 are rewritten as a whole for any range.
-	price := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
-	pays := int64(stride) * deletionPays
+	cost := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
+	budgetPerKey := int64(stride) * bytesPerDeletion
 	slices.Sort(keys)
 	var dense []string
 	size := int64(maxCompaction) // bytes in the last range of ranges
 	for group := range slices.Chunk(keys, deletionGroup) {
 		r := util.Range{Start: []byte(group[0]), Limit: append([]byte(group[len(group)-1]), 0)}
 		sizes, err := s.db.SizeOf([]util.Range{r})
-		if err != nil || sizes.Sum() > pays*int64(len(group)) {
+		if err != nil || sizes.Sum() > budgetPerKey*int64(len(group)) {
 			size = maxCompaction // the next group starts a new range
 			continue
 		}
@@ -188,8 +188,8 @@ func (s *Store) sweepable() (ranges []util.Range) {
 			ranges, size = append(ranges, r), sizes.Sum()
 		}
 	}
-	if len(ranges) == 0 || pays*int64(len(dense)) < price {
-		s.deletions.putBack(dense, stride)
+	if len(ranges) == 0 || budgetPerKey*int64(len(dense)) < cost {
+		s.deletions.restore(dense, stride)
 		return nil
 	}
 	return ranges

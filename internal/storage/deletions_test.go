@@ -20,7 +20,7 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 		must(t, err)
 		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 		defer s.Close()
-		const jobs = 2 * fewDeletions
+		const jobs = 2 * minDeletions
 		each := func(format string, do func(b *Batch, key []byte)) {
 			write(t, s, func(b *Batch) {
 				for i := range jobs {
@@ -89,14 +89,14 @@ func TestNoCompactionForFewDeletions(t *testing.T) {
 	}
 	d.stride = 1
 	d.count.Store(100)
-	if ranges := s.sweepable(); len(ranges) > 0 || len(d.keys) > 0 {
+	if ranges := s.rangesToSweep(); len(ranges) > 0 || len(d.keys) > 0 {
 		t.Errorf("%q is to be compacted, of %d deletions something is kept", ranges, len(d.keys))
 	}
 }
 
 // The sample of deleted keys is bounded, and still represents all deletions.
 func TestDeletionCountsAreBounded(t *testing.T) {
-	var d deletions
+	var d deletionSample
 	const n = 10 * maxDeletionKeys
 	for i := range n {
 		(*deletionCollector)(&d).Delete(fmt.Appendf(nil, "%09d", i))
@@ -150,7 +150,7 @@ func TestDeletionScanDoesNotBlockWrites(t *testing.T) {
 	files.opening = opening
 	files.mu.Unlock()
 	looked := make(chan []util.Range)
-	go func() { looked <- s.sweepable() }()
+	go func() { looked <- s.rangesToSweep() }()
 	<-opening
 	files.mu.Lock()
 	files.opening = nil

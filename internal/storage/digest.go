@@ -56,7 +56,7 @@ func (v *Snapshot) ChecksumEach(ctx context.Context, fn func(key, value []byte))
 // isPosition reports whether a system key describes the store's position in the log rather than its
 // content.
 func isPosition(key []byte) bool {
-	return slices.ContainsFunc([][]byte{keyMarker, keyApplied, keyConfig, keyTerms, keyReached}, func(k []byte) bool {
+	return slices.ContainsFunc([][]byte{keyMarker, keyApplied, keyConfig, keyTerms, keyHistoryHead}, func(k []byte) bool {
 		return bytes.Equal(k, key)
 	})
 }

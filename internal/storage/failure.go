@@ -15,10 +15,10 @@ import (
 //   - An fsync that succeeds after a failed fsync does not prove that the data is on disk.
 //   - goleveldb retries failed background work until it succeeds.
 type failure struct {
-	mu    sync.Mutex // guards the fields below
-	first error
-	last  error       // the latest error of a write or a file removal
-	tell  func(error) // called with first; may be nil
+	mu     sync.Mutex // guards the fields below
+	first  error
+	last   error       // the latest error of a write or a file removal
+	notify func(error) // called with first; may be nil
 }
 
 func (f *failure) get() error {
@@ -28,14 +28,14 @@ func (f *failure) get() error {
 }
 
 // record stores the error of a write, and calls notify if it is the first.
-func (f *failure) note(err error) {
+func (f *failure) record(err error) {
 	f.mu.Lock()
 	f.last = err
 	first := f.first == nil
 	if first {
 		f.first = err
 	}
-	tell := f.tell
+	tell := f.notify
 	f.mu.Unlock()
 	if first && tell != nil {
 		tell(err)
@@ -48,9 +48,9 @@ func (f *failure) write(do func() error) error {
 	if err := f.get(); err != nil {
 		return err
 	}
-	err := f.explain(do())
+	err := f.withCause(do())
 	if err != nil {
-		f.note(err)
+		f.record(err)
 	}
 	return err
 }
@@ -68,7 +68,7 @@ func (f *failure) remove(do func() error) error {
 
 // withCause restores an error chain that goleveldb has flattened: if the text of err contains the
 // latest file system error, the result wraps that error too.
-func (f *failure) explain(err error) error {
+func (f *failure) withCause(err error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err == nil || f.last == nil || errors.Is(err, f.last) || !strings.Contains(err.Error(), f.last.Error()) {
@@ -89,7 +89,7 @@ func (e *causedError) Unwrap() []error { return []error{e.err, e.cause} }
 func (s *Store) OnFailure(fn func(error)) {
 	s.failure.mu.Lock()
 	err := s.failure.first
-	s.failure.tell = fn
+	s.failure.notify = fn
 	s.failure.mu.Unlock()
 	if err != nil && fn != nil {
 		fn(err)
@@ -97,19 +97,19 @@ func (s *Store) OnFailure(fn func(error)) {
 }
 
 // SetMeta implements storage.Storage.
-func (s *prefixSafe) SetMeta(fd storage.FileDesc) error {
+func (s *crashSafeStorage) SetMeta(fd storage.FileDesc) error {
 	return s.failure.write(func() error { return s.Files.SetMeta(fd) })
 }
 
 // Create implements storage.Storage.
-func (s *prefixSafe) Create(fd storage.FileDesc) (w storage.Writer, err error) {
+func (s *crashSafeStorage) Create(fd storage.FileDesc) (w storage.Writer, err error) {
 	err = s.failure.write(func() error { w, err = s.Files.Create(fd); return err })
 	if err != nil {
 		return nil, err
 	}
-	created := &safeWriter{Writer: w, state: s, fd: fd}
+	created := &safeWriter{Writer: w, stor: s, fd: fd}
 	if fd.Type == storage.TypeJournal {
-		s.journals.begin(created)
+		s.journals.setCurrent(created)
 		s.unflushed.Store(0)
 		// Yield to the flush goroutine. goleveldb has just woken it, and is about to signal it
 		// again with a non-blocking send (rotateMem). If the goroutine is not waiting on its
@@ -121,8 +121,8 @@ func (s *prefixSafe) Create(fd storage.FileDesc) (w storage.Writer, err error) {
 }
 
 // Remove implements storage.Storage.
-func (s *prefixSafe) Remove(fd storage.FileDesc) error {
-	if err := s.journals.forget(fd); err != nil {
+func (s *crashSafeStorage) Remove(fd storage.FileDesc) error {
+	if err := s.journals.discard(fd); err != nil {
 		return err
 	}
 	return s.failure.remove(func() error { return s.Files.Remove(fd) })
@@ -132,16 +132,16 @@ func (s *prefixSafe) Remove(fd storage.FileDesc) error {
 // failure.
 type safeWriter struct {
 	storage.Writer
-	state *prefixSafe
-	fd    storage.FileDesc
-	named bool // the directory has been synced since the file was created
+	stor      *crashSafeStorage
+	fd        storage.FileDesc
+	dirSynced bool // the directory has been synced since the file was created
 }
 
 // Write implements storage.Writer.
 func (w *safeWriter) Write(b []byte) (n int, err error) {
-	err = w.state.failure.write(func() error { n, err = w.Writer.Write(b); return err })
+	err = w.stor.failure.write(func() error { n, err = w.Writer.Write(b); return err })
 	if w.fd.Type == storage.TypeJournal {
-		w.state.unflushed.Add(int64(n))
+		w.stor.unflushed.Add(int64(n))
 	}
 	return n, err
 }
@@ -149,7 +149,7 @@ func (w *safeWriter) Write(b []byte) (n int, err error) {
 // Sync makes the file's content and name durable.
 func (w *safeWriter) Sync() error {
 	if w.fd.Type == storage.TypeJournal {
-		if err := w.state.journals.settle(); err != nil {
+		if err := w.stor.journals.syncFull(); err != nil {
 			return err
 		}
 	}
@@ -157,21 +157,21 @@ func (w *safeWriter) Sync() error {
 }
 
 func (w *safeWriter) sync() error {
-	return w.state.failure.write(func() error {
-		if err := w.Writer.Sync(); err != nil || w.named {
+	return w.stor.failure.write(func() error {
+		if err := w.Writer.Sync(); err != nil || w.dirSynced {
 			return err
 		}
-		if err := w.state.SyncNames(); err != nil {
+		if err := w.stor.SyncNames(); err != nil {
 			return err
 		}
-		w.named = true
+		w.dirSynced = true
 		return nil
 	})
 }
 
 // Close implements storage.Writer.
 func (w *safeWriter) Close() error {
-	if w.fd.Type == storage.TypeJournal && w.state.journals.replaced(w) {
+	if w.fd.Type == storage.TypeJournal && w.stor.journals.deferClose(w) {
 		return nil // syncFull or discard closes it later
 	}
 	if w.fd.Type != storage.TypeJournal {

@@ -98,7 +98,7 @@ func (s *Store) History() (h History, err error) {
 	if h.Applied.Position, err = s.Applied(); err != nil {
 		return h, err
 	}
-	r, err := s.reached()
+	r, err := s.historyHead()
 	h.Applied.Sum, h.Time = r.sum, r.time
 	return h, err
 }
@@ -106,7 +106,7 @@ func (s *Store) History() (h History, err error) {
 // SetHistory records the position of the last entry in the batch, and the history's hash and time.
 // Pass ends as true if History.Ends has changed; only then is it written.
 func (b *Batch) SetHistory(h History, ends bool) error {
-	b.b.Put(keyReached, reached{h.Applied.Sum, h.Time}.encode())
+	b.b.Put(keyHistoryHead, historyHead{h.Applied.Sum, h.Time}.encode())
 	if ends {
 		if err := b.setSystem(keyTerms, &h.Ends); err != nil {
 			return err

@@ -29,9 +29,9 @@ import (
 //
 // In a manifest, crashSafeStorage drops only a torn last record, and any other corruption is an
 // error. goleveldb would skip corrupt records there, and lose tables.
-type prefixSafe struct {
+type crashSafeStorage struct {
 	Files
-	place string // the store's directory, for errors
+	path string // the store's directory, for errors
 
 	failure  failure
 	onDamage damageHook
@@ -41,15 +41,15 @@ type prefixSafe struct {
 
 	// These fields track goleveldb's recovery, which reads the journals in order. next is the
 	// expected sequence number, or 0 if it is unknown. stopped is set at the first bad record.
-	next  uint64
-	first bool // next comes from the manifest
-	ended bool
+	next    uint64
+	first   bool // next comes from the manifest
+	stopped bool
 	// truncated lists an error for each journal or manifest whose tail was ignored.
-	cut []error
+	truncated []error
 }
 
 // Open implements storage.Storage.
-func (s *prefixSafe) Open(fd storage.FileDesc) (storage.Reader, error) {
+func (s *crashSafeStorage) Open(fd storage.FileDesc) (storage.Reader, error) {
 	r, err := s.Files.Open(fd)
 	if err != nil {
 		return nil, s.readFailed(fd, err)
@@ -85,20 +85,20 @@ func (s *prefixSafe) Open(fd storage.FileDesc) (storage.Reader, error) {
 
 // intactManifest returns a manifest without its torn last record, if any. Other corruption is an
 // error.
-func (s *prefixSafe) intactManifest(fd storage.FileDesc, data []byte) ([]byte, error) {
+func (s *crashSafeStorage) intactManifest(fd storage.FileDesc, data []byte) ([]byte, error) {
 	end, torn, problem := chunksEnd(data)
 	switch {
 	case problem == nil:
 		return data, nil
 	case torn:
-		s.note(fd, problem)
+		s.recordTruncation(fd, problem)
 		return data[:end], nil
 	}
 	return nil, ldberrors.NewErrCorrupted(fd, problem)
 }
 
-func (s *prefixSafe) note(fd storage.FileDesc, problem error) {
-	s.cut = append(s.cut, &DamageError{fileOf(s.place, fd), problem})
+func (s *crashSafeStorage) recordTruncation(fd storage.FileDesc, problem error) {
+	s.truncated = append(s.truncated, &DamageError{fileOf(s.path, fd), problem})
 }
 
 // memoryReader is a file that was read into memory. A journal is about as large as one write
@@ -115,22 +115,22 @@ const batchHeader = 8 + 4
 
 // intactPrefix returns a copy of a journal that stops before the first corrupt or out-of-sequence
 // record.
-func (s *prefixSafe) intactPrefix(fd storage.FileDesc, data []byte) ([]byte, error) {
+func (s *crashSafeStorage) intactPrefix(fd storage.FileDesc, data []byte) ([]byte, error) {
 	var intact bytes.Buffer
 	w := journal.NewWriter(&intact)
 	r := journal.NewReader(bytes.NewReader(data), nil, true, true)
-	for !s.ended {
+	for !s.stopped {
 		record, err := nextRecord(r)
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		if err != nil {
-			s.ended = true
+			s.stopped = true
 			_, _, problem := chunksEnd(data)
 			if problem == nil {
 				problem = err
 			}
-			s.note(fd, problem)
+			s.recordTruncation(fd, problem)
 			break
 		}
 		seq := binary.LittleEndian.Uint64(record)
@@ -138,8 +138,8 @@ func (s *prefixSafe) intactPrefix(fd storage.FileDesc, data []byte) ([]byte, err
 		// that is too high by one. Tolerating that hides no lost batch, because every batch of the
 		// state store has more than one key.
 		if s.next != 0 && seq != s.next && (!s.first || seq+1 != s.next) {
-			s.ended = true
-			s.note(fd, fmt.Errorf("record %d where %d should follow", seq, s.next))
+			s.stopped = true
+			s.recordTruncation(fd, fmt.Errorf("record %d where %d should follow", seq, s.next))
 			break
 		}
 		s.next, s.first = seq+uint64(binary.LittleEndian.Uint32(record[8:])), false

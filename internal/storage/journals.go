@@ -21,7 +21,7 @@ type journals struct {
 	full []*safeWriter // closed by goleveldb, but neither synced nor removed; oldest first
 }
 
-func (j *journals) begin(w *safeWriter) {
+func (j *journals) setCurrent(w *safeWriter) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.last = w
@@ -29,7 +29,7 @@ func (j *journals) begin(w *safeWriter) {
 
 // deferClose queues a journal that goleveldb closes, for syncFull or discard. It returns false, and
 // does not queue the journal, if no newer journal exists.
-func (j *journals) replaced(w *safeWriter) bool {
+func (j *journals) deferClose(w *safeWriter) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.last == w {
@@ -40,7 +40,7 @@ func (j *journals) replaced(w *safeWriter) bool {
 }
 
 // syncFull syncs and closes all full journals, oldest first.
-func (j *journals) settle() error {
+func (j *journals) syncFull() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for len(j.full) > 0 {
@@ -54,7 +54,7 @@ func (j *journals) settle() error {
 }
 
 // discard closes a full journal that is about to be removed, without syncing it.
-func (j *journals) forget(fd storage.FileDesc) error {
+func (j *journals) discard(fd storage.FileDesc) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	i := slices.IndexFunc(j.full, func(w *safeWriter) bool { return w.fd == fd })

@@ -15,13 +15,13 @@ import (
 const (
 	// bytesPerRead is the compaction budget: how many bytes of tables may be compacted for each
 	// read and each table that the read checks.
-	readPays = 32
+	bytesPerRead = 32
 	// readsPerCheck is the number of reads between two checks of level 0.
-	readsPerLook = 1 << 13
+	readsPerCheck = 1 << 13
 )
 
 // readStats counts reads and writes, to decide whether merging level 0 is worthwhile.
-type merging struct {
+type readStats struct {
 	reads   atomic.Uint64
 	written atomic.Int64 // bytes since the last check
 	busy    atomic.Bool  // a check is running
@@ -29,26 +29,26 @@ type merging struct {
 
 // countRead counts a read, and starts a check of level 0 every readsPerCheck reads. The caller must
 // keep the store open.
-func (s *Store) look() {
-	if s.merging.reads.Add(1)%readsPerLook == 0 && s.merging.busy.CompareAndSwap(false, true) {
+func (s *Store) countRead() {
+	if s.readStats.reads.Add(1)%readsPerCheck == 0 && s.readStats.busy.CompareAndSwap(false, true) {
 		s.background.Go(func() {
-			defer s.merging.busy.Store(false)
-			s.mergeIfReadsPay()
+			defer s.readStats.busy.Store(false)
+			s.maybeMergeLevel0()
 		})
 	}
 }
 
-func (s *Store) mergeIfReadsPay() {
-	written := s.merging.written.Swap(0)
+func (s *Store) maybeMergeLevel0() {
+	written := s.readStats.written.Swap(0)
 	var stats leveldb.DBStats
 	if s.Stats(&stats) != nil || len(stats.LevelTablesCounts) == 0 || stats.LevelTablesCounts[0] == 0 {
 		return
 	}
-	readsPerFlush := readsPerLook * float64(s.pace.buffer) / float64(max(written, 1))
+	readsPerFlush := readsPerCheck * float64(s.throttle.buffer) / float64(max(written, 1))
 	// The merge rewrites levels 0 and 1. In each deeper level it compacts one table, together with
 	// the tables that it overlaps in the next level.
-	price := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum() + int64(max(len(stats.LevelSizes)-2, 0))*(levelRatio+1)*tableSize
-	if readsPerFlush*float64(stats.LevelTablesCounts[0])*readPays < float64(price) {
+	cost := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum() + int64(max(len(stats.LevelSizes)-2, 0))*(levelRatio+1)*tableSize
+	if readsPerFlush*float64(stats.LevelTablesCounts[0])*bytesPerRead < float64(cost) {
 		return
 	}
 	_ = s.mergeLevel0() // OnFailure reports an error

@@ -34,7 +34,7 @@ func TestReadsPayForMerges(t *testing.T) {
 			}
 		}
 		readAll := func() {
-			for i := range readsPerLook {
+			for i := range readsPerCheck {
 				_, _, err := s.Get(key(i), nil)
 				must(t, err)
 			}
@@ -81,7 +81,7 @@ func TestCompactionsEndDuringALoad(t *testing.T) {
 				must(t, err)
 				s, err := openFiles(slowDisk{files, 5 * time.Millisecond}, "memory", &opt.Options{
 					WriteBuffer: 256 << 10, CompactionTableSize: 128 << 10, Compression: opt.NoCompression,
-					CompactionL0Trigger: flushes, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 2000,
+					CompactionL0Trigger: l0CompactionTrigger, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 2000,
 				})
 				must(t, err)
 				defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close

@@ -26,7 +26,7 @@ func DirFiles(path string) (Files, error) {
 // crash safety as a state store. The caller closes the files after the database. place is the
 // directory of the files, for corruption errors.
 func OpenDB(files Files, place string, o *opt.Options) (*leveldb.DB, error) {
-	stor := &prefixSafe{Files: files, place: place}
+	stor := &crashSafeStorage{Files: files, path: place}
 	db, err := openDB(stor, o)
-	return db, damaged(place, stor.failure.explain(err))
+	return db, asDamageError(place, stor.failure.withCause(err))
 }

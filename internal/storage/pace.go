@@ -27,21 +27,21 @@ const (
 	// oversized level 1 first, which takes ten seconds with millions of keys. If compactions take
 	// longer than that minute, goleveldb stalls the writer: the disk is barely working, and another
 	// member should lead.
-	leastRate = 256 << 10
+	minWriteRate = 256 << 10
 	// maxRateFactor is the rate at the start of throttling, as a multiple of minWriteRate.
-	rates = 128
+	maxRateFactor = 128
 	// checksPerBuffer is how often Throttle counts the tables while one write buffer fills.
-	looks = 16
+	checksPerBuffer = 16
 	// flushesToMinRate is the number of flushes during one manual compaction after which the rate
 	// is minWriteRate.
-	overtakes = 8
+	flushesToMinRate = 8
 	// throttlePause is the target length of each sleep of a throttled writer. Reads that wait for
 	// the next writes are delayed by as much.
-	pause = 20 * time.Millisecond
+	throttlePause = 20 * time.Millisecond
 )
 
 // writeThrottle is the state of [Store.Throttle]. Only the writer uses the fields that change.
-type pace struct {
+type writeThrottle struct {
 	slow, stop int // number of tables in level 0 at which throttling starts, and at which goleveldb stalls
 	buffer     int // size of the write buffer, in bytes
 	interval   int // bytes to write before the tables are counted again
@@ -52,29 +52,29 @@ type pace struct {
 // not throttled, because a start after a crash replays up to that much. Throttling never starts
 // below the compaction trigger: with custom options, level 0 can exceed WriteL0SlowdownTrigger
 // while no compaction is due, and then there is nothing to wait for.
-func newPace(o *opt.Options) pace {
+func newWriteThrottle(o *opt.Options) writeThrottle {
 	buffer := o.GetWriteBuffer()
-	return pace{
+	return writeThrottle{
 		slow: max(o.GetWriteL0SlowdownTrigger(), o.GetCompactionL0Trigger()), stop: o.GetWriteL0PauseTrigger(),
-		buffer: buffer, interval: buffer / looks, written: -2 * buffer,
+		buffer: buffer, interval: buffer / checksPerBuffer, written: -2 * buffer,
 	}
 }
 
 // delay returns how long to sleep for the bytes written since the last call, and starts the next
 // interval. tables is the number of tables in level 0. flushes is the number of flushes during the
 // running manual compaction, if any.
-func (p *pace) delay(tables, flushes int, leads bool, longest time.Duration) time.Duration {
+func (p *writeThrottle) delay(tables, flushes int, leads bool, longest time.Duration) time.Duration {
 	written, slow := p.written, p.slow
-	p.written, p.interval = 0, p.buffer/looks
+	p.written, p.interval = 0, p.buffer/checksPerBuffer
 	if !leads {
 		slow = max(slow, (slow+p.stop)/2)
 	}
 	if tables < slow && flushes == 0 {
 		return 0
 	}
-	part := min(max(float64(tables-slow+1)/float64(max(p.stop-slow, 1)), float64(flushes)/overtakes), 1)
-	rate := leastRate * math.Pow(rates, 1-part)
-	p.interval = min(p.interval, int(rate*pause.Seconds()))
+	part := min(max(float64(tables-slow+1)/float64(max(p.stop-slow, 1)), float64(flushes)/flushesToMinRate), 1)
+	rate := minWriteRate * math.Pow(maxRateFactor, 1-part)
+	p.interval = min(p.interval, int(rate*throttlePause.Seconds()))
 	return min(time.Duration(float64(written)/rate*float64(time.Second)), longest)
 }
 
@@ -82,13 +82,13 @@ func (p *pace) delay(tables, flushes int, leads bool, longest time.Duration) tim
 // done. The writer calls it after its writes have become visible. leads reports whether this node
 // is the leader.
 func (s *Store) Pace(ctx context.Context, leads bool, longest time.Duration) {
-	if s.pace.written < s.pace.interval {
+	if s.throttle.written < s.throttle.interval {
 		return
 	}
 	// An error means that the store is closed. That counts as 0 tables.
 	count, _ := s.GetProperty("leveldb.num-files-at-level0")
 	tables, _ := strconv.Atoi(count)
-	delay := s.pace.delay(tables, s.manual.wrote(s.pace.written)/max(s.pace.buffer, 1), leads, longest)
+	delay := s.throttle.delay(tables, s.manual.wrote(s.throttle.written)/max(s.throttle.buffer, 1), leads, longest)
 	if delay == 0 {
 		return
 	}

@@ -21,16 +21,16 @@ func TestPaceOfWrites(t *testing.T) {
 		fastest time.Duration // bounds for the delay after writing 1 MiB
 		slowest time.Duration
 	}{
-		{"few tables", slowFlushes - 1, true, 0, 0},
-		{"the first table too many", slowFlushes, true, time.Second / 32, time.Second / 16},
-		{"half of them", (slowFlushes+stopFlushes)/2 - 1, true, time.Second / 4, time.Second / 2},
-		{"just before goleveldb stops writes", stopFlushes - 1, true, 4 * time.Second, 4 * time.Second},
+		{"few tables", l0SlowdownTrigger - 1, true, 0, 0},
+		{"the first table too many", l0SlowdownTrigger, true, time.Second / 32, time.Second / 16},
+		{"half of them", (l0SlowdownTrigger+l0StopTrigger)/2 - 1, true, time.Second / 4, time.Second / 2},
+		{"just before goleveldb stops writes", l0StopTrigger - 1, true, 4 * time.Second, 4 * time.Second},
 		{"more tables", 100, true, 4 * time.Second, 4 * time.Second},
-		{"a follower with half of them", (slowFlushes+stopFlushes)/2 - 1, false, 0, 0},
-		{"a follower with one more", (slowFlushes + stopFlushes) / 2, false, time.Second / 32, time.Second / 16},
-		{"a follower just before the stop", stopFlushes - 1, false, 4 * time.Second, 4 * time.Second},
+		{"a follower with half of them", (l0SlowdownTrigger+l0StopTrigger)/2 - 1, false, 0, 0},
+		{"a follower with one more", (l0SlowdownTrigger + l0StopTrigger) / 2, false, time.Second / 32, time.Second / 16},
+		{"a follower just before the stop", l0StopTrigger - 1, false, 4 * time.Second, 4 * time.Second},
 	} {
-		p := newPace(options(nil))
+		p := newWriteThrottle(options(nil))
 		p.written = written
 		if got := p.delay(test.tables, 0, test.leads, time.Minute); got < test.fastest || got > test.slowest {
 			t.Errorf("%s: %v for a MiB with %d tables, want %v to %v", test.name, got, test.tables, test.fastest, test.slowest)
@@ -47,7 +47,7 @@ func TestPaceWithOptionsOfUsers(t *testing.T) {
 	for _, o := range []*opt.Options{
 		{}, {WriteBuffer: 1}, {CompactionL0Trigger: 10}, {WriteL0SlowdownTrigger: 1}, {WriteL0SlowdownTrigger: -1, WriteL0PauseTrigger: 5},
 	} {
-		p := newPace(options(o))
+		p := newWriteThrottle(options(o))
 		p.written = 1 << 20
 		if got := p.delay(o.GetCompactionL0Trigger()-1, 0, true, time.Second); got != 0 {
 			t.Errorf("%+v: %v while no compaction is due", *o, got)
@@ -110,7 +110,7 @@ func TestPacedWriterIsNeverStopped(t *testing.T) {
 			must(t, err)
 			s, err := openFiles(slowDisk{files, table}, "memory", &opt.Options{
 				WriteBuffer: 256 << 10, CompactionTableSize: 64 << 10, Compression: opt.NoCompression,
-				CompactionTotalSize: 64 << 10, CompactionL0Trigger: flushes, WriteL0SlowdownTrigger: slowFlushes, WriteL0PauseTrigger: stopFlushes,
+				CompactionTotalSize: 64 << 10, CompactionL0Trigger: l0CompactionTrigger, WriteL0SlowdownTrigger: l0SlowdownTrigger, WriteL0PauseTrigger: l0StopTrigger,
 			})
 			must(t, err)
 			var longest time.Duration
@@ -121,7 +121,7 @@ func TestPacedWriterIsNeverStopped(t *testing.T) {
 				s.Pace(context.Background(), test.leads, time.Second)
 				longest = max(longest, time.Since(begun))
 			}
-			if longest > 3*max(pause, table) { // a flush writes two tables
+			if longest > 3*max(throttlePause, table) { // a flush writes two tables
 				t.Errorf("with %v for each table, a write took %v", table, longest)
 			}
 			must(t, s.Close())

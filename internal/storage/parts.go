@@ -34,7 +34,7 @@ const partSize = 1 << 20
 // backupExcluded lists the system key prefixes that a backup omits, because only the original
 // cluster can use them: sessions, member records, and per-entry records. The latter can contain
 // deleted values.
-var leftOut = [][]byte{sessions, admitted, locations, noEffect, previous}
+var backupExcluded = [][]byte{sessions, admitted, locations, noEffect, previous}
 
 // Part returns the next part after the internal key after, or the first part if after is nil. It
 // omits the keys in backupExcluded, and the snapshot marker, which describes one node's disk.
@@ -43,11 +43,11 @@ func (v *Snapshot) Part(after []byte) (p Part, err error) {
 	if len(after) > 0 {
 		start.Start = append(bytes.Clone(after), 0)
 	}
-	it := v.newIterator(&start, onceOnly)
+	it := v.newIterator(&start, noCacheFill)
 	defer it.Release()
 	content := make([]byte, 0, partSize+partSize/8)
 	for ok := it.Next(); ok; ok = it.Next() {
-		if !skip(it) {
+		if !skipExcluded(it) {
 			break
 		}
 		if bytes.Equal(it.key, keyMarker) {
@@ -76,13 +76,13 @@ func (v *Snapshot) Part(after []byte) (p Part, err error) {
 }
 
 // skipExcluded moves the iterator past keys in backupExcluded. It returns false if no keys remain.
-func skip(it *Iterator) bool {
+func skipExcluded(it *Iterator) bool {
 	for keyspace.IsSystem(it.key) {
-		i := slices.IndexFunc(leftOut, func(prefix []byte) bool { return bytes.HasPrefix(it.key, prefix) })
+		i := slices.IndexFunc(backupExcluded, func(prefix []byte) bool { return bytes.HasPrefix(it.key, prefix) })
 		if i < 0 {
 			return true
 		}
-		if !it.Seek(util.BytesPrefix(leftOut[i]).Limit) {
+		if !it.Seek(util.BytesPrefix(backupExcluded[i]).Limit) {
 			return false
 		}
 	}

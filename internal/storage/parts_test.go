@@ -103,7 +103,7 @@ func TestForgetEntries(t *testing.T) {
 		b.SetPrevious(3, []byte("deleted"))
 		b.SetNoEffect(4, nil)
 	})
-	must(t, s.ForgetEntries())
+	must(t, s.DeleteEntryRecords())
 	must(t, s.EachPrevious(func(index uint64, _ int) { t.Errorf("there are previous values of entry %d", index) }))
 	must(t, s.EachNoEffect(0, func(index uint64) { t.Errorf("there is a record of entry %d", index) }))
 	if want := sampleStore(t, ""); checksum(t, s) != checksum(t, want) {

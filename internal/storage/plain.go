@@ -23,12 +23,12 @@ func OpenPlain(files storage.Storage, place string) (*leveldb.DB, error) {
 		func() storage.Storage { return plainFiles{files} },
 		&opt.Options{ReadOnly: true, BlockCacher: opt.NoCacher}, // each block is read once
 	)
-	return db, damaged(place, err)
+	return db, asDamageError(place, err)
 }
 
 // Damaged converts one of goleveldb's corruption errors to a [*DamageError] that names the file in
 // the directory place. Other errors are returned unchanged.
-func Damaged(place string, err error) error { return damaged(place, err) }
+func Damaged(place string, err error) error { return asDamageError(place, err) }
 
 // IsState reports whether a goleveldb database is a node's state store.
 func IsState(db *leveldb.DB) (bool, error) { return db.Has(keyApplied, nil) }

@@ -20,26 +20,26 @@ import (
 // store.
 func OpenReadOnly(path string, o *opt.Options) (*Store, error) {
 	files := readOnlyFiles(path)
-	unborn, err := files.unborn()
+	interrupted, err := files.creationInterrupted()
 	if err != nil {
 		return nil, err
 	}
-	if unborn {
+	if interrupted {
 		return OpenMemory(o)
 	}
 	readOnly := *options(o)
 	readOnly.ReadOnly = true
 	readOnly.BlockCacher = opt.NoCacher // each block is read once
-	var stor *prefixSafe
+	var stor *crashSafeStorage
 	db, err := openReadOnlyDB(func() storage.Storage {
-		stor = &prefixSafe{Files: files, place: path}
+		stor = &crashSafeStorage{Files: files, path: path}
 		return stor
 	}, &readOnly)
 	if err != nil {
-		return nil, damaged(path, err)
+		return nil, asDamageError(path, err)
 	}
 	s := wrap(db, files)
-	s.place, s.cut = path, stor.cut
+	s.path, s.truncated = path, stor.truncated
 	return s, nil
 }
 
@@ -48,7 +48,7 @@ type readOnlyFiles string
 
 // creationInterrupted reports whether the directory has no CURRENT file, and no goleveldb files
 // other than manifests.
-func (f readOnlyFiles) unborn() (bool, error) {
+func (f readOnlyFiles) creationInterrupted() (bool, error) {
 	if _, err := os.Stat(filepath.Join(string(f), CurrentFile)); !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
@@ -102,10 +102,10 @@ type noLock struct{}
 func (noLock) Unlock() {}
 
 // Path returns the store's directory.
-func (s *Store) Place() string { return s.place }
+func (s *Store) Path() string { return s.path }
 
 // Name returns the store's name within its [Root].
-func (s *Store) Name() string { return filepath.Base(s.place) }
+func (s *Store) Name() string { return filepath.Base(s.path) }
 
 // CheckPair validates a key and its value as stored, for a store whose applied index is applied. It
 // does not decode values that other packages encode, such as sessions.
@@ -129,16 +129,16 @@ func CheckPair(key, value []byte, applied uint64) error {
 	case bytes.Equal(key, keyMarker):
 		decoded = msgpackutil.Unmarshal(value, new(Marker))
 	case bytes.Equal(key, keyCluster), bytes.Equal(key, keyAccess):
-	case bytes.Equal(key, keyReached) && len(value) == reachedLen:
-	case bytes.HasPrefix(key, written) && len(key) == len(written)+8:
-		_, decoded = decodeWritten(0, value)
+	case bytes.Equal(key, keyHistoryHead) && len(value) == historyHeadLen:
+	case bytes.HasPrefix(key, versionTimes) && len(key) == len(versionTimes)+8:
+		_, decoded = decodeVersionTime(0, value)
 	case bytes.HasPrefix(key, sessions) && len(key) == len(sessions)+8:
 	case bytes.HasPrefix(key, locations):
 		decoded = msgpackutil.Unmarshal(value, new(Location))
 	case bytes.HasPrefix(key, admitted):
 	case bytes.Equal(key, keyRecent):
-	case bytes.Equal(key, keyKept):
-		decoded = msgpackutil.Unmarshal(value, new(Kept))
+	case bytes.Equal(key, keyPrevValueConfig):
+		decoded = msgpackutil.Unmarshal(value, new(PrevValueConfig))
 	case bytes.HasPrefix(key, previous) && len(key) == len(previous)+8:
 	case bytes.HasPrefix(key, recent) && len(key) == len(recent)+8:
 	case bytes.HasPrefix(key, noEffect) && len(key) == len(noEffect)+8:

@@ -63,13 +63,13 @@ func (s *Store) verifyLive(ctx context.Context, t Table, bytesPerSecond rate.Lim
 	case err == nil || !slices.Contains(s.Tables(), t):
 		return nil
 	}
-	return s.damaged(unreadable(s.place, fd, err))
+	return s.checkDamage(asReadDamage(s.path, fd, err))
 }
 
 // verifyTable bypasses the block cache and the page cache. Either may hold a good copy of a sector
 // that is bad on the disk.
 func (s *Store) verifyTable(ctx context.Context, fd storage.FileDesc, t Table, bytesPerSecond rate.Limit) error {
-	file := fileOf(s.place, fd)
+	file := fileOf(s.path, fd)
 	datadir.DropCache(file)
 	f, err := s.files.Open(fd)
 	if err != nil {
@@ -82,9 +82,9 @@ func (s *Store) verifyTable(ctx context.Context, fd storage.FileDesc, t Table, b
 	case size != t.Size:
 		return &DamageError{file, fmt.Errorf("it has %d bytes, and %d were written", size, t.Size)}
 	}
-	r := &watchedReader{ctx: ctx, r: f, limiter: rate.NewLimiter(bytesPerSecond, scrubRate/8)}
+	r := &scrubReader{ctx: ctx, r: f, limiter: rate.NewLimiter(bytesPerSecond, scrubRate/8)}
 	err = verifyBlocks(r, fd, t.Size)
-	return cmp.Or(r.err, damaged(s.place, err))
+	return cmp.Or(r.err, asDamageError(s.path, err))
 }
 
 func verifyBlocks(f io.ReaderAt, fd storage.FileDesc, size int64) error {
@@ -105,14 +105,14 @@ func verifyBlocks(f io.ReaderAt, fd storage.FileDesc, size int64) error {
 
 // scrubReader rate-limits reads, and remembers the first read error. The table checks would
 // otherwise report any read error as corruption, even a canceled context.
-type watchedReader struct {
+type scrubReader struct {
 	ctx     context.Context
 	r       io.ReaderAt
 	limiter *rate.Limiter
 	err     error
 }
 
-func (w *watchedReader) ReadAt(b []byte, at int64) (n int, err error) {
+func (w *scrubReader) ReadAt(b []byte, at int64) (n int, err error) {
 	if err = w.limiter.WaitN(w.ctx, min(len(b), w.limiter.Burst())); err == nil {
 		n, err = w.r.ReadAt(b, at)
 	}

@@ -51,7 +51,7 @@ func (s *Store) checkSpace() error {
 	need, err := s.compactionSpace()
 	if need += s.Unflushed(); err == nil && need > free {
 		return fmt.Errorf("%w: one step of the compaction needs up to %d MiB in %s, which has %d MiB free; "+
-			"close open snapshots and iterators, lower --trailing-bytes, or free other space on that disk", errs.ErrNoSpace, need>>20+1, s.place, free>>20)
+			"close open snapshots and iterators, lower --trailing-bytes, or free other space on that disk", errs.ErrNoSpace, need>>20+1, s.path, free>>20)
 	}
 	return err
 }

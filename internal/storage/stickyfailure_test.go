@@ -16,7 +16,7 @@ func TestLaterSyncDoesNotHideLostWrites(t *testing.T) {
 	d := newDisk(t, image{files: map[storage.FileDesc]*file{}})
 	broken := false
 	s, err := openOn(d, func(d *disk) storage.Storage {
-		return &prefixSafe{Files: brokenSync{d, &broken}}
+		return &crashSafeStorage{Files: brokenSync{d, &broken}}
 	}, options(nil))
 	must(t, err)
 	put := func(key string, index uint64) *Batch {

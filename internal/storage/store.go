@@ -36,11 +36,11 @@ import (
 // Store is a state store. All methods are safe for concurrent use, except that only one goroutine
 // may write.
 type Store struct {
-	db     *leveldb.DB
-	place  string // the store's directory, for errors
-	cut    []error
-	files  storage.Storage
-	remove func() error // removes the files after they were closed
+	db        *leveldb.DB
+	path      string // the store's directory, for errors
+	truncated []error
+	files     storage.Storage
+	remove    func() error // removes the files after they were closed
 
 	// mu keeps db open during operations: they hold it for reading, Close for writing.
 	mu     sync.RWMutex
@@ -52,12 +52,12 @@ type Store struct {
 
 	onDamage *damageHook
 	failure  *failure
-	pace     pace
+	throttle writeThrottle
 
 	compacting sync.RWMutex // read-locked during a manual compaction, write-locked to close db
 	manual     manualCompactions
-	deletions  deletions
-	merging    merging
+	deletions  deletionSample
+	readStats  readStats
 	background sync.WaitGroup // the store's own goroutines, which exit when ctx is canceled
 	ctx        context.Context
 	cancel     context.CancelFunc
@@ -97,20 +97,20 @@ func OpenDir(path string, o *opt.Options) (*Store, error) {
 }
 
 func openFiles(files Files, place string, o *opt.Options) (*Store, error) {
-	stor := &prefixSafe{Files: files, place: place}
+	stor := &crashSafeStorage{Files: files, path: place}
 	db, err := openDB(stor, o)
 	if err != nil {
-		return nil, damaged(place, stor.failure.explain(err))
+		return nil, asDamageError(place, stor.failure.withCause(err))
 	}
 	s := wrap(db, files)
-	s.place, s.cut, s.failure, s.pace = place, stor.cut, &stor.failure, newPace(options(o))
+	s.path, s.truncated, s.failure, s.throttle = place, stor.truncated, &stor.failure, newWriteThrottle(options(o))
 	s.onDamage = &stor.onDamage
 	s.unflushed, s.tableSize = &stor.unflushed, int64(options(o).GetCompactionTableSize(0))
 	return s, nil
 }
 
 func openDB(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
-	if err := removeUnborn(stor); err != nil {
+	if err := removeOrphanManifests(stor); err != nil {
 		return nil, err
 	}
 	return goleveldb.Open(stor, options(o))
@@ -126,12 +126,12 @@ func wrap(db *leveldb.DB, files storage.Storage) *Store {
 // TruncatedFiles returns an error for each journal or manifest whose unreadable tail was ignored
 // when the store was opened. That is expected for unsynced writes after a crash; otherwise it
 // indicates corruption. The Raft log still contains the lost writes, unless it was compacted.
-func (s *Store) Cut() []error { return s.cut }
+func (s *Store) Cut() []error { return s.truncated }
 
 // removeOrphanManifests cleans up after a crash during the creation of a store, which leaves a
 // manifest without a CURRENT file. goleveldb would treat that as corruption. If other files such as
 // a journal exist, it really is corruption, and nothing is removed.
-func removeUnborn(stor storage.Storage) error {
+func removeOrphanManifests(stor storage.Storage) error {
 	if _, err := stor.GetMeta(); !errors.Is(err, os.ErrNotExist) {
 		return nil // goleveldb returns the error, if there is one
 	}
@@ -168,7 +168,7 @@ const (
 	// in level 0 also contains system keys, which sort before user keys. goleveldb's default is 100
 	// MiB. Its option CompactionTotalSize is the size of level 0, and level 1 is levelRatio times
 	// as large.
-	firstLevel = 64 << 20
+	level1Size = 64 << 20
 	levelRatio = 10
 	// tableSize is four times goleveldb's default, because compactions sync each table.
 	tableSize = 8 << 20
@@ -176,13 +176,13 @@ const (
 	// compaction into level 1. It is twice goleveldb's default, since each such compaction rewrites
 	// most of level 1. In return, reads check the filters of more tables. A higher value makes gets
 	// slow right after a burst of writes.
-	flushes = 8
+	l0CompactionTrigger = 8
 	// l0SlowdownTrigger is the number of tables in level 0 at which [Store.Throttle] slows writes
 	// down, and l0StopTrigger the number at which goleveldb stalls them. Both are high because
 	// goleveldb first compacts the level that is furthest above its limit, and after a merge level
 	// 1 can be twice its size. Level 0 has to wait for that compaction, but writes should not.
-	slowFlushes = flushes * 4
-	stopFlushes = flushes * 6
+	l0SlowdownTrigger = l0CompactionTrigger * 4
+	l0StopTrigger     = l0CompactionTrigger * 6
 )
 
 // Defaults returns the goleveldb options that are used if the user sets no options.
@@ -192,9 +192,9 @@ func Defaults() *opt.Options {
 		WriteBuffer:         writeBuffer,
 		BlockCacheCapacity:  blockCache,
 		BlockSize:           block,
-		CompactionTotalSize: firstLevel / levelRatio, CompactionTotalSizeMultiplier: levelRatio,
+		CompactionTotalSize: level1Size / levelRatio, CompactionTotalSizeMultiplier: levelRatio,
 		CompactionTableSize: tableSize,
-		CompactionL0Trigger: flushes, WriteL0SlowdownTrigger: slowFlushes, WriteL0PauseTrigger: stopFlushes,
+		CompactionL0Trigger: l0CompactionTrigger, WriteL0SlowdownTrigger: l0SlowdownTrigger, WriteL0PauseTrigger: l0StopTrigger,
 		// Pooled buffers are up to twice as large as the blocks in them, and the block cache is
 		// charged for the whole buffer.
 		DisableBufferPool: true,
@@ -249,7 +249,7 @@ func (s *Store) Close() error {
 	}
 	s.cancel()
 	s.compacting.Lock()
-	err := s.damaged(s.failure.explain(s.db.Close()))
+	err := s.checkDamage(s.failure.withCause(s.db.Close()))
 	s.compacting.Unlock()
 	s.background.Wait()
 	return errors.Join(err, s.files.Close())
@@ -330,7 +330,7 @@ func (s *Store) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) {
 	if keyspace.IsSystem(key) {
 		return nil, 0, leveldb.ErrNotFound
 	}
-	s.look()
+	s.countRead()
 	return s.splitGet(s.db.Get(key, ro))
 }
 
@@ -341,13 +341,13 @@ func (s *Store) Version(key []byte) (version uint64, size int, err error) {
 		return 0, 0, err
 	}
 	defer s.mu.RUnlock()
-	s.look()
+	s.countRead()
 	stored, err := s.db.Get(key, nil)
 	if err != nil {
-		return 0, 0, s.damaged(err)
+		return 0, 0, s.checkDamage(err)
 	}
 	value, version, err := splitValue(stored)
-	return version, len(value), s.damaged(err)
+	return version, len(value), s.checkDamage(err)
 }
 
 // Has reports whether key exists.
@@ -359,9 +359,9 @@ func (s *Store) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 	if keyspace.IsSystem(key) {
 		return false, nil
 	}
-	s.look()
+	s.countRead()
 	ret, err := s.db.Has(key, ro)
-	return ret, s.damaged(err)
+	return ret, s.checkDamage(err)
 }
 
 // GetProperty returns a property of goleveldb, such as "leveldb.stats".
@@ -406,7 +406,7 @@ func (s *Store) SizeOf(ranges []util.Range) (leveldb.Sizes, error) {
 		stored[i] = *withoutSystem(&ranges[i])
 	}
 	sizes, err := s.db.SizeOf(stored)
-	return sizes, s.damaged(err)
+	return sizes, s.checkDamage(err)
 }
 
 // versionSize is the length of the version that precedes each stored value, except the values of
@@ -434,11 +434,11 @@ func withoutSystem(r *util.Range) *util.Range {
 // the buffer pool disabled, goleveldb returns a slice of a cached block, which other readers share.
 func (s *Store) splitGet(stored []byte, err error) ([]byte, uint64, error) {
 	if err != nil {
-		return nil, 0, s.damaged(err)
+		return nil, 0, s.checkDamage(err)
 	}
 	value, version, err := splitValue(stored)
 	if err != nil {
-		return nil, 0, s.damaged(err)
+		return nil, 0, s.checkDamage(err)
 	}
 	return append([]byte{}, value...), version, nil
 }

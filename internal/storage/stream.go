@@ -26,12 +26,12 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 const maxChunk = 64 << 20
 
 // noCacheFill keeps a scan of the whole store from evicting the block cache.
-var onceOnly = &opt.ReadOptions{DontFillCache: true}
+var noCacheFill = &opt.ReadOptions{DontFillCache: true}
 
 // Export writes the snapshot's content, except the marker, in chunks of about chunkSize bytes. It
 // needs memory for about two chunks.
 func (v *Snapshot) Export(w io.Writer, chunkSize int) error {
-	it := v.newIterator(&util.Range{}, onceOnly)
+	it := v.newIterator(&util.Range{}, noCacheFill)
 	defer it.Release()
 	out := chunkWriter{w: w}
 	var chunk []byte
@@ -98,7 +98,7 @@ func Import(root Root, name string, o *opt.Options, r io.Reader, m Marker) (*Sto
 	if err != nil {
 		return nil, err
 	}
-	err = s.fill(r)
+	err = s.importPairs(r)
 	if err == nil {
 		err = s.checkAgainst(m)
 	}
@@ -106,7 +106,7 @@ func Import(root Root, name string, o *opt.Options, r io.Reader, m Marker) (*Sto
 		err = s.Mark(m)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("import state: %w", s.failure.explain(err)), s.Close())
+		return nil, errors.Join(fmt.Errorf("import state: %w", s.failure.withCause(err)), s.Close())
 	}
 	return s, nil
 }
@@ -124,7 +124,7 @@ func (s *Store) checkAgainst(m Marker) error {
 
 // importPairs writes the received pairs in one goleveldb transaction, which bypasses the journal
 // and writes tables directly.
-func (s *Store) fill(r io.Reader) error {
+func (s *Store) importPairs(r io.Reader) error {
 	tr, err := s.db.OpenTransaction()
 	if err != nil {
 		return err

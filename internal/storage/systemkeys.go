@@ -16,23 +16,23 @@ import (
 
 // The system keys.
 var (
-	keyApplied = systemKey("applied") // Position of the last applied entry
-	keyCluster = systemKey("cluster") // the cluster's id
-	keyConfig  = systemKey("config")  // Configuration: the latest membership
-	keyMarker  = systemKey("marker")  // Marker: the latest snapshot
-	keyLevel   = systemKey("level")   // Level: the feature level
-	keyAccess  = systemKey("access")  // the roles and their permissions
-	keyTerms   = systemKey("terms")   // History.Ends
-	keyReached = systemKey("reached") // History.Applied.Sum and History.Time
-	sessions   = systemKey("session/")
-	admitted   = systemKey("admitted/") // incarnations of members, by address
-	locations  = systemKey("location/") // Locations of members, by address
-	keyRecent  = systemKey("recent")    // header of the recent-writes record, see package conflict
-	recent     = systemKey("recent/")   // the keys that a log entry has written, by index
-	written    = systemKey("written/")  // VersionTime rows, by slot
-	keyKept    = systemKey("kept")      // PrevValueConfig
-	previous   = systemKey("previous/") // the values that a log entry has overwritten, by index
-	noEffect   = systemKey("noeffect/") // the writes of a log entry that had no effect, by index
+	keyApplied         = systemKey("applied") // Position of the last applied entry
+	keyCluster         = systemKey("cluster") // the cluster's id
+	keyConfig          = systemKey("config")  // Configuration: the latest membership
+	keyMarker          = systemKey("marker")  // Marker: the latest snapshot
+	keyLevel           = systemKey("level")   // Level: the feature level
+	keyAccess          = systemKey("access")  // the roles and their permissions
+	keyTerms           = systemKey("terms")   // History.Ends
+	keyHistoryHead     = systemKey("reached") // History.Applied.Sum and History.Time
+	sessions           = systemKey("session/")
+	admitted           = systemKey("admitted/") // incarnations of members, by address
+	locations          = systemKey("location/") // Locations of members, by address
+	keyRecent          = systemKey("recent")    // header of the recent-writes record, see package conflict
+	recent             = systemKey("recent/")   // the keys that a log entry has written, by index
+	versionTimes       = systemKey("written/")  // VersionTime rows, by slot
+	keyPrevValueConfig = systemKey("kept")      // PrevValueConfig
+	previous           = systemKey("previous/") // the values that a log entry has overwritten, by index
+	noEffect           = systemKey("noeffect/") // the writes of a log entry that had no effect, by index
 )
 
 func systemKey(name string) []byte { return append([]byte{keyspace.System}, name...) }
@@ -64,7 +64,7 @@ type Level struct {
 
 // PrevValueConfig describes for which keys, and since when, the store retains the values that
 // writes have overwritten. Watches can request these previous values.
-type Kept struct {
+type PrevValueConfig struct {
 	Prefixes [][]byte // prefixes of internal keys
 	Since    uint64   // previous values exist for the log entries after this index
 }
@@ -143,7 +143,9 @@ func (s *Store) NoEffect(index uint64) (data []byte, found bool, err error) {
 }
 
 // PrevValueConfig returns for which keys, and since when, previous values are stored.
-func (s *Store) Kept() (Kept, error) { return getSystem[Kept](s.getSystem, keyKept) }
+func (s *Store) PrevValueConfig() (PrevValueConfig, error) {
+	return getSystem[PrevValueConfig](s.getSystem, keyPrevValueConfig)
+}
 
 // Previous returns the record that [Batch.SetPrevious] stored for a log entry, or nil.
 func (s *Store) Previous(index uint64) ([]byte, error) {
@@ -206,7 +208,7 @@ func (s *Store) eachSystem(prefix, first []byte, fn func(rest, value []byte) err
 			return err
 		}
 	}
-	return s.damaged(it.Error())
+	return s.checkDamage(it.Error())
 }
 
 func (s *Store) getSystem(key []byte) ([]byte, error) {
@@ -215,7 +217,7 @@ func (s *Store) getSystem(key []byte) ([]byte, error) {
 	}
 	defer s.mu.RUnlock()
 	value, err := s.db.Get(key, nil)
-	return bytes.Clone(value), s.damaged(err) // see splitGet
+	return bytes.Clone(value), s.checkDamage(err) // see splitGet
 }
 
 // Applied returns the position of the last entry in the snapshot.
@@ -237,11 +239,11 @@ func (v *Snapshot) Level() (Level, error) { return getSystem[Level](v.getSystem,
 
 // Time returns [History.Time].
 func (v *Snapshot) Time() (int64, error) {
-	b, err := v.optionalSystem(keyReached)
+	b, err := v.optionalSystem(keyHistoryHead)
 	if err != nil || b == nil {
 		return 0, err
 	}
-	r, err := decodeReached(b)
+	r, err := decodeHistoryHead(b)
 	return r.time, err
 }
 
@@ -262,7 +264,7 @@ func (v *Snapshot) getSystem(key []byte) ([]byte, error) {
 	}
 	defer v.mu.RUnlock()
 	value, err := v.snap.Get(key, nil)
-	return bytes.Clone(value), v.store.damaged(err) // see splitGet
+	return bytes.Clone(value), v.store.checkDamage(err) // see splitGet
 }
 
 func getSystem[T any](get func([]byte) ([]byte, error), key []byte) (value T, err error) {

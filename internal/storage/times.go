@@ -7,63 +7,63 @@ import (
 
 // VersionTime is a row of the time table, which records when versions were written. See
 // internal/statemachine/times.go.
-type Written struct {
+type VersionTime struct {
 	Place   uint64 // the row's slot in the table
 	Version uint64
 	Time    int64 // microseconds since 1970
 }
 
-const writtenLen = 8 + 8
+const versionTimeLen = 8 + 8
 
 // SetVersionTime stores a row of the time table, replacing any row in the same slot.
-func (b *Batch) SetWritten(w Written) {
-	value := binary.BigEndian.AppendUint64(make([]byte, 0, writtenLen), w.Version)
-	b.b.Put(numbered(written, w.Place), binary.BigEndian.AppendUint64(value, uint64(w.Time)))
+func (b *Batch) SetVersionTime(w VersionTime) {
+	value := binary.BigEndian.AppendUint64(make([]byte, 0, versionTimeLen), w.Version)
+	b.b.Put(numbered(versionTimes, w.Place), binary.BigEndian.AppendUint64(value, uint64(w.Time)))
 }
 
 // VersionTimes returns all rows of the time table.
-func (s *Store) Written() (rows []Written, err error) {
-	err = s.eachNumbered(written, 0, func(place uint64, value []byte) error {
-		w, err := decodeWritten(place, value)
+func (s *Store) VersionTimes() (rows []VersionTime, err error) {
+	err = s.eachNumbered(versionTimes, 0, func(place uint64, value []byte) error {
+		w, err := decodeVersionTime(place, value)
 		rows = append(rows, w)
 		return err
 	})
 	return rows, err
 }
 
-func decodeWritten(place uint64, value []byte) (Written, error) {
-	if len(value) != writtenLen {
-		return Written{}, fmt.Errorf("%w: a row of %d bytes in the table of times", ErrCorrupt, len(value))
+func decodeVersionTime(place uint64, value []byte) (VersionTime, error) {
+	if len(value) != versionTimeLen {
+		return VersionTime{}, fmt.Errorf("%w: a row of %d bytes in the table of times", ErrCorrupt, len(value))
 	}
-	return Written{place, binary.BigEndian.Uint64(value), int64(binary.BigEndian.Uint64(value[8:]))}, nil
+	return VersionTime{place, binary.BigEndian.Uint64(value), int64(binary.BigEndian.Uint64(value[8:]))}, nil
 }
 
 // historyHead is the running hash and the time of a [History]. It is stored with every batch of
 // entries; the position has a key of its own.
-type reached struct {
+type historyHead struct {
 	sum  uint64
 	time int64
 }
 
-const reachedLen = 8 + 8
+const historyHeadLen = 8 + 8
 
-func (r reached) encode() []byte {
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, reachedLen), r.sum)
+func (r historyHead) encode() []byte {
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, historyHeadLen), r.sum)
 	return binary.BigEndian.AppendUint64(b, uint64(r.time))
 }
 
 // historyHead returns the stored historyHead, or zero for an empty store.
-func (s *Store) reached() (reached, error) {
-	b, err := s.optionalSystem(keyReached)
+func (s *Store) historyHead() (historyHead, error) {
+	b, err := s.optionalSystem(keyHistoryHead)
 	if err != nil || b == nil {
-		return reached{}, err
+		return historyHead{}, err
 	}
-	return decodeReached(b)
+	return decodeHistoryHead(b)
 }
 
-func decodeReached(b []byte) (reached, error) {
-	if len(b) != reachedLen {
-		return reached{}, fmt.Errorf("%w: a history of %d bytes", ErrCorrupt, len(b))
+func decodeHistoryHead(b []byte) (historyHead, error) {
+	if len(b) != historyHeadLen {
+		return historyHead{}, fmt.Errorf("%w: a history of %d bytes", ErrCorrupt, len(b))
 	}
-	return reached{binary.BigEndian.Uint64(b), int64(binary.BigEndian.Uint64(b[8:]))}, nil
+	return historyHead{binary.BigEndian.Uint64(b), int64(binary.BigEndian.Uint64(b[8:]))}, nil
 }

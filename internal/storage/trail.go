@@ -9,11 +9,11 @@ const trailLength = 4096
 // comparing them with points from other replicas. Create it with [NewTrail]. It is safe for
 // concurrent use.
 type Trail struct {
-	mu     sync.Mutex
-	begun  uint64 // log index at which the trail starts
-	latest Point
-	points []Point // by index modulo trailLength
-	wanted Point   // a point from Compare that is ahead of latest, or zero
+	mu         sync.Mutex
+	firstIndex uint64 // log index at which the trail starts
+	latest     Point
+	points     []Point // by index modulo trailLength
+	pending    Point   // a point from Compare that is ahead of latest, or zero
 }
 
 // NewTrail returns an empty trail.
@@ -21,11 +21,11 @@ func NewTrail() *Trail { return &Trail{points: make([]Point, trailLength)} }
 
 // Reset clears the trail and restarts it at a point, for example after the state store was
 // replaced.
-func (t *Trail) Begin(at Point) {
+func (t *Trail) Reset(at Point) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	clear(t.points)
-	t.begun, t.wanted = at.Index, Point{}
+	t.firstIndex, t.pending = at.Index, Point{}
 	t.add(at)
 }
 
@@ -37,11 +37,11 @@ func (t *Trail) Add(points []Point) (ok bool) {
 	for _, p := range points {
 		t.add(p)
 	}
-	if t.wanted.Index == 0 || t.wanted.Index > t.latest.Index {
+	if t.pending.Index == 0 || t.pending.Index > t.latest.Index {
 		return true
 	}
-	wanted := t.wanted
-	t.wanted = Point{}
+	wanted := t.pending
+	t.pending = Point{}
 	return t.has(wanted)
 }
 
@@ -49,7 +49,7 @@ func (t *Trail) Add(points []Point) (ok bool) {
 // returns true if the point is too old to decide. Not every log entry reaches the state machine,
 // but all replicas apply the same entries, so a missing index is a mismatch.
 func (t *Trail) has(other Point) bool {
-	if other.Index < t.begun || t.latest.Index-other.Index >= trailLength {
+	if other.Index < t.firstIndex || t.latest.Index-other.Index >= trailLength {
 		return true // too old to decide
 	}
 	p := t.points[other.Index%trailLength]
@@ -75,8 +75,8 @@ func (t *Trail) Compare(other Point) (ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if other.Index > t.latest.Index {
-		if t.wanted.Index == 0 {
-			t.wanted = other
+		if t.pending.Index == 0 {
+			t.pending = other
 		}
 		return true
 	}

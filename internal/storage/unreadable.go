@@ -26,7 +26,7 @@ func isMediumError(err error) bool {
 
 // asReadDamage converts an error from opening or reading a file to a [DamageError] if it means that
 // data is lost. Other errors, such as running out of file descriptors, are returned unchanged.
-func unreadable(place string, fd storage.FileDesc, err error) error {
+func asReadDamage(place string, fd storage.FileDesc, err error) error {
 	switch {
 	case isMediumError(err):
 		return &DamageError{fileOf(place, fd), err}
@@ -39,8 +39,8 @@ func unreadable(place string, fd storage.FileDesc, err error) error {
 // readFailed converts err with asReadDamage, and reports corruption to the [Store.OnDamage]
 // callback. It must report here, because a background compaction has no caller: goleveldb retries
 // it silently.
-func (s *prefixSafe) readFailed(fd storage.FileDesc, err error) error {
-	err = unreadable(s.place, fd, err)
+func (s *crashSafeStorage) readFailed(fd storage.FileDesc, err error) error {
+	err = asReadDamage(s.path, fd, err)
 	s.onDamage.report(err)
 	return err
 }
@@ -48,15 +48,15 @@ func (s *prefixSafe) readFailed(fd storage.FileDesc, err error) error {
 // tableReader is an open table file that passes its read errors to readFailed.
 type tableReader struct {
 	storage.Reader
-	state *prefixSafe
-	fd    storage.FileDesc
+	stor *crashSafeStorage
+	fd   storage.FileDesc
 }
 
 // ReadAt implements io.ReaderAt. goleveldb reads tables only through this method.
 func (r tableReader) ReadAt(b []byte, at int64) (int, error) {
 	n, err := r.Reader.ReadAt(b, at)
 	if err != nil {
-		err = r.state.readFailed(r.fd, err)
+		err = r.stor.readFailed(r.fd, err)
 	}
 	return n, err
 }

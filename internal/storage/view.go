@@ -58,7 +58,7 @@ func (v *Snapshot) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) 
 	if keyspace.IsSystem(key) {
 		return nil, 0, leveldb.ErrNotFound
 	}
-	v.store.look()
+	v.store.countRead()
 	return v.store.splitGet(v.snap.Get(key, ro))
 }
 
@@ -71,9 +71,9 @@ func (v *Snapshot) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 	if keyspace.IsSystem(key) {
 		return false, nil
 	}
-	v.store.look()
+	v.store.countRead()
 	ret, err := v.snap.Has(key, ro)
-	return ret, v.store.damaged(err)
+	return ret, v.store.checkDamage(err)
 }
 
 // NewIterator returns an iterator over the range slice. A nil slice means all keys. The iterator
@@ -219,10 +219,10 @@ func (it *Iterator) Error() error {
 	}
 	if it.Iterator.Valid() {
 		if _, _, err := splitValue(it.Iterator.Value()); err != nil {
-			return it.store.damaged(err)
+			return it.store.checkDamage(err)
 		}
 	}
-	return it.store.damaged(it.Iterator.Error())
+	return it.store.checkDamage(it.Iterator.Error())
 }
 
 // Release releases the iterator. It may be called twice.

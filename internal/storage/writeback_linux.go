@@ -14,7 +14,7 @@ const (
 	writeBackSize = 256 << 10
 	// journalWriteBackDelay is the age at which write-back starts for a journal. During a bulk load
 	// a journal fills sooner, and is removed before it reaches the disk.
-	journalRest = time.Second
+	journalWriteBackDelay = time.Second
 )
 
 // writeBack returns a writer that makes the kernel write a journal or table back to the disk
@@ -26,34 +26,34 @@ func writeBack(w storage.Writer, fd storage.FileDesc) storage.Writer {
 	file, ok := w.(interface{ Fd() uintptr })
 	switch {
 	case ok && fd.Type == storage.TypeJournal: // writes to the store must not wait for the disk
-		return &writtenBack{Writer: w, file: file, syncFileRange: unix.SyncFileRange, early: true, from: time.Now().Add(journalRest)}
+		return &writeBackWriter{Writer: w, file: file, syncFileRange: unix.SyncFileRange, supported: true, from: time.Now().Add(journalWriteBackDelay)}
 	case ok && fd.Type == storage.TypeTable:
-		return &writtenBack{Writer: w, file: file, syncFileRange: unix.SyncFileRange, early: true, waits: true}
+		return &writeBackWriter{Writer: w, file: file, syncFileRange: unix.SyncFileRange, supported: true, waits: true}
 	}
 	return w
 }
 
-type writtenBack struct {
+type writeBackWriter struct {
 	storage.Writer
 	file          interface{ Fd() uintptr }
 	syncFileRange func(fd int, offset, size int64, flags int) error
 
-	early bool // cleared if sync_file_range turns out to be unsupported
-	waits bool // wait for the previous range after submitting the next
-	from  time.Time
+	supported bool // cleared if sync_file_range turns out to be unsupported
+	waits     bool // wait for the previous range after submitting the next
+	from      time.Time
 
 	before, done, size int64 // file offsets; the range from before to done was submitted last
 }
 
 // Write implements storage.Writer.
-func (w *writtenBack) Write(b []byte) (int, error) {
+func (w *writeBackWriter) Write(b []byte) (int, error) {
 	n, err := w.Writer.Write(b)
 	w.size += int64(n)
-	if err != nil || !w.early || w.size-w.done < writeBackSize || time.Now().Before(w.from) {
+	if err != nil || !w.supported || w.size-w.done < writeBackSize || time.Now().Before(w.from) {
 		return n, err
 	}
 	err = w.syncRange(w.done, w.size, unix.SYNC_FILE_RANGE_WRITE)
-	if err == nil && w.early && w.waits && w.done > 0 {
+	if err == nil && w.supported && w.waits && w.done > 0 {
 		// gVisor refuses WAIT_BEFORE without WAIT_AFTER.
 		err = w.syncRange(w.before, w.done, unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WAIT_AFTER)
 	}
@@ -62,13 +62,13 @@ func (w *writtenBack) Write(b []byte) (int, error) {
 }
 
 // syncRange calls sync_file_range. If the call is not supported, it turns early write-back off.
-func (w *writtenBack) syncRange(from, to int64, flags int) error {
+func (w *writeBackWriter) syncRange(from, to int64, flags int) error {
 	call := func() error { return w.syncFileRange(int(w.file.Fd()), from, to-from, flags) }
 	err := call()
 	// Call twice to tell the cases apart: the kernel reports a failed write-back only once, whereas
 	// an unsupported call fails every time.
 	if datadir.Unsupported(err) && datadir.Unsupported(call()) {
-		w.early = false
+		w.supported = false
 		return nil
 	}
 	return err

@@ -25,13 +25,13 @@ func TestWriteBack(t *testing.T) {
 		go func() { _, _ = io.Copy(io.Discard, r) }() // returns when the pipe is closed
 		for _, file := range []*os.File{f, pipe} {
 			w := writeBack(file, storage.FileDesc{Type: kind})
-			w.(*writtenBack).from = time.Time{} // skip journalWriteBackDelay
+			w.(*writeBackWriter).from = time.Time{} // skip journalWriteBackDelay
 			for rest := content; len(rest) > 0; {
 				n, err := w.Write(rest[:min(len(rest), 100_000)])
 				must(t, err)
 				rest = rest[n:]
 			}
-			if early := w.(*writtenBack).early; early != (file == f) {
+			if early := w.(*writeBackWriter).supported; early != (file == f) {
 				t.Errorf("%v: is %s written back: %v", kind, file.Name(), early)
 			}
 			must(t, w.Close())
@@ -61,7 +61,7 @@ func TestWriteBackErrors(t *testing.T) {
 		f, err := os.Create(filepath.Join(t.TempDir(), "file"))
 		must(t, err)
 		w, calls := writeBack(f, storage.FileDesc{Type: storage.TypeTable}), 0
-		w.(*writtenBack).syncFileRange = func(_ int, _, _ int64, flags int) error { calls++; return test.result(calls, flags) }
+		w.(*writeBackWriter).syncFileRange = func(_ int, _, _ int64, flags int) error { calls++; return test.result(calls, flags) }
 		for i := 0; i < 5 && err == nil; i++ {
 			_, err = w.Write(make([]byte, writeBackSize))
 		}

@@ -69,12 +69,12 @@ func bulkFloor(r Report) int64   { return r.Floor + r.Compaction }
 
 // voter is the leader's view of one voter's disk. The zero value counts as having enough space.
 type voter struct {
-	report     Report
-	loggedThen int64     // Guard.logged when report was requested
-	asked      time.Time // when the latest poll started
-	askedAt    int64     // Guard.logged at polledAt
-	polling    bool
-	silent     bool // the latest poll has failed
+	report         Report
+	loggedAtReport int64     // Guard.logged when report was requested
+	polledAt       time.Time // when the latest poll started
+	loggedAtPoll   int64     // Guard.logged at polledAt
+	polling        bool
+	unreachable    bool // the latest poll has failed
 }
 
 // NewGuard returns a guard that has no reports yet.
@@ -154,7 +154,7 @@ func (g *Guard) admitExempt(ctx context.Context, size int64) error {
 func (g *Guard) spend(c Cost) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if time.Since(g.renewed) >= pollInterval && g.full(0, halfReserve) == nil {
+	if time.Since(g.renewed) >= pollInterval && g.fullVoters(0, halfReserve) == nil {
 		clear(g.spent)
 		g.renewed = time.Now()
 	}
@@ -176,16 +176,16 @@ func (g *Guard) try(size int64, least threshold) (pending <-chan struct{}, full 
 	g.limit, g.due = math.MaxInt64, now.Add(pollInterval)
 	for address, v := range g.voters {
 		g.pollIfDue(address, v, now, size, least)
-		if v.polling && (!v.silent || now.Sub(v.asked) < maxWait) { // an unreachable voter may have recovered
+		if v.polling && (!v.unreachable || now.Sub(v.polledAt) < maxWait) { // an unreachable voter may have recovered
 			pending = g.changed
 		}
 	}
-	if g.full(size, reserve) == nil {
+	if g.fullVoters(size, reserve) == nil {
 		clear(g.spent)
 	} else {
 		g.limit = 0
 	}
-	if full = g.full(size, least); full == nil {
+	if full = g.fullVoters(size, least); full == nil {
 		g.logged += size
 	}
 	return pending, full
@@ -194,12 +194,12 @@ func (g *Guard) try(size int64, least threshold) (pending <-chan struct{}, full 
 // fullVoters describes the voters that would fall below a threshold if size more bytes were logged.
 // It returns nil if a majority stays above the threshold. It also returns nil if no reachable voter
 // is full, because reporting a lost quorum is raft's job. The caller holds mu.
-func (g *Guard) full(size int64, least threshold) (full []string) {
+func (g *Guard) fullVoters(size int64, least threshold) (full []string) {
 	withSpace := 0
 	for address, v := range g.voters {
 		switch {
-		case v.silent: // its last report may be outdated
-		case v.lacks(g.logged+size, least):
+		case v.unreachable: // its last report may be outdated
+		case v.belowThreshold(g.logged+size, least):
 			full = append(full, fmt.Sprintf("%s has %v", address, v.report))
 		default:
 			withSpace++
@@ -227,8 +227,8 @@ func (g *Guard) track(addresses []string) {
 
 // belowThreshold estimates whether the voter would be below a threshold once Guard.logged has
 // reached logged.
-func (v *voter) lacks(logged int64, least threshold) bool {
-	return least(v.report) > 0 && v.report.Free-copies*(logged-v.loggedThen) < least(v.report)
+func (v *voter) belowThreshold(logged int64, least threshold) bool {
+	return least(v.report) > 0 && v.report.Free-copies*(logged-v.loggedAtReport) < least(v.report)
 }
 
 // pollIfDue polls a voter in the background if its report is old, or too many bytes were logged
@@ -236,18 +236,18 @@ func (v *voter) lacks(logged int64, least threshold) bool {
 // caller holds mu.
 func (g *Guard) pollIfDue(address string, v *voter, now time.Time, size int64, least threshold) {
 	step := int64(math.MaxInt64 / 2)
-	if spare := v.report.Free - least(v.report); least(v.report) > 0 && spare > 0 && !v.silent {
+	if spare := v.report.Free - least(v.report); least(v.report) > 0 && spare > 0 && !v.unreachable {
 		step = spare/pollFraction/int64(max(v.report.Others, 0)+1) + 1 // other nodes share the disk
 	}
-	unreported := g.logged - v.askedAt
-	due := now.Sub(v.asked) >= pollInterval || unreported >= step ||
-		unreported > 0 && !v.silent && v.report.Free > least(v.report) && v.lacks(g.logged+size, least)
+	unreported := g.logged - v.loggedAtPoll
+	due := now.Sub(v.polledAt) >= pollInterval || unreported >= step ||
+		unreported > 0 && !v.unreachable && v.report.Free > least(v.report) && v.belowThreshold(g.logged+size, least)
 	if due && !v.polling {
-		v.asked, v.askedAt = now, g.logged
+		v.polledAt, v.loggedAtPoll = now, g.logged
 		v.polling = g.config.Tasks.Go(func() { g.poll(address, v) })
 	}
-	g.limit = min(g.limit, v.askedAt+step)
-	if next := v.asked.Add(pollInterval); !v.polling && next.Before(g.due) {
+	g.limit = min(g.limit, v.loggedAtPoll+step)
+	if next := v.polledAt.Add(pollInterval); !v.polling && next.Before(g.due) {
 		g.due = next
 	}
 }
@@ -256,8 +256,8 @@ func (g *Guard) poll(address string, v *voter) {
 	report, err := g.config.Ask(address)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if v.polling, v.silent = false, err != nil; err == nil {
-		v.report, v.loggedThen = report, v.askedAt
+	if v.polling, v.unreachable = false, err != nil; err == nil {
+		v.report, v.loggedAtReport = report, v.loggedAtPoll
 	}
 	g.limit = 0
 	close(g.changed)

@@ -82,7 +82,7 @@ type checker struct {
 
 	recovery   *datadir.Recovery // the interrupted recovery, or nil
 	relocating bool
-	older      bool // the directory needs an [Upgrade]
+	oldFormat  bool // the directory needs an [Upgrade]
 }
 
 func (c *checker) run() error {
@@ -116,7 +116,7 @@ func (c *checker) examine() error {
 	dir, kind := c.path("raft"), c.report.LogStore
 	log := raftlog.LogPath(dir, kind)
 	c.guard(log, func() (err error) {
-		c.log, err = raftlog.OpenReadOnly(c.ctx, dir, kind, c.found)
+		c.log, err = raftlog.OpenReadOnly(c.ctx, dir, kind, c.addProblem)
 		return err
 	})
 	if c.log != nil {
@@ -125,7 +125,7 @@ func (c *checker) examine() error {
 	}
 	c.guard(raftlog.StablePath(dir), func() error { return c.term(dir) })
 	c.continuity()
-	if c.older && !slices.ContainsFunc(c.report.Problems, func(p Problem) bool { return !p.Repairable }) {
+	if c.oldFormat && !slices.ContainsFunc(c.report.Problems, func(p Problem) bool { return !p.Repairable }) {
 		return refuseUnapplied(c.dir, c.store, c.log)
 	}
 	return nil
@@ -138,14 +138,14 @@ func (c *checker) path(elem ...string) string {
 // guard calls check, and records its error or panic as a problem with the file.
 func (c *checker) guard(file string, check func() error) {
 	if err := errs.CatchCorruption(check); err != nil {
-		c.found(file, err)
+		c.addProblem(file, err)
 	}
 }
 
 // addProblem records a problem. It is attributed to the file that err names, or else to file.
-func (c *checker) found(file string, err error) { c.note(file, err, false) }
+func (c *checker) addProblem(file string, err error) { c.record(file, err, false) }
 
-func (c *checker) note(file string, err error, repairable bool) {
+func (c *checker) record(file string, err error, repairable bool) {
 	if c.ctx.Err() != nil {
 		return // the error may be caused by the cancellation
 	}
@@ -183,14 +183,14 @@ func (c *checker) identity() error {
 	var damage *datadir.CorruptError
 	switch {
 	case errors.As(err, &damage):
-		c.found(damage.File, err)
+		c.addProblem(damage.File, err)
 	case err != nil:
 		return err
 	}
 	r := &c.report
 	r.Format, r.Address, r.ClusterID, r.Incarnation, r.LogStore = id.Format, id.Address, id.ClusterID, id.Incarnation, raftlog.Kind(id.LogStore)
-	c.older = err == nil && id.Outdated()
-	if c.older && id.Recovery != nil {
+	c.oldFormat = err == nil && id.Outdated()
+	if c.oldFormat && id.Recovery != nil {
 		return &UpgradeError{c.dir, interruptedRecovery}
 	}
 	if c.recovery = id.Recovery; c.recovery != nil {
@@ -220,7 +220,7 @@ func (c *checker) state() (err error) {
 	}
 	store, err := storage.OpenReadOnly(place, nil)
 	if err != nil {
-		c.found(place, err)
+		c.addProblem(place, err)
 		return nil
 	}
 	c.store = store
@@ -228,15 +228,15 @@ func (c *checker) state() (err error) {
 		c.outdated = err
 		return nil
 	}
-	if err := store.VerifyTables(c.ctx, func(err error) { c.found(place, err) }); err != nil {
+	if err := store.VerifyTables(c.ctx, func(err error) { c.addProblem(place, err) }); err != nil {
 		return err
 	}
 	c.guard(place, c.positions)
 	c.guard(place, c.content)
 	c.guard(place, func() error {
 		return store.Sessions(func(id uint64, data []byte) error {
-			if _, err := command.DecodeSession(data); err != nil && !c.older {
-				c.found(place, fmt.Errorf("session %d: %w", id, err))
+			if _, err := command.DecodeSession(data); err != nil && !c.oldFormat {
+				c.addProblem(place, fmt.Errorf("session %d: %w", id, err))
 			}
 			return nil
 		})
@@ -284,14 +284,14 @@ func (c *checker) positions() error {
 		return err
 	}
 	// After a crash, the id may not be in skiff.json yet.
-	if known := c.report.ClusterID; known != "" && id != nil && known != hex.EncodeToString(id) && !c.recovers(id) {
+	if known := c.report.ClusterID; known != "" && id != nil && known != hex.EncodeToString(id) && !c.isRecoveryID(id) {
 		return fmt.Errorf("the state is of cluster %x, the directory of %s", id, known)
 	}
 	return nil
 }
 
 // isRecoveryID reports whether id is the new cluster id of an interrupted recovery.
-func (c *checker) recovers(id []byte) bool {
+func (c *checker) isRecoveryID(id []byte) bool {
 	return c.recovery != nil && c.recovery.ClusterID == hex.EncodeToString(id)
 }
 
@@ -307,7 +307,7 @@ func (c *checker) content() error {
 			keys++
 		}
 		if err := storage.CheckPair(key, value, c.report.AppliedIndex); err != nil {
-			c.found(c.store.Place(), err)
+			c.addProblem(c.store.Path(), err)
 		}
 	})
 	if err != nil {
@@ -324,13 +324,13 @@ func (c *checker) continuity() {
 	if whole {
 		if err := disk.CheckContinuity(c.store, c.log); err != nil {
 			whole = false
-			c.found(c.dir, err)
+			c.addProblem(c.dir, err)
 		}
 	}
 	if c.store == nil {
 		return
 	}
 	for _, cut := range c.store.Cut() {
-		c.note(c.dir, cut, whole) // repairable only if the log still contains the lost writes
+		c.record(c.dir, cut, whole) // repairable only if the log still contains the lost writes
 	}
 }

@@ -25,10 +25,10 @@ func (c *checker) entries(path string) error {
 		err := c.log.GetLog(i, &entry)
 		switch {
 		case err != nil:
-			c.found(path, err)
+			c.addProblem(path, err)
 			continue
 		case entry.Term < term:
-			c.found(path, fmt.Errorf("entry %d is of term %d, after one of term %d", i, entry.Term, term))
+			c.addProblem(path, fmt.Errorf("entry %d is of term %d, after one of term %d", i, entry.Term, term))
 		}
 		term = entry.Term
 	}
@@ -39,7 +39,7 @@ func (c *checker) entries(path string) error {
 // term reads the stored term, and checks that it is not below the term of the log's last entry.
 func (c *checker) term(dir string) error {
 	inLog := c.report.Term
-	term, err := raftlog.ReadTerm(c.ctx, dir, c.found)
+	term, err := raftlog.ReadTerm(c.ctx, dir, c.addProblem)
 	if err != nil {
 		return err
 	}

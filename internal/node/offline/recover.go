@@ -128,7 +128,7 @@ func planRecovery(s *survey, id wire.ClusterID, now int64) (datadir.Recovery, er
 		return datadir.Recovery{}, notMember("of the members that it knows, %s, none is %s", strings.Join(s.members, ", "), s.address)
 	}
 	return datadir.Recovery{
-		ClusterID: id.String(), Index: beginning(s.last.Index, s.time, now), Term: s.term + 1,
+		ClusterID: id.String(), Index: startIndex(s.last.Index, s.time, now), Term: s.term + 1,
 		OldClusterID: s.clusterID, Members: s.members,
 		LastIndex: s.last.Index, LastTerm: s.last.Term, Applied: s.applied, Unapplied: s.unapplied,
 	}, nil
@@ -142,20 +142,20 @@ func planRecovery(s *survey, id wire.ClusterID, now int64) (datadir.Recovery, er
 // last is the last known index, and lastTime the state's time, which helps if this machine's clock
 // is behind. If last is ahead of both times, a clock was wrong when the old cluster started, and
 // the only option is to skip indexGap entries.
-func beginning(last uint64, lastTime, now int64) uint64 {
+func startIndex(last uint64, lastTime, now int64) uint64 {
 	if at := uint64(max(lastTime, now, 0)); at > last {
 		return at
 	}
-	return last + writtenSince
+	return last + indexGap
 }
 
 // indexGap is more entries than a cluster appends in a year at 30,000 entries per second.
-const writtenSince = 1_000_000_000_000
+const indexGap = 1_000_000_000_000
 
 // Steps returns the steps of the recovery, in order. After a crash, all steps must be repeated.
 func (r *Recovery) Steps() []func(context.Context) error {
 	return []func(context.Context) error{
-		r.begin, r.raiseTerm, r.applyLog, r.found, r.emptyLog, r.end,
+		r.begin, r.raiseTerm, r.applyLog, r.bootstrap, r.emptyLog, r.end,
 	}
 }
 
@@ -200,7 +200,7 @@ func (r *Recovery) applyLog(ctx context.Context) error {
 }
 
 // bootstrap durably switches the store to the new cluster, with this node as the only voter.
-func (r *Recovery) found(context.Context) error {
+func (r *Recovery) bootstrap(context.Context) error {
 	id, err := hex.DecodeString(r.Plan.ClusterID)
 	if err != nil {
 		return err
@@ -210,7 +210,7 @@ func (r *Recovery) found(context.Context) error {
 	if _, err := hex.Decode(admission.Incarnation[:], []byte(r.self.Incarnation)); err != nil {
 		return fmt.Errorf("incarnation of the directory: %w", err)
 	}
-	at := r.beginning()
+	at := r.startPosition()
 	c := storage.Configuration{Index: at.Index, Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{
 		{Suffrage: raft.Voter, ID: raft.ServerID(self), Address: raft.ServerAddress(self)},
 	}})}
@@ -221,7 +221,7 @@ func (r *Recovery) found(context.Context) error {
 	if history.Applied.Position != at { // already done if the step is being repeated
 		history.Follow(at, nil, nil)
 	}
-	if err := r.store.ForgetEntries(); err != nil {
+	if err := r.store.DeleteEntryRecords(); err != nil {
 		return err
 	}
 	var b storage.Batch
@@ -234,10 +234,10 @@ func (r *Recovery) found(context.Context) error {
 }
 
 // startPosition returns the log position at which the new cluster starts.
-func (r *Recovery) beginning() storage.Position {
+func (r *Recovery) startPosition() storage.Position {
 	return storage.Position{Index: r.Plan.Index, Term: r.Plan.Term}
 }
 
 func (r *Recovery) emptyLog(context.Context) error {
-	return r.log.Settle(raftlog.Position(r.beginning()), false)
+	return r.log.ReconcileSnapshot(raftlog.Position(r.startPosition()), false)
 }

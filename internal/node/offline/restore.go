@@ -52,7 +52,7 @@ func planRestore(m *backup.Manifest, now int64) datadir.Recovery {
 	var id wire.ClusterID
 	rand.Read(id[:]) // never fails, see its documentation
 	return datadir.Recovery{
-		ClusterID: id.String(), Index: beginning(m.Index, max(m.Made, m.Time), now), Term: m.Term + 1,
+		ClusterID: id.String(), Index: startIndex(m.Index, max(m.Made, m.Time), now), Term: m.Term + 1,
 		LastIndex: m.Index, LastTerm: m.Term, Applied: m.Index,
 	}
 }

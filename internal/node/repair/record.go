@@ -42,7 +42,7 @@ func recentRepairs(id datadir.Identity) (recent []string) {
 }
 
 // recordRepair records a repair that has just succeeded, and clears the record of the corruption.
-func noteRepair(id *datadir.Identity) {
+func recordRepair(id *datadir.Identity) {
 	id.Repairs = strings.Join(append(recentRepairs(*id), strconv.FormatInt(time.Now().Unix(), 10)), " ")
 	id.DamagedState, id.Damage = "", ""
 }

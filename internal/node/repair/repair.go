@@ -66,14 +66,14 @@ func (r *Repair) Run(ctx context.Context) (source string, index uint64, err erro
 	var failures []error
 	answered := false
 	for _, source := range r.rank(ctx) {
-		answered = answered || source.answered
+		answered = answered || source.reachable
 		if source.err == nil {
 			var state snapshot.Fetched
 			if state, source.err = r.fetch(ctx, source.address); source.err == nil {
 				return source.address, state.Marker.Index, r.install(state)
 			}
 		}
-		if source.answered { // a dial error already names the address
+		if source.reachable { // a dial error already names the address
 			source.err = fmt.Errorf("from %s: %w", address.Short(source.address), source.err)
 		}
 		failures = append(failures, source.err)
@@ -86,10 +86,10 @@ func (r *Repair) Run(ctx context.Context) (source string, index uint64, err erro
 
 // candidate is a source, and the log index of the state that it offers.
 type candidate struct {
-	address  string
-	answered bool // the dial has succeeded
-	index    uint64
-	err      error
+	address   string
+	reachable bool // the dial has succeeded
+	index     uint64
+	err       error
 }
 
 // rank asks all sources for their index, and returns them with the highest index first. The state
@@ -103,7 +103,7 @@ func (r *Repair) rank(ctx context.Context) []candidate {
 			c.address = source
 			c.err = r.withConn(ctx, source, func(conn net.Conn) error {
 				marker, err := snapshot.Peek(conn)
-				c.answered, c.index = true, marker.Index
+				c.reachable, c.index = true, marker.Index
 				return err
 			})
 		})
@@ -217,7 +217,7 @@ func (r *Repair) install(state snapshot.Fetched) error {
 	if err != nil {
 		return &InstallError{err}
 	}
-	if err := r.Volume.Update(noteRepair); err != nil {
+	if err := r.Volume.Update(recordRepair); err != nil {
 		return &InstallError{err}
 	}
 	return nil

@@ -40,14 +40,14 @@ func Fetch(conn net.Conn, root storage.Root, o *opt.Options, accept func(m stora
 		err = accept(h.Marker, h.Size)
 	}
 	if err != nil {
-		return Fetched{}, explainEnd(err)
+		return Fetched{}, explainEOF(err)
 	}
 	state := Fetched{Name: storage.NewStateName(), Marker: h.Marker}
 	stop := keepAlive(conn)
 	state.Store, err = storage.Import(root, state.Name, o, r, h.Marker)
 	stop()
 	if err != nil {
-		return Fetched{}, errors.Join(explainEnd(err), root.Remove(state.Name))
+		return Fetched{}, errors.Join(explainEOF(err), root.Remove(state.Name))
 	}
 	_ = writeFrame(conn, []byte(state.Name)) // only tells the sender that the transfer is complete
 	return state, nil
@@ -57,7 +57,7 @@ func Fetch(conn net.Conn, root storage.Root, o *opt.Options, accept func(m stora
 // connection, which aborts the transfer.
 func Peek(conn net.Conn) (storage.Marker, error) {
 	_, _, h, err := request(conn)
-	return h.Marker, explainEnd(err)
+	return h.Marker, explainEOF(err)
 }
 
 // request starts a transfer and reads its header. The caller reads the rest from r, and writes
@@ -73,7 +73,7 @@ func request(conn net.Conn) (_ net.Conn, r *bufio.Reader, h head, err error) {
 	return conn, r, h, err
 }
 
-func explainEnd(err error) error {
+func explainEOF(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return fmt.Errorf("it has closed the connection, and its log says why: %w", err)
 	}

@@ -165,7 +165,7 @@ func send(t testing.TB, from, to *node) []byte {
 func transfer(t testing.TB, from, to *node, damage func(net.Conn) net.Conn) (token []byte, sent, received error) {
 	t.Helper()
 	near, far := net.Pipe()
-	near = impatient{near, func() { _ = far.SetReadDeadline(time.Now()) }} // fails only if the pipe is closed
+	near = failFastConn{near, func() { _ = far.SetReadDeadline(time.Now()) }} // fails only if the pipe is closed
 	done := make(chan error)
 	go func() {
 		err := to.Receive("leader", far)
@@ -181,28 +181,28 @@ func transfer(t testing.TB, from, to *node, damage func(net.Conn) net.Conn) (tok
 	return token, sent, received
 }
 
-// impatient is the sender's end of a pipe, and avoids waiting for timeouts. When the sender starts
+// failFastConn is the sender's end of a pipe, and avoids waiting for timeouts. When the sender starts
 // to wait for a reply, the receiver has read everything. If the receiver still waits for more, it
 // has received a corrupt length, and impatient makes its read fail immediately. Over a network that
 // read would fail after StallTimeout.
-type impatient struct {
+type failFastConn struct {
 	net.Conn
 	ended func()
 }
 
-func (i impatient) Read(b []byte) (int, error) {
+func (i failFastConn) Read(b []byte) (int, error) {
 	i.ended()
 	return i.Conn.Read(b)
 }
 
-// spoiled is a connection that closes after n bytes or, with flip, corrupts byte n.
-type spoiled struct {
+// corruptingConn is a connection that closes after n bytes or, with flip, corrupts byte n.
+type corruptingConn struct {
 	net.Conn
 	n    int
 	flip bool
 }
 
-func (s *spoiled) Write(b []byte) (int, error) {
+func (s *corruptingConn) Write(b []byte) (int, error) {
 	switch {
 	case s.n >= len(b):
 	case s.flip && s.n >= 0:

@@ -23,7 +23,7 @@ func (t *Transfers) UnderWay() []Transfer {
 }
 
 // track lists a transfer as in progress until end is called. count adds to its byte count.
-func (t *Transfers) begin(started Transfer) (count func(n int), end func()) {
+func (t *Transfers) track(started Transfer) (count func(n int), end func()) {
 	const step = 1 << 20
 	reported := int64(0)
 	r := &started

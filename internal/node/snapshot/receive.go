@@ -17,20 +17,20 @@ import (
 // Receive replies with a token that identifies it. Receive aborts any earlier transfer that is
 // still in progress.
 func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
-	defer t.exclude(conn)()
+	defer t.preempt(conn)()
 	r := bufio.NewReaderSize(conn, pieceSize)
 	h, err := readHead(r)
 	if err != nil {
 		return fmt.Errorf("receive snapshot: %w", err)
 	}
-	if err := t.keep(nil); err != nil { // an earlier state was never restored; free its space
+	if err := t.setReceived(nil); err != nil { // an earlier state was never restored; free its space
 		return fmt.Errorf("receive snapshot: remove an unused state: %w", err)
 	}
 	free, _ := t.config.Root.Free()
-	if err := t.full.check(h.Size, free); err != nil {
+	if err := t.noSpace.check(h.Size, free); err != nil {
 		return fmt.Errorf("receive snapshot: %w", err)
 	}
-	progress, end := t.begin(Transfer{Peer: from, Receiving: true, Index: h.Marker.Index, Total: h.Size})
+	progress, end := t.track(Transfer{Peer: from, Receiving: true, Index: h.Marker.Index, Total: h.Size})
 	defer end()
 	next := &receivedState{token: rand.Text(), name: storage.NewStateName(), from: from, marker: h.Marker}
 	stop := keepAlive(conn)
@@ -39,9 +39,9 @@ func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 	if err != nil {
 		err = errors.Join(err, t.config.Root.Remove(next.name))
 		free, _ = t.config.Root.Free()
-		return t.full.note(err, h.Size, free)
+		return t.noSpace.record(err, h.Size, free)
 	}
-	if err := t.keep(next); err != nil {
+	if err := t.setReceived(next); err != nil {
 		return err
 	}
 	return writeFrame(conn, []byte(next.token))
@@ -56,15 +56,15 @@ func readHead(r io.Reader) (h head, err error) {
 }
 
 // incomingTransfer is a running call of Receive.
-type reception struct {
+type incomingTransfer struct {
 	conn io.Closer
 	done chan struct{}
 }
 
 // preempt aborts the previous call of Receive, and waits until it has returned, because each call
 // may hold a whole state in memory or on disk. The caller must call end when it returns.
-func (t *Transfers) exclude(conn io.Closer) (end func()) {
-	r := &reception{conn, make(chan struct{})}
+func (t *Transfers) preempt(conn io.Closer) (end func()) {
+	r := &incomingTransfer{conn, make(chan struct{})}
 	t.mu.Lock()
 	earlier := t.incoming
 	t.incoming = r

@@ -38,7 +38,7 @@ func TestInterruptedTransferLeavesNoFiles(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for at := 0; at < size; at += 1 + r.IntN(60) {
 		for _, flip := range []bool{false, true} {
-			_, sent, received := transfer(t, from, to, func(c net.Conn) net.Conn { return &spoiled{c, at, flip} })
+			_, sent, received := transfer(t, from, to, func(c net.Conn) net.Conn { return &corruptingConn{c, at, flip} })
 			if received == nil || sent == nil {
 				t.Errorf("byte %d of %d, flipped %v: sender %v, receiver %v", at, size, flip, sent, received)
 			}
@@ -153,7 +153,7 @@ func TestOneTransferIsReceivedAtATime(t *testing.T) {
 		end := func() {}
 		for i := range 3 {
 			begun := make(chan func(), 1)
-			go func() { begun <- s.exclude(hungUp()) }()
+			go func() { begun <- s.preempt(hungUp()) }()
 			synctest.Wait()
 			if i > 0 && len(begun) > 0 {
 				t.Errorf("reception %d has begun, and the one before has not ended", i)
@@ -213,7 +213,7 @@ func TestNextTransferFirstRemovesAnUnusedState(t *testing.T) {
 	size := 0
 	_, sent, received := transfer(t, from, to, func(c net.Conn) net.Conn { return counter{c, &size} })
 	noError(t, errors.Join(sent, received))
-	if _, _, received = transfer(t, from, to, func(c net.Conn) net.Conn { return &spoiled{c, size - 1, false} }); received == nil {
+	if _, _, received = transfer(t, from, to, func(c net.Conn) net.Conn { return &corruptingConn{c, size - 1, false} }); received == nil {
 		t.Fatal("a truncated transfer succeeds")
 	}
 	if states := to.states(t); len(states) != 1 {

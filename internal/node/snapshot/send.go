@@ -105,7 +105,7 @@ func (o *Outgoing) Send(ctx context.Context, to string, conn net.Conn) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
-	progress, end := o.transfers.begin(Transfer{Peer: to, Index: o.Marker.Index, Total: o.size})
+	progress, end := o.transfers.track(Transfer{Peer: to, Index: o.Marker.Index, Total: o.size})
 	defer end()
 	w := bufio.NewWriterSize(&limitedWriter{ctx, conn, o.transfers.limiter, func(n int) {
 		o.hold.Use()

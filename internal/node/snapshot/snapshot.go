@@ -59,14 +59,14 @@ type Config struct {
 type Transfers struct {
 	config  Config
 	limiter *rate.Limiter
-	full    lastFull
+	noSpace noSpaceBackoff
 	exports atomic.Int32 // running calls of Serve
 
 	mu       sync.Mutex
-	received *receivedState   // the latest received state, until it is restored
-	incoming *reception       // the latest call of Receive, which may have returned
-	running  []*Transfer      // oldest first
-	retired  []*storage.Store // replaced stores, which may still have open views
+	received *receivedState    // the latest received state, until it is restored
+	incoming *incomingTransfer // the latest call of Receive, which may have returned
+	running  []*Transfer       // oldest first
+	retired  []*storage.Store  // replaced stores, which may still have open views
 
 	removals sync.WaitGroup // removals of retired stores; added to under mu, while raft runs
 }
@@ -91,7 +91,7 @@ func New(c Config) *Transfers {
 // Close removes a received store that was not restored. It also closes the replaced stores, which
 // invalidates their open views. All calls of Receive and Restore must have returned.
 func (t *Transfers) Close() error {
-	errs := []error{t.keep(nil)}
+	errs := []error{t.setReceived(nil)}
 	t.removals.Wait()
 	for _, old := range t.retired {
 		errs = append(errs, old.Close())
@@ -100,7 +100,7 @@ func (t *Transfers) Close() error {
 }
 
 // setReceived remembers a received state, or nil, and removes the previously received state.
-func (t *Transfers) keep(next *receivedState) error {
+func (t *Transfers) setReceived(next *receivedState) error {
 	t.mu.Lock()
 	old := t.received
 	t.received = next
@@ -170,7 +170,7 @@ func (t *Transfers) adopt(next *receivedState) error {
 	if err := t.config.Machine.Replace(next.store); err != nil {
 		return err
 	}
-	return t.config.Log.Settle(raftlog.Position(next.marker.Position), true)
+	return t.config.Log.ReconcileSnapshot(raftlog.Position(next.marker.Position), true)
 }
 
 // retire removes a replaced store in the background, because it can be large.

@@ -17,7 +17,7 @@ const retryFullAfter = 10 * time.Minute
 
 // noSpaceBackoff remembers the last transfer that did not fit on the disk, so that the leader does
 // not send the same state over and over. It is safe for concurrent use.
-type lastFull struct {
+type noSpaceBackoff struct {
 	mu         sync.Mutex
 	at         time.Time // when the transfer failed; zero if no transfer did
 	size, free int64     // the announced size, and the free space after the cleanup
@@ -25,7 +25,7 @@ type lastFull struct {
 
 // record remembers a failed transfer if the disk was full, and then adds the sizes to the error.
 // Other errors are returned unchanged.
-func (l *lastFull) note(err error, size, free int64) error {
+func (l *noSpaceBackoff) record(err error, size, free int64) error {
 	if !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
 		return err
 	}
@@ -37,7 +37,7 @@ func (l *lastFull) note(err error, size, free int64) error {
 
 // check returns an error if a transfer would likely fail like the recorded transfer. It ignores
 // small changes, because both the size and the free space fluctuate.
-func (l *lastFull) check(size, free int64) error {
+func (l *noSpaceBackoff) check(size, free int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if margin := l.size / 16; l.at.IsZero() || time.Since(l.at) >= retryFullAfter || free > l.free+margin || size < l.size-margin {

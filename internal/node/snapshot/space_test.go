@@ -27,8 +27,8 @@ func TestTransferThatDidNotFitIsNotRepeated(t *testing.T) {
 		"ten minutes later":   {syscall.ENOSPC, size, free, retryFullAfter, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var last lastFull
-			if err := last.note(test.failure, size, free); !errors.Is(err, test.failure) {
+			var last noSpaceBackoff
+			if err := last.record(test.failure, size, free); !errors.Is(err, test.failure) {
 				t.Errorf("%s: %v", name, err)
 			}
 			time.Sleep(test.after)

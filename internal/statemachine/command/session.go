@@ -62,7 +62,7 @@ func (s *Session) Lookup(span Span) (o Outcome, seen bool) {
 	if i < len(s.outcomes) {
 		span.Count = min(span.Count, s.outcomes[i].First-span.First)
 	}
-	known := s.known()
+	known := s.retained()
 	i, found = slices.BinarySearchFunc(known, span.First, Span.compare)
 	if found {
 		span.Count = min(span.Count, known[i].End()-span.First)
@@ -76,7 +76,7 @@ func (s *Session) Lookup(span Span) (o Outcome, seen bool) {
 
 // retained returns the sequence numbers that the sender may still ask about: kept, and all numbers
 // from low on.
-func (s *Session) known() []Span {
+func (s *Session) retained() []Span {
 	return append(slices.Clone(s.kept), Span{First: s.low, Count: math.MaxUint64 - s.low})
 }
 
@@ -133,7 +133,7 @@ func (s *Session) Advance(low uint64, kept []Span) {
 
 // restrict drops the outcomes that are outside the retained sequence numbers.
 func (s *Session) restrict() {
-	known := s.known()
+	known := s.retained()
 	var outcomes []Outcome
 	for _, o := range s.outcomes {
 		for _, span := range o.within(known) {
@@ -153,9 +153,9 @@ func (s *Session) weight() (weight int) {
 
 // trim drops the outcomes with the lowest sequence numbers until the weight is at most maxWeight,
 // and moves the low-water mark past them.
-func (s *Session) trim(room int) {
+func (s *Session) trim(maxWeight int) {
 	weight, drop := s.weight(), 0
-	for ; weight > room; drop++ {
+	for ; weight > maxWeight; drop++ {
 		weight -= s.outcomes[drop].weight()
 	}
 	if drop == 0 {

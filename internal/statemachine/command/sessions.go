@@ -15,11 +15,11 @@ const MaxAllRemembered = 1 << 19
 // operation does not depend on the number of sessions. It is not safe for concurrent use, except
 // that [Sessions.CloseIdleCommands] may be called at any time.
 type Sessions struct {
-	kept int // total weight of all sessions
+	weight int // total weight of all sessions
 
-	mu   sync.Mutex // held to modify the fields below, and by CloseIdleCommands to read them
-	byID map[uint64]*Session
-	ends Session // of the circular list: older is the most recently used session, newer the least
+	mu       sync.Mutex // held to modify the fields below, and by CloseIdleCommands to read them
+	byID     map[uint64]*Session
+	sentinel Session // of the circular list: older is the most recently used session, newer the least
 }
 
 // NewSessions returns a table with the sessions in byID.
@@ -32,8 +32,8 @@ func NewSessions(byID map[uint64]*Session) *Sessions {
 // Replace replaces all sessions with the sessions in byID.
 func (t *Sessions) Replace(byID map[uint64]*Session) {
 	t.mu.Lock()
-	t.byID, t.kept = map[uint64]*Session{}, 0
-	t.ends.older, t.ends.newer = &t.ends, &t.ends
+	t.byID, t.weight = map[uint64]*Session{}, 0
+	t.sentinel.older, t.sentinel.newer = &t.sentinel, &t.sentinel
 	t.mu.Unlock()
 	ids := make([]uint64, 0, len(byID))
 	for id := range byID {
@@ -78,25 +78,25 @@ func (t *Sessions) Remove(id uint64) {
 	defer t.mu.Unlock()
 	if s := t.byID[id]; s != nil {
 		s.unlink()
-		t.kept -= s.accounted
+		t.weight -= s.accounted
 		delete(t.byID, id)
 	}
 }
 
 // Oldest returns the least recently used session. ok is false if the table is empty.
 func (t *Sessions) Oldest() (id, lastIndex uint64, ok bool) {
-	s := t.ends.newer
-	return s.id, s.LastIndex, s != &t.ends
+	s := t.sentinel.newer
+	return s.id, s.LastIndex, s != &t.sentinel
 }
 
 // CloseIdleCommands returns commands that close the sessions that have been idle since a log index,
 // least recently used first. The parameter most limits the number of commands, and keep is the
 // number of sessions that must remain.
-func (t *Sessions) Silent(index uint64, keep, most int) (ends [][]byte) {
+func (t *Sessions) CloseIdleCommands(index uint64, keep, most int) (ends [][]byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	most = min(most, len(t.byID)-keep)
-	for s := t.ends.newer; len(ends) < most && s.LastIndex <= index; s = s.newer {
+	for s := t.sentinel.newer; len(ends) < most && s.LastIndex <= index; s = s.newer {
 		ends = append(ends, EncodeEnd(s.id, s.Secret))
 	}
 	return ends
@@ -106,7 +106,7 @@ func (t *Sessions) Silent(index uint64, keep, most int) (ends [][]byte) {
 // it trims the session to its share.
 func (t *Sessions) Account(s *Session) {
 	t.count(s)
-	if t.kept > MaxAllRemembered {
+	if t.weight > MaxAllRemembered {
 		s.trim(MaxAllRemembered / len(t.byID))
 		t.count(s)
 	}
@@ -114,13 +114,13 @@ func (t *Sessions) Account(s *Session) {
 
 func (t *Sessions) count(s *Session) {
 	weight := s.weight()
-	t.kept += weight - s.accounted
+	t.weight += weight - s.accounted
 	s.accounted = weight
 }
 
 func (t *Sessions) append(s *Session) {
-	last := t.ends.older
-	last.newer, s.older, s.newer, t.ends.older = s, last, &t.ends, s
+	last := t.sentinel.older
+	last.newer, s.older, s.newer, t.sentinel.older = s, last, &t.sentinel, s
 }
 
 func (s *Session) unlink() { s.older.newer, s.newer.older = s.newer, s.older }

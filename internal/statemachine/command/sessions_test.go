@@ -58,7 +58,7 @@ func TestOldestSessions(t *testing.T) {
 					want = append(want, command.EncodeEnd(id, command.Proof{}))
 				}
 			}
-			if got := table.Silent(silent, keep, most); !slices.EqualFunc(got, want, bytes.Equal) {
+			if got := table.CloseIdleCommands(silent, keep, most); !slices.EqualFunc(got, want, bytes.Equal) {
 				t.Fatalf("silent since %d, of %v: %x, want %x", silent, model, got, want)
 			}
 		}

@@ -25,7 +25,7 @@ const (
 )
 
 // MaxIdleEntries is the number of log entries without a query after which recording stops.
-const Idle = 1 << 20
+const MaxIdleEntries = 1 << 20
 
 // Record tracks the keys that recent log entries have written. Recording starts with the first
 // query, and stops after MaxIdleEntries entries without a query. While it is off, writes have no
@@ -42,9 +42,9 @@ type Record struct {
 }
 
 type head struct {
-	horizon uint64 // all writes after this log index are recorded
-	divide  uint64 // the last log entry of the older generation
-	asked   uint64 // the latest log entry with a query; 0 if recording is off
+	horizon   uint64 // all writes after this log index are recorded
+	olderEnd  uint64 // the last log entry of the older generation
+	lastQuery uint64 // the latest log entry with a query; 0 if recording is off
 }
 
 // generation holds the keys that a run of consecutive log entries has written.
@@ -81,7 +81,7 @@ func Load(s *storage.Store) (*Record, error) {
 			return fmt.Errorf("%w: recent writes of log entry %d", err, index)
 		}
 		g := &r.newer
-		if index <= r.divide {
+		if index <= r.olderEnd {
 			g = &r.older
 		}
 		for _, key := range keys {
@@ -119,10 +119,10 @@ func (r *Record) Save(b *storage.Batch) {
 
 // encode returns the stored form of the head, or nil if recording is off.
 func (h head) encode() (data []byte) {
-	if h.asked == 0 {
+	if h.lastQuery == 0 {
 		return nil
 	}
-	for _, n := range []uint64{h.horizon, h.divide, h.asked} {
+	for _, n := range []uint64{h.horizon, h.olderEnd, h.lastQuery} {
 		data = binary.BigEndian.AppendUint64(data, n)
 	}
 	return data
@@ -131,12 +131,12 @@ func (h head) encode() (data []byte) {
 // Write records that the log entry at index writes key. The index must not decrease from one call
 // to the next.
 func (r *Record) Write(key []byte, index uint64) {
-	if r.asked == 0 {
+	if r.lastQuery == 0 {
 		return
 	}
-	if index-r.asked > Idle {
-		r.begin(0)
-		r.asked = 0
+	if index-r.lastQuery > MaxIdleEntries {
+		r.restart(0)
+		r.lastQuery = 0
 		return
 	}
 	if index <= r.horizon {
@@ -145,19 +145,19 @@ func (r *Record) Write(key []byte, index uint64) {
 	g := &r.newer
 	if last := len(g.entries) - 1; (g.keys >= r.maxKeys || g.bytes >= MaxBytes) && g.entries[last].index != index {
 		r.drop(&r.older)
-		r.horizon, r.divide = r.divide, g.entries[last].index
+		r.horizon, r.olderEnd = r.olderEnd, g.entries[last].index
 		r.older, r.newer = r.newer, generation{}
 	}
 	if e := g.add(string(key), index); len(e.keys) > r.maxKeys || e.bytes > MaxBytes {
-		r.begin(index)
+		r.restart(index)
 	}
 }
 
 // restart discards all recorded writes, and moves the horizon to index.
-func (r *Record) begin(index uint64) {
+func (r *Record) restart(index uint64) {
 	r.drop(&r.older)
 	r.drop(&r.newer)
-	r.horizon, r.divide = index, index
+	r.horizon, r.olderEnd = index, index
 }
 
 func (r *Record) drop(g *generation) {
@@ -200,10 +200,10 @@ const (
 // Since reports whether any key in [start, limit) was written after version. index is the log entry
 // that makes the query. Its own earlier writes count too.
 func (r *Record) Since(version uint64, start, limit []byte, index uint64) Answer {
-	if r.asked == 0 {
-		r.begin(index)
+	if r.lastQuery == 0 {
+		r.restart(index)
 	}
-	r.asked = index
+	r.lastQuery = index
 	if version < r.horizon {
 		return TooOld
 	}

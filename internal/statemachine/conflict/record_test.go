@@ -23,7 +23,7 @@ type write struct {
 }
 
 func (m *model) write(key string, index uint64, maxKeys int) {
-	if m.asked != 0 && index-m.asked > Idle {
+	if m.asked != 0 && index-m.asked > MaxIdleEntries {
 		*m = model{}
 	}
 	w := write{key, index}
@@ -79,7 +79,7 @@ func TestRecordModel(t *testing.T) {
 		key := rapid.SampledFrom([]string{"", "a", "aa", "b", "ba", "c", "d"})
 		index := uint64(0)
 		for range rapid.IntRange(1, 60).Draw(t, "entries") {
-			index += rapid.SampledFrom([]uint64{1, 1, 1, 2, Idle / 2, Idle + 1}).Draw(t, "step")
+			index += rapid.SampledFrom([]uint64{1, 1, 1, 2, MaxIdleEntries / 2, MaxIdleEntries + 1}).Draw(t, "step")
 			for range rapid.IntRange(0, 4).Draw(t, "writes and questions") {
 				k := key.Draw(t, "key")
 				if rapid.IntRange(0, 2).Draw(t, "write") > 0 {

@@ -66,7 +66,7 @@ func (o *Overlay) Each(fn func(key, value []byte, deleted bool)) {
 // with the returned iterator, which behaves like a goleveldb iterator.
 func (o *Overlay) NewIterator(base iterator.Iterator, slice *util.Range) iterator.Iterator {
 	o.epoch++
-	return &merged{
+	return &mergeIterator{
 		base: child{Iterator: base}, over: child{Iterator: newTreeIterator(o.root, slice)},
 		key: []byte{}, // Key must not return nil for the empty key
 	}
@@ -101,7 +101,7 @@ func (c *child) seekBefore(key []byte) {
 // mergeIterator merges two sorted iterators. While it is at a key, the child that provides the key
 // is positioned on it. The other child is on the same key, or on its nearest key in the direction
 // of the last move.
-type merged struct {
+type mergeIterator struct {
 	util.BasicReleaser
 	base, over child
 	pos        position
@@ -110,38 +110,38 @@ type merged struct {
 	err        error
 }
 
-func (m *merged) usable() bool {
+func (m *mergeIterator) usable() bool {
 	if m.Released() {
 		m.err = leveldb.ErrIterReleased
 	}
 	return m.err == nil
 }
 
-func (m *merged) First() bool {
+func (m *mergeIterator) First() bool {
 	if !m.usable() {
 		return false
 	}
 	m.base.ok, m.over.ok = m.base.First(), m.over.First()
-	return m.settle(false)
+	return m.findVisible(false)
 }
 
-func (m *merged) Last() bool {
+func (m *mergeIterator) Last() bool {
 	if !m.usable() {
 		return false
 	}
 	m.base.ok, m.over.ok = m.base.Last(), m.over.Last()
-	return m.settle(true)
+	return m.findVisible(true)
 }
 
-func (m *merged) Seek(key []byte) bool {
+func (m *mergeIterator) Seek(key []byte) bool {
 	if !m.usable() {
 		return false
 	}
 	m.base.ok, m.over.ok = m.base.Seek(key), m.over.Seek(key)
-	return m.settle(false)
+	return m.findVisible(false)
 }
 
-func (m *merged) Next() bool {
+func (m *mergeIterator) Next() bool {
 	switch {
 	case !m.usable():
 		return false
@@ -157,10 +157,10 @@ func (m *merged) Next() bool {
 			c.ok = c.Next()
 		}
 	}
-	return m.settle(false)
+	return m.findVisible(false)
 }
 
-func (m *merged) Prev() bool {
+func (m *mergeIterator) Prev() bool {
 	switch {
 	case !m.usable():
 		return false
@@ -171,29 +171,29 @@ func (m *merged) Prev() bool {
 	case !m.backward:
 		m.base.seekBefore(m.key)
 		m.over.seekBefore(m.key)
-		return m.settle(true)
+		return m.findVisible(true)
 	}
 	for _, c := range []*child{&m.base, &m.over} {
 		if c.on(m.key) {
 			c.ok = c.Prev()
 		}
 	}
-	return m.settle(true)
+	return m.findVisible(true)
 }
 
 // findVisible moves to the nearest key that is not deleted, starting from the children's positions.
-func (m *merged) settle(backward bool) bool {
+func (m *mergeIterator) findVisible(backward bool) bool {
 	m.backward = backward
 	for m.base.ok || m.over.ok {
 		if !m.base.ok && m.base.Error() != nil {
 			break // the next key of base is unknown
 		}
 		if !m.overIsNearest() {
-			return m.stand(m.base.Key(), m.base.Value())
+			return m.setCurrent(m.base.Key(), m.base.Value())
 		}
 		v := m.over.Value()
 		if v[0] == present {
-			return m.stand(m.over.Key(), v[1:])
+			return m.setCurrent(m.over.Key(), v[1:])
 		}
 		m.skipDeleted()
 	}
@@ -202,7 +202,7 @@ func (m *merged) settle(backward bool) bool {
 
 // overIsNearest reports whether the overlay provides the nearest key. If both children are on the
 // same key, the overlay wins.
-func (m *merged) overIsNearest() bool {
+func (m *mergeIterator) overIsNearest() bool {
 	switch {
 	case !m.over.ok:
 		return false
@@ -216,7 +216,7 @@ func (m *merged) overIsNearest() bool {
 	return c <= 0
 }
 
-func (m *merged) skipDeleted() {
+func (m *mergeIterator) skipDeleted() {
 	move := iterator.Iterator.Next
 	if m.backward {
 		move = iterator.Iterator.Prev
@@ -227,12 +227,12 @@ func (m *merged) skipDeleted() {
 	m.over.ok = move(m.over.Iterator)
 }
 
-func (m *merged) stand(key, value []byte) bool {
+func (m *mergeIterator) setCurrent(key, value []byte) bool {
 	m.key, m.value, m.pos = append(m.key[:0], key...), value, onKey
 	return true
 }
 
-func (m *merged) end() bool {
+func (m *mergeIterator) end() bool {
 	m.err = m.base.Error()
 	m.value = nil
 	m.pos = afterLast
@@ -242,25 +242,25 @@ func (m *merged) end() bool {
 	return false
 }
 
-func (m *merged) Valid() bool { return m.err == nil && m.pos == onKey && !m.Released() }
+func (m *mergeIterator) Valid() bool { return m.err == nil && m.pos == onKey && !m.Released() }
 
-func (m *merged) Key() []byte {
+func (m *mergeIterator) Key() []byte {
 	if !m.Valid() {
 		return nil
 	}
 	return m.key
 }
 
-func (m *merged) Value() []byte {
+func (m *mergeIterator) Value() []byte {
 	if !m.Valid() {
 		return nil
 	}
 	return m.value
 }
 
-func (m *merged) Error() error { return m.err }
+func (m *mergeIterator) Error() error { return m.err }
 
-func (m *merged) Release() {
+func (m *mergeIterator) Release() {
 	if !m.Released() {
 		m.base.Release()
 		m.over.Release()

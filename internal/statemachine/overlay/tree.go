@@ -122,9 +122,9 @@ func (n *node) each(fn func(*node)) {
 // treeIterator iterates over the part of a tree that is in slice. Next and Prev need a valid position.
 type treeIterator struct {
 	util.BasicReleaser
-	root  *node
-	slice util.Range
-	now   *node // nil before the first and after the last key
+	root    *node
+	slice   util.Range
+	current *node // nil before the first and after the last key
 }
 
 func newTreeIterator(root *node, slice *util.Range) *treeIterator {
@@ -137,34 +137,34 @@ func newTreeIterator(root *node, slice *util.Range) *treeIterator {
 
 // moveTo moves the iterator to a node. It returns false, and invalidates the position, if the node
 // is nil or outside the slice.
-func (it *treeIterator) stand(n *node) bool {
-	it.now = n
+func (it *treeIterator) moveTo(n *node) bool {
+	it.current = n
 	if n != nil && (bytes.Compare(n.key, it.slice.Start) < 0 || it.slice.Limit != nil && bytes.Compare(n.key, it.slice.Limit) >= 0) {
-		it.now = nil
+		it.current = nil
 	}
-	return it.now != nil
+	return it.current != nil
 }
 
-func (it *treeIterator) First() bool { return it.stand(it.root.from(it.slice.Start, true)) }
+func (it *treeIterator) First() bool { return it.moveTo(it.root.from(it.slice.Start, true)) }
 
 func (it *treeIterator) Last() bool {
 	if it.slice.Limit == nil {
-		return it.stand(it.root.last())
+		return it.moveTo(it.root.last())
 	}
-	return it.stand(it.root.before(it.slice.Limit))
+	return it.moveTo(it.root.before(it.slice.Limit))
 }
 
 func (it *treeIterator) Seek(key []byte) bool {
 	if bytes.Compare(key, it.slice.Start) < 0 {
 		key = it.slice.Start
 	}
-	return it.stand(it.root.from(key, true))
+	return it.moveTo(it.root.from(key, true))
 }
 
-func (it *treeIterator) Next() bool { return it.stand(it.root.from(it.now.key, false)) }
-func (it *treeIterator) Prev() bool { return it.stand(it.root.before(it.now.key)) }
+func (it *treeIterator) Next() bool { return it.moveTo(it.root.from(it.current.key, false)) }
+func (it *treeIterator) Prev() bool { return it.moveTo(it.root.before(it.current.key)) }
 
-func (it *treeIterator) Valid() bool   { return it.now != nil }
-func (it *treeIterator) Key() []byte   { return it.now.key }
-func (it *treeIterator) Value() []byte { return it.now.value }
+func (it *treeIterator) Valid() bool   { return it.current != nil }
+func (it *treeIterator) Key() []byte   { return it.current.key }
+func (it *treeIterator) Value() []byte { return it.current.value }
 func (it *treeIterator) Error() error  { return nil }

@@ -40,7 +40,7 @@ type Dir struct {
 
 	// identityMu is held, in addition to mu, to change identity. Readers take only identityMu, so
 	// that they never wait for a hung disk.
-	reading sync.Mutex
+	identityMu sync.Mutex
 }
 
 // Open locks a data directory for this process. It checks that the directory belongs to address
@@ -77,8 +77,8 @@ func Open(path, address, logStore string) (*Dir, error) {
 
 // Identity returns the content of skiff.json.
 func (d *Dir) Identity() Identity {
-	d.reading.Lock()
-	defer d.reading.Unlock()
+	d.identityMu.Lock()
+	defer d.identityMu.Unlock()
 	return d.identity
 }
 
@@ -107,8 +107,8 @@ func (d *Dir) change(what string, change func(*Identity) error) error {
 	if err := d.write(next); err != nil {
 		return err
 	}
-	d.reading.Lock()
-	defer d.reading.Unlock()
+	d.identityMu.Lock()
+	defer d.identityMu.Unlock()
 	d.identity = next
 	return nil
 }
@@ -228,7 +228,7 @@ func readHolder(file string) string {
 
 // isFileSystemEntry reports whether name is an entry that a file system, or a tool that manages it,
 // creates at the root of a volume. A directory with only such entries counts as empty.
-func isOfFileSystem(name string) bool {
+func isFileSystemEntry(name string) bool {
 	switch name {
 	case "lost+found",
 		".snapshot", ".snapshots", ".zfs", // file system snapshots
@@ -258,7 +258,7 @@ func refuseForeign(dir string) error {
 	for _, e := range entries {
 		switch name := e.Name(); {
 		case name == lockName, name == identityName+tempSuffix: // left by a killed first start
-		case isOfFileSystem(name), isEmptyFile(e):
+		case isFileSystemEntry(name), isEmptyFile(e):
 		default:
 			foreign = name
 		}

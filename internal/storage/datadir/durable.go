@@ -67,7 +67,7 @@ func MakeDir(path string) error {
 	}
 	switch err := os.Mkdir(path, 0o700); {
 	case err == nil:
-		inherit(path)
+		inheritOwner(path)
 	case !isDir(path): // otherwise another process created it first
 		return err
 	}

@@ -10,4 +10,4 @@ func KeepOwner(string) {}
 // GiveTo does nothing.
 func GiveTo(string, fs.FileInfo) {}
 
-func inherit(string) {}
+func inheritOwner(string) {}

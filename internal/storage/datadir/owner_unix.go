@@ -15,7 +15,7 @@ import (
 // ignored; the service will report any file that it cannot open.
 func KeepOwner(dir string) {
 	info, err := os.Stat(dir)
-	if err != nil || !fromRoot(info) {
+	if err != nil || !needsChown(info) {
 		return
 	}
 	root, err := os.OpenRoot(dir)
@@ -28,9 +28,9 @@ func KeepOwner(dir string) {
 			return nil //nolint:nilerr // the others can be changed nevertheless
 		}
 		switch {
-		case isOfFileSystem(path) && e.IsDir():
+		case isFileSystemEntry(path) && e.IsDir():
 			return fs.SkipDir
-		case isOfFileSystem(path):
+		case isFileSystemEntry(path):
 			return nil
 		}
 		// Skip files with several hard links: they may belong to something outside the directory.
@@ -44,13 +44,13 @@ func KeepOwner(dir string) {
 // GiveTo changes the owner of a new file or directory to the owner of the file of, if this process
 // runs as root.
 func GiveTo(path string, of fs.FileInfo) {
-	if fromRoot(of) {
+	if needsChown(of) {
 		_ = os.Lchown(path, int(owner(of).Uid), int(owner(of).Gid))
 	}
 }
 
 // needsChown reports whether this process runs as root while file belongs to another user.
-func fromRoot(file fs.FileInfo) bool { return os.Geteuid() == 0 && owner(file).Uid != 0 }
+func needsChown(file fs.FileInfo) bool { return os.Geteuid() == 0 && owner(file).Uid != 0 }
 
 func owner(file fs.FileInfo) *syscall.Stat_t {
 	if stat, ok := file.Sys().(*syscall.Stat_t); ok {
@@ -61,7 +61,7 @@ func owner(file fs.FileInfo) *syscall.Stat_t {
 
 // inheritOwner changes the owner of a new directory to the owner of its parent, if this process
 // runs as root.
-func inherit(path string) {
+func inheritOwner(path string) {
 	if parent, err := os.Stat(filepath.Dir(path)); err == nil {
 		GiveTo(path, parent)
 	}

@@ -57,7 +57,7 @@ func TestRootKeepsOwner(t *testing.T) {
 			return err
 		}
 		want := uint32(service)
-		if path == home || path == outside || isOfFileSystem(e.Name()) {
+		if path == home || path == outside || isFileSystemEntry(e.Name()) {
 			want = 0
 		}
 		if owner(info).Uid != want || owner(info).Gid != want {

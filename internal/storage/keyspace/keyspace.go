@@ -121,14 +121,14 @@ func (s Space) Iterator(names iterator.Iterator) *Iterator {
 // Iterator iterates over the keys of a space.
 type Iterator struct {
 	iterator.Iterator
-	space  Space
-	sought []byte // reused buffer for Seek
+	space   Space
+	seekKey []byte // reused buffer for Seek
 }
 
 // Seek moves to the first key at or after key.
 func (k *Iterator) Seek(key []byte) bool {
-	k.sought = k.space.AppendName(k.sought[:0], key)
-	return k.Iterator.Seek(k.sought)
+	k.seekKey = k.space.AppendName(k.seekKey[:0], key)
+	return k.Iterator.Seek(k.seekKey)
 }
 
 // Key returns the current key, without the prefix of its space.

@@ -35,12 +35,12 @@ func LeaseUsedOf(record []byte) []byte {
 }
 
 // IsLease reports whether an internal key is a [Lease] key.
-func IsLease(name []byte) bool { return isOfLease(name, leaseRecord) }
+func IsLease(name []byte) bool { return isLeaseKey(name, leaseRecord) }
 
 // IsLeaseUsed reports whether an internal key is a [LeaseUsed] key.
-func IsLeaseUsed(name []byte) bool { return isOfLease(name, leaseUsed) }
+func IsLeaseUsed(name []byte) bool { return isLeaseKey(name, leaseUsed) }
 
-func isOfLease(name []byte, kind Space) bool {
+func isLeaseKey(name []byte, kind Space) bool {
 	return len(name) == len(Leases)+len(kind)+leaseIDLen && (Leases + kind).Has(name)
 }
 

@@ -35,7 +35,7 @@ type basedLog struct {
 // snapshot the base. Call it before raft starts, or, with running set, while raft waits for the
 // snapshot to be installed. Once it has returned nil, the installation must not fail, because the
 // log relies on the snapshot.
-func (l *basedLog) Settle(at Position, running bool) error {
+func (l *basedLog) ReconcileSnapshot(at Position, running bool) error {
 	first, err := l.FirstIndex()
 	if err != nil {
 		return err

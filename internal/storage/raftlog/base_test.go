@@ -37,7 +37,7 @@ func TestReplayAlignsLogWithState(t *testing.T) {
 				t.Run(fmt.Sprintf("%s/%s/running %v", test.name, kind, running), func(t *testing.T) {
 					l := openKind(t, t.TempDir(), kind)
 					logtest.Fill(t, l, test.log...)
-					noError(t, l.Settle(at, running))
+					noError(t, l.ReconcileSnapshot(at, running))
 					want := test.stopped
 					if running {
 						want = test.running
@@ -78,7 +78,7 @@ func TestReplayRefusesGapAfterState(t *testing.T) {
 				l := openKind(t, t.TempDir(), kind)
 				log := span{at.Index + 2, at.Index + 5, 3}
 				logtest.Fill(t, l, log)
-				if err := l.Settle(at, running); !errors.Is(err, errs.ErrCorrupt) {
+				if err := l.ReconcileSnapshot(at, running); !errors.Is(err, errs.ErrCorrupt) {
 					t.Errorf("%q, state at %d, running %v: got %v, want ErrCorrupt", kind, at.Index, running, err)
 				}
 				if got := logtest.Spans(t, l); !slices.Equal(got, []span{log}) {

@@ -221,7 +221,7 @@ func openWAL(_ context.Context, path string, readOnly bool) (raft.LogStore, func
 		err = meta.VerifyEnd(last)
 	}
 	if err == nil {
-		err = meta.Settle(last)
+		err = meta.RewriteTail(last)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, log.Close(), meta.Close())
@@ -241,12 +241,14 @@ type walLog struct {
 func (w *walLog) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Log{l}) }
 
 // StoreLogs implements raft.LogStore.
-func (w *walLog) StoreLogs(logs []*raft.Log) error { return w.note(w.Log.StoreLogs(logs)) }
+func (w *walLog) StoreLogs(logs []*raft.Log) error { return w.recordResult(w.Log.StoreLogs(logs)) }
 
 // DeleteRange implements raft.LogStore.
-func (w *walLog) DeleteRange(first, last uint64) error { return w.note(w.Log.DeleteRange(first, last)) }
+func (w *walLog) DeleteRange(first, last uint64) error {
+	return w.recordResult(w.Log.DeleteRange(first, last))
+}
 
-func (w *walLog) note(err error) error {
+func (w *walLog) recordResult(err error) error {
 	if err != nil {
 		w.failed.Store(true)
 	}

@@ -71,7 +71,7 @@ type guardedLog struct {
 	// running is set when raft has started. From then on, only raft's goroutines read this log.
 	running atomic.Bool
 	// writeErr is the error of the first failed write. No write is attempted after it.
-	refused atomic.Pointer[error]
+	writeErr atomic.Pointer[error]
 }
 
 // GetLog implements raft.LogStore. On an error it terminates the calling goroutine (see the top of
@@ -83,7 +83,7 @@ type guardedLog struct {
 // reads the same entries for both. The trace is taken only after an error.
 func (g *guardedLog) GetLog(index uint64, out *raft.Log) error {
 	err := errs.CatchCorruption(func() error { return g.basedLog.GetLog(index, out) })
-	if errors.Is(err, raft.ErrLogNotFound) && g.lacks(index) {
+	if errors.Is(err, raft.ErrLogNotFound) && g.hasGapAt(index) {
 		err = errs.Corruptf("an entry in the middle is missing")
 	}
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) && g.running.Load() {
@@ -101,7 +101,7 @@ func (g *guardedLog) GetLog(index uint64, out *raft.Log) error {
 // hasGapAt reports whether the entry at index is missing although index is within the log's bounds.
 // raft would panic on that. It reads the entry again, since the entry may have been stored after
 // the failed read.
-func (g *guardedLog) lacks(index uint64) bool {
+func (g *guardedLog) hasGapAt(index uint64) bool {
 	first, err := g.FirstIndex()
 	if err != nil || index < first {
 		return false
@@ -138,22 +138,22 @@ func (g *guardedLog) DeleteRange(first, last uint64) error {
 }
 
 func (g *guardedLog) write(what string, do func() error) error {
-	if err := g.refused.Load(); err != nil {
+	if err := g.writeErr.Load(); err != nil {
 		return *err
 	}
 	if err := errs.CatchCorruption(do); err != nil {
-		return g.refuse(what, err)
+		return g.fail(what, err)
 	}
 	return nil
 }
 
 // writeFailed is called for a write that fails after StoreLogs has returned.
-func (g *guardedLog) writeFailed(err error) { _ = g.refuse("write to the log", err) }
+func (g *guardedLog) writeFailed(err error) { _ = g.fail("write to the log", err) }
 
 // fail reports a write error to Config.Failed, and makes all later writes fail.
-func (g *guardedLog) refuse(what string, err error) error {
+func (g *guardedLog) fail(what string, err error) error {
 	err = fmt.Errorf("%s: %w", what, err)
-	g.refused.CompareAndSwap(nil, &err)
+	g.writeErr.CompareAndSwap(nil, &err)
 	g.config.Failed(err)
 	return err
 }

@@ -172,8 +172,8 @@ func (l *Log) NextGrowth() int64 {
 
 // AwaitStored waits until the entries up to index are on disk. It returns an error if a write
 // fails, or if cancel is closed first.
-func (l *Log) AwaitStored(ended <-chan struct{}, index uint64) error {
-	return l.parallel.awaitStored(ended, index)
+func (l *Log) AwaitStored(cancel <-chan struct{}, index uint64) error {
+	return l.parallel.awaitStored(cancel, index)
 }
 
 // WriteTimes returns how long the current write has been running, or 0 if the log is idle, and the

@@ -36,8 +36,8 @@ const maxUnstored = 4 << 20
 type parallelLog struct {
 	raft.LogStore
 
-	leads, alone func() bool // see Config.Leads and Config.OnlyVoter
-	failed       func(error) // called for a write that fails after StoreLogs has returned
+	leads, onlyVoter func() bool // see Config.Leads and Config.OnlyVoter
+	failed           func(error) // called for a write that fails after StoreLogs has returned
 
 	writing Stopwatch         // times the current write
 	synced  latency.Histogram // durations of all successful writes
@@ -52,7 +52,7 @@ type parallelLog struct {
 }
 
 func newParallelLog(store raft.LogStore, leads, alone func() bool, failed func(error)) *parallelLog {
-	return &parallelLog{LogStore: store, leads: leads, alone: alone, failed: failed, progress: make(chan struct{})}
+	return &parallelLog{LogStore: store, leads: leads, onlyVoter: alone, failed: failed, progress: make(chan struct{})}
 }
 
 // StoreLog implements raft.LogStore.
@@ -66,7 +66,7 @@ func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 		}
 		return l.store(logs)
 	}
-	if err := l.until(nil, func() bool { return l.bytes < maxUnstored }); err != nil {
+	if err := l.waitUntil(nil, func() bool { return l.bytes < maxUnstored }); err != nil {
 		return err
 	}
 	l.mu.Lock()
@@ -85,7 +85,7 @@ func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 
 func (l *parallelLog) mayReturnEarly(logs []*raft.Log) bool {
 	votersChange := func(entry *raft.Log) bool { return entry.Type == raft.LogConfiguration }
-	return l.leads() && !l.alone() && !slices.ContainsFunc(logs, votersChange)
+	return l.leads() && !l.onlyVoter() && !slices.ContainsFunc(logs, votersChange)
 }
 
 // run stores queued entries until the queue is empty or a write fails.
@@ -135,22 +135,22 @@ func (l *parallelLog) store(logs []*raft.Log) error {
 }
 
 // errWaitCanceled means that the wait was canceled before the entries were stored.
-var errGivenUp = errors.New("not stored yet")
+var errWaitCanceled = errors.New("not stored yet")
 
 // awaitStored waits until the entries up to index are stored, or cancel is closed.
-func (l *parallelLog) awaitStored(ended <-chan struct{}, index uint64) error {
-	return l.until(ended, func() bool { return len(l.unstored) == 0 || l.unstored[0].Index > index })
+func (l *parallelLog) awaitStored(cancel <-chan struct{}, index uint64) error {
+	return l.waitUntil(cancel, func() bool { return len(l.unstored) == 0 || l.unstored[0].Index > index })
 }
 
 // flush waits until all currently queued entries are stored.
 func (l *parallelLog) flush() error {
-	_, last := l.ends()
+	_, last := l.unstoredRange()
 	return l.awaitStored(nil, last)
 }
 
 // unstoredRange returns the indexes of the first and the last queued entry, or zeros if the queue
 // is empty.
-func (l *parallelLog) ends() (first, last uint64) {
+func (l *parallelLog) unstoredRange() (first, last uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if n := len(l.unstored); n > 0 {
@@ -161,7 +161,7 @@ func (l *parallelLog) ends() (first, last uint64) {
 
 // waitUntil waits until ok returns true. It calls ok with mu held. It returns an error if a write
 // has failed or cancel is closed.
-func (l *parallelLog) until(ended <-chan struct{}, ok func() bool) error {
+func (l *parallelLog) waitUntil(cancel <-chan struct{}, ok func() bool) error {
 	for {
 		l.mu.Lock()
 		now, err, progress := ok(), l.err, l.progress
@@ -174,8 +174,8 @@ func (l *parallelLog) until(ended <-chan struct{}, ok func() bool) error {
 		}
 		select {
 		case <-progress:
-		case <-ended:
-			return errGivenUp
+		case <-cancel:
+			return errWaitCanceled
 		}
 	}
 }
@@ -206,7 +206,7 @@ func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
 
 // FirstIndex implements raft.LogStore.
 func (l *parallelLog) FirstIndex() (uint64, error) {
-	unstored, _ := l.ends() // read the queue first: run may move entries from it to LogStore
+	unstored, _ := l.unstoredRange() // read the queue first: run may move entries from it to LogStore
 	first, err := l.LogStore.FirstIndex()
 	if err == nil && first == 0 {
 		first = unstored
@@ -216,7 +216,7 @@ func (l *parallelLog) FirstIndex() (uint64, error) {
 
 // LastIndex implements raft.LogStore.
 func (l *parallelLog) LastIndex() (uint64, error) {
-	if _, last := l.ends(); last > 0 {
+	if _, last := l.unstoredRange(); last > 0 {
 		return last, nil
 	}
 	return l.LogStore.LastIndex()

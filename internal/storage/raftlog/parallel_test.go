@@ -93,7 +93,7 @@ func TestParallelLogWaits(t *testing.T) {
 		{name: "what is stored is stored", do: await(2), leads: true},
 		{name: "what is not is not", do: await(3), leads: true, waits: true},
 		{name: "its end", do: await(4), leads: true, waits: true},
-		{name: "somebody without patience", do: func(p *parallelTest) error { return p.awaitStored(ended, 4) }, leads: true, err: errGivenUp},
+		{name: "somebody without patience", do: func(p *parallelTest) error { return p.awaitStored(ended, 4) }, leads: true, err: errWaitCanceled},
 		{name: "a leader reads what is stored", do: get(2), leads: true},
 		{name: "a leader reads what is not", do: get(4), leads: true},
 		{name: "another node reads what is stored", do: get(2)},
@@ -210,7 +210,7 @@ func TestParallelLogKeepsAcknowledgedEntries(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(300) {
 		synctest.Test(t, func(t *testing.T) {
-			p := &parallelLife{parallelTest: newParallelTest(t), rnd: rand.New(rand.NewPCG(seed, 0)), terms: []uint64{0}, promised: map[uint64]uint64{}}
+			p := &raftSimulator{parallelTest: newParallelTest(t), rnd: rand.New(rand.NewPCG(seed, 0)), terms: []uint64{0}, promised: map[uint64]uint64{}}
 			for range 40 {
 				p.step()
 				synctest.Wait()
@@ -227,8 +227,8 @@ func TestParallelLogKeepsAcknowledgedEntries(t *testing.T) {
 	}
 }
 
-// parallelLife drives a log with random operations, as raft would.
-type parallelLife struct {
+// raftSimulator drives a log with random operations, as raft would.
+type raftSimulator struct {
 	*parallelTest
 	rnd     *rand.Rand
 	held    bool
@@ -240,24 +240,24 @@ type parallelLife struct {
 	promised map[uint64]uint64 // terms of entries that were relied on, by index
 }
 
-func (p *parallelLife) last() uint64 { return uint64(len(p.terms) - 1) }
+func (p *raftSimulator) last() uint64 { return uint64(len(p.terms) - 1) }
 
-func (p *parallelLife) any() uint64 { return 1 + p.rnd.Uint64N(p.last()) }
+func (p *raftSimulator) any() uint64 { return 1 + p.rnd.Uint64N(p.last()) }
 
-func (p *parallelLife) promise(index, term uint64) {
+func (p *raftSimulator) promise(index, term uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.promised[index] = term
 }
 
-func (p *parallelLife) letGo() {
+func (p *raftSimulator) letGo() {
 	if p.held {
 		p.held = false
 		p.below.LetGo(nil)
 	}
 }
 
-func (p *parallelLife) step() {
+func (p *raftSimulator) step() {
 	switch p.rnd.IntN(6) {
 	case 0:
 		if p.held {
@@ -285,7 +285,7 @@ func (p *parallelLife) step() {
 }
 
 // soon calls do, and unblocks the log if do waits for it.
-func (p *parallelLife) soon(do func() error) {
+func (p *raftSimulator) soon(do func() error) {
 	done := make(chan error, 1)
 	go func() { done <- do() }()
 	synctest.Wait()
@@ -298,7 +298,7 @@ func (p *parallelLife) soon(do func() error) {
 	}
 }
 
-func (p *parallelLife) append() {
+func (p *raftSimulator) append() {
 	logs := entries(p.last()+1, p.last()+1+p.rnd.Uint64N(3), p.term)
 	durable := !p.leader.Load()
 	if p.rnd.IntN(8) == 0 {
@@ -313,7 +313,7 @@ func (p *parallelLife) append() {
 	}
 }
 
-func (p *parallelLife) await(index uint64) {
+func (p *raftSimulator) await(index uint64) {
 	term := p.terms[index]
 	p.waiting.Go(func() {
 		if p.awaitStored(nil, index) == nil {
@@ -322,13 +322,13 @@ func (p *parallelLife) await(index uint64) {
 	})
 }
 
-func (p *parallelLife) read(index uint64) {
+func (p *raftSimulator) read(index uint64) {
 	var entry raft.Log
 	p.soon(func() error { return p.GetLog(index, &entry) })
 	p.promise(index, entry.Term)
 }
 
-func (p *parallelLife) truncate(first uint64) {
+func (p *raftSimulator) truncate(first uint64) {
 	p.soon(func() error { return p.DeleteRange(first, p.last()) })
 	synctest.Wait() // let the calls that waited for these entries finish
 	p.terms = p.terms[:first]
@@ -338,7 +338,7 @@ func (p *parallelLife) truncate(first uint64) {
 }
 
 // crash checks that every entry that was relied on has reached the underlying store.
-func (p *parallelLife) crash() {
+func (p *raftSimulator) crash() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for index, term := range p.promised {

@@ -24,7 +24,7 @@ type Retention struct {
 // maxHoldFactor limits the entries that are kept for followers that are receiving a snapshot, as a
 // multiple of Retention.Bytes. Otherwise a follower that is slower than the write rate would keep
 // the log from ever being compacted.
-const heldFactor = 16
+const maxHoldFactor = 16
 
 // retainedLog applies the retention policy to log compaction, by removing fewer entries than raft
 // requests. raft only counts entries. It considers neither their size, nor that a follower that is
@@ -42,22 +42,22 @@ type retainedLog struct {
 	grown int64
 	// entries describes the entries from index first to the end of the log. It does not cover
 	// entries that were stored before the log was opened.
-	first  uint64
-	stored []stored
+	first   uint64
+	entries []entryInfo
 	// raftOnly is the set of indexes of entries that raft does not pass to the state machine.
-	idle  map[uint64]bool
-	holds map[*Hold]struct{}
-	shed  uint64 // the policy is overridden for entries up to this index, see Log.Shed
+	raftOnly map[uint64]bool
+	holds    map[*Hold]struct{}
+	shed     uint64 // the policy is overridden for entries up to this index, see Log.Shed
 }
 
 // entryInfo is the data size and the append time of an entry.
-type stored struct {
+type entryInfo struct {
 	size int
 	at   time.Duration // since the log was opened; 0 for older entries
 }
 
 func newRetainedLog(store raft.LogStore, policy Retention) *retainedLog {
-	return &retainedLog{LogStore: store, policy: policy, opened: time.Now(), due: make(chan struct{}, 1), holds: map[*Hold]struct{}{}, idle: map[uint64]bool{}}
+	return &retainedLog{LogStore: store, policy: policy, opened: time.Now(), due: make(chan struct{}, 1), holds: map[*Hold]struct{}{}, raftOnly: map[uint64]bool{}}
 }
 
 // StoreLog implements raft.LogStore.
@@ -70,14 +70,14 @@ func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if logs[0].Index != l.first+uint64(len(l.stored)) {
-		l.first, l.stored = logs[0].Index, nil
+	if logs[0].Index != l.first+uint64(len(l.entries)) {
+		l.first, l.entries = logs[0].Index, nil
 	}
 	for _, entry := range logs {
-		l.stored = append(l.stored, stored{len(entry.Data), time.Since(l.opened)})
-		delete(l.idle, entry.Index) // the entry may overwrite an earlier entry at this index
+		l.entries = append(l.entries, entryInfo{len(entry.Data), time.Since(l.opened)})
+		delete(l.raftOnly, entry.Index) // the entry may overwrite an earlier entry at this index
 		if !IsForState(entry) {
-			l.idle[entry.Index] = true
+			l.raftOnly[entry.Index] = true
 		}
 		l.grown += int64(len(entry.Data))
 	}
@@ -98,7 +98,7 @@ func (l *retainedLog) DeleteRange(first, last uint64) error {
 		return err
 	}
 	if last < end {
-		if last, err = l.cut(first, last, end); err != nil || last < first {
+		if last, err = l.lastRemovable(first, last, end); err != nil || last < first {
 			return err
 		}
 	}
@@ -107,16 +107,16 @@ func (l *retainedLog) DeleteRange(first, last uint64) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch known := l.first + uint64(len(l.stored)); {
-	case last < end && len(l.stored) > 0 && last >= l.first:
-		l.stored = append([]stored(nil), l.stored[last+1-l.first:]...)
+	switch known := l.first + uint64(len(l.entries)); {
+	case last < end && len(l.entries) > 0 && last >= l.first:
+		l.entries = append([]entryInfo(nil), l.entries[last+1-l.first:]...)
 		l.first = last + 1
 	case last >= end && first > l.first && first < known:
-		l.stored = l.stored[:first-l.first]
+		l.entries = l.entries[:first-l.first]
 	case last >= end:
-		l.first, l.stored = 0, nil
+		l.first, l.entries = 0, nil
 	}
-	maps.DeleteFunc(l.idle, func(index uint64, _ bool) bool { return first <= index && index <= last })
+	maps.DeleteFunc(l.raftOnly, func(index uint64, _ bool) bool { return first <= index && index <= last })
 	return nil
 }
 
@@ -131,9 +131,9 @@ func (l *Log) ForState(index uint64) (bool, error) { return l.retained.forState(
 
 func (l *retainedLog) forState(index uint64) (bool, error) {
 	l.mu.Lock()
-	if index >= l.first && index < l.first+uint64(len(l.stored)) {
+	if index >= l.first && index < l.first+uint64(len(l.entries)) {
 		defer l.mu.Unlock()
-		return !l.idle[index], nil
+		return !l.raftOnly[index], nil
 	}
 	l.mu.Unlock()
 	var entry raft.Log
@@ -143,7 +143,7 @@ func (l *retainedLog) forState(index uint64) (bool, error) {
 
 // lastRemovable returns the last index, at most last, that compaction may remove under the
 // retention policy and the holds. first and end are the first and the last index of the log.
-func (l *retainedLog) cut(first, last, end uint64) (uint64, error) {
+func (l *retainedLog) lastRemovable(first, last, end uint64) (uint64, error) {
 	kept, bytes := end, int64(0)                   // the first entry to keep
 	recent := time.Since(l.opened) - l.policy.Time // entries appended after this are young
 	for index := end; index >= first; index-- {
@@ -162,7 +162,7 @@ func (l *retainedLog) cut(first, last, end uint64) (uint64, error) {
 	l.mu.Lock()
 	kept = max(kept, min(l.shed+1, end))
 	l.mu.Unlock()
-	return l.cutForHolds(first, min(last, kept-1), end)
+	return l.applyHolds(first, min(last, kept-1), end)
 }
 
 // entryOverhead is the approximate size of an entry on disk in addition to its data, in bytes.
@@ -199,8 +199,8 @@ func (l *Log) Shed(bytes, keep int64) bool {
 
 // applyHolds lowers last, the last index to remove, so that held entries are kept. It ignores the
 // holds if the held entries exceed maxHoldFactor times Retention.Bytes.
-func (l *retainedLog) cutForHolds(first, last, end uint64) (uint64, error) {
-	from, held := l.held(first)
+func (l *retainedLog) applyHolds(first, last, end uint64) (uint64, error) {
+	from, held := l.lowestHold(first)
 	if !held || from > last {
 		return last, nil
 	}
@@ -210,42 +210,42 @@ func (l *retainedLog) cutForHolds(first, last, end uint64) (uint64, error) {
 		if err != nil {
 			return 0, err
 		}
-		if bytes += int64(entry.size); bytes > heldFactor*l.policy.Bytes {
+		if bytes += int64(entry.size); bytes > maxHoldFactor*l.policy.Bytes {
 			return last, nil
 		}
 	}
 	return from - 1, nil
 }
 
-func (l *retainedLog) entry(index uint64) (stored, error) {
+func (l *retainedLog) entry(index uint64) (entryInfo, error) {
 	l.mu.Lock()
-	if index >= l.first && index < l.first+uint64(len(l.stored)) {
+	if index >= l.first && index < l.first+uint64(len(l.entries)) {
 		defer l.mu.Unlock()
-		return l.stored[index-l.first], nil
+		return l.entries[index-l.first], nil
 	}
 	l.mu.Unlock()
 	var entry raft.Log
 	err := l.GetLog(index, &entry)
-	return stored{size: len(entry.Data)}, err
+	return entryInfo{size: len(entry.Data)}, err
 }
 
 // SizeOf returns the data size of the entries from first to last, in bytes, if that is known
 // without reading them.
 func (l *Log) SizeOf(first, last uint64) (bytes int64, known bool) {
-	return l.retained.known(first, last)
+	return l.retained.sizeOfRange(first, last)
 }
 
-func (l *retainedLog) known(first, last uint64) (bytes int64, ok bool) {
+func (l *retainedLog) sizeOfRange(first, last uint64) (bytes int64, ok bool) {
 	if first > last {
 		return 0, true
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if first < l.first || last >= l.first+uint64(len(l.stored)) {
+	if first < l.first || last >= l.first+uint64(len(l.entries)) {
 		return 0, false
 	}
 	for index := first; index <= last; index++ {
-		bytes += int64(l.stored[index-l.first].size)
+		bytes += int64(l.entries[index-l.first].size)
 	}
 	return bytes, true
 }
@@ -254,7 +254,7 @@ func (l *retainedLog) known(first, last uint64) (bytes int64, ok bool) {
 func (l *retainedLog) total() (bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, s := range l.stored {
+	for _, s := range l.entries {
 		bytes += int64(s.size)
 	}
 	return bytes
@@ -277,7 +277,7 @@ type Hold struct {
 func (l *Log) Hold(index uint64) *Hold { return l.retained.hold(index) }
 
 // Held returns the lowest held index, and whether there is any hold.
-func (l *Log) Held() (lowest uint64, held bool) { return l.retained.held(0) }
+func (l *Log) Held() (lowest uint64, held bool) { return l.retained.lowestHold(0) }
 
 func (l *retainedLog) hold(index uint64) *Hold {
 	l.mu.Lock()
@@ -305,7 +305,7 @@ func (h *Hold) Release() {
 // expired, or whose entries are gone: this node may itself have received a snapshot, which replaced
 // its log. The entry at a hold's index is covered by the snapshot, so only the entries after it
 // must exist.
-func (l *retainedLog) held(first uint64) (lowest uint64, any bool) {
+func (l *retainedLog) lowestHold(first uint64) (lowest uint64, any bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for h := range l.holds {

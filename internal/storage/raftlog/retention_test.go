@@ -53,10 +53,10 @@ func TestTrailingLogs(t *testing.T) {
 			test.policy.HoldTimeout = 2 * time.Minute
 			l := newRetainedLog(store, test.policy)
 			storeSizes(t, l, test.sizes...)
-			for i := range l.stored { // as if a minute had passed between them
-				l.stored[i].at = time.Duration(i+1) * time.Minute
+			for i := range l.entries { // as if a minute had passed between them
+				l.entries[i].at = time.Duration(i+1) * time.Minute
 			}
-			l.opened = l.opened.Add(-time.Duration(len(l.stored))*time.Minute - time.Second)
+			l.opened = l.opened.Add(-time.Duration(len(l.entries))*time.Minute - time.Second)
 			if test.reopen {
 				l = newRetainedLog(store, test.policy)
 			}

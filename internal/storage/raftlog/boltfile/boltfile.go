@@ -116,7 +116,7 @@ func verify(ctx context.Context, file io.ReaderAt, size int64, buckets []string,
 }
 
 // reportf records a problem. One defect can cause many problems.
-func (v *verifier) found(format string, args ...any) {
+func (v *verifier) reportf(format string, args ...any) {
 	v.add(damaged(format, args...))
 }
 
@@ -218,7 +218,7 @@ func (v *verifier) read(id uint64) (page, bool) {
 		return page{}, false
 	}
 	if id < 2 || id >= v.meta.pages {
-		v.found("page %d of %d", id, v.meta.pages)
+		v.reportf("page %d of %d", id, v.meta.pages)
 		return page{}, false
 	}
 	head := make([]byte, pageHeader)
@@ -228,12 +228,12 @@ func (v *verifier) read(id uint64) (page, bool) {
 	}
 	overflow := uint64(order.Uint32(head[12:]))
 	if order.Uint64(head) != id || overflow >= v.meta.pages-id || overflow >= uint64(maxRun/v.pageSize) {
-		v.found("page %d has id %d and %d more pages", id, order.Uint64(head), overflow)
+		v.reportf("page %d has id %d and %d more pages", id, order.Uint64(head), overflow)
 		return page{}, false
 	}
 	for i := id; i <= id+overflow; i++ {
 		if v.used[i] {
-			v.found("page %d is used twice", i)
+			v.reportf("page %d is used twice", i)
 			return page{}, false
 		}
 		v.used[i] = true
@@ -258,13 +258,13 @@ func (v *verifier) freelist() {
 		count, ids = order.Uint64(ids), ids[8:]
 	}
 	if p.flags != freelistPage || count > uint64(len(ids)/8) {
-		v.found("the list of free pages, page %d, has flags %#x and %d entries", p.id, p.flags, count)
+		v.reportf("the list of free pages, page %d, has flags %#x and %d entries", p.id, p.flags, count)
 		return
 	}
 	for i := range count {
 		id := order.Uint64(ids[8*i:])
 		if id < 2 || id >= v.meta.pages || v.used[id] {
-			v.found("page %d is called free", id)
+			v.reportf("page %d is called free", id)
 			continue
 		}
 		v.used[id] = true
@@ -273,7 +273,7 @@ func (v *verifier) freelist() {
 		return // unreachable pages would only be a follow-on error
 	}
 	if lost := slices.Index(v.used, false); lost >= 0 {
-		v.found("page %d is neither in use nor free", lost)
+		v.reportf("page %d is neither in use nor free", lost)
 	}
 }
 
@@ -282,9 +282,9 @@ func (v *verifier) top(buckets []string) {
 	tree := walk{v: v, leaf: func(flags uint32, key, value []byte) {
 		switch {
 		case flags&isBucket == 0 || !slices.Contains(buckets, string(key)):
-			v.found("%q among the buckets", key)
+			v.reportf("%q among the buckets", key)
 		case len(value) < bucketHead:
-			v.found("bucket %q of %d bytes", key, len(value))
+			v.reportf("bucket %q of %d bytes", key, len(value))
 		default:
 			v.bucket(string(key), value)
 		}
@@ -296,7 +296,7 @@ func (v *verifier) top(buckets []string) {
 func (v *verifier) bucket(name string, value []byte) {
 	tree := walk{v: v, leaf: func(flags uint32, key, value []byte) {
 		if flags&isBucket != 0 {
-			v.found("a bucket inside bucket %q", name)
+			v.reportf("a bucket inside bucket %q", name)
 		} else if err := v.visit(name, key, value); err != nil {
 			v.add(err)
 		}
@@ -307,7 +307,7 @@ func (v *verifier) bucket(name string, value []byte) {
 	}
 	inline := value[bucketHead:]
 	if len(inline) < pageHeader || order.Uint16(inline[8:]) != leafPage {
-		v.found("bucket %q stands in no page", name)
+		v.reportf("bucket %q stands in no page", name)
 		return
 	}
 	tree.leaves(page{flags: leafPage, count: int(order.Uint16(inline[10:])), data: inline}, nil, nil)
@@ -326,13 +326,13 @@ func (w walk) page(id uint64, low, limit []byte, depth int) {
 	switch {
 	case !ok:
 	case depth > maxDepth:
-		w.v.found("page %d is %d deep", id, depth)
+		w.v.reportf("page %d is %d deep", id, depth)
 	case p.flags == leafPage:
 		w.leaves(p, low, limit)
 	case p.flags == branchPage && p.count > 0:
 		w.branches(p, low, limit, depth)
 	default:
-		w.v.found("page %d has flags %#x and %d entries", id, p.flags, p.count)
+		w.v.reportf("page %d has flags %#x and %d entries", id, p.flags, p.count)
 	}
 }
 
@@ -369,7 +369,7 @@ func (w walk) each(p page, low, limit []byte, fn func(head, key, value []byte)) 
 	place := fmt.Sprintf("page %d", p.id)
 	end := pageHeader + p.count*element
 	if end > len(p.data) {
-		w.v.found("%s has %d entries", place, p.count)
+		w.v.reportf("%s has %d entries", place, p.count)
 		return false
 	}
 	var last []byte
@@ -382,7 +382,7 @@ func (w walk) each(p page, low, limit []byte, fn func(head, key, value []byte)) 
 		}
 		size := uint64(ksize) + uint64(vsize)
 		if uint64(at)+uint64(pos) != uint64(end) || ksize == 0 || size > uint64(len(p.data)-end) {
-			w.v.found("%s: entry %d of %d does not follow the one before", place, i, p.count)
+			w.v.reportf("%s: entry %d of %d does not follow the one before", place, i, p.count)
 			return false
 		}
 		key := p.data[end : end+int(ksize)]
@@ -390,7 +390,7 @@ func (w walk) each(p page, low, limit []byte, fn func(head, key, value []byte)) 
 		end += int(size)
 		switch {
 		case i > 0 && bytes.Compare(key, last) <= 0, bytes.Compare(key, low) < 0, limit != nil && bytes.Compare(key, limit) >= 0:
-			w.v.found("%s: the key of entry %d is out of order", place, i)
+			w.v.reportf("%s: the key of entry %d is out of order", place, i)
 			return false
 		}
 		last = key

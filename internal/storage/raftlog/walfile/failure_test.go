@@ -113,9 +113,9 @@ func (r *failureRun) append() {
 		logs = append(logs, &raft.Log{Index: first + i, Term: 1, Data: data})
 	}
 	err := r.log.StoreLogs(logs)
-	r.log.changing.Lock() // wait for the background creation of the next segment
-	r.failed = r.failed || r.log.stuck != nil
-	r.log.changing.Unlock()
+	r.log.writeMu.Lock() // wait for the background creation of the next segment
+	r.failed = r.failed || r.log.tailErr != nil
+	r.log.writeMu.Unlock()
 
 	var after []content
 	for _, c := range r.possible {
@@ -126,7 +126,7 @@ func (r *failureRun) append() {
 			after = append(after, content{c.first, slices.Concat(c.entries, numbers)})
 		}
 	}
-	r.ended(err, after)
+	r.recordResult(err, after)
 }
 
 func (r *failureRun) remove(from, to uint64) {
@@ -135,12 +135,12 @@ func (r *failureRun) remove(from, to uint64) {
 	for _, c := range r.possible {
 		after = append(after, c.without(from, to))
 	}
-	r.ended(err, after)
+	r.recordResult(err, after)
 }
 
-// ended updates the possible contents after an operation that returned err. after lists the
+// recordResult updates the possible contents after an operation that returned err. after lists the
 // contents that result if the operation took effect.
-func (r *failureRun) ended(err error, after []content) {
+func (r *failureRun) recordResult(err error, after []content) {
 	if err == nil {
 		r.now, r.possible = after[0], after
 		return
@@ -215,7 +215,7 @@ func (r *failureRun) open() {
 	if len(r.now.entries) > 0 {
 		last = r.now.next() - 1
 	}
-	if err := errors.Join(r.disk.VerifyEnd(last), r.disk.Settle(last)); err != nil {
+	if err := errors.Join(r.disk.VerifyEnd(last), r.disk.RewriteTail(last)); err != nil {
 		r.t.Fatal(err)
 	}
 	if last != r.disk.closed && r.disk.tail != "" {

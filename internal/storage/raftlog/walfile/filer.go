@@ -34,7 +34,7 @@ func (f filer) Open(info types.SegmentInfo) (types.SegmentReader, error) {
 type readOnlyFS struct{ types.VFS }
 
 func (readOnlyFS) Create(string, string, uint64) (types.WritableFile, error) {
-	return readOnlyFile{nothing{}}, nil
+	return readOnlyFile{emptyFile{}}, nil
 }
 
 func (readOnlyFS) Delete(string, string) error { return nil }
@@ -53,7 +53,7 @@ func (readOnlyFile) WriteAt([]byte, int64) (int, error) { return 0, errors.ErrUn
 func (readOnlyFile) Sync() error                        { return errors.ErrUnsupported }
 
 // emptyFile is a readable file without content.
-type nothing struct{}
+type emptyFile struct{}
 
-func (nothing) ReadAt([]byte, int64) (int, error) { return 0, io.EOF }
-func (nothing) Close() error                      { return nil }
+func (emptyFile) ReadAt([]byte, int64) (int, error) { return 0, io.EOF }
+func (emptyFile) Close() error                      { return nil }

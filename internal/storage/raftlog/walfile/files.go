@@ -77,16 +77,16 @@ func openFile(path string, flag int) (*os.File, error) {
 // createdFile is a file whose first successful Sync also syncs its directory.
 type createdFile struct {
 	*os.File
-	dir   string
-	named atomic.Bool
+	dir       string
+	dirSynced atomic.Bool
 }
 
 // Sync implements types.WritableFile.
 func (f *createdFile) Sync() error {
-	if err := f.File.Sync(); err != nil || f.named.Load() {
+	if err := f.File.Sync(); err != nil || f.dirSynced.Load() {
 		return err
 	}
 	err := datadir.SyncDir(f.dir)
-	f.named.Store(err == nil)
+	f.dirSynced.Store(err == nil)
 	return err
 }

@@ -44,9 +44,9 @@ type Log struct {
 	dir         string
 
 	// writeMu is held while the log is appended to, truncated, sealed or closed.
-	changing sync.Mutex
-	nextID   uint64 // id of the next segment
-	stuck    error  // why the last attempt to create a tail segment failed, or nil
+	writeMu sync.Mutex
+	nextID  uint64 // id of the next segment
+	tailErr error  // why the last attempt to create a tail segment failed, or nil
 
 	// mu guards the fields below. It is write-locked only while writeMu is held, so the holder of
 	// writeMu can read the fields without mu. Readers hold mu while they read a file, so that the
@@ -209,14 +209,14 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 	if len(entries) == 0 {
 		return nil
 	}
-	l.changing.Lock()
+	l.writeMu.Lock()
 	full, index, err := l.append(entries)
 	if err != nil || !full {
-		l.changing.Unlock()
+		l.writeMu.Unlock()
 		return err
 	}
 	go func() {
-		defer l.changing.Unlock()
+		defer l.writeMu.Unlock()
 		_ = l.seal(index) // the next append returns the error
 	}()
 	return nil
@@ -229,8 +229,8 @@ func (l *Log) append(entries []*raft.Log) (full bool, index uint64, err error) {
 	if err != nil {
 		return false, 0, err
 	}
-	if l.stuck != nil {
-		return false, 0, fmt.Errorf("%w: the next one cannot be made: %w", types.ErrSealed, l.stuck)
+	if l.tailErr != nil {
+		return false, 0, fmt.Errorf("%w: the next one cannot be made: %w", types.ErrSealed, l.tailErr)
 	}
 	empty := last == 0
 	if empty {
@@ -267,8 +267,8 @@ func (l *Log) append(entries []*raft.Log) (full bool, index uint64, err error) {
 
 // DeleteRange implements raft.LogStore. The range must be a prefix or a suffix of the log.
 func (l *Log) DeleteRange(from, to uint64) error {
-	l.changing.Lock()
-	defer l.changing.Unlock()
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
 	first, last, err := l.bounds()
 	switch {
 	case err != nil:
@@ -328,7 +328,7 @@ func (l *Log) seal(index uint64) error {
 // addSegment replaces the segment list with sealed plus a new tail that starts at base. If that
 // fails, the metadata may already list the new tail, so nothing more is appended to the old tail.
 func (l *Log) addSegment(sealed []logSegment, base uint64) (err error) {
-	defer func() { l.stuck = err }()
+	defer func() { l.tailErr = err }()
 	info := types.SegmentInfo{
 		ID: l.nextID, BaseIndex: base, MinIndex: base, SizeLimit: l.sizeAfter(sealed), Codec: entryCodec, CreateTime: time.Now(),
 	}
@@ -404,8 +404,8 @@ func (l *Log) remove(segments map[uint64]uint64) {
 // Close implements io.Closer. It waits for appends; methods called later return
 // types.ErrClosed.
 func (l *Log) Close() error {
-	l.changing.Lock()
-	defer l.changing.Unlock()
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {

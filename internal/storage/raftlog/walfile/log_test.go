@@ -167,9 +167,9 @@ func TestSegmentsGrow(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	o.changing.Lock() // the last segment is made in the background
+	o.writeMu.Lock() // the last segment is made in the background
 	segments := o.segments
-	o.changing.Unlock()
+	o.writeMu.Unlock()
 	var sizes []uint32
 	for _, s := range segments[:4] {
 		sizes = append(sizes, s.SizeLimit>>20)

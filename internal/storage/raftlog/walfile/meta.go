@@ -129,7 +129,7 @@ func decodeState(data, sum, closed []byte) (state types.PersistentState, last ui
 func (m *Meta) open(dir, file string) error {
 	err := boltfile.Verify(context.Background(), file, []string{metadb.MetaBucket, metadb.StableBucket}, knownKey)
 	if err != nil {
-		return wrongIn(file, err)
+		return fileError(file, err)
 	}
 	info, err := os.Stat(file)
 	switch {
@@ -153,7 +153,7 @@ func (m *Meta) open(dir, file string) error {
 
 // fileError adds the file's path to an error. It returns a DamageError if the error indicates
 // corruption.
-func wrongIn(file string, err error) error {
+func fileError(file string, err error) error {
 	if errors.Is(err, boltfile.ErrDamaged) || errors.Is(err, ErrDamaged) {
 		return &DamageError{file, err}
 	}
@@ -216,7 +216,7 @@ func (m *Meta) VerifyEnd(last uint64) error {
 // nothing if the log was closed cleanly at index last. An earlier sync may have failed. On Linux
 // the data then stays readable in the page cache, but it is not on disk, and later syncs do not
 // write it. Load does the same for the segment list. The log must not be written concurrently.
-func (m *Meta) Settle(last uint64) error {
+func (m *Meta) RewriteTail(last uint64) error {
 	if m.ReadOnly || m.tail == "" || last == m.closed {
 		return nil
 	}

@@ -42,7 +42,7 @@ func VerifyTail(file string) error {
 		return err
 	}
 	defer func() { _ = f.Close() }() // nothing was written
-	end, err := intact(f)
+	end, err := validPrefixLen(f)
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func rewrite(file string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	end, err := intact(f)
+	end, err := validPrefixLen(f)
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func rewrite(file string) (err error) {
 }
 
 // validPrefixLen returns the offset after the last batch that precedes any torn or corrupt data.
-func intact(f io.ReaderAt) (end int64, err error) {
+func validPrefixLen(f io.ReaderAt) (end int64, err error) {
 	sum := crc32.New(castagnoli)
 	r := bufio.NewReaderSize(io.NewSectionReader(f, 0, 1<<62), 64<<10)
 	at, err := io.CopyN(sum, r, segmentHeader)
@@ -92,7 +92,7 @@ func intact(f io.ReaderAt) (end int64, err error) {
 			n, err = io.CopyN(sum, r, (int64(binary.LittleEndian.Uint32(head[4:]))+frameHeader-1)/frameHeader*frameHeader)
 			at += n
 		case frameCommit:
-			if !closes(sum, head[:]) {
+			if !commitMatches(sum, head[:]) {
 				return end, nil
 			}
 			sum.Reset()
@@ -107,7 +107,7 @@ func intact(f io.ReaderAt) (end int64, err error) {
 	return end, err
 }
 
-func closes(sum hash.Hash32, commit []byte) bool {
+func commitMatches(sum hash.Hash32, commit []byte) bool {
 	return binary.LittleEndian.Uint32(commit[4:]) == sum.Sum32()
 }
 
@@ -133,7 +133,7 @@ func batchAfter(r io.Reader) (bool, error) {
 				continue
 			}
 			sum.Write(block[start:at])
-			if within && closes(sum, word) {
+			if within && commitMatches(sum, word) {
 				return true, nil
 			}
 			within, start = true, at+frameHeader

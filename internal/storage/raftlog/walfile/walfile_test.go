@@ -279,7 +279,7 @@ func TestSettle(t *testing.T) {
 		commits, content := o.commits(t), readFile(t, o.meta.tail)
 		o.crash(t)
 		o = mustOpen(t, dir, false)
-		if err := o.meta.Settle(1); err != nil {
+		if err := o.meta.RewriteTail(1); err != nil {
 			t.Fatal(err)
 		}
 		if again := o.commits(t) != commits; again == inOrder {
@@ -407,7 +407,7 @@ func FuzzVerifyTail(f *testing.F) {
 		f.Add(flipped)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		end, err := intact(bytes.NewReader(data))
+		end, err := validPrefixLen(bytes.NewReader(data))
 		if err != nil || end < 0 || end > int64(len(data)) {
 			t.Fatalf("whole up to %d of %d, %v", end, len(data), err)
 		}
