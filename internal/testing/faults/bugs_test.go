@@ -230,8 +230,8 @@ var coreBugs = []bug{
 		name: "reads need no right",
 		edits: []edit{{
 			file: "internal/statemachine/rights.go",
-			old:  "	err = m.rights.read(c, access.Key(access.Read, key), func() (err error) {\n",
-			new:  "	err = m.rights.read(c, access.Any, func() (err error) {\n",
+			old:  "	err = m.permissions.read(c, access.Key(access.Read, key), func() (err error) {\n",
+			new:  "	err = m.permissions.read(c, access.Any, func() (err error) {\n",
 		}},
 		says: `intruders: .*get is answered`,
 		test: "TestAllFaultsWithTLS",
@@ -278,7 +278,7 @@ var coreBugs = []bug{
 		name: "conditions do not see later writes of their keys",
 		edits: []edit{{
 			file: "internal/statemachine/batch.go",
-			old:  "		b.m.versions.wrote(op.Key, stored{version, len(op.Value)})\n",
+			old:  "		b.m.versions.wrote(op.Key, keyInfo{version, len(op.Value)})\n",
 			new:  "",
 		}},
 		says: `counters: |sets: |by its receipts|` + lostWrite,
