@@ -74,7 +74,7 @@ func dropPositions(writes []command.Write, b []byte) error {
 	for at := uint64(0); len(b) > 0; {
 		distance, width := binary.Uvarint(b)
 		if width <= 0 || distance >= uint64(len(writes)) || at+distance >= uint64(len(writes)) {
-			return fmt.Errorf("%w: writes without effect", storage.ErrCorrupt)
+			return fmt.Errorf("%w: invalid record of skipped writes", storage.ErrCorrupt)
 		}
 		at += distance
 		writes[at] = command.Write{}

@@ -175,7 +175,7 @@ func (m *Machine) load(store *storage.Store) error {
 	}
 	effects, err := loadEffects(store, history.Applied.Index, &m.lastSkipped)
 	if err != nil {
-		return fmt.Errorf("read writes without effect: %w", err)
+		return fmt.Errorf("read records of skipped writes: %w", err)
 	}
 	owners, err := loadOwners(store)
 	if err != nil {
@@ -183,7 +183,7 @@ func (m *Machine) load(store *storage.Store) error {
 	}
 	table, err := loadPermissions(store)
 	if err != nil {
-		return fmt.Errorf("read rights: %w", err)
+		return fmt.Errorf("read permissions: %w", err)
 	}
 	if err := m.membership.load(store, m.config.DecodeMembers); err != nil {
 		return fmt.Errorf("read membership: %w", err)

@@ -183,7 +183,7 @@ func decodePrevious(b []byte) (map[int]Previous, error) {
 		change += number()
 		version, size := number(), number()
 		if change >= 1<<31 || size > uint64(len(b))+1 {
-			return nil, fmt.Errorf("%w: previous values", storage.ErrCorrupt)
+			return nil, fmt.Errorf("%w: invalid record of previous values", storage.ErrCorrupt)
 		}
 		p := Previous{Version: version}
 		if size > 0 {

@@ -42,7 +42,7 @@ func chunksEnd(data []byte) (end int, torn bool, problem error) {
 			return end, true, fmt.Errorf("torn at offset %d", at)
 		}
 		if firstSectorUnwritten(data, at) {
-			return end, true, fmt.Errorf("torn at offset %d, its beginning is lost", at)
+			return end, true, fmt.Errorf("torn at offset %d: the record's first sector is missing", at)
 		}
 		size, torn, err := nextChunk(data[at:min(len(data), at+left)], at, len(data)-at <= left)
 		if err != nil {
@@ -50,7 +50,7 @@ func chunksEnd(data []byte) (end int, torn bool, problem error) {
 		}
 		kind := data[at+6]
 		if begins := kind == fullChunk || kind == firstChunk; begins == inRecord {
-			return end, false, fmt.Errorf("chunk of type %d at offset %d does not follow the one before", kind, at)
+			return end, false, fmt.Errorf("chunk of type %d at offset %d is out of sequence", kind, at)
 		}
 		inRecord = kind == firstChunk || kind == middleChunk
 		at += size
@@ -75,13 +75,13 @@ func nextChunk(rest []byte, offset int, last bool) (size int, torn bool, err err
 	kind := rest[6]
 	switch {
 	case kind < fullChunk || kind > lastChunk:
-		return 0, false, fmt.Errorf("chunk of type %d at offset %d", kind, offset)
+		return 0, false, fmt.Errorf("invalid chunk type %d at offset %d", kind, offset)
 	case size <= len(rest) && checksumMatches(rest, size):
 		return size, false, nil
 	case size <= len(rest):
-		return 0, last && allZero(rest[size:]) && hasZeroSector(rest[:size], offset), fmt.Errorf("checksum of the chunk at offset %d", offset)
+		return 0, last && allZero(rest[size:]) && hasZeroSector(rest[:size], offset), fmt.Errorf("checksum mismatch in the chunk at offset %d", offset)
 	case last && hasValidPrefix(rest):
-		return 0, false, fmt.Errorf("length of the chunk at offset %d", offset)
+		return 0, false, fmt.Errorf("invalid length of the chunk at offset %d", offset)
 	}
 	return 0, last, fmt.Errorf("torn at offset %d", offset)
 }

@@ -139,7 +139,7 @@ func (s *crashSafeStorage) intactPrefix(fd storage.FileDesc, data []byte) ([]byt
 		// state store has more than one key.
 		if s.next != 0 && seq != s.next && (!s.first || seq+1 != s.next) {
 			s.stopped = true
-			s.recordTruncation(fd, fmt.Errorf("record %d where %d should follow", seq, s.next))
+			s.recordTruncation(fd, fmt.Errorf("record has sequence number %d, expected %d", seq, s.next))
 			break
 		}
 		s.next, s.first = seq+uint64(binary.LittleEndian.Uint32(record[8:])), false

@@ -100,7 +100,7 @@ func WriteParts(w io.Writer, next func(after []byte) (Part, error)) error {
 			return err
 		}
 		if crc32.Checksum(p.Packed, castagnoli) != p.Sum || len(p.Last) > 0 && bytes.Compare(p.Last, after) <= 0 {
-			return fmt.Errorf("%w: received part of the state", ErrCorrupt)
+			return fmt.Errorf("%w: received an invalid part of the state", ErrCorrupt)
 		}
 		if len(p.Packed) > 0 {
 			if err := out.writePacked(p.Packed, p.Sum); err != nil {

@@ -115,7 +115,7 @@ func CheckPair(key, value []byte, applied uint64) error {
 	case !keyspace.IsSystem(key):
 		_, version, err := splitValue(value)
 		if err == nil && (version == 0 || version > applied) {
-			err = fmt.Errorf("%w: version %d in a state at log index %d", ErrCorrupt, version, applied)
+			err = fmt.Errorf("%w: invalid version %d in a state store at log index %d", ErrCorrupt, version, applied)
 		}
 		decoded = err
 	case bytes.Equal(key, keyApplied):

@@ -80,7 +80,7 @@ func (s *Store) verifyTable(ctx context.Context, fd storage.FileDesc, t Table, b
 	case err != nil:
 		return err
 	case size != t.Size:
-		return &DamageError{file, fmt.Errorf("it has %d bytes, and %d were written", size, t.Size)}
+		return &DamageError{file, fmt.Errorf("the file has %d bytes, but %d were written", size, t.Size)}
 	}
 	r := &scrubReader{ctx: ctx, r: f, limiter: rate.NewLimiter(bytesPerSecond, scrubRate/8)}
 	err = verifyBlocks(r, fd, t.Size)

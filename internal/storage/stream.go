@@ -117,7 +117,7 @@ func (s *Store) checkAgainst(m Marker) error {
 		return err
 	}
 	if applied.Index != m.Applied || m.Applied > m.Index {
-		return fmt.Errorf("%w: received state is at index %d, announced was %d", ErrCorrupt, applied.Index, m.Applied)
+		return fmt.Errorf("%w: received state is at index %d, but the sender announced %d", ErrCorrupt, applied.Index, m.Applied)
 	}
 	return nil
 }
@@ -186,7 +186,7 @@ func (c *chunkReader) next() ([]byte, error) {
 		return nil, fmt.Errorf("chunk: %w", noEOF(err))
 	}
 	if crc32.Checksum(c.packed.Bytes(), castagnoli) != sum {
-		return nil, fmt.Errorf("%w: checksum of a received chunk", ErrCorrupt)
+		return nil, fmt.Errorf("%w: checksum mismatch in a received chunk", ErrCorrupt)
 	}
 	return c.unpack()
 }
@@ -194,7 +194,7 @@ func (c *chunkReader) next() ([]byte, error) {
 func (c *chunkReader) unpack() ([]byte, error) {
 	size, err := snappy.DecodedLen(c.packed.Bytes())
 	if err == nil && size > min(maxChunk, maxUnpacked*c.packed.Len()) {
-		err = fmt.Errorf("%d bytes in %d", size, c.packed.Len())
+		err = fmt.Errorf("implausible decoded size of %d bytes for %d compressed bytes", size, c.packed.Len())
 	}
 	if err == nil {
 		c.content, err = snappy.Decode(c.content[:cap(c.content)], c.packed.Bytes())

@@ -123,7 +123,7 @@ func verifyBlock(r io.ReaderAt, h handle) error {
 		return err
 	}
 	if sum.Update(trailer[:1]).Value() != binary.LittleEndian.Uint32(trailer[1:]) {
-		return fmt.Errorf("checksum of the block at offset %d", h.offset)
+		return fmt.Errorf("checksum mismatch in the block at offset %d", h.offset)
 	}
 	return nil
 }

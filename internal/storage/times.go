@@ -33,7 +33,7 @@ func (s *Store) VersionTimes() (rows []VersionTime, err error) {
 
 func decodeVersionTime(place uint64, value []byte) (VersionTime, error) {
 	if len(value) != versionTimeLen {
-		return VersionTime{}, fmt.Errorf("%w: a row of %d bytes in the table of times", ErrCorrupt, len(value))
+		return VersionTime{}, fmt.Errorf("%w: time table row has an invalid length of %d bytes", ErrCorrupt, len(value))
 	}
 	return VersionTime{place, binary.BigEndian.Uint64(value), int64(binary.BigEndian.Uint64(value[8:]))}, nil
 }
@@ -63,7 +63,7 @@ func (s *Store) historyHead() (historyHead, error) {
 
 func decodeHistoryHead(b []byte) (historyHead, error) {
 	if len(b) != historyHeadLen {
-		return historyHead{}, fmt.Errorf("%w: a history of %d bytes", ErrCorrupt, len(b))
+		return historyHead{}, fmt.Errorf("%w: history record has an invalid length of %d bytes", ErrCorrupt, len(b))
 	}
 	return historyHead{binary.BigEndian.Uint64(b), int64(binary.BigEndian.Uint64(b[8:]))}, nil
 }

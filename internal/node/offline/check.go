@@ -285,7 +285,7 @@ func (c *checker) positions() error {
 	}
 	// After a crash, the id may not be in skiff.json yet.
 	if known := c.report.ClusterID; known != "" && id != nil && known != hex.EncodeToString(id) && !c.isRecoveryID(id) {
-		return fmt.Errorf("the state is of cluster %x, the directory of %s", id, known)
+		return fmt.Errorf("the state store belongs to cluster %x, but the directory to cluster %s", id, known)
 	}
 	return nil
 }

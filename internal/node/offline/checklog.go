@@ -28,7 +28,7 @@ func (c *checker) entries(path string) error {
 			c.addProblem(path, err)
 			continue
 		case entry.Term < term:
-			c.addProblem(path, fmt.Errorf("entry %d is of term %d, after one of term %d", i, entry.Term, term))
+			c.addProblem(path, fmt.Errorf("entry %d has term %d, but follows an entry with term %d", i, entry.Term, term))
 		}
 		term = entry.Term
 	}
@@ -45,7 +45,7 @@ func (c *checker) term(dir string) error {
 	}
 	c.report.Term = term
 	if term < inLog {
-		return fmt.Errorf("the term is %d, and the log has an entry of term %d", term, inLog)
+		return fmt.Errorf("the stored term is %d, but the log contains an entry of term %d", term, inLog)
 	}
 	return nil
 }

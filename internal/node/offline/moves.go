@@ -131,9 +131,9 @@ func (m Moves) plan(s *survey) (plan datadir.Relocation, err error) {
 	id, err := wire.ParseClusterID(s.clusterID)
 	switch {
 	case err != nil || !slices.Contains(s.members, now):
-		return plan, notMember("of the members that it knows, %s, none is %s", strings.Join(s.members, ", "), now)
+		return plan, notMember("the known members (%s) do not include %s", strings.Join(s.members, ", "), now)
 	case now != s.address && m.of(now) != s.address:
-		return plan, fmt.Errorf("%w: it has moved from %s to %s, and is to move to %s", errs.ErrMismatch, now, s.address, m.of(now))
+		return plan, fmt.Errorf("%w: the node has already moved from %s to %s, but the moves give it the address %s", errs.ErrMismatch, now, s.address, m.of(now))
 	}
 	if err := m.check(s); err != nil {
 		return plan, err
@@ -159,7 +159,7 @@ func (m Moves) check(s *survey) error {
 		case member && !moves:
 			return badMoves("name %s, the address of a member that does not move", to)
 		case !member && slices.Contains(s.admitted, to):
-			return badMoves("name %s, the address of another member before; take one that was not", to)
+			return badMoves("name %s, the address of a former member; choose an address that was never used", to)
 		}
 	}
 	return nil

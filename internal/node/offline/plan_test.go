@@ -26,7 +26,7 @@ func TestPlanOfARecovery(t *testing.T) {
 		err    string
 	}{
 		{"neither log nor state", survey{address: "a"}, datadir.Recovery{}, "neither log nor state"},
-		{"never a member", survey{address: "d", members: members, last: at(5, 2)}, datadir.Recovery{}, "a, b, c, none is d"},
+		{"never a member", survey{address: "d", members: members, last: at(5, 2)}, datadir.Recovery{}, "(a, b, c) do not include d"},
 		{
 			"all is applied", survey{address: "a", clusterID: "old", members: members, wasMember: true, applied: 9, last: at(9, 2), term: 2},
 			datadir.Recovery{ClusterID: id.String(), Index: 1_800_000_000_000_000, Term: 3, OldClusterID: "old", Members: members, LastIndex: 9, LastTerm: 2, Applied: 9}, "",
@@ -74,12 +74,12 @@ func TestPlanOfARelocation(t *testing.T) {
 		{"the node moves", known, Moves{"a": "x"}, "x: b c x"},
 		{"an exchange", known, Moves{"a": "b", "b": "a"}, "b: a b c"},
 		{"it has moved there already", moved, Moves{"a": "d"}, "d: b c d"},
-		{"it has moved elsewhere", moved, Moves{"a": "x"}, "it has moved from a to d, and is to move to x"},
+		{"it has moved elsewhere", moved, Moves{"a": "x"}, "has already moved from a to d, but the moves give it the address x"},
 		{"no member moves", known, Moves{"x": "y"}, "x; the members are a, b, c"},
 		{"to a member's address", known, Moves{"a": "b"}, "name b, the address of a member that does not move"},
-		{"to a former member's address", known, Moves{"a": "gone"}, "name gone, the address of another member before"},
-		{"no cluster", survey{address: "a", members: []string{"a"}}, Moves{"a": "x"}, "none is a"},
-		{"never a member", survey{address: "x", clusterID: id.String(), members: []string{"a"}}, Moves{"a": "b"}, "none is x"},
+		{"to a former member's address", known, Moves{"a": "gone"}, "name gone, the address of a former member"},
+		{"no cluster", survey{address: "a", members: []string{"a"}}, Moves{"a": "x"}, "do not include a"},
+		{"never a member", survey{address: "x", clusterID: id.String(), members: []string{"a"}}, Moves{"a": "b"}, "do not include x"},
 	} {
 		plan, err := test.moves.plan(&test.survey)
 		got := plan.Address + ": " + strings.Join(plan.Members, " ")

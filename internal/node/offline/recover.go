@@ -125,7 +125,7 @@ func planRecovery(s *survey, id wire.ClusterID, now int64) (datadir.Recovery, er
 	case s.last.Index == 0:
 		return datadir.Recovery{}, notMember("the directory has neither log nor state")
 	case !s.wasMember:
-		return datadir.Recovery{}, notMember("of the members that it knows, %s, none is %s", strings.Join(s.members, ", "), s.address)
+		return datadir.Recovery{}, notMember("the known members (%s) do not include %s", strings.Join(s.members, ", "), s.address)
 	}
 	return datadir.Recovery{
 		ClusterID: id.String(), Index: startIndex(s.last.Index, s.time, now), Term: s.term + 1,

@@ -35,7 +35,7 @@ import (
 )
 
 // ErrNoSource means that no other member was reachable to provide its state.
-var ErrNoSource = errors.New("no other member answers")
+var ErrNoSource = errors.New("no other member is reachable")
 
 // Repair is one attempt to repair the state store of a starting node.
 type Repair struct {
@@ -174,7 +174,7 @@ func (r *Repair) accept(m storage.Marker, size int64) error {
 		return err
 	}
 	if !covers(m.Index, first, last, r.reached) {
-		return fmt.Errorf("its state is at log index %d, and the log here lacks entries after that", m.Index)
+		return fmt.Errorf("its state is too old: it is at log index %d, and this node's log lacks entries after that index", m.Index)
 	}
 	return nil
 }

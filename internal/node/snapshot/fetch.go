@@ -75,7 +75,7 @@ func request(conn net.Conn) (_ net.Conn, r *bufio.Reader, h head, err error) {
 
 func explainEOF(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("it has closed the connection, and its log says why: %w", err)
+		return fmt.Errorf("the member closed the connection; see its log for the reason: %w", err)
 	}
 	return err
 }

@@ -34,7 +34,7 @@ func readFrame(r io.Reader, limit uint32) ([]byte, error) {
 	}
 	n := binary.BigEndian.Uint32(start[:])
 	if n > limit {
-		return nil, fmt.Errorf("a frame of %d bytes where at most %d are allowed", n, limit)
+		return nil, fmt.Errorf("frame of %d bytes exceeds the limit of %d", n, limit)
 	}
 	var b bytes.Buffer // grows as bytes arrive, instead of trusting n
 	if _, err := io.CopyN(&b, r, int64(n)); errors.Is(err, io.EOF) {

@@ -142,7 +142,7 @@ func (t *Transfers) Restore(token string) (Restored, error) {
 	}
 	if applied := t.config.Machine.Applied(); next.marker.Applied < applied {
 		return Restored{}, errors.Join(
-			fmt.Errorf("the received snapshot is at log index %d, and the state already at %d", next.marker.Applied, applied),
+			fmt.Errorf("the received snapshot is at log index %d, but this node has already applied index %d", next.marker.Applied, applied),
 			next.store.Retire())
 	}
 	if err := t.config.Root.SetCurrent(next.name); err != nil {

@@ -164,7 +164,7 @@ func (n Need) String() string {
 		return "administer the cluster"
 	case n.isKey():
 		if name, ok := keyspace.Attached(n.Names.Start); ok {
-			return fmt.Sprintf("%v key %s, which would end with a lease or a TTL", n.Right, keyspace.Describe(name))
+			return fmt.Sprintf("%v key %s, which a lease or a TTL would delete", n.Right, keyspace.Describe(name))
 		}
 		return fmt.Sprintf("%v key %s", n.Right, keyspace.Describe(n.Names.Start))
 	}

@@ -142,7 +142,7 @@ func TestNeeds(t *testing.T) {
 		{"a deletion if absent", []command.Op{remove}, []command.Condition{absent(user("a"))}, `[write key "a" read key "a"]`},
 		{"a put and a deletion", []command.Op{put(user("a")), remove}, []command.Condition{absent(user("a"))}, `[create key "a" write key "a" create key "a"]`},
 		{"a put to an extension if absent", []command.Op{put(position)}, []command.Condition{absent(position)}, `[write key "a" of extension "user/outbox" read key "a" of extension "user/outbox"]`},
-		{"with a lease", []command.Op{put(user("a")), put(keyspace.Attachment(7, user("a")))}, []command.Condition{absent(user("a"))}, `[create key "a" write key "a", which would end with a lease or a TTL create key "a"]`},
+		{"with a lease", []command.Op{put(user("a")), put(keyspace.Attachment(7, user("a")))}, []command.Condition{absent(user("a"))}, `[create key "a" write key "a", which a lease or a TTL would delete create key "a"]`},
 	} {
 		if got := fmt.Sprint(Needs(test.ops, test.conditions)); got != test.want {
 			t.Errorf("%s needs to %s, want %s", test.name, got, test.want)

@@ -42,8 +42,8 @@ const (
 
 // Reasons to refuse a change.
 var (
-	ErrNoAdministrator = errors.New("no role could administer the cluster any more; give another one that right first")
-	ErrInvalid         = errors.New("invalid change of rights")
+	ErrNoAdministrator = errors.New("no admin role would be left; first grant the administer permission to another role")
+	ErrInvalid         = errors.New("invalid change of permissions")
 	ErrTableFull       = errors.New("too many roles and prefixes")
 )
 
@@ -87,7 +87,7 @@ func (t *Table) apply(c Change) error {
 	case c.Op == Grant && !found:
 		t.Roles = slices.Insert(t.Roles, i, Role{Name: c.Role})
 	case c.Op == AddToken && !found:
-		return fmt.Errorf("%w: there is no role %q; give it a right first", ErrInvalid, c.Role)
+		return fmt.Errorf("%w: there is no role %q; grant it a permission first", ErrInvalid, c.Role)
 	case !found:
 		return nil
 	}

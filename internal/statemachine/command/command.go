@@ -61,7 +61,7 @@ var ErrMalformed = errors.New("malformed command")
 
 // ErrUnknown means that this version does not know the kind of a command or a condition. It matches
 // [ErrMalformed].
-var ErrUnknown = fmt.Errorf("%w: perhaps a newer version of Skiff has made it", ErrMalformed)
+var ErrUnknown = fmt.Errorf("%w: it may come from a newer version of Skiff", ErrMalformed)
 
 // Command is a decoded log entry. Kind determines which fields are set.
 type Command struct {

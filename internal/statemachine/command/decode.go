@@ -238,7 +238,7 @@ func (d *decoder) arrayLen() int {
 func (d *decoder) key() []byte {
 	key := d.bytes()
 	if d.err == nil && keyspace.IsSystem(key) {
-		d.fail("key %.100q is the system's", key)
+		d.fail("key %.100q is a system key", key)
 	}
 	return key
 }

@@ -221,7 +221,7 @@ func (d *decoder) spansBelow(low uint64) (spans []Span) {
 	var before uint64
 	n := d.arrayLen()
 	if n > MaxKept {
-		d.fail("%d spans are kept, at most %d can be", n, MaxKept)
+		d.fail("%d kept spans exceed the limit of %d", n, MaxKept)
 	}
 	for i := 0; i < n && d.err == nil; i++ {
 		s := d.span(before)

@@ -68,7 +68,7 @@ func Load(s *storage.Store) (*Record, error) {
 		return r, err
 	}
 	if len(data) != 24 {
-		return nil, fmt.Errorf("%w: record of recent writes", storage.ErrCorrupt)
+		return nil, fmt.Errorf("%w: invalid record of recent writes", storage.ErrCorrupt)
 	}
 	number := func(i int) uint64 { return binary.BigEndian.Uint64(data[8*i:]) }
 	r.head = head{number(0), number(1), number(2)}

@@ -164,7 +164,7 @@ func (d *Dir) Close() error {
 func (d *Dir) load(address, logStore string) error {
 	file := d.Path(identityName)
 	if err := os.Remove(file + tempSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove what a crash has left: %w", err)
+		return fmt.Errorf("remove temporary file: %w", err)
 	}
 	have, err := ReadIdentity(d.path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -173,7 +173,7 @@ func verifyBoltLog(ctx context.Context, path string) error {
 	var last uint64
 	return boltfile.Verify(ctx, path, []string{bucketLogs, bucketConf}, func(bucket string, key, _ []byte) error {
 		if bucket != bucketLogs || len(key) != 8 {
-			return fmt.Errorf("key %x in bucket %q", key, bucket)
+			return fmt.Errorf("unexpected key %x in bucket %q", key, bucket)
 		}
 		index := binary.BigEndian.Uint64(key)
 		if last != 0 && index != last+1 {
@@ -202,7 +202,7 @@ func openStable(path string) (stable *boltStore, err error) {
 func verifyStable(ctx context.Context, path string) error {
 	return boltfile.Verify(ctx, path, []string{bucketLogs, bucketConf}, func(bucket string, key, stored []byte) error {
 		if bucket != bucketConf {
-			return fmt.Errorf("key %x in bucket %q", key, bucket)
+			return fmt.Errorf("unexpected key %x in bucket %q", key, bucket)
 		}
 		_, err := unseal(path, key, stored)
 		return err

@@ -84,7 +84,7 @@ type guardedLog struct {
 func (g *guardedLog) GetLog(index uint64, out *raft.Log) error {
 	err := errs.CatchCorruption(func() error { return g.basedLog.GetLog(index, out) })
 	if errors.Is(err, raft.ErrLogNotFound) && g.hasGapAt(index) {
-		err = errs.Corruptf("an entry in the middle is missing")
+		err = errs.Corruptf("an entry in the middle of the Raft log is missing")
 	}
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) && g.running.Load() {
 		err := fmt.Errorf("read log entry %d: %w", index, err)

@@ -205,7 +205,7 @@ func (l *Log) CheckTerm(seen uint64) error {
 	}
 	term, err := l.Term()
 	if err == nil && term < seen {
-		err = errs.Corruptf("%s: the term is %d, and there are entries of term %d", stableFile, term, seen)
+		err = errs.Corruptf("%s: the stored term is %d, but there are entries of term %d", stableFile, term, seen)
 	}
 	return err
 }

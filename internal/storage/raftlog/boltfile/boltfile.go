@@ -21,7 +21,7 @@ import (
 )
 
 // ErrDamaged means that a bbolt file is corrupt.
-var ErrDamaged = errors.New("not as bbolt wrote it")
+var ErrDamaged = errors.New("corrupt bbolt file")
 
 // Visitor is called with each pair of a top-level bucket, in key order. It must not keep key and
 // value. Verify returns its errors unchanged.
@@ -156,7 +156,7 @@ func (v *verifier) choose(m, other meta, which uint64, err error) error {
 		return damaged("meta page %d: %w", 1-which, err)
 	case err != nil: // the file's creation was interrupted, and it contains no data
 	case m.txid+1 != other.txid && other.txid+1 != m.txid:
-		return damaged("the meta pages are of transactions %d and %d", m.txid, other.txid)
+		return damaged("the meta pages have non-consecutive transaction ids %d and %d", m.txid, other.txid)
 	case other.txid > m.txid:
 		m = other
 	}
@@ -218,7 +218,7 @@ func (v *verifier) read(id uint64) (page, bool) {
 		return page{}, false
 	}
 	if id < 2 || id >= v.meta.pages {
-		v.reportf("page %d of %d", id, v.meta.pages)
+		v.reportf("page %d is out of range (%d pages)", id, v.meta.pages)
 		return page{}, false
 	}
 	head := make([]byte, pageHeader)
@@ -264,7 +264,7 @@ func (v *verifier) freelist() {
 	for i := range count {
 		id := order.Uint64(ids[8*i:])
 		if id < 2 || id >= v.meta.pages || v.used[id] {
-			v.reportf("page %d is called free", id)
+			v.reportf("page %d is in the freelist, but is in use or out of range", id)
 			continue
 		}
 		v.used[id] = true
@@ -282,7 +282,7 @@ func (v *verifier) top(buckets []string) {
 	tree := walk{v: v, leaf: func(flags uint32, key, value []byte) {
 		switch {
 		case flags&isBucket == 0 || !slices.Contains(buckets, string(key)):
-			v.reportf("%q among the buckets", key)
+			v.reportf("unexpected key %q in the root bucket", key)
 		case len(value) < bucketHead:
 			v.reportf("bucket %q of %d bytes", key, len(value))
 		default:
@@ -307,7 +307,7 @@ func (v *verifier) bucket(name string, value []byte) {
 	}
 	inline := value[bucketHead:]
 	if len(inline) < pageHeader || order.Uint16(inline[8:]) != leafPage {
-		v.reportf("bucket %q stands in no page", name)
+		v.reportf("bucket %q has an invalid inline page", name)
 		return
 	}
 	tree.leaves(page{flags: leafPage, count: int(order.Uint16(inline[10:])), data: inline}, nil, nil)
@@ -326,7 +326,7 @@ func (w walk) page(id uint64, low, limit []byte, depth int) {
 	switch {
 	case !ok:
 	case depth > maxDepth:
-		w.v.reportf("page %d is %d deep", id, depth)
+		w.v.reportf("page %d is nested too deeply (%d levels)", id, depth)
 	case p.flags == leafPage:
 		w.leaves(p, low, limit)
 	case p.flags == branchPage && p.count > 0:
@@ -382,7 +382,7 @@ func (w walk) each(p page, low, limit []byte, fn func(head, key, value []byte)) 
 		}
 		size := uint64(ksize) + uint64(vsize)
 		if uint64(at)+uint64(pos) != uint64(end) || ksize == 0 || size > uint64(len(p.data)-end) {
-			w.v.reportf("%s: entry %d of %d does not follow the one before", place, i, p.count)
+			w.v.reportf("%s: entry %d of %d has an invalid offset or length", place, i, p.count)
 			return false
 		}
 		key := p.data[end : end+int(ksize)]

@@ -230,7 +230,7 @@ func (l *Log) append(entries []*raft.Log) (full bool, index uint64, err error) {
 		return false, 0, err
 	}
 	if l.tailErr != nil {
-		return false, 0, fmt.Errorf("%w: the next one cannot be made: %w", types.ErrSealed, l.tailErr)
+		return false, 0, fmt.Errorf("%w: cannot create the next segment: %w", types.ErrSealed, l.tailErr)
 	}
 	empty := last == 0
 	if empty {

@@ -31,7 +31,7 @@ import (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // ErrDamaged means that a file of the log is corrupt.
-var ErrDamaged = errors.New("not as raft-wal wrote it")
+var ErrDamaged = errors.New("corrupt raft-wal file")
 
 // DamageError is the error for a damaged file. It matches [ErrDamaged].
 type DamageError struct {
@@ -115,7 +115,7 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 // close, or 0 if it was not closed cleanly.
 func decodeState(data, sum, closed []byte) (state types.PersistentState, last uint64, err error) {
 	if !bytes.Equal(sum, seal(keySum, data)) {
-		return state, 0, errors.New("the state does not match its checksum")
+		return state, 0, errors.New("the segment list does not match its checksum")
 	}
 	if len(closed) > 0 {
 		if len(closed) != 12 || !bytes.Equal(closed[8:], seal(keyClosed, closed[:8])) {
@@ -174,7 +174,7 @@ func knownKey(bucket string, key, _ []byte) error {
 func noSegments(dir, file string) error {
 	segments, err := filepath.Glob(filepath.Join(dir, "*.wal"))
 	if err == nil && len(segments) > 0 {
-		err = damaged(file, "it does not name %s", segments[0])
+		err = damaged(file, "the metadata does not list segment %s", segments[0])
 	}
 	return err
 }
@@ -207,7 +207,7 @@ func (m *Meta) update(fn func(*bbolt.Bucket) error) error {
 // close.
 func (m *Meta) VerifyEnd(last uint64) error {
 	if last < m.closed {
-		return damaged(m.tail, "the log ends at entry %d, and had %d", last, m.closed)
+		return damaged(m.tail, "the log ends at entry %d, but ended at entry %d when it was closed", last, m.closed)
 	}
 	return nil
 }

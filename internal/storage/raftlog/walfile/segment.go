@@ -48,7 +48,7 @@ func VerifyTail(file string) error {
 	}
 	later, err := batchAfter(io.NewSectionReader(f, end, 1<<62))
 	if err == nil && later {
-		err = damaged(file, "damage after %d bytes, and whole batches after it", end)
+		err = damaged(file, "corrupt data at offset %d, followed by valid batches", end)
 	}
 	return err
 }

@@ -56,8 +56,8 @@ func TestRightToCreate(t *testing.T) {
 					_, err := db.WriteIf(ctx, batch(string(key("6"))), skiff.IfAbsent(key("6")), skiff.IfValue([]byte("event/old"), []byte("guess")))
 					return err
 				}, `no right to read key "event/old"`},
-				{"with a lease", func() error { _, err := lease.DB().PutIfAbsent(ctx, key("7"), nil); return err }, `7", which would end with a lease or a TTL`},
-				{"with a TTL", func() error { _, err := db.WithTTL(time.Minute).PutIfAbsent(ctx, key("8"), nil); return err }, `8", which would end with a lease or a TTL`},
+				{"with a lease", func() error { _, err := lease.DB().PutIfAbsent(ctx, key("7"), nil); return err }, `7", which a lease or a TTL would delete`},
+				{"with a TTL", func() error { _, err := db.WithTTL(time.Minute).PutIfAbsent(ctx, key("8"), nil); return err }, `8", which a lease or a TTL would delete`},
 			} {
 				err := test.do()
 				switch denied := errors.Is(err, skiff.ErrDenied); {
