@@ -12,7 +12,7 @@ import (
 )
 
 // Replaying the log without the skipped writes yields the state, also after a restart.
-func TestEffective(t *testing.T) {
+func TestClearSkippedWrites(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store, err := storage.OpenMemory(nil)
 		noError(t, err)
@@ -81,7 +81,7 @@ func TestEffective(t *testing.T) {
 }
 
 // Records that are too old are deleted, and ClearSkippedWrites then reports the entry as unknown.
-func TestEffectsAreForgotten(t *testing.T) {
+func TestOldSkippedWriteRecordsAreDeleted(t *testing.T) {
 	m := freshMachine(t)
 	failing := command.Write{Conditions: []command.Condition{{Kind: command.CondPresent, Key: []byte("\x01k")}}, Ops: []command.Op{putOp("\x01k", "v")}}
 	records := func() (indexes []uint64) {

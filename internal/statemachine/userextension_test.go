@@ -9,7 +9,7 @@ import (
 )
 
 // From LevelLeases on, a role that may write a key may also attach it to a lease.
-func TestRightsToLeases(t *testing.T) {
+func TestLeasePermissions(t *testing.T) {
 	m := machineWith(t, command.SupportedLevels...)
 	m.results(t, registerEntry(1), entry(2, command.EncodeAccess(access.EncodeChanges([]access.Change{
 		{Op: access.Grant, Role: "root", Right: access.Administer},
@@ -40,7 +40,7 @@ func TestRightsToLeases(t *testing.T) {
 
 // From LevelUserExtensions on, a role that may write a user key may also write the same key in a
 // user extension. That needs a feature level, because earlier versions deny it.
-func TestRightsToUserExtensions(t *testing.T) {
+func TestUserExtensionPermissions(t *testing.T) {
 	m := machineWith(t, command.SupportedLevels...)
 	m.results(t, registerEntry(1), entry(2, command.EncodeAccess(access.EncodeChanges([]access.Change{
 		{Op: access.Grant, Role: "root", Right: access.Administer},

@@ -97,7 +97,7 @@ func TestChunksEnd(t *testing.T) {
 
 // After a crash, the last record may have lost its first sector but not its later sectors. In the
 // middle of a file, that is corruption.
-func TestChunksEndWithoutTheBeginningOfARecord(t *testing.T) {
+func TestChunksEndWithLostFirstSector(t *testing.T) {
 	data, ends := aJournal(t)
 	tried := 0
 	for i, end := range ends[1:] {
@@ -337,7 +337,7 @@ func wantNamed(t *testing.T, err error, file string) {
 }
 
 // Corruption in a store's CURRENT file or manifest is detected.
-func TestDamagedEntryPoint(t *testing.T) {
+func TestCorruptCurrentOrManifest(t *testing.T) {
 	dir, _ := aState(t)
 	current := filepath.Join(dir, CurrentFile)
 	name, err := os.ReadFile(current)

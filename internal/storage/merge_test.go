@@ -14,7 +14,7 @@ import (
 )
 
 // The store merges level 0 into level 1 only if there are enough reads between two flushes.
-func TestReadsPayForMerges(t *testing.T) {
+func TestFrequentReadsTriggerLevel0Merge(t *testing.T) {
 	testmode.OnlyFull(t)
 	synctest.Test(t, func(t *testing.T) {
 		s, err := OpenMemory(&opt.Options{WriteBuffer: 256 << 10, CompactionL0Trigger: 1000, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 1000, Compression: opt.NoCompression})

@@ -12,7 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-func TestPaceOfWrites(t *testing.T) {
+func TestThrottleDelay(t *testing.T) {
 	const written = 1 << 20
 	for _, test := range []struct {
 		name    string
@@ -43,7 +43,7 @@ func TestPaceOfWrites(t *testing.T) {
 }
 
 // Writes are not delayed while no compaction is due, whatever the user's options are.
-func TestPaceWithOptionsOfUsers(t *testing.T) {
+func TestThrottleWithCustomOptions(t *testing.T) {
 	for _, o := range []*opt.Options{
 		{}, {WriteBuffer: 1}, {CompactionL0Trigger: 10}, {WriteL0SlowdownTrigger: 1}, {WriteL0SlowdownTrigger: -1, WriteL0PauseTrigger: 5},
 	} {
@@ -60,7 +60,7 @@ func TestPaceWithOptionsOfUsers(t *testing.T) {
 }
 
 // Without the corrections in options, each of these settings makes goleveldb stall writes forever.
-func TestStoppedWritesContinue(t *testing.T) {
+func TestStalledWritesResume(t *testing.T) {
 	defer time.AfterFunc(5*time.Minute, func() { panic("a write hangs") }).Stop()
 	for _, o := range []opt.Options{{CompactionL0Trigger: 16}, {CompactionL0Trigger: -1}, {WriteL0PauseTrigger: -1}} {
 		o.WriteBuffer = 4 << 10
@@ -99,7 +99,7 @@ func (w slowTable) Sync() error {
 
 // A writer that calls Throttle gets many short delays instead of stalling for a whole compaction of
 // level 0, even if that compaction takes much longer than filling the level.
-func TestPacedWriterIsNeverStopped(t *testing.T) {
+func TestThrottledWriterNeverStalls(t *testing.T) {
 	for _, test := range []struct {
 		table time.Duration
 		leads bool

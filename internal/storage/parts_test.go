@@ -97,7 +97,7 @@ func TestWrongParts(t *testing.T) {
 	}
 }
 
-func TestForgetEntries(t *testing.T) {
+func TestDeleteEntryRecords(t *testing.T) {
 	s := sampleStore(t, "")
 	write(t, s, func(b *Batch) {
 		b.SetPrevious(3, []byte("deleted"))

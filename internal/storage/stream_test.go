@@ -367,7 +367,7 @@ func TestChecksumDetectsEachDifference(t *testing.T) {
 	}
 }
 
-func TestChecksumEndsWithContext(t *testing.T) {
+func TestChecksumStopsOnCancel(t *testing.T) {
 	s := sampleStore(t, "")
 	v := snapshot(t, s)
 	defer v.Release()

@@ -96,7 +96,7 @@ func TestPlanOfARelocation(t *testing.T) {
 }
 
 // The reverse moves restore the cluster's id.
-func TestMovesAndMovesBack(t *testing.T) {
+func TestReverseMovesRestoreClusterID(t *testing.T) {
 	id := wire.ClusterID{1}
 	moves, back := Moves{"a": "x", "b": "c", "c": "b"}, Moves{"x": "a", "b": "c", "c": "b"}
 	if got := back.cluster(moves.cluster(id)); got != id {

@@ -28,7 +28,7 @@ func TestCovers(t *testing.T) {
 }
 
 // The scrubber returns to the old tables even if new tables appear faster than it reads them.
-func TestScrubPassesEnd(t *testing.T) {
+func TestScrubReturnsToOldTables(t *testing.T) {
 	tables := []storage.Table{{Number: 3}, {Number: 5}}
 	var read []int64
 	var last, end int64

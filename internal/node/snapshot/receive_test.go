@@ -167,7 +167,7 @@ func TestOneTransferIsReceivedAtATime(t *testing.T) {
 
 // A new incoming transfer aborts the previous transfer. The leader has abandoned that transfer, and
 // there may be memory or disk space for only one.
-func TestNextTransferEndsTheEarlierOne(t *testing.T) {
+func TestNewTransferAbortsPreviousTransfer(t *testing.T) {
 	for _, kind := range []string{"memory", "disk"} {
 		t.Run(kind, func(t *testing.T) {
 			dir := ""

@@ -167,7 +167,7 @@ func TestIteratorModel(t *testing.T) {
 
 // An iterator may be used while another goroutine writes. The race detector checks that they share
 // no mutable state.
-func TestIteratorsBesideWrites(t *testing.T) {
+func TestIteratorsDuringConcurrentWrites(t *testing.T) {
 	const keys = 500
 	o := overlay.New()
 	write := func(value byte) {

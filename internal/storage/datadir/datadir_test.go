@@ -80,7 +80,7 @@ func mustClose(t *testing.T, d *Dir) {
 	}
 }
 
-func TestOpenRemembers(t *testing.T) {
+func TestIdentitySurvivesReopen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "missing", "parents", "node")
 	d := mustOpen(t, path, addressA)
 	first := d.Identity()

@@ -14,7 +14,7 @@ type span = logtest.Span
 
 // Before raft starts, and after each snapshot installation, the log contains the snapshot's last
 // entry or starts right after it.
-func TestReplayAlignsLogWithState(t *testing.T) {
+func TestReconcileSnapshotAlignsLog(t *testing.T) {
 	at := Position{Index: 10, Term: 3}
 	for _, test := range []struct {
 		name string
@@ -71,7 +71,7 @@ func TestReplayAlignsLogWithState(t *testing.T) {
 
 // A gap between the snapshot and the start of the log is corruption, and the log must be left
 // unchanged.
-func TestReplayRefusesGapAfterState(t *testing.T) {
+func TestReconcileSnapshotRejectsGap(t *testing.T) {
 	for _, kind := range kinds {
 		for _, running := range []bool{false, true} {
 			for _, at := range []Position{{}, {Index: 10, Term: 3}} {

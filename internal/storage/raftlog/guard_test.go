@@ -13,7 +13,7 @@ var errBadDisk = logtest.ErrBadDisk
 
 // A node that cannot store its vote stops. Continuing could elect two leaders in a term, and raft
 // alone would panic.
-func TestFailedWriteOfVoteEndsGoroutine(t *testing.T) {
+func TestFailedVoteWriteTerminatesGoroutine(t *testing.T) {
 	for name, set := range map[string]func(raft.StableStore) error{
 		"Set":       func(s raft.StableStore) error { return s.Set([]byte("k"), nil) },
 		"SetUint64": func(s raft.StableStore) error { return s.SetUint64([]byte("k"), 1) },

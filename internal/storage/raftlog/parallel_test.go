@@ -127,7 +127,7 @@ func TestParallelLogWaits(t *testing.T) {
 
 // FirstIndex and LastIndex are correct for a log whose only entries are still being written to
 // disk.
-func TestParallelLogEnds(t *testing.T) {
+func TestParallelLogBoundsIncludeQueuedEntries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newParallelTest(t)

@@ -106,7 +106,7 @@ func byBolt(t testing.TB, file string) map[string]string {
 	return pairs
 }
 
-func TestVerifySound(t *testing.T) {
+func TestVerifyAcceptsValidFiles(t *testing.T) {
 	for _, entries := range []int{0, 10, 500} {
 		file, data := sample(t, entries)
 		pairs, err := contents(data)

@@ -260,7 +260,7 @@ func TestTornBatch(t *testing.T) {
 
 // After a crash, the log's tail and its metadata are rewritten with the same content. After a clean
 // close they are not rewritten.
-func TestSettle(t *testing.T) {
+func TestRewriteTail(t *testing.T) {
 	for _, inOrder := range []bool{false, true} {
 		dir := t.TempDir()
 		o, err := open(dir, false)
