@@ -60,6 +60,6 @@ func TestRightToCreateNeedsLevel(t *testing.T) {
 		t.Errorf("need %d is missing at the level", missing)
 	}
 	if _, denied := putIfAbsent("writer"); denied {
-		t.Error("who may write may not create")
+		t.Error("a role with write permission may not create keys")
 	}
 }

@@ -56,9 +56,9 @@ func TestFeatureLevel(t *testing.T) {
 		{"rises", 3, []Entry{levelEntry(1, 2)}, 2, []uint64{2}, false, false},
 		{"rises by more than one", 3, []Entry{levelEntry(1, 3)}, 3, []uint64{3}, false, false},
 		{"does not fall", 3, []Entry{levelEntry(1, 3), levelEntry(2, 2)}, 3, []uint64{3}, false, false},
-		{"lets in what it brings, from the next entry on", 3, []Entry{registerEntry(1), levelEntry(2, 2), appendEntry(3, 1, 1)}, 2, []uint64{2}, false, false},
-		{"keeps out what a later one brings", 3, []Entry{registerEntry(1), appendEntry(2, 1, 1), levelEntry(3, 2)}, 1, nil, true, false},
-		{"is not one that the program does not support", 1, []Entry{levelEntry(1, 2)}, 1, nil, true, true},
+		{"allows its features from the next entry on", 3, []Entry{registerEntry(1), levelEntry(2, 2), appendEntry(3, 1, 1)}, 2, []uint64{2}, false, false},
+		{"rejects features of a later level", 3, []Entry{registerEntry(1), appendEntry(2, 1, 1), levelEntry(3, 2)}, 1, nil, true, false},
+		{"fails at an unsupported level", 1, []Entry{levelEntry(1, 2)}, 1, nil, true, true},
 	} {
 		for _, together := range []bool{true, false} {
 			m := machineAt(t, test.supports)

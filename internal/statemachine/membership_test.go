@@ -21,7 +21,7 @@ func TestMembershipChangesAreReported(t *testing.T) {
 		entry func(index uint64) Entry
 		want  []MemberChange
 	}{
-		{"founded", members("a*", "b*"), []MemberChange{{Joined, Member{"a", true}}, {Joined, Member{"b", true}}}},
+		{"bootstrap", members("a*", "b*"), []MemberChange{{Joined, Member{"a", true}}, {Joined, Member{"b", true}}}},
 		{"the same in another order", members("b*", "a*"), nil},
 		{"the first admission of a voter", admits("b", 1), []MemberChange{{Readmitted, Member{"b", true}}}},
 		{"a nonvoter joins", members("a*", "b*", "c"), []MemberChange{{Joined, Member{"c", false}}}},

@@ -24,7 +24,7 @@ func TestVersionsAreBounded(t *testing.T) {
 		}
 	}
 	if _, known := v.get([]byte("00000000")); known {
-		t.Error("a key that nobody has used is still there")
+		t.Error("an unused key is still cached")
 	}
 }
 

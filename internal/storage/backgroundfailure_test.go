@@ -49,7 +49,7 @@ func TestBackgroundFailureIsReported(t *testing.T) {
 				t.Errorf("compaction: %v, want %v", err, test.want)
 			}
 			if err := <-told; !errors.Is(err, test.want) {
-				t.Errorf("told %v, want %v", err, test.want)
+				t.Errorf("reported %v, want %v", err, test.want)
 			}
 			test.mend(d)
 			if err := put("b"); !errors.Is(err, test.want) {
@@ -58,17 +58,17 @@ func TestBackgroundFailureIsReported(t *testing.T) {
 			again := make(chan error, 1)
 			s.OnFailure(func(err error) { again <- err })
 			if err := <-again; !errors.Is(err, test.want) {
-				t.Errorf("who asks later is told %v", err)
+				t.Errorf("a callback that was set later got %v", err)
 			}
 			if len(told) > 0 {
-				t.Error("told twice")
+				t.Error("the failure was reported twice")
 			}
 			_ = s.Close() // its error was already checked
 
 			s, err = storage.Open(root, "state-a", nil)
 			must(t, err)
 			if _, _, err := s.Get([]byte("a"), nil); err != nil {
-				t.Errorf("what was written before, when it is opened again: %v", err)
+				t.Errorf("read of an earlier write after reopening: %v", err)
 			}
 			must(t, put("b"))
 			must(t, s.Close())

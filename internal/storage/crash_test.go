@@ -466,7 +466,7 @@ func TestPlainGoleveldbLosesWritesInTheMiddle(t *testing.T) {
 				return hole == nil
 			})
 			if !errors.Is(hole, errHole) {
-				t.Errorf("got %v, want a hole; is prefixSafe still needed?", hole)
+				t.Errorf("got %v, want a hole; is crashSafeStorage still needed?", hole)
 			}
 		})
 	}

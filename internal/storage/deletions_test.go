@@ -46,7 +46,7 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 		each("z/%06d", remove)
 		time.Sleep(time.Minute)
 		if size("a/") == 0 {
-			t.Error("what somebody can still read is gone")
+			t.Error("keys that an open snapshot can read were compacted away")
 		}
 		view.Release()
 		time.Sleep(time.Minute)
@@ -64,10 +64,10 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		if !gone() {
-			t.Errorf("what was deleted takes %d and %d bytes", size("a/"), size("z/"))
+			t.Errorf("the deleted ranges take %d and %d bytes", size("a/"), size("z/"))
 		}
 		if now := size("k/"); now < live/2 {
-			t.Errorf("what lies between takes %d bytes, of %d", now, live)
+			t.Errorf("the live range takes %d bytes, of %d", now, live)
 		}
 	})
 }

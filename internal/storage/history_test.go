@@ -42,19 +42,19 @@ func TestTrail(t *testing.T) {
 	lead(&a, ta, 1, 2, 10, "a")
 	lead(&b, tb, 1, 2, 8, "a")
 	if !ta.Compare(tb.Latest()) || !tb.Compare(ta.Latest()) {
-		t.Error("one that is behind differs")
+		t.Error("a replica that is behind is reported as diverged")
 	}
 	lead(&b, tb, 1, 9, 12, "a")
 	if !tb.Compare(ta.Latest()) {
-		t.Error("one that has caught up differs")
+		t.Error("a replica that has caught up is reported as diverged")
 	}
 	lead(&a, ta, 1, 11, 11, "x")
 	if tb.Compare(ta.Latest()) {
-		t.Error("another entry at the same place is not found")
+		t.Error("a different entry at the same index is not detected")
 	}
 	lead(&a, ta, 1, 12, 20, "a")
 	if !tb.Compare(ta.Latest()) {
-		t.Error("it cannot know yet")
+		t.Error("a point ahead of the trail is reported as diverged")
 	}
 	for i := uint64(13); ; i++ {
 		b.Follow(Position{Index: i, Term: 1}, nil, []byte("a"))

@@ -58,7 +58,7 @@ func TestFrequentReadsTriggerLevel0Merge(t *testing.T) {
 		}
 		readAll()
 		if now := tables(); now != 0 {
-			t.Errorf("%d tables are still in level 0, though nobody writes", now)
+			t.Errorf("%d tables are still in level 0, although there are no writes", now)
 		}
 	})
 }
@@ -107,7 +107,7 @@ func TestCompactionsEndDuringALoad(t *testing.T) {
 					case <-time.After(250 * time.Microsecond):
 					}
 				}
-				t.Error("the compaction has not ended while the load went on")
+				t.Error("the compaction did not finish under load")
 				<-ended
 			})
 		})

@@ -147,7 +147,7 @@ func TestImportRefusesEachFlippedByteAndEachTruncation(t *testing.T) {
 		damaged := slices.Clone(stream)
 		damaged[at] ^= 1 << r.IntN(8)
 		if s, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(damaged), sampleMarker); err == nil {
-			t.Errorf("byte %d of %d was flipped, and nobody noticed", at, len(stream))
+			t.Errorf("byte %d of %d was flipped, but Import succeeded", at, len(stream))
 			must(t, s.Close())
 		}
 		if s, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(stream[:at]), sampleMarker); err == nil {

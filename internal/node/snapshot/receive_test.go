@@ -33,7 +33,7 @@ func TestInterruptedTransferLeavesNoFiles(t *testing.T) {
 	}
 	noError(t, to.Close())
 	if got := names(t, dir); !slices.Equal(got, before) {
-		t.Fatalf("a state that was received in vain leaves %q", got)
+		t.Fatalf("a state that was never restored leaves %q", got)
 	}
 	r := rand.New(rand.NewPCG(1, 2))
 	for at := 0; at < size; at += 1 + r.IntN(60) {
@@ -156,7 +156,7 @@ func TestOneTransferIsReceivedAtATime(t *testing.T) {
 			go func() { begun <- s.preempt(hungUp()) }()
 			synctest.Wait()
 			if i > 0 && len(begun) > 0 {
-				t.Errorf("reception %d has begun, and the one before has not ended", i)
+				t.Errorf("transfer %d started before the previous transfer returned", i)
 			}
 			end()
 			end = <-begun
@@ -192,10 +192,10 @@ func TestNewTransferAbortsPreviousTransfer(t *testing.T) {
 			select {
 			case err := <-first:
 				if err == nil {
-					t.Error("the first one has succeeded")
+					t.Error("the first transfer succeeded")
 				}
 			case <-time.After(5 * time.Minute):
-				t.Error("the first one goes on")
+				t.Error("the first transfer was not aborted")
 				noError(t, far.Close())
 				<-first
 			}

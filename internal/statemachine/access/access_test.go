@@ -76,7 +76,7 @@ func TestCheck(t *testing.T) {
 		{"the same read of a users' key", Client("till"), key(Read, "till/1"), false},
 		{"a range there", Client("till"), Range(Read, *outbox.Range(util.BytesPrefix([]byte("till/")))), true},
 		{"all keys there", Client("till"), Range(Read, *outbox.Range(nil)), false},
-		{"all keys there for who reads all", Client("reader"), Range(Read, *outbox.Range(nil)), true},
+		{"all keys there, for a role that may read all keys", Client("reader"), Range(Read, *outbox.Range(nil)), true},
 		{"to attach a key to a lease", app, Key(Write, keyspace.Attachment(7, keyspace.Users.Name([]byte("a/b/1")))), true},
 		{"to attach a key that is only read", app, Key(Write, keyspace.Attachment(7, keyspace.Users.Name([]byte("a/1")))), false},
 		{"to attach a key of a users' extension", app, Key(Write, keyspace.Attachment(7, outbox.Name([]byte("a/b/1")))), true},
@@ -231,7 +231,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		if changes, err := DecodeChanges(b); err == nil {
 			if next, err := table(t).Apply(changes); err == nil && !next.On() {
-				t.Error("nobody has rights")
+				t.Error("the changes left no admin role")
 			}
 		}
 	})

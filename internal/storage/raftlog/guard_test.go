@@ -76,7 +76,7 @@ func TestGapInLog(t *testing.T) {
 		go func() {
 			defer close(ended)
 			_ = log.GetLog(5, new(raft.Log))
-			t.Error("goes on without an entry")
+			t.Error("GetLog returned instead of terminating the goroutine")
 		}()
 		<-ended
 		wantCorrupt(t, failure, "")
@@ -109,7 +109,7 @@ func TestTermNeverDecreases(t *testing.T) {
 	go func() {
 		defer close(ended)
 		_ = s.SetUint64(keyCurrentTerm, 6)
-		t.Error("it goes on")
+		t.Error("SetUint64 returned instead of terminating the goroutine")
 	}()
 	<-ended
 	noError(t, s.SetUint64(keyCurrentTerm, 8))

@@ -47,6 +47,6 @@ func noError(t testing.TB, err error) {
 func wantCorrupt(t *testing.T, err error, what string) {
 	t.Helper()
 	if !errors.Is(err, errs.ErrCorrupt) || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), errs.RepairAdvice) {
-		t.Errorf("got %v, want ErrCorrupt about %s, and the way out", err, what)
+		t.Errorf("got %v, want ErrCorrupt about %s, with repair advice", err, what)
 	}
 }

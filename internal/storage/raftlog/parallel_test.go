@@ -87,17 +87,17 @@ func TestParallelLogWaits(t *testing.T) {
 		err   error
 	}{
 		{name: "a leader's entries", do: store(entries(5, 6, 1)...), leads: true},
-		{name: "a change of who votes", do: store(voters), leads: true, waits: true},
-		{name: "one behind an entry", do: store(entries(5, 5, 1)[0], &raft.Log{Index: 6, Term: 1, Type: raft.LogConfiguration}), leads: true, waits: true},
+		{name: "a configuration change", do: store(voters), leads: true, waits: true},
+		{name: "a configuration change after an entry", do: store(entries(5, 5, 1)[0], &raft.Log{Index: 6, Term: 1, Type: raft.LogConfiguration}), leads: true, waits: true},
 		{name: "another leader's entries", do: store(entries(5, 6, 2)...), waits: true},
-		{name: "what is stored is stored", do: await(2), leads: true},
-		{name: "what is not is not", do: await(3), leads: true, waits: true},
-		{name: "its end", do: await(4), leads: true, waits: true},
-		{name: "somebody without patience", do: func(p *parallelTest) error { return p.awaitStored(ended, 4) }, leads: true, err: errWaitCanceled},
-		{name: "a leader reads what is stored", do: get(2), leads: true},
-		{name: "a leader reads what is not", do: get(4), leads: true},
-		{name: "another node reads what is stored", do: get(2)},
-		{name: "another node reads what is not", do: get(4), waits: true},
+		{name: "await a stored entry", do: await(2), leads: true},
+		{name: "await the first queued entry", do: await(3), leads: true, waits: true},
+		{name: "await the last queued entry", do: await(4), leads: true, waits: true},
+		{name: "a canceled wait", do: func(p *parallelTest) error { return p.awaitStored(ended, 4) }, leads: true, err: errWaitCanceled},
+		{name: "a leader reads a stored entry", do: get(2), leads: true},
+		{name: "a leader reads a queued entry", do: get(4), leads: true},
+		{name: "a follower reads a stored entry", do: get(2)},
+		{name: "a follower reads a queued entry", do: get(4), waits: true},
 		{name: "an entry that is not there", do: get(5), err: raft.ErrLogNotFound},
 		{name: "removing the end", do: func(p *parallelTest) error { return p.DeleteRange(2, 4) }, waits: true},
 		{name: "removing the beginning", do: func(p *parallelTest) error { return p.DeleteRange(1, 1) }, leads: true, waits: true},
@@ -186,11 +186,11 @@ func TestParallelLogFails(t *testing.T) {
 		p.below.LetGo(errBadDisk)
 		p.wg.Wait()
 		if failed := p.failure.Load(); failed == nil || !errors.Is(*failed, errBadDisk) {
-			t.Errorf("the node is told %v", failed)
+			t.Errorf("the reported failure is %v", failed)
 		}
 		p.below.Hold() // any further write would hang the test
 		for name, err := range map[string]error{
-			"who waited": <-waiting, "who asks": p.awaitStored(nil, 3), "more": p.StoreLogs(entries(4, 4, 1)), "removing": p.DeleteRange(1, 1),
+			"an earlier wait": <-waiting, "a later wait": p.awaitStored(nil, 3), "more": p.StoreLogs(entries(4, 4, 1)), "removing": p.DeleteRange(1, 1),
 		} {
 			if !errors.Is(err, errBadDisk) {
 				t.Errorf("%s: %v, want the disk's error", name, err)

@@ -212,7 +212,7 @@ func TestFlippedByteLosesNoEntry(t *testing.T) {
 				continue
 			}
 			if _, last := entries(t, o); last < 100 && (closed || last < 96) {
-				t.Fatalf("byte %d of %d: the log ends at %d, and nothing was said", at, used, last)
+				t.Fatalf("byte %d of %d: the log ends at %d, without an error", at, used, last)
 			}
 			o.crash(t)
 		}
