@@ -181,10 +181,10 @@ func transfer(t testing.TB, from, to *node, damage func(net.Conn) net.Conn) (tok
 	return token, sent, received
 }
 
-// failFastConn is the sender's end of a pipe, and avoids waiting for timeouts. When the sender starts
-// to wait for a reply, the receiver has read everything. If the receiver still waits for more, it
-// has received a corrupt length, and impatient makes its read fail immediately. Over a network that
-// read would fail after StallTimeout.
+// failFastConn is the sender's end of a pipe, and avoids waiting for timeouts. When the sender
+// starts to wait for a reply, the receiver has read everything. If the receiver still waits for
+// more, it has received a corrupt length, and failFastConn makes its read fail immediately. Over a
+// network that read would fail after StallTimeout.
 type failFastConn struct {
 	net.Conn
 	ended func()
