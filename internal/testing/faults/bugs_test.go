@@ -229,7 +229,7 @@ var coreBugs = []bug{
 	{
 		name: "reads need no right",
 		edits: []edit{{
-			file: "internal/statemachine/rights.go",
+			file: "internal/statemachine/permissions.go",
 			old:  "	err = m.permissions.read(c, access.Key(access.Read, key), func() (err error) {\n",
 			new:  "	err = m.permissions.read(c, access.Any, func() (err error) {\n",
 		}},
@@ -248,7 +248,7 @@ var coreBugs = []bug{
 	{
 		name: "a new member gives a right that earlier ones refuse",
 		edits: []edit{{
-			file: "internal/statemachine/rights.go",
+			file: "internal/statemachine/permissions.go",
 			old:  "if decoded[i].Right == access.Create && b.level < command.LevelCreate {",
 			new:  "if false {",
 		}},
