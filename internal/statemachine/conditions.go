@@ -13,11 +13,11 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// violated returns the first condition that does not hold at this place in the log, that is,
-// in the state with the batch so far; nil if all hold. It never walks a range: how many deleted
-// keys goleveldb steps over differs between nodes, and so neither the result nor the cost may
-// depend on it.
-func (b *batch) violated(conditions []command.Condition) (*command.Rejection, error) {
+// checkConditions evaluates conditions against the store plus the batch's writes so far. It returns
+// a rejection for the first condition that fails, or nil if all hold. It never iterates over a
+// range: the number of tombstones that goleveldb must skip differs between nodes, and neither the
+// result nor the cost may depend on it.
+func (b *batch) checkConditions(conditions []command.Condition) (*command.Rejection, error) {
 	for i, c := range conditions {
 		holds, tooOld, err := b.holds(c)
 		if err != nil {
@@ -48,8 +48,8 @@ func (b *batch) holds(c command.Condition) (holds, tooOld bool, err error) {
 	return false, false, fmt.Errorf("condition of kind %d", c.Kind)
 }
 
-// written returns an overlay with the writes of the batch so far.
-func (b *batch) written() *overlay.Overlay {
+// pendingWrites returns an overlay of the batch's writes so far.
+func (b *batch) pendingWrites() *overlay.Overlay {
 	if b.pending == nil {
 		b.pending = overlay.New()
 		for _, w := range b.writes {
@@ -62,7 +62,7 @@ func (b *batch) written() *overlay.Overlay {
 
 // get returns the value and the version of a key. The version is 0 if the key does not exist.
 func (b *batch) get(key []byte) (value []byte, version uint64, err error) {
-	pending, known, err := b.written().Get(key)
+	pending, known, err := b.pendingWrites().Get(key)
 	switch {
 	case !known:
 		value, version, err = b.store.Get(key, nil)
@@ -75,13 +75,13 @@ func (b *batch) get(key []byte) (value []byte, version uint64, err error) {
 	return value, version, err
 }
 
-// version returns the version of a key as get does. Usually it is in the cache.
+// version returns the version of a key, like get, but tries the version cache first.
 func (b *batch) version(key []byte) (uint64, error) {
 	s, known := b.m.versions.get(key)
 	if known {
 		return s.version, nil
 	}
-	pending, known, err := b.written().Get(key)
+	pending, known, err := b.pendingWrites().Get(key)
 	switch {
 	case !known:
 		s.version, s.size, err = b.store.Version(key)
@@ -97,8 +97,9 @@ func (b *batch) version(key []byte) (uint64, error) {
 	return s.version, nil
 }
 
-// hasValue reports whether a key exists and has a value. It reads a value of another size at most once, so
-// that the cost is in proportion to the condition.
+// hasValue reports whether a key exists and its value equals want. A value of a different size is
+// read at most once, because its size is cached. So the cost is proportional to the size of the
+// condition.
 func (b *batch) hasValue(key, want []byte) (bool, error) {
 	s, known := b.m.versions.get(key)
 	if known && (s.version == 0 || s.size != len(want)) {
@@ -106,7 +107,7 @@ func (b *batch) hasValue(key, want []byte) (bool, error) {
 	}
 	value, version, err := b.get(key)
 	if err == nil && !known {
-		b.m.versions.add(key, stored{version, len(value)})
+		b.m.versions.add(key, keyInfo{version, len(value)})
 	}
 	return version != 0 && bytes.Equal(value, want), err
 }

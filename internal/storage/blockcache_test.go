@@ -66,7 +66,7 @@ func TestDefaultCacheGrowsWithTheState(t *testing.T) {
 	}
 	must(t, s.Write(&b))
 	must(t, s.CompactRange(util.Range{}))
-	for range readsPerLook {
+	for range readsPerCheck {
 		_, err := s.Has([]byte("k"), nil)
 		must(t, err)
 	}

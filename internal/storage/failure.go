@@ -9,15 +9,16 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// failure stores the first error of a write to the files of a state. No write is tried after it.
-// goleveldb may have written a record in spite of the error, and would give the next one the same
-// number. A sync that succeeds after a failed one proves nothing, and goleveldb repeats failed
-// background work until it succeeds.
+// failure makes the first write error of a state store sticky: no write is attempted after it.
+// There are three reasons:
+//   - goleveldb may have written a record despite the error, and would reuse its sequence number.
+//   - An fsync that succeeds after a failed fsync does not prove that the data is on disk.
+//   - goleveldb retries failed background work until it succeeds.
 type failure struct {
-	mu    sync.Mutex // guards the fields below
-	first error
-	last  error       // the latest error of any change, also of a removal
-	tell  func(error) // called with first; may be nil
+	mu     sync.Mutex // guards the fields below
+	first  error
+	last   error       // the latest error of a write or a file removal
+	notify func(error) // called with first; may be nil
 }
 
 func (f *failure) get() error {
@@ -26,34 +27,35 @@ func (f *failure) get() error {
 	return f.first
 }
 
-// note records the error of a write.
-func (f *failure) note(err error) {
+// record stores the error of a write, and calls notify if it is the first.
+func (f *failure) record(err error) {
 	f.mu.Lock()
 	f.last = err
 	first := f.first == nil
 	if first {
 		f.first = err
 	}
-	tell := f.tell
+	tell := f.notify
 	f.mu.Unlock()
 	if first && tell != nil {
 		tell(err)
 	}
 }
 
-// write calls do, unless a write has failed before.
+// write calls do and records its error. If an earlier write failed, it returns that error without
+// calling do.
 func (f *failure) write(do func() error) error {
 	if err := f.get(); err != nil {
 		return err
 	}
-	err := f.explain(do())
+	err := f.withCause(do())
 	if err != nil {
-		f.note(err)
+		f.record(err)
 	}
 	return err
 }
 
-// remove calls do. An error does not end writing, but explain may need it as a cause.
+// remove calls do, which removes a file. Its error is not sticky, but is kept for withCause.
 func (f *failure) remove(do func() error) error {
 	err := do()
 	if err != nil {
@@ -64,8 +66,9 @@ func (f *failure) remove(do func() error) error {
 	return err
 }
 
-// explain adds the cause to an error of goleveldb's that only mentions it in its text.
-func (f *failure) explain(err error) error {
+// withCause restores an error chain that goleveldb has flattened: if the text of err contains the
+// latest file system error, the result wraps that error too.
+func (f *failure) withCause(err error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err == nil || f.last == nil || errors.Is(err, f.last) || !strings.Contains(err.Error(), f.last.Error()) {
@@ -74,19 +77,19 @@ func (f *failure) explain(err error) error {
 	return &causedError{err, f.last}
 }
 
-// causedError is an error with the cause that its text mentions.
+// causedError wraps an error together with the cause that its text mentions.
 type causedError struct{ err, cause error }
 
 func (e *causedError) Error() string   { return e.err.Error() }
 func (e *causedError) Unwrap() []error { return []error{e.err, e.cause} }
 
-// OnFailure sets the function that is called with the first error of a write, at once if there has
-// been one. It replaces an earlier function. goleveldb's background goroutines may call fn, so it
-// must not use the store. fn may be nil.
+// OnFailure sets a callback for the store's first write error, replacing any earlier callback. If a
+// write has already failed, fn is called immediately. goleveldb's background goroutines may call
+// fn, so it must not use the store. fn may be nil.
 func (s *Store) OnFailure(fn func(error)) {
 	s.failure.mu.Lock()
 	err := s.failure.first
-	s.failure.tell = fn
+	s.failure.notify = fn
 	s.failure.mu.Unlock()
 	if err != nil && fn != nil {
 		fn(err)
@@ -94,48 +97,51 @@ func (s *Store) OnFailure(fn func(error)) {
 }
 
 // SetMeta implements storage.Storage.
-func (s *prefixSafe) SetMeta(fd storage.FileDesc) error {
+func (s *crashSafeStorage) SetMeta(fd storage.FileDesc) error {
 	return s.failure.write(func() error { return s.Files.SetMeta(fd) })
 }
 
 // Create implements storage.Storage.
-func (s *prefixSafe) Create(fd storage.FileDesc) (w storage.Writer, err error) {
+func (s *crashSafeStorage) Create(fd storage.FileDesc) (w storage.Writer, err error) {
 	err = s.failure.write(func() error { w, err = s.Files.Create(fd); return err })
 	if err != nil {
 		return nil, err
 	}
-	created := &safeWriter{Writer: w, state: s, fd: fd}
+	created := &safeWriter{Writer: w, stor: s, fd: fd}
 	if fd.Type == storage.TypeJournal {
-		s.journals.begin(created)
+		s.journals.setCurrent(created)
 		s.unflushed.Store(0)
-		// goleveldb has just woken the goroutine that flushes, and is about to ask it again, without waiting (rotateMem). If that is not
-		// back at its channel by then, the full write buffer stays in memory, where compactions miss it, until the next one is full.
+		// Yield to the flush goroutine. goleveldb has just woken it, and is about to signal it
+		// again with a non-blocking send (rotateMem). If the goroutine is not waiting on its
+		// channel by then, the full memtable stays in memory until the next memtable is full, and
+		// compactions miss it.
 		runtime.Gosched()
 	}
 	return created, nil
 }
 
 // Remove implements storage.Storage.
-func (s *prefixSafe) Remove(fd storage.FileDesc) error {
-	if err := s.journals.forget(fd); err != nil {
+func (s *crashSafeStorage) Remove(fd storage.FileDesc) error {
+	if err := s.journals.discard(fd); err != nil {
 		return err
 	}
 	return s.failure.remove(func() error { return s.Files.Remove(fd) })
 }
 
-// safeWriter is a file that is being written.
+// safeWriter is a file that crashSafeStorage has created. Its write and sync errors are sticky, see
+// failure.
 type safeWriter struct {
 	storage.Writer
-	state *prefixSafe
-	fd    storage.FileDesc
-	named bool // the directory has been synced since the file was created
+	stor      *crashSafeStorage
+	fd        storage.FileDesc
+	dirSynced bool // the directory has been synced since the file was created
 }
 
 // Write implements storage.Writer.
 func (w *safeWriter) Write(b []byte) (n int, err error) {
-	err = w.state.failure.write(func() error { n, err = w.Writer.Write(b); return err })
+	err = w.stor.failure.write(func() error { n, err = w.Writer.Write(b); return err })
 	if w.fd.Type == storage.TypeJournal {
-		w.state.unflushed.Add(int64(n))
+		w.stor.unflushed.Add(int64(n))
 	}
 	return n, err
 }
@@ -143,7 +149,7 @@ func (w *safeWriter) Write(b []byte) (n int, err error) {
 // Sync makes the file's content and name durable.
 func (w *safeWriter) Sync() error {
 	if w.fd.Type == storage.TypeJournal {
-		if err := w.state.journals.settle(); err != nil {
+		if err := w.stor.journals.syncFull(); err != nil {
 			return err
 		}
 	}
@@ -151,22 +157,22 @@ func (w *safeWriter) Sync() error {
 }
 
 func (w *safeWriter) sync() error {
-	return w.state.failure.write(func() error {
-		if err := w.Writer.Sync(); err != nil || w.named {
+	return w.stor.failure.write(func() error {
+		if err := w.Writer.Sync(); err != nil || w.dirSynced {
 			return err
 		}
-		if err := w.state.SyncNames(); err != nil {
+		if err := w.stor.SyncNames(); err != nil {
 			return err
 		}
-		w.named = true
+		w.dirSynced = true
 		return nil
 	})
 }
 
 // Close implements storage.Writer.
 func (w *safeWriter) Close() error {
-	if w.fd.Type == storage.TypeJournal && w.state.journals.replaced(w) {
-		return nil // it is closed later
+	if w.fd.Type == storage.TypeJournal && w.stor.journals.deferClose(w) {
+		return nil // syncFull or discard closes it later
 	}
 	if w.fd.Type != storage.TypeJournal {
 		return w.Writer.Close()

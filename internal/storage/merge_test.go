@@ -13,13 +13,13 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Reads make the store merge level 0 into level 1 if they go on for long enough between two flushes, and not otherwise.
-func TestReadsPayForMerges(t *testing.T) {
+// The store merges level 0 into level 1 only if there are enough reads between two flushes.
+func TestFrequentReadsTriggerLevel0Merge(t *testing.T) {
 	testmode.OnlyFull(t)
 	synctest.Test(t, func(t *testing.T) {
 		s, err := OpenMemory(&opt.Options{WriteBuffer: 256 << 10, CompactionL0Trigger: 1000, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 1000, Compression: opt.NoCompression})
 		must(t, err)
-		defer time.Sleep(time.Minute) // goleveldb has a goroutine that stays for a moment
+		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 		defer s.Close()
 		const keys = 1500
 		key := func(i int) []byte { return fmt.Appendf(nil, "k/%06d", i*7919%keys) }
@@ -34,12 +34,12 @@ func TestReadsPayForMerges(t *testing.T) {
 			}
 		}
 		readAll := func() {
-			for i := range readsPerLook {
+			for i := range readsPerCheck {
 				_, _, err := s.Get(key(i), nil)
 				must(t, err)
 			}
 			synctest.Wait()
-			must(t, s.CompactRange(util.Range{Start: []byte{0xff}})) // waits until goleveldb has ended its compactions
+			must(t, s.CompactRange(util.Range{Start: []byte{0xff}})) // waits for goleveldb's running compactions
 		}
 		tables := func() int {
 			var stats leveldb.DBStats
@@ -58,13 +58,14 @@ func TestReadsPayForMerges(t *testing.T) {
 		}
 		readAll()
 		if now := tables(); now != 0 {
-			t.Errorf("%d tables are still in level 0, though nobody writes", now)
+			t.Errorf("%d tables are still in level 0, although there are no writes", now)
 		}
 	})
 }
 
-// goleveldb repeats a manual compaction while level 0 overlaps its range, and compacts nothing else
-// meanwhile. Here each pass takes longer than the writer needs to fill a write buffer.
+// goleveldb repeats a manual compaction while level 0 overlaps its range, and runs no other
+// compaction until it is done. Here each pass takes longer than the writer needs to fill a write
+// buffer, and the compaction must still finish.
 func TestCompactionsEndDuringALoad(t *testing.T) {
 	for _, test := range []struct {
 		name    string
@@ -80,10 +81,10 @@ func TestCompactionsEndDuringALoad(t *testing.T) {
 				must(t, err)
 				s, err := openFiles(slowDisk{files, 5 * time.Millisecond}, "memory", &opt.Options{
 					WriteBuffer: 256 << 10, CompactionTableSize: 128 << 10, Compression: opt.NoCompression,
-					CompactionL0Trigger: flushes, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 2000,
+					CompactionL0Trigger: l0CompactionTrigger, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 2000,
 				})
 				must(t, err)
-				defer time.Sleep(time.Minute) // goleveldb has a goroutine that stays for a moment
+				defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 				defer s.Close()
 
 				const before, most = 256, 4096 // writes of 4 KiB, at 16 MiB/s
@@ -106,7 +107,7 @@ func TestCompactionsEndDuringALoad(t *testing.T) {
 					case <-time.After(250 * time.Microsecond):
 					}
 				}
-				t.Error("the compaction has not ended while the load went on")
+				t.Error("the compaction did not finish under load")
 				<-ended
 			})
 		})

@@ -12,7 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// partsOf returns the stream that the parts of a state make, and their number.
+// partsOf returns the stream that WriteParts writes for a store, and the number of parts.
 func partsOf(t tb, s *Store) (stream []byte, parts int) {
 	t.Helper()
 	v := snapshot(t, s)
@@ -22,7 +22,8 @@ func partsOf(t tb, s *Store) (stream []byte, parts int) {
 	return w.Bytes(), parts
 }
 
-// The parts of a state have all but what only its own cluster can use, however large the values are.
+// The parts contain the whole store except the keys in backupExcluded, however large the values
+// are.
 func TestParts(t *testing.T) {
 	testmode.OnlyFull(t)
 	for _, test := range []struct{ pairs, size, least int }{{0, 0, 1}, {10, 0, 1}, {5000, 1000, 5}, {7, partSize, 7}, {3, partSize - 200, 2}} {
@@ -61,7 +62,7 @@ func TestParts(t *testing.T) {
 	}
 }
 
-// A reader of the stream gets the same pairs as a store.
+// A StreamReader returns the same pairs as the store.
 func TestStreamReader(t *testing.T) {
 	s := sampleStore(t, "")
 	stream, _ := partsOf(t, s)
@@ -82,7 +83,7 @@ func TestStreamReader(t *testing.T) {
 	}
 }
 
-// A node that sends a damaged part, or the same one again, does not get into the stream.
+// WriteParts rejects a corrupt part, and a part that makes no progress.
 func TestWrongParts(t *testing.T) {
 	for name, p := range map[string]Part{
 		"a wrong checksum": {Packed: []byte("x")},
@@ -96,13 +97,13 @@ func TestWrongParts(t *testing.T) {
 	}
 }
 
-func TestForgetEntries(t *testing.T) {
+func TestDeleteEntryRecords(t *testing.T) {
 	s := sampleStore(t, "")
 	write(t, s, func(b *Batch) {
 		b.SetPrevious(3, []byte("deleted"))
 		b.SetNoEffect(4, nil)
 	})
-	must(t, s.ForgetEntries())
+	must(t, s.DeleteEntryRecords())
 	must(t, s.EachPrevious(func(index uint64, _ int) { t.Errorf("there are previous values of entry %d", index) }))
 	must(t, s.EachNoEffect(0, func(index uint64) { t.Errorf("there is a record of entry %d", index) }))
 	if want := sampleStore(t, ""); checksum(t, s) != checksum(t, want) {

@@ -15,39 +15,40 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// OpenReadOnly opens the state in a directory without changing anything there. No process may have
-// it open. If a crash interrupted the creation of the state, it is empty.
+// OpenReadOnly opens the state store in a directory without modifying any file. No other process
+// may have the store open. If a crash interrupted the store's creation, the result is an empty
+// store.
 func OpenReadOnly(path string, o *opt.Options) (*Store, error) {
 	files := readOnlyFiles(path)
-	unborn, err := files.unborn()
+	interrupted, err := files.creationInterrupted()
 	if err != nil {
 		return nil, err
 	}
-	if unborn {
+	if interrupted {
 		return OpenMemory(o)
 	}
 	readOnly := *options(o)
 	readOnly.ReadOnly = true
 	readOnly.BlockCacher = opt.NoCacher // each block is read once
-	var stor *prefixSafe
+	var stor *crashSafeStorage
 	db, err := openReadOnlyDB(func() storage.Storage {
-		stor = &prefixSafe{Files: files, place: path}
+		stor = &crashSafeStorage{Files: files, path: path}
 		return stor
 	}, &readOnly)
 	if err != nil {
-		return nil, damaged(path, err)
+		return nil, asDamageError(path, err)
 	}
 	s := wrap(db, files)
-	s.place, s.cut = path, stor.cut
+	s.path, s.truncated = path, stor.truncated
 	return s, nil
 }
 
-// readOnlyFiles are the files in a directory.
+// readOnlyFiles implements [Files] for a directory path, and rejects all changes.
 type readOnlyFiles string
 
-// unborn reports whether the state has neither a CURRENT nor content, because its creation was
-// interrupted.
-func (f readOnlyFiles) unborn() (bool, error) {
+// creationInterrupted reports whether the directory has no CURRENT file, and no goleveldb files
+// other than manifests.
+func (f readOnlyFiles) creationInterrupted() (bool, error) {
 	if _, err := os.Stat(filepath.Join(string(f), CurrentFile)); !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
@@ -100,21 +101,21 @@ type noLock struct{}
 
 func (noLock) Unlock() {}
 
-// Place returns the path of the state.
-func (s *Store) Place() string { return s.place }
+// Path returns the store's directory.
+func (s *Store) Path() string { return s.path }
 
-// Name returns the name of the state in its root.
-func (s *Store) Name() string { return filepath.Base(s.place) }
+// Name returns the store's name within its [Root].
+func (s *Store) Name() string { return filepath.Base(s.path) }
 
-// CheckPair returns what is wrong with a stored pair of a state at log index applied. It does not
-// decode values that other packages encode, such as sessions.
+// CheckPair validates a key and its value as stored, for a store whose applied index is applied. It
+// does not decode values that other packages encode, such as sessions.
 func CheckPair(key, value []byte, applied uint64) error {
 	var decoded error
 	switch {
 	case !keyspace.IsSystem(key):
 		_, version, err := splitValue(value)
 		if err == nil && (version == 0 || version > applied) {
-			err = fmt.Errorf("%w: version %d in a state at log index %d", ErrCorrupt, version, applied)
+			err = fmt.Errorf("%w: invalid version %d in a state store at log index %d", ErrCorrupt, version, applied)
 		}
 		decoded = err
 	case bytes.Equal(key, keyApplied):
@@ -128,16 +129,16 @@ func CheckPair(key, value []byte, applied uint64) error {
 	case bytes.Equal(key, keyMarker):
 		decoded = msgpackutil.Unmarshal(value, new(Marker))
 	case bytes.Equal(key, keyCluster), bytes.Equal(key, keyAccess):
-	case bytes.Equal(key, keyReached) && len(value) == reachedLen:
-	case bytes.HasPrefix(key, written) && len(key) == len(written)+8:
-		_, decoded = decodeWritten(0, value)
+	case bytes.Equal(key, keyHistoryHead) && len(value) == historyHeadLen:
+	case bytes.HasPrefix(key, versionTimes) && len(key) == len(versionTimes)+8:
+		_, decoded = decodeVersionTime(0, value)
 	case bytes.HasPrefix(key, sessions) && len(key) == len(sessions)+8:
 	case bytes.HasPrefix(key, locations):
 		decoded = msgpackutil.Unmarshal(value, new(Location))
 	case bytes.HasPrefix(key, admitted):
 	case bytes.Equal(key, keyRecent):
-	case bytes.Equal(key, keyKept):
-		decoded = msgpackutil.Unmarshal(value, new(Kept))
+	case bytes.Equal(key, keyPrevValueConfig):
+		decoded = msgpackutil.Unmarshal(value, new(PrevValueConfig))
 	case bytes.HasPrefix(key, previous) && len(key) == len(previous)+8:
 	case bytes.HasPrefix(key, recent) && len(key) == len(recent)+8:
 	case bytes.HasPrefix(key, noEffect) && len(key) == len(noEffect)+8:

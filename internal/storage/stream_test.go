@@ -61,7 +61,7 @@ func sampleStore(t *testing.T, path string) *Store {
 		must(t, b.SetConfiguration(sampleConfig))
 		must(t, b.SetApplied(Position{Index: 10, Term: 2}))
 	})
-	must(t, s.Mark(Marker{Position: Position{Index: 5, Term: 1}, Applied: 5})) // the sender's own
+	must(t, s.Mark(Marker{Position: Position{Index: 5, Term: 1}, Applied: 5})) // the sender's marker, which is not exported
 	return s
 }
 
@@ -147,7 +147,7 @@ func TestImportRefusesEachFlippedByteAndEachTruncation(t *testing.T) {
 		damaged := slices.Clone(stream)
 		damaged[at] ^= 1 << r.IntN(8)
 		if s, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(damaged), sampleMarker); err == nil {
-			t.Errorf("byte %d of %d was flipped, and nobody noticed", at, len(stream))
+			t.Errorf("byte %d of %d was flipped, but Import succeeded", at, len(stream))
 			must(t, s.Close())
 		}
 		if s, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(stream[:at]), sampleMarker); err == nil {
@@ -296,8 +296,7 @@ type pair struct {
 	version    uint64
 }
 
-// The checksum depends on content only: neither on how it was written, nor on what is each node's
-// own.
+// The checksum depends only on the content, not on how it was written or on node-local data.
 func TestChecksumOfContent(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pairs := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) pair {
@@ -368,7 +367,7 @@ func TestChecksumDetectsEachDifference(t *testing.T) {
 	}
 }
 
-func TestChecksumEndsWithContext(t *testing.T) {
+func TestChecksumStopsOnCancel(t *testing.T) {
 	s := sampleStore(t, "")
 	v := snapshot(t, s)
 	defer v.Release()

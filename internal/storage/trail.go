@@ -2,52 +2,55 @@ package storage
 
 import "sync"
 
-// trailLength is how many of the latest points a Trail has.
+// trailLength is how many log indexes a Trail covers.
 const trailLength = 4096
 
-// Trail has the latest points of a history, to compare them with those of other replicas. Use
-// [NewTrail]. It is safe for concurrent use.
+// Trail is a ring buffer of the most recent points of a [History]. It detects divergence by
+// comparing them with points from other replicas. Create it with [NewTrail]. It is safe for
+// concurrent use.
 type Trail struct {
-	mu     sync.Mutex
-	begun  uint64 // index of the first point
-	latest Point
-	points []Point // by index modulo trailLength
-	wanted Point   // another replica's point that is ahead of latest; zero if there is none
+	mu         sync.Mutex
+	firstIndex uint64 // log index at which the trail starts
+	latest     Point
+	points     []Point // by index modulo trailLength
+	pending    Point   // a point from Compare that is ahead of latest, or zero
 }
 
 // NewTrail returns an empty trail.
 func NewTrail() *Trail { return &Trail{points: make([]Point, trailLength)} }
 
-// Begin restarts the trail at the history of another state.
-func (t *Trail) Begin(at Point) {
+// Reset clears the trail and restarts it at a point, for example after the state store was
+// replaced.
+func (t *Trail) Reset(at Point) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	clear(t.points)
-	t.begun, t.wanted = at.Index, Point{}
+	t.firstIndex, t.pending = at.Index, Point{}
 	t.add(at)
 }
 
-// Add appends the points that were applied next. ok is false if they contradict an earlier argument
-// of Compare.
+// Add appends newly applied points. It returns false if they contradict a point that was passed to
+// Compare earlier.
 func (t *Trail) Add(points []Point) (ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, p := range points {
 		t.add(p)
 	}
-	if t.wanted.Index == 0 || t.wanted.Index > t.latest.Index {
+	if t.pending.Index == 0 || t.pending.Index > t.latest.Index {
 		return true
 	}
-	wanted := t.wanted
-	t.wanted = Point{}
+	wanted := t.pending
+	t.pending = Point{}
 	return t.has(wanted)
 }
 
-// has reports whether a point that is not ahead of latest is in the trail, and true if it is too
-// old to decide. Not every log entry is applied, but all replicas apply the same ones.
+// has reports whether the trail contains a point, which must not be ahead of latest. It also
+// returns true if the point is too old to decide. Not every log entry reaches the state machine,
+// but all replicas apply the same entries, so a missing index is a mismatch.
 func (t *Trail) has(other Point) bool {
-	if other.Index < t.begun || t.latest.Index-other.Index >= trailLength {
-		return true // not known
+	if other.Index < t.firstIndex || t.latest.Index-other.Index >= trailLength {
+		return true // too old to decide
 	}
 	p := t.points[other.Index%trailLength]
 	return p.Index == other.Index && !p.Differs(other)
@@ -65,14 +68,15 @@ func (t *Trail) Latest() Point {
 	return t.latest
 }
 
-// Compare reports whether another replica's point is in this history, as far as is known. If the
-// point is ahead of this replica, Add compares it later.
+// Compare returns false if another replica's point contradicts this history. If the point is ahead
+// of this replica, Compare returns true, and Add checks the point later, unless another point is
+// already pending.
 func (t *Trail) Compare(other Point) (ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if other.Index > t.latest.Index {
-		if t.wanted.Index == 0 {
-			t.wanted = other
+		if t.pending.Index == 0 {
+			t.pending = other
 		}
 		return true
 	}

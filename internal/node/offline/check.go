@@ -23,7 +23,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog/walfile"
 )
 
-// Report is the result of [Check]. What could not be read is zero, with the reason in Problems.
+// Report is the result of [Check]. Fields that could not be read are zero, and Problems gives the
+// reason.
 type Report struct {
 	Format      int
 	Address     string
@@ -32,7 +33,7 @@ type Report struct {
 	LogStore    raftlog.Kind
 
 	Term              uint64
-	AppliedIndex      uint64 // the last entry in the state
+	AppliedIndex      uint64 // the last entry in the state store
 	AppliedTerm       uint64
 	SnapshotIndex     uint64 // of the snapshot marker
 	LogFirst, LogLast uint64 // 0 if the log is empty
@@ -41,7 +42,7 @@ type Report struct {
 	Keys uint64
 	Sum  string // the checksum of the state, hexadecimal
 
-	Problems []Problem // empty if the directory is sound
+	Problems []Problem // empty if the directory is intact
 }
 
 // Problem is one problem in a data directory.
@@ -50,12 +51,12 @@ type Problem struct {
 	Text       string
 	Repairable bool // the next start repairs it from the log
 	Recovering bool // an interrupted recovery or relocation has to be completed
-	InState    bool // a file of the state is damaged
+	InState    bool // a file of the state store is corrupt
 }
 
-// Check verifies a data directory. It reads all of it, changes nothing, and prevents nodes from
-// starting there meanwhile. Damage is in the report. An error means that the directory could not be
-// checked.
+// Check verifies a data directory. It reads the whole directory, modifies nothing, and keeps nodes
+// from starting there until it returns. Corruption is listed in the report. An error means that the
+// directory could not be checked.
 func Check(ctx context.Context, dir string) (Report, error) {
 	c := &checker{ctx: ctx, dir: dir}
 	err := c.run()
@@ -65,10 +66,10 @@ func Check(ctx context.Context, dir string) (Report, error) {
 	return c.report, err
 }
 
-// maxProblems bounds the reported problems of one file.
+// maxProblems limits the number of problems that are reported per file.
 const maxProblems = 20
 
-// checker is a Check in progress.
+// checker holds the state of one call of Check.
 type checker struct {
 	ctx    context.Context
 	dir    string
@@ -77,11 +78,11 @@ type checker struct {
 	store *storage.Store // nil if it cannot be read
 	log   *raftlog.Log   // nil if it cannot be read
 
-	outdated error // why this version cannot distinguish damage from newer data; nil if it can
+	outdated error // set if the store's feature level is too new for this version to check
 
-	recovery   *datadir.Recovery // in progress; nil if there is none
+	recovery   *datadir.Recovery // the interrupted recovery, or nil
 	relocating bool
-	older      bool // see [Upgrade]
+	oldFormat  bool // the directory needs an [Upgrade]
 }
 
 func (c *checker) run() error {
@@ -98,10 +99,10 @@ func (c *checker) run() error {
 	return c.examine()
 }
 
-// examine reads all of a directory that is locked.
+// examine checks the whole directory, which the caller has locked.
 func (c *checker) examine() error {
 	if err := c.identity(); err != nil || c.relocating {
-		return err // state and log may be of two clusters until the relocation is completed
+		return err // during a relocation, the store and the log may belong to different clusters
 	}
 	c.guard(c.path("state"), c.state)
 	defer func() {
@@ -115,7 +116,7 @@ func (c *checker) examine() error {
 	dir, kind := c.path("raft"), c.report.LogStore
 	log := raftlog.LogPath(dir, kind)
 	c.guard(log, func() (err error) {
-		c.log, err = raftlog.OpenReadOnly(c.ctx, dir, kind, c.found)
+		c.log, err = raftlog.OpenReadOnly(c.ctx, dir, kind, c.addProblem)
 		return err
 	})
 	if c.log != nil {
@@ -124,7 +125,7 @@ func (c *checker) examine() error {
 	}
 	c.guard(raftlog.StablePath(dir), func() error { return c.term(dir) })
 	c.continuity()
-	if c.older && !slices.ContainsFunc(c.report.Problems, func(p Problem) bool { return !p.Repairable }) {
+	if c.oldFormat && !slices.ContainsFunc(c.report.Problems, func(p Problem) bool { return !p.Repairable }) {
 		return refuseUnapplied(c.dir, c.store, c.log)
 	}
 	return nil
@@ -137,16 +138,16 @@ func (c *checker) path(elem ...string) string {
 // guard calls check, and records its error or panic as a problem with the file.
 func (c *checker) guard(file string, check func() error) {
 	if err := errs.CatchCorruption(check); err != nil {
-		c.found(file, err)
+		c.addProblem(file, err)
 	}
 }
 
-// found records a problem with the file that err names, or else with the given one.
-func (c *checker) found(file string, err error) { c.note(file, err, false) }
+// addProblem records a problem. It is attributed to the file that err names, or else to file.
+func (c *checker) addProblem(file string, err error) { c.record(file, err, false) }
 
-func (c *checker) note(file string, err error, repairable bool) {
+func (c *checker) record(file string, err error, repairable bool) {
 	if c.ctx.Err() != nil {
-		return // the error may only be a consequence
+		return // the error may be caused by the cancellation
 	}
 	text := err.Error()
 	var inState *storage.DamageError
@@ -182,14 +183,14 @@ func (c *checker) identity() error {
 	var damage *datadir.CorruptError
 	switch {
 	case errors.As(err, &damage):
-		c.found(damage.File, err)
+		c.addProblem(damage.File, err)
 	case err != nil:
 		return err
 	}
 	r := &c.report
 	r.Format, r.Address, r.ClusterID, r.Incarnation, r.LogStore = id.Format, id.Address, id.ClusterID, id.Incarnation, raftlog.Kind(id.LogStore)
-	c.older = err == nil && id.Outdated()
-	if c.older && id.Recovery != nil {
+	c.oldFormat = err == nil && id.Outdated()
+	if c.oldFormat && id.Recovery != nil {
 		return &UpgradeError{c.dir, interruptedRecovery}
 	}
 	if c.recovery = id.Recovery; c.recovery != nil {
@@ -207,7 +208,7 @@ func (c *checker) identity() error {
 	return nil
 }
 
-// state opens the current state and reads all of it.
+// state opens the current state store and verifies all of it.
 func (c *checker) state() (err error) {
 	place, err := c.currentState()
 	if err != nil {
@@ -219,7 +220,7 @@ func (c *checker) state() (err error) {
 	}
 	store, err := storage.OpenReadOnly(place, nil)
 	if err != nil {
-		c.found(place, err)
+		c.addProblem(place, err)
 		return nil
 	}
 	c.store = store
@@ -227,15 +228,15 @@ func (c *checker) state() (err error) {
 		c.outdated = err
 		return nil
 	}
-	if err := store.VerifyTables(c.ctx, func(err error) { c.found(place, err) }); err != nil {
+	if err := store.VerifyTables(c.ctx, func(err error) { c.addProblem(place, err) }); err != nil {
 		return err
 	}
 	c.guard(place, c.positions)
 	c.guard(place, c.content)
 	c.guard(place, func() error {
 		return store.Sessions(func(id uint64, data []byte) error {
-			if _, err := command.DecodeSession(data); err != nil && !c.older {
-				c.found(place, fmt.Errorf("session %d: %w", id, err))
+			if _, err := command.DecodeSession(data); err != nil && !c.oldFormat {
+				c.addProblem(place, fmt.Errorf("session %d: %w", id, err))
 			}
 			return nil
 		})
@@ -243,7 +244,7 @@ func (c *checker) state() (err error) {
 	return nil
 }
 
-// currentState returns the path of the current state, or "" if there is none yet.
+// currentState returns the path of the current state store, or "" if it does not exist yet.
 func (c *checker) currentState() (string, error) {
 	if _, err := os.Stat(c.path("state")); errors.Is(err, fs.ErrNotExist) {
 		return "", nil
@@ -283,14 +284,14 @@ func (c *checker) positions() error {
 		return err
 	}
 	// After a crash, the id may not be in skiff.json yet.
-	if known := c.report.ClusterID; known != "" && id != nil && known != hex.EncodeToString(id) && !c.recovers(id) {
-		return fmt.Errorf("the state is of cluster %x, the directory of %s", id, known)
+	if known := c.report.ClusterID; known != "" && id != nil && known != hex.EncodeToString(id) && !c.isRecoveryID(id) {
+		return fmt.Errorf("the state store belongs to cluster %x, but the directory to cluster %s", id, known)
 	}
 	return nil
 }
 
-// recovers reports whether a recovery in progress gives the state this id.
-func (c *checker) recovers(id []byte) bool {
+// isRecoveryID reports whether id is the new cluster id of an interrupted recovery.
+func (c *checker) isRecoveryID(id []byte) bool {
 	return c.recovery != nil && c.recovery.ClusterID == hex.EncodeToString(id)
 }
 
@@ -306,7 +307,7 @@ func (c *checker) content() error {
 			keys++
 		}
 		if err := storage.CheckPair(key, value, c.report.AppliedIndex); err != nil {
-			c.found(c.store.Place(), err)
+			c.addProblem(c.store.Path(), err)
 		}
 	})
 	if err != nil {
@@ -316,19 +317,20 @@ func (c *checker) content() error {
 	return nil
 }
 
-// continuity checks that state, marker and log fit together, as a start does.
+// continuity checks that the store, its marker and the log are consistent, as a node does at
+// startup.
 func (c *checker) continuity() {
 	whole := c.store != nil && c.log != nil
 	if whole {
 		if err := disk.CheckContinuity(c.store, c.log); err != nil {
 			whole = false
-			c.found(c.dir, err)
+			c.addProblem(c.dir, err)
 		}
 	}
 	if c.store == nil {
 		return
 	}
 	for _, cut := range c.store.Cut() {
-		c.note(c.dir, cut, whole) // the log must have the writes that were cut off
+		c.record(c.dir, cut, whole) // repairable only if the log still contains the lost writes
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// entries reads all entries, in order.
+// entries reads all log entries in order, and checks that their terms never decrease.
 func (c *checker) entries(path string) error {
 	first, err := c.log.FirstIndex()
 	if err != nil {
@@ -25,10 +25,10 @@ func (c *checker) entries(path string) error {
 		err := c.log.GetLog(i, &entry)
 		switch {
 		case err != nil:
-			c.found(path, err)
+			c.addProblem(path, err)
 			continue
 		case entry.Term < term:
-			c.found(path, fmt.Errorf("entry %d is of term %d, after one of term %d", i, entry.Term, term))
+			c.addProblem(path, fmt.Errorf("entry %d has term %d, but follows an entry with term %d", i, entry.Term, term))
 		}
 		term = entry.Term
 	}
@@ -36,16 +36,16 @@ func (c *checker) entries(path string) error {
 	return nil
 }
 
-// term reads the term, and compares it with the log's.
+// term reads the stored term, and checks that it is not below the term of the log's last entry.
 func (c *checker) term(dir string) error {
 	inLog := c.report.Term
-	term, err := raftlog.ReadTerm(c.ctx, dir, c.found)
+	term, err := raftlog.ReadTerm(c.ctx, dir, c.addProblem)
 	if err != nil {
 		return err
 	}
 	c.report.Term = term
 	if term < inLog {
-		return fmt.Errorf("the term is %d, and the log has an entry of term %d", term, inLog)
+		return fmt.Errorf("the stored term is %d, but the log contains an entry of term %d", term, inLog)
 	}
 	return nil
 }

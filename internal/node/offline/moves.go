@@ -20,15 +20,15 @@ import (
 // Moves maps canonical addresses of members to their new addresses.
 type Moves map[string]string
 
-// MovesError means that moves are invalid.
+// MovesError means that a set of [Moves] is invalid.
 type MovesError struct{ Reason string }
 
 func (e *MovesError) Error() string { return "the moves " + e.Reason }
 
 func badMoves(format string, args ...any) error { return &MovesError{fmt.Sprintf(format, args...)} }
 
-// ParseMoves returns the moves from old to new addresses in any spelling, without those that change
-// nothing. Errors are a [*MovesError].
+// ParseMoves converts a map from old to new addresses to canonical form, and drops the pairs that
+// change nothing. The error is a [*MovesError].
 func ParseMoves(given map[string]string) (Moves, error) {
 	m, targets := Moves{}, map[string]bool{}
 	for old, next := range given {
@@ -68,7 +68,8 @@ func (m Moves) String() string {
 	return strings.Join(all, " ")
 }
 
-// cluster returns the id of a cluster after the moves. The opposite moves restore the id before.
+// cluster derives the cluster's id after the moves. Applying the reverse moves restores the
+// original id.
 func (m Moves) cluster(id wire.ClusterID) wire.ClusterID {
 	pairs := make([]string, 0, len(m))
 	for from, to := range m {
@@ -84,7 +85,7 @@ func (m Moves) cluster(id wire.ClusterID) wire.ClusterID {
 
 func (m Moves) configuration(data []byte) ([]byte, error) {
 	if len(data) == 0 {
-		return nil, nil // there is none yet
+		return nil, nil // no configuration yet
 	}
 	c, err := consensus.DecodeConfiguration(data)
 	if err != nil {
@@ -130,9 +131,9 @@ func (m Moves) plan(s *survey) (plan datadir.Relocation, err error) {
 	id, err := wire.ParseClusterID(s.clusterID)
 	switch {
 	case err != nil || !slices.Contains(s.members, now):
-		return plan, notMember("of the members that it knows, %s, none is %s", strings.Join(s.members, ", "), now)
+		return plan, notMember("the known members (%s) do not include %s", strings.Join(s.members, ", "), now)
 	case now != s.address && m.of(now) != s.address:
-		return plan, fmt.Errorf("%w: it has moved from %s to %s, and is to move to %s", errs.ErrMismatch, now, s.address, m.of(now))
+		return plan, fmt.Errorf("%w: the node has already moved from %s to %s, but the moves give it the address %s", errs.ErrMismatch, now, s.address, m.of(now))
 	}
 	if err := m.check(s); err != nil {
 		return plan, err
@@ -145,8 +146,9 @@ func (m Moves) plan(s *survey) (plan datadir.Relocation, err error) {
 	return plan, nil
 }
 
-// check returns an error if a new address is that of another member, or was before: the records
-// about that member would apply to the one that moves there.
+// check returns an error if an old address is not a member's, or if a new address belongs or
+// belonged to another member that does not move. The records of that other member would otherwise
+// apply to the member that moves there.
 func (m Moves) check(s *survey) error {
 	for from, to := range m {
 		_, moves := m[to]
@@ -157,7 +159,7 @@ func (m Moves) check(s *survey) error {
 		case member && !moves:
 			return badMoves("name %s, the address of a member that does not move", to)
 		case !member && slices.Contains(s.admitted, to):
-			return badMoves("name %s, the address of another member before; take one that was not", to)
+			return badMoves("name %s, the address of a former member; choose an address that was never used", to)
 		}
 	}
 	return nil

@@ -27,8 +27,8 @@ func TestCovers(t *testing.T) {
 	}
 }
 
-// New tables appear faster than the scrub reads, and it still returns to the old ones.
-func TestScrubPassesEnd(t *testing.T) {
+// The scrubber returns to the old tables even if new tables appear faster than it reads them.
+func TestScrubReturnsToOldTables(t *testing.T) {
 	tables := []storage.Table{{Number: 3}, {Number: 5}}
 	var read []int64
 	var last, end int64

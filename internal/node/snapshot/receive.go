@@ -13,23 +13,24 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// Receive imports a state that a leader sends. When the state is complete, verified and synced,
-// Receive replies with a token for it. It ends an earlier transfer that is still in progress.
+// Receive imports a state that the leader sends. When the state is complete, verified and synced,
+// Receive replies with a token that identifies it. Receive aborts any earlier transfer that is
+// still in progress.
 func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
-	defer t.exclude(conn)()
+	defer t.preempt(conn)()
 	r := bufio.NewReaderSize(conn, pieceSize)
 	h, err := readHead(r)
 	if err != nil {
 		return fmt.Errorf("receive snapshot: %w", err)
 	}
-	if err := t.keep(nil); err != nil { // its token never arrived, and the new state needs the space
+	if err := t.setReceived(nil); err != nil { // an earlier state was never restored; free its space
 		return fmt.Errorf("receive snapshot: remove an unused state: %w", err)
 	}
 	free, _ := t.config.Root.Free()
-	if err := t.full.check(h.Size, free); err != nil {
+	if err := t.noSpace.check(h.Size, free); err != nil {
 		return fmt.Errorf("receive snapshot: %w", err)
 	}
-	progress, end := t.begin(Transfer{Peer: from, Receiving: true, Index: h.Marker.Index, Total: h.Size})
+	progress, end := t.track(Transfer{Peer: from, Receiving: true, Index: h.Marker.Index, Total: h.Size})
 	defer end()
 	next := &receivedState{token: rand.Text(), name: storage.NewStateName(), from: from, marker: h.Marker}
 	stop := keepAlive(conn)
@@ -38,9 +39,9 @@ func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 	if err != nil {
 		err = errors.Join(err, t.config.Root.Remove(next.name))
 		free, _ = t.config.Root.Free()
-		return t.full.note(err, h.Size, free)
+		return t.noSpace.record(err, h.Size, free)
 	}
-	if err := t.keep(next); err != nil {
+	if err := t.setReceived(next); err != nil {
 		return err
 	}
 	return writeFrame(conn, []byte(next.token))
@@ -54,29 +55,29 @@ func readHead(r io.Reader) (h head, err error) {
 	return h, err
 }
 
-// reception is a state that is being received.
-type reception struct {
+// incomingTransfer is a running call of Receive.
+type incomingTransfer struct {
 	conn io.Closer
 	done chan struct{}
 }
 
-// exclude ends an earlier reception and waits until it has returned: each may have a whole
-// state in memory or on disk.
-func (t *Transfers) exclude(conn io.Closer) (end func()) {
-	r := &reception{conn, make(chan struct{})}
+// preempt aborts the previous call of Receive, and waits until it has returned, because each call
+// may hold a whole state in memory or on disk. The caller must call end when it returns.
+func (t *Transfers) preempt(conn io.Closer) (end func()) {
+	r := &incomingTransfer{conn, make(chan struct{})}
 	t.mu.Lock()
 	earlier := t.incoming
 	t.incoming = r
 	t.mu.Unlock()
 	if earlier != nil {
-		_ = earlier.conn.Close() // its reads fail
+		_ = earlier.conn.Close() // makes its reads fail
 		<-earlier.done
 	}
 	return func() { close(r.done) }
 }
 
-// keepAlive sends empty frames regularly: after the last byte has arrived, goleveldb may take
-// longer than StallTimeout.
+// keepAlive periodically sends empty frames until stop is called. After the last byte has arrived,
+// goleveldb may need longer than StallTimeout to finish the import.
 func keepAlive(w io.Writer) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})

@@ -76,7 +76,7 @@ func TestCheck(t *testing.T) {
 		{"the same read of a users' key", Client("till"), key(Read, "till/1"), false},
 		{"a range there", Client("till"), Range(Read, *outbox.Range(util.BytesPrefix([]byte("till/")))), true},
 		{"all keys there", Client("till"), Range(Read, *outbox.Range(nil)), false},
-		{"all keys there for who reads all", Client("reader"), Range(Read, *outbox.Range(nil)), true},
+		{"all keys there, for a role that may read all keys", Client("reader"), Range(Read, *outbox.Range(nil)), true},
 		{"to attach a key to a lease", app, Key(Write, keyspace.Attachment(7, keyspace.Users.Name([]byte("a/b/1")))), true},
 		{"to attach a key that is only read", app, Key(Write, keyspace.Attachment(7, keyspace.Users.Name([]byte("a/1")))), false},
 		{"to attach a key of a users' extension", app, Key(Write, keyspace.Attachment(7, outbox.Name([]byte("a/b/1")))), true},
@@ -116,7 +116,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// A write that can only create users' keys needs no more than the right to do so.
+// A write that can only create user keys needs only the create permission.
 func TestNeeds(t *testing.T) {
 	user := func(key string) []byte { return keyspace.Users.Name([]byte(key)) }
 	put := func(name []byte) command.Op { return command.Op{Key: name} }
@@ -142,7 +142,7 @@ func TestNeeds(t *testing.T) {
 		{"a deletion if absent", []command.Op{remove}, []command.Condition{absent(user("a"))}, `[write key "a" read key "a"]`},
 		{"a put and a deletion", []command.Op{put(user("a")), remove}, []command.Condition{absent(user("a"))}, `[create key "a" write key "a" create key "a"]`},
 		{"a put to an extension if absent", []command.Op{put(position)}, []command.Condition{absent(position)}, `[write key "a" of extension "user/outbox" read key "a" of extension "user/outbox"]`},
-		{"with a lease", []command.Op{put(user("a")), put(keyspace.Attachment(7, user("a")))}, []command.Condition{absent(user("a"))}, `[create key "a" write key "a", which would end with a lease or a TTL create key "a"]`},
+		{"with a lease", []command.Op{put(user("a")), put(keyspace.Attachment(7, user("a")))}, []command.Condition{absent(user("a"))}, `[create key "a" write key "a", which a lease or a TTL would delete create key "a"]`},
 	} {
 		if got := fmt.Sprint(Needs(test.ops, test.conditions)); got != test.want {
 			t.Errorf("%s needs to %s, want %s", test.name, got, test.want)
@@ -150,7 +150,7 @@ func TestNeeds(t *testing.T) {
 	}
 }
 
-// covers is the same as a comparison with the range of a prefix.
+// covers agrees with a comparison against util.BytesPrefix.
 func TestCovers(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	some := func() []byte {
@@ -209,7 +209,7 @@ func TestApply(t *testing.T) {
 	}
 }
 
-// The table and its changes are in the state and in the log.
+// The table is stored in the state, and its changes in the log, so their encodings must not change.
 func TestGoldenTable(t *testing.T) {
 	changes := []Change{grant("app", Read, "a"), {Op: AddToken, Role: "app", Token: HashToken("secret")}}
 	creates := grant("meter", Create, "event/")
@@ -231,7 +231,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		if changes, err := DecodeChanges(b); err == nil {
 			if next, err := table(t).Apply(changes); err == nil && !next.On() {
-				t.Error("nobody has rights")
+				t.Error("the changes left no admin role")
 			}
 		}
 	})

@@ -1,6 +1,6 @@
-// Package overlay buffers uncommitted writes, and reads a database with them on top. It is used for
-// the pending writes of a transaction, and for those of a batch, which later conditions in the
-// batch have to see.
+// Package overlay buffers uncommitted writes, and merges them into reads of a database
+// (read-your-writes). It holds the pending writes of a transaction, and the writes of a state
+// machine batch, which later conditions in the batch must see.
 package overlay
 
 import (
@@ -17,8 +17,8 @@ const (
 	present = 1
 )
 
-// Overlay is a sorted set of puts and deletes, which has the last one of each key. It is for one
-// goroutine at a time, but its iterators are independent of it.
+// Overlay is a sorted set of puts and deletes that keeps the last write of each key. It is not safe
+// for concurrent use, but its iterators are unaffected by later writes.
 type Overlay struct {
 	root  *node
 	epoch uint64 // the number of iterators that were opened
@@ -30,7 +30,7 @@ func New() *Overlay { return &Overlay{} }
 // Put records that key has value. Both are copied.
 func (o *Overlay) Put(key, value []byte) { o.set(key, present, value) }
 
-// Delete records that key is absent. It is copied.
+// Delete records that key is deleted. The key is copied.
 func (o *Overlay) Delete(key []byte) { o.set(key, deleted, nil) }
 
 func (o *Overlay) set(key []byte, flag byte, value []byte) {
@@ -39,8 +39,8 @@ func (o *Overlay) set(key []byte, flag byte, value []byte) {
 	o.root = o.root.insert(o.epoch, key, append(v, value...))
 }
 
-// Get returns the value that the overlay has for key. known is false if it has no write of key. The
-// error is leveldb.ErrNotFound if it deletes key. The value must not be modified.
+// Get returns the overlay's value for key. known is false if the overlay contains no write of key.
+// The error is leveldb.ErrNotFound if the overlay deletes key. The value must not be modified.
 func (o *Overlay) Get(key []byte) (value []byte, known bool, err error) {
 	n := o.root.at(key)
 	switch {
@@ -61,18 +61,18 @@ func (o *Overlay) Each(fn func(key, value []byte, deleted bool)) {
 	o.root.each(func(n *node) { fn(n.key, n.value[1:], n.value[0] == deleted) })
 }
 
-// NewIterator returns an iterator over base with the overlay on top, as it is now: the iterator does
-// not see later writes. It takes the same time for any number of writes. base must be limited to
-// slice, and is released with the returned iterator, which behaves like goleveldb's own.
+// NewIterator returns an iterator that merges the overlay's current writes over base. It does not
+// see later writes. NewIterator takes constant time. base must be limited to slice, and is released
+// with the returned iterator, which behaves like a goleveldb iterator.
 func (o *Overlay) NewIterator(base iterator.Iterator, slice *util.Range) iterator.Iterator {
 	o.epoch++
-	return &merged{
+	return &mergeIterator{
 		base: child{Iterator: base}, over: child{Iterator: newTreeIterator(o.root, slice)},
 		key: []byte{}, // Key must not return nil for the empty key
 	}
 }
 
-// position is where an iterator is.
+// position is the state of an iterator.
 type position uint8
 
 const (
@@ -98,10 +98,10 @@ func (c *child) seekBefore(key []byte) {
 	}
 }
 
-// merged iterates over two sorted iterators as one. Invariant while it is at a key: the child with
-// that key is at it, and the other one is at the nearest key at or past it, in the direction of the
-// last move.
-type merged struct {
+// mergeIterator merges two sorted iterators. While it is at a key, the child that provides the key
+// is positioned on it. The other child is on the same key, or on its nearest key in the direction
+// of the last move.
+type mergeIterator struct {
 	util.BasicReleaser
 	base, over child
 	pos        position
@@ -110,38 +110,38 @@ type merged struct {
 	err        error
 }
 
-func (m *merged) usable() bool {
+func (m *mergeIterator) usable() bool {
 	if m.Released() {
 		m.err = leveldb.ErrIterReleased
 	}
 	return m.err == nil
 }
 
-func (m *merged) First() bool {
+func (m *mergeIterator) First() bool {
 	if !m.usable() {
 		return false
 	}
 	m.base.ok, m.over.ok = m.base.First(), m.over.First()
-	return m.settle(false)
+	return m.findVisible(false)
 }
 
-func (m *merged) Last() bool {
+func (m *mergeIterator) Last() bool {
 	if !m.usable() {
 		return false
 	}
 	m.base.ok, m.over.ok = m.base.Last(), m.over.Last()
-	return m.settle(true)
+	return m.findVisible(true)
 }
 
-func (m *merged) Seek(key []byte) bool {
+func (m *mergeIterator) Seek(key []byte) bool {
 	if !m.usable() {
 		return false
 	}
 	m.base.ok, m.over.ok = m.base.Seek(key), m.over.Seek(key)
-	return m.settle(false)
+	return m.findVisible(false)
 }
 
-func (m *merged) Next() bool {
+func (m *mergeIterator) Next() bool {
 	switch {
 	case !m.usable():
 		return false
@@ -157,10 +157,10 @@ func (m *merged) Next() bool {
 			c.ok = c.Next()
 		}
 	}
-	return m.settle(false)
+	return m.findVisible(false)
 }
 
-func (m *merged) Prev() bool {
+func (m *mergeIterator) Prev() bool {
 	switch {
 	case !m.usable():
 		return false
@@ -171,37 +171,38 @@ func (m *merged) Prev() bool {
 	case !m.backward:
 		m.base.seekBefore(m.key)
 		m.over.seekBefore(m.key)
-		return m.settle(true)
+		return m.findVisible(true)
 	}
 	for _, c := range []*child{&m.base, &m.over} {
 		if c.on(m.key) {
 			c.ok = c.Prev()
 		}
 	}
-	return m.settle(true)
+	return m.findVisible(true)
 }
 
-// settle moves to the nearest key that is not deleted, from the positions of the children.
-func (m *merged) settle(backward bool) bool {
+// findVisible moves to the nearest key that is not deleted, starting from the children's positions.
+func (m *mergeIterator) findVisible(backward bool) bool {
 	m.backward = backward
 	for m.base.ok || m.over.ok {
 		if !m.base.ok && m.base.Error() != nil {
 			break // the next key of base is unknown
 		}
 		if !m.overIsNearest() {
-			return m.stand(m.base.Key(), m.base.Value())
+			return m.setCurrent(m.base.Key(), m.base.Value())
 		}
 		v := m.over.Value()
 		if v[0] == present {
-			return m.stand(m.over.Key(), v[1:])
+			return m.setCurrent(m.over.Key(), v[1:])
 		}
 		m.skipDeleted()
 	}
 	return m.end()
 }
 
-// overIsNearest reports whether the overlay has the nearest key. If both have it, the overlay wins.
-func (m *merged) overIsNearest() bool {
+// overIsNearest reports whether the overlay provides the nearest key. If both children are on the
+// same key, the overlay wins.
+func (m *mergeIterator) overIsNearest() bool {
 	switch {
 	case !m.over.ok:
 		return false
@@ -215,7 +216,7 @@ func (m *merged) overIsNearest() bool {
 	return c <= 0
 }
 
-func (m *merged) skipDeleted() {
+func (m *mergeIterator) skipDeleted() {
 	move := iterator.Iterator.Next
 	if m.backward {
 		move = iterator.Iterator.Prev
@@ -226,12 +227,12 @@ func (m *merged) skipDeleted() {
 	m.over.ok = move(m.over.Iterator)
 }
 
-func (m *merged) stand(key, value []byte) bool {
+func (m *mergeIterator) setCurrent(key, value []byte) bool {
 	m.key, m.value, m.pos = append(m.key[:0], key...), value, onKey
 	return true
 }
 
-func (m *merged) end() bool {
+func (m *mergeIterator) end() bool {
 	m.err = m.base.Error()
 	m.value = nil
 	m.pos = afterLast
@@ -241,25 +242,25 @@ func (m *merged) end() bool {
 	return false
 }
 
-func (m *merged) Valid() bool { return m.err == nil && m.pos == onKey && !m.Released() }
+func (m *mergeIterator) Valid() bool { return m.err == nil && m.pos == onKey && !m.Released() }
 
-func (m *merged) Key() []byte {
+func (m *mergeIterator) Key() []byte {
 	if !m.Valid() {
 		return nil
 	}
 	return m.key
 }
 
-func (m *merged) Value() []byte {
+func (m *mergeIterator) Value() []byte {
 	if !m.Valid() {
 		return nil
 	}
 	return m.value
 }
 
-func (m *merged) Error() error { return m.err }
+func (m *mergeIterator) Error() error { return m.err }
 
-func (m *merged) Release() {
+func (m *mergeIterator) Release() {
 	if !m.Released() {
 		m.base.Release()
 		m.over.Release()

@@ -4,10 +4,10 @@ package datadir
 
 import "io/fs"
 
-// KeepOwner does nothing: new files have the rights of their directory.
+// KeepOwner does nothing: new files inherit the permissions of their directory.
 func KeepOwner(string) {}
 
 // GiveTo does nothing.
 func GiveTo(string, fs.FileInfo) {}
 
-func inherit(string) {}
+func inheritOwner(string) {}

@@ -12,15 +12,15 @@ import (
 
 type span = logtest.Span
 
-// Before raft starts, and after each installation, the log reaches the state or begins right after
-// it.
-func TestReplayAlignsLogWithState(t *testing.T) {
+// Before raft starts, and after each snapshot installation, the log contains the snapshot's last
+// entry or starts right after it.
+func TestReconcileSnapshotAlignsLog(t *testing.T) {
 	at := Position{Index: 10, Term: 3}
 	for _, test := range []struct {
 		name string
 		log  []span
-		// The log after Settle: of a stopped node, and of a running one, in which raft removes a
-		// conflict later.
+		// The log after ReconcileSnapshot, on a stopped node and on a running node. On a running
+		// node, raft removes a conflict later.
 		stopped, running []span
 	}{
 		{"empty", nil, nil, nil},
@@ -37,7 +37,7 @@ func TestReplayAlignsLogWithState(t *testing.T) {
 				t.Run(fmt.Sprintf("%s/%s/running %v", test.name, kind, running), func(t *testing.T) {
 					l := openKind(t, t.TempDir(), kind)
 					logtest.Fill(t, l, test.log...)
-					noError(t, l.Settle(at, running))
+					noError(t, l.ReconcileSnapshot(at, running))
 					want := test.stopped
 					if running {
 						want = test.running
@@ -45,8 +45,8 @@ func TestReplayAlignsLogWithState(t *testing.T) {
 					if got := logtest.Spans(t, l); !slices.Equal(got, want) {
 						t.Fatalf("then the log is %v, want %v", got, want)
 					}
-					// What raft does next: it compacts the log, removes a conflict, and stores the
-					// entries after the state.
+					// Simulate raft's next steps: compact the log, remove a conflict, and append
+					// the entries after the snapshot.
 					if first, err := l.FirstIndex(); err != nil {
 						t.Fatal(err)
 					} else if first > 0 && first <= at.Index {
@@ -69,15 +69,16 @@ func TestReplayAlignsLogWithState(t *testing.T) {
 	}
 }
 
-// A log that begins later than the state ends has a hole, and must not be changed.
-func TestReplayRefusesGapAfterState(t *testing.T) {
+// A gap between the snapshot and the start of the log is corruption, and the log must be left
+// unchanged.
+func TestReconcileSnapshotRejectsGap(t *testing.T) {
 	for _, kind := range kinds {
 		for _, running := range []bool{false, true} {
 			for _, at := range []Position{{}, {Index: 10, Term: 3}} {
 				l := openKind(t, t.TempDir(), kind)
 				log := span{at.Index + 2, at.Index + 5, 3}
 				logtest.Fill(t, l, log)
-				if err := l.Settle(at, running); !errors.Is(err, errs.ErrCorrupt) {
+				if err := l.ReconcileSnapshot(at, running); !errors.Is(err, errs.ErrCorrupt) {
 					t.Errorf("%q, state at %d, running %v: got %v, want ErrCorrupt", kind, at.Index, running, err)
 				}
 				if got := logtest.Spans(t, l); !slices.Equal(got, []span{log}) {

@@ -57,7 +57,7 @@ func (p *parallelTest) wantLast(want uint64) {
 	}
 }
 
-// Which calls wait for the disk, while entries 3 and 4 are being written to it.
+// This test checks which calls wait for the disk while entries 3 and 4 are still being written.
 func TestParallelLogWaits(t *testing.T) {
 	t.Parallel()
 	get := func(index uint64) func(*parallelTest) error {
@@ -87,17 +87,17 @@ func TestParallelLogWaits(t *testing.T) {
 		err   error
 	}{
 		{name: "a leader's entries", do: store(entries(5, 6, 1)...), leads: true},
-		{name: "a change of who votes", do: store(voters), leads: true, waits: true},
-		{name: "one behind an entry", do: store(entries(5, 5, 1)[0], &raft.Log{Index: 6, Term: 1, Type: raft.LogConfiguration}), leads: true, waits: true},
+		{name: "a configuration change", do: store(voters), leads: true, waits: true},
+		{name: "a configuration change after an entry", do: store(entries(5, 5, 1)[0], &raft.Log{Index: 6, Term: 1, Type: raft.LogConfiguration}), leads: true, waits: true},
 		{name: "another leader's entries", do: store(entries(5, 6, 2)...), waits: true},
-		{name: "what is stored is stored", do: await(2), leads: true},
-		{name: "what is not is not", do: await(3), leads: true, waits: true},
-		{name: "its end", do: await(4), leads: true, waits: true},
-		{name: "somebody without patience", do: func(p *parallelTest) error { return p.awaitStored(ended, 4) }, leads: true, err: errGivenUp},
-		{name: "a leader reads what is stored", do: get(2), leads: true},
-		{name: "a leader reads what is not", do: get(4), leads: true},
-		{name: "another node reads what is stored", do: get(2)},
-		{name: "another node reads what is not", do: get(4), waits: true},
+		{name: "await a stored entry", do: await(2), leads: true},
+		{name: "await the first queued entry", do: await(3), leads: true, waits: true},
+		{name: "await the last queued entry", do: await(4), leads: true, waits: true},
+		{name: "a canceled wait", do: func(p *parallelTest) error { return p.awaitStored(ended, 4) }, leads: true, err: errWaitCanceled},
+		{name: "a leader reads a stored entry", do: get(2), leads: true},
+		{name: "a leader reads a queued entry", do: get(4), leads: true},
+		{name: "a follower reads a stored entry", do: get(2)},
+		{name: "a follower reads a queued entry", do: get(4), waits: true},
 		{name: "an entry that is not there", do: get(5), err: raft.ErrLogNotFound},
 		{name: "removing the end", do: func(p *parallelTest) error { return p.DeleteRange(2, 4) }, waits: true},
 		{name: "removing the beginning", do: func(p *parallelTest) error { return p.DeleteRange(1, 1) }, leads: true, waits: true},
@@ -125,8 +125,9 @@ func TestParallelLogWaits(t *testing.T) {
 	}
 }
 
-// A log that begins with entries which are still being written to disk.
-func TestParallelLogEnds(t *testing.T) {
+// FirstIndex and LastIndex are correct for a log whose only entries are still being written to
+// disk.
+func TestParallelLogBoundsIncludeQueuedEntries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newParallelTest(t)
@@ -146,7 +147,7 @@ func TestParallelLogEnds(t *testing.T) {
 	})
 }
 
-// A leader whose disk is far behind waits for it.
+// StoreLogs blocks on a leader whose disk is far behind.
 func TestParallelLogIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -185,11 +186,11 @@ func TestParallelLogFails(t *testing.T) {
 		p.below.LetGo(errBadDisk)
 		p.wg.Wait()
 		if failed := p.failure.Load(); failed == nil || !errors.Is(*failed, errBadDisk) {
-			t.Errorf("the node is told %v", failed)
+			t.Errorf("the reported failure is %v", failed)
 		}
-		p.below.Hold() // nothing may be written any more
+		p.below.Hold() // any further write would hang the test
 		for name, err := range map[string]error{
-			"who waited": <-waiting, "who asks": p.awaitStored(nil, 3), "more": p.StoreLogs(entries(4, 4, 1)), "removing": p.DeleteRange(1, 1),
+			"an earlier wait": <-waiting, "a later wait": p.awaitStored(nil, 3), "more": p.StoreLogs(entries(4, 4, 1)), "removing": p.DeleteRange(1, 1),
 		} {
 			if !errors.Is(err, errBadDisk) {
 				t.Errorf("%s: %v, want the disk's error", name, err)
@@ -203,13 +204,13 @@ func TestParallelLogFails(t *testing.T) {
 	})
 }
 
-// In any order of operations, a crash loses no entry that others rely on: one that a follower has
-// stored or read, or one for which a leader has waited.
+// In any order of operations, a crash loses no entry that others rely on: an entry that a follower
+// has stored or read, or for which a leader has waited.
 func TestParallelLogKeepsAcknowledgedEntries(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(300) {
 		synctest.Test(t, func(t *testing.T) {
-			p := &parallelLife{parallelTest: newParallelTest(t), rnd: rand.New(rand.NewPCG(seed, 0)), terms: []uint64{0}, promised: map[uint64]uint64{}}
+			p := &raftSimulator{parallelTest: newParallelTest(t), rnd: rand.New(rand.NewPCG(seed, 0)), terms: []uint64{0}, promised: map[uint64]uint64{}}
 			for range 40 {
 				p.step()
 				synctest.Wait()
@@ -226,8 +227,8 @@ func TestParallelLogKeepsAcknowledgedEntries(t *testing.T) {
 	}
 }
 
-// parallelLife does with a log what raft does.
-type parallelLife struct {
+// raftSimulator drives a log with random operations, as raft would.
+type raftSimulator struct {
 	*parallelTest
 	rnd     *rand.Rand
 	held    bool
@@ -239,24 +240,24 @@ type parallelLife struct {
 	promised map[uint64]uint64 // terms of entries that were relied on, by index
 }
 
-func (p *parallelLife) last() uint64 { return uint64(len(p.terms) - 1) }
+func (p *raftSimulator) last() uint64 { return uint64(len(p.terms) - 1) }
 
-func (p *parallelLife) any() uint64 { return 1 + p.rnd.Uint64N(p.last()) }
+func (p *raftSimulator) any() uint64 { return 1 + p.rnd.Uint64N(p.last()) }
 
-func (p *parallelLife) promise(index, term uint64) {
+func (p *raftSimulator) promise(index, term uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.promised[index] = term
 }
 
-func (p *parallelLife) letGo() {
+func (p *raftSimulator) letGo() {
 	if p.held {
 		p.held = false
 		p.below.LetGo(nil)
 	}
 }
 
-func (p *parallelLife) step() {
+func (p *raftSimulator) step() {
 	switch p.rnd.IntN(6) {
 	case 0:
 		if p.held {
@@ -284,7 +285,7 @@ func (p *parallelLife) step() {
 }
 
 // soon calls do, and unblocks the log if do waits for it.
-func (p *parallelLife) soon(do func() error) {
+func (p *raftSimulator) soon(do func() error) {
 	done := make(chan error, 1)
 	go func() { done <- do() }()
 	synctest.Wait()
@@ -297,7 +298,7 @@ func (p *parallelLife) soon(do func() error) {
 	}
 }
 
-func (p *parallelLife) append() {
+func (p *raftSimulator) append() {
 	logs := entries(p.last()+1, p.last()+1+p.rnd.Uint64N(3), p.term)
 	durable := !p.leader.Load()
 	if p.rnd.IntN(8) == 0 {
@@ -312,7 +313,7 @@ func (p *parallelLife) append() {
 	}
 }
 
-func (p *parallelLife) await(index uint64) {
+func (p *raftSimulator) await(index uint64) {
 	term := p.terms[index]
 	p.waiting.Go(func() {
 		if p.awaitStored(nil, index) == nil {
@@ -321,23 +322,23 @@ func (p *parallelLife) await(index uint64) {
 	})
 }
 
-func (p *parallelLife) read(index uint64) {
+func (p *raftSimulator) read(index uint64) {
 	var entry raft.Log
 	p.soon(func() error { return p.GetLog(index, &entry) })
 	p.promise(index, entry.Term)
 }
 
-func (p *parallelLife) truncate(first uint64) {
+func (p *raftSimulator) truncate(first uint64) {
 	p.soon(func() error { return p.DeleteRange(first, p.last()) })
-	synctest.Wait() // calls that waited for these entries
+	synctest.Wait() // let the calls that waited for these entries finish
 	p.terms = p.terms[:first]
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.promised, func(index, _ uint64) bool { return index >= first })
 }
 
-// crash checks what a crash would leave.
-func (p *parallelLife) crash() {
+// crash checks that every entry that was relied on has reached the underlying store.
+func (p *raftSimulator) crash() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for index, term := range p.promised {

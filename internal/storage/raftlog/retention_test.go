@@ -16,16 +16,16 @@ func storeSizes(t *testing.T, l raft.LogStore, sizes ...int) {
 	}
 }
 
-// What stays after a snapshot at index 8 of a log of 10 entries, when raft removes as many as it
-// can.
+// This test checks which entries of a 10-entry log are kept when raft compacts it up to a snapshot
+// at index 8.
 func TestTrailingLogs(t *testing.T) {
 	tens := []int{10, 10, 10, 10, 10, 10, 10, 10, 10, 10}
 	for _, test := range []struct {
 		name    string
 		policy  Retention
 		sizes   []int
-		reopen  bool   // the sizes are only known by reading
-		hold    uint64 // 0: none
+		reopen  bool   // reopen the log, so that sizes must be read from the store
+		hold    uint64 // index of a hold; 0 for no hold
 		wasted  time.Duration
 		first   uint64
 		release bool
@@ -33,30 +33,30 @@ func TestTrailingLogs(t *testing.T) {
 		{name: "a number of entries", policy: Retention{Entries: 5, Bytes: 1000}, sizes: tens, first: 6},
 		{name: "just one", policy: Retention{Entries: 1, Bytes: 1000}, sizes: tens, first: 9}, // 9 and 10 are not in the snapshot
 		{name: "more than there are", policy: Retention{Entries: 50, Bytes: 1000}, sizes: tens, first: 1},
-		{name: "so many bytes", policy: Retention{Entries: 50, Bytes: 40}, sizes: tens, first: 7},
-		{name: "so many bytes, of entries from an earlier start", policy: Retention{Entries: 50, Bytes: 40}, sizes: tens, reopen: true, first: 7},
+		{name: "a size limit", policy: Retention{Entries: 50, Bytes: 40}, sizes: tens, first: 7},
+		{name: "a size limit, after a reopen", policy: Retention{Entries: 50, Bytes: 40}, sizes: tens, reopen: true, first: 7},
 		{name: "one byte too many", policy: Retention{Entries: 50, Bytes: 39}, sizes: tens, first: 8},
 		{name: "a large entry among them", policy: Retention{Entries: 50, Bytes: 60}, sizes: []int{1, 1, 1, 1, 1, 50, 10, 1, 1, 1}, first: 7},
 		{name: "the last one, however large", policy: Retention{Entries: 50, Bytes: 60}, sizes: []int{1, 1, 1, 1, 1, 1, 1, 1, 1, 500}, first: 9},
-		{name: "what is held", policy: Retention{Entries: 1, Bytes: 10}, sizes: tens, hold: 3, first: 3},
-		{name: "what is held, of entries from an earlier start", policy: Retention{Entries: 1, Bytes: 10}, sizes: tens, reopen: true, hold: 3, first: 3},
-		{name: "not what was held", policy: Retention{Entries: 1, Bytes: 10}, sizes: tens, hold: 3, release: true, first: 9},
-		{name: "not what is held in vain", policy: Retention{Entries: 1, Bytes: 10}, sizes: tens, hold: 3, wasted: 3 * time.Minute, first: 9},
-		{name: "not what is held and too much", policy: Retention{Entries: 1, Bytes: 2}, sizes: tens, hold: 3, first: 9},
-		{name: "what is young", policy: Retention{Entries: 1, Time: 6 * time.Minute, Bytes: 1000}, sizes: tens, first: 5},
-		{name: "what is young, of entries from an earlier start", policy: Retention{Entries: 1, Time: 6 * time.Minute, Bytes: 1000}, sizes: tens, reopen: true, first: 1},
-		{name: "so many bytes of what is young", policy: Retention{Entries: 1, Time: time.Hour, Bytes: 40}, sizes: tens, first: 7},
-		{name: "a hold on what stays anyway", policy: Retention{Entries: 5, Bytes: 1000}, sizes: tens, hold: 9, first: 6},
+		{name: "held entries", policy: Retention{Entries: 1, Bytes: 10}, sizes: tens, hold: 3, first: 3},
+		{name: "held entries, after a reopen", policy: Retention{Entries: 1, Bytes: 10}, sizes: tens, reopen: true, hold: 3, first: 3},
+		{name: "a released hold", policy: Retention{Entries: 1, Bytes: 10}, sizes: tens, hold: 3, release: true, first: 9},
+		{name: "an expired hold", policy: Retention{Entries: 1, Bytes: 10}, sizes: tens, hold: 3, wasted: 3 * time.Minute, first: 9},
+		{name: "a hold above the size limit", policy: Retention{Entries: 1, Bytes: 2}, sizes: tens, hold: 3, first: 9},
+		{name: "young entries", policy: Retention{Entries: 1, Time: 6 * time.Minute, Bytes: 1000}, sizes: tens, first: 5},
+		{name: "young entries, after a reopen", policy: Retention{Entries: 1, Time: 6 * time.Minute, Bytes: 1000}, sizes: tens, reopen: true, first: 1},
+		{name: "young entries above the size limit", policy: Retention{Entries: 1, Time: time.Hour, Bytes: 40}, sizes: tens, first: 7},
+		{name: "a hold on entries that are kept anyway", policy: Retention{Entries: 5, Bytes: 1000}, sizes: tens, hold: 9, first: 6},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			store := raft.NewInmemStore()
 			test.policy.HoldTimeout = 2 * time.Minute
 			l := newRetainedLog(store, test.policy)
 			storeSizes(t, l, test.sizes...)
-			for i := range l.stored { // as if a minute had passed between them
-				l.stored[i].at = time.Duration(i+1) * time.Minute
+			for i := range l.entries { // as if a minute had passed between them
+				l.entries[i].at = time.Duration(i+1) * time.Minute
 			}
-			l.opened = l.opened.Add(-time.Duration(len(l.stored))*time.Minute - time.Second)
+			l.opened = l.opened.Add(-time.Duration(len(l.entries))*time.Minute - time.Second)
 			if test.reopen {
 				l = newRetainedLog(store, test.policy)
 			}
@@ -77,8 +77,8 @@ func TestTrailingLogs(t *testing.T) {
 	}
 }
 
-// A node sends a state, and then receives one, which replaces its log. The hold for the other node
-// then no longer prevents that later entries are removed.
+// A node sends a snapshot, and then receives a snapshot itself, which replaces its log. The hold
+// for the first transfer then no longer protects later entries.
 func TestHoldMovesWithLog(t *testing.T) {
 	l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 1, Bytes: 1000, HoldTimeout: time.Minute})
 	storeSizes(t, l, 10, 10, 10)
@@ -94,7 +94,8 @@ func TestHoldMovesWithLog(t *testing.T) {
 	h.Release()
 }
 
-// After a state that ends just before the log, the receiver needs the whole log.
+// If the snapshot's last entry is just before the log's first entry, the receiver needs the whole
+// log.
 func TestHoldJustBeforeLog(t *testing.T) {
 	l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 1, Bytes: 1000, HoldTimeout: time.Minute})
 	for index := uint64(101); index <= 110; index++ {
@@ -108,8 +109,8 @@ func TestHoldJustBeforeLog(t *testing.T) {
 	h.Release()
 }
 
-// Entries that raft removes at the end of the log are wrong, or replaced by a snapshot, and are
-// removed.
+// A range that reaches the end of the log is removed in full, despite policy and holds: its entries
+// conflict with the leader's, or a snapshot has replaced them.
 func TestTruncationOfConflictingEntries(t *testing.T) {
 	l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 50, Bytes: 1000, Grown: 1000, HoldTimeout: time.Minute})
 	storeSizes(t, l, 10, 10, 10, 10, 10)
@@ -144,8 +145,8 @@ func TestSnapshotIsDueByBytes(t *testing.T) {
 	}
 }
 
-// After any operations, retainedLog has removed no more than requested and nothing that is held,
-// and has the right sizes.
+// After any operations, retainedLog has removed no more than requested and no held entry, and knows
+// the correct sizes.
 func TestRetainingLogModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store := raft.NewInmemStore()

@@ -1,10 +1,10 @@
 // Package boltfile verifies files of go.etcd.io/bbolt before bbolt opens them.
 //
-// bbolt maps its file into memory and trusts the content. Damage can make it panic, fault, overflow
-// the stack, hide keys or return overwritten ones. If one of its two meta pages is damaged, it
-// silently returns to the transaction before. [Verify] checks every step instead. It finds each
-// damaged byte, except in keys, in values, and in unused data: free pages, the unused end of a
-// page, and sequence numbers.
+// bbolt memory-maps its file and trusts the content. Corruption can make it panic, fault, overflow
+// the stack, hide keys or return overwritten values. If one of its two meta pages is corrupt, it
+// silently falls back to the previous transaction. [Verify] validates the whole structure instead.
+// It detects any corrupt byte, except in keys, in values, and in unused data: free pages, the
+// unused end of a page, and sequence numbers.
 package boltfile
 
 import (
@@ -20,15 +20,15 @@ import (
 	"strings"
 )
 
-// ErrDamaged means that a file does not have the content that bbolt wrote.
-var ErrDamaged = errors.New("not as bbolt wrote it")
+// ErrDamaged means that a bbolt file is corrupt.
+var ErrDamaged = errors.New("corrupt bbolt file")
 
 // Visitor is called with each pair of a top-level bucket, in key order. It must not keep key and
 // value. Verify returns its errors unchanged.
 type Visitor func(bucket string, key, value []byte) error
 
-// Verify reads a file, which must not be written meanwhile, and returns the problems with it. The
-// file may only have the given buckets. A file that is empty or missing is valid.
+// Verify reads a bbolt file, and returns the problems that it finds. The file must not be written
+// concurrently. It may contain only the given buckets. An empty or missing file is valid.
 func Verify(ctx context.Context, path string, buckets []string, visit Visitor) error {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -69,19 +69,19 @@ const (
 
 var order = binary.NativeEndian
 
-// verifier is a Verify in progress.
+// verifier holds the state of one call of Verify.
 type verifier struct {
 	ctx      context.Context
 	file     io.ReaderAt
 	size     int64
 	pageSize int
 	meta     meta
-	used     []bool // by page: reached, or free
+	used     []bool // by page id: seen in a tree or in the freelist
 	visit    Visitor
 	problems problems
 }
 
-// problems is a list of errors, whose text is on one line.
+// problems is a list of errors that is formatted on one line.
 type problems []error
 
 func (p problems) Unwrap() []error { return p }
@@ -115,8 +115,8 @@ func verify(ctx context.Context, file io.ReaderAt, size int64, buckets []string,
 	return v.problems
 }
 
-// found records a problem. One defect can cause many.
-func (v *verifier) found(format string, args ...any) {
+// reportf records a problem. One defect can cause many problems.
+func (v *verifier) reportf(format string, args ...any) {
 	v.add(damaged(format, args...))
 }
 
@@ -130,14 +130,15 @@ func (v *verifier) add(err error) {
 	}
 }
 
-// readMeta reads the two meta pages, which bbolt writes in turn.
+// readMeta reads the two meta pages, which bbolt writes alternately.
 func (v *verifier) readMeta() error {
 	first, err := v.metaAt(0)
 	if err == nil {
 		second, err := v.metaAt(int64(v.pageSize))
 		return v.choose(first, second, 0, err)
 	}
-	// The page size is only in the second meta page, which begins where the first page ends.
+	// The first meta page is unreadable, so the page size, and with it the offset of the second
+	// meta page, is unknown. Try every size.
 	for size := minPageSize; size <= maxPageSize; size *= 2 {
 		second, secondErr := v.metaAt(int64(size))
 		if secondErr == nil && v.pageSize == size {
@@ -147,15 +148,15 @@ func (v *verifier) readMeta() error {
 	return damaged("no meta page: %w", err)
 }
 
-// choose takes the newer of the two meta pages. m is the page with the number which, and err is the
-// error of the other page.
+// choose selects the newer of the two meta pages. m is the valid meta page, and which is its page
+// number. err is the error from reading the other meta page.
 func (v *verifier) choose(m, other meta, which uint64, err error) error {
 	switch {
 	case err != nil && (m.txid > 1 || !v.blank(1-which)):
 		return damaged("meta page %d: %w", 1-which, err)
-	case err != nil: // its creation was interrupted, and there is nothing in it
+	case err != nil: // the file's creation was interrupted, and it contains no data
 	case m.txid+1 != other.txid && other.txid+1 != m.txid:
-		return damaged("the meta pages are of transactions %d and %d", m.txid, other.txid)
+		return damaged("the meta pages have non-consecutive transaction ids %d and %d", m.txid, other.txid)
 	case other.txid > m.txid:
 		m = other
 	}
@@ -208,7 +209,7 @@ type page struct {
 	data  []byte
 }
 
-// read reads a page. There must be only one reference to it.
+// read reads a page and marks it as used. A second reference to a page is a problem.
 func (v *verifier) read(id uint64) (page, bool) {
 	if v.ctx.Err() != nil {
 		if len(v.problems) == 0 || !errors.Is(v.problems[len(v.problems)-1], context.Cause(v.ctx)) {
@@ -217,7 +218,7 @@ func (v *verifier) read(id uint64) (page, bool) {
 		return page{}, false
 	}
 	if id < 2 || id >= v.meta.pages {
-		v.found("page %d of %d", id, v.meta.pages)
+		v.reportf("page %d is out of range (%d pages)", id, v.meta.pages)
 		return page{}, false
 	}
 	head := make([]byte, pageHeader)
@@ -227,12 +228,12 @@ func (v *verifier) read(id uint64) (page, bool) {
 	}
 	overflow := uint64(order.Uint32(head[12:]))
 	if order.Uint64(head) != id || overflow >= v.meta.pages-id || overflow >= uint64(maxRun/v.pageSize) {
-		v.found("page %d has id %d and %d more pages", id, order.Uint64(head), overflow)
+		v.reportf("page %d has id %d and %d more pages", id, order.Uint64(head), overflow)
 		return page{}, false
 	}
 	for i := id; i <= id+overflow; i++ {
 		if v.used[i] {
-			v.found("page %d is used twice", i)
+			v.reportf("page %d is used twice", i)
 			return page{}, false
 		}
 		v.used[i] = true
@@ -253,37 +254,37 @@ func (v *verifier) freelist() {
 	}
 	ids := p.data[pageHeader:]
 	count := uint64(p.count)
-	if p.count == 0xFFFF { // the count does not fit there
+	if p.count == 0xFFFF { // the count overflowed the header, and is the first element
 		count, ids = order.Uint64(ids), ids[8:]
 	}
 	if p.flags != freelistPage || count > uint64(len(ids)/8) {
-		v.found("the list of free pages, page %d, has flags %#x and %d entries", p.id, p.flags, count)
+		v.reportf("the list of free pages, page %d, has flags %#x and %d entries", p.id, p.flags, count)
 		return
 	}
 	for i := range count {
 		id := order.Uint64(ids[8*i:])
 		if id < 2 || id >= v.meta.pages || v.used[id] {
-			v.found("page %d is called free", id)
+			v.reportf("page %d is in the freelist, but is in use or out of range", id)
 			continue
 		}
 		v.used[id] = true
 	}
 	if len(v.problems) > 0 {
-		return // lost pages would be a consequence
+		return // unreachable pages would only be a follow-on error
 	}
 	if lost := slices.Index(v.used, false); lost >= 0 {
-		v.found("page %d is neither in use nor free", lost)
+		v.reportf("page %d is neither in use nor free", lost)
 	}
 }
 
-// top walks the bucket of buckets.
+// top walks the root bucket, which contains the top-level buckets.
 func (v *verifier) top(buckets []string) {
 	tree := walk{v: v, leaf: func(flags uint32, key, value []byte) {
 		switch {
 		case flags&isBucket == 0 || !slices.Contains(buckets, string(key)):
-			v.found("%q among the buckets", key)
+			v.reportf("unexpected key %q in the root bucket", key)
 		case len(value) < bucketHead:
-			v.found("bucket %q of %d bytes", key, len(value))
+			v.reportf("bucket %q of %d bytes", key, len(value))
 		default:
 			v.bucket(string(key), value)
 		}
@@ -295,7 +296,7 @@ func (v *verifier) top(buckets []string) {
 func (v *verifier) bucket(name string, value []byte) {
 	tree := walk{v: v, leaf: func(flags uint32, key, value []byte) {
 		if flags&isBucket != 0 {
-			v.found("a bucket inside bucket %q", name)
+			v.reportf("a bucket inside bucket %q", name)
 		} else if err := v.visit(name, key, value); err != nil {
 			v.add(err)
 		}
@@ -306,7 +307,7 @@ func (v *verifier) bucket(name string, value []byte) {
 	}
 	inline := value[bucketHead:]
 	if len(inline) < pageHeader || order.Uint16(inline[8:]) != leafPage {
-		v.found("bucket %q stands in no page", name)
+		v.reportf("bucket %q has an invalid inline page", name)
 		return
 	}
 	tree.leaves(page{flags: leafPage, count: int(order.Uint16(inline[10:])), data: inline}, nil, nil)
@@ -318,20 +319,20 @@ type walk struct {
 	leaf func(flags uint32, key, value []byte)
 }
 
-// page walks the subtree of a page. Its keys must not be below low, nor at or above limit, unless
-// that is nil.
+// page walks the subtree of a page. All its keys must be at least low, and below limit unless limit
+// is nil.
 func (w walk) page(id uint64, low, limit []byte, depth int) {
 	p, ok := w.v.read(id)
 	switch {
 	case !ok:
 	case depth > maxDepth:
-		w.v.found("page %d is %d deep", id, depth)
+		w.v.reportf("page %d is nested too deeply (%d levels)", id, depth)
 	case p.flags == leafPage:
 		w.leaves(p, low, limit)
 	case p.flags == branchPage && p.count > 0:
 		w.branches(p, low, limit, depth)
 	default:
-		w.v.found("page %d has flags %#x and %d entries", id, p.flags, p.count)
+		w.v.reportf("page %d has flags %#x and %d entries", id, p.flags, p.count)
 	}
 }
 
@@ -345,7 +346,7 @@ func (w walk) branches(p page, low, limit []byte, depth int) {
 		all = append(all, branch{key, order.Uint64(head[8:])})
 	})
 	if !ok {
-		return // its references may be wrong
+		return // the page's child references cannot be trusted
 	}
 	for i, b := range all {
 		next := limit
@@ -363,12 +364,12 @@ func (w walk) leaves(p page, low, limit []byte) {
 }
 
 // each calls fn with the entries of a page, and reports whether the page is valid. Keys and values
-// follow each other without a gap, which reveals a damaged length or count.
+// are stored back to back, so a gap or an overlap reveals a corrupt length or count.
 func (w walk) each(p page, low, limit []byte, fn func(head, key, value []byte)) bool {
 	place := fmt.Sprintf("page %d", p.id)
 	end := pageHeader + p.count*element
 	if end > len(p.data) {
-		w.v.found("%s has %d entries", place, p.count)
+		w.v.reportf("%s has %d entries", place, p.count)
 		return false
 	}
 	var last []byte
@@ -381,7 +382,7 @@ func (w walk) each(p page, low, limit []byte, fn func(head, key, value []byte)) 
 		}
 		size := uint64(ksize) + uint64(vsize)
 		if uint64(at)+uint64(pos) != uint64(end) || ksize == 0 || size > uint64(len(p.data)-end) {
-			w.v.found("%s: entry %d of %d does not follow the one before", place, i, p.count)
+			w.v.reportf("%s: entry %d of %d has an invalid offset or length", place, i, p.count)
 			return false
 		}
 		key := p.data[end : end+int(ksize)]
@@ -389,7 +390,7 @@ func (w walk) each(p page, low, limit []byte, fn func(head, key, value []byte)) 
 		end += int(size)
 		switch {
 		case i > 0 && bytes.Compare(key, last) <= 0, bytes.Compare(key, low) < 0, limit != nil && bytes.Compare(key, limit) >= 0:
-			w.v.found("%s: the key of entry %d is out of order", place, i)
+			w.v.reportf("%s: the key of entry %d is out of order", place, i)
 			return false
 		}
 		last = key

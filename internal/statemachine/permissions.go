@@ -1,0 +1,173 @@
+package statemachine
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/syndtr/goleveldb/leveldb/opt"
+
+	"github.com/skiffdb/skiff/internal/statemachine/access"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
+)
+
+// permissions holds the access control table for lock-free reads. A read must be allowed by the
+// table that belongs to the state that it reads. Reads do not wait while the table changes.
+// Instead, during the change both the old and the new table must allow them.
+type permissions struct {
+	inUse atomic.Pointer[permissionTables]
+}
+
+// permissionTables is the immutable set of tables that a read must satisfy.
+type permissionTables struct {
+	table *access.Table
+	next  *access.Table // the new table while it is being written to the store; otherwise nil
+}
+
+func (r *permissionTables) check(c access.Caller, n access.Need) error {
+	err := r.table.Check(c, n)
+	if err == nil && r.next != nil {
+		err = r.next.Check(c, n)
+	}
+	return err
+}
+
+func (r *permissions) current() *access.Table {
+	if u := r.inUse.Load(); u != nil {
+		return u.table
+	}
+	return &access.Table{}
+}
+
+// change replaces the table. It calls write to make the corresponding change to the store, and
+// enforces both tables until write returns.
+func (r *permissions) change(table *access.Table, write func() error) error {
+	r.inUse.Store(&permissionTables{r.current(), table})
+	if err := write(); err != nil {
+		return err
+	}
+	r.inUse.Store(&permissionTables{table, nil})
+	return nil
+}
+
+// read calls fn, which reads the store, and checks the caller's permission before and after the
+// call. If the second check fails, the data that fn has read must not be used.
+func (r *permissions) read(c access.Caller, n access.Need, fn func() error) error {
+	before := r.inUse.Load()
+	if err := before.check(c, n); err != nil {
+		return err
+	}
+	err := fn()
+	if after := r.inUse.Load(); after != before { // the table changed while fn was reading
+		if denied := after.check(c, n); denied != nil {
+			return denied
+		}
+	}
+	return err
+}
+
+func loadPermissions(store interface{ Access() ([]byte, error) }) (*access.Table, error) {
+	data, err := store.Access()
+	if err != nil {
+		return nil, err
+	}
+	table, err := access.DecodeTable(data)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", storage.ErrCorrupt, err)
+	}
+	return table, nil
+}
+
+// Rights returns the current table of roles and permissions.
+func (m *Machine) Rights() *access.Table { return m.permissions.current() }
+
+// permissionsChanged calls OnRights.
+func (m *Machine) permissionsChanged() {
+	if m.config.OnRights != nil {
+		m.config.OnRights()
+	}
+}
+
+// ReadAs is like Read, but checks that the caller has the permission n. After an error, the data
+// that fn has read must not be used.
+func (m *Machine) ReadAs(c access.Caller, n access.Need, fn func(*storage.Store) error) error {
+	if c == "" {
+		return m.Read(fn)
+	}
+	return m.permissions.read(c, n, func() error { return m.Read(fn) })
+}
+
+// GetAs is like Get, but checks that the caller may read the key.
+func (m *Machine) GetAs(c access.Caller, key []byte, ro *opt.ReadOptions) (value []byte, version uint64, err error) {
+	if c == "" {
+		return m.Get(key, ro)
+	}
+	err = m.permissions.read(c, access.Key(access.Read, key), func() (err error) {
+		value, version, err = m.Get(key, ro)
+		return err
+	})
+	if err != nil {
+		return nil, 0, err
+	}
+	return value, version, nil
+}
+
+// RightsIn returns the table of roles and permissions in a read view.
+func (m *Machine) RightsIn(s *storage.Snapshot) (*access.Table, error) { return loadPermissions(s) }
+
+// changePermissions applies encoded changes to the access control table, if the caller is allowed
+// to make them.
+func (b *batch) changePermissions(changes []byte, index uint64) command.Result {
+	r := command.Result{Index: index}
+	preparing := !b.permissions.On() && b.caller != "" // until access control is on, only members may change it
+	if preparing || b.permissions.Check(b.caller, access.Administration) != nil {
+		r.Status = command.StatusDenied
+		return r
+	}
+	decoded, err := access.DecodeChanges(changes)
+	for i := range decoded {
+		if decoded[i].Right == access.Create && b.level < command.LevelCreate {
+			decoded[i].Right = 0 // reject it as an unknown permission, as members of earlier versions do
+		}
+	}
+	var next *access.Table
+	if err == nil {
+		next, err = b.permissions.Apply(decoded)
+	}
+	switch {
+	case errors.Is(err, access.ErrNoAdministrator):
+		r.Status = command.StatusNoAdministrator
+	case err != nil:
+		r.Status = command.StatusInvalid
+	default:
+		b.permissions = next
+	}
+	return r
+}
+
+// checkPermissions returns a rejection if the caller lacks a permission that a write needs, and
+// otherwise nil. A condition reveals information about its keys, so it needs read permission for
+// them. The keys of appends must already include their suffix.
+func (b *batch) checkPermissions(ops []command.Op, conditions []command.Condition) *command.Rejection {
+	if b.caller == "" || len(b.permissions.Roles) == 0 {
+		return nil
+	}
+	for i, n := range access.Needs(ops, conditions) {
+		if b.level < command.LevelUserExtensions && keyspace.InExtensions(n.Names) ||
+			b.level < command.LevelLeases && keyspace.Leases.Covers(n.Names) {
+			n = access.Administration
+		}
+		if n.Right == access.Create && b.level < command.LevelCreate {
+			n.Right = access.Write
+			if i >= len(ops) {
+				n.Right = access.Read // the need comes from a condition
+			}
+		}
+		if b.permissions.Check(b.caller, n) != nil {
+			return command.Denied(i)
+		}
+	}
+	return nil
+}

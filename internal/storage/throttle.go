@@ -1,0 +1,101 @@
+package storage
+
+import (
+	"context"
+	"math"
+	"strconv"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb/opt"
+)
+
+// This file implements write backpressure. When level 0 has too many tables, goleveldb stalls all
+// writes until the next compaction of level 0 finishes, which can take seconds. Replicas apply the
+// same writes, so they all stall at about the same time, and then none of them can lead.
+// [Store.Throttle] slows the writer down before that, more with each additional table, so that
+// compactions keep up.
+//
+// Only the leader's backpressure reaches the clients. A follower that is slower than the leader
+// falls behind, and its reads wait until it has caught up. A follower may have a few more tables
+// than its leader, so followers start to throttle later: halfway between the slowdown and the stop
+// trigger.
+
+const (
+	// minWriteRate is the lowest rate to which Throttle slows the writer, in bytes per second. Each
+	// additional table lowers the rate by a constant factor. With the default options the writer
+	// can continue for a minute while level 0 waits for a compaction. goleveldb compacts an
+	// oversized level 1 first, which takes ten seconds with millions of keys. If compactions take
+	// longer than that minute, goleveldb stalls the writer: the disk is barely working, and another
+	// member should lead.
+	minWriteRate = 256 << 10
+	// maxRateFactor is the rate at the start of throttling, as a multiple of minWriteRate.
+	maxRateFactor = 128
+	// checksPerBuffer is how often Throttle counts the tables while one write buffer fills.
+	checksPerBuffer = 16
+	// flushesToMinRate is the number of flushes during one manual compaction after which the rate
+	// is minWriteRate.
+	flushesToMinRate = 8
+	// throttlePause is the target length of each sleep of a throttled writer. Reads that wait for
+	// the next writes are delayed by as much.
+	throttlePause = 20 * time.Millisecond
+)
+
+// writeThrottle is the state of [Store.Throttle]. Only the writer uses the fields that change.
+type writeThrottle struct {
+	slow, stop int // number of tables in level 0 at which throttling starts, and at which goleveldb stalls
+	buffer     int // size of the write buffer, in bytes
+	interval   int // bytes to write before the tables are counted again
+	written    int // bytes written since the tables were last counted
+}
+
+// newWriteThrottle returns the throttle for a newly opened store. The first two write buffers are
+// not throttled, because a start after a crash replays up to that much. Throttling never starts
+// below the compaction trigger: with custom options, level 0 can exceed WriteL0SlowdownTrigger
+// while no compaction is due, and then there is nothing to wait for.
+func newWriteThrottle(o *opt.Options) writeThrottle {
+	buffer := o.GetWriteBuffer()
+	return writeThrottle{
+		slow: max(o.GetWriteL0SlowdownTrigger(), o.GetCompactionL0Trigger()), stop: o.GetWriteL0PauseTrigger(),
+		buffer: buffer, interval: buffer / checksPerBuffer, written: -2 * buffer,
+	}
+}
+
+// delay returns how long to sleep for the bytes written since the last call, and starts the next
+// interval. tables is the number of tables in level 0. flushes is the number of flushes during the
+// running manual compaction, if any.
+func (p *writeThrottle) delay(tables, flushes int, leads bool, longest time.Duration) time.Duration {
+	written, slow := p.written, p.slow
+	p.written, p.interval = 0, p.buffer/checksPerBuffer
+	if !leads {
+		slow = max(slow, (slow+p.stop)/2)
+	}
+	if tables < slow && flushes == 0 {
+		return 0
+	}
+	part := min(max(float64(tables-slow+1)/float64(max(p.stop-slow, 1)), float64(flushes)/flushesToMinRate), 1)
+	rate := minWriteRate * math.Pow(maxRateFactor, 1-part)
+	p.interval = min(p.interval, int(rate*throttlePause.Seconds()))
+	return min(time.Duration(float64(written)/rate*float64(time.Second)), longest)
+}
+
+// Throttle sleeps if compactions are falling behind the writes, for at most longest or until ctx is
+// done. The writer calls it after its writes have become visible. leads reports whether this node
+// is the leader.
+func (s *Store) Pace(ctx context.Context, leads bool, longest time.Duration) {
+	if s.throttle.written < s.throttle.interval {
+		return
+	}
+	// An error means that the store is closed. That counts as 0 tables.
+	count, _ := s.GetProperty("leveldb.num-files-at-level0")
+	tables, _ := strconv.Atoi(count)
+	delay := s.throttle.delay(tables, s.manual.wrote(s.throttle.written)/max(s.throttle.buffer, 1), leads, longest)
+	if delay == 0 {
+		return
+	}
+	timer := time.NewTimer(delay)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+}
