@@ -1,4 +1,4 @@
 package backup
 
 // Nowhere is the transport of a node without others.
-type Nowhere = nowhere
+type Nowhere = noNetwork

@@ -9,34 +9,36 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-// nowhere is a [skiff.Transport] without connections.
-type nowhere struct{}
+// noNetwork is a [skiff.Transport] without connections.
+type noNetwork struct{}
 
-var errNowhere = errors.New("a node that is being restored has no network")
+var errNoNetwork = errors.New("a node that is being restored has no network")
 
-func (nowhere) Dial(context.Context, multiaddr.Multiaddr) (net.Conn, error) { return nil, errNowhere }
-
-func (nowhere) Listen(_ context.Context, address multiaddr.Multiaddr) (net.Listener, error) {
-	return &silent{address: address.String(), closed: make(chan struct{})}, nil
+func (noNetwork) Dial(context.Context, multiaddr.Multiaddr) (net.Conn, error) {
+	return nil, errNoNetwork
 }
 
-// silent is a listener to which nobody connects.
-type silent struct {
+func (noNetwork) Listen(_ context.Context, address multiaddr.Multiaddr) (net.Listener, error) {
+	return &idleListener{address: address.String(), closed: make(chan struct{})}, nil
+}
+
+// idleListener is a listener to which nobody connects.
+type idleListener struct {
 	address string
 	once    sync.Once
 	closed  chan struct{}
 }
 
-func (s *silent) Accept() (net.Conn, error) {
+func (s *idleListener) Accept() (net.Conn, error) {
 	<-s.closed
 	return nil, net.ErrClosed
 }
 
-func (s *silent) Close() error {
+func (s *idleListener) Close() error {
 	s.once.Do(func() { close(s.closed) })
 	return nil
 }
 
-func (s *silent) Addr() net.Addr  { return s }
-func (s *silent) Network() string { return "none" }
-func (s *silent) String() string  { return s.address }
+func (s *idleListener) Addr() net.Addr  { return s }
+func (s *idleListener) Network() string { return "none" }
+func (s *idleListener) String() string  { return s.address }

@@ -74,7 +74,7 @@ func restore(ctx context.Context, r io.Reader, at, dir string) (report RestoreRe
 // that nobody can reach.
 func (r *RestoreReport) detach(ctx context.Context, dir string) (err error) {
 	node, err := skiff.New(r.Address, skiff.Options{
-		Dir: dir, Transport: nowhere{}, Logger: slog.New(slog.DiscardHandler),
+		Dir: dir, Transport: noNetwork{}, Logger: slog.New(slog.DiscardHandler),
 		Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}, // there is no other member to wait for
 	})
 	if err != nil {

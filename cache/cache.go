@@ -48,7 +48,7 @@ func Open(ctx context.Context, db *skiff.DB, keys *util.Range) (*Cache, error) {
 	c := &Cache{cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
 	go func() {
 		defer close(c.done)
-		c.end(c.follow(watching, db, keys))
+		c.setErr(c.follow(watching, db, keys))
 	}()
 	if err := c.Wait(ctx, 1); err != nil {
 		c.Close()
@@ -107,8 +107,8 @@ func (c *Cache) Wait(ctx context.Context, version uint64) error {
 	}
 }
 
-// progress is the interval at which the cache asks for a proof that it is current.
-const progress = time.Second
+// progressInterval is the interval at which the cache asks for a proof that it is current.
+const progressInterval = time.Second
 
 // follow updates the cache until it cannot go on. After a gap in the history, a copy replaces its values.
 func (c *Cache) follow(ctx context.Context, db *skiff.DB, keys *util.Range) error {
@@ -117,7 +117,7 @@ func (c *Cache) follow(ctx context.Context, db *skiff.DB, keys *util.Range) erro
 	}
 	var copied map[string]string // what has come of a copy, nil while there is none
 	begun := time.Now()          // the copy has everything from before
-	for commit, err := range db.Watch(ctx, keys, skiff.WithResync(), skiff.ProgressEvery(progress)) {
+	for commit, err := range db.Watch(ctx, keys, skiff.WithResync(), skiff.ProgressEvery(progressInterval)) {
 		if err != nil {
 			return err
 		}
@@ -165,7 +165,7 @@ func (c *Cache) update(commit skiff.Commit, copied map[string]string, now time.T
 	}
 }
 
-func (c *Cache) end(err error) {
+func (c *Cache) setErr(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.err = err

@@ -22,59 +22,59 @@ const (
 	signCopy  = "copy"
 )
 
-// answer says how the cluster is and what to do. It has no number that changes all the time, since screen readers read each
+// diagnosis says how the cluster is and what to do. It has no number that changes all the time, since screen readers read each
 // new one out.
-type answer struct {
+type diagnosis struct {
 	Sign    string
 	Head    string
 	Todo    string
 	Command string // for the end of Todo
 }
 
-// answer returns the most urgent thing to say. The rules after withoutLeader rely on a leader.
-func (s *situation) answer() answer {
-	for _, rule := range []func() answer{
+// diagnose returns the most urgent thing to say. The rules after withoutLeader rely on a leader.
+func (s *situation) diagnose() diagnosis {
+	for _, rule := range []func() diagnosis{
 		s.outside, s.withoutLeader, s.whileReadOnly, s.withLosses, s.withPartition, s.withDamage, s.withLowDisk,
-		s.withTrouble, s.whileCatchingUp, s.whileNotReady,
+		s.withWarnings, s.whileCatchingUp, s.whileNotReady,
 	} {
 		if a := rule(); a.Head != "" {
 			return a
 		}
 	}
-	return s.well()
+	return s.healthy()
 }
 
 // outside is for a node that is in no cluster.
-func (s *situation) outside() answer {
+func (s *situation) outside() diagnosis {
 	switch {
 	case s.self.State == skiff.StateFailed:
-		return answer{signBad, "Failed: this node has stopped itself to protect its data.", s.problem, ""}
+		return diagnosis{signBad, "Failed: this node has stopped itself to protect its data.", s.problem, ""}
 	case s.self.State == skiff.StateRemoved:
-		return answer{signWarn, "This node was removed from the cluster.", s.problem, ""}
+		return diagnosis{signWarn, "This node was removed from the cluster.", s.problem, ""}
 	case s.self.State == skiff.StateStopped:
-		return answer{signWait, "This node is not running.", "It is starting or stopping.", ""}
+		return diagnosis{signWait, "This node is not running.", "It is starting or stopping.", ""}
 	case len(s.voters()) == 0:
-		return answer{signWait, "This node has not joined a cluster yet.", sentence(s.self.WaitingFor), ""}
+		return diagnosis{signWait, "This node has not joined a cluster yet.", sentence(s.self.WaitingFor), ""}
 	}
-	return answer{}
+	return diagnosis{}
 }
 
-func (s *situation) withoutLeader() answer {
+func (s *situation) withoutLeader() diagnosis {
 	if s.leader() != nil {
-		return answer{}
+		return diagnosis{}
 	}
 	all, lost := len(s.voters()), s.lostVoters()
-	takesLong := !s.lost.IsZero() && s.now.Sub(s.lost) > slowElection
-	a := answer{signWait, "Electing a leader.", "No action is needed. Writes wait for about a second.", ""}
-	switch hidden := s.first(func(m *member) bool { return m.hidden }); {
+	takesLong := !s.leaderlessSince.IsZero() && s.now.Sub(s.leaderlessSince) > slowElection
+	a := diagnosis{signWait, "Electing a leader.", "No action is needed. Writes wait for about a second.", ""}
+	switch hidden := s.first(func(m *member) bool { return m.cutOffFromHere }); {
 	case hidden != nil:
-		return answer{signWarn, fmt.Sprintf("Partition: this node cannot connect to the leader, %s.", hidden.short()), checkPath("this node", hidden), ""}
+		return diagnosis{signWarn, fmt.Sprintf("Partition: this node cannot connect to the leader, %s.", hidden.short()), checkPath("this node", hidden), ""}
 	case s.spare() < 0:
 		return s.noQuorum(lost)
 	case takesLong && len(s.cuts) > 0:
-		return answer{signBad, "No quorum: no node can reach a majority.", "Writes are blocked; committed data is safe. Reconnect a link.", ""}
+		return diagnosis{signBad, "No quorum: no node can reach a majority.", "Writes are blocked; committed data is safe. Reconnect a link.", ""}
 	case takesLong:
-		return answer{signBad, fmt.Sprintf("No leader%s, although %d of %d voters are reachable.", s.since(s.lost), all-len(lost), all),
+		return diagnosis{signBad, fmt.Sprintf("No leader%s, although %d of %d voters are reachable.", s.since(s.leaderlessSince), all-len(lost), all),
 			"Writes are blocked; committed data is safe. " + sentence(s.self.WaitingFor), ""}
 	case len(lost) > 0:
 		a.Head = fmt.Sprintf("Electing a leader: %s unreachable.", are(lost))
@@ -82,7 +82,7 @@ func (s *situation) withoutLeader() answer {
 	return a
 }
 
-func (s *situation) noQuorum(lost []*member) answer {
+func (s *situation) noQuorum(lost []*member) diagnosis {
 	names, missing := shorts(lost), -s.spare()
 	start := list(names, "or")
 	switch {
@@ -91,7 +91,7 @@ func (s *situation) noQuorum(lost []*member) answer {
 	case missing > 1:
 		start = fmt.Sprintf("%d of %s", missing, list(names, "and"))
 	}
-	a := answer{signBad, fmt.Sprintf("No quorum: %s unreachable%s.", list(names, "and"), s.since(latest(lost))),
+	a := diagnosis{signBad, fmt.Sprintf("No quorum: %s unreachable%s.", list(names, "and"), s.since(latest(lost))),
 		"Writes are blocked; committed data is safe. Restart " + start + ".", ""}
 	switch {
 	case s.playground:
@@ -110,16 +110,16 @@ const slowElection = 10 * time.Second
 // shorter, and removing a voter lowers the fault tolerance for good.
 const replaceAfter = 10 * time.Minute
 
-func (s *situation) withLosses() answer {
+func (s *situation) withLosses() diagnosis {
 	lost, all, kind := s.lostVoters(), len(s.voters()), "voters"
 	if len(lost) == 0 {
-		lost, all, kind = s.which((*member).down), len(s.members), "members"
+		lost, all, kind = s.filter((*member).down), len(s.members), "members"
 	}
 	if len(lost) == 0 {
-		return answer{}
+		return diagnosis{}
 	}
 	names := list(shorts(lost), "and")
-	a := answer{
+	a := diagnosis{
 		Sign: signWarn,
 		Head: fmt.Sprintf("%d of %d %s down: %s unreachable%s.", len(lost), all, kind, names, s.since(latest(lost))),
 		Todo: fmt.Sprintf("Writes continue, with %s as the leader. %s Restart %s.", s.leader().short(), s.survives(), names),
@@ -151,68 +151,68 @@ func replaceCommand(m *member) string {
 
 // withPartition is for a member that runs, but is not reached by the leader or by this node.
 // Connections have a direction, so each text names the address to which they fail.
-func (s *situation) withPartition() answer {
+func (s *situation) withPartition() diagnosis {
 	leader := s.leader().short()
-	if m := s.first(func(m *member) bool { return m.apart && m.Self }); m != nil {
-		return answer{signWarn, fmt.Sprintf("%s is the leader, but nothing arrives here: can the others connect to %s?", leader, hostPort(m.Address)),
+	if m := s.first(func(m *member) bool { return m.partitioned && m.Self }); m != nil {
+		return diagnosis{signWarn, fmt.Sprintf("%s is the leader, but nothing arrives here: can the others connect to %s?", leader, hostPort(m.Address)),
 			"Outgoing connections work. Check this node's firewall, port mapping and listen address. " + s.survives(), ""}
 	}
-	if m := s.first(func(m *member) bool { return m.apart }); m != nil {
-		a := answer{signWarn, fmt.Sprintf("Partition: %s is running, but the leader, %s, cannot reach it.", m.short(), leader), checkPath(leader, m), ""}
+	if m := s.first(func(m *member) bool { return m.partitioned }); m != nil {
+		a := diagnosis{signWarn, fmt.Sprintf("Partition: %s is running, but the leader, %s, cannot reach it.", m.short(), leader), checkPath(leader, m), ""}
 		if s.playground {
 			a.Todo = "Reconnect the link, and it catches up."
 		}
 		a.Todo += " " + s.survives()
 		return a
 	}
-	if m := s.first(func(m *member) bool { return m.hidden }); m != nil {
-		return answer{signWarn, fmt.Sprintf("Partition: the leader can reach %s, but this node cannot.", m.short()), checkPath("this node", m), ""}
+	if m := s.first(func(m *member) bool { return m.cutOffFromHere }); m != nil {
+		return diagnosis{signWarn, fmt.Sprintf("Partition: the leader can reach %s, but this node cannot.", m.short()), checkPath("this node", m), ""}
 	}
-	return answer{}
+	return diagnosis{}
 }
 
 func checkPath(from string, to *member) string {
 	return fmt.Sprintf("Check that %s can connect to %s.", from, hostPort(to.Address))
 }
 
-func (s *situation) withDamage() answer {
-	damaged := s.which(func(m *member) bool { return m.runs() && m.Stats.Damage != "" })
+func (s *situation) withDamage() diagnosis {
+	damaged := s.filter(func(m *member) bool { return m.runs() && m.Stats.Damage != "" })
 	if len(damaged) == 0 {
-		return answer{}
+		return diagnosis{}
 	}
-	return answer{signWarn, fmt.Sprintf("Corruption: %s damaged.", are(damaged)),
+	return diagnosis{signWarn, fmt.Sprintf("Corruption: %s damaged.", are(damaged)),
 		"A node repairs its state from a healthy replica when it restarts. Check its disk. " + sentence(withoutKeys(damaged[0].Stats.Damage)), ""}
 }
 
-// withTrouble is for a cluster that works, but needs an operator.
-func (s *situation) withTrouble() answer {
+// withWarnings is for a cluster that works, but needs an operator.
+func (s *situation) withWarnings() diagnosis {
 	const checkSlow = "Writes do not wait for it while the other voters are healthy. Check its disk, CPU load and network."
 	leader := s.leader()
 	if m := s.first((*member).failsToKeepUp); m != nil {
-		return answer{signWarn, fmt.Sprintf("Replication lag: %s cannot keep up with the writes.", m.short()), checkSlow, ""}
+		return diagnosis{signWarn, fmt.Sprintf("Replication lag: %s cannot keep up with the writes.", m.short()), checkSlow, ""}
 	}
 	if m := s.first(func(m *member) bool { return m.slow }); m != nil {
-		a := answer{signWarn, fmt.Sprintf("High latency: %s responds much more slowly than the others.", m.short()), checkSlow, ""}
+		a := diagnosis{signWarn, fmt.Sprintf("High latency: %s responds much more slowly than the others.", m.short()), checkSlow, ""}
 		if m == leader && len(s.voters()) > 1 {
 			a.Todo, a.Command = "It is the leader, so all writes wait for it. Check its disk, CPU load and network, and transfer the leadership:", "skiff transfer"
 		}
 		return a
 	}
 	if m := s.first(func(m *member) bool { return m.VotePending != "" }); m != nil {
-		return answer{signWarn, m.short() + " has not been promoted to voter yet.", sentence(m.VotePending), ""}
+		return diagnosis{signWarn, m.short() + " has not been promoted to voter yet.", sentence(m.VotePending), ""}
 	}
 	if plan := leader.Stats.Placement; plan != nil && plan.Degraded != "" {
-		return answer{signWarn, "The placement policy is not met.", sentence(plan.Degraded), ""}
+		return diagnosis{signWarn, "The placement policy is not met.", sentence(plan.Degraded), ""}
 	}
-	return answer{}
+	return diagnosis{}
 }
 
-func (s *situation) whileCatchingUp() answer {
+func (s *situation) whileCatchingUp() diagnosis {
 	m := s.first((*member).catchesUp)
 	if m == nil {
-		return answer{}
+		return diagnosis{}
 	}
-	a := answer{signWait, fmt.Sprintf("Catching up: %s is replicating the log entries that it missed.", m.short()), "No action is needed.", ""}
+	a := diagnosis{signWait, fmt.Sprintf("Catching up: %s is replicating the log entries that it missed.", m.short()), "No action is needed.", ""}
 	if m.received < 1 {
 		a.Head = fmt.Sprintf("Catching up: %s is receiving a snapshot.", m.short())
 	}
@@ -222,32 +222,32 @@ func (s *situation) whileCatchingUp() answer {
 	return a
 }
 
-func (s *situation) whileNotReady() answer {
+func (s *situation) whileNotReady() diagnosis {
 	m := s.first((*member).unready)
 	if m == nil {
-		return answer{}
+		return diagnosis{}
 	}
-	a := answer{signWait, m.short() + " is not ready.", strings.TrimSpace(sentence(m.Stats.WaitingFor) + " " + s.survives()), ""}
+	a := diagnosis{signWait, m.short() + " is not ready.", strings.TrimSpace(sentence(m.Stats.WaitingFor) + " " + s.survives()), ""}
 	if s.tolerance() < s.spare() {
 		a.Sign = signWarn
 	}
 	return a
 }
 
-// well is for a cluster whose members are all healthy.
-func (s *situation) well() answer {
+// healthy is for a cluster whose members are all healthy.
+func (s *situation) healthy() diagnosis {
 	all, leader := len(s.voters()), s.leader()
 	switch all {
 	case 1:
-		return answer{signWarn, "No fault tolerance: " + leader.short() + " is the only voter.", "It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS"}
+		return diagnosis{signWarn, "No fault tolerance: " + leader.short() + " is the only voter.", "It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS"}
 	case 2:
-		return answer{signWarn, "No fault tolerance: a quorum needs both voters.", "Both are healthy, but writes stop if either fails. Add a third voter:", "skiff join NEW_ADDRESS"}
+		return diagnosis{signWarn, "No fault tolerance: a quorum needs both voters.", "Both are healthy, but writes stop if either fails. Add a third voter:", "skiff join NEW_ADDRESS"}
 	}
 	leads := leader.short() + " is the leader"
-	if since := s.since(s.led); since != "" {
+	if since := s.since(s.leaderSince); since != "" {
 		leads = leader.short() + " has been the leader" + since
 	}
-	a := answer{signOK, fmt.Sprintf("Healthy: %d of %d voters are up, and %s.", all, all, leads), s.survives(), ""}
+	a := diagnosis{signOK, fmt.Sprintf("Healthy: %d of %d voters are up, and %s.", all, all, leads), s.survives(), ""}
 	if s.survivesZone() {
 		a.Todo += " It also survives the loss of any one zone."
 	}
@@ -289,9 +289,9 @@ func (s *situation) survivesZone() bool {
 func zone(m *member) string { return strings.Trim(m.Region+"/"+m.Zone, "/") }
 
 // latest returns since when none of the members answers, zero if that is not known.
-func latest(silent []*member) time.Time {
-	last := slices.MaxFunc(silent, func(a, b *member) int { return a.silent.Compare(b.silent) })
-	return last.silent
+func latest(members []*member) time.Time {
+	last := slices.MaxFunc(members, func(a, b *member) int { return a.unreachableSince.Compare(b.unreachableSince) })
+	return last.unreachableSince
 }
 
 // since returns a time for the end of a phrase, "" if it is not known.

@@ -194,7 +194,7 @@ func TestChartsAndFrozenNodeInBrowser(t *testing.T) {
 			}
 		}
 		if r.URL.Path == "/state" {
-			answerJSON(w, v)
+			writeJSON(w, v)
 			return
 		}
 		pages(nil).ServeHTTP(w, r)
@@ -292,7 +292,7 @@ func TestPictures(t *testing.T) {
 			s := e.of()
 			v := newView(s, nil, exampleHistory(s), [][2]string{{"mirror archive", "up to date"}, {"12 leases", ""}})
 			server := func() *httptest.Server {
-				return watched(pages(nil), "", map[string]http.HandlerFunc{"/state": func(w http.ResponseWriter, _ *http.Request) { v.Written++; answerJSON(w, v) }})
+				return watched(pages(nil), "", map[string]http.HandlerFunc{"/state": func(w http.ResponseWriter, _ *http.Request) { v.Written++; writeJSON(w, v) }})
 			}
 			file := filepath.Join(*picturesIn, strings.ReplaceAll(e.name, " ", "-"))
 			picture(t, server(), 1280, 900, "light", 2*time.Second, file+"-wide.png")

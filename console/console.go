@@ -27,14 +27,14 @@ var files embed.FS
 // while none is. Create it before the node starts to include the events of the start. It samples
 // the node until that stops, so call [skiff.Node.Stop] even for a node that never started.
 func Handler(node *skiff.Node) http.Handler {
-	o := newObserver(func(ctx context.Context) situation { return askNode(ctx, node) })
-	o.extras = func(ctx context.Context) [][2]string { return others(ctx, node) }
+	o := newObserver(func(ctx context.Context) situation { return pollNode(ctx, node) })
+	o.extras = func(ctx context.Context) [][2]string { return addonSummary(ctx, node) }
 	events := node.Subscribe(100)
 	go o.history.record(node, events)
 	return pages(o)
 }
 
-func askNode(ctx context.Context, node *skiff.Node) situation {
+func pollNode(ctx context.Context, node *skiff.Node) situation {
 	s := situation{self: node.Stats()}
 	if err := node.Err(); err != nil {
 		s.problem = err.Error()
@@ -69,14 +69,14 @@ func pages(o *observer) http.Handler {
 			header.Set("Cache-Control", "no-store")
 			w.WriteHeader(http.StatusNoContent)
 		case name == "state":
-			answerJSON(w, o.look(r.Context(), false))
+			writeJSON(w, o.currentView(r.Context(), false))
 		default:
 			http.NotFound(w, r)
 		}
 	})
 }
 
-func answerJSON(w http.ResponseWriter, v *view) {
+func writeJSON(w http.ResponseWriter, v *view) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = json.NewEncoder(w).Encode(v) // the page may be gone

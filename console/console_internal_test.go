@@ -193,7 +193,7 @@ func TestNotReadyWithALeader(t *testing.T) {
 
 func TestWarningsNameNoKeys(t *testing.T) {
 	h := newHistory()
-	h.heard(skiff.Warning{Err: skiffError(`an Update has conflicted with its own write of "user/\"1" 10 times`)})
+	h.onEvent(skiff.Warning{Err: skiffError(`an Update has conflicted with its own write of "user/\"1" 10 times`)})
 	if want := "an Update has conflicted with its own write of … 10 times"; h.notes[0].Text != want {
 		t.Errorf("%q, want %q", h.notes[0].Text, want)
 	}
@@ -236,7 +236,7 @@ func TestPageIsServedBelowAnyPath(t *testing.T) {
 func TestNoteOfAnAdmission(t *testing.T) {
 	for hadData, want := range map[bool]string{false: "joined", true: "was readmitted with an empty disk"} {
 		h := newHistory()
-		h.heard(skiff.Readmitted{Peer: "/dns/db-3/tcp/9490", HadData: hadData})
+		h.onEvent(skiff.Readmitted{Peer: "/dns/db-3/tcp/9490", HadData: hadData})
 		if len(h.notes) != 1 || h.notes[0].Text != want {
 			t.Errorf("notes: %+v, want %q", h.notes, want)
 		}

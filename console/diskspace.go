@@ -24,23 +24,23 @@ func (m *member) diskLow() bool {
 
 // whileReadOnly follows the leader's rule: it accepts data while a majority of the voters is
 // reachable and has more free space than its reserve.
-func (s *situation) whileReadOnly() answer {
-	full := s.which(func(m *member) bool { return m.Voter && m.diskFull() })
+func (s *situation) whileReadOnly() diagnosis {
+	full := s.filter(func(m *member) bool { return m.Voter && m.diskFull() })
 	if len(full) == 0 || len(full) <= s.spare() {
-		return answer{}
+		return diagnosis{}
 	}
 	todo := "Reads and deletions still work, and writes resume when there is space. "
 	if lost := s.lostVoters(); len(lost) > 0 {
 		todo += "Restart " + list(shorts(lost), "and") + ". "
 	}
-	return answer{signBad, fmt.Sprintf("Read-only: the disk is full on %s.", list(shorts(full), "and")), todo + freeSpace, "skiff sizes"}
+	return diagnosis{signBad, fmt.Sprintf("Read-only: the disk is full on %s.", list(shorts(full), "and")), todo + freeSpace, "skiff sizes"}
 }
 
-func (s *situation) withLowDisk() answer {
-	low := s.which((*member).diskLow)
+func (s *situation) withLowDisk() diagnosis {
+	low := s.filter((*member).diskLow)
 	if len(low) == 0 {
-		return answer{}
+		return diagnosis{}
 	}
-	return answer{signWarn, fmt.Sprintf("Low disk space on %s.", list(shorts(low), "and")),
+	return diagnosis{signWarn, fmt.Sprintf("Low disk space on %s.", list(shorts(low), "and")),
 		"Writes are refused when no majority of the voters has more free space than its reserve. " + freeSpace, "skiff sizes"}
 }

@@ -19,13 +19,13 @@ func at(minutesAgo float64) time.Time {
 
 // example returns a cluster in which all is well, with the second member as the leader.
 func example(names ...string) *situation {
-	s := &situation{now: noon, led: at(11), tenure: 11 * time.Minute, self: skiff.Stats{State: skiff.StateFollower, Ready: true, Version: skiff.Version}}
+	s := &situation{now: noon, leaderSince: at(11), tenure: 11 * time.Minute, self: skiff.Stats{State: skiff.StateFollower, Ready: true, Version: skiff.Version}}
 	for i, name := range names {
 		stats := skiff.Stats{
 			Term: 7, CommitIndex: 48211904, LogSize: 1 << 30, StateSize: 5 << 30, DiskFree: int64(38+3*i) << 30, DiskSize: 100 << 30,
 			Version: skiff.Version, State: skiff.StateFollower, Ready: true, Uptime: time.Hour,
 		}
-		s.members = append(s.members, member{received: 1, answers: 800 * time.Microsecond, MemberStatus: skiff.MemberStatus{
+		s.members = append(s.members, member{received: 1, minLatency: 800 * time.Microsecond, MemberStatus: skiff.MemberStatus{
 			Address: "/dns/" + name + "/tcp/9490", Voter: true, Role: skiff.StateFollower, Connected: true, Stats: &stats, Version: skiff.Version,
 		}})
 		names[i] = name + ":9490"
@@ -52,8 +52,8 @@ func (s *situation) elect(leader int) *situation {
 func (s *situation) kill(minutesAgo float64, members ...int) *situation {
 	for _, i := range members {
 		m := &s.members[i]
-		m.Stats, m.Connected, m.Role, m.Version, m.silent = nil, false, "", "", at(minutesAgo)
-		m.Error, m.LastContact = "connection refused", noon.Sub(m.silent)
+		m.Stats, m.Connected, m.Role, m.Version, m.unreachableSince = nil, false, "", "", at(minutesAgo)
+		m.Error, m.LastContact = "connection refused", noon.Sub(m.unreachableSince)
 	}
 	return s
 }
@@ -94,113 +94,113 @@ func nine() *situation {
 var examples = []struct {
 	name string
 	of   func() *situation
-	answer
+	diagnosis
 }{
-	{"healthy", three, answer{signOK, "Healthy: 3 of 3 voters are up, and db-2 has been the leader since 14:02.", survivesOne, ""}},
-	{"down", func() *situation { return three().elect(2).kill(3, 1) }, answer{
+	{"healthy", three, diagnosis{signOK, "Healthy: 3 of 3 voters are up, and db-2 has been the leader since 14:02.", survivesOne, ""}},
+	{"down", func() *situation { return three().elect(2).kill(3, 1) }, diagnosis{
 		signWarn, "1 of 3 voters down: db-2 unreachable since 14:10.",
 		"Writes continue, with db-3 as the leader. " + survivesNone + " Restart db-2. If db-2 is running, check that the others can connect to db-2.example:9490.", "",
 	}},
-	{"down for ten minutes", func() *situation { return three().kill(10, 2) }, answer{
+	{"down for ten minutes", func() *situation { return three().kill(10, 2) }, diagnosis{
 		signWarn, "1 of 3 voters down: db-3 unreachable since 14:03.",
 		"Writes continue, with db-2 as the leader. " + survivesNone + " Restart db-3. If db-3" + replaceIt, "skiff join NEW_ADDRESS && skiff leave db-3.example:9490",
 	}},
 	{"last contact in an earlier term", func() *situation {
 		return three().kill(60, 2).with(func(s *situation) { s.tenure = 5 * time.Second })
-	}, answer{
+	}, diagnosis{
 		signWarn, "1 of 3 voters down: db-3 unreachable since 13:13.",
 		"Writes continue, with db-2 as the leader. " + survivesNone + " Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
 	}},
 	{"read replica down", func() *situation {
 		return example("a", "b", "c", "d").kill(10, 3).with(func(s *situation) { s.members[3].Voter = false })
-	}, answer{
+	}, diagnosis{
 		signWarn, "1 of 4 members down: d unreachable since 14:03.",
 		"Writes continue, with b as the leader. " + survivesOne + " Restart d. If d" + replaceIt, "skiff join NEW_ADDRESS --nonvoter && skiff leave d:9490",
 	}},
 	{"no quorum", func() *situation {
-		return three().elect(-1).kill(8, 0, 2).with(func(s *situation) { s.self.Ready, s.lost = false, at(8) })
-	}, answer{
+		return three().elect(-1).kill(8, 0, 2).with(func(s *situation) { s.self.Ready, s.leaderlessSince = false, at(8) })
+	}, diagnosis{
 		signBad, "No quorum: db-1 and db-3 unreachable since 14:05.",
 		"Writes are blocked; committed data is safe. Restart db-1 or db-3. If the nodes are running, check the network. If their disks are permanently lost:", "skiff help recover",
 	}},
 	{"election", func() *situation {
-		return three().elect(-1).kill(0, 1).with(func(s *situation) { s.lost = noon })
-	}, answer{signWait, "Electing a leader: db-2 is unreachable.", "No action is needed. Writes wait for about a second.", ""}},
+		return three().elect(-1).kill(0, 1).with(func(s *situation) { s.leaderlessSince = noon })
+	}, diagnosis{signWait, "Electing a leader: db-2 is unreachable.", "No action is needed. Writes wait for about a second.", ""}},
 	{"transfer", func() *situation {
 		return three().with(func(s *situation) { s.members[2].received, s.members[2].Lag = 0.4, 50000 })
-	}, answer{signWait, "Catching up: db-3 is receiving a snapshot.", waitForIt, "skiff wait db-3.example:9490"}},
+	}, diagnosis{signWait, "Catching up: db-3 is receiving a snapshot.", waitForIt, "skiff wait db-3.example:9490"}},
 	{"behind", func() *situation {
 		return three().with(func(s *situation) { s.members[2].Lag = 50000 })
-	}, answer{signWait, "Catching up: db-3 is replicating the log entries that it missed.", waitForIt, "skiff wait db-3.example:9490"}},
+	}, diagnosis{signWait, "Catching up: db-3 is replicating the log entries that it missed.", waitForIt, "skiff wait db-3.example:9490"}},
 	{"slow", func() *situation {
-		return three().with(func(s *situation) { s.members[2].slow, s.members[2].answers = true, 180*time.Millisecond })
-	}, answer{signWarn, "High latency: db-3 responds much more slowly than the others.", checkIt, ""}},
+		return three().with(func(s *situation) { s.members[2].slow, s.members[2].minLatency = true, 180*time.Millisecond })
+	}, diagnosis{signWarn, "High latency: db-3 responds much more slowly than the others.", checkIt, ""}},
 	{"slow disk", func() *situation {
-		return three().with(func(s *situation) { s.members[2].late, s.members[2].Lag = true, 50000 })
-	}, answer{signWarn, "Replication lag: db-3 cannot keep up with the writes.", checkIt, ""}},
+		return three().with(func(s *situation) { s.members[2].lagging, s.members[2].Lag = true, 50000 })
+	}, diagnosis{signWarn, "Replication lag: db-3 cannot keep up with the writes.", checkIt, ""}},
 	{"not counted by the leader", func() *situation {
 		return three().with(func(s *situation) {
 			s.members[2].Stats.Ready, s.members[2].Stats.WaitingFor, s.members[1].Stats.ReachedVoters = false, "its disk hangs", 2
 		})
-	}, answer{signWarn, "db-3 is not ready.", "Its disk hangs. " + survivesNone, ""}},
+	}, diagnosis{signWarn, "db-3 is not ready.", "Its disk hangs. " + survivesNone, ""}},
 	{"down and slow", func() *situation {
-		return three().with(func(s *situation) { s.members[1].slow, s.members[1].answers = true, 180*time.Millisecond }).elect(0).kill(3, 2)
-	}, answer{
+		return three().with(func(s *situation) { s.members[1].slow, s.members[1].minLatency = true, 180*time.Millisecond }).elect(0).kill(3, 2)
+	}, diagnosis{
 		signWarn, "1 of 3 voters down: db-3 unreachable since 14:10.",
 		"Writes continue, with db-1 as the leader. " + survivesNone + " Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
 	}},
 	{"partition", func() *situation {
-		return three().with(func(s *situation) { s.members[2].apart, s.members[2].Lag = true, 38400 })
-	}, answer{signWarn, "Partition: db-3 is running, but the leader, db-2, cannot reach it.", "Check that db-2 can connect to db-3.example:9490. " + survivesNone, ""}},
+		return three().with(func(s *situation) { s.members[2].partitioned, s.members[2].Lag = true, 38400 })
+	}, diagnosis{signWarn, "Partition: db-3 is running, but the leader, db-2, cannot reach it.", "Check that db-2 can connect to db-3.example:9490. " + survivesNone, ""}},
 	{"closed port", func() *situation {
-		return three().with(func(s *situation) { s.members[0].apart = true })
-	}, answer{
+		return three().with(func(s *situation) { s.members[0].partitioned = true })
+	}, diagnosis{
 		signWarn, "db-2 is the leader, but nothing arrives here: can the others connect to db-1.example:9490?",
 		"Outgoing connections work. Check this node's firewall, port mapping and listen address. " + survivesNone, "",
 	}},
 	{"no connection to the leader", func() *situation {
-		return three().kill(1, 1).with(func(s *situation) { s.self.Leader = s.members[1].Address; s.findApart() })
-	}, answer{signWarn, "Partition: this node cannot connect to the leader, db-2.", "Check that this node can connect to db-2.example:9490.", ""}},
+		return three().kill(1, 1).with(func(s *situation) { s.self.Leader = s.members[1].Address; s.findPartitions() })
+	}, diagnosis{signWarn, "Partition: this node cannot connect to the leader, db-2.", "Check that this node can connect to db-2.example:9490.", ""}},
 	{"damaged", func() *situation {
 		return three().with(func(s *situation) { s.members[2].Stats.Damage = `bad checksum in 000012.ldb at "user/1"` })
-	}, answer{
+	}, diagnosis{
 		signWarn, "Corruption: db-3 is damaged.",
 		"A node repairs its state from a healthy replica when it restarts. Check its disk. Bad checksum in 000012.ldb at ….", "",
 	}},
-	{"low disk", func() *situation { return three().free(500, 2) }, answer{
+	{"low disk", func() *situation { return three().free(500, 2) }, diagnosis{
 		signWarn, "Low disk space on db-3.", "Writes are refused when no majority of the voters has more free space than its reserve. " + freeSpace, "skiff sizes",
 	}},
-	{"full disks", func() *situation { return three().free(0, 0).free(200, 2) }, answer{
+	{"full disks", func() *situation { return three().free(0, 0).free(200, 2) }, diagnosis{
 		signBad, "Read-only: the disk is full on db-1 and db-3.", "Reads and deletions still work, and writes resume when there is space. " + freeSpace, "skiff sizes",
 	}},
-	{"full disk and a voter down", func() *situation { return three().free(200, 0).kill(1, 2) }, answer{
+	{"full disk and a voter down", func() *situation { return three().free(200, 0).kill(1, 2) }, diagnosis{
 		signBad, "Read-only: the disk is full on db-1.", "Reads and deletions still work, and writes resume when there is space. Restart db-3. " + freeSpace, "skiff sizes",
 	}},
-	{"one member", func() *situation { return example("db-1.example") }, answer{
+	{"one member", func() *situation { return example("db-1.example") }, diagnosis{
 		signWarn, "No fault tolerance: db-1 is the only voter.", "It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS",
 	}},
-	{"two voters", func() *situation { return example("db-1.example", "db-2.example") }, answer{
+	{"two voters", func() *situation { return example("db-1.example", "db-2.example") }, diagnosis{
 		signWarn, "No fault tolerance: a quorum needs both voters.", "Both are healthy, but writes stop if either fails. Add a third voter:", "skiff join NEW_ADDRESS",
 	}},
-	{"nine members", nine, answer{
+	{"nine members", nine, diagnosis{
 		signOK, "Healthy: 5 of 5 voters are up, and db-b1 has been the leader since 14:02.",
 		"The cluster survives 2 more failures. It also survives the loss of any one zone.", "",
 	}},
-	{"nine members, some down", func() *situation { return nine().kill(200, 0, 7) }, answer{
+	{"nine members, some down", func() *situation { return nine().kill(200, 0, 7) }, diagnosis{
 		signWarn, "2 of 5 voters down: db-a1 and db-c2 unreachable since 10:53.",
 		"Writes continue, with db-b1 as the leader. " + survivesNone + " Restart db-a1 and db-c2. If db-a1" + replaceIt, "skiff join NEW_ADDRESS && skiff leave db-a1.example:9490",
 	}},
 	{"long names", func() *situation {
 		name := "skiff-orders-production-eu-central-1%c-%d.orders.internal"
 		return example(fmt.Sprintf(name, 'a', 0), fmt.Sprintf(name, 'b', 1), fmt.Sprintf(name, 'c', 2)).kill(13, 2)
-	}, answer{
+	}, diagnosis{
 		signWarn, "1 of 3 voters down: 1c-2 unreachable since 14:00.",
 		"Writes continue, with 1b-1 as the leader. " + survivesNone + " Restart 1c-2. If 1c-2" + replaceIt,
 		"skiff join NEW_ADDRESS && skiff leave skiff-orders-production-eu-central-1c-2.orders.internal:9490",
 	}},
 	{"different long names", func() *situation {
 		return example("the-machine-below-the-window-of-the-meeting-room-on-floor-4", "archive-and-reports-for-the-auditors-of-the-northern-region", "Donaudampfschifffahrtselektrizitaetenhauptbetriebswerkbau-1").kill(13, 0)
-	}, answer{
+	}, diagnosis{
 		signWarn, "1 of 3 voters down: the-machine-…m-on-floor-4 unreachable since 14:00.",
 		"Writes continue, with archive-and-…thern-region as the leader. " + survivesNone + " Restart the-machine-…m-on-floor-4. If the-machine-…m-on-floor-4" + replaceIt,
 		"skiff join NEW_ADDRESS && skiff leave the-machine-below-the-window-of-the-meeting-room-on-floor-4:9490",
@@ -219,8 +219,8 @@ const (
 func TestAnswers(t *testing.T) {
 	for _, e := range examples {
 		t.Run(e.name, func(t *testing.T) {
-			if got := e.of().answer(); got != e.answer {
-				t.Errorf("got  %q\nwant %q", got, e.answer)
+			if got := e.of().diagnose(); got != e.diagnosis {
+				t.Errorf("got  %q\nwant %q", got, e.diagnosis)
 			}
 		})
 	}
@@ -236,8 +236,8 @@ func exampleHistory(s *situation) *history {
 	}
 	last := s.members[len(s.members)-1].Address
 	h.add(at(9), signJoin, last, "joined")
-	for _, m := range s.which((*member).down) {
-		h.fails(m.Address, m.silent)
+	for _, m := range s.filter((*member).down) {
+		h.onUnreachable(m.Address, m.unreachableSince)
 	}
 	h.add(at(1), signOK, last, "is reachable again")
 	h.add(at(0.95), signCopy, last, "installed a snapshot")

@@ -10,25 +10,25 @@ import (
 )
 
 const (
-	sampleEvery = 3 * time.Second
-	maxSamples  = 201 // of ten minutes
-	maxNotes    = 20
-	maxSilent   = 1000 // more than there are members; a node also looks for others at addresses that it was given
+	sampleEvery    = 3 * time.Second
+	maxSamples     = 201 // of ten minutes
+	maxNotes       = 20
+	maxUnreachable = 1000 // more than there are members; a node also looks for others at addresses that it was given
 )
 
 // history has what has happened on a node. It is recorded all the time, and costs no requests. It is safe for concurrent use.
 type history struct {
-	mu       sync.Mutex
-	notes    []note
-	samples  []sample
-	counted  skiff.Stats // at the latest sample
-	term     uint64      // in which the latest leader was elected
-	led      time.Time   // since when it leads; zero if that is not known
-	termSeen time.Time   // when that leader was first seen
-	peers    peerLoad
-	lost     time.Time            // since when there is no leader; zero if there is one
-	waits    bool                 // there is a note that there is none
-	silent   map[string]time.Time // members that do not answer, and since when
+	mu               sync.Mutex
+	notes            []note
+	samples          []sample
+	counted          skiff.Stats // at the latest sample
+	term             uint64      // in which the latest leader was elected
+	leaderSince      time.Time   // since when it leads; zero if that is not known
+	termSeen         time.Time   // when that leader was first seen
+	peers            peerLoad
+	leaderlessSince  time.Time            // since when there is no leader; zero if there is one
+	waits            bool                 // there is a note that there is none
+	unreachableSince map[string]time.Time // members that do not answer, and since when
 }
 
 // note is an event that people should know of.
@@ -51,7 +51,7 @@ type sample struct {
 	P99     float64 `json:"b"`
 }
 
-func newHistory() *history { return &history{silent: map[string]time.Time{}} }
+func newHistory() *history { return &history{unreachableSince: map[string]time.Time{}} }
 
 // record records events and samples until the node has stopped.
 func (h *history) record(node *skiff.Node, events *skiff.Subscription) {
@@ -66,33 +66,33 @@ func (h *history) record(node *skiff.Node, events *skiff.Subscription) {
 			if !more {
 				return
 			}
-			h.heard(e)
+			h.onEvent(e)
 		case <-ticker.C:
-			h.measured(time.Now(), node.Stats())
+			h.addSample(time.Now(), node.Stats())
 		}
 	}
 }
 
-// heard takes an event of the node.
-func (h *history) heard(e skiff.Event) {
+// onEvent takes an event of the node.
+func (h *history) onEvent(e skiff.Event) {
 	at := e.Info().Time
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch e := e.(type) {
 	case skiff.NewLeader:
-		h.leads(e.Leader, e.Term, at)
+		h.onLeader(e.Leader, e.Term, at)
 	case skiff.NotReady:
-		h.lost = at
+		h.leaderlessSince = at
 	case skiff.Ready:
-		h.lost = time.Time{}
+		h.leaderlessSince = time.Time{}
 	case skiff.PeerFailed:
-		h.fails(e.Peer, at)
+		h.onUnreachable(e.Peer, at)
 	case skiff.Connected:
-		h.answers(e.Peer, at)
+		h.onReachable(e.Peer, at)
 	case skiff.Joined:
 		h.add(at, signJoin, e.Peer, "joined")
 	case skiff.Left:
-		delete(h.silent, e.Peer)
+		delete(h.unreachableSince, e.Peer)
 		h.add(at, signLeave, e.Peer, "was removed")
 	case skiff.Promoted:
 		h.add(at, signJoin, e.Peer, "was promoted to voter")
@@ -121,47 +121,47 @@ func withoutKeys(text string) string { return clip(quoted.ReplaceAllString(text,
 
 // The methods below record what an event says or what the members report, whichever comes first. The caller holds the lock.
 
-func (h *history) leads(leader string, term uint64, at time.Time) {
+func (h *history) onLeader(leader string, term uint64, at time.Time) {
 	if term <= h.term {
 		return // an old report
 	}
-	h.term, h.led, h.termSeen = term, at, at
+	h.term, h.leaderSince, h.termSeen = term, at, at
 	h.add(at, signLead, leader, fmt.Sprintf("is the leader in term %d", term))
 }
 
-// follow notes who leads by the reports of the members, and returns since when.
-func (h *history) follow(s *situation) {
+// trackLeader notes who leads by the reports of the members, and returns since when.
+func (h *history) trackLeader(s *situation) {
 	leader := s.leader()
 	switch {
-	case leader == nil && h.lost.IsZero():
-		h.lost = s.now
+	case leader == nil && h.leaderlessSince.IsZero():
+		h.leaderlessSince = s.now
 	case leader == nil:
 	case h.term == 0: // since when is not known
-		h.term, h.termSeen, h.lost = leader.Stats.Term, s.now, time.Time{}
+		h.term, h.termSeen, h.leaderlessSince = leader.Stats.Term, s.now, time.Time{}
 	default:
-		h.leads(leader.Address, leader.Stats.Term, s.now)
-		h.lost = time.Time{}
+		h.onLeader(leader.Address, leader.Stats.Term, s.now)
+		h.leaderlessSince = time.Time{}
 	}
 	h.noteWait(s.now)
-	s.led, s.lost, s.tenure = h.led, h.lost, s.now.Sub(h.termSeen)
+	s.leaderSince, s.leaderlessSince, s.tenure = h.leaderSince, h.leaderlessSince, s.now.Sub(h.termSeen)
 }
 
-func (h *history) fails(peer string, at time.Time) {
-	before, known := h.silent[peer]
+func (h *history) onUnreachable(peer string, at time.Time) {
+	before, known := h.unreachableSince[peer]
 	if !known {
-		if len(h.silent) >= maxSilent {
-			clear(h.silent)
+		if len(h.unreachableSince) >= maxUnreachable {
+			clear(h.unreachableSince)
 		}
 		h.add(at, signBad, peer, "is unreachable")
 	}
 	if !known || at.Before(before) {
-		h.silent[peer] = at
+		h.unreachableSince[peer] = at
 	}
 }
 
-func (h *history) answers(peer string, at time.Time) {
-	if _, known := h.silent[peer]; known {
-		delete(h.silent, peer)
+func (h *history) onReachable(peer string, at time.Time) {
+	if _, known := h.unreachableSince[peer]; known {
+		delete(h.unreachableSince, peer)
 		h.add(at, signOK, peer, "is reachable again")
 	}
 }
@@ -173,22 +173,22 @@ func (h *history) add(at time.Time, sign, peer, text string) {
 
 // noteWait notes if there is no leader for longer than an election takes, and when there is one again.
 func (h *history) noteWait(now time.Time) {
-	waits := !h.lost.IsZero() && now.Sub(h.lost) > 5*time.Second
+	waits := !h.leaderlessSince.IsZero() && now.Sub(h.leaderlessSince) > 5*time.Second
 	switch {
 	case waits && !h.waits:
-		h.add(h.lost, signBad, "", "no leader: writes are blocked")
-	case h.waits && h.lost.IsZero():
+		h.add(h.leaderlessSince, signBad, "", "no leader: writes are blocked")
+	case h.waits && h.leaderlessSince.IsZero():
 		h.add(now, signOK, "", "writes resumed")
 	}
 	h.waits = waits
 }
 
-// measured takes the figures of the node.
-func (h *history) measured(now time.Time, s skiff.Stats) {
+// addSample takes the figures of the node.
+func (h *history) addSample(now time.Time, s skiff.Stats) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if s.Leader != "" { // the node was not ready for another reason
-		h.lost = time.Time{}
+		h.leaderlessSince = time.Time{}
 	}
 	h.noteWait(now)
 	peers, polled := h.peers.take(now)

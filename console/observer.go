@@ -10,49 +10,49 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// askEvery is the least time between two questions to the cluster.
-const askEvery = time.Second
+// pollInterval is the least time between two questions to the cluster.
+const pollInterval = time.Second
 
 // observer asks a cluster for all open pages together, and only when one of them wants to know. It is safe for concurrent use.
 type observer struct {
-	ask     func(context.Context) situation
+	poll    func(context.Context) situation
 	extras  func(context.Context) [][2]string // see others; nil if there are none
 	history *history
 
-	turn   chan struct{} // has an element while somebody uses the fields below, so that all pages wait for the same answer
+	sem    chan struct{} // has an element while somebody uses the fields below, so that all pages wait for the same answer
 	asked  time.Time
 	polled time.Time // of the latest situation
 	latest *view
-	seen   map[string]*sightings // by address
+	seen   map[string]*memberHistory // by address
 	also   [][2]string
 	alsoAt time.Time
 }
 
-// sightings is what an observer remembers of a member.
-type sightings struct {
+// memberHistory is what an observer remembers of a member.
+type memberHistory struct {
 	latencies []time.Duration // of the latest answers
 	stats     *skiff.Stats    // the latest, nil if it has never answered
 	keys      keyList
 	at        time.Time // of the latest answer
 	lag       int64     // the least since it had all data, while a page was open
-	nearer    time.Time // when it was that
+	lagAt     time.Time // when it was that
 }
 
-func newObserver(ask func(context.Context) situation) *observer {
-	return &observer{ask: ask, history: newHistory(), turn: make(chan struct{}, 1), seen: map[string]*sightings{}}
+func newObserver(poll func(context.Context) situation) *observer {
+	return &observer{poll: poll, history: newHistory(), sem: make(chan struct{}, 1), seen: map[string]*memberHistory{}}
 }
 
-// look returns the latest view, or nil if ctx ends. A view is at most askEvery old when it is asked for. After a change, now gets a
+// currentView returns the latest view, or nil if ctx ends. A view is at most pollInterval old when it is asked for. After a change, now gets a
 // new one.
-func (o *observer) look(ctx context.Context, now bool) *view {
+func (o *observer) currentView(ctx context.Context, now bool) *view {
 	wanted := time.Now()
 	select {
-	case o.turn <- struct{}{}:
-		defer func() { <-o.turn }()
+	case o.sem <- struct{}{}:
+		defer func() { <-o.sem }()
 	case <-ctx.Done():
 		return nil
 	}
-	if now || o.latest == nil || wanted.Sub(o.asked) >= askEvery { // not by the time after the wait: each page would ask again
+	if now || o.latest == nil || wanted.Sub(o.asked) >= pollInterval { // not by the time after the wait: each page would ask again
 		o.update()
 	}
 	return o.latest
@@ -62,7 +62,7 @@ func (o *observer) look(ctx context.Context, now bool) *view {
 // seconds, see [skiff.Node.Peers].
 func (o *observer) update() {
 	o.asked = time.Now()
-	s := o.ask(context.Background())
+	s := o.poll(context.Background())
 	loads := o.remember(&s)
 	if o.extras != nil && s.self.Ready && time.Since(o.alsoAt) >= 10*time.Second {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -80,12 +80,12 @@ func (o *observer) remember(s *situation) map[string]load {
 	o.history.mu.Lock()
 	defer o.history.mu.Unlock()
 	loads, before := map[string]load{}, o.seen
-	o.seen = map[string]*sightings{} // without former members
+	o.seen = map[string]*memberHistory{} // without former members
 	for i := range s.members {
 		m := &s.members[i]
 		seen := before[m.Address]
 		if seen == nil {
-			seen = &sightings{}
+			seen = &memberHistory{}
 		}
 		o.seen[m.Address] = seen
 		m.received = 1
@@ -93,33 +93,33 @@ func (o *observer) remember(s *situation) map[string]load {
 			m.keys, seen.latencies = seen.keys, nil
 			if m.LastContact >= 0 || seen.stats != nil {
 				// A leader's contact can be from an earlier term, and older than the last answer here.
-				o.history.fails(m.Address, s.now.Add(-min(max(m.LastContact, 0), s.now.Sub(seen.at))))
+				o.history.onUnreachable(m.Address, s.now.Add(-min(max(m.LastContact, 0), s.now.Sub(seen.at))))
 			}
-			m.silent = o.history.silent[m.Address]
+			m.unreachableSince = o.history.unreachableSince[m.Address]
 			continue
 		}
-		o.history.answers(m.Address, s.now)
+		o.history.onReachable(m.Address, s.now)
 		if seen.stats != nil {
 			loads[m.Address] = loadOf(*seen.stats, *m.Stats)
 		}
-		seen.met(m, s.now)
+		seen.update(m, s.now)
 	}
 	var peers load
-	for _, m := range s.which(func(m *member) bool { return !m.Self }) {
+	for _, m := range s.filter(func(m *member) bool { return !m.Self }) {
 		peers = peers.plus(loads[m.Address])
 	}
 	o.history.peers.add(peers, o.polled, s.now)
 	o.polled = s.now
-	o.history.follow(s)
+	o.history.trackLeader(s)
 	s.findSlow()
 	s.findTransfers()
-	s.findApart()
+	s.findPartitions()
 	return loads
 }
 
 // arrange sorts the members, and gives them short names.
 func (s *situation) arrange() {
-	slices.SortStableFunc(s.members, inPlace)
+	slices.SortStableFunc(s.members, compareMembers)
 	names := make([]string, len(s.members))
 	for i, m := range s.members {
 		names[i] = hostPort(m.Address)
@@ -129,22 +129,22 @@ func (s *situation) arrange() {
 	}
 }
 
-// inPlace compares members by zone and address, so that each stays in its place.
-func inPlace(a, b member) int {
+// compareMembers compares members by zone and address, so that each stays in its place.
+func compareMembers(a, b member) int {
 	return cmp.Or(strings.Compare(zone(&a), zone(&b)), cmp.Compare(len(a.Address), len(b.Address)), strings.Compare(a.Address, b.Address))
 }
 
-// met takes the answer of a member.
-func (seen *sightings) met(m *member, now time.Time) {
-	const remembered, patience = 5, 20 * time.Second
-	if !m.catchesUp() || m.Lag < seen.lag || now.Sub(seen.at) > patience {
-		seen.lag, seen.nearer = m.Lag, now
+// update takes the answer of a member.
+func (seen *memberHistory) update(m *member, now time.Time) {
+	const remembered, timeout = 5, 20 * time.Second
+	if !m.catchesUp() || m.Lag < seen.lag || now.Sub(seen.at) > timeout {
+		seen.lag, seen.lagAt = m.Lag, now
 	}
-	seen.at, m.late = now, now.Sub(seen.nearer) > patience
+	seen.at, m.lagging = now, now.Sub(seen.lagAt) > timeout
 	seen.stats, seen.keys = m.Stats, m.keys
 	seen.latencies = append(seen.latencies, m.Latency)
 	seen.latencies = seen.latencies[max(0, len(seen.latencies)-remembered):]
-	m.answers = slices.Min(seen.latencies)
+	m.minLatency = slices.Min(seen.latencies)
 	m.slow = len(seen.latencies) >= 3 && !m.Self // for now, see findSlow
 }
 
@@ -152,43 +152,43 @@ func (seen *sightings) met(m *member, now time.Time) {
 // is not slow.
 func (s *situation) findSlow() {
 	const slow, times = 50 * time.Millisecond, 5
-	for _, m := range s.which(func(m *member) bool { return m.slow }) {
-		others := s.which(func(other *member) bool { return other != m && other.runs() && !other.Self && other.Region == m.Region })
+	for _, m := range s.filter(func(m *member) bool { return m.slow }) {
+		others := s.filter(func(other *member) bool { return other != m && other.runs() && !other.Self && other.Region == m.Region })
 		known := len(others) > 0 || m.Region == s.self.Region // how long an answer should take
-		m.slow = known && m.answers > slow && !slices.ContainsFunc(others, func(other *member) bool { return m.answers < times*other.answers })
+		m.slow = known && m.minLatency > slow && !slices.ContainsFunc(others, func(other *member) bool { return m.minLatency < times*other.minLatency })
 	}
 }
 
 func (s *situation) findTransfers() {
-	for _, from := range s.which((*member).runs) {
+	for _, from := range s.filter((*member).runs) {
 		for _, t := range from.Stats.SnapshotTransfers {
 			to := t.Peer
 			if t.Receiving {
 				to = from.Address
 			}
-			for _, m := range s.which(func(m *member) bool { return m.Address == to }) {
+			for _, m := range s.filter(func(m *member) bool { return m.Address == to }) {
 				m.received = min(float64(t.Bytes)/float64(max(t.Total, 1)), 0.99)
 			}
 		}
 	}
 }
 
-// findApart finds partial partitions: members that only one of the leader and this node can reach.
-func (s *situation) findApart() {
+// findPartitions finds partial partitions: members that only one of the leader and this node can reach.
+func (s *situation) findPartitions() {
 	const long, short = 5 * time.Second, 3 * time.Second
 	leader := s.leader()
-	for _, m := range s.which(func(m *member) bool { return m != leader }) {
+	for _, m := range s.filter(func(m *member) bool { return m != leader }) {
 		switch {
 		case s.playground:
-			m.apart = leader != nil && m.runs() && s.isCut(m, leader)
+			m.partitioned = leader != nil && m.runs() && s.isCut(m, leader)
 		case m.runs(): // one that has just started has not heard from the leader yet
 			never := m.LastContact < 0 && m.Stats.Leader == ""
-			m.apart = leader != nil && m.Stats.Uptime > long && (m.LastContact > long || never)
-		case m.silent.IsZero() || s.now.Sub(m.silent) <= long:
+			m.partitioned = leader != nil && m.Stats.Uptime > long && (m.LastContact > long || never)
+		case m.unreachableSince.IsZero() || s.now.Sub(m.unreachableSince) <= long:
 		case leader != nil:
-			m.hidden = m.LastContact >= 0 && m.LastContact < short
+			m.cutOffFromHere = m.LastContact >= 0 && m.LastContact < short
 		default:
-			m.hidden = m.Address == s.self.Leader // its heartbeats still arrive
+			m.cutOffFromHere = m.Address == s.self.Leader // its heartbeats still arrive
 		}
 	}
 }

@@ -27,11 +27,11 @@ func TestAdviceForAFrozenNode(t *testing.T) {
 		await(t, h, signWarn, "1 of 3 voters down")
 		time.Sleep(9 * time.Minute)
 		if v := fetch(t, h); v.Command != "" || !strings.Contains(v.Todo, survivesNone+" Restart ") {
-			t.Errorf("after nine minutes: %q", v.answer)
+			t.Errorf("after nine minutes: %q", v.diagnosis)
 		}
 		time.Sleep(time.Minute + time.Second)
 		if v := fetch(t, h); v.Command != "skiff join NEW_ADDRESS && skiff leave "+hostPort(c.Addrs[frozen]) {
-			t.Errorf("after ten minutes: %q", v.answer)
+			t.Errorf("after ten minutes: %q", v.diagnosis)
 		}
 		clustertest.NoErr(t, c.Node(leader).DB().Cluster().Leave(t.Context(), c.Addrs[frozen]))
 		await(t, h, signWarn, "No fault tolerance")
@@ -55,7 +55,7 @@ func TestNodeBehindAClosedPort(t *testing.T) {
 			address := hostPort(c.Addrs[closed])
 			await(t, Handler(c.Node(closed)), signWarn, " is the leader, but nothing arrives here: can the others connect to "+address+"?")
 			if v := fetch(t, Handler(c.Node(leader))); !strings.HasSuffix(v.Todo, "check that the others can connect to "+address+".") {
-				t.Errorf("the leader's page: %q", v.answer)
+				t.Errorf("the leader's page: %q", v.diagnosis)
 			}
 		})
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/outbox"
 )
 
-// others returns what is in use beside the cluster itself, and how it does. What cannot be read in time is left out.
-func others(ctx context.Context, node *skiff.Node) (lines [][2]string) {
+// addonSummary returns what is in use beside the cluster itself, and how it does. What cannot be read in time is left out.
+func addonSummary(ctx context.Context, node *skiff.Node) (lines [][2]string) {
 	const soon = 15 * time.Second // what works reports each ten
 	db := node.DB().WithConsistency(skiff.StaleReads).WithContext(ctx)
 	copies := func(what, command string, all, late int) {

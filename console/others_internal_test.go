@@ -18,7 +18,7 @@ func TestOthers(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		db, ctx := c.Node(0).DB(), t.Context()
-		if got := others(ctx, c.Node(0)); len(got) > 0 {
+		if got := addonSummary(ctx, c.Node(0)); len(got) > 0 {
 			t.Errorf("a new cluster has %q", got)
 		}
 
@@ -45,7 +45,7 @@ func TestOthers(t *testing.T) {
 			{"outboxes: 1", "0 events pending"},
 			{"leases: 1", ""},
 		}
-		if got := others(ctx, c.Node(0)); !slices.Equal(got, want) {
+		if got := addonSummary(ctx, c.Node(0)); !slices.Equal(got, want) {
 			t.Errorf("got  %q\nwant %q", got, want)
 		}
 	})

@@ -35,7 +35,7 @@ type Playground interface {
 // authentication, so serve it on loopback only. It refuses cross-origin requests, and host names
 // that could come from DNS rebinding.
 func Play(p Playground) http.Handler {
-	o := newObserver(func(ctx context.Context) situation { return askPlayground(ctx, p) })
+	o := newObserver(func(ctx context.Context) situation { return pollPlayground(ctx, p) })
 	show, origins := pages(o), http.NewCrossOriginProtection()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !httputil.TrustedHost(r, nil) {
@@ -57,7 +57,7 @@ func Play(p Playground) http.Handler {
 			http.Error(w, sentence(err.Error()), http.StatusConflict)
 			return
 		}
-		answerJSON(w, o.look(r.Context(), true))
+		writeJSON(w, o.currentView(r.Context(), true))
 	})
 }
 
@@ -102,8 +102,8 @@ func runs(s skiff.State) bool {
 	return s != skiff.StateStopped && s != skiff.StateFailed && s != skiff.StateRemoved
 }
 
-// askPlayground needs no requests, since all nodes are in this process.
-func askPlayground(ctx context.Context, p Playground) situation {
+// pollPlayground needs no requests, since all nodes are in this process.
+func pollPlayground(ctx context.Context, p Playground) situation {
 	s := situation{now: time.Now(), playground: true, cuts: p.Cuts()}
 	nonvoters := map[string]bool{}
 	for i, n := range p.Nodes() {

@@ -10,7 +10,7 @@ import (
 
 // view is what the page shows. It has all words; the page draws.
 type view struct {
-	answer
+	diagnosis
 	Seen       string // from where
 	Now        int64
 	Offset     int // of the clock that the texts use, in seconds
@@ -57,9 +57,9 @@ func newView(s *situation, loads map[string]load, h *history, also [][2]string) 
 	leader := s.leader()
 	_, offset := s.now.Zone()
 	v := &view{
-		answer: s.answer(), Now: s.now.Unix(), Offset: offset, Caption: s.caption(), Leader: s.place(leader),
+		diagnosis: s.diagnose(), Now: s.now.Unix(), Offset: offset, Caption: s.caption(), Leader: s.indexOf(leader),
 		Voters: len(s.voters()), Majority: s.majority(), Cuts: s.cuts, Playground: s.playground,
-		Figures: s.figures(), Table: s.table(loads), Disk: s.disk(), Also: also,
+		Figures: s.raftMetrics(), Table: s.table(loads), Disk: s.disk(), Also: also,
 	}
 	v.Seen = "demo on this machine"
 	if !s.playground {
@@ -88,21 +88,21 @@ func newView(s *situation, loads map[string]load, h *history, also [][2]string) 
 }
 
 func (s *situation) memberView(m *member) memberView {
-	role, state := s.words(m)
+	role, state := s.roleAndState(m)
 	full := m.received
 	if m.runs() && m.received == 1 && m.Lag > manyBehind {
 		full = max(0.1, 1-math.Log10(float64(m.Lag))/6)
 	}
 	return memberView{
-		Name: m.name, Title: hostPort(m.Address), Role: role, State: state, Zone: zone(m), Votes: m.Voter, Runs: m.runs() || m.hidden,
-		Reached: !m.down() && !m.apart, Slow: m.slow || m.failsToKeepUp(), Full: full, Transfer: m.received < 1,
+		Name: m.name, Title: hostPort(m.Address), Role: role, State: state, Zone: zone(m), Votes: m.Voter, Runs: m.runs() || m.cutOffFromHere,
+		Reached: !m.down() && !m.partitioned, Slow: m.slow || m.failsToKeepUp(), Full: full, Transfer: m.received < 1,
 		Keys: m.keys.newest, KeysNote: m.keys.note(),
 	}
 }
 
 // disk describes the disk with the least free space.
 func (s *situation) disk() *diskView {
-	known := s.which(func(m *member) bool { return m.runs() && m.knowsDisk() })
+	known := s.filter(func(m *member) bool { return m.runs() && m.knowsDisk() })
 	if len(known) == 0 || s.playground {
 		return nil
 	}

@@ -11,18 +11,18 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// words returns what a member is and how it does, for the text below it.
-func (s *situation) words(m *member) (role, state string) {
+// roleAndState returns what a member is and how it does, for the text below it.
+func (s *situation) roleAndState(m *member) (role, state string) {
 	leader := s.leader()
 	switch {
-	case m.hidden:
+	case m.cutOffFromHere:
 		return "running", "unreachable from here"
 	case m.Role == skiff.StateFailed:
-		return "failed", strings.TrimSpace(s.since(m.silent))
+		return "failed", strings.TrimSpace(s.since(m.unreachableSince))
 	case !m.runs():
-		return "unreachable", strings.TrimSpace(s.since(m.silent))
+		return "unreachable", strings.TrimSpace(s.since(m.unreachableSince))
 	case m == leader:
-		return "leader", strings.TrimSpace(s.since(s.led))
+		return "leader", strings.TrimSpace(s.since(s.leaderSince))
 	case m.Role == skiff.StateCandidate && leader == nil:
 		return "candidate", "requesting votes"
 	}
@@ -39,8 +39,8 @@ func (s *situation) words(m *member) (role, state string) {
 	case m.Stats.Damage != "":
 		state = "damaged"
 	case m.slow:
-		state = "slow: " + milliseconds(m.answers.Round(time.Millisecond))
-	case m.apart:
+		state = "slow: " + milliseconds(m.minLatency.Round(time.Millisecond))
+	case m.partitioned:
 		state = "partitioned"
 	case leader == nil:
 		state = "waiting for a leader"
@@ -71,7 +71,7 @@ func (s *situation) caption() string {
 		return "A write is committed when the only voter has it on disk."
 	}
 	text := fmt.Sprintf("A write, in slow motion: the leader replicates it, and it is committed when %d of %d voters have it on disk.", need, all)
-	if len(s.which(func(m *member) bool { return m.Standby })) > 0 {
+	if len(s.filter(func(m *member) bool { return m.Standby })) > 0 {
 		text += " A standby is promoted when a voter is lost."
 	}
 	return text
@@ -79,7 +79,7 @@ func (s *situation) caption() string {
 
 // hint returns what to try next in a playground.
 func (s *situation) hint() string {
-	down, leader := s.which((*member).down), s.leader()
+	down, leader := s.filter((*member).down), s.leader()
 	switch {
 	case s.spare() < 0:
 		return "Without a quorum, no write can commit. Start a node."
@@ -95,10 +95,10 @@ func (s *situation) hint() string {
 	return "Write a key and watch it replicate. Then stop the leader, or disconnect a link."
 }
 
-// figures returns the cluster's Raft state as pairs of name and value. Without a leader, they are
+// raftMetrics returns the cluster's Raft state as pairs of name and value. Without a leader, they are
 // the highest that a member reports.
-func (s *situation) figures() [][2]string {
-	running := s.which((*member).runs)
+func (s *situation) raftMetrics() [][2]string {
+	running := s.filter((*member).runs)
 	if len(running) == 0 || len(s.voters()) == 0 {
 		return nil
 	}
@@ -122,7 +122,7 @@ func (s *situation) table(loads map[string]load) [][]string {
 	rows := [][]string{{"address", "role", "state", "zone", "term", "commit index", "lag", "latency", "writes/s", "reads/s", "disk free", "version", "tags"}}
 	for i := range s.members {
 		m := &s.members[i]
-		role, state := s.words(m)
+		role, state := s.roleAndState(m)
 		row := []string{hostPort(m.Address), role, state, zone(m)}
 		if m.runs() {
 			row = append(row, m.cells(loads[m.Address])...)
@@ -147,7 +147,7 @@ func (m *member) cells(l load) []string {
 	}
 	slices.Sort(tags)
 	return []string{
-		count(m.Stats.Term), count(m.Stats.CommitIndex), lag, milliseconds(m.answers.Round(100 * time.Microsecond)),
+		count(m.Stats.Term), count(m.Stats.CommitIndex), lag, milliseconds(m.minLatency.Round(100 * time.Microsecond)),
 		count(int64(math.Round(l.writes))), count(int64(math.Round(l.reads))), free, m.Version, strings.Join(tags, ", "),
 	}
 }

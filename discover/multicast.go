@@ -29,8 +29,8 @@ const (
 	service   = "_skiff._tcp"
 	nameField = "name=" // begins the text record with the name that is announced
 
-	// answerTime is how long a query waits for answers.
-	answerTime = 500 * time.Millisecond
+	// queryTimeout is how long a query waits for answers.
+	queryTimeout = 500 * time.Millisecond
 	// maxAnswers is the number of answers to a query that are read, above that of the nodes in a local network.
 	maxAnswers = 256
 	// interfaceInterval is the interval at which changes of the network are noticed.
@@ -39,8 +39,8 @@ const (
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,63}$`)
 
-// quiet keeps the library from writing to the log of the program.
-var quiet = log.New(io.Discard, "", 0)
+// discardLog keeps the library from writing to the log of the program.
+var discardLog = log.New(io.Discard, "", 0)
 
 // errNoMulticast means that no network interface has multicast.
 var errNoMulticast = errors.New("no network interface allows multicast")
@@ -76,7 +76,7 @@ func (m multicast) Discover(ctx context.Context) ([]string, error) {
 				continue
 			}
 			asking.Go(func() {
-				answers, err := ask(ctx, network, &i.Interface)
+				answers, err := sendQuery(ctx, network, &i.Interface)
 				mu.Lock()
 				defer mu.Unlock()
 				if err != nil {
@@ -98,9 +98,9 @@ func (m multicast) Discover(ctx context.Context) ([]string, error) {
 	return slices.Compact(found), failed
 }
 
-// ask sends a query on one interface, and returns the answers that come within answerTime. It has a port of its own, to which
+// sendQuery sends a query on one interface, and returns the answers that come within queryTimeout. It has a port of its own, to which
 // the nodes answer directly (RFC 6762, section 6.7), so it needs no route for multicast.
-func ask(ctx context.Context, network string, on *net.Interface) (answers []*dns.Msg, err error) {
+func sendQuery(ctx context.Context, network string, on *net.Interface) (answers []*dns.Msg, err error) {
 	conn, err := net.ListenUDP(network, nil)
 	if err != nil {
 		return nil, err
@@ -126,7 +126,7 @@ func ask(ctx context.Context, network string, on *net.Interface) (answers []*dns
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
-	if err := conn.SetReadDeadline(time.Now().Add(answerTime)); err != nil {
+	if err := conn.SetReadDeadline(time.Now().Add(queryTimeout)); err != nil {
 		return nil, err
 	}
 	buf := make([]byte, 64<<10)
@@ -294,5 +294,5 @@ func (a *announcer) serve(i networkInterface) (*mdns.Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	return mdns.NewServer(&mdns.Config{Zone: zone, Iface: &i.Interface, Logger: quiet})
+	return mdns.NewServer(&mdns.Config{Zone: zone, Iface: &i.Interface, Logger: discardLog})
 }

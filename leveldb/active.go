@@ -36,8 +36,8 @@ var lost = make(chan struct{})
 // have the database open. What this process has in memory is out of date, so it has to end. It can be started again.
 func Lost() <-chan struct{} { return lost }
 
-// active is a member whose machine alone has the database open.
-type active struct {
+// activeMember is a member whose machine alone has the database open.
+type activeMember struct {
 	*member
 	held    *lock.Lock
 	lost    atomic.Bool
@@ -45,7 +45,7 @@ type active struct {
 }
 
 // open returns the database once this machine may use it.
-func (m *member) open(ctx context.Context, o *opt.Options) (opened, error) {
+func (m *member) open(ctx context.Context, o *opt.Options) (backend, error) {
 	if o.GetReadOnly() {
 		return m, m.SetReadOnly()
 	}
@@ -54,8 +54,8 @@ func (m *member) open(ctx context.Context, o *opt.Options) (opened, error) {
 	if err != nil {
 		return nil, err
 	}
-	if m.replica.one {
-		return m.openAlone(ctx, locks, holder)
+	if m.replica.exclusive {
+		return m.openExclusive(ctx, locks, holder)
 	}
 	if holder != "" {
 		return nil, fmt.Errorf("%s has it open with SKIFF_ACTIVE=one: stop this program on all machines, and start it everywhere with the same value; "+
@@ -64,11 +64,11 @@ func (m *member) open(ctx context.Context, o *opt.Options) (opened, error) {
 	return m, nil
 }
 
-// openAlone waits until no other machine has the database open. holder is the one that has its lock, if any.
-func (m *member) openAlone(ctx context.Context, locks *skiff.DB, holder string) (opened, error) {
-	tell, self := m.teller(), address.Short(m.replica.address)
+// openExclusive waits until no other machine has the database open. holder is the one that has its lock, if any.
+func (m *member) openExclusive(ctx context.Context, locks *skiff.DB, holder string) (backend, error) {
+	logWait, self := m.waitLogger(), address.Short(m.replica.address)
 	if holder != "" {
-		tell(holder + " has its lock") // or had, if it is this machine
+		logWait(holder + " has its lock") // or had, if it is this machine
 	}
 	// Only one process can listen at this address, so entries with it are of earlier processes.
 	if err := lock.RemoveWaiters(ctx, locks, lockName, []byte(self)); err != nil {
@@ -79,7 +79,7 @@ func (m *member) openAlone(ctx context.Context, locks *skiff.DB, holder string) 
 	telling.Go(func() {
 		for holders, err := range lock.Holders(waiting, locks, lockName) {
 			if err == nil && len(holders) > 0 && string(holders[0].Value) != self {
-				tell(string(holders[0].Value) + " has its lock")
+				logWait(string(holders[0].Value) + " has its lock")
 			}
 		}
 	})
@@ -91,15 +91,15 @@ func (m *member) openAlone(ctx context.Context, locks *skiff.DB, holder string) 
 	}
 	m.log().Info("this machine has the database open")
 	m.DB = m.While(held.Condition())
-	a := &active{member: m, held: held}
-	a.unwatch = context.AfterFunc(held.Context(), a.lose)
+	a := &activeMember{member: m, held: held}
+	a.unwatch = context.AfterFunc(held.Context(), a.handleLockLoss)
 	return a, nil
 }
 
 // checkOnly returns an error if the program has another database already. Machines that wait for the first one would not run the
 // members of a second one.
 func (r *replica) checkOnly(path string) error {
-	if !r.one {
+	if !r.exclusive {
 		return nil
 	}
 	select {
@@ -125,7 +125,7 @@ func holderOf(ctx context.Context, db *skiff.DB) (string, error) {
 }
 
 // reason returns why the lock has ended.
-func (a *active) reason() error {
+func (a *activeMember) reason() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	if err := a.node.WaitReady(ctx); err != nil {
@@ -134,8 +134,8 @@ func (a *active) reason() error {
 	return errors.New("this process was paused, or the lease of its lock was revoked")
 }
 
-// lose closes the database, unless the program has.
-func (a *active) lose() {
+// handleLockLoss closes the database, unless the program has.
+func (a *activeMember) handleLockLoss() {
 	if a.DB.Close() != nil {
 		return
 	}
@@ -146,7 +146,7 @@ func (a *active) lose() {
 }
 
 // Close implements opened. After a loss, this machine's member goes on until the process ends.
-func (a *active) Close() error {
+func (a *activeMember) Close() error {
 	a.unwatch()
 	if err := a.DB.Close(); err != nil {
 		return err
@@ -157,7 +157,7 @@ func (a *active) Close() error {
 	return a.stop()
 }
 
-func (a *active) release() error {
+func (a *activeMember) release() error {
 	ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 	defer cancel()
 	return a.held.Close(ctx)

@@ -42,7 +42,7 @@ func (m *machines) restart(i int) {
 		m.t.Error(err)
 		return
 	}
-	r.one = true
+	r.exclusive = true
 	m.replicas[i] = r
 }
 
@@ -192,7 +192,7 @@ func TestLoss(t *testing.T) {
 		if _, err := r.openFile(m.path(0, "db"), nil); err == nil || !strings.Contains(err.Error(), "start it again") {
 			t.Errorf("open after the loss: %v", err)
 		}
-		if err := db.opened.(*active).stop(); err != nil {
+		if err := db.backend.(*activeMember).stop(); err != nil {
 			t.Log(err)
 		}
 		closeAll(t, []*DB{<-next, reader})
@@ -256,7 +256,7 @@ func TestRefusedWrite(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				a := db.opened.(*active)
+				a := db.backend.(*activeMember)
 				for l, err := range a.Leases().All(t.Context()) {
 					if err := errors.Join(err, a.Leases().End(t.Context(), l.ID)); err != nil {
 						t.Error(err)
@@ -281,7 +281,7 @@ func TestRefusedWrite(t *testing.T) {
 // A program that was killed, and is started again on the same machine, has the database as soon as another machine would.
 func TestSameMachineAfterCrash(t *testing.T) {
 	onMachines(t, 1, func(t *testing.T, m *machines, _ *memnet.Network) {
-		if err := m.openOne(0, nil).opened.(*active).stop(); err != nil { // without Close, which releases the lock
+		if err := m.openOne(0, nil).backend.(*activeMember).stop(); err != nil { // without Close, which releases the lock
 			t.Error(err)
 		}
 		m.restart(0)
@@ -311,7 +311,7 @@ func TestFailoverAfterRestartOfStandbys(t *testing.T) {
 		for i := 1; i < 3; i++ {
 			// A killed process leaves an entry whose lease nobody renews: 1 place, and its address.
 			entry := "\x01" + address.Short(m.replicas[i].address)
-			queue := first.opened.(*active).node.DB().Extension("user/lock").WithTTL(lockTTL)
+			queue := first.backend.(*activeMember).node.DB().Extension("user/lock").WithTTL(lockTTL)
 			_, err := queue.Append(t.Context(), []byte(lockName+"\x00"), []byte(entry))
 			clustertest.NoErr(t, err)
 		}
@@ -349,7 +349,7 @@ func TestSecondDatabase(t *testing.T) {
 // A machine that was started without SKIFF_ACTIVE=one does not write beside one that was.
 func TestOneBesideAll(t *testing.T) {
 	onMachines(t, 3, func(t *testing.T, m *machines, _ *memnet.Network) {
-		m.replicas[1].one = false
+		m.replicas[1].exclusive = false
 		reader := make(chan *DB)
 		go func() { reader <- m.openOne(2, &opt.Options{ReadOnly: true}) }()
 		db := m.openOne(0, nil)

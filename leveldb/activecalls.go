@@ -12,10 +12,10 @@ import (
 
 // After a loss, skiff.DB returns ErrClosed. The types here do the same for what was open before, and for the write that finds out.
 
-// checked returns ErrClosed in place of an error that the loss of the database has caused.
-func (a *active) checked(err error) error {
+// mapError returns ErrClosed in place of an error that the loss of the database has caused.
+func (a *activeMember) mapError(err error) error {
 	if errors.Is(err, skiff.ErrConditionEnded) {
-		a.lose()
+		a.handleLockLoss()
 		return ErrClosed
 	}
 	if errors.Is(err, skiff.ErrTransactionDone) && a.lost.Load() {
@@ -24,31 +24,33 @@ func (a *active) checked(err error) error {
 	return err
 }
 
-func (a *active) Put(key, value []byte, wo *opt.WriteOptions) error {
-	return a.checked(a.DB.Put(key, value, wo))
+func (a *activeMember) Put(key, value []byte, wo *opt.WriteOptions) error {
+	return a.mapError(a.DB.Put(key, value, wo))
 }
-func (a *active) Delete(key []byte, wo *opt.WriteOptions) error {
-	return a.checked(a.DB.Delete(key, wo))
+func (a *activeMember) Delete(key []byte, wo *opt.WriteOptions) error {
+	return a.mapError(a.DB.Delete(key, wo))
 }
-func (a *active) Write(b *Batch, wo *opt.WriteOptions) error { return a.checked(a.DB.Write(b, wo)) }
+func (a *activeMember) Write(b *Batch, wo *opt.WriteOptions) error {
+	return a.mapError(a.DB.Write(b, wo))
+}
 
-func (a *active) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
+func (a *activeMember) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	return activeIterator{a.DB.NewIterator(slice, ro), a}
 }
 
-func (a *active) snapshot() (snapshot, error) {
+func (a *activeMember) snapshot() (snapshot, error) {
 	s, err := a.GetSnapshot()
 	return activeSnapshot{s, a}, err
 }
 
-func (a *active) transaction() (transaction, error) {
+func (a *activeMember) transaction() (transaction, error) {
 	tr, err := a.OpenTransaction()
 	return activeTransaction{tr, a}, err
 }
 
 type activeSnapshot struct {
 	*skiff.Snapshot
-	a *active
+	a *activeMember
 }
 
 func (s activeSnapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
@@ -57,17 +59,17 @@ func (s activeSnapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) iter
 
 type activeTransaction struct {
 	tr *skiff.Transaction
-	a  *active
+	a  *activeMember
 }
 
 func (t activeTransaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 	value, err := t.tr.Get(key, ro)
-	return value, t.a.checked(err)
+	return value, t.a.mapError(err)
 }
 
 func (t activeTransaction) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 	ret, err := t.tr.Has(key, ro)
-	return ret, t.a.checked(err)
+	return ret, t.a.mapError(err)
 }
 
 func (t activeTransaction) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
@@ -75,24 +77,24 @@ func (t activeTransaction) NewIterator(slice *util.Range, ro *opt.ReadOptions) i
 }
 
 func (t activeTransaction) Put(key, value []byte, wo *opt.WriteOptions) error {
-	return t.a.checked(t.tr.Put(key, value, wo))
+	return t.a.mapError(t.tr.Put(key, value, wo))
 }
 
 func (t activeTransaction) Delete(key []byte, wo *opt.WriteOptions) error {
-	return t.a.checked(t.tr.Delete(key, wo))
+	return t.a.mapError(t.tr.Delete(key, wo))
 }
 
 func (t activeTransaction) Write(b *Batch, wo *opt.WriteOptions) error {
-	return t.a.checked(t.tr.Write(b, wo))
+	return t.a.mapError(t.tr.Write(b, wo))
 }
 
-func (t activeTransaction) Commit() error { return t.a.checked(t.tr.Commit()) }
+func (t activeTransaction) Commit() error { return t.a.mapError(t.tr.Commit()) }
 func (t activeTransaction) Discard()      { t.tr.Discard() }
 
 // activeIterator has no more keys after a loss.
 type activeIterator struct {
 	iterator.Iterator
-	a *active
+	a *activeMember
 }
 
 func (it activeIterator) First() bool          { return !it.a.lost.Load() && it.Iterator.First() }

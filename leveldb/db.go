@@ -38,11 +38,11 @@ func MakeBatchWithConfig(config *BatchConfig) *Batch { return leveldb.MakeBatchW
 // DB is a database: a goleveldb on this machine, or a handle on a cluster, see [Replicate]. Its methods are goleveldb's.
 // It is safe for concurrent use, and must be closed.
 type DB struct {
-	opened opened
+	backend backend
 }
 
-// opened is a *leveldb.DB, as local, or a *member.
-type opened interface {
+// backend is a *leveldb.DB, as local, or a *member.
+type backend interface {
 	Reader
 	Has(key []byte, ro *opt.ReadOptions) (bool, error)
 	Put(key, value []byte, wo *opt.WriteOptions) error
@@ -67,12 +67,12 @@ func (l local) transaction() (transaction, error) { return l.OpenTransaction() }
 
 // Get returns the value of key, or [ErrNotFound]. The caller owns the value.
 func (db *DB) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
-	return exists(db.opened.Get(key, ro))
+	return nonNilValue(db.backend.Get(key, ro))
 }
 
-// exists makes the value of a key that exists not nil, even if it is empty. goleveldb did so until 2021, and has returned nil
+// nonNilValue makes the value of a key that exists not nil, even if it is empty. goleveldb did so until 2021, and has returned nil
 // since. Skiff requires a later version than some programs do, such as those with cosmos-db, for which nil is a missing key.
-func exists(value []byte, err error) ([]byte, error) {
+func nonNilValue(value []byte, err error) ([]byte, error) {
 	if value == nil && err == nil {
 		return []byte{}, nil
 	}
@@ -81,29 +81,29 @@ func exists(value []byte, err error) ([]byte, error) {
 
 // Has reports whether key exists.
 func (db *DB) Has(key []byte, ro *opt.ReadOptions) (ret bool, err error) {
-	return db.opened.Has(key, ro)
+	return db.backend.Has(key, ro)
 }
 
 // Put sets the value of key.
 func (db *DB) Put(key, value []byte, wo *opt.WriteOptions) error {
-	return db.opened.Put(key, value, wo)
+	return db.backend.Put(key, value, wo)
 }
 
 // Delete deletes key. It is no error if key does not exist.
-func (db *DB) Delete(key []byte, wo *opt.WriteOptions) error { return db.opened.Delete(key, wo) }
+func (db *DB) Delete(key []byte, wo *opt.WriteOptions) error { return db.backend.Delete(key, wo) }
 
 // Write applies a batch atomically.
-func (db *DB) Write(batch *Batch, wo *opt.WriteOptions) error { return db.opened.Write(batch, wo) }
+func (db *DB) Write(batch *Batch, wo *opt.WriteOptions) error { return db.backend.Write(batch, wo) }
 
 // NewIterator returns an iterator over the keys in slice, or over all keys if it is nil, as they are at this moment. The
 // caller must release it.
 func (db *DB) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
-	return db.opened.NewIterator(slice, ro)
+	return db.backend.NewIterator(slice, ro)
 }
 
 // GetSnapshot returns a snapshot of the database. The caller must release it.
 func (db *DB) GetSnapshot() (*Snapshot, error) {
-	s, err := db.opened.snapshot()
+	s, err := db.backend.snapshot()
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func (db *DB) GetSnapshot() (*Snapshot, error) {
 // OpenTransaction opens a transaction. The caller must commit or discard it. On this machine, other writes wait for its
 // end. In a cluster they do not, and Commit can fail with skiff.ErrConflict.
 func (db *DB) OpenTransaction() (*Transaction, error) {
-	t, err := db.opened.transaction()
+	t, err := db.backend.transaction()
 	if err != nil {
 		return nil, err
 	}
@@ -121,22 +121,22 @@ func (db *DB) OpenTransaction() (*Transaction, error) {
 }
 
 // GetProperty returns a property of the goleveldb on this machine, such as "leveldb.stats".
-func (db *DB) GetProperty(name string) (value string, err error) { return db.opened.GetProperty(name) }
+func (db *DB) GetProperty(name string) (value string, err error) { return db.backend.GetProperty(name) }
 
 // Stats fills s with statistics of the goleveldb on this machine.
-func (db *DB) Stats(s *DBStats) error { return db.opened.Stats(s) }
+func (db *DB) Stats(s *DBStats) error { return db.backend.Stats(s) }
 
 // SizeOf estimates the size of ranges of keys, in bytes on this machine's disk.
-func (db *DB) SizeOf(ranges []util.Range) (Sizes, error) { return db.opened.SizeOf(ranges) }
+func (db *DB) SizeOf(ranges []util.Range) (Sizes, error) { return db.backend.SizeOf(ranges) }
 
 // CompactRange compacts a range of keys on this machine. The zero range means all keys.
-func (db *DB) CompactRange(r util.Range) error { return db.opened.CompactRange(r) }
+func (db *DB) CompactRange(r util.Range) error { return db.backend.CompactRange(r) }
 
 // SetReadOnly makes all later writes through this handle fail with [ErrReadOnly].
-func (db *DB) SetReadOnly() error { return db.opened.SetReadOnly() }
+func (db *DB) SetReadOnly() error { return db.backend.SetReadOnly() }
 
 // Close closes the database. In a cluster it also stops this machine's member, which no longer counts for a quorum then.
-func (db *DB) Close() error { return db.opened.Close() }
+func (db *DB) Close() error { return db.backend.Close() }
 
 // Snapshot is the database at one moment. It is safe for concurrent use.
 type Snapshot struct{ s snapshot }
@@ -150,7 +150,7 @@ type snapshot interface {
 
 // Get returns the value of key in the snapshot, or [ErrNotFound]. The caller owns the value.
 func (s *Snapshot) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
-	return exists(s.s.Get(key, ro))
+	return nonNilValue(s.s.Get(key, ro))
 }
 
 // Has reports whether key exists in the snapshot.
@@ -185,7 +185,7 @@ type transaction interface {
 
 // Get returns the value of key as the transaction sees it, or [ErrNotFound]. The caller owns the value.
 func (tr *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
-	return exists(tr.t.Get(key, ro))
+	return nonNilValue(tr.t.Get(key, ro))
 }
 
 // Has reports whether key exists in the transaction.

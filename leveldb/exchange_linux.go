@@ -13,10 +13,10 @@ func isMount(dir, parent string) bool {
 }
 
 // exchange exchanges a notice and a directory, at once if the file system can do that.
-func exchange(notice, dir string) error {
-	err := unix.Renameat2(unix.AT_FDCWD, notice, unix.AT_FDCWD, dir, unix.RENAME_EXCHANGE)
+func exchange(markerPath, dir string) error {
+	err := unix.Renameat2(unix.AT_FDCWD, markerPath, unix.AT_FDCWD, dir, unix.RENAME_EXCHANGE)
 	if datadir.Unsupported(err) {
-		return exchangeByRenaming(notice, dir)
+		return exchangeByRenaming(markerPath, dir)
 	}
 	return err
 }

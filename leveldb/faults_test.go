@@ -65,7 +65,7 @@ func newCounting(t *testing.T, seed uint64) *counting {
 		opened: make(chan *process), done: make(chan struct{}), readers: make([]*DB, 3),
 	}
 	for i, r := range c.replicas {
-		r.one, r.options.RequestTimeout = true, patience
+		r.exclusive, r.options.RequestTimeout = true, patience
 		c.running.Go(func() {
 			for c.run(i) {
 			}
@@ -85,7 +85,7 @@ func (c *counting) run(i int) (again bool) {
 	}
 	again = c.count(p)
 	if again { // it has lost the database, or is killed
-		_ = p.db.opened.(*active).stop()
+		_ = p.db.backend.(*activeMember).stop()
 		c.network.Up(p.address)
 		return true
 	}
@@ -143,7 +143,7 @@ func (c *counting) fault() {
 	case 0:
 		c.network.Down(p.address)
 		close(p.killed)
-		_ = p.db.opened.(*active).node.Stop(c.t.Context()) // ends its calls
+		_ = p.db.backend.(*activeMember).node.Stop(c.t.Context()) // ends its calls
 	case 1:
 		c.network.Freeze(p.address)
 		heal = func() { c.network.Thaw(p.address) }

@@ -67,7 +67,7 @@ func TestKilledWhileDataMoves(t *testing.T) {
 		} else if !info.IsDir() == opened {
 			continue
 		}
-		if n, err := readNotice(path); err != nil || opened && n == nil {
+		if n, err := readMarker(path); err != nil || opened && n == nil {
 			t.Fatalf("the notice is %v, %v, and the program has opened the database: %v", n, err, opened)
 		}
 	}

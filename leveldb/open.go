@@ -61,7 +61,7 @@ var ErrReplicated = errors.New("the database has moved into a cluster")
 func openLocal(path string, o *opt.Options, open func(string, *opt.Options) (*leveldb.DB, error)) (*DB, error) {
 	db, err := open(path, o)
 	if err != nil {
-		if n, _ := readNotice(filepath.Clean(path)); n != nil {
+		if n, _ := readMarker(filepath.Clean(path)); n != nil {
 			return nil, fmt.Errorf("%w: %s is in group %s at %s; call Replicate before OpenFile, or set SKIFF_ADDRESS for ReplicateFromEnv", ErrReplicated, path, n.Group, n.Address)
 		}
 	}

@@ -13,19 +13,19 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// notice is a file at the path of a database that is in a cluster. goleveldb cannot open it, so a program
+// marker is a file at the path of a database that is in a cluster. goleveldb cannot open it, so a program
 // that was started without its configuration fails, instead of using old data or creating an empty database.
-type notice struct {
+type marker struct {
 	Group     string `json:"group"`
 	Address   string `json:"address"` // of this machine's member
 	ClusterID string `json:"cluster_id"`
 	Before    string `json:"before,omitempty"` // where this machine's goleveldb was moved to
 }
 
-// maxNotice is more than any notice has, in bytes.
-const maxNotice = 64 << 10
+// maxMarkerSize is more than any notice has, in bytes.
+const maxMarkerSize = 64 << 10
 
-func (n notice) text() []byte {
+func (n marker) text() []byte {
 	line, _ := json.Marshal(n) // it has strings only
 	text := "The database at this path is in a Skiff cluster, as group " + n.Group + ". To read it: skiff scan --node " + n.Address + "\n"
 	if n.Before != "" {
@@ -34,8 +34,8 @@ func (n notice) text() []byte {
 	return append([]byte(text), append(line, '\n')...)
 }
 
-// readNotice returns nil if there is no notice at path.
-func readNotice(path string) (*notice, error) {
+// readMarker returns nil if there is no notice at path.
+func readMarker(path string) (*marker, error) {
 	info, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
 		return nil, nil
@@ -43,8 +43,8 @@ func readNotice(path string) (*notice, error) {
 	if err != nil {
 		return nil, err
 	}
-	if info.Size() > maxNotice {
-		return nil, notANotice(path)
+	if info.Size() > maxMarkerSize {
+		return nil, notAMarker(path)
 	}
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -52,14 +52,14 @@ func readNotice(path string) (*notice, error) {
 	}
 	text := strings.TrimSpace(string(data)) // somebody may have looked at it in an editor
 	line := text[strings.LastIndexByte(text, '\n')+1:]
-	var n notice
+	var n marker
 	if json.Unmarshal([]byte(line), &n) != nil || n.ClusterID == "" {
-		return nil, notANotice(path)
+		return nil, notAMarker(path)
 	}
 	return &n, nil
 }
 
-func notANotice(path string) error {
+func notAMarker(path string) error {
 	return fmt.Errorf("%s is a file, and neither a database nor the notice of one in a cluster", path)
 }
 
@@ -87,7 +87,7 @@ func hasDatabase(dir string) (found bool, err error) {
 	return found, err
 }
 
-// checkReplaceable returns an error if putNotice could not put a notice at path.
+// checkReplaceable returns an error if putMarker could not put a notice at path.
 func checkReplaceable(path string) error {
 	info, err := os.Lstat(path)
 	if err == nil && info.Mode()&fs.ModeSymlink != 0 {
@@ -107,9 +107,9 @@ func checkReplaceable(path string) error {
 	return errors.Join(probe.Close(), os.Remove(probe.Name()))
 }
 
-// putNotice puts a notice at path. A directory that is there is moved aside.
-func putNotice(path string, n notice) error {
-	if old, err := readNotice(path); err != nil || old != nil {
+// putMarker puts a notice at path. A directory that is there is moved aside.
+func putMarker(path string, n marker) error {
+	if old, err := readMarker(path); err != nil || old != nil {
 		return err
 	}
 	_ = os.Remove(path) // only an empty directory
@@ -130,7 +130,7 @@ func freeName(name string) string {
 		if _, err := os.Lstat(candidate); err != nil {
 			return candidate
 		}
-		if n, _ := readNotice(candidate); n != nil {
+		if n, _ := readMarker(candidate); n != nil {
 			return candidate
 		}
 		candidate = fmt.Sprint(name, "-", i)
@@ -139,13 +139,13 @@ func freeName(name string) string {
 
 // exchangeByRenaming exchanges a notice and a directory in three steps. If the process dies in between, nothing is at the
 // path of the database until it starts again with its configuration.
-func exchangeByRenaming(notice, dir string) error {
-	between := notice + ".dir"
+func exchangeByRenaming(markerPath, dir string) error {
+	between := markerPath + ".dir"
 	if err := os.Rename(dir, between); err != nil {
 		return err
 	}
-	if err := os.Rename(notice, dir); err != nil {
+	if err := os.Rename(markerPath, dir); err != nil {
 		return errors.Join(err, os.Rename(between, dir))
 	}
-	return os.Rename(between, notice)
+	return os.Rename(between, markerPath)
 }

@@ -48,12 +48,12 @@ func ReplicateOne(address string, o skiff.Options, local ...string) error {
 	return replicate(address, o, local, true)
 }
 
-func replicate(address string, o skiff.Options, local []string, one bool) error {
+func replicate(address string, o skiff.Options, local []string, exclusive bool) error {
 	r, err := newReplica(address, o, local)
 	if err != nil {
 		return err
 	}
-	r.one = one
+	r.exclusive = exclusive
 	return configure(r)
 }
 
@@ -87,7 +87,7 @@ func ReplicateFromEnv() error {
 	}
 	o := skiff.Options{
 		Peers: address.Split(os.Getenv("SKIFF_PEERS")), Join: address.Split(os.Getenv("SKIFF_JOIN")),
-		Dir: os.Getenv("SKIFF_DIR"), Logger: slog.New(warnings{slog.Default().Handler()}),
+		Dir: os.Getenv("SKIFF_DIR"), Logger: slog.New(warnFilter{slog.Default().Handler()}),
 	}
 	security := skiff.TLS{
 		CAFile: os.Getenv("SKIFF_TLS_CA"), CertFile: os.Getenv("SKIFF_TLS_CERT"), KeyFile: os.Getenv("SKIFF_TLS_KEY"),
@@ -103,7 +103,7 @@ func ReplicateFromEnv() error {
 	r.logger = slog.Default()
 	switch active := strings.TrimSpace(os.Getenv("SKIFF_ACTIVE")); active {
 	case "one":
-		r.one = true
+		r.exclusive = true
 	case "all":
 	case "":
 		r.logger.Warn("several machines can have a database open at the same time, and overwrite each other's changes: " +
@@ -114,17 +114,17 @@ func ReplicateFromEnv() error {
 	return configure(r)
 }
 
-// warnings passes on only what a program's log should have of a node.
-type warnings struct{ slog.Handler }
+// warnFilter passes on only what a program's log should have of a node.
+type warnFilter struct{ slog.Handler }
 
-func (w warnings) Enabled(ctx context.Context, level slog.Level) bool {
+func (w warnFilter) Enabled(ctx context.Context, level slog.Level) bool {
 	return level >= slog.LevelWarn && w.Handler.Enabled(ctx, level)
 }
 
-func (w warnings) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return warnings{w.Handler.WithAttrs(attrs)}
+func (w warnFilter) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return warnFilter{w.Handler.WithAttrs(attrs)}
 }
-func (w warnings) WithGroup(name string) slog.Handler { return warnings{w.Handler.WithGroup(name)} }
+func (w warnFilter) WithGroup(name string) slog.Handler { return warnFilter{w.Handler.WithGroup(name)} }
 
 // replica is what this machine's members of all groups share.
 type replica struct {
@@ -133,8 +133,8 @@ type replica struct {
 	local   []string     // absolute
 	logger  *slog.Logger // for how far data has moved
 
-	one  bool          // see ReplicateOne
-	lost chan struct{} // see Lost
+	exclusive bool          // see ReplicateOne
+	lost      chan struct{} // see Lost
 
 	mu      sync.Mutex
 	only    string            // with one: the path of the first database
@@ -218,8 +218,8 @@ func (r *replica) openFile(path string, o *opt.Options) (*DB, error) {
 	return &DB{db}, nil
 }
 
-// enter notes that a database is opened, and returns the port.
-func (r *replica) enter(group, path string) (*skiff.Network, error) {
+// register notes that a database is opened, and returns the port.
+func (r *replica) register(group, path string) (*skiff.Network, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := r.checkOnly(path); err != nil {
@@ -241,8 +241,8 @@ func (r *replica) enter(group, path string) (*skiff.Network, error) {
 	return r.network, nil
 }
 
-// leave notes that a database is closed. The last one closes the port.
-func (r *replica) leave(group string) error {
+// unregister notes that a database is closed. The last one closes the port.
+func (r *replica) unregister(group string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.open, group)
@@ -267,8 +267,8 @@ type member struct {
 func (m *member) snapshot() (snapshot, error)       { return m.GetSnapshot() }
 func (m *member) transaction() (transaction, error) { return m.OpenTransaction() }
 
-func (m *member) start(o *opt.Options) (db opened, err error) {
-	network, err := m.replica.enter(m.group, m.path)
+func (m *member) start(o *opt.Options) (db backend, err error) {
+	network, err := m.replica.register(m.group, m.path)
 	if err != nil {
 		return nil, err
 	}
@@ -278,8 +278,8 @@ func (m *member) start(o *opt.Options) (db opened, err error) {
 		}
 	}()
 	options := groupopts.Group(m.replica.options, network, m.group)
-	if founders := m.founders(); len(founders) > 1 {
-		options.Expect = len(founders)
+	if initial := m.initialMembers(); len(initial) > 1 {
+		options.Expect = len(initial)
 	}
 	if m.node, err = skiff.New(network.Address(m.group), options); err != nil {
 		return nil, err
@@ -292,7 +292,7 @@ func (m *member) start(o *opt.Options) (db opened, err error) {
 		return nil, err
 	}
 	m.DB = m.node.DB()
-	if err := m.settle(ctx, o); err != nil {
+	if err := m.ensureMigrated(ctx, o); err != nil {
 		return nil, err
 	}
 	return m.open(ctx, o)
@@ -316,5 +316,5 @@ func (m *member) stop() error {
 		defer cancel()
 		err = m.node.Stop(ctx)
 	}
-	return errors.Join(err, m.replica.leave(m.group))
+	return errors.Join(err, m.replica.unregister(m.group))
 }

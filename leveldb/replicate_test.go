@@ -404,7 +404,7 @@ func TestActiveFromEnvironment(t *testing.T) {
 		if warns := strings.Count(log.String(), "SKIFF_ACTIVE=one") == 1; warns != want.warns {
 			t.Errorf("%q: the log says %q", value, log.String())
 		}
-		if r := configured.Load(); !want.fails && (r.one != want.one || r.lost != lost) {
+		if r := configured.Load(); !want.fails && (r.exclusive != want.one || r.lost != lost) {
 			t.Errorf("%q: %+v", value, r)
 		}
 	}

@@ -35,8 +35,8 @@ const (
 	originKey     = "origin"
 )
 
-// found is what a machine says.
-type found struct {
+// machineReport is what a machine says.
+type machineReport struct {
 	Path string `json:"path"`
 	Data bool   `json:"data"`
 }
@@ -51,9 +51,9 @@ type origin struct {
 	Done    bool   `json:"done,omitempty"`    // the cluster has everything
 }
 
-// known is what the extension has.
-type known struct {
-	machines map[string]found
+// migrationState is what the extension has.
+type migrationState struct {
+	machines map[string]machineReport
 	origin   *origin
 	stored   []byte // the origin as it is stored, nil if there is none
 	keys     bool   // the group has users' keys
@@ -63,46 +63,46 @@ type known struct {
 type step int
 
 const (
-	wait     step = iota // for others
-	begin                // as a new database
-	copyOwn              // the data of this machine
-	use                  // the database as it is
-	conflict             // several have data
+	stepWait     step = iota // for others
+	stepCreate               // as a new database
+	stepImport               // the data of this machine
+	stepUse                  // the database as it is
+	stepConflict             // several have data
 )
 
 // next decides what a machine does.
-func (k *known) next(self string, founders []string) step {
+func (k *migrationState) next(self string, initial []string) step {
 	if o := k.origin; o != nil {
 		switch {
 		case o.Done:
-			return use
+			return stepUse
 		case o.Machine == self:
-			return copyOwn
+			return stepImport
 		}
-		return wait
+		return stepWait
 	}
 	with := k.withData()
-	if len(k.silent(founders)) > 0 && (!k.keys || len(with) > 0) {
-		return wait // nodes that no program runs never speak, but keys are there then
+	if len(k.unreported(initial)) > 0 && (!k.keys || len(with) > 0) {
+		return stepWait // nodes that no program runs never speak, but keys are there then
 	}
 	switch {
 	case len(with) == 0:
-		return begin
+		return stepCreate
 	case len(with) > 1 || k.keys:
-		return conflict
+		return stepConflict
 	case with[0] == self:
-		return copyOwn
+		return stepImport
 	}
-	return wait
+	return stepWait
 }
 
-// silent returns the founders that have not spoken.
-func (k *known) silent(founders []string) []string {
-	return slices.DeleteFunc(slices.Clone(founders), func(f string) bool { _, spoken := k.machines[f]; return spoken })
+// unreported returns the founders that have not spoken.
+func (k *migrationState) unreported(initial []string) []string {
+	return slices.DeleteFunc(slices.Clone(initial), func(f string) bool { _, reported := k.machines[f]; return reported })
 }
 
 // withData returns the machines that have data, sorted.
-func (k *known) withData() (with []string) {
+func (k *migrationState) withData() (with []string) {
 	for _, machine := range slices.Sorted(maps.Keys(k.machines)) {
 		if k.machines[machine].Data {
 			with = append(with, machine)
@@ -111,8 +111,8 @@ func (k *known) withData() (with []string) {
 	return with
 }
 
-// founders returns the addresses of the group's first members, sorted.
-func (m *member) founders() []string {
+// initialMembers returns the addresses of the group's first members, sorted.
+func (m *member) initialMembers() []string {
 	machines := slices.Clone(m.replica.options.Peers)
 	if len(m.replica.options.Join) == 0 {
 		machines = append(machines, m.replica.address)
@@ -130,15 +130,15 @@ func (m *member) members() (machines []string) {
 	return machines
 }
 
-func (m *member) own() *skiff.DB { return m.Extension(extension) }
+func (m *member) metadata() *skiff.DB { return m.Extension(extension) }
 
-// settle returns when the group has its data, and the path its notice.
-func (m *member) settle(ctx context.Context, o *opt.Options) error {
-	if _, err := m.own().Has([]byte(originKey), nil); err != nil { // a linearizable read, after which the node knows the cluster's ID
+// ensureMigrated returns when the group has its data, and the path its notice.
+func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
+	if _, err := m.metadata().Has([]byte(originKey), nil); err != nil { // a linearizable read, after which the node knows the cluster's ID
 		return err
 	}
 	cluster := m.node.Stats().ClusterID
-	old, err := readNotice(m.path)
+	old, err := readMarker(m.path)
 	if err != nil {
 		return err
 	}
@@ -151,11 +151,11 @@ func (m *member) settle(ctx context.Context, o *opt.Options) error {
 		}
 		return nil
 	}
-	said, err := m.said()
+	report, err := m.loadReport()
 	if err != nil {
 		return err
 	}
-	if err := m.checkOnlyPath(said, cluster); err != nil {
+	if err := m.checkOnlyPath(report, cluster); err != nil {
 		return err
 	}
 	here, err := inspect(ctx, m.path)
@@ -168,37 +168,37 @@ func (m *member) settle(ctx context.Context, o *opt.Options) error {
 	if err := checkReplaceable(m.path); err != nil {
 		return err
 	}
-	if err := m.agree(ctx, here, o.GetErrorIfMissing() || o.GetReadOnly()); err != nil {
+	if err := m.migrate(ctx, here, o.GetErrorIfMissing() || o.GetReadOnly()); err != nil {
 		return err
 	}
 	if now, err := inspect(ctx, m.path); err != nil || now != here {
 		return cmp.Or(err, fmt.Errorf("a program has written to %s since this one has started: stop it, and start this one again", m.path))
 	}
-	if said, err = m.said(); err == nil && said.Path != m.path { // a machine that has joined has not spoken yet
-		err = m.say(here)
+	if report, err = m.loadReport(); err == nil && report.Path != m.path { // a machine that has joined has not spoken yet
+		err = m.storeReport(here)
 	}
 	if err != nil {
 		return err
 	}
-	return putNotice(m.path, notice{Group: m.group, Address: address.Short(m.node.Address()), ClusterID: cluster})
+	return putMarker(m.path, marker{Group: m.group, Address: address.Short(m.node.Address()), ClusterID: cluster})
 }
 
 // checkOnlyPath returns an error if another path on this machine is the group's database already. Two paths would share one
 // database otherwise, even if they are never open at the same time.
-func (m *member) checkOnlyPath(said found, cluster string) error {
-	if said.Path == "" || said.Path == m.path {
+func (m *member) checkOnlyPath(report machineReport, cluster string) error {
+	if report.Path == "" || report.Path == m.path {
 		return nil
 	}
-	isDB, _ := hasDatabase(said.Path) // an error means that the path has something else now
-	if n, _ := readNotice(said.Path); isDB || n != nil && n.ClusterID == cluster {
+	isDB, _ := hasDatabase(report.Path) // an error means that the path has something else now
+	if n, _ := readMarker(report.Path); isDB || n != nil && n.ClusterID == cluster {
 		return fmt.Errorf("group %s has the database at %s: the last parts of all replicated paths must differ; "+
-			"if it shall be here from now on, move %s to this path", m.group, said.Path, said.Path)
+			"if it shall be here from now on, move %s to this path", m.group, report.Path, report.Path)
 	}
 	return nil
 }
 
 // otherCluster says what to do if the notice is of another cluster.
-func (m *member) otherCluster(old *notice, cluster string) error {
+func (m *member) otherCluster(old *marker, cluster string) error {
 	before := ""
 	if old.Before != "" {
 		before = "; the data from before the cluster is in " + old.Before
@@ -225,14 +225,14 @@ func inspect(ctx context.Context, dir string) (found importleveldb.Found, err er
 // data takes a moment to say so.
 const maxConflict = 3 * time.Second
 
-// agree returns when the group has its data. mustExist is set if the database shall not be created.
-func (m *member) agree(ctx context.Context, here importleveldb.Found, mustExist bool) error {
-	founders := m.members()
-	tell := m.teller()
-	spoken := false
+// migrate returns when the group has its data. mustExist is set if the database shall not be created.
+func (m *member) migrate(ctx context.Context, here importleveldb.Found, mustExist bool) error {
+	initial := m.members()
+	logWait := m.waitLogger()
+	reported := false
 	var conflicting error // while several machines have data
 	var since time.Time
-	for c, err := range m.own().Watch(ctx, nil, skiff.WithResync(), skiff.ProgressEvery(time.Second)) {
+	for c, err := range m.metadata().Watch(ctx, nil, skiff.WithResync(), skiff.ProgressEvery(time.Second)) {
 		if conflicting != nil && err == nil && len(c.Changes) == 0 {
 			if time.Since(since) > maxConflict {
 				return conflicting
@@ -243,28 +243,28 @@ func (m *member) agree(ctx context.Context, here importleveldb.Found, mustExist 
 		if err != nil {
 			return err
 		}
-		if !spoken && k.origin == nil {
-			spoken = true
-			if err := m.say(here); err != nil {
+		if !reported && k.origin == nil {
+			reported = true
+			if err := m.storeReport(here); err != nil {
 				return err
 			}
 			continue // the watch returns it
 		}
-		switch k.next(m.replica.address, founders) {
-		case conflict:
+		switch k.next(m.replica.address, initial) {
+		case stepConflict:
 			conflicting, since = k.conflict(), time.Now()
 			continue
-		case use:
+		case stepUse:
 			return m.compare(here, k.origin)
-		case wait:
-			if founders = m.members(); k.origin != nil || len(k.silent(founders)) > 0 {
-				tell(k.waitingFor(founders))
+		case stepWait:
+			if initial = m.members(); k.origin != nil || len(k.unreported(initial)) > 0 {
+				logWait(k.waitingFor(initial))
 			}
-		case copyOwn:
+		case stepImport:
 			if err = m.copy(ctx, k, here); err == nil {
 				return nil
 			}
-		case begin:
+		case stepCreate:
 			if mustExist && !k.keys {
 				return os.ErrNotExist
 			}
@@ -278,8 +278,8 @@ func (m *member) agree(ctx context.Context, here importleveldb.Found, mustExist 
 	return ctx.Err()
 }
 
-// teller returns a function that logs why a database is not open yet, when the reason changes.
-func (m *member) teller() func(reason string) {
+// waitLogger returns a function that logs why a database is not open yet, when the reason changes.
+func (m *member) waitLogger() func(reason string) {
 	last := ""
 	return func(reason string) {
 		if reason != last {
@@ -291,19 +291,19 @@ func (m *member) teller() func(reason string) {
 
 func (m *member) log() *slog.Logger { return m.replica.logger.With("path", m.path, "group", m.group) }
 
-func (k *known) waitingFor(founders []string) string {
+func (k *migrationState) waitingFor(initial []string) string {
 	if k.origin != nil {
 		return address.Short(k.origin.Machine) + " copies its data into the cluster"
 	}
-	silent := k.silent(founders)
-	for i := range silent {
-		silent[i] = address.Short(silent[i])
+	missing := k.unreported(initial)
+	for i := range missing {
+		missing[i] = address.Short(missing[i])
 	}
-	return "these machines have not said whether they have data: " + strings.Join(silent, ", ")
+	return "these machines have not said whether they have data: " + strings.Join(missing, ", ")
 }
 
 // read returns what the extension has, unless there is an error already.
-func (m *member) read(err error) (*known, error) {
+func (m *member) read(err error) (*migrationState, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -312,7 +312,7 @@ func (m *member) read(err error) (*known, error) {
 		return nil, err
 	}
 	defer s.Release()
-	k := &known{machines: map[string]found{}}
+	k := &migrationState{machines: map[string]machineReport{}}
 	users := s.NewIterator(nil, nil)
 	k.keys = users.First()
 	users.Release()
@@ -320,7 +320,7 @@ func (m *member) read(err error) (*known, error) {
 	defer it.Release()
 	for it.Next() {
 		if name, ok := strings.CutPrefix(string(it.Key()), machinePrefix); ok {
-			var f found
+			var f machineReport
 			err = errors.Join(err, json.Unmarshal(it.Value(), &f))
 			k.machines[name] = f
 		} else if string(it.Key()) == originKey {
@@ -331,9 +331,9 @@ func (m *member) read(err error) (*known, error) {
 	return k, errors.Join(err, users.Error(), it.Error())
 }
 
-// said returns what this machine has stored before, if anything.
-func (m *member) said() (f found, err error) {
-	text, err := m.own().Get([]byte(machinePrefix+m.replica.address), nil)
+// loadReport returns what this machine has stored before, if anything.
+func (m *member) loadReport() (f machineReport, err error) {
+	text, err := m.metadata().Get([]byte(machinePrefix+m.replica.address), nil)
 	if errors.Is(err, ErrNotFound) {
 		return f, nil
 	}
@@ -343,17 +343,17 @@ func (m *member) said() (f found, err error) {
 	return f, err
 }
 
-// say stores what this machine has.
-func (m *member) say(here importleveldb.Found) error {
-	text, err := json.Marshal(found{m.path, here.Keys})
+// storeReport stores what this machine has.
+func (m *member) storeReport(here importleveldb.Found) error {
+	text, err := json.Marshal(machineReport{m.path, here.Keys})
 	if err != nil {
 		return err
 	}
-	return m.own().Put([]byte(machinePrefix+m.replica.address), text, nil)
+	return m.metadata().Put([]byte(machinePrefix+m.replica.address), text, nil)
 }
 
 // setOrigin fails with an ErrConflict if another machine has set it since k was read.
-func (m *member) setOrigin(ctx context.Context, k *known, o origin) error {
+func (m *member) setOrigin(ctx context.Context, k *migrationState, o origin) error {
 	text, err := json.Marshal(o)
 	if err != nil {
 		return err
@@ -364,14 +364,14 @@ func (m *member) setOrigin(ctx context.Context, k *known, o origin) error {
 	if k.stored != nil {
 		unchanged = skiff.IfValue([]byte(originKey), k.stored)
 	}
-	if _, err = m.own().WriteIf(ctx, &b, unchanged); err == nil {
+	if _, err = m.metadata().WriteIf(ctx, &b, unchanged); err == nil {
 		k.origin, k.stored = &o, text
 	}
 	return err
 }
 
 // copy copies the data of this machine into the cluster, or continues to.
-func (m *member) copy(ctx context.Context, k *known, here importleveldb.Found) error {
+func (m *member) copy(ctx context.Context, k *migrationState, here importleveldb.Found) error {
 	if !here.Keys {
 		return fmt.Errorf("the cluster has a part of the data that was in %s, and there is none any more; put it back, or move %s away on all machines to start with an empty database", k.origin.Path, m.replica.options.Dir)
 	}
@@ -423,7 +423,7 @@ func (m *member) compare(here importleveldb.Found, o *origin) error {
 	return fmt.Errorf("the cluster %s, and %s here has other data, which nobody would use: move it away. To write it over what the cluster has: skiff load --leveldb DIR --node %s", from, m.path, address.Short(m.node.Address()))
 }
 
-func (k *known) conflict() error {
+func (k *migrationState) conflict() error {
 	with := k.withData()
 	for i, machine := range with {
 		with[i] = k.machines[machine].Path + " on " + address.Short(machine)

@@ -6,27 +6,27 @@ import "testing"
 func TestNextStep(t *testing.T) {
 	const a, b, c = "a", "b", "c"
 	founders := []string{a, b, c}
-	with, without := found{Data: true}, found{}
+	with, without := machineReport{Data: true}, machineReport{}
 	tests := []struct {
 		name  string
-		known known
+		known migrationState
 		self  string
 		want  step
 	}{
-		{"nobody has spoken", known{}, a, wait},
-		{"one is missing", known{machines: map[string]found{a: with, b: without}}, a, wait},
-		{"nobody has data", known{machines: map[string]found{a: without, b: without, c: without}}, b, begin},
-		{"the cluster alone has data", known{machines: map[string]found{a: without, b: without, c: without}, keys: true}, b, begin},
-		{"this one has data", known{machines: map[string]found{a: with, b: without, c: without}}, a, copyOwn},
-		{"another one has data", known{machines: map[string]found{a: with, b: without, c: without}}, b, wait},
-		{"two have data", known{machines: map[string]found{a: with, b: without, c: with}}, b, conflict},
-		{"a machine and the cluster have data", known{machines: map[string]found{a: with, b: without, c: without}, keys: true}, a, conflict},
-		{"this one copies", known{origin: &origin{Machine: a}}, a, copyOwn},
-		{"another one copies", known{origin: &origin{Machine: a}}, c, wait},
-		{"everything is there", known{origin: &origin{Machine: a, Done: true}}, c, use},
-		{"a machine outside the list has data", known{machines: map[string]found{a: without, b: without, c: without, "d": with}}, a, wait},
-		{"nodes that no program runs have keys", known{machines: map[string]found{a: without}, keys: true}, a, begin},
-		{"a machine that joins uses what is there", known{origin: &origin{Done: true}}, "d", use},
+		{"nobody has spoken", migrationState{}, a, stepWait},
+		{"one is missing", migrationState{machines: map[string]machineReport{a: with, b: without}}, a, stepWait},
+		{"nobody has data", migrationState{machines: map[string]machineReport{a: without, b: without, c: without}}, b, stepCreate},
+		{"the cluster alone has data", migrationState{machines: map[string]machineReport{a: without, b: without, c: without}, keys: true}, b, stepCreate},
+		{"this one has data", migrationState{machines: map[string]machineReport{a: with, b: without, c: without}}, a, stepImport},
+		{"another one has data", migrationState{machines: map[string]machineReport{a: with, b: without, c: without}}, b, stepWait},
+		{"two have data", migrationState{machines: map[string]machineReport{a: with, b: without, c: with}}, b, stepConflict},
+		{"a machine and the cluster have data", migrationState{machines: map[string]machineReport{a: with, b: without, c: without}, keys: true}, a, stepConflict},
+		{"this one copies", migrationState{origin: &origin{Machine: a}}, a, stepImport},
+		{"another one copies", migrationState{origin: &origin{Machine: a}}, c, stepWait},
+		{"everything is there", migrationState{origin: &origin{Machine: a, Done: true}}, c, stepUse},
+		{"a machine outside the list has data", migrationState{machines: map[string]machineReport{a: without, b: without, c: without, "d": with}}, a, stepWait},
+		{"nodes that no program runs have keys", migrationState{machines: map[string]machineReport{a: without}, keys: true}, a, stepCreate},
+		{"a machine that joins uses what is there", migrationState{origin: &origin{Done: true}}, "d", stepUse},
 	}
 	for _, test := range tests {
 		if got := test.known.next(test.self, founders); got != test.want {

@@ -13,11 +13,11 @@ import (
 
 // comparison finds what a target lacks, at one moment of both sides.
 type comparison struct {
-	names    *names
+	mapping  *keyMapping
 	from, to view
-	// losses leaves out operations that lose nothing: keys that the target does not have. Less has to be read
+	// lossesOnly leaves out operations that lose nothing: keys that the target does not have. Less has to be read
 	// for that.
-	losses bool
+	lossesOnly bool
 	// empty says that the target has no keys, so there is nothing to compare.
 	empty bool
 
@@ -34,10 +34,10 @@ const (
 
 // each calls do with each operation that the target needs.
 func (c *comparison) each(ctx context.Context, do func(operation) error) error {
-	if c.names.mapped() {
+	if c.mapping.mapped() {
 		return c.eachMapped(ctx, do)
 	}
-	for _, s := range c.names.sections() {
+	for _, s := range c.mapping.sections() {
 		compare := func() error { return c.section(ctx, s, largestPart, do) }
 		if c.empty {
 			compare = func() error { return c.pairs(ctx, s, do) }
@@ -54,9 +54,9 @@ func (c *comparison) section(ctx context.Context, s section, size int64, do func
 		part, from := s, skiff.RangeHash{}
 		var err error
 		if s.excluded {
-			from, err = skiff.HashPairs(nothing, 0, 0)
+			from, err = skiff.HashPairs(emptyIterator, 0, 0)
 		} else {
-			from, err = c.from.Hash(ctx, s.keys, len(c.names.prefix), size)
+			from, err = c.from.Hash(ctx, s.keys, len(c.mapping.prefix), size)
 		}
 		if err != nil {
 			return err
@@ -64,8 +64,8 @@ func (c *comparison) section(ctx context.Context, s section, size int64, do func
 		if more = from.Next != nil; more {
 			part.keys.Limit, s.keys.Start = from.Next, from.Next
 		}
-		copied := c.names.copied(part.keys)
-		to, err := hashAll(ctx, c.to, copied, len(c.names.into))
+		copied := c.mapping.targetRange(part.keys)
+		to, err := hashAll(ctx, c.to, copied, len(c.mapping.into))
 		if err != nil {
 			return err
 		}
@@ -75,7 +75,7 @@ func (c *comparison) section(ctx context.Context, s section, size int64, do func
 		switch {
 		case from.Sum == to.Sum && to.Next == nil:
 			continue
-		case c.losses && to.Keys == 0:
+		case c.lossesOnly && to.Keys == 0:
 			continue
 		case size > smallestPart && to.Keys > 0 && from.Keys > 1:
 			err = c.section(ctx, part, size/partDivisor, do)
@@ -104,7 +104,7 @@ func hashAll(ctx context.Context, v view, r util.Range, trim int) (skiff.RangeHa
 
 // pairs compares a section pair by pair. Both sides have the same order.
 func (c *comparison) pairs(ctx context.Context, s section, do func(operation) error) error {
-	to := c.to.Iterator(c.names.copied(s.keys))
+	to := c.to.Iterator(c.mapping.targetRange(s.keys))
 	defer to.Release()
 	has := to.First()
 	// deleteWhile deletes keys in the target as long as they are not in the source.
@@ -118,7 +118,7 @@ func (c *comparison) pairs(ctx context.Context, s section, do func(operation) er
 	}
 	if !s.excluded {
 		err := eachPair(ctx, c.from, s.keys, func(key, value []byte) error {
-			op, _ := c.names.operation(key, value, false)
+			op, _ := c.mapping.operation(key, value, false)
 			if err := deleteWhile(func(key []byte) bool { return bytes.Compare(key, op.key) < 0 }); err != nil {
 				return err
 			}
@@ -130,7 +130,7 @@ func (c *comparison) pairs(ctx context.Context, s section, do func(operation) er
 				}
 				op.overwrites = true
 			}
-			if c.losses && !op.overwrites {
+			if c.lossesOnly && !op.overwrites {
 				return nil
 			}
 			return do(op)

@@ -26,8 +26,8 @@ func splitCursor(c skiff.Cursor) (cluster string, version uint64, err error) {
 }
 
 const (
-	// quiet is the interval at which the record is written while nothing changes.
-	quiet = 10 * time.Second
+	// idleInterval is the interval at which the record is written while nothing changes.
+	idleInterval = 10 * time.Second
 	// originsInterval is the interval at which a mirror looks for a circle.
 	originsInterval = 30 * time.Second
 	// maxWatched is the number of ranges that a watch can have.
@@ -39,12 +39,12 @@ const (
 
 // follow applies each commit after the record's. While the target applies some, others gather, and go
 // together.
-func (m *running) follow(ctx context.Context) error {
-	g := m.later
-	if m.later = nil; g == nil {
-		g = m.gather(ctx, m.record.Cursor)
+func (m *replicator) follow(ctx context.Context) error {
+	g := m.buffered
+	if m.buffered = nil; g == nil {
+		g = m.bufferChanges(ctx, m.record.Cursor)
 	}
-	defer g.end()
+	defer g.close()
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return g.wait(ctx) })
 	group.Go(func() error { return m.watchOrigins(ctx) })
@@ -66,56 +66,56 @@ func (m *running) follow(ctx context.Context) error {
 }
 
 // withHash returns the cursor of a snapshot with the hash that it lacks: a watch begins with that place.
-func (m *running) withHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor, error) {
-	for commit, err := range m.source.Watch(ctx, &m.names.copiedSections()[0].keys, skiff.After(c)) {
+func (m *replicator) withHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor, error) {
+	for commit, err := range m.source.Watch(ctx, &m.mapping.copiedSections()[0].keys, skiff.After(c)) {
 		return commit.Cursor, err
 	}
 	return "", errs.Ended(ctx)
 }
 
-// gathering receives the changes of the source.
-type gathering struct {
+// changeBuffer receives the changes of the source.
+type changeBuffer struct {
 	queue  *backlog.Queue[skiff.Commit]
 	cancel context.CancelFunc
-	ended  chan struct{}
+	done   chan struct{}
 	err    error // valid when ended is closed
 }
 
-// gather begins to receive the changes after a cursor. The caller calls end.
-func (m *running) gather(ctx context.Context, after skiff.Cursor) *gathering {
+// bufferChanges begins to receive the changes after a cursor. The caller calls end.
+func (m *replicator) bufferChanges(ctx context.Context, after skiff.Cursor) *changeBuffer {
 	ctx, cancel := context.WithCancel(ctx)
-	g := &gathering{queue: backlog.New(maxQueued, sizeOf), cancel: cancel, ended: make(chan struct{})}
+	g := &changeBuffer{queue: backlog.New(maxQueued, sizeOf), cancel: cancel, done: make(chan struct{})}
 	go func() {
-		defer close(g.ended)
+		defer close(g.done)
 		g.err = m.watch(ctx, after, g.queue)
 	}()
 	return g
 }
 
 // wait returns why there are no more changes.
-func (g *gathering) wait(ctx context.Context) error {
+func (g *changeBuffer) wait(ctx context.Context) error {
 	select {
-	case <-g.ended:
+	case <-g.done:
 		return g.err
 	case <-ctx.Done():
 		return errs.Ended(ctx)
 	}
 }
 
-func (g *gathering) end() {
+func (g *changeBuffer) close() {
 	g.cancel()
-	<-g.ended
+	<-g.done
 }
 
 // watch passes all commits after a cursor to a queue.
-func (m *running) watch(ctx context.Context, after skiff.Cursor, q *backlog.Queue[skiff.Commit]) error {
+func (m *replicator) watch(ctx context.Context, after skiff.Cursor, q *backlog.Queue[skiff.Commit]) error {
 	options := []skiff.WatchOption{skiff.After(after), skiff.ProgressEvery(time.Second)}
 	if m.options.Once {
 		options = append(options, skiff.ProgressEvery(0))
 	}
-	sections := m.names.copiedSections()
+	sections := m.mapping.copiedSections()
 	if len(sections) > maxWatched { // operation leaves out what is excluded
-		sections = []section{{keys: *m.names.all()}}
+		sections = []section{{keys: *m.mapping.all()}}
 	}
 	for _, s := range sections[1:] {
 		options = append(options, skiff.AndRange(&s.keys))
@@ -139,7 +139,7 @@ func (m *running) watch(ctx context.Context, after skiff.Cursor, q *backlog.Queu
 
 // watchOrigins ends the mirror if its source has become a copy of its target, through mirrors that were
 // started later.
-func (m *running) watchOrigins(ctx context.Context) error {
+func (m *replicator) watchOrigins(ctx context.Context) error {
 	for {
 		timer := time.NewTimer(originsInterval)
 		select {
@@ -155,26 +155,26 @@ func (m *running) watchOrigins(ctx context.Context) error {
 			return err
 		}
 		if err == nil {
-			m.latest.Store(&o)
+			m.currentOrigins.Store(&o)
 		}
 	}
 }
 
 // apply writes commits, all in one batch.
-func (m *running) apply(ctx context.Context, commits []skiff.Commit) error {
-	next, batch, size, changes, canWait := m.record, new(leveldb.Batch), 0, 0, false
-	if o := m.latest.Load(); o != nil {
+func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
+	next, batch, size, changes, lowPriority := m.record, new(leveldb.Batch), 0, 0, false
+	if o := m.currentOrigins.Load(); o != nil {
 		next.Origins = *o
 	}
 	for _, c := range commits {
 		for _, ch := range c.Changes {
-			if op, ok := m.names.operation(ch.Key, ch.Value, ch.Deleted); ok {
+			if op, ok := m.mapping.operation(ch.Key, ch.Value, ch.Deleted); ok {
 				op.add(batch)
 				size += op.size()
 			}
 		}
 		if changes == 0 && len(c.Changes) > 0 {
-			canWait = m.catchUp.Includes(c.Time)
+			lowPriority = m.catchUp.Includes(c.Time)
 		}
 		changes += len(c.Changes)
 		next.Cursor, next.Version = c.Cursor, c.Version
@@ -184,25 +184,25 @@ func (m *running) apply(ctx context.Context, commits []skiff.Commit) error {
 		}
 	}
 	reached := m.options.Once && next.Version >= m.goal
-	if reached && next.Current.Before(m.begun) {
-		next.Current = m.begun
+	if reached && next.Current.Before(m.startedAt) {
+		next.Current = m.startedAt
 	}
-	if changes == 0 && !reached && next.Current.Sub(m.record.Current) < quiet {
+	if changes == 0 && !reached && next.Current.Sub(m.record.Current) < idleInterval {
 		m.report(func(s *Status) { s.Version, s.Current = next.Version, next.Current })
 		return nil // a later record says so too
 	}
-	if err := m.wait(ctx, size); err != nil {
+	if err := m.throttle(ctx, size); err != nil {
 		return err
 	}
-	if err := m.save(ctx, batch, next, canWait); err != nil {
+	if err := m.save(ctx, batch, next, lowPriority); err != nil {
 		return err
 	}
 	m.reportRecord(batch.Len(), size)
 	return nil
 }
 
-// wait waits until some more bytes may be copied.
-func (m *running) wait(ctx context.Context, size int) error {
+// throttle waits until some more bytes may be copied.
+func (m *replicator) throttle(ctx context.Context, size int) error {
 	if m.options.Rate <= 0 {
 		return nil
 	}

@@ -25,34 +25,34 @@ const recordPrefix = "\x00skiff/mirror/"
 //
 // Open the database with MaxManifestFileSize set to math.MaxInt64: goleveldb can lose committed
 // keys when it rotates its manifest.
-func LevelDB(db *leveldb.DB) Target { return &level{db: db, lives: map[string]life{}} }
+func LevelDB(db *leveldb.DB) Target { return &levelTarget{db: db, heartbeats: map[string]heartbeat{}} }
 
-type level struct {
+type levelTarget struct {
 	db *leveldb.DB
 	mu sync.Mutex // held between the check of a record and the write
 
-	lives map[string]life // by Into, guarded by mu. Only this process can run mirrors into the directory.
+	heartbeats map[string]heartbeat // by Into, guarded by mu. Only this process can run mirrors into the directory.
 }
 
-func (l *level) id(context.Context) (string, error) { return "", nil }
+func (l *levelTarget) id(context.Context) (string, error) { return "", nil }
 
-func (l *level) limits(context.Context) (skiff.Limits, error) {
+func (l *levelTarget) limits(context.Context) (skiff.Limits, error) {
 	return skiff.Limits{MaxKeySize: math.MaxInt32, MaxValueSize: math.MaxInt32, MaxBatchSize: math.MaxInt32}, nil
 }
 
 func recordKey(into []byte) []byte { return append([]byte(recordPrefix), into...) }
 
-func (l *level) load(_ context.Context, into []byte) (record, error) {
+func (l *levelTarget) load(_ context.Context, into []byte) (record, error) {
 	value, err := l.db.Get(recordKey(into), nil)
-	return found(into, value, err)
+	return recordFrom(into, value, err)
 }
 
-func (l *level) loadAll(context.Context) ([]record, error) {
+func (l *levelTarget) loadAll(context.Context) ([]record, error) {
 	return allRecords(l.db.NewIterator(util.BytesPrefix([]byte(recordPrefix)), nil))
 }
 
-func (l *level) save(_ context.Context, data *leveldb.Batch, last, next *record, _ bool) error {
-	stored, encoded, err := next.follow(last)
+func (l *levelTarget) save(_ context.Context, data *leveldb.Batch, last, next *record, _ bool) error {
+	stored, encoded, err := next.encodeAfter(last)
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (l *level) save(_ context.Context, data *leveldb.Batch, last, next *record,
 	return l.db.Write(data, nil) // not synced: after a crash, data and record are from the same time
 }
 
-func (l *level) remove(_ context.Context, last *record) error {
+func (l *levelTarget) remove(_ context.Context, last *record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.db.Delete(recordKey(last.Into), nil)
@@ -100,7 +100,7 @@ func (c *reservedKeys) Delete(key []byte) {
 	}
 }
 
-func (l *level) promote(_ context.Context, last *record) error {
+func (l *levelTarget) promote(_ context.Context, last *record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now, err := l.db.Get(recordKey(last.Into), nil)
@@ -113,7 +113,7 @@ func (l *level) promote(_ context.Context, last *record) error {
 	return l.db.Delete(recordKey(last.Into), &opt.WriteOptions{Sync: true})
 }
 
-func (l *level) write(ctx context.Context, data *leveldb.Batch, r *record) error {
+func (l *levelTarget) write(ctx context.Context, data *leveldb.Batch, r *record) error {
 	if err := checkKeys(data); err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func (l *level) write(ctx context.Context, data *leveldb.Batch, r *record) error
 	return l.db.Write(data, nil)
 }
 
-func (l *level) sign(ctx context.Context, into []byte, last *life) error {
+func (l *levelTarget) storeHeartbeat(ctx context.Context, into []byte, last *heartbeat) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r, err := l.load(ctx, into)
@@ -137,32 +137,32 @@ func (l *level) sign(ctx context.Context, into []byte, last *life) error {
 		err = ErrTakenOver
 	}
 	if err == nil {
-		l.lives[string(into)] = *last
+		l.heartbeats[string(into)] = *last
 	}
 	return err
 }
 
-func (l *level) life(_ context.Context, r *record) (life, error) {
+func (l *levelTarget) lastHeartbeat(_ context.Context, r *record) (heartbeat, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if last := l.lives[string(r.Into)]; last.Run == r.Run {
+	if last := l.heartbeats[string(r.Into)]; last.Run == r.Run {
 		return last, nil
 	}
 	latest := r.Current
 	if r.Time.After(latest) {
 		latest = r.Time
 	}
-	return life{Run: r.Run, At: latest, Ended: true}, nil
+	return heartbeat{Run: r.Run, At: latest, Ended: true}, nil
 }
 
-func (l *level) isFree(ctx context.Context, r *record) (bool, error) {
-	last, err := l.life(ctx, r)
+func (l *levelTarget) hasStopped(ctx context.Context, r *record) (bool, error) {
+	last, err := l.lastHeartbeat(ctx, r)
 	return last.Ended, err
 }
 
-func (l *level) stored(context.Context) ([]storedMirror, error) { return nil, nil }
+func (l *levelTarget) stored(context.Context) ([]storedMirror, error) { return nil, nil }
 
-func (l *level) view(context.Context) (targetView, error) {
+func (l *levelTarget) view(context.Context) (targetView, error) {
 	s, err := l.db.GetSnapshot()
 	if err != nil {
 		return nil, err
@@ -174,7 +174,7 @@ type levelView struct{ *leveldb.Snapshot }
 
 func (v levelView) record(into []byte) (record, error) {
 	value, err := v.Snapshot.Get(recordKey(into), nil)
-	return found(into, value, err)
+	return recordFrom(into, value, err)
 }
 
 func (v levelView) Get(key []byte) ([]byte, error) { return v.Snapshot.Get(key, nil) }

@@ -14,9 +14,9 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// life is a sign of life of a run. Each stores one every ten seconds, also while it copies or waits, and one when
+// heartbeat is a sign of life of a run. Each stores one every ten seconds, also while it copies or waits, and one when
 // it ends. New fields can be added.
-type life struct {
+type heartbeat struct {
 	Run     string // as in the record
 	Name    string `json:",omitempty"` // of the stored mirror that runs, see Stored
 	At      time.Time
@@ -26,17 +26,17 @@ type life struct {
 }
 
 const (
-	// silence is the time without a sign of life after which a run has ended. Released versions give none, but
+	// heartbeatTimeout is the time without a sign of life after which a run has ended. Released versions give none, but
 	// write their record as often, except during a first copy.
-	silence = 30 * time.Second
-	// restart is the time in which a run that has ended may be followed by the next one of the same mirror.
-	restart = 5 * time.Second
-	// farewell bounds the time for the last sign.
-	farewell = 2 * time.Second
+	heartbeatTimeout = 30 * time.Second
+	// restartGrace is the time in which a run that has ended may be followed by the next one of the same mirror.
+	restartGrace = 5 * time.Second
+	// finalHeartbeatTimeout bounds the time for the last sign.
+	finalHeartbeatTimeout = 2 * time.Second
 )
 
-// live reports how the run is, and stores signs of life, until end is called, which stores the last one.
-func (m *running) live(ctx context.Context) (end func()) {
+// startHeartbeats reports how the run is, and stores signs of life, until end is called, which stores the last one.
+func (m *replicator) startHeartbeats(ctx context.Context) (end func()) {
 	living, cancel := context.WithCancel(ctx)
 	// A sign that is on its way is not cancelled: it could arrive after the last one.
 	writing, abandon := context.WithCancel(context.WithoutCancel(ctx))
@@ -45,8 +45,8 @@ func (m *running) live(ctx context.Context) (end func()) {
 	signing.Go(func() {
 		signed, last := time.Time{}, ""
 		for living.Err() == nil {
-			if l := m.sign(); time.Since(signed) >= quiet || l.Trouble != last {
-				if m.target.sign(writing, m.first.Into, &l) == nil { // otherwise the run does not own the range yet
+			if l := m.newHeartbeat(); time.Since(signed) >= idleInterval || l.Trouble != last {
+				if m.target.storeHeartbeat(writing, m.initial.Into, &l) == nil { // otherwise the run does not own the range yet
 					signed, last = l.At, l.Trouble
 				}
 			}
@@ -55,19 +55,19 @@ func (m *running) live(ctx context.Context) (end func()) {
 	})
 	return func() {
 		cancel()
-		defer time.AfterFunc(farewell, abandon).Stop()
+		defer time.AfterFunc(finalHeartbeatTimeout, abandon).Stop()
 		signing.Wait()
-		l := m.sign()
+		l := m.newHeartbeat()
 		l.Ended, l.Trouble = true, ""
-		_ = m.target.sign(writing, m.first.Into, &l) // without it, the run counts as ended a little later
+		_ = m.target.storeHeartbeat(writing, m.initial.Into, &l) // without it, the run counts as ended a little later
 		abandon()
 	}
 }
 
-func (m *running) sign() life {
+func (m *replicator) newHeartbeat() heartbeat {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	l := life{Run: m.first.Run, Name: m.options.stored, At: time.Now(), Latest: m.progress.Latest}
+	l := heartbeat{Run: m.initial.Run, Name: m.options.stored, At: time.Now(), Latest: m.progress.Latest}
 	if m.progress.Trouble != nil {
 		l.Trouble = m.progress.Trouble.Error()
 	}
@@ -85,50 +85,50 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// lives is the extension with signs of life, by Into, and with stored mirrors. Released versions take everything in
+// controlExtension is the extension with signs of life, by Into, and with stored mirrors. Released versions take everything in
 // the extension with the records for a record.
-const lives = "mirrors"
+const controlExtension = "mirrors"
 
-func lifeKey(into []byte) []byte { return append([]byte("life/"), into...) }
+func heartbeatKey(into []byte) []byte { return append([]byte("life/"), into...) }
 
-// sign implements Target.
-func (c cluster) sign(ctx context.Context, into []byte, l *life) error {
+// storeHeartbeat implements Target.
+func (c cluster) storeHeartbeat(ctx context.Context, into []byte, l *heartbeat) error {
 	encoded, err := json.Marshal(l)
 	if err != nil {
 		return err
 	}
 	b := new(leveldb.Batch)
-	b.Put(lifeKey(into), encoded)
-	_, err = c.db.Extension(lives).WriteIf(ctx, b, c.db.Owners().Also(nil, skiff.IfValue(into, []byte(l.Run))))
+	b.Put(heartbeatKey(into), encoded)
+	_, err = c.db.Extension(controlExtension).WriteIf(ctx, b, c.db.Owners().Also(nil, skiff.IfValue(into, []byte(l.Run))))
 	return err
 }
 
-// life implements Target.
-func (c cluster) life(ctx context.Context, r *record) (l life, err error) {
-	encoded, _, err := c.db.Extension(lives).GetVersioned(ctx, lifeKey(r.Into))
+// lastHeartbeat implements Target.
+func (c cluster) lastHeartbeat(ctx context.Context, r *record) (l heartbeat, err error) {
+	encoded, _, err := c.db.Extension(controlExtension).GetVersioned(ctx, heartbeatKey(r.Into))
 	if errors.Is(err, leveldb.ErrNotFound) {
-		return life{}, nil
+		return heartbeat{}, nil
 	}
 	if err == nil {
 		err = json.Unmarshal(encoded, &l)
 	}
 	if err == nil && l.Run != r.Run { // a released version runs the mirror
-		l = life{}
+		l = heartbeat{}
 	}
 	return l, err
 }
 
-// isFree implements Target. It compares no clocks: it waits for the next sign of life.
-func (c cluster) isFree(ctx context.Context, r *record) (bool, error) {
-	first, err := c.life(ctx, r)
+// hasStopped implements Target. It compares no clocks: it waits for the next sign of life.
+func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
+	first, err := c.lastHeartbeat(ctx, r)
 	if err != nil {
 		return false, err
 	}
-	patience := silence
+	timeout := heartbeatTimeout
 	if first.Ended {
-		patience = restart
+		timeout = restartGrace
 	}
-	for begun := time.Now(); time.Since(begun) < patience; {
+	for begun := time.Now(); time.Since(begun) < timeout; {
 		if err := sleep(ctx, time.Second); err != nil {
 			return false, err
 		}
@@ -139,7 +139,7 @@ func (c cluster) isFree(ctx context.Context, r *record) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		last, err := c.life(ctx, &now)
+		last, err := c.lastHeartbeat(ctx, &now)
 		if err != nil || now.Writes != r.Writes || !last.At.Equal(first.At) {
 			return false, err
 		}
@@ -147,14 +147,14 @@ func (c cluster) isFree(ctx context.Context, r *record) (bool, error) {
 	return true, nil
 }
 
-// yield returns an error if a run that must not be interrupted writes to the range of a record: that of another source,
+// checkTakeover returns an error if a run that must not be interrupted writes to the range of a record: that of another source,
 // or, for a stored mirror, one that somebody has started by hand.
-func (m *running) yield(ctx context.Context, r *record) error {
-	other := r.Source != m.first.Source
+func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
+	other := r.Source != m.initial.Source
 	if !other && m.options.stored == "" {
 		return nil
 	}
-	l, err := m.target.life(ctx, r)
+	l, err := m.target.lastHeartbeat(ctx, r)
 	if err != nil || !other && l.Name == m.options.stored {
 		return err
 	}
@@ -166,7 +166,7 @@ func (m *running) yield(ctx context.Context, r *record) error {
 		*s = r.status()
 		s.Trouble = fmt.Errorf("a mirror of cluster %s has written to %q: waiting to see whether it still runs", r.Source, r.Into)
 	})
-	free, err := m.target.isFree(ctx, r)
+	free, err := m.target.hasStopped(ctx, r)
 	switch {
 	case err != nil:
 		return err

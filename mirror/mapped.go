@@ -13,21 +13,21 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-var nothing = iterator.NewEmptyIterator(nil)
+var emptyIterator = iterator.NewEmptyIterator(nil)
 
 // keyHash stands for a key of the target.
 type keyHash [16]byte
 
-// copied is a pair of the target.
-type copied struct {
+// targetEntry is a pair of the target.
+type targetEntry struct {
 	key   keyHash
 	value [8]byte // a hash
 	found bool    // in the source
 }
 
-// maxShare is how many keys are compared at a time, which bounds the memory. With more keys, both sides are
+// maxShardKeys is how many keys are compared at a time, which bounds the memory. With more keys, both sides are
 // read several times.
-const maxShare = 2 << 20
+const maxShardKeys = 2 << 20
 
 func hashKey(key []byte) keyHash {
 	sum := sha256.Sum256(key)
@@ -42,7 +42,7 @@ func hashValue(value []byte) [8]byte {
 func (h keyHash) compare(other keyHash) int { return bytes.Compare(h[:], other[:]) }
 
 // in reports whether a hash belongs to one of several shares.
-func (h keyHash) in(share, of uint64) bool { return binary.BigEndian.Uint64(h[:])%of == share }
+func (h keyHash) in(shard, of uint64) bool { return binary.BigEndian.Uint64(h[:])%of == shard }
 
 // eachMapped is each for a mirror that changes keys or values. The order of keys can differ between the two
 // sides, and hashes of ranges say nothing.
@@ -51,35 +51,35 @@ func (c *comparison) eachMapped(ctx context.Context, do func(operation) error) e
 	for _, side := range []struct {
 		view
 		keys util.Range
-	}{{c.from, *c.names.all()}, {c.to, *util.BytesPrefix(c.names.into)}} {
+	}{{c.from, *c.mapping.all()}, {c.to, *util.BytesPrefix(c.mapping.into)}} {
 		h, err := hashAll(ctx, side, side.keys, 0)
 		if err != nil {
 			return err
 		}
 		largest = max(largest, h.Keys)
 	}
-	for share, of := uint64(0), uint64(largest/maxShare+1); share < of; share++ {
-		if err := c.share(ctx, share, of, do); err != nil {
+	for shard, of := uint64(0), uint64(largest/maxShardKeys+1); shard < of; shard++ {
+		if err := c.compareShard(ctx, shard, of, do); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// share compares one share of the keys.
-func (c *comparison) share(ctx context.Context, share, of uint64, do func(operation) error) error {
-	var has []copied
-	err := c.eachCopied(ctx, share, of, func(key, value []byte) error {
-		has = append(has, copied{key: hashKey(key), value: hashValue(value)})
+// shard compares one share of the keys.
+func (c *comparison) compareShard(ctx context.Context, shard, of uint64, do func(operation) error) error {
+	var has []targetEntry
+	err := c.eachCopied(ctx, shard, of, func(key, value []byte) error {
+		has = append(has, targetEntry{key: hashKey(key), value: hashValue(value)})
 		return nil
 	})
 	if err != nil {
 		return err
 	}
 	c.keys += int64(len(has))
-	slices.SortFunc(has, func(a, b copied) int { return a.key.compare(b.key) })
-	find := func(key keyHash) *copied {
-		i, found := slices.BinarySearchFunc(has, key, func(p copied, key keyHash) int { return p.key.compare(key) })
+	slices.SortFunc(has, func(a, b targetEntry) int { return a.key.compare(b.key) })
+	find := func(key keyHash) *targetEntry {
+		i, found := slices.BinarySearchFunc(has, key, func(p targetEntry, key keyHash) int { return p.key.compare(key) })
 		if !found {
 			return nil
 		}
@@ -88,7 +88,7 @@ func (c *comparison) share(ctx context.Context, share, of uint64, do func(operat
 	var wanted []keyHash
 	err = c.eachOperation(ctx, func(_ []byte, op operation) error {
 		h := hashKey(op.key)
-		if !h.in(share, of) || op.deletes {
+		if !h.in(shard, of) || op.deletes {
 			return nil
 		}
 		wanted = append(wanted, h)
@@ -99,7 +99,7 @@ func (c *comparison) share(ctx context.Context, share, of uint64, do func(operat
 			}
 			op.overwrites = true
 		}
-		if c.losses && !op.overwrites {
+		if c.lossesOnly && !op.overwrites {
 			return nil
 		}
 		return do(op)
@@ -110,13 +110,13 @@ func (c *comparison) share(ctx context.Context, share, of uint64, do func(operat
 	slices.SortFunc(wanted, keyHash.compare)
 	for i := 1; i < len(wanted); i++ {
 		if wanted[i] == wanted[i-1] {
-			return c.twice(ctx, wanted[i])
+			return c.collisionError(ctx, wanted[i])
 		}
 	}
-	if !slices.ContainsFunc(has, func(p copied) bool { return !p.found }) {
+	if !slices.ContainsFunc(has, func(p targetEntry) bool { return !p.found }) {
 		return nil
 	}
-	return c.eachCopied(ctx, share, of, func(key, _ []byte) error {
+	return c.eachCopied(ctx, shard, of, func(key, _ []byte) error {
 		if find(hashKey(key)).found {
 			return nil
 		}
@@ -125,9 +125,9 @@ func (c *comparison) share(ctx context.Context, share, of uint64, do func(operat
 }
 
 // eachCopied calls do with the pairs of the target in one share.
-func (c *comparison) eachCopied(ctx context.Context, share, of uint64, do func(key, value []byte) error) error {
-	return eachPair(ctx, c.to, *util.BytesPrefix(c.names.into), func(key, value []byte) error {
-		if !hashKey(key).in(share, of) {
+func (c *comparison) eachCopied(ctx context.Context, shard, of uint64, do func(key, value []byte) error) error {
+	return eachPair(ctx, c.to, *util.BytesPrefix(c.mapping.into), func(key, value []byte) error {
+		if !hashKey(key).in(shard, of) {
 			return nil
 		}
 		return do(key, value)
@@ -136,9 +136,9 @@ func (c *comparison) eachCopied(ctx context.Context, share, of uint64, do func(k
 
 // eachOperation calls do with a key of the source, and the operation for its pair.
 func (c *comparison) eachOperation(ctx context.Context, do func(key []byte, op operation) error) error {
-	for _, s := range c.names.copiedSections() {
+	for _, s := range c.mapping.copiedSections() {
 		err := eachPair(ctx, c.from, s.keys, func(key, value []byte) error {
-			if op, ok := c.names.operation(key, value, false); ok {
+			if op, ok := c.mapping.operation(key, value, false); ok {
 				return do(key, op)
 			}
 			return nil
@@ -150,8 +150,8 @@ func (c *comparison) eachOperation(ctx context.Context, do func(key []byte, op o
 	return nil
 }
 
-// twice returns the error for two keys that become the same one.
-func (c *comparison) twice(ctx context.Context, h keyHash) error {
+// collisionError returns the error for two keys that become the same one.
+func (c *comparison) collisionError(ctx context.Context, h keyHash) error {
 	var keys [][]byte
 	err := c.eachOperation(ctx, func(key []byte, op operation) error {
 		if hashKey(op.key) == h && !op.deletes {

@@ -112,7 +112,7 @@ func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error 
 	if err != nil {
 		return wrap("start", err)
 	}
-	defer m.live(ctx)()
+	defer m.startHeartbeats(ctx)()
 	for {
 		if m.compare || m.record.Copying {
 			err := m.repair(ctx)

@@ -9,16 +9,16 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// names says under which keys a mirror copies what.
-type names struct {
+// keyMapping says under which keys a mirror copies what.
+type keyMapping struct {
 	prefix, into []byte
 	exclude      [][]byte // ascending, none begins with another one
 	mapKey       func(key []byte) []byte
 	mapValue     func(key, value []byte) []byte
 }
 
-func newNames(o Options) (names, error) {
-	n := names{prefix: o.Prefix, into: o.Into, mapKey: o.MapKey, mapValue: o.MapValue}
+func newKeyMapping(o Options) (keyMapping, error) {
+	n := keyMapping{prefix: o.Prefix, into: o.Into, mapKey: o.MapKey, mapValue: o.MapValue}
 	sorted := slices.Clone(o.Exclude)
 	slices.SortFunc(sorted, bytes.Compare)
 	for _, e := range sorted {
@@ -36,14 +36,14 @@ func newNames(o Options) (names, error) {
 }
 
 // mapped reports whether keys or values change on their way.
-func (n *names) mapped() bool { return n.mapKey != nil || n.mapValue != nil }
+func (n *keyMapping) mapped() bool { return n.mapKey != nil || n.mapValue != nil }
 
-func (n *names) excluded(key []byte) bool {
+func (n *keyMapping) excluded(key []byte) bool {
 	return slices.ContainsFunc(n.exclude, func(e []byte) bool { return bytes.HasPrefix(key, e) })
 }
 
 // key returns the key in the target of one in the source, nil if it is not copied.
-func (n *names) key(key []byte) []byte {
+func (n *keyMapping) key(key []byte) []byte {
 	if n.excluded(key) {
 		return nil
 	}
@@ -64,7 +64,7 @@ type operation struct {
 }
 
 // operation returns what to do in the target for a pair in the source. ok is false if the key is not copied.
-func (n *names) operation(key, value []byte, deleted bool) (op operation, ok bool) {
+func (n *keyMapping) operation(key, value []byte, deleted bool) (op operation, ok bool) {
 	if op.key = n.key(key); op.key == nil {
 		return op, false
 	}
@@ -85,7 +85,7 @@ type section struct {
 }
 
 // sections divides the source's range.
-func (n *names) sections() (all []section) {
+func (n *keyMapping) sections() (all []section) {
 	r := *n.all()
 	for _, e := range n.exclude {
 		out := util.BytesPrefix(e)
@@ -100,8 +100,8 @@ func (n *names) sections() (all []section) {
 	return slices.DeleteFunc(all, func(s section) bool { return s.keys.Limit != nil && bytes.Compare(s.keys.Start, s.keys.Limit) >= 0 })
 }
 
-// copied returns the range in the target of one in the source, if keys are not mapped.
-func (n *names) copied(r util.Range) util.Range {
+// targetRange returns the range in the target of one in the source, if keys are not mapped.
+func (n *keyMapping) targetRange(r util.Range) util.Range {
 	c := util.Range{Start: slices.Concat(n.into, r.Start[len(n.prefix):]), Limit: util.BytesPrefix(n.into).Limit}
 	if r.Limit != nil && bytes.HasPrefix(r.Limit, n.prefix) {
 		c.Limit = slices.Concat(n.into, r.Limit[len(n.prefix):])
@@ -110,7 +110,7 @@ func (n *names) copied(r util.Range) util.Range {
 }
 
 // copiedSections returns the sections that are copied.
-func (n *names) copiedSections() []section {
+func (n *keyMapping) copiedSections() []section {
 	return slices.DeleteFunc(n.sections(), func(s section) bool { return s.excluded })
 }
 
@@ -124,4 +124,4 @@ func (op operation) add(b *leveldb.Batch) {
 }
 
 // all returns the source's range.
-func (n *names) all() *util.Range { return util.BytesPrefix(n.prefix) }
+func (n *keyMapping) all() *util.Range { return util.BytesPrefix(n.prefix) }

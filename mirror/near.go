@@ -29,13 +29,13 @@ type Near struct {
 	copy, source *skiff.DB
 	into         []byte
 	ctx          context.Context // for all calls; Background without WithContext
-	shared       *progress
+	shared       *nearState
 }
 
-// progress is shared by the handles of a Near.
-type progress struct {
-	written atomic.Uint64         // the latest version of a copied key that was written
-	names   atomic.Pointer[names] // of the mirror, nil if not known
+// nearState is shared by the handles of a Near.
+type nearState struct {
+	written atomic.Uint64              // the latest version of a copied key that was written
+	mapping atomic.Pointer[keyMapping] // of the mirror, nil if not known
 }
 
 // Patience is how long a read waits for the mirror.
@@ -44,7 +44,7 @@ const Patience = 2 * time.Second
 // DB returns a database that reads in the copy of a mirror that runs, and writes to its source. into is
 // [Options.Into]. The mirror must not change keys or values.
 func DB(copy, source *skiff.DB, into []byte) *Near {
-	return &Near{copy, source, into, context.Background(), new(progress)}
+	return &Near{copy, source, into, context.Background(), new(nearState)}
 }
 
 // WithContext returns a handle whose calls end with ctx.
@@ -79,7 +79,7 @@ func (n *Near) NewIterator(slice *util.Range, ro *opt.ReadOptions) (it iterator.
 	err := n.read(*slice, func(s *skiff.Snapshot, r util.Range, cut int) error {
 		it = s.NewIterator(&r, ro)
 		if cut >= 0 {
-			it = &renamed{Iterator: it, from: n.into, to: slice.Start[:cut:cut]}
+			it = &prefixIterator{Iterator: it, from: n.into, to: slice.Start[:cut:cut]}
 		}
 		return nil
 	})
@@ -108,7 +108,7 @@ func (n *Near) Write(b *leveldb.Batch, _ *opt.WriteOptions) error {
 	ctx, cancel := context.WithTimeout(n.ctx, writeTimeout)
 	defer cancel()
 	version, err := n.source.WriteIf(ctx, b)
-	if names := n.shared.names.Load(); err != nil || names != nil && !names.copiesAny(b) {
+	if mapping := n.shared.mapping.Load(); err != nil || mapping != nil && !mapping.copiesAny(b) {
 		return err
 	}
 	for last := n.shared.written.Load(); version > last && !n.shared.written.CompareAndSwap(last, version); {
@@ -125,14 +125,14 @@ func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, cu
 	if keys.Limit != nil && bytes.Compare(keys.Start, keys.Limit) > 0 {
 		keys.Limit = keys.Start
 	}
-	if known := n.shared.names.Load(); known == nil || known.copies(keys) {
+	if known := n.shared.mapping.Load(); known == nil || known.copies(keys) {
 		ctx, cancel := context.WithTimeout(n.ctx, Patience)
-		s, names := n.recent(ctx)
+		s, mapping := n.freshSnapshot(ctx)
 		cancel()
 		if s != nil {
 			defer s.Release()
-			if names.copies(keys) {
-				return fn(s, names.copied(keys), len(names.prefix))
+			if mapping.copies(keys) {
+				return fn(s, mapping.targetRange(keys), len(mapping.prefix))
 			}
 		}
 	}
@@ -145,24 +145,24 @@ func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, cu
 }
 
 // copiesAny reports whether a batch has a key that is copied.
-func (n *names) copiesAny(b *leveldb.Batch) bool {
-	c := copiedKeys{names: n}
+func (n *keyMapping) copiesAny(b *leveldb.Batch) bool {
+	c := copiedKeys{mapping: n}
 	return b.Replay(&c) != nil || c.any
 }
 
 type copiedKeys struct {
-	names *names
-	any   bool
+	mapping *keyMapping
+	any     bool
 }
 
 func (c *copiedKeys) Put(key, _ []byte) { c.Delete(key) }
 
 func (c *copiedKeys) Delete(key []byte) {
-	c.any = c.any || bytes.HasPrefix(key, c.names.prefix) && !c.names.excluded(key)
+	c.any = c.any || bytes.HasPrefix(key, c.mapping.prefix) && !c.mapping.excluded(key)
 }
 
 // copies reports whether all keys in a range are copied.
-func (n *names) copies(r util.Range) bool {
+func (n *keyMapping) copies(r util.Range) bool {
 	all := n.all()
 	if !bytes.HasPrefix(r.Start, n.prefix) || all.Limit != nil && (r.Limit == nil || bytes.Compare(r.Limit, all.Limit) > 0) {
 		return false
@@ -173,16 +173,16 @@ func (n *names) copies(r util.Range) bool {
 	})
 }
 
-// recent returns a snapshot of the copy that has all that was written here, nil if there is none in time.
-func (n *Near) recent(ctx context.Context) (*skiff.Snapshot, *names) {
+// freshSnapshot returns a snapshot of the copy that has all that was written here, nil if there is none in time.
+func (n *Near) freshSnapshot(ctx context.Context) (*skiff.Snapshot, *keyMapping) {
 	for {
 		r, err := Cluster(n.copy).load(ctx, n.into)
 		if err != nil || r.Copying || r.Promoted {
-			n.shared.names.Store(nil)
+			n.shared.mapping.Store(nil)
 			return nil, nil
 		}
-		known := &names{prefix: r.Prefix, into: n.into, exclude: r.Exclude}
-		n.shared.names.Store(known)
+		known := &keyMapping{prefix: r.Prefix, into: n.into, exclude: r.Exclude}
+		n.shared.mapping.Store(known)
 		if r.Version >= n.shared.written.Load() {
 			return n.snapshot(), known
 		}
@@ -223,13 +223,13 @@ func (n *Near) wait(ctx context.Context) error {
 	return errs.Ended(ctx)
 }
 
-// renamed returns keys with another prefix.
-type renamed struct {
+// prefixIterator returns keys with another prefix.
+type prefixIterator struct {
 	iterator.Iterator
 	from, to []byte
 }
 
-func (it *renamed) Key() []byte {
+func (it *prefixIterator) Key() []byte {
 	key := it.Iterator.Key()
 	if key == nil {
 		return nil
@@ -237,7 +237,7 @@ func (it *renamed) Key() []byte {
 	return slices.Concat(it.to, key[len(it.from):])
 }
 
-func (it *renamed) Seek(key []byte) bool {
+func (it *prefixIterator) Seek(key []byte) bool {
 	if !bytes.HasPrefix(key, it.to) { // before or after all keys
 		if bytes.Compare(key, it.to) < 0 {
 			return it.First()

@@ -8,7 +8,7 @@ import (
 )
 
 // report changes the status of the run, and passes it on.
-func (m *running) report(change func(*Status)) {
+func (m *replicator) report(change func(*Status)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	change(&m.progress)
@@ -19,7 +19,7 @@ func (m *running) report(change func(*Status)) {
 }
 
 // reportRecord reports the record that the target has now, and what was copied since.
-func (m *running) reportRecord(keys, bytes int) {
+func (m *replicator) reportRecord(keys, bytes int) {
 	m.report(func(s *Status) {
 		next := m.record.status()
 		next.Keys, next.Bytes, next.Latest, next.Trouble = s.Keys+int64(keys), s.Bytes+int64(bytes), s.Latest, s.Trouble
@@ -30,11 +30,11 @@ func (m *running) reportRecord(keys, bytes int) {
 	})
 }
 
-// slow is the time after which a write to the target is reported.
-const slow = 5 * time.Second
+// slowWrite is the time after which a write to the target is reported.
+const slowWrite = 5 * time.Second
 
 // reportLatest reports the source's latest version each second until ctx ends, or why nothing arrives.
-func (m *running) reportLatest(ctx context.Context) {
+func (m *replicator) reportLatest(ctx context.Context) {
 	for sleep(ctx, time.Second) == nil {
 		asked, cancel := context.WithTimeout(ctx, 5*time.Second)
 		stats, err := m.source.NodeStats(asked)
@@ -42,7 +42,7 @@ func (m *running) reportLatest(ctx context.Context) {
 		if err == nil && stats.Leader == "" { // a node answers without quorum, too
 			err = fmt.Errorf("the source has no leader: %s", stats.WaitingFor)
 		}
-		if since := m.saving.Load(); since != nil && time.Since(*since) > slow {
+		if since := m.saving.Load(); since != nil && time.Since(*since) > slowWrite {
 			err = errors.Join(err, fmt.Errorf("the target has not answered for %v", time.Since(*since).Round(time.Second)))
 		}
 		if refused := m.refused.Load(); refused != nil {

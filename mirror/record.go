@@ -49,8 +49,8 @@ type origin struct {
 
 const recordFormat = 1
 
-// follow encodes the record as the one after last, which is nil for none.
-func (r *record) follow(last *record) (stored, encoded []byte, err error) {
+// encodeAfter encodes the record as the one after last, which is nil for none.
+func (r *record) encodeAfter(last *record) (stored, encoded []byte, err error) {
 	if last != nil {
 		stored, r.Writes = last.stored, last.Writes+1
 	}
@@ -70,8 +70,8 @@ func decodeRecord(b []byte) (r record, err error) {
 	return r, nil
 }
 
-// selects reports whether two records select the same keys of a source.
-func (r *record) selects(other *record) bool {
+// sameSelection reports whether two records select the same keys of a source.
+func (r *record) sameSelection(other *record) bool {
 	return bytes.Equal(r.Prefix, other.Prefix) && slices.EqualFunc(r.Exclude, other.Exclude, bytes.Equal)
 }
 

@@ -36,15 +36,15 @@ func encodeJSON(t *testing.T, v any) []byte {
 // Records are in the clusters and directories of users.
 func TestRecordFormat(t *testing.T) {
 	first, next := sampleRecord(), sampleRecord()
-	if _, _, err := first.follow(nil); err != nil {
+	if _, _, err := first.encodeAfter(nil); err != nil {
 		t.Fatal(err)
 	}
-	before, encoded, err := next.follow(first)
+	before, encoded, err := next.encodeAfter(first)
 	if err != nil || &before[0] != &first.stored[0] || next.Writes != 1 {
 		t.Errorf("%v, after %d writes", err, next.Writes)
 	}
 	at := time.Date(2026, 1, 2, 3, 4, 5, 6000, time.UTC)
-	stored, last, why := sampleStored(at), &life{"RUN", "berlin", at, true, "no answer", 7}, &failure{at, "no answer"}
+	stored, last, why := sampleStored(at), &heartbeat{"RUN", "berlin", at, true, "no answer", 7}, &failure{at, "no answer"}
 	golden.Compare(t, "testdata/record.golden", []golden.Encoding{
 		{Name: "record", Bytes: encoded}, {Name: "stored", Bytes: encodeJSON(t, stored)},
 		{Name: "life", Bytes: encodeJSON(t, last)}, {Name: "failure", Bytes: encodeJSON(t, why)},
@@ -58,7 +58,7 @@ func TestRecordFormat(t *testing.T) {
 
 func FuzzDecodeRecord(f *testing.F) {
 	r := sampleRecord()
-	_, encoded, err := r.follow(nil)
+	_, encoded, err := r.encodeAfter(nil)
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -47,7 +47,7 @@ const maxExamples = 5
 //
 // It compares hashes, while [skiff.WithResync] would send all keys again after each gap, with no count of what would be lost
 // before the first of them is applied.
-func (m *running) repair(ctx context.Context) error {
+func (m *replicator) repair(ctx context.Context) error {
 	for {
 		err := m.compareAndCopy(ctx)
 		if !lostNode(err) {
@@ -62,7 +62,7 @@ func lostNode(err error) bool {
 	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected)
 }
 
-func (m *running) compareAndCopy(ctx context.Context) error {
+func (m *replicator) compareAndCopy(ctx context.Context) error {
 	if err := m.reload(ctx); err != nil {
 		return err
 	}
@@ -86,10 +86,10 @@ func (m *running) compareAndCopy(ctx context.Context) error {
 	if err := m.claim(ctx, snapshot{s}, cluster); err != nil {
 		return err
 	}
-	later := m.gather(ctx, cursor) // the log may be gone after the copy
+	later := m.bufferChanges(ctx, cursor) // the log may be gone after the copy
 	defer func() {
-		if m.later != later {
-			later.end()
+		if m.buffered != later {
+			later.close()
 		}
 	}()
 	kept, err := m.copy(ctx, snapshot{s})
@@ -103,17 +103,17 @@ func (m *running) compareAndCopy(ctx context.Context) error {
 	if err := m.save(ctx, nil, next, false); err != nil {
 		return err
 	}
-	m.later = later
+	m.buffered = later
 	m.reportRecord(0, 0)
 	return nil
 }
 
 // reload loads the record again, since the last save may have been applied although it was interrupted.
-func (m *running) reload(ctx context.Context) error {
+func (m *replicator) reload(ctx context.Context) error {
 	if !m.owned {
 		return nil
 	}
-	r, err := m.target.load(ctx, m.first.Into)
+	r, err := m.target.load(ctx, m.initial.Into)
 	if err == nil && (r.Run != m.record.Run || r.Promoted) {
 		err = ErrTakenOver
 	}
@@ -125,9 +125,9 @@ func (m *running) reload(ctx context.Context) error {
 
 // claim checks what a repair would lose, and makes this process the only one that writes to the range. Before
 // that others could write, so it checks again afterwards.
-func (m *running) claim(ctx context.Context, from view, cluster string) error {
+func (m *replicator) claim(ctx context.Context, from view, cluster string) error {
 	never := m.record.stored == nil || m.record.Promoted
-	other := !never && (m.record.Source != cluster || !m.record.selects(&m.first))
+	other := !never && (m.record.Source != cluster || !m.record.sameSelection(&m.initial))
 	for {
 		if err := m.check(ctx, from, never, other); err != nil {
 			if never && m.owned {
@@ -135,11 +135,11 @@ func (m *running) claim(ctx context.Context, from view, cluster string) error {
 			}
 			return err
 		}
-		next := m.first
+		next := m.initial
 		next.Source, next.Version, next.Merged, next.Time = cluster, m.record.Version, m.record.Merged, time.Now()
 		next.Origins = append([]origin{{cluster, next.Prefix}}, next.Origins[1:]...)
 		owned := m.owned
-		if !owned || !m.record.Copying || m.record.Source != cluster || !m.record.selects(&next) {
+		if !owned || !m.record.Copying || m.record.Source != cluster || !m.record.sameSelection(&next) {
 			if err := m.save(ctx, nil, next, false); err != nil {
 				return err
 			}
@@ -155,7 +155,7 @@ func (m *running) claim(ctx context.Context, from view, cluster string) error {
 }
 
 // checkOthers withdraws if another mirror has begun to write to the same keys at the same time.
-func (m *running) checkOthers(ctx context.Context) error {
+func (m *replicator) checkOthers(ctx context.Context) error {
 	into, err := m.target.loadAll(ctx)
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func (m *running) checkOthers(ctx context.Context) error {
 
 // check returns a DifferenceError if a repair would lose too much. never says that no mirror has written the
 // range, other that it is a copy of another source, or of other keys.
-func (m *running) check(ctx context.Context, from view, never, other bool) error {
+func (m *replicator) check(ctx context.Context, from view, never, other bool) error {
 	to, err := m.target.view(ctx)
 	if err != nil {
 		return err
@@ -177,8 +177,8 @@ func (m *running) check(ctx context.Context, from view, never, other bool) error
 	if m.options.OnDifference != Stop || m.isEmpty(to) {
 		return nil
 	}
-	d := DifferenceError{Into: m.first.Into, Foreign: never || m.record.Merged}
-	c := comparison{names: &m.names, from: from, to: to, losses: true}
+	d := DifferenceError{Into: m.initial.Into, Foreign: never || m.record.Merged}
+	c := comparison{mapping: &m.mapping, from: from, to: to, lossesOnly: true}
 	err = c.each(ctx, func(op operation) error {
 		switch {
 		case op.deletes:
@@ -218,8 +218,8 @@ func keepOpen(ctx context.Context, views ...view) (stop func()) {
 	return func() { cancel(); reading.Wait() }
 }
 
-func (m *running) isEmpty(to view) bool {
-	it := to.Iterator(*util.BytesPrefix(m.first.Into))
+func (m *replicator) isEmpty(to view) bool {
+	it := to.Iterator(*util.BytesPrefix(m.initial.Into))
 	defer it.Release()
 	return !it.First() && it.Error() == nil
 }
@@ -232,32 +232,32 @@ const (
 )
 
 // copy writes what the target lacks. It returns whether it has kept keys that the source lacks.
-func (m *running) copy(ctx context.Context, from view) (kept bool, err error) {
+func (m *replicator) copy(ctx context.Context, from view) (kept bool, err error) {
 	to, err := m.target.view(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer to.Release()
-	expected, owner := m.expected(ctx), m.record
+	expected, owner := m.estimateSize(ctx), m.record
 	m.report(func(s *Status) { s.Expected = expected })
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(writers)
 	batch, size := new(leveldb.Batch), 0
 	send := func() error {
 		defer keepOpen(ctx, from, to)()
-		if err := m.wait(ctx, size); err != nil {
+		if err := m.throttle(ctx, size); err != nil {
 			return err
 		}
 		full := batch
 		group.Go(func() error {
-			return m.untilSpace(ctx, func() error { return m.target.write(ctx, full, &owner) })
+			return m.retryWhileFull(ctx, func() error { return m.target.write(ctx, full, &owner) })
 		})
 		m.reportRecord(full.Len(), size)
 		batch, size = new(leveldb.Batch), 0
 		return nil
 	}
 	most := min(batchSize, m.limits.MaxBatchSize/2)
-	c := comparison{names: &m.names, from: from, to: to, empty: m.isEmpty(to)}
+	c := comparison{mapping: &m.mapping, from: from, to: to, empty: m.isEmpty(to)}
 	err = c.each(ctx, func(op operation) error {
 		if op.deletes && m.options.OnDifference == Merge {
 			kept = true
@@ -281,9 +281,9 @@ func (m *running) copy(ctx context.Context, from view) (kept bool, err error) {
 	return kept, err
 }
 
-// expected estimates the bytes to copy.
-func (m *running) expected(ctx context.Context) int64 {
-	sizes, err := m.source.WithContext(ctx).SizeOf([]util.Range{*util.BytesPrefix(m.names.prefix)})
+// estimateSize estimates the bytes to copy.
+func (m *replicator) estimateSize(ctx context.Context) int64 {
+	sizes, err := m.source.WithContext(ctx).SizeOf([]util.Range{*util.BytesPrefix(m.mapping.prefix)})
 	if err != nil {
 		return 0 // only a figure
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// untilSpace repeats a write while the target's disks are full, and reports that as the run's
+// retryWhileFull repeats a write while the target's disks are full, and reports that as the run's
 // trouble. With Once it returns the error instead, so that a scheduled run ends.
-func (m *running) untilSpace(ctx context.Context, write func() error) error {
+func (m *replicator) retryWhileFull(ctx context.Context, write func() error) error {
 	for {
 		err := write()
 		if !errors.Is(err, skiff.ErrNoSpace) || m.options.Once {
@@ -24,8 +24,8 @@ func (m *running) untilSpace(ctx context.Context, write func() error) error {
 			return err
 		}
 		// A full target refuses a write before it checks the owner, so a promotion would go unnoticed.
-		r, err := m.target.load(ctx, m.first.Into)
-		if err == nil && (r.Run != m.first.Run || r.Promoted) {
+		r, err := m.target.load(ctx, m.initial.Into)
+		if err == nil && (r.Run != m.initial.Run || r.Promoted) {
 			err = ErrTakenOver
 		}
 		if err != nil {
@@ -36,8 +36,8 @@ func (m *running) untilSpace(ctx context.Context, write func() error) error {
 
 // applyWithSpace is apply for a target that may be full. A batch with one put is refused as a whole,
 // so the commits before the first put are applied separately then: their deletions free space.
-func (m *running) applyWithSpace(ctx context.Context, commits []skiff.Commit) error {
-	return m.untilSpace(ctx, func() error {
+func (m *replicator) applyWithSpace(ctx context.Context, commits []skiff.Commit) error {
+	return m.retryWhileFull(ctx, func() error {
 		err := m.apply(ctx, commits)
 		if !errors.Is(err, skiff.ErrNoSpace) {
 			return err
@@ -53,9 +53,9 @@ func (m *running) applyWithSpace(ctx context.Context, commits []skiff.Commit) er
 }
 
 // puts reports whether a commit puts a key in the target.
-func (m *running) puts(c skiff.Commit) bool {
+func (m *replicator) puts(c skiff.Commit) bool {
 	return slices.ContainsFunc(c.Changes, func(ch skiff.Change) bool {
-		op, copied := m.names.operation(ch.Key, ch.Value, ch.Deleted)
+		op, copied := m.mapping.operation(ch.Key, ch.Value, ch.Deleted)
 		return copied && !op.deletes
 	})
 }

@@ -17,26 +17,26 @@ import (
 	"github.com/skiffdb/skiff/link"
 )
 
-// running is a mirror that runs.
-type running struct {
+// replicator is a mirror that runs.
+type replicator struct {
 	source  *skiff.DB
 	target  Target
 	options Options
-	names   names
+	mapping keyMapping
 	limits  skiff.Limits // of the target
 	limiter *rate.Limiter
 
-	first   record // the record for a range that has none, or that of another source
-	record  record // what the target has
-	owned   bool   // the record names this process: nobody else writes to the range
-	compare bool   // both sides have to be compared first
-	goal    uint64 // with Once: the version to reach, which has everything from before begun
-	begun   time.Time
+	initial   record // the record for a range that has none, or that of another source
+	record    record // what the target has
+	owned     bool   // the record names this process: nobody else writes to the range
+	compare   bool   // both sides have to be compared first
+	goal      uint64 // with Once: the version to reach, which has everything from before begun
+	startedAt time.Time
 
-	later   *gathering // what has followed the last comparison; nil when follow has taken it
-	catchUp *backlog.CatchUp
+	buffered *changeBuffer // what has followed the last comparison; nil when follow has taken it
+	catchUp  *backlog.CatchUp
 
-	latest atomic.Pointer[[]origin] // where the source's keys come from now
+	currentOrigins atomic.Pointer[[]origin] // where the source's keys come from now
 
 	saving  atomic.Pointer[time.Time] // since when the target has been writing a record
 	refused atomic.Pointer[error]     // why the target refuses writes; nil while it does not
@@ -49,7 +49,7 @@ type running struct {
 const startTimeout = 30 * time.Second
 
 // start checks everything that can be checked without writing, and then takes over from an earlier run.
-func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*running, error) {
+func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*replicator, error) {
 	m, err := prepare(ctx, source, target, o)
 	if err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*ru
 	return m, m.resume(ctx)
 }
 
-func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*running, error) {
+func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*replicator, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	if o.MaxDeleted == 0 {
@@ -67,12 +67,12 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 		o.Into = o.Prefix
 	}
 	o.Compare = o.Compare || o.OnDifference != Stop
-	n, err := newNames(o)
+	n, err := newKeyMapping(o)
 	if err != nil {
 		return nil, err
 	}
-	m := &running{
-		source: source.WithConsistency(skiff.LinearizableReads), target: target, options: o, names: n, compare: o.Compare,
+	m := &replicator{
+		source: source.WithConsistency(skiff.LinearizableReads), target: target, options: o, mapping: n, compare: o.Compare,
 		limiter: rate.NewLimiter(rate.Inf, 0), catchUp: backlog.NewCatchUp(),
 	}
 	if o.Rate > 0 {
@@ -91,27 +91,27 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 	if err != nil {
 		return nil, fmt.Errorf("source: %w", err)
 	}
-	m.first = record{Source: id, Prefix: o.Prefix, Into: o.Into, Exclude: n.exclude, Every: o.Every, Run: rand.Text(), Copying: true}
+	m.initial = record{Source: id, Prefix: o.Prefix, Into: o.Into, Exclude: n.exclude, Every: o.Every, Run: rand.Text(), Copying: true}
 	into, err := target.loadAll(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("target: %w", err)
 	}
-	if err := checkInto(&m.first, into); err != nil {
+	if err := checkInto(&m.initial, into); err != nil {
 		return nil, err
 	}
-	m.first.Origins, err = m.origins(ctx)
+	m.initial.Origins, err = m.origins(ctx)
 	return m, err
 }
 
 // position sets the version to reach, and returns the source's cluster. It fails if the source cannot be read.
-func (m *running) position(ctx context.Context) (id string, err error) {
-	m.begun = time.Now()
+func (m *replicator) position(ctx context.Context) (id string, err error) {
+	m.startedAt = time.Now()
 	s, err := m.source.WithContext(ctx).GetSnapshot()
 	if err != nil {
 		return "", err
 	}
 	defer s.Release()
-	for _, section := range m.names.copiedSections() {
+	for _, section := range m.mapping.copiedSections() {
 		it := s.NewIterator(&section.keys, nil)
 		it.First()
 		err := it.Error()
@@ -129,7 +129,7 @@ func (m *running) position(ctx context.Context) (id string, err error) {
 
 // checkLimits returns an error if the largest write in the source does not fit into the target, with longer
 // keys and a record.
-func (m *running) checkLimits(ctx context.Context) error {
+func (m *replicator) checkLimits(ctx context.Context) error {
 	from, err := m.source.Cluster().Limits(ctx)
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
@@ -153,10 +153,10 @@ func (m *running) checkLimits(ctx context.Context) error {
 }
 
 // resume loads the record of an earlier run, and checks that this one may continue.
-func (m *running) resume(ctx context.Context) error {
+func (m *replicator) resume(ctx context.Context) error {
 	for {
 		var err error
-		m.record, err = m.target.load(ctx, m.first.Into)
+		m.record, err = m.target.load(ctx, m.initial.Into)
 		if errors.Is(err, ErrNoMirror) {
 			m.compare = true
 			return nil
@@ -167,18 +167,18 @@ func (m *running) resume(ctx context.Context) error {
 		if m.record.Promoted && m.options.OnDifference == Stop {
 			return fmt.Errorf("%w: %q; to make it a copy again, choose to merge (keep keys that the source lacks) or to replace (delete them)", ErrPromoted, m.record.Into)
 		}
-		if !m.record.selects(&m.first) && !m.options.Compare {
+		if !m.record.sameSelection(&m.initial) && !m.options.Compare {
 			return fmt.Errorf("%w: %q without %q", ErrChanged, m.record.Prefix, m.record.Exclude)
 		}
-		m.compare = m.compare || m.record.Promoted || m.record.Source != m.first.Source
+		m.compare = m.compare || m.record.Promoted || m.record.Source != m.initial.Source
 		if m.record.Promoted { // others write to the range
 			return nil
 		}
-		if err := m.yield(ctx, &m.record); err != nil {
+		if err := m.checkTakeover(ctx, &m.record); err != nil {
 			return err
 		}
 		next := m.record
-		next.Run, next.Every, next.Origins = m.first.Run, m.first.Every, m.first.Origins
+		next.Run, next.Every, next.Origins = m.initial.Run, m.initial.Every, m.initial.Origins
 		if err := m.save(ctx, nil, next, false); !errors.Is(err, ErrTakenOver) {
 			return err
 		} // the process before has written meanwhile
@@ -186,7 +186,7 @@ func (m *running) resume(ctx context.Context) error {
 }
 
 // origins returns where the source's keys come from. It returns an error if that is the target, by mirrors or by a link.
-func (m *running) origins(ctx context.Context) ([]origin, error) {
+func (m *replicator) origins(ctx context.Context) ([]origin, error) {
 	id, err := m.target.id(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("target: %w", err)
@@ -200,15 +200,15 @@ func (m *running) origins(ctx context.Context) ([]origin, error) {
 		if err != nil && !errors.Is(err, skiff.ErrDenied) {
 			return nil, err
 		}
-		if err := checkLinked(&m.first, linked); err != nil {
+		if err := checkLinked(&m.initial, linked); err != nil {
 			return nil, err
 		}
 	}
-	return originsOf(&m.first, id, from)
+	return originsOf(&m.initial, id, from)
 }
 
 // save writes operations together with the next record, see Target.save.
-func (m *running) save(ctx context.Context, batch *leveldb.Batch, next record, canWait bool) error {
+func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record, lowPriority bool) error {
 	if batch == nil {
 		batch = new(leveldb.Batch)
 	}
@@ -219,7 +219,7 @@ func (m *running) save(ctx context.Context, batch *leveldb.Batch, next record, c
 	begun := time.Now()
 	m.saving.Store(&begun)
 	defer m.saving.Store(nil)
-	if err := m.target.save(ctx, batch, last, &next, canWait); err != nil {
+	if err := m.target.save(ctx, batch, last, &next, lowPriority); err != nil {
 		return err
 	}
 	m.record, m.owned = next, true
@@ -227,11 +227,11 @@ func (m *running) save(ctx context.Context, batch *leveldb.Batch, next record, c
 }
 
 // explain returns ErrPromoted for an ErrTakenOver if that is the reason.
-func (m *running) explain(ctx context.Context, err error) error {
+func (m *replicator) explain(ctx context.Context, err error) error {
 	if errors.Is(err, ErrTakenOver) {
-		r, readErr := m.target.load(ctx, m.first.Into)
+		r, readErr := m.target.load(ctx, m.initial.Into)
 		if readErr == nil && r.Promoted || errors.Is(readErr, ErrNoMirror) { // a LevelDB has no record then
-			return fmt.Errorf("%w: %q", ErrPromoted, m.first.Into)
+			return fmt.Errorf("%w: %q", ErrPromoted, m.initial.Into)
 		}
 	}
 	return err

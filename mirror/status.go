@@ -61,12 +61,12 @@ func statuses(ctx context.Context, target Target) ([]Status, error) {
 	}
 	all := make([]Status, 0, len(records)+len(stored))
 	for _, r := range records {
-		last, err := target.life(ctx, &r)
+		last, err := target.lastHeartbeat(ctx, &r)
 		if err != nil {
 			return nil, err
 		}
 		s := r.status()
-		s.add(last)
+		s.applyHeartbeat(last)
 		all = append(all, s)
 	}
 	for _, m := range stored {
@@ -74,7 +74,7 @@ func statuses(ctx context.Context, target Target) ([]Status, error) {
 		if i < 0 { // it has not begun yet
 			i = len(all)
 			all = append(all, Status{Prefix: m.Prefix, Into: m.Into, Exclude: m.Exclude, Copying: true})
-			all[i].add(life{At: m.Added, Ended: m.Paused || m.failure.Error != ""})
+			all[i].applyHeartbeat(heartbeat{At: m.Added, Ended: m.Paused || m.failure.Error != ""})
 		}
 		all[i].addStored(&m)
 	}
@@ -82,8 +82,8 @@ func statuses(ctx context.Context, target Target) ([]Status, error) {
 	return all, nil
 }
 
-// add adds what the latest sign of life says.
-func (s *Status) add(last life) {
+// applyHeartbeat adds what the latest sign of life says.
+func (s *Status) applyHeartbeat(last heartbeat) {
 	seen := last.At
 	if s.Current.After(seen) { // released versions give no signs
 		seen = s.Current
@@ -92,7 +92,7 @@ func (s *Status) add(last life) {
 	switch {
 	case last.Ended:
 		s.Stopped = last.At
-	case !seen.IsZero() && time.Since(seen) > silence:
+	case !seen.IsZero() && time.Since(seen) > heartbeatTimeout:
 		s.Stopped = seen
 	case last.Trouble != "":
 		s.Trouble = errors.New(last.Trouble)

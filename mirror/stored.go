@@ -66,7 +66,7 @@ func (c cluster) stored(ctx context.Context) ([]storedMirror, error) {
 	mirrors := make([]storedMirror, len(all))
 	for i, m := range all {
 		mirrors[i].Stored = m
-		encoded, _, err := c.db.Extension(lives).GetVersioned(ctx, failureKey(m.Name))
+		encoded, _, err := c.db.Extension(controlExtension).GetVersioned(ctx, failureKey(m.Name))
 		if err == nil {
 			err = json.Unmarshal(encoded, &mirrors[i].failure)
 		}
@@ -87,7 +87,7 @@ func add(ctx context.Context, db *skiff.DB, s Stored) error {
 	if s.Into == nil {
 		s.Into = append([]byte{}, s.Prefix...)
 	}
-	if _, err := newNames(s.options()); err != nil {
+	if _, err := newKeyMapping(s.options()); err != nil {
 		return err
 	}
 	all, err := List(ctx, db)
@@ -107,7 +107,7 @@ func add(ctx context.Context, db *skiff.DB, s Stored) error {
 	b := new(leveldb.Batch)
 	b.Put(storedKey(s.Name), encoded)
 	b.Delete(failureKey(s.Name))
-	_, err = db.Extension(lives).WriteIf(ctx, b)
+	_, err = db.Extension(controlExtension).WriteIf(ctx, b)
 	return err
 }
 
@@ -116,7 +116,7 @@ func Remove(ctx context.Context, db *skiff.DB, name string) error {
 	b := new(leveldb.Batch)
 	b.Delete(storedKey(name))
 	b.Delete(failureKey(name))
-	_, err := db.Extension(lives).WriteIf(ctx, b, skiff.IfPresent(storedKey(name)))
+	_, err := db.Extension(controlExtension).WriteIf(ctx, b, skiff.IfPresent(storedKey(name)))
 	if errors.Is(err, skiff.ErrConflict) {
 		err = fmt.Errorf("%w: %s", ErrNoMirror, name)
 	}
@@ -125,7 +125,7 @@ func Remove(ctx context.Context, db *skiff.DB, name string) error {
 
 // List returns the stored mirrors of a target, in the order of their names. [Statuses] says how they are.
 func List(ctx context.Context, db *skiff.DB) (all []Stored, err error) {
-	it := db.Extension(lives).WithContext(ctx).NewIterator(util.BytesPrefix(storedKey("")), nil)
+	it := db.Extension(controlExtension).WithContext(ctx).NewIterator(util.BytesPrefix(storedKey("")), nil)
 	defer it.Release()
 	for it.Next() {
 		var s Stored
@@ -201,13 +201,13 @@ func (s *server) run(ctx context.Context, m Stored) error {
 	if err := Run(ctx, source, Cluster(s.db), o); err != nil {
 		return err
 	}
-	return s.decided(ctx, m)
+	return s.clearFirstRunOptions(ctx, m)
 }
 
-// decided forgets what was chosen for the first run. That begins the next one.
-func (s *server) decided(ctx context.Context, m Stored) error {
+// clearFirstRunOptions forgets what was chosen for the first run. That begins the next one.
+func (s *server) clearFirstRunOptions(ctx context.Context, m Stored) error {
 	key := storedKey(m.Name)
-	encoded, version, err := s.db.Extension(lives).GetVersioned(ctx, key)
+	encoded, version, err := s.db.Extension(controlExtension).GetVersioned(ctx, key)
 	if err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func (s *server) decided(ctx context.Context, m Stored) error {
 	if encoded, err = json.Marshal(&now); err != nil {
 		return err
 	}
-	if _, err = s.db.Extension(lives).CompareAndSwap(ctx, key, version, encoded); errors.Is(err, skiff.ErrConflict) {
+	if _, err = s.db.Extension(controlExtension).CompareAndSwap(ctx, key, version, encoded); errors.Is(err, skiff.ErrConflict) {
 		return nil
 	}
 	return err
@@ -227,7 +227,7 @@ func (s *server) decided(ctx context.Context, m Stored) error {
 
 // failed stores why a mirror does not run, if that is possible now.
 func (s *server) failed(ctx context.Context, m Stored, cause error) {
-	ctx, cancel := context.WithTimeout(ctx, silence/3)
+	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout/3)
 	defer cancel()
 	f := failure{time.Now(), cause.Error()}
 	if errors.Is(cause, ErrTakenOver) { // somebody runs the mirror by hand, and nothing is wrong
@@ -239,5 +239,5 @@ func (s *server) failed(ctx context.Context, m Stored, cause error) {
 	}
 	b := new(leveldb.Batch)
 	b.Put(failureKey(m.Name), encoded)
-	_, _ = s.db.Extension(lives).WriteIf(ctx, b, skiff.IfPresent(storedKey(m.Name))) // the next one may come through
+	_, _ = s.db.Extension(controlExtension).WriteIf(ctx, b, skiff.IfPresent(storedKey(m.Name))) // the next one may come through
 }

@@ -34,12 +34,12 @@ type Target interface {
 	write(ctx context.Context, data *leveldb.Batch, r *record) error
 	view(ctx context.Context) (targetView, error)
 
-	// sign stores a sign of life of the run that writes to a range. It fails for any other run.
-	sign(ctx context.Context, into []byte, l *life) error
-	// life returns the latest sign of life of the run in a record, a zero one if there is none.
-	life(ctx context.Context, r *record) (life, error)
-	// isFree waits until it is certain whether the run in a record has ended.
-	isFree(ctx context.Context, r *record) (bool, error)
+	// storeHeartbeat stores a sign of life of the run that writes to a range. It fails for any other run.
+	storeHeartbeat(ctx context.Context, into []byte, l *heartbeat) error
+	// lastHeartbeat returns the latest sign of life of the run in a record, a zero one if there is none.
+	lastHeartbeat(ctx context.Context, r *record) (heartbeat, error)
+	// hasStopped waits until it is certain whether the run in a record has ended.
+	hasStopped(ctx context.Context, r *record) (bool, error)
 	// stored returns the mirrors that the target stores.
 	stored(ctx context.Context) ([]storedMirror, error)
 }
@@ -93,11 +93,11 @@ func (c cluster) limits(ctx context.Context) (skiff.Limits, error) { return c.db
 
 func (c cluster) load(ctx context.Context, into []byte) (record, error) {
 	value, _, err := c.records().GetVersioned(ctx, into)
-	return found(into, value, err)
+	return recordFrom(into, value, err)
 }
 
-// found returns the record in a value that was read.
-func found(into, value []byte, err error) (record, error) {
+// recordFrom returns the record in a value that was read.
+func recordFrom(into, value []byte, err error) (record, error) {
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return record{}, fmt.Errorf("%w into %q", ErrNoMirror, into)
 	}
@@ -123,8 +123,8 @@ func allRecords(it iterator.Iterator) (records []record, err error) {
 	return records, it.Error()
 }
 
-func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *record, canWait bool) error {
-	stored, encoded, err := next.follow(last)
+func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *record, lowPriority bool) error {
+	stored, encoded, err := next.encodeAfter(last)
 	if err != nil {
 		return err
 	}
@@ -143,10 +143,10 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 		owner.Put(next.Into, []byte(next.Run))
 	}
 	db := c.db
-	if canWait {
+	if lowPriority {
 		db = db.InBackground()
 	}
-	return repeat(ctx, func() error {
+	return retryUnknownOutcome(ctx, func() error {
 		_, err := db.WriteIf(ctx, data, c.records().Also(written, isLast), c.db.Owners().Also(owner, isOwner))
 		if !errors.Is(err, skiff.ErrConflict) && !errors.Is(err, skiff.ErrNoSpace) {
 			return err
@@ -175,7 +175,7 @@ func (c cluster) remove(ctx context.Context, last *record) error {
 	own, owner := new(leveldb.Batch), new(leveldb.Batch)
 	own.Delete(last.Into)
 	owner.Delete(last.Into)
-	return repeat(ctx, func() error {
+	return retryUnknownOutcome(ctx, func() error {
 		_, err := c.db.WriteIf(ctx, nil, c.records().Also(own, skiff.IfValue(last.Into, last.stored)), c.db.Owners().Also(owner))
 		return err
 	})
@@ -183,7 +183,7 @@ func (c cluster) remove(ctx context.Context, last *record) error {
 
 func (c cluster) write(ctx context.Context, data *leveldb.Batch, r *record) error {
 	isOwner := c.db.Owners().Also(nil, skiff.IfValue(r.Into, []byte(r.Run)))
-	return repeat(ctx, func() error {
+	return retryUnknownOutcome(ctx, func() error {
 		_, err := c.db.InBackground().WriteIf(ctx, data, isOwner)
 		if errors.Is(err, skiff.ErrConflict) {
 			return ErrTakenOver
@@ -205,7 +205,7 @@ type snapshot struct{ *skiff.Snapshot }
 
 func (s snapshot) record(into []byte) (record, error) {
 	value, err := s.Extension(records).Get(into, nil)
-	return found(into, value, err)
+	return recordFrom(into, value, err)
 }
 
 func (s snapshot) Get(key []byte) ([]byte, error) { return s.Snapshot.Get(key, nil) }
@@ -216,9 +216,9 @@ func (s snapshot) Hash(ctx context.Context, keys util.Range, trim int, size int6
 	return s.HashRange(ctx, keys, trim, size)
 }
 
-// repeat calls do again while the cluster has forgotten what became of its write, as after a long time without
+// retryUnknownOutcome calls do again while the cluster has forgotten what became of its write, as after a long time without
 // a connection. Each call waits itself for nodes and leaders that are missing.
-func repeat(ctx context.Context, do func() error) error {
+func retryUnknownOutcome(ctx context.Context, do func() error) error {
 	for {
 		if err := do(); !errors.Is(err, skiff.ErrUnknownOutcome) || ctx.Err() != nil {
 			return err

@@ -41,7 +41,7 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 		return nil, err
 	}
 	o.Prefix, o.Exclude = r.Prefix, r.Exclude
-	names, err := newNames(o)
+	mapping, err := newKeyMapping(o)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +59,7 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 	if _, report.Version, err = splitCursor(cursor); err != nil {
 		return nil, err
 	}
-	changing, err := changedSince(ctx, source, &names, r.Cursor, report.Version)
+	changing, err := changedSince(ctx, source, &mapping, r.Cursor, report.Version)
 	switch {
 	case errors.Is(err, skiff.ErrCursor):
 		return nil, fmt.Errorf("%w: the copy is of %s, and the source is at %s", ErrRestored, r.Cursor, cursor) // without err, which blames the caller
@@ -69,7 +69,7 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 		return nil, err
 	}
 	report.Changing = int64(len(changing))
-	c := comparison{names: &names, from: snapshot{s}, to: to}
+	c := comparison{mapping: &mapping, from: snapshot{s}, to: to}
 	err = c.each(ctx, func(op operation) error {
 		switch {
 		case changing[string(op.key)]:
@@ -90,7 +90,7 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 
 // changedSince returns the keys in the target of all that the source has changed after a cursor, up to a
 // version.
-func changedSince(ctx context.Context, source *skiff.DB, n *names, after skiff.Cursor, upTo uint64) (map[string]bool, error) {
+func changedSince(ctx context.Context, source *skiff.DB, n *keyMapping, after skiff.Cursor, upTo uint64) (map[string]bool, error) {
 	changed := map[string]bool{}
 	options := []skiff.WatchOption{skiff.After(after), skiff.ProgressEvery(100 * time.Millisecond)}
 	for commit, err := range source.Watch(ctx, n.all(), options...) {

@@ -15,7 +15,7 @@ const maxAhead = 24 * time.Hour
 
 // clusterTime returns the time of the cluster's latest write, and zero if it is not known. The clock of this machine can be wrong by years.
 func clusterTime(ctx context.Context, db *skiff.DB) (time.Time, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	stats, err := db.NodeStats(ctx)
 	if err != nil {
@@ -39,7 +39,7 @@ func (d *delivery) isAhead(ctx context.Context, t time.Time) (now time.Time, ahe
 	if t.Before(d.spool.clock().Add(maxAhead)) {
 		return now, false, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	version, err := d.db.InBackground().WriteIf(ctx, nil) // the latest write can be days old
 	if err == nil {
@@ -60,8 +60,8 @@ func (d *delivery) correctTime(ctx context.Context) (corrected bool, err error) 
 		return false, err
 	}
 	d.options.Logger.Warn("the clock of this machine was far ahead, and is right again; readers may have gone past the times of the events that come from here on",
-		"outbox", d.spool.place, "was", last, "is", now)
-	d.position, d.ahead = nil, nil
+		"outbox", d.spool.dir, "was", last, "is", now)
+	d.position, d.prefetched = nil, nil
 	if err := d.spool.restartAt(now); err != nil {
 		return false, err
 	}

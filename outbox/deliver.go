@@ -20,10 +20,10 @@ const (
 	batchEvents = 4096
 	batchBytes  = 1 << 20
 
-	// patience is how long the cluster may take for a batch until the outbox tries again.
-	patience = time.Minute
-	// slow is the time after which the status says that the cluster does not answer.
-	slow = 10 * time.Second
+	// requestTimeout is how long the cluster may take for a batch until the outbox tries again.
+	requestTimeout = time.Minute
+	// slowAfter is the time after which the status says that the cluster does not answer.
+	slowAfter = 10 * time.Second
 	// reportEvery is how often an outbox without events writes that it has none.
 	reportEvery = time.Minute
 )
@@ -33,7 +33,7 @@ var retry = session.RetryPolicy{Wait: time.Second}
 
 // deliver delivers events until ctx ends.
 func (b *Outbox) deliver(ctx context.Context) {
-	b.attempt(time.Now())
+	b.setAttemptStart(time.Now())
 	for try := 0; ; try++ {
 		err := b.deliverTo(ctx, func() { try = 0 })
 		if ctx.Err() != nil {
@@ -47,18 +47,18 @@ func (b *Outbox) deliver(ctx context.Context) {
 }
 
 // report stores why the delivery does not go on, or nil, and logs each change.
-func (b *Outbox) report(trouble error) {
+func (b *Outbox) report(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	before := b.trouble
-	b.trouble, b.begun = trouble, time.Now()
+	before := b.lastErr
+	b.lastErr, b.attemptStart = err, time.Now()
 	close(b.changed)
 	b.changed = make(chan struct{})
 	switch {
-	case trouble != nil && (before == nil || before.Error() != trouble.Error()):
-		b.options.Logger.Warn("events wait for their delivery", "outbox", b.spool.place, "err", trouble)
-	case trouble == nil && before != nil:
-		b.options.Logger.Info("events are delivered again", "outbox", b.spool.place)
+	case err != nil && (before == nil || before.Error() != err.Error()):
+		b.options.Logger.Warn("events wait for their delivery", "outbox", b.spool.dir, "err", err)
+	case err == nil && before != nil:
+		b.options.Logger.Info("events are delivered again", "outbox", b.spool.dir)
 	}
 }
 
@@ -95,7 +95,7 @@ func (b *Outbox) deliverTo(ctx context.Context, works func()) (err error) {
 // checkLeader returns an error if the cluster has no leader, so that the status can name that cause.
 // The requests of a delivery would wait for one in silence. It leaves other errors to them.
 func checkLeader(ctx context.Context, db *skiff.DB) error {
-	ctx, cancel := context.WithTimeout(ctx, slow/2)
+	ctx, cancel := context.WithTimeout(ctx, slowAfter/2)
 	defer cancel()
 	s, err := db.WithContext(ctx).GetSnapshot()
 	if err == nil {
@@ -114,27 +114,27 @@ type delivery struct {
 	position *position // of part; nil if not known
 	reported time.Time // when a position was last written by this connection
 
-	delivered []stored // that are still in the spool
-	ahead     *batch   // read while the one before it was written; nil if none was
+	delivered  []spooledEvent // that are still in the spool
+	prefetched *batch         // read while the one before it was written; nil if none was
 }
 
 // batch has events of one part, or why they cannot be read.
 type batch struct {
-	events []stored
+	events []spooledEvent
 	of     part
 	err    error
 }
 
 // next returns the next batch. It is empty if there are no events.
 func (d *delivery) next() batch {
-	if b := d.ahead; b != nil {
-		d.ahead = nil
+	if b := d.prefetched; b != nil {
+		d.prefetched = nil
 		return *b
 	}
 	if err := d.drop(); err != nil {
 		return batch{err: err}
 	}
-	return d.read(d.spool.delivered(), d.most)
+	return d.read(d.spool.delivered(), d.batchLimit)
 }
 
 func (d *delivery) read(after uint64, most int) (b batch) {
@@ -156,20 +156,20 @@ func (d *delivery) step(ctx context.Context) error {
 	if first, complete := d.spool.firstPart(); complete {
 		return d.finish(ctx, first)
 	}
-	began := d.spool.settled()
+	watermark := d.spool.watermark()
 	next := d.next()
 	events, err := next.events, next.err
 	if err == nil && (d.position == nil || d.part != next.of) {
-		err = d.find(ctx, next.of)
+		err = d.loadPosition(ctx, next.of)
 	}
 	if err != nil {
 		return err
 	}
 	if len(events) == 0 {
-		return d.idle(ctx, began)
+		return d.idle(ctx, watermark)
 	}
 	if d.cloned(events) {
-		return d.begin()
+		return d.forkPart()
 	}
 	fresh := events
 	for len(fresh) > 0 && fresh[0].number <= d.position.Last {
@@ -182,13 +182,13 @@ func (d *delivery) step(ctx context.Context) error {
 	// The disk works while the cluster does.
 	var ahead batch
 	var reading sync.WaitGroup
-	most := d.most
+	most := d.batchLimit
 	reading.Go(func() {
 		if ahead.err = d.drop(); ahead.err == nil {
 			ahead = d.read(events[len(events)-1].number, most)
 		}
 	})
-	delivered, err := d.write(ctx, fresh, began)
+	delivered, err := d.write(ctx, fresh, watermark)
 	reading.Wait()
 	if !delivered {
 		return err
@@ -198,14 +198,14 @@ func (d *delivery) step(ctx context.Context) error {
 		return ahead.err
 	}
 	if len(ahead.events) > 0 && ahead.of == d.part {
-		d.ahead = &ahead
+		d.prefetched = &ahead
 		return nil
 	}
 	return d.drop() // Flush may wait for it, or step has to finish the part first
 }
 
-// find reads the position of a part.
-func (d *delivery) find(ctx context.Context, of part) error {
+// loadPosition reads the position of a part.
+func (d *delivery) loadPosition(ctx context.Context, of part) error {
 	p, err := readPosition(ctx, d.db, of.positionKey())
 	if err == nil {
 		d.part, d.position = of, &p
@@ -214,15 +214,15 @@ func (d *delivery) find(ctx context.Context, of part) error {
 }
 
 // write writes events and their position. It returns false if the position has to be read again, or the batch has to be smaller.
-func (d *delivery) write(ctx context.Context, events []stored, began time.Time) (delivered bool, err error) {
+func (d *delivery) write(ctx context.Context, events []spooledEvent, watermark time.Time) (delivered bool, err error) {
 	var b leveldb.Batch
 	for _, e := range events {
 		b.Put(e.key, e.event)
 	}
 	last := events[len(events)-1]
 	next := position{Last: last.number, Key: last.key, Until: time.Unix(0, last.time), Reported: time.Now(), version: d.position.version}
-	if next.Pending = int64(d.spool.lastPut() - last.number); next.Pending == 0 && began.After(next.Until) {
-		next.Until = began
+	if next.Pending = int64(d.spool.lastPut() - last.number); next.Pending == 0 && watermark.After(next.Until) {
+		next.Until = watermark
 	}
 	db := d.db
 	if d.catchUp.Includes(time.Unix(0, events[0].time)) {
@@ -236,18 +236,18 @@ func (d *delivery) write(ctx context.Context, events []stored, began time.Time) 
 		d.position = &next
 		clear(d.sent)
 		d.sent[string(last.key)] = true
-		if time.Since(d.reported) < patience/8 {
-			d.most = min(2*d.most, batchEvents)
+		if time.Since(d.reported) < requestTimeout/8 {
+			d.batchLimit = min(2*d.batchLimit, batchEvents)
 		}
 		return true, nil
 	case errors.Is(err, skiff.ErrConflict):
 		d.position = nil // another copy of the outbox has delivered events, or an earlier attempt of this one
 		return false, nil
 	case errors.Is(err, skiff.ErrRejected) && len(events) > 1:
-		d.most = (len(events) + 1) / 2
+		d.batchLimit = (len(events) + 1) / 2
 		return false, nil
 	case errors.Is(err, context.DeadlineExceeded):
-		d.most = (len(events) + 1) / 2
+		d.batchLimit = (len(events) + 1) / 2
 	}
 	return false, fmt.Errorf("deliver %q: %w", events[0].key, err)
 }
@@ -275,8 +275,8 @@ func (d *delivery) idle(ctx context.Context, now time.Time) error {
 	}
 	timer := time.NewTimer(reportEvery - time.Since(d.reported))
 	defer timer.Stop()
-	d.attempt(time.Time{})
-	defer func() { d.attempt(time.Now()) }()
+	d.setAttemptStart(time.Time{})
+	defer func() { d.setAttemptStart(time.Now()) }()
 	select {
 	case <-d.spool.await():
 	case <-timer.C:
@@ -296,7 +296,7 @@ func (d *delivery) removeReplaced(ctx context.Context) error {
 	if err != nil || p.version == 0 || p.Last > 0 {
 		return err
 	}
-	if err = d.end(ctx, key, p); errors.Is(err, skiff.ErrConflict) {
+	if err = d.closePosition(ctx, key, p); errors.Is(err, skiff.ErrConflict) {
 		return nil // a clone of this machine uses it
 	}
 	return err
@@ -304,11 +304,11 @@ func (d *delivery) removeReplaced(ctx context.Context) error {
 
 // finish notes in the cluster that a part is complete, and forgets it here.
 func (d *delivery) finish(ctx context.Context, of part) error {
-	if err := d.find(ctx, of); err != nil {
+	if err := d.loadPosition(ctx, of); err != nil {
 		return err
 	}
 	if d.position.version > 0 && !d.position.Done {
-		err := d.end(ctx, of.positionKey(), *d.position)
+		err := d.closePosition(ctx, of.positionKey(), *d.position)
 		if errors.Is(err, skiff.ErrConflict) {
 			return nil // step does it again
 		}
@@ -320,9 +320,9 @@ func (d *delivery) finish(ctx context.Context, of part) error {
 	return d.spool.forgetPart()
 }
 
-// end ends the position of a part, and begins that of the part which is delivered next, in one write. So the outbox is always listed:
+// closePosition ends the position of a part, and begins that of the part which is delivered next, in one write. So the outbox is always listed:
 // readers would not wait for one whose connection is lost in between.
-func (d *delivery) end(ctx context.Context, key []byte, p position) error {
+func (d *delivery) closePosition(ctx context.Context, key []byte, p position) error {
 	to, now := d.spool.nextPart(), time.Now()
 	next, err := readPosition(ctx, d.db, to.positionKey())
 	if err != nil {
@@ -347,7 +347,7 @@ func (d *delivery) end(ctx context.Context, key []byte, p position) error {
 		}
 		own.Put(to.positionKey(), begun.encode())
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	_, err = d.db.Extension(extension).InBackground().WriteIf(ctx, &own, skiff.IfVersion(key, p.version), skiff.IfVersion(to.positionKey(), next.version))
 	if err != nil {
@@ -358,7 +358,7 @@ func (d *delivery) end(ctx context.Context, key []byte, p position) error {
 
 // cloned reports whether another machine has delivered other events as those of this part. It is a clone that was made while
 // this one ran: both go on with the same part and the same numbers.
-func (d *delivery) cloned(events []stored) bool {
+func (d *delivery) cloned(events []spooledEvent) bool {
 	if d.position.Last > 0 && d.spool.isLastPart(d.part) && !d.sent[string(d.position.Key)] {
 		return true // only this process writes into the part
 	}
@@ -370,10 +370,10 @@ func (d *delivery) cloned(events []stored) bool {
 	return false
 }
 
-// begin gives the events of a clone a part of their own. Those that the other machine has, too, come again.
-func (d *delivery) begin() error {
-	d.options.Logger.Warn("this outbox was cloned while it ran; events that both machines have may come again", "outbox", d.spool.place, "name", d.part.name)
-	d.position, d.ahead = nil, nil
+// forkPart gives the events of a clone a part of their own. Those that the other machine has, too, come again.
+func (d *delivery) forkPart() error {
+	d.options.Logger.Warn("this outbox was cloned while it ran; events that both machines have may come again", "outbox", d.spool.dir, "name", d.part.name)
+	d.position, d.prefetched = nil, nil
 	if err := d.drop(); err != nil {
 		return err
 	}

@@ -16,9 +16,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// reserved is the room on the disk that events leave free. Without any, the database cannot be opened, so events that wait could
+// diskReserve is the room on the disk that events leave free. Without any, the database cannot be opened, so events that wait could
 // not be delivered and removed.
-const reserved = 64 << 20
+const diskReserve = 64 << 20
 
 // compactEvery is after how many bytes of delivered events the disk gets their room back, or after more while many wait, since these
 // may be copied. The database does it by itself only when much is written.
@@ -41,7 +41,7 @@ func (s *spool) open() error {
 		return err
 	}
 	// Events are read once and in order, soon after they were written.
-	db, err := storage.OpenDB(files, s.place, &opt.Options{BlockCacheCapacity: 1 << 20, BlockSize: 32 << 10, WriteBuffer: groupBytes, DisableBufferPool: true})
+	db, err := storage.OpenDB(files, s.dir, &opt.Options{BlockCacheCapacity: 1 << 20, BlockSize: 32 << 10, WriteBuffer: groupBytes, DisableBufferPool: true})
 	if err != nil {
 		return errors.Join(err, files.Close())
 	}
@@ -49,10 +49,10 @@ func (s *spool) open() error {
 	return nil
 }
 
-// shut closes the database.
-func (s *spool) shut() error {
+// closeDB closes the database.
+func (s *spool) closeDB() error {
 	s.compaction.Wait()
-	_ = s.openAgain() // which removes events whose Put has returned an error
+	_ = s.reopen() // which removes events whose Put has returned an error
 	s.disk.Lock()
 	defer s.disk.Unlock()
 	if s.db == nil {
@@ -60,7 +60,7 @@ func (s *spool) shut() error {
 	}
 	err := errors.Join(s.db.Close(), s.opened.Close())
 	s.db = nil
-	datadir.KeepOwner(s.place)
+	datadir.KeepOwner(s.dir)
 	return err
 }
 
@@ -87,7 +87,7 @@ func (s *spool) use(do func(*leveldb.DB) error) error {
 	s.disk.RLock()
 	if s.db == nil {
 		s.disk.RUnlock()
-		if err := s.openAgain(); err != nil {
+		if err := s.reopen(); err != nil {
 			return err
 		}
 		s.disk.RLock()
@@ -107,23 +107,23 @@ func (s *spool) use(do func(*leveldb.DB) error) error {
 		_ = errors.Join(db.Close(), s.opened.Close()) // the first error says why
 		s.db = nil
 	}
-	return fmt.Errorf("outbox %s: %w", s.place, err)
+	return fmt.Errorf("outbox %s: %w", s.dir, err)
 }
 
 // errOtherDisk means that a disk has gone, such as one that was unmounted, and that the directory is another one.
 var errOtherDisk = errors.New("the directory has lost events that were stored; if another disk is mounted there, put the first one back")
 
-// openAgain opens the database after an error. Events whose Put has returned that error can be on the disk nevertheless, and
+// reopen opens the database after an error. Events whose Put has returned that error can be on the disk nevertheless, and
 // are removed: their callers may have put them again. The removal of delivered events is not synced, so it can be undone, or done
 // although it has returned an error. Here it is done and synced, before a part that they belong to is forgotten.
-func (s *spool) openAgain() error {
+func (s *spool) reopen() error {
 	s.disk.Lock()
 	defer s.disk.Unlock()
 	if s.db != nil {
 		return nil
 	}
 	if err := s.open(); err != nil {
-		return fmt.Errorf("outbox %s: %w", s.place, err)
+		return fmt.Errorf("outbox %s: %w", s.dir, err)
 	}
 	s.mu.Lock()
 	made := len(s.parts) > 0
@@ -134,22 +134,22 @@ func (s *spool) openAgain() error {
 	if err := s.restore(); err != nil {
 		_ = errors.Join(s.db.Close(), s.opened.Close())
 		s.db = nil
-		return fmt.Errorf("outbox %s: %w", s.place, err)
+		return fmt.Errorf("outbox %s: %w", s.dir, err)
 	}
 	return nil
 }
 
 // restore makes the database agree with put, gone and parts. These change only while disk is held.
 func (s *spool) restore() error {
-	var put, gone counters // on the disk
-	if err := errors.Join(get(s.db, putKey, &put), get(s.db, goneKey, &gone)); err != nil {
+	var put, dropped counters // on the disk
+	if err := errors.Join(get(s.db, putKey, &put), get(s.db, droppedKey, &dropped)); err != nil {
 		return err
 	}
 	s.mu.Lock()
 	lost, parts := put.Last < s.put.Last, s.parts
 	put = s.put
-	if gone.Last < s.gone.Last {
-		gone = s.gone
+	if dropped.Last < s.dropped.Last {
+		dropped = s.dropped
 	}
 	s.mu.Unlock()
 	if lost {
@@ -160,10 +160,10 @@ func (s *spool) restore() error {
 		b.Put(numbered(partPrefix, p.first), p.encode())
 	}
 	b.Put(putKey, encode(put))
-	b.Put(goneKey, encode(gone))
+	b.Put(droppedKey, encode(dropped))
 	it := s.db.NewIterator(util.BytesPrefix([]byte(eventPrefix)), nil)
 	defer it.Release()
-	for ok := it.First(); ok && bytes.Compare(it.Key(), numbered(eventPrefix, gone.Last)) <= 0; ok = it.Next() {
+	for ok := it.First(); ok && bytes.Compare(it.Key(), numbered(eventPrefix, dropped.Last)) <= 0; ok = it.Next() {
 		b.Delete(it.Key())
 	}
 	for ok := it.Seek(numbered(eventPrefix, put.Last+1)); ok; ok = it.Next() {
@@ -175,7 +175,7 @@ func (s *spool) restore() error {
 	}
 	if err == nil {
 		s.mu.Lock()
-		s.gone = gone
+		s.dropped = dropped
 		s.mu.Unlock()
 	}
 	return err

@@ -63,8 +63,8 @@ func TestLeavesRoomOnTheDisk(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
 		b := p.open(Options{})
-		room := int64(reserved)
-		b.spool.room = func(string) (int64, bool) { return room, true }
+		room := int64(diskReserve)
+		b.spool.freeSpace = func(string) (int64, bool) { return room, true }
 		put(t, b, "a")
 		room--
 		if _, err := b.Put(t.Context(), []byte("b")); !errors.Is(err, syscall.ENOSPC) {
@@ -299,7 +299,7 @@ func TestRemovalWithAnError(t *testing.T) {
 		var removal leveldb.Batch
 		removal.Delete(numbered(eventPrefix, 1))
 		removal.Delete(numbered(eventPrefix, 2))
-		removal.Put(goneKey, encode(counters{Last: 2, Count: 2, Bytes: 2}))
+		removal.Put(droppedKey, encode(counters{Last: 2, Count: 2, Bytes: 2}))
 		if err := b.spool.use(func(db *leveldb.DB) error { return errors.Join(db.Write(&removal, nil), syscall.EIO) }); !errors.Is(err, syscall.EIO) {
 			t.Fatal(err)
 		}

@@ -74,14 +74,14 @@ type Outbox struct {
 	// For the delivery only: which events let the writes of others go first, since all outboxes come at once after an outage;
 	// how many events the next batch has, fewer after a refusal and on a slow line; and the last keys of the batches that were
 	// sent, from the latest one that has arrived on.
-	catchUp *backlog.CatchUp
-	most    int
-	sent    map[string]bool
+	catchUp    *backlog.CatchUp
+	batchLimit int
+	sent       map[string]bool
 
-	mu      sync.Mutex
-	trouble error         // why the latest attempt to deliver has failed, nil if it has not
-	begun   time.Time     // when the present attempt began, zero while there are no events
-	changed chan struct{} // closed when events are delivered, or trouble changes
+	mu           sync.Mutex
+	lastErr      error         // why the latest attempt to deliver has failed, nil if it has not
+	attemptStart time.Time     // when the present attempt began, zero while there are no events
+	changed      chan struct{} // closed when events are delivered, or trouble changes
 }
 
 // Open opens the outbox in a directory, and creates it if necessary. It needs no connection: connect is called in the
@@ -105,7 +105,7 @@ func dirFiles(dir string) (storage.Files, error) {
 	return files, err
 }
 
-func open(place string, files func() (storage.Files, error), connect func(context.Context) (*skiff.DB, error), o Options) (*Outbox, error) {
+func open(dir string, files func() (storage.Files, error), connect func(context.Context) (*skiff.DB, error), o Options) (*Outbox, error) {
 	if o.MaxBytes == 0 {
 		o.MaxBytes = 1 << 30
 	}
@@ -118,14 +118,14 @@ func open(place string, files func() (storage.Files, error), connect func(contex
 	if o.MaxBytes < 0 || o.MaxEvent < 0 {
 		return nil, errors.New("outbox: MaxBytes and MaxEvent must not be negative")
 	}
-	s, err := openSpool(place, files, o)
+	s, err := openSpool(dir, files, o)
 	if err != nil {
-		return nil, fmt.Errorf("open outbox %s: %w", place, err)
+		return nil, fmt.Errorf("open outbox %s: %w", dir, err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	b := &Outbox{
 		options: s.options, connect: connect, spool: s, cancel: cancel,
-		catchUp: backlog.NewCatchUp(), most: batchEvents, sent: map[string]bool{}, changed: make(chan struct{}),
+		catchUp: backlog.NewCatchUp(), batchLimit: batchEvents, sent: map[string]bool{}, changed: make(chan struct{}),
 	}
 	b.running.Go(s.run)
 	b.running.Go(func() { b.deliver(ctx) })
@@ -175,7 +175,7 @@ func (b *Outbox) Flush(ctx context.Context) error {
 		case <-b.spool.closed:
 			return ErrClosed
 		case <-ctx.Done():
-			return errors.Join(errs.Ended(ctx), b.whyNot())
+			return errors.Join(errs.Ended(ctx), b.deliveryError())
 		}
 	}
 }
@@ -196,33 +196,33 @@ type Status struct {
 // Status returns the state of the outbox.
 func (b *Outbox) Status() Status {
 	s := b.spool.status()
-	s.Trouble = b.whyNot()
+	s.Trouble = b.deliveryError()
 	return s
 }
 
-// whyNot returns why the delivery does not go on, nil if it does.
-func (b *Outbox) whyNot() error {
+// deliveryError returns why the delivery does not go on, nil if it does.
+func (b *Outbox) deliveryError() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if waits := time.Since(b.begun); b.trouble == nil && !b.begun.IsZero() && waits > slow {
+	if waits := time.Since(b.attemptStart); b.lastErr == nil && !b.attemptStart.IsZero() && waits > slowAfter {
 		return fmt.Errorf("the cluster has not answered for %v", waits.Round(time.Second))
 	}
-	return b.trouble
+	return b.lastErr
 }
 
-// attempt notes when an attempt to deliver begins, or a zero time while there are no events.
-func (b *Outbox) attempt(at time.Time) {
+// setAttemptStart notes when an attempt to deliver begins, or a zero time while there are no events.
+func (b *Outbox) setAttemptStart(at time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.begun = at
+	b.attemptStart = at
 }
 
 // Close closes the outbox. Events that wait are delivered after the next Open.
 func (b *Outbox) Close() error {
 	b.cancel()
-	if !b.spool.end() {
+	if !b.spool.stopAccepting() {
 		return ErrClosed
 	}
 	b.running.Wait()
-	return b.spool.shut()
+	return b.spool.closeDB()
 }

@@ -59,7 +59,7 @@ func (s *spool) isLastPart(p part) bool {
 func (s *spool) nextPart() part {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	next, _ := s.partAt(s.gone.Last + 1)
+	next, _ := s.partAt(s.dropped.Last + 1)
 	return next
 }
 
@@ -67,7 +67,7 @@ func (s *spool) nextPart() part {
 func (s *spool) firstPart() (first part, complete bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.parts[0], len(s.parts) > 1 && s.parts[1].first <= s.gone.Last+1
+	return s.parts[0], len(s.parts) > 1 && s.parts[1].first <= s.dropped.Last+1
 }
 
 // forgetPart removes the first part, which must be complete.

@@ -44,7 +44,7 @@ func (p *position) encode() []byte {
 
 // readPosition returns the position of a part, the zero value if there is none.
 func readPosition(ctx context.Context, db *skiff.DB, key []byte) (p position, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	text, version, err := db.Extension(extension).GetVersioned(ctx, key)
 	switch {
@@ -63,7 +63,7 @@ func readPosition(ctx context.Context, db *skiff.DB, key []byte) (p position, er
 // write writes a position, and events, if the position is still that of its version. Otherwise the error is a
 // [skiff.ErrConflict].
 func (p *position) write(ctx context.Context, db *skiff.DB, key []byte, events *leveldb.Batch) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	var own leveldb.Batch
 	own.Put(key, p.encode())
@@ -74,9 +74,9 @@ func (p *position) write(ctx context.Context, db *skiff.DB, key []byte, events *
 	return err
 }
 
-// keepFor is how long the position of a part is kept after its last use. A directory that was put back to an older state
+// positionRetention is how long the position of a part is kept after its last use. A directory that was put back to an older state
 // delivers its events again after that.
-const keepFor = 365 * 24 * time.Hour
+const positionRetention = 365 * 24 * time.Hour
 
 // firstRelease is before the time of any clock that was ever set. Machines without a battery begin in 1970 or 2000.
 var firstRelease = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
@@ -84,7 +84,7 @@ var firstRelease = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 // removeOld removes some positions below a prefix that have not been used for long. It looks at few of them, from a random one
 // on: others do the same, and thousands of outboxes can have one prefix. The cluster's time counts.
 func removeOld(ctx context.Context, db *skiff.DB, prefix []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	now, err := clusterTime(ctx, db)
 	if err != nil || now.IsZero() {
@@ -98,7 +98,7 @@ func removeOld(ctx context.Context, db *skiff.DB, prefix []byte) error {
 		if !it.Next() || json.Unmarshal(it.Value(), &p) != nil {
 			break
 		}
-		if now.Sub(p.Reported) < keepFor || p.Reported.Before(firstRelease) {
+		if now.Sub(p.Reported) < positionRetention || p.Reported.Before(firstRelease) {
 			continue
 		}
 		var b leveldb.Batch

@@ -19,7 +19,7 @@ func TestOldPositions(t *testing.T) {
 		c.SetClock(0, time.Until(now))
 		c.Restart(0)
 		for name, reported := range map[string]time.Time{
-			"zzzzzzzzzzzz2": now.Add(-keepFor - time.Hour), "zzzzzzzzzzzz3": now.Add(-keepFor + time.Hour), "zzzzzzzzzzzz4": time.Unix(0, 0),
+			"zzzzzzzzzzzz2": now.Add(-positionRetention - time.Hour), "zzzzzzzzzzzz3": now.Add(-positionRetention + time.Hour), "zzzzzzzzzzzz4": time.Unix(0, 0),
 		} { // removeOld begins at a random name, which is before these
 			p := position{Last: 1, Reported: reported}
 			if err := p.write(t.Context(), c.Client(), part{prefix: "till/", name: name}.positionKey(), nil); err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// entry has events that wait to be written.
-type entry struct {
+// putRequest has events that wait to be written.
+type putRequest struct {
 	events [][]byte
 	size   int           // of all events
 	keys   [][]byte      // of those that are stored, which are the first ones
@@ -30,10 +30,10 @@ const groupBytes = 4 << 20
 const eventOverhead = 100
 
 // enqueue returns an error if the spool has ended.
-func (s *spool) enqueue(e *entry) error {
+func (s *spool) enqueue(e *putRequest) error {
 	s.queue.Lock()
 	defer s.queue.Unlock()
-	if s.ended {
+	if s.stopped {
 		return ErrClosed
 	}
 	s.queued = append(s.queued, e)
@@ -51,7 +51,7 @@ func (s *spool) signal() {
 
 // add writes events, and returns their keys. After an error, only the first ones are stored, which have keys.
 func (s *spool) add(ctx context.Context, events [][]byte) ([][]byte, error) {
-	e := &entry{done: make(chan struct{})}
+	e := &putRequest{done: make(chan struct{})}
 	for _, event := range events {
 		e.events = append(e.events, bytes.Clone(event)) // the caller may give up, and use it for something else
 		e.size += len(event)
@@ -64,14 +64,14 @@ func (s *spool) add(ctx context.Context, events [][]byte) ([][]byte, error) {
 		return e.keys, e.err
 	case <-ctx.Done():
 		if s.withdraw(e) {
-			return nil, fmt.Errorf("outbox %s: %w", s.place, errs.Ended(ctx))
+			return nil, fmt.Errorf("outbox %s: %w", s.dir, errs.Ended(ctx))
 		}
-		return nil, fmt.Errorf("outbox %s: %w; the event may be stored", s.place, errs.Ended(ctx))
+		return nil, fmt.Errorf("outbox %s: %w; the event may be stored", s.dir, errs.Ended(ctx))
 	}
 }
 
 // withdraw removes events that nobody waits for any more. It returns false if they are being written.
-func (s *spool) withdraw(e *entry) bool {
+func (s *spool) withdraw(e *putRequest) bool {
 	s.queue.Lock()
 	defer s.queue.Unlock()
 	i := slices.Index(s.queued, e)
@@ -88,7 +88,7 @@ func (s *spool) run() {
 			s.write(group)
 		}
 		s.queue.Lock()
-		ended := s.ended && len(s.queued) == 0
+		ended := s.stopped && len(s.queued) == 0
 		s.queue.Unlock()
 		if ended {
 			return
@@ -97,7 +97,7 @@ func (s *spool) run() {
 }
 
 // take returns the next events to write at once.
-func (s *spool) take() []*entry {
+func (s *spool) take() []*putRequest {
 	s.queue.Lock()
 	defer s.queue.Unlock()
 	n := 0
@@ -110,12 +110,12 @@ func (s *spool) take() []*entry {
 }
 
 // write writes events with one sync, and answers their callers.
-func (s *spool) write(group []*entry) {
+func (s *spool) write(group []*putRequest) {
 	s.writer.Lock()
 	defer s.writer.Unlock()
 	s.mu.Lock()
 	next, name := s.put, s.parts[len(s.parts)-1].name
-	waiting := s.put.Bytes - s.gone.Bytes + eventOverhead*(s.put.Count-s.gone.Count)
+	waiting := s.put.Bytes - s.dropped.Bytes + eventOverhead*(s.put.Count-s.dropped.Count)
 	s.writing = s.now()
 	now := s.writing.UnixNano()
 	s.mu.Unlock()
@@ -136,8 +136,8 @@ func (s *spool) write(group []*entry) {
 		}
 	}
 	var err error
-	if room, known := s.room(s.place); known && room < reserved {
-		err = fmt.Errorf("outbox %s: %w: the last %d MiB are kept for the delivery", s.place, syscall.ENOSPC, reserved>>20)
+	if free, known := s.freeSpace(s.dir); known && free < diskReserve {
+		err = fmt.Errorf("outbox %s: %w: the last %d MiB are kept for the delivery", s.dir, syscall.ENOSPC, diskReserve>>20)
 	} else if b.Len() > 0 {
 		b.Put(putKey, encode(next))
 		err = s.use(func(db *leveldb.DB) error {
@@ -163,14 +163,14 @@ func (s *spool) write(group []*entry) {
 	}
 }
 
-// end lets no more events in. It returns false if that was so already.
-func (s *spool) end() bool {
+// stopAccepting lets no more events in. It returns false if that was so already.
+func (s *spool) stopAccepting() bool {
 	s.queue.Lock()
 	defer s.queue.Unlock()
-	if s.ended {
+	if s.stopped {
 		return false
 	}
-	s.ended = true
+	s.stopped = true
 	close(s.closed)
 	s.signal()
 	return true

@@ -18,17 +18,17 @@ import (
 // spool has the events of an outbox on the disk of this machine, numbered from 1 on. One goroutine writes them: what comes
 // while it syncs shares the next sync.
 type spool struct {
-	place   string
-	files   func() (storage.Files, error)
-	options Options
-	room    func(dir string) (bytes int64, known bool) // on the disk
-	now     func() time.Time                           // the clock
+	dir       string
+	files     func() (storage.Files, error)
+	options   Options
+	freeSpace func(dir string) (bytes int64, known bool) // on the disk
+	now       func() time.Time                           // the clock
 
-	queue  sync.Mutex
-	queued []*entry      // guarded by queue
-	ended  bool          // guarded by queue: no more are taken
-	wake   chan struct{} // has an element if some are queued, or it has ended
-	closed chan struct{} // closed when it has ended
+	queue   sync.Mutex
+	queued  []*putRequest // guarded by queue
+	stopped bool          // guarded by queue: no more are taken
+	wake    chan struct{} // has an element if some are queued, or it has ended
+	closed  chan struct{} // closed when it has ended
 
 	disk   sync.RWMutex // held for writing while the database is opened, and for reading while it is used
 	db     *leveldb.DB  // nil after an error, until it is opened again
@@ -38,11 +38,11 @@ type spool struct {
 
 	writer sync.Mutex // held while put changes on the disk
 
-	mu    sync.Mutex
-	put   counters      // of all events
-	gone  counters      // of those that were delivered
-	parts []part        // ascending; each of them begins where the one before it ends
-	more  chan struct{} // closed when there are more events
+	mu      sync.Mutex
+	put     counters      // of all events
+	dropped counters      // of those that were delivered
+	parts   []part        // ascending; each of them begins where the one before it ends
+	more    chan struct{} // closed when there are more events
 
 	writing time.Time // when the events that are being written were put, at the earliest; zero if there are none
 
@@ -58,20 +58,20 @@ type counters struct {
 	Bytes int64  `json:"bytes"`
 }
 
-// stored is an event in the spool.
-type stored struct {
+// spooledEvent is an event in the spool.
+type spooledEvent struct {
 	number uint64
 	time   int64 // as in counters
 	key    []byte
 	event  []byte
 }
 
-// goneKey changes with each delivery and sorts before the events, putKey changes with each Put and sorts after them. Otherwise the
+// droppedKey changes with each delivery and sorts before the events, putKey changes with each Put and sorts after them. Otherwise the
 // key range of each new table would overlap all events that wait, and each compaction would copy them.
 var (
-	goneKey = []byte("delivered")
-	idleKey = []byte("idle")
-	putKey  = []byte("put")
+	droppedKey = []byte("delivered")
+	idleKey    = []byte("idle")
+	putKey     = []byte("put")
 )
 
 const (
@@ -83,12 +83,12 @@ func numbered(prefix string, n uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte(prefix), n)
 }
 
-func openSpool(place string, files func() (storage.Files, error), o Options) (*spool, error) {
-	s := &spool{place: place, files: files, options: o, room: datadir.FreeSpace, now: time.Now, wake: make(chan struct{}, 1), closed: make(chan struct{}), more: make(chan struct{})}
+func openSpool(dir string, files func() (storage.Files, error), o Options) (*spool, error) {
+	s := &spool{dir: dir, files: files, options: o, freeSpace: datadir.FreeSpace, now: time.Now, wake: make(chan struct{}, 1), closed: make(chan struct{}), more: make(chan struct{})}
 	if err := s.open(); err != nil {
 		return nil, err
 	}
-	err := errors.Join(get(s.db, putKey, &s.put), get(s.db, goneKey, &s.gone))
+	err := errors.Join(get(s.db, putKey, &s.put), get(s.db, droppedKey, &s.dropped))
 	it := s.db.NewIterator(util.BytesPrefix([]byte(partPrefix)), nil)
 	for it.Next() {
 		text := string(it.Value())
@@ -99,7 +99,7 @@ func openSpool(place string, files func() (storage.Files, error), o Options) (*s
 	if err = errors.Join(err, it.Error()); err == nil && len(s.parts) == 0 {
 		err = s.checkNew()
 	}
-	s.compacted = s.gone.Bytes
+	s.compacted = s.dropped.Bytes
 	if o.Prefix == nil && len(s.parts) > 0 {
 		s.options.Prefix = []byte(s.parts[len(s.parts)-1].prefix)
 	}
@@ -107,7 +107,7 @@ func openSpool(place string, files func() (storage.Files, error), o Options) (*s
 		err = s.beginPart(s.put.Last+1, string(s.options.Prefix))
 	}
 	if err != nil {
-		return nil, errors.Join(err, s.shut())
+		return nil, errors.Join(err, s.closeDB())
 	}
 	return s, nil
 }
@@ -119,11 +119,11 @@ func encodeEvent(at int64, key, event []byte) []byte {
 	return append(append(buf, key...), event...)
 }
 
-func decodeEvent(name, value []byte) (e stored, err error) {
+func decodeEvent(name, value []byte) (e spooledEvent, err error) {
 	if len(name) == 1+8 && len(value) > 8 {
 		n, width := binary.Uvarint(value[8:])
 		if rest := value[8+max(width, 0):]; width > 0 && n <= uint64(len(rest)) {
-			return stored{
+			return spooledEvent{
 				binary.BigEndian.Uint64(name[1:]), int64(binary.BigEndian.Uint64(value)), slices.Clone(rest[:n]), slices.Clone(rest[n:]),
 			}, nil
 		}
@@ -132,7 +132,7 @@ func decodeEvent(name, value []byte) (e stored, err error) {
 }
 
 // read returns the events after one, all of one part, which it returns too.
-func (s *spool) read(after uint64, most, bytes int) (events []stored, of part, err error) {
+func (s *spool) read(after uint64, most, bytes int) (events []spooledEvent, of part, err error) {
 	s.mu.Lock()
 	from, to := after+1, s.put.Last
 	of, until := s.partAt(from)
@@ -162,26 +162,26 @@ func (s *spool) read(after uint64, most, bytes int) (events []stored, of part, e
 }
 
 // drop removes delivered events, which are the first ones.
-func (s *spool) drop(events []stored) error {
+func (s *spool) drop(events []spooledEvent) error {
 	if len(events) == 0 {
 		return nil
 	}
 	s.mu.Lock()
-	gone := s.gone
+	dropped := s.dropped
 	s.mu.Unlock()
 	var b leveldb.Batch
 	for _, e := range events {
 		b.Delete(numbered(eventPrefix, e.number))
-		gone.Count, gone.Bytes = gone.Count+1, gone.Bytes+int64(len(e.event))
+		dropped.Count, dropped.Bytes = dropped.Count+1, dropped.Bytes+int64(len(e.event))
 	}
-	gone.Last = events[len(events)-1].number
-	b.Put(goneKey, encode(gone))
+	dropped.Last = events[len(events)-1].number
+	b.Put(droppedKey, encode(dropped))
 	start := false
 	if err := s.use(func(db *leveldb.DB) error {
 		err := db.Write(&b, nil)
 		if err == nil { // before openAgain can run, which repeats what was not synced
 			s.mu.Lock()
-			s.gone = gone
+			s.dropped = dropped
 			start = !s.compacting
 			s.compacting = true
 			s.mu.Unlock()
@@ -200,23 +200,23 @@ func (s *spool) drop(events []stored) error {
 func (s *spool) compact() {
 	for {
 		s.mu.Lock()
-		gone, waiting := s.gone, s.put.Bytes-s.gone.Bytes
-		s.compacting = gone.Bytes-s.compacted >= max(compactEvery, waiting)
+		dropped, waiting := s.dropped, s.put.Bytes-s.dropped.Bytes
+		s.compacting = dropped.Bytes-s.compacted >= max(compactEvery, waiting)
 		if !s.compacting {
 			s.mu.Unlock()
 			return
 		}
-		s.compacted = gone.Bytes
+		s.compacted = dropped.Bytes
 		s.mu.Unlock()
 		_ = s.use(func(db *leveldb.DB) error { // there may be no room for it yet, and there is when fewer events wait
-			return db.CompactRange(util.Range{Start: []byte(eventPrefix), Limit: numbered(eventPrefix, gone.Last+1)})
+			return db.CompactRange(util.Range{Start: []byte(eventPrefix), Limit: numbered(eventPrefix, dropped.Last+1)})
 		})
 	}
 }
 
-// settled returns a time after which all events were put that are not in the spool yet. The cluster may report that nothing from
+// watermark returns a time after which all events were put that are not in the spool yet. The cluster may report that nothing from
 // before is missing, so no later event gets an earlier time, also if the clock goes back.
-func (s *spool) settled() time.Time {
+func (s *spool) watermark() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.writing.IsZero() {
@@ -236,14 +236,14 @@ func (s *spool) lastPut() uint64 {
 func (s *spool) delivered() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.gone.Last
+	return s.dropped.Last
 }
 
 // await returns a channel that is closed when there are more events than now.
 func (s *spool) await() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.put.Last > s.gone.Last {
+	if s.put.Last > s.dropped.Last {
 		ready := make(chan struct{})
 		close(ready)
 		return ready
@@ -254,12 +254,12 @@ func (s *spool) await() <-chan struct{} {
 func (s *spool) pending() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.put.Count - s.gone.Count
+	return s.put.Count - s.dropped.Count
 }
 
 func (s *spool) status() Status {
 	s.mu.Lock()
-	status, first := Status{Pending: s.put.Count - s.gone.Count, Bytes: s.put.Bytes - s.gone.Bytes}, s.gone.Last+1
+	status, first := Status{Pending: s.put.Count - s.dropped.Count, Bytes: s.put.Bytes - s.dropped.Bytes}, s.dropped.Last+1
 	s.mu.Unlock()
 	if status.Pending == 0 {
 		return status

@@ -171,7 +171,7 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	s := c.node.Stats()
-	c.collectLife(ch, s)
+	c.collectStatus(ch, s)
 	c.collectCounts(ch, s)
 	c.collectHistograms(ch)
 	if running(s) {
@@ -200,7 +200,7 @@ func label(text string) string {
 	return strconv.Quote(text)
 }
 
-func (c *collector) collectLife(ch chan<- prometheus.Metric, s skiff.Stats) {
+func (c *collector) collectStatus(ch chan<- prometheus.Metric, s skiff.Stats) {
 	gauge(ch, c.build, 1, s.Version, s.GoVersion)
 	for _, state := range skiff.States() {
 		gauge(ch, c.state, number(s.State == state), string(state))

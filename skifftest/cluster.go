@@ -22,9 +22,9 @@ import (
 // heartbeat is short, to make elections fast.
 const heartbeat = 100 * time.Millisecond
 
-// patience returns the time limit for operations that a healthy cluster completes in a moment. After
+// operationTimeout returns the time limit for operations that a healthy cluster completes in a moment. After
 // that the test fails. In a bubble of testing/synctest a busy machine takes no time.
-func patience() time.Duration {
+func operationTimeout() time.Duration {
 	if inBubble() {
 		return 30 * time.Second
 	}
@@ -51,7 +51,7 @@ type machines struct {
 	net      *memnet.Network
 	change   []func(i int, o *skiff.Options)
 	tls      *tlsFiles // nil without TLS
-	leaks    leaks
+	leaks    leakDetector
 	clusters []*Cluster
 	ports    map[int]*skiff.Network // nil if each node has a listener of its own
 }
@@ -75,7 +75,7 @@ func WithSeed(seed uint64) Option {
 // test ends.
 func New(t testing.TB, n int, options ...Option) *Cluster {
 	t.Helper()
-	return newMachines(t, options).found(n, "")
+	return newMachines(t, options).bootstrap(n, "")
 }
 
 func newMachines(t testing.TB, options []Option) *machines {
@@ -88,12 +88,12 @@ func newMachines(t testing.TB, options []Option) *machines {
 	t.Logf("the seed of the cluster is %d", m.seed) // for hangs and panics; needs -v
 	m.rnd = rand.New(rand.NewPCG(m.seed, 0))
 	m.net = memnet.NewSeeded(m.rnd.Uint64())
-	t.Cleanup(m.end)
+	t.Cleanup(m.cleanup)
 	return m
 }
 
-// found starts a cluster of n nodes.
-func (m *machines) found(n int, group string) *Cluster {
+// bootstrap starts a cluster of n nodes.
+func (m *machines) bootstrap(n int, group string) *Cluster {
 	m.t.Helper()
 	if n < 1 {
 		m.t.Fatalf("a cluster of %d nodes", n)
@@ -128,10 +128,10 @@ func newSeed(t testing.TB) uint64 {
 // dial creates the client.
 func (c *Cluster) dial(addresses []string) {
 	c.t.Helper()
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	var err error
-	c.leaks.in(func() {
+	c.leaks.run(func() {
 		c.client, err = skiff.Dial(ctx, addresses, skiff.DialOptions{Transport: c.Transport(clientHost), TLS: c.TLS("client")})
 	})
 	if err != nil {
@@ -139,8 +139,8 @@ func (c *Cluster) dial(addresses []string) {
 	}
 }
 
-// end stops everything, and reports leaked goroutines.
-func (m *machines) end() {
+// cleanup stops everything, and reports leaked goroutines.
+func (m *machines) cleanup() {
 	m.t.Helper()
 	if m.t.Failed() {
 		m.t.Logf("repeat with SKIFFTEST_SEED=%d", m.seed)
@@ -193,15 +193,15 @@ func machine(i int) string { return fmt.Sprintf("/ip4/10.0.%d.%d/tcp/9490", i/25
 // has stopped itself is returned until it is killed or restarted; [skiff.Node.Err] returns the
 // reason.
 func (c *Cluster) Node(i int) *skiff.Node {
-	if l := c.life(i); l != nil {
+	if l := c.instance(i); l != nil {
 		return l.node
 	}
 	return nil
 }
 
-func (c *Cluster) life(i int) *life {
+func (c *Cluster) instance(i int) *instance {
 	if m := c.members.get(i); m != nil {
-		return m.life.Load()
+		return m.instance.Load()
 	}
 	return nil
 }
@@ -209,7 +209,7 @@ func (c *Cluster) life(i int) *life {
 // DB returns a handle on a node, or nil while it is down. The handle ends with the node, and each
 // start creates a new one. [Cluster.Client] returns a handle that survives restarts.
 func (c *Cluster) DB(i int) *skiff.DB {
-	if l := c.life(i); l != nil {
+	if l := c.instance(i); l != nil {
 		return l.db
 	}
 	return nil
@@ -224,7 +224,7 @@ func (c *Cluster) Client() *skiff.DB { return c.client }
 // WaitReady waits until all running nodes are ready, see [skiff.Node.WaitReady].
 func (c *Cluster) WaitReady() {
 	c.t.Helper()
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	for _, i := range c.running() {
 		if err := c.Node(i).WaitReady(ctx); err != nil {
@@ -260,7 +260,7 @@ func (c *Cluster) Leader() int {
 // WaitLeader waits until there is a leader with a quorum, and returns its number.
 func (c *Cluster) WaitLeader() int {
 	c.t.Helper()
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	for ctx.Err() == nil {
 		leader := c.anyReady(ctx)
@@ -309,7 +309,7 @@ func (c *Cluster) Settle(i int) {
 	if n == nil {
 		c.t.Fatalf("node %d is to settle, and is down", i)
 	}
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	err := n.ReadConsensus(ctx)
 	for err != nil && ctx.Err() == nil && n.Err() == nil {
@@ -328,7 +328,7 @@ func (c *Cluster) Settle(i int) {
 // writes may be running.
 func (c *Cluster) WantSame() {
 	c.t.Helper()
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	sums := map[int]skiff.Checksum{}
 	for last := uint64(0); ; {
@@ -359,8 +359,8 @@ func (c *Cluster) WantSame() {
 	}
 }
 
-// bounded returns a context that ends after patience.
-func bounded() (context.Context, context.CancelFunc) {
-	limit := patience()
+// operationContext returns a context that ends after patience.
+func operationContext() (context.Context, context.CancelFunc) {
+	limit := operationTimeout()
 	return context.WithTimeoutCause(context.Background(), limit, fmt.Errorf("it took more than %v", limit))
 }

@@ -12,7 +12,7 @@ import (
 // once there is space.
 func (c *Cluster) FillDisk(i int) {
 	c.t.Helper()
-	c.known(i).disk.Fill()
+	c.mustMember(i).disk.Fill()
 }
 
 // SetDiskFree makes a node's disk report so many free bytes, until [Cluster.HealDisk]. If a majority
@@ -20,7 +20,7 @@ func (c *Cluster) FillDisk(i int) {
 // [skiff.ErrNoSpace]. Below about 256 KiB, deletions fail too. A leader notices that within a second.
 func (c *Cluster) SetDiskFree(i int, bytes int64) {
 	c.t.Helper()
-	c.known(i).disk.ReportFree(max(bytes, 1))
+	c.mustMember(i).disk.ReportFree(max(bytes, 1))
 }
 
 // CorruptState flips a byte in each table of a node that is down, and reports whether it has any. A
@@ -31,26 +31,26 @@ func (c *Cluster) CorruptState(i int) bool {
 	if c.Node(i) != nil {
 		c.t.Fatalf("node %d runs; stop or kill it first", i)
 	}
-	return c.known(i).disk.CorruptTables()
+	return c.mustMember(i).disk.CorruptTables()
 }
 
 // FailDisk makes each sync of a node fail with EIO, until [Cluster.HealDisk]. The data may have
 // been written or not.
 func (c *Cluster) FailDisk(i int) {
 	c.t.Helper()
-	c.known(i).disk.Fail(simdisk.Sync, syscall.EIO)
+	c.mustMember(i).disk.Fail(simdisk.Sync, syscall.EIO)
 }
 
 // SlowDisk makes each sync of a node take d longer, until [Cluster.HealDisk].
 func (c *Cluster) SlowDisk(i int, d time.Duration) {
 	c.t.Helper()
-	c.known(i).disk.Slow(d)
+	c.mustMember(i).disk.Slow(d)
 }
 
 // HealDisk ends the effects of FillDisk, SetDiskFree, FailDisk and SlowDisk.
 func (c *Cluster) HealDisk(i int) {
 	c.t.Helper()
-	d := c.known(i).disk
+	d := c.mustMember(i).disk
 	d.Free()
 	d.Fail(simdisk.Sync, nil)
 	d.Slow(0)

@@ -22,7 +22,7 @@ func NewGroups(t testing.TB, n int, names []string, options ...Option) (groups [
 	m := newMachines(t, options)
 	m.ports = map[int]*skiff.Network{}
 	for _, name := range names {
-		groups = append(groups, m.found(n, name))
+		groups = append(groups, m.bootstrap(n, name))
 	}
 	return groups
 }
@@ -38,7 +38,7 @@ func (m *machines) share(i int, o *skiff.Options) (err error) {
 			Listen: o.Listen, TLS: o.TLS, Transport: o.Transport, Logger: o.Logger, MaxClients: o.MaxClients, ClientMemory: o.ClientMemory,
 		}
 		var port *skiff.Network
-		m.leaks.in(func() { port, err = skiff.NewNetwork(machine(i), shared) })
+		m.leaks.run(func() { port, err = skiff.NewNetwork(machine(i), shared) })
 		if err != nil {
 			return err
 		}

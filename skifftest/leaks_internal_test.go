@@ -8,10 +8,10 @@ import (
 
 // find reports leaked goroutines of the cluster, but not those of others.
 func TestLeaks(t *testing.T) {
-	mine, others := leaks{"mine"}, leaks{"others"}
+	mine, others := leakDetector{"mine"}, leakDetector{"others"}
 	run, done := make(chan struct{}), make(chan struct{})
-	mine.in(func() { go func() { go leave(run, done) }() })
-	others.in(func() { go leave(run, done) })
+	mine.run(func() { go func() { go leave(run, done) }() })
+	others.run(func() { go leave(run, done) })
 	<-run
 	<-run
 	if err := mine.find(50 * time.Millisecond); err == nil || !strings.Contains(err.Error(), "skifftest.leave") {

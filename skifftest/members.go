@@ -10,10 +10,10 @@ import (
 
 // member is one node of a cluster, whether it is up or not.
 type member struct {
-	life atomic.Pointer[life] // nil while it is down
-	disk *simdisk.Disk
-	// ahead is how many microseconds its wall clock is ahead.
-	ahead atomic.Int64
+	instance atomic.Pointer[instance] // nil while it is down
+	disk     *simdisk.Disk
+	// clockOffset is how many microseconds its wall clock is ahead.
+	clockOffset atomic.Int64
 
 	// Used only by the test's own goroutine.
 	copy     simdisk.Copy
@@ -24,8 +24,8 @@ type member struct {
 	killed   bool // with its machine, and was not started since
 }
 
-// life is a node between a start and its end.
-type life struct {
+// instance is a node between a start and its end.
+type instance struct {
 	node *skiff.Node
 	db   *skiff.DB
 }

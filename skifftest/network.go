@@ -38,7 +38,7 @@ func (c *Cluster) host(i int) string {
 	if i == Client {
 		return clientHost
 	}
-	c.known(i)
+	c.mustMember(i)
 	return machine(i)
 }
 

@@ -20,7 +20,7 @@ func (c *Cluster) start(i int) {
 
 func (c *Cluster) tryStart(i int, o skiff.Options) error {
 	c.t.Helper()
-	m := c.known(i)
+	m := c.mustMember(i)
 	c.net.Up(machine(i))
 	if err := c.share(i, &o); err != nil {
 		return err
@@ -31,18 +31,18 @@ func (c *Cluster) tryStart(i int, o skiff.Options) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
-	ctx = clock.With(disk.With(ctx, m.disk), func() int64 { return clock.Wall() + m.ahead.Load() })
-	c.leaks.in(func() { err = n.Start(ctx) })
+	ctx = clock.With(disk.With(ctx, m.disk), func() int64 { return clock.Wall() + m.clockOffset.Load() })
+	c.leaks.run(func() { err = n.Start(ctx) })
 	if err == nil {
-		m.life.Store(&life{n, n.DB()})
+		m.instance.Store(&instance{n, n.DB()})
 	}
 	return err
 }
 
 func (c *Cluster) options(i int) skiff.Options {
-	m := c.known(i)
+	m := c.mustMember(i)
 	o := skiff.Options{Timing: skiff.Timing{HeartbeatTimeout: heartbeat}}
 	switch {
 	case m.peers == nil && !m.wiped:
@@ -62,8 +62,8 @@ func (c *Cluster) options(i int) skiff.Options {
 	return o
 }
 
-// known returns a member, which must exist.
-func (c *Cluster) known(i int) *member {
+// mustMember returns a member, which must exist.
+func (c *Cluster) mustMember(i int) *member {
 	c.t.Helper()
 	m := c.members.get(i)
 	if m == nil {
@@ -76,13 +76,13 @@ func (c *Cluster) known(i int) *member {
 // to a node that is down.
 func (c *Cluster) Stop(i int) {
 	c.t.Helper()
-	m := c.known(i)
+	m := c.mustMember(i)
 	c.Resume(i)
-	l := m.life.Swap(nil)
+	l := m.instance.Swap(nil)
 	if l == nil {
 		return
 	}
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	// With any other Err, the node had failed before.
 	if err := l.node.Stop(ctx); err != nil && l.node.Err() == skiff.ErrNotRunning {
@@ -95,7 +95,7 @@ func (c *Cluster) Stop(i int) {
 // down.
 func (c *Cluster) Kill(i int) {
 	c.t.Helper()
-	c.known(i)
+	c.mustMember(i)
 	c.kill(i, c.clusters)
 }
 
@@ -114,7 +114,7 @@ func (m *machines) kill(i int, clusters []*Cluster) {
 		if node == nil {
 			continue
 		}
-		if l := node.life.Swap(nil); l != nil {
+		if l := node.instance.Swap(nil); l != nil {
 			node.disk.Crash()
 			node.killed = crash
 			stop = append(stop, func() {
@@ -168,9 +168,9 @@ func (c *Cluster) RestartWith(i int, change func(*skiff.Options)) error {
 // anything, and its disk operations block. It does nothing to a node that is down.
 func (c *Cluster) Pause(i int) {
 	c.t.Helper()
-	c.known(i)
+	c.mustMember(i)
 	for _, all := range c.clusters {
-		if node := all.members.get(i); node != nil && node.life.Load() != nil {
+		if node := all.members.get(i); node != nil && node.instance.Load() != nil {
 			c.net.Freeze(machine(i))
 			node.disk.Freeze()
 		}
@@ -180,7 +180,7 @@ func (c *Cluster) Pause(i int) {
 // Resume ends a pause.
 func (c *Cluster) Resume(i int) {
 	c.t.Helper()
-	c.known(i)
+	c.mustMember(i)
 	for _, all := range c.clusters {
 		if node := all.members.get(i); node != nil {
 			node.disk.Thaw()
@@ -194,15 +194,15 @@ func (c *Cluster) Resume(i int) {
 // a minority is wiped at the same time, that is until [Cluster.Settle] has returned for each.
 func (c *Cluster) Wipe(i int) {
 	c.t.Helper()
-	m := c.unused(i)
+	m := c.stoppedMember(i)
 	m.disk.Wipe()
 	m.wiped = true
 }
 
-// unused returns a member whose disk is not in use, so that it can be replaced.
-func (c *Cluster) unused(i int) *member {
+// stoppedMember returns a member whose disk is not in use, so that it can be replaced.
+func (c *Cluster) stoppedMember(i int) *member {
 	c.t.Helper()
-	m := c.known(i)
+	m := c.mustMember(i)
 	if n := c.Node(i); n != nil {
 		if n.Err() == nil {
 			c.t.Fatalf("node %d runs; its disk is replaced after Stop or Kill", i)
@@ -216,7 +216,7 @@ func (c *Cluster) unused(i int) *member {
 // may be running.
 func (c *Cluster) CopyDisk(i int) {
 	c.t.Helper()
-	m := c.known(i)
+	m := c.mustMember(i)
 	m.copy, m.copied = m.disk.Copy(), true
 }
 
@@ -225,7 +225,7 @@ func (c *Cluster) CopyDisk(i int) {
 // only a minority is put back or wiped at the same time.
 func (c *Cluster) PutBackDisk(i int) {
 	c.t.Helper()
-	m := c.unused(i)
+	m := c.stoppedMember(i)
 	if !m.copied {
 		c.t.Fatalf("the disk of node %d was not copied", i)
 	}
@@ -240,10 +240,10 @@ func (c *Cluster) Add() (i int) {
 	i = c.members.add(c.newDisk())
 	c.start(i)
 	var options []skiff.JoinOption
-	if c.known(i).nonvoter {
+	if c.mustMember(i).nonvoter {
 		options = append(options, skiff.AsNonvoter)
 	}
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	if err := c.throughLeader().Join(ctx, c.Address(i), options...); err != nil {
 		c.t.Fatalf("take in node %d: %v", i, err)
@@ -254,8 +254,8 @@ func (c *Cluster) Add() (i int) {
 // Remove removes a node from the cluster permanently, whether it is up or not.
 func (c *Cluster) Remove(i int) {
 	c.t.Helper()
-	c.known(i)
-	ctx, cancel := bounded()
+	c.mustMember(i)
+	ctx, cancel := operationContext()
 	defer cancel()
 	if err := c.throughLeader().Leave(ctx, c.Address(i)); err != nil {
 		c.t.Fatalf("take out node %d: %v", i, err)
@@ -273,7 +273,7 @@ func (c *Cluster) throughLeader() skiff.Cluster {
 // Transfer asks the leader to transfer its leadership to a node. It may have no effect, for example
 // if the node is down.
 func (c *Cluster) Transfer(to int) {
-	c.electorate("hand over", func(ctx context.Context, cluster skiff.Cluster) error {
+	c.tryOnLeader("hand over", func(ctx context.Context, cluster skiff.Cluster) error {
 		return cluster.TransferLeadership(ctx, c.Address(to))
 	})
 }
@@ -281,12 +281,12 @@ func (c *Cluster) Transfer(to int) {
 // Weaken prevents a node from becoming leader for some time, see [skiff.Node.Weaken]. It may have
 // no effect.
 func (c *Cluster) Weaken(i int, d time.Duration) {
-	c.electorate("weaken", func(ctx context.Context, cluster skiff.Cluster) error {
+	c.tryOnLeader("weaken", func(ctx context.Context, cluster skiff.Cluster) error {
 		return cluster.Weaken(ctx, c.Address(i), d)
 	})
 }
 
-func (c *Cluster) electorate(what string, ask func(context.Context, skiff.Cluster) error) {
+func (c *Cluster) tryOnLeader(what string, ask func(context.Context, skiff.Cluster) error) {
 	c.t.Helper()
 	db := c.DB(c.Leader())
 	if db == nil {
@@ -304,5 +304,5 @@ func (c *Cluster) electorate(what string, ask func(context.Context, skiff.Cluste
 // It stays so when the node is restarted. Nodes use it for the times of writes only, see [skiff.DB.TimeOf].
 func (c *Cluster) SetClock(i int, d time.Duration) {
 	c.t.Helper()
-	c.known(i).ahead.Store(d.Microseconds())
+	c.mustMember(i).clockOffset.Store(d.Microseconds())
 }

@@ -14,9 +14,9 @@ import (
 
 // tlsFiles is where a cluster has its certificates.
 type tlsFiles struct {
-	dir       string
-	authority *secure.Authority
-	mu        sync.Mutex // held while files are written
+	dir string
+	ca  *secure.Authority
+	mu  sync.Mutex // held while files are written
 }
 
 // memberName is in the certificate of all nodes.
@@ -30,7 +30,7 @@ func WithTLS() Option {
 		if err != nil {
 			c.t.Fatal(err)
 		}
-		c.tls = &tlsFiles{dir: c.t.TempDir(), authority: authority}
+		c.tls = &tlsFiles{dir: c.t.TempDir(), ca: authority}
 		c.write("ca.pem", pair.Cert)
 		c.ReplaceCertificates()
 		options := c.tls.options(memberName)
@@ -56,7 +56,7 @@ func (c *Cluster) write(name string, content []byte) {
 // them for their next connections.
 func (c *Cluster) ReplaceCertificates() {
 	c.t.Helper()
-	pair, err := c.tls.authority.Member([]string{memberName}, 365*24*time.Hour)
+	pair, err := c.tls.ca.Member([]string{memberName}, 365*24*time.Hour)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func (c *Cluster) TLS(role string) *skiff.TLS {
 	if _, err := os.Stat(options.CertFile); err == nil {
 		return options
 	}
-	pair, err := c.tls.authority.Client(role, 365*24*time.Hour)
+	pair, err := c.tls.ca.Client(role, 365*24*time.Hour)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -90,8 +90,8 @@ func (b *bodyReader) collect(from io.ReadCloser, announced, most int) (content [
 			claim = min(announced+1, most)
 		}
 		err := b.allocate(b.before+size, b.before+claim+b.after)
-		_ = http.NewResponseController(b.w).SetReadDeadline(time.Now().Add(patience)) // some writers have none
-		b.s.extend(b.w, patience)
+		_ = http.NewResponseController(b.w).SetReadDeadline(time.Now().Add(ioTimeout)) // some writers have none
+		b.s.extendWriteDeadline(b.w, ioTimeout)
 		if err != nil {
 			return nil, err
 		}
@@ -178,7 +178,7 @@ func bodyError(err error, most int) error {
 		return tooLarge(most)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return &statusError{http.StatusRequestTimeout, fmt.Errorf("the body comes too slowly: a part of it took %v", patience)}
+		return &statusError{http.StatusRequestTimeout, fmt.Errorf("the body comes too slowly: a part of it took %v", ioTimeout)}
 	}
 	return badRequest(fmt.Errorf("read the body: %w", err))
 }

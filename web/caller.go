@@ -88,7 +88,7 @@ func (q *request) tokenExists(token string, hash access.Token) bool {
 const maxCachedTokens = 4096
 
 // tokenCache remembers which tokens exist, since a check can cost a round trip. It is emptied when
-// it is full, and after [recheck]. The zero value is ready to use.
+// it is full, and after [tokenRecheckInterval]. The zero value is ready to use.
 type tokenCache struct {
 	mu     sync.Mutex
 	since  time.Time
@@ -99,13 +99,13 @@ func (c *tokenCache) get(hash access.Token) (exists, cached bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	exists, cached = c.exists[hash]
-	return exists, cached && time.Since(c.since) < recheck
+	return exists, cached && time.Since(c.since) < tokenRecheckInterval
 }
 
 func (c *tokenCache) put(hash access.Token, exists bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.exists == nil || len(c.exists) == maxCachedTokens || time.Since(c.since) >= recheck {
+	if c.exists == nil || len(c.exists) == maxCachedTokens || time.Since(c.since) >= tokenRecheckInterval {
 		c.since, c.exists = time.Now(), map[access.Token]bool{}
 	}
 	c.exists[hash] = exists

@@ -18,8 +18,8 @@ func (e *statusError) Unwrap() error { return e.error }
 
 func badRequest(err error) error { return &statusError{http.StatusBadRequest, err} }
 
-// failure is the body of an answer that is an error.
-type failure struct {
+// errorResponse is the body of an answer that is an error.
+type errorResponse struct {
 	Error string      `json:"error"`
 	Token skiff.Token `json:"token,omitempty"` // of a write that may have been applied
 }
@@ -51,9 +51,9 @@ func statusOf(err error) int {
 	return http.StatusServiceUnavailable
 }
 
-// fail answers with an error.
-func fail(w http.ResponseWriter, err error) {
-	f, status := failure{Error: err.Error()}, statusOf(err)
+// writeError answers with an error.
+func writeError(w http.ResponseWriter, err error) {
+	f, status := errorResponse{Error: err.Error()}, statusOf(err)
 	if e, ok := errors.AsType[*skiff.Error](err); ok {
 		f.Token = e.Token
 	}
@@ -67,11 +67,11 @@ func fail(w http.ResponseWriter, err error) {
 	case status == http.StatusGatewayTimeout && f.Token != "":
 		f.Error = "the write may have been applied, and GET /outcome/TOKEN tells it: " + f.Error
 	}
-	answer(w, status, f)
+	writeJSON(w, status, f)
 }
 
-// answer answers with a value as JSON.
-func answer(w http.ResponseWriter, status int, value any) {
+// writeJSON answers with a value as JSON.
+func writeJSON(w http.ResponseWriter, status int, value any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	e := json.NewEncoder(w)

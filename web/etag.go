@@ -14,12 +14,12 @@ import (
 // etag returns a version as HTTP has it.
 func etag(version uint64) string { return fmt.Sprintf(`"%d"`, version) }
 
-// tagged matches an ETag. Web servers that compress answers make it weak, or add the encoding.
-var tagged = regexp.MustCompile(`^(?:W/)?"([1-9]\d*)(?:--?(?:gzip|br|deflate|zstd))?"$`)
+// etagPattern matches an ETag. Web servers that compress answers make it weak, or add the encoding.
+var etagPattern = regexp.MustCompile(`^(?:W/)?"([1-9]\d*)(?:--?(?:gzip|br|deflate|zstd))?"$`)
 
 // versionOf returns the version in an ETag, or an error if no key can have it.
 func versionOf(tag string) (uint64, error) {
-	m := tagged.FindStringSubmatch(tag)
+	m := etagPattern.FindStringSubmatch(tag)
 	if m == nil {
 		return 0, strconv.ErrSyntax
 	}
@@ -32,15 +32,15 @@ func quoted(tag string) string { return `"` + strings.Trim(strings.TrimPrefix(ta
 // matches reports whether a version fulfils the If-Match of a read, which can be a list.
 func (q *request) matches(version uint64) bool {
 	list := strings.Join(q.Header.Values("If-Match"), ",")
-	return strings.TrimSpace(list) == "" || names(list, version, quoted)
+	return strings.TrimSpace(list) == "" || listMatches(list, version, quoted)
 }
 
-// has reports whether If-None-Match names a version.
-func (q *request) has(version uint64) bool {
-	return names(strings.Join(q.Header.Values("If-None-Match"), ","), version, func(tag string) string { return tag })
+// notModified reports whether If-None-Match names a version.
+func (q *request) notModified(version uint64) bool {
+	return listMatches(strings.Join(q.Header.Values("If-None-Match"), ","), version, func(tag string) string { return tag })
 }
 
-func names(list string, version uint64, form func(string) string) bool {
+func listMatches(list string, version uint64, form func(string) string) bool {
 	for tag := range strings.SplitSeq(list, ",") {
 		tag = strings.TrimSpace(tag)
 		if named, err := versionOf(form(tag)); tag == "*" || err == nil && named == version {

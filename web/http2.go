@@ -20,7 +20,7 @@ func HTTP2Config() *http.HTTP2Config {
 		MaxConcurrentStreams:          streams,
 		MaxReceiveBufferPerStream:     window,
 		MaxReceiveBufferPerConnection: streams * window,
-		WriteByteTimeout:              patience,
+		WriteByteTimeout:              ioTimeout,
 	}
 }
 

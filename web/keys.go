@@ -33,25 +33,25 @@ func (q *request) get(w http.ResponseWriter) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := q.limited(false)
+	ctx, cancel := q.timeoutContext(false)
 	defer cancel()
 	found, err := q.read(ctx, db)
 	if err != nil {
 		return err
 	}
-	defer q.s.room.leave(found)
+	defer q.s.responses.release(found)
 	value, version := found.changes[0].Value, found.changes[0].Version
 	w.Header().Set("ETag", etag(version))
 	if !q.matches(version) {
 		return &statusError{http.StatusPreconditionFailed, fmt.Errorf("the key has another ETag than %s", q.Header.Get("If-Match"))}
 	}
-	if q.has(version) {
+	if q.notModified(version) {
 		w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
 	w.Header().Set("Content-Length", strconv.Itoa(len(value)))
 	out := newStream(w, "application/octet-stream")
-	defer out.end()
+	defer out.close()
 	if q.Method == http.MethodGet {
 		if err := out.write(value); err != nil {
 			return out.fail(err)
@@ -98,7 +98,7 @@ func (q *request) write(w http.ResponseWriter, batch *leveldb.Batch) error {
 		}
 		db = db.WithTTL(ttl)
 	}
-	ctx, cancel := q.limited(true)
+	ctx, cancel := q.timeoutContext(true)
 	defer cancel()
 	version, err := db.WriteIf(ctx, batch, conditions...)
 	if err != nil {
@@ -130,7 +130,7 @@ func (q *request) list(w http.ResponseWriter) error {
 	}
 	defer leave()
 	// The snapshot waits for a leader as long as its client does. So it is opened when there is one.
-	ctx, cancel := q.limited(false)
+	ctx, cancel := q.timeoutContext(false)
 	_, err = db.WithContext(ctx).Has([]byte(q.query.Get("prefix")), nil)
 	cancel()
 	if err != nil {
@@ -142,7 +142,7 @@ func (q *request) list(w http.ResponseWriter) error {
 	}
 	defer snapshot.Release()
 	l := &listing{request: q, snapshot: snapshot, keys: keys, left: limit, out: newStream(w, "application/jsonl"), renewed: time.Now()}
-	defer l.out.end()
+	defer l.out.close()
 	if err := l.send(); err != nil {
 		return l.out.fail(err)
 	}
@@ -161,7 +161,7 @@ type listing struct {
 }
 
 func (l *listing) send() error {
-	var reserved *space
+	var reserved *reservation
 	for {
 		size, err := l.sendUntilFull(reserved)
 		if err == nil {
@@ -178,14 +178,14 @@ func (l *listing) send() error {
 
 // sendUntilFull sends keys and values, all but the last ones. If there is no room for a large value, it returns how much that needs. It
 // takes over the reserved space, which is for the first value.
-func (l *listing) sendUntilFull(reserved *space) (size int, err error) {
+func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 	defer func() { reserved.release() }()
 	it := l.snapshot.NewIterator(l.keys, nil)
 	defer it.Release()
 	json := records.Encoder{Spill: l.spill}
 	for ; l.left != 0 && it.Next(); l.left-- {
 		if size := len(it.Value()); size > pieceSize && reserved == nil {
-			if reserved = l.s.room.try(l.caller(), size); reserved == nil {
+			if reserved = l.s.responses.tryReserve(l.caller(), size); reserved == nil {
 				l.keys.Start = bytes.Clone(it.Key())
 				return size, nil
 			}

@@ -42,41 +42,41 @@ func (q *request) grantLease(w http.ResponseWriter) error {
 	if err != nil {
 		return badRequest(errors.New("ttl is a time such as 30s"))
 	}
-	ctx, cancel := q.limited(true)
+	ctx, cancel := q.timeoutContext(true)
 	defer cancel()
 	l, err := q.db.Leases().Grant(ctx, ttl)
 	if err != nil {
 		return leaseError(err)
 	}
-	answer(w, http.StatusCreated, lease{l.ID, l.TTL.Seconds(), l.Left.Seconds()})
+	writeJSON(w, http.StatusCreated, lease{l.ID, l.TTL.Seconds(), l.Left.Seconds()})
 	return nil
 }
 
 func (q *request) renewLease(w http.ResponseWriter) error { return q.useLease(w, skiff.Leases.Renew) }
 
-func (q *request) lookAtLease(w http.ResponseWriter) error { return q.useLease(w, skiff.Leases.Status) }
+func (q *request) leaseStatus(w http.ResponseWriter) error { return q.useLease(w, skiff.Leases.Status) }
 
 func (q *request) useLease(w http.ResponseWriter, use func(skiff.Leases, context.Context, uint64) (skiff.LeaseStatus, error)) error {
 	id, err := leaseID(q.name)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := q.limited(true)
+	ctx, cancel := q.timeoutContext(true)
 	defer cancel()
 	l, err := use(q.db.Leases(), ctx, id)
 	if err != nil {
 		return leaseError(err)
 	}
-	answer(w, http.StatusOK, lease{l.ID, l.TTL.Seconds(), l.Left.Seconds()})
+	writeJSON(w, http.StatusOK, lease{l.ID, l.TTL.Seconds(), l.Left.Seconds()})
 	return nil
 }
 
-func (q *request) endLease(w http.ResponseWriter) error {
+func (q *request) revokeLease(w http.ResponseWriter) error {
 	id, err := leaseID(q.name)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := q.limited(true)
+	ctx, cancel := q.timeoutContext(true)
 	defer cancel()
 	if err := q.db.Leases().End(ctx, id); err != nil && !errors.Is(err, skiff.ErrLeaseEnded) {
 		return leaseError(err)

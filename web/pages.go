@@ -11,16 +11,16 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/httputil"
 )
 
-// pages decides which pages in browsers may use the handler. Other programs may always.
-type pages struct {
+// originPolicy decides which pages in browsers may use the handler. Other programs may always.
+type originPolicy struct {
 	origins []string
 	hosts   []string // of the origins
 	unsafe  *http.CrossOriginProtection
 	invalid error // in Options.Origins
 }
 
-func newPages(origins []string) *pages {
-	p := &pages{unsafe: http.NewCrossOriginProtection()}
+func newOriginPolicy(origins []string) *originPolicy {
+	p := &originPolicy{unsafe: http.NewCrossOriginProtection()}
 	for _, given := range origins {
 		sent, _ := httputil.NormalizeOrigin(given) // if browsers send none like it, it has no effect
 		p.origins = append(p.origins, sent)
@@ -36,7 +36,7 @@ func newPages(origins []string) *pages {
 
 // admit returns an error for a request of a page that may not use the handler. To others it allows to read the answer, which browsers
 // ask for.
-func (p *pages) admit(w http.ResponseWriter, r *http.Request) error {
+func (p *originPolicy) admit(w http.ResponseWriter, r *http.Request) error {
 	if p.invalid != nil {
 		return p.invalid
 	}
@@ -52,7 +52,7 @@ func (p *pages) admit(w http.ResponseWriter, r *http.Request) error {
 
 // knowsHost reports whether a request names this machine. Without TLS, a page can give its own name any address, and then counts as of
 // the same origin. Its name has a dot.
-func (p *pages) knowsHost(r *http.Request) bool {
+func (p *originPolicy) knowsHost(r *http.Request) bool {
 	host := strings.ToLower(r.Host)
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name

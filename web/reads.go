@@ -16,13 +16,13 @@ import (
 // is more than most small values need.
 const maxRunning = 16
 
-// reads lets requests with the same rights share reads, so that a value which many load at once is read a few times, and not sent to a
+// readCoalescer lets requests with the same rights share reads, so that a value which many load at once is read a few times, and not sent to a
 // gateway for each of them. A request gets the result of a read that began after it came, which is linearizable.
-type reads struct {
-	places *budget.Pool // for values that a node in this process reads. Other nodes limit what they send to it.
+type readCoalescer struct {
+	slots *budget.Pool // for values that a node in this process reads. Other nodes limit what they send to it.
 
 	mu   sync.Mutex
-	keys map[target]*reading // those that are being read; guarded by mu, as all that is in it
+	keys map[target]*keyReads // those that are being read; guarded by mu, as all that is in it
 }
 
 // target is equal for requests that read the same value with the same rights.
@@ -34,7 +34,7 @@ type target struct {
 	authorization, role string    // otherwise
 }
 
-type reading struct {
+type keyReads struct {
 	target
 	running int
 	next    *batch        // nil if no request waits for a read
@@ -47,21 +47,21 @@ type batch struct {
 	read    chan struct{} // has an element when one of them shall read
 	done    chan struct{} // closed when what follows is set
 
-	found *shared // nil without err: the request that has read is gone, so the others have to read again
+	found *payload // nil without err: the request that has read is gone, so the others have to read again
 	err   error
 }
 
-func newReads(places int64) *reads {
-	return &reads{places: budget.NewPool(places, places), keys: map[target]*reading{}}
+func newReadCoalescer(slots int64) *readCoalescer {
+	return &readCoalescer{slots: budget.NewPool(slots, slots), keys: map[target]*keyReads{}}
 }
 
 // join returns a key for a request, and what it has to wait for, nil if it can read at once.
-func (r *reads) join(t target) (*reading, *batch) {
+func (r *readCoalescer) join(t target) (*keyReads, *batch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	k := r.keys[t]
 	if k == nil {
-		k = &reading{target: t, full: make(chan struct{}, 1)}
+		k = &keyReads{target: t, full: make(chan struct{}, 1)}
 		r.keys[t] = k
 	}
 	if k.running < maxRunning {
@@ -75,8 +75,8 @@ func (r *reads) join(t target) (*reading, *batch) {
 	return k, k.next
 }
 
-// end ends a read, and begins the next one. The caller holds r.mu.
-func (r *reads) end(k *reading) {
+// finish ends a read, and begins the next one. The caller holds r.mu.
+func (r *readCoalescer) finish(k *keyReads) {
 	switch {
 	case k.next != nil:
 		k.next.read <- struct{}{}
@@ -89,14 +89,14 @@ func (r *reads) end(k *reading) {
 }
 
 // leave is for a request that does not wait any more.
-func (r *reads) leave(k *reading, b *batch, room *room) {
+func (r *readCoalescer) leave(k *keyReads, b *batch, responses *responseBudget) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	b.waiting--
 	select {
 	case <-b.done:
 		if b.found != nil {
-			room.leave(b.found)
+			responses.release(b.found)
 		}
 		return
 	default:
@@ -106,7 +106,7 @@ func (r *reads) leave(k *reading, b *batch, room *room) {
 	case k.next == b:
 		k.next = nil
 	default: // it was to read
-		r.end(k)
+		r.finish(k)
 	}
 }
 
@@ -126,8 +126,8 @@ func (q *request) target() target {
 	return t
 }
 
-// read returns the key's value when there is room for it. The caller calls room.leave when it is sent.
-func (q *request) read(ctx context.Context, db *skiff.DB) (*shared, error) {
+// read returns the key's value when there is room for it. The caller calls room.release when it is sent.
+func (q *request) read(ctx context.Context, db *skiff.DB) (*payload, error) {
 	if q.Method == http.MethodHead || q.Header.Get("If-None-Match") != "" { // the answer needs no room, or seldom
 		return q.fetch(ctx, db, make(chan struct{}, 1))
 	}
@@ -144,24 +144,24 @@ func (q *request) read(ctx context.Context, db *skiff.DB) (*shared, error) {
 				return b.found, b.err
 			}
 		case <-ctx.Done():
-			q.s.reads.leave(k, b, q.s.room)
+			q.s.reads.leave(k, b, q.s.responses)
 			return nil, errBusy
 		}
 	}
 }
 
 // readFor reads the value for a batch, or for this request alone if that is nil.
-func (q *request) readFor(ctx context.Context, db *skiff.DB, k *reading, b *batch) (found *shared, err error) {
+func (q *request) readFor(ctx context.Context, db *skiff.DB, k *keyReads, b *batch) (found *payload, err error) {
 	defer func() {
 		r := q.s.reads
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.end(k)
+		r.finish(k)
 		if b == nil {
 			return
 		}
 		if err == nil && found != nil {
-			q.s.room.share(found, b.waiting-1)
+			q.s.responses.addRefs(found, b.waiting-1)
 			b.found = found
 		} else if ctx.Err() == nil {
 			b.err = err
@@ -172,7 +172,7 @@ func (q *request) readFor(ctx context.Context, db *skiff.DB, k *reading, b *batc
 }
 
 // fetch reads the value. full is that of its key.
-func (q *request) fetch(ctx context.Context, db *skiff.DB, full chan struct{}) (*shared, error) {
+func (q *request) fetch(ctx context.Context, db *skiff.DB, full chan struct{}) (*payload, error) {
 	found, _, err := q.load(ctx, db, nil)
 	if found != nil || err != nil {
 		return found, err
@@ -183,21 +183,21 @@ func (q *request) fetch(ctx context.Context, db *skiff.DB, full chan struct{}) (
 	case <-ctx.Done():
 		return nil, errBusy
 	}
-	var reserved *space
+	var reserved *reservation
 	for {
 		found, size, err := q.load(ctx, db, reserved)
 		if found != nil || err != nil {
 			return found, err
 		}
-		if reserved, err = q.s.room.reserve(ctx, q.caller(), size); err != nil {
+		if reserved, err = q.s.responses.reserve(ctx, q.caller(), size); err != nil {
 			return nil, err
 		}
 	}
 }
 
 // load reads the value. If there is no room for it, load returns how much it needs. It takes over the reserved space.
-func (q *request) load(ctx context.Context, db *skiff.DB, reserved *space) (found *shared, size int, err error) {
-	ctx, slot := q.s.reads.places.WithSlot(ctx)
+func (q *request) load(ctx context.Context, db *skiff.DB, reserved *reservation) (found *payload, size int, err error) {
+	ctx, slot := q.s.reads.slots.WithSlot(ctx)
 	defer slot.Release()
 	value, version, err := db.GetVersioned(ctx, []byte(q.name))
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -208,9 +208,9 @@ func (q *request) load(ctx context.Context, db *skiff.DB, reserved *space) (foun
 		return nil, 0, err
 	}
 	changes := []skiff.Change{{Key: []byte(q.name), Value: value, Version: version}}
-	found = q.s.room.keep(q.caller, subject{q.name, q.name, version}, changes, reserved)
-	if found == nil && (q.Method == http.MethodHead || q.has(version)) { // the answer has no body
-		found = &shared{changes: changes}
+	found = q.s.responses.acquire(q.caller, payloadKey{q.name, q.name, version}, changes, reserved)
+	if found == nil && (q.Method == http.MethodHead || q.notModified(version)) { // the answer has no body
+		found = &payload{changes: changes}
 	}
 	return found, sizeOf(changes), nil
 }

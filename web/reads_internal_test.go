@@ -30,7 +30,7 @@ func TestPlacesForReads(t *testing.T) {
 			synctest.Wait()
 			return ended
 		}
-		places := service.reads.places
+		places := service.reads.slots
 		<-get("missing")
 		c.Isolate(follower)
 		var waiting []chan int
@@ -119,8 +119,8 @@ func TestSomeLeaveSharedRead(t *testing.T) {
 		}
 		c.Net.Heal()
 		staying.Wait()
-		if held := service.room.memory.Held(); held != 0 || len(service.reads.keys) != 0 || len(service.room.shares) != 0 {
-			t.Errorf("%d bytes are held, by %d callers, and %d keys", held, len(service.room.shares), len(service.reads.keys))
+		if held := service.responses.memory.Held(); held != 0 || len(service.reads.keys) != 0 || len(service.responses.quotas) != 0 {
+			t.Errorf("%d bytes are held, by %d callers, and %d keys", held, len(service.responses.quotas), len(service.reads.keys))
 		}
 	})
 }

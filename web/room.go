@@ -12,109 +12,109 @@ import (
 	"github.com/skiffdb/skiff/internal/base/budget"
 )
 
-// room limits the memory for what answers send. A quarter of it is for answers up to 64 KiB, which do not wait for larger ones.
+// responseBudget limits the memory for what answers send. A quarter of it is for answers up to 64 KiB, which do not wait for larger ones.
 //
 // Each request reads with the rights of its caller. Those that have read the same keep one copy of it. A request that finds no room keeps
 // nothing: it waits until there is some, and reads again.
 //
 // One caller may have a quarter of it, or one value, so that a client which takes many answers slowly leaves room for others. What several
 // callers share counts for the first one. [localCaller] has no such quota.
-type room struct {
+type responseBudget struct {
 	memory *budget.Memory
 
-	mu     sync.Mutex
-	copies map[subject]*shared // guarded by mu
+	mu       sync.Mutex
+	payloads map[payloadKey]*payload // guarded by mu
 
-	sharing sync.Mutex
-	shares  map[string]*share // by caller; guarded by sharing
+	quotaMu sync.Mutex
+	quotas  map[string]*callerQuota // by caller; guarded by sharing
 }
 
 // largeValue is the largest size that a value has by default.
 const largeValue = 8 << 20
 
-func newRoom(bytes int64) *room {
-	return &room{memory: budget.NewMemory(bytes, max(bytes/4, largeValue)), copies: map[subject]*shared{}, shares: map[string]*share{}}
+func newResponseBudget(bytes int64) *responseBudget {
+	return &responseBudget{memory: budget.NewMemory(bytes, max(bytes/4, largeValue)), payloads: map[payloadKey]*payload{}, quotas: map[string]*callerQuota{}}
 }
 
-// subject is equal for answers that send the same, unless Options.DB returns several databases.
-type subject struct {
+// payloadKey is equal for answers that send the same, unless Options.DB returns several databases.
+type payloadKey struct {
 	prefix, first string // the keys that were asked for, and the first one that is sent
 	version       uint64
 }
 
-// shared is what one or several answers send. It does not change while they do.
-type shared struct {
-	changes []skiff.Change
-	subject subject
-	space   *space // nil if it is too small to be counted
-	users   int    // guarded by room.mu
+// payload is what one or several answers send. It does not change while they do.
+type payload struct {
+	changes     []skiff.Change
+	key         payloadKey
+	reservation *reservation // nil if it is too small to be counted
+	refs        int          // guarded by room.mu
 }
 
 // uncounted is the size of what costs no more than the request itself.
 const uncounted = 4 << 10
 
-// keep returns the one copy of changes that answers share, or nil if there is no room for them. It takes over the reserved space, which may
+// acquire returns the one copy of changes that answers share, or nil if there is no room for them. It takes over the reserved space, which may
 // be nil. The caller calls leave when its answer is sent. who is called only if the changes count, since
 // it can cost a round trip.
-func (r *room) keep(who func() string, about subject, changes []skiff.Change, reserved *space) *shared {
+func (r *responseBudget) acquire(who func() string, about payloadKey, changes []skiff.Change, reserved *reservation) *payload {
 	size := sizeOf(changes)
 	if size <= uncounted {
 		reserved.release()
-		return &shared{changes: changes}
+		return &payload{changes: changes}
 	}
 	caller := who()
 	r.mu.Lock()
-	s := r.copies[about]
+	s := r.payloads[about]
 	if s == nil {
 		defer r.mu.Unlock()
 		if s = r.add(caller, changes, size, reserved); s != nil {
-			s.subject, r.copies[about] = about, s
+			s.key, r.payloads[about] = about, s
 		}
 		return s
 	}
-	s.users++
+	s.refs++
 	r.mu.Unlock()
 	if slices.EqualFunc(s.changes, changes, sameChange) {
 		reserved.release()
 		return s
 	}
-	r.leave(s)
+	r.release(s)
 	return r.add(caller, changes, size, reserved)
 }
 
-func (r *room) add(caller string, changes []skiff.Change, size int, reserved *space) *shared {
+func (r *responseBudget) add(caller string, changes []skiff.Change, size int, reserved *reservation) *payload {
 	if reserved == nil || reserved.size != size { // the value has changed meanwhile
 		reserved.release()
-		reserved = r.try(caller, size)
+		reserved = r.tryReserve(caller, size)
 	}
 	if reserved == nil {
 		return nil
 	}
-	return &shared{changes: changes, space: reserved, users: 1}
+	return &payload{changes: changes, reservation: reserved, refs: 1}
 }
 
-// share is for more answers that send s. Each of them calls leave.
-func (r *room) share(s *shared, more int) {
+// addRefs is for more answers that send s. Each of them calls leave.
+func (r *responseBudget) addRefs(s *payload, more int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s.users += more
+	s.refs += more
 }
 
-// leave releases what no answer sends any more.
-func (r *room) leave(s *shared) {
-	if s.space == nil {
+// release releases what no answer sends any more.
+func (r *responseBudget) release(s *payload) {
+	if s.reservation == nil {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s.users--; s.users > 0 {
+	if s.refs--; s.refs > 0 {
 		return
 	}
-	if r.copies[s.subject] == s {
-		delete(r.copies, s.subject)
+	if r.payloads[s.key] == s {
+		delete(r.payloads, s.key)
 	}
 	s.changes = nil
-	s.space.release()
+	s.reservation.release()
 }
 
 func sameChange(a, b skiff.Change) bool {
@@ -128,48 +128,48 @@ func sizeOf(changes []skiff.Change) (n int) {
 	return n
 }
 
-// share is what a caller may have of a room.
-type share struct {
+// callerQuota is what a caller may have of a room.
+type callerQuota struct {
 	*budget.MemoryShare
-	spaces int // guarded by room.sharing
+	reservations int // guarded by room.quotaMu
 }
 
-// space is a part of a room. Nobody who has one waits for another, since both can be of one share.
-type space struct {
-	room   *room
+// reservation is a part of a room. Nobody who has one waits for another, since both can be of one share.
+type reservation struct {
+	owner  *responseBudget
 	caller string
-	share  *share
+	quota  *callerQuota
 	size   int
 }
 
-// space returns a space that is not acquired yet.
-func (r *room) space(caller string, size int) *space {
-	r.sharing.Lock()
-	defer r.sharing.Unlock()
-	s := r.shares[caller]
+// newReservation returns a space that is not acquired yet.
+func (r *responseBudget) newReservation(caller string, size int) *reservation {
+	r.quotaMu.Lock()
+	defer r.quotaMu.Unlock()
+	s := r.quotas[caller]
 	if s == nil {
-		s = &share{MemoryShare: r.memory.NewShare()}
+		s = &callerQuota{MemoryShare: r.memory.NewShare()}
 		if caller != localCaller { // each of its spaces has a share of its own
-			r.shares[caller] = s
+			r.quotas[caller] = s
 		}
 	}
-	s.spaces++
-	return &space{r, caller, s, size}
+	s.reservations++
+	return &reservation{r, caller, s, size}
 }
 
 // drop forgets a space that is not acquired.
-func (s *space) drop() {
-	s.room.sharing.Lock()
-	defer s.room.sharing.Unlock()
-	if s.share.spaces--; s.share.spaces == 0 {
-		delete(s.room.shares, s.caller)
+func (s *reservation) drop() {
+	s.owner.quotaMu.Lock()
+	defer s.owner.quotaMu.Unlock()
+	if s.quota.reservations--; s.quota.reservations == 0 {
+		delete(s.owner.quotas, s.caller)
 	}
 }
 
-// try returns a space if there is one.
-func (r *room) try(caller string, size int) *space {
-	s := r.space(caller, size)
-	if !s.share.TryAcquire(size) {
+// tryReserve returns a space if there is one.
+func (r *responseBudget) tryReserve(caller string, size int) *reservation {
+	s := r.newReservation(caller, size)
+	if !s.quota.TryAcquire(size) {
 		s.drop()
 		return nil
 	}
@@ -177,9 +177,9 @@ func (r *room) try(caller string, size int) *space {
 }
 
 // reserve waits for a space. Meanwhile the caller keeps nothing.
-func (r *room) reserve(ctx context.Context, caller string, size int) (*space, error) {
-	s := r.space(caller, size)
-	if s.share.Acquire(ctx, size) != nil {
+func (r *responseBudget) reserve(ctx context.Context, caller string, size int) (*reservation, error) {
+	s := r.newReservation(caller, size)
+	if s.quota.Acquire(ctx, size) != nil {
 		s.drop()
 		return nil, &statusError{http.StatusServiceUnavailable, fmt.Errorf("no memory for an answer of %d KiB while others are sent: try again, here or at another node", size>>10)}
 	}
@@ -187,9 +187,9 @@ func (r *room) reserve(ctx context.Context, caller string, size int) (*space, er
 }
 
 // release may be called for nil.
-func (s *space) release() {
+func (s *reservation) release() {
 	if s != nil {
-		s.share.Release(s.size)
+		s.quota.Release(s.size)
 		s.drop()
 	}
 }

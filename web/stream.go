@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// patience is how long a client may take for a part of an answer, or of a body.
-const patience = 30 * time.Second
+// ioTimeout is how long a client may take for a part of an answer, or of a body.
+const ioTimeout = 30 * time.Second
 
 // stream is an answer that is written in parts, so that a client which takes none does not hold it for long. It has a write deadline only
 // while a part is written: over HTTP/2, a deadline ends a stream also while nothing is. The caller of newStream calls end.
@@ -16,10 +16,10 @@ type stream struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
 
-	mu    sync.Mutex // guards writing, and what follows
-	begun bool
-	ended bool
-	err   error // of the first piece that was not sent
+	mu      sync.Mutex // guards writing, and what follows
+	started bool
+	closed  bool
+	err     error // of the first piece that was not sent
 }
 
 func newStream(w http.ResponseWriter, contentType string) *stream {
@@ -29,14 +29,14 @@ func newStream(w http.ResponseWriter, contentType string) *stream {
 	return s
 }
 
-// pieceSize is how much a client has to take within [patience].
+// pieceSize is how much a client has to take within [ioTimeout].
 const pieceSize = 64 << 10
 
 // write sends a part. The error means that the client is gone, or has not taken this part or an earlier one.
 func (s *stream) write(part []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ended {
+	if s.closed {
 		return http.ErrHandlerTimeout
 	}
 	for len(part) > pieceSize {
@@ -57,9 +57,9 @@ func (s *stream) send(piece []byte) {
 	if s.err != nil {
 		return
 	}
-	s.begun = true
+	s.started = true
 	// Writers around that of the server may have neither deadlines nor Flush.
-	err := s.control.SetWriteDeadline(time.Now().Add(patience))
+	err := s.control.SetWriteDeadline(time.Now().Add(ioTimeout))
 	if err == nil || errors.Is(err, http.ErrNotSupported) {
 		_, err = s.w.Write(piece)
 	}
@@ -78,18 +78,18 @@ func (s *stream) begin(comment string) {
 		return // something is being sent
 	}
 	defer s.mu.Unlock()
-	if !s.begun && !s.ended {
+	if !s.started && !s.closed {
 		s.send([]byte(comment))
 	}
 }
 
-// end makes further writes fail, and reports whether there was one. Nobody may write after the handler has returned.
-func (s *stream) end() (begun bool) {
+// close makes further writes fail, and reports whether there was one. Nobody may write after the handler has returned.
+func (s *stream) close() (begun bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ended = true
-	_ = s.control.SetWriteDeadline(time.Now().Add(patience)) // for what the server still writes
-	return s.begun
+	s.closed = true
+	_ = s.control.SetWriteDeadline(time.Now().Add(ioTimeout)) // for what the server still writes
+	return s.started
 }
 
 // canFlush reports whether what is written reaches the client at once. A [http.ResponseController] tells that only after it has sent the
@@ -109,7 +109,7 @@ func canFlush(w http.ResponseWriter) bool {
 
 // fail returns the error, or aborts the connection if a part was sent: otherwise the client would take what it has for everything.
 func (s *stream) fail(err error) error {
-	if s.end() {
+	if s.close() {
 		panic(http.ErrAbortHandler)
 	}
 	return err

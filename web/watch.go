@@ -23,16 +23,16 @@ func (q *request) watch(w http.ResponseWriter) error {
 	}
 	leave, err := q.s.streams.enter(q.caller(), false)
 	if err != nil {
-		return q.connectAgain(w, err)
+		return q.askToReconnect(w, err)
 	}
 	defer leave()
 	out := newStream(w, "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // for nginx, which would hold events back
 	// Without a leader, the first commit takes as long as there is none, and a proxy would give up.
-	defer out.end()
-	defer time.AfterFunc(patience/10, func() { out.begin(q.endComment(":")) }).Stop()
+	defer out.close()
+	defer time.AfterFunc(ioTimeout/10, func() { out.begin(q.endComment(":")) }).Stop()
 	cursor := cmp.Or(q.Header.Get("Last-Event-ID"), q.query.Get("lastEventId"), q.query.Get("after"))
-	v := &watching{request: q, keys: util.BytesPrefix([]byte(q.query.Get("prefix"))), out: out, checked: time.Now(), reached: skiff.Cursor(cursor)}
+	v := &watchStream{request: q, keys: util.BytesPrefix([]byte(q.query.Get("prefix"))), out: out, checked: time.Now(), reached: skiff.Cursor(cursor)}
 	defer func() { v.reserved.release() }()
 	snapshot := cursor == resetID || cursor == "" && q.query.Has("state")
 	if !snapshot {
@@ -43,14 +43,14 @@ func (q *request) watch(w http.ResponseWriter) error {
 			err = v.sendChanges()
 		}
 	}
-	if begun := out.end(); begun || q.Context().Err() != nil {
+	if begun := out.close(); begun || q.Context().Err() != nil {
 		return nil // an EventSource connects again
 	}
-	return q.connectAgain(w, err)
+	return q.askToReconnect(w, err)
 }
 
-// connectAgain makes an EventSource connect again after an error that can pass, which it would not do after an answer with that error.
-func (q *request) connectAgain(w http.ResponseWriter, err error) error {
+// askToReconnect makes an EventSource connect again after an error that can pass, which it would not do after an answer with that error.
+func (q *request) askToReconnect(w http.ResponseWriter, err error) error {
 	if statusOf(err) != http.StatusServiceUnavailable {
 		return err
 	}
@@ -74,17 +74,17 @@ func (q *request) endComment(lines string) string {
 	return lines + "\n\n"
 }
 
-// recheck is how often a watch checks that its caller's token still exists. A cluster that checks rights does so for each commit.
-const recheck = 30 * time.Second
+// tokenRecheckInterval is how often a watch checks that its caller's token still exists. A cluster that checks rights does so for each commit.
+const tokenRecheckInterval = 30 * time.Second
 
-// watching is a watch that is being sent.
-type watching struct {
+// watchStream is a watch that is being sent.
+type watchStream struct {
 	*request
 	keys     *util.Range
 	out      *stream
 	checked  time.Time    // when its caller's token existed
 	reached  skiff.Cursor // of the last commit that was sent
-	reserved *space       // for the next commit with changes, after one had no room
+	reserved *reservation // for the next commit with changes, after one had no room
 }
 
 // resetID is the id of a reset event. A client that reconnects with it has an incomplete snapshot,
@@ -97,8 +97,8 @@ var reset = []byte("id: " + resetID + "\nevent: reset\ndata: {}\n\n")
 
 // sendState sends a copy of the state, and then what has changed meanwhile, which the log may not have any more. No event has a cursor as
 // its id before the copy is complete. So a client that connects again meanwhile gets another copy.
-func (w *watching) sendState() error {
-	ctx, leave, err := w.s.copies.begin(w.Context())
+func (w *watchStream) sendState() error {
+	ctx, leave, err := w.s.snapshots.begin(w.Context())
 	if err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func (w *watching) sendState() error {
 }
 
 // sendChanges sends the commits after w.reached, or from now on, until there is an error.
-func (w *watching) sendChanges() error {
+func (w *watchStream) sendChanges() error {
 	for {
 		size, err := w.sendUntilFull()
 		if err == nil {
@@ -142,7 +142,7 @@ func (w *watching) sendChanges() error {
 }
 
 // sendUntilFull sends commits until there is no room for one, and returns how much that needs.
-func (w *watching) sendUntilFull() (size int, err error) {
+func (w *watchStream) sendUntilFull() (size int, err error) {
 	for commit, err := range w.db.Watch(w.Context(), w.keys, skiff.After(w.reached)) {
 		if err != nil {
 			return 0, err
@@ -155,21 +155,21 @@ func (w *watching) sendUntilFull() (size int, err error) {
 }
 
 // send sends a commit if there is room for its changes. It replaces them by those that all watches share. first comes before the commit.
-func (w *watching) send(ctx context.Context, commit *skiff.Commit, first []byte) (fits bool, err error) {
-	if w.s.options.DB == nil && time.Since(w.checked) > recheck {
+func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, first []byte) (fits bool, err error) {
+	if w.s.options.DB == nil && time.Since(w.checked) > tokenRecheckInterval {
 		w.checked = time.Now()
-		if _, err := w.s.withRights(w.Request); err != nil {
+		if _, err := w.s.defaultDB(w.Request); err != nil {
 			return false, err
 		}
 	}
 	if len(commit.Changes) > 0 { // a progress mark needs no room
-		about := subject{w.query.Get("prefix"), string(commit.Changes[0].Key), commit.Version}
-		kept := w.s.room.keep(w.caller, about, commit.Changes, w.reserved)
+		about := payloadKey{w.query.Get("prefix"), string(commit.Changes[0].Key), commit.Version}
+		kept := w.s.responses.acquire(w.caller, about, commit.Changes, w.reserved)
 		w.reserved = nil
 		if kept == nil {
 			return false, nil
 		}
-		defer w.s.room.leave(kept)
+		defer w.s.responses.release(kept)
 		commit.Changes = kept.changes
 	}
 	w.reached = commit.Cursor
@@ -177,7 +177,7 @@ func (w *watching) send(ctx context.Context, commit *skiff.Commit, first []byte)
 }
 
 // sendCommit sends a commit as an event. first comes before it.
-func (w *watching) sendCommit(ctx context.Context, commit skiff.Commit, first []byte) error {
+func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, first []byte) error {
 	event, id := slices.Clone(first), ""
 	if !commit.Copy {
 		id = fmt.Sprintf("id: %s\n", commit.Cursor)

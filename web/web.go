@@ -85,17 +85,17 @@ type Options struct {
 func Handler(db *skiff.DB, o Options) http.Handler {
 	o.Timeout, o.Memory, o.MaxStreams = cmp.Or(o.Timeout, 10*time.Second), cmp.Or(o.Memory, 64<<20), cmp.Or(o.MaxStreams, 1024)
 	s := &service{
-		db: db, options: o, memory: newBodyMemory(o.Memory), room: newRoom(4 * o.Memory),
-		reads: newReads(max(o.Memory/largeValue, 1)), streams: newStreams(o.MaxStreams), copies: &copies{most: max(o.MaxStreams/64, 1)},
+		db: db, options: o, memory: newBodyMemory(o.Memory), responses: newResponseBudget(4 * o.Memory),
+		reads: newReadCoalescer(max(o.Memory/largeValue, 1)), streams: newStreamLimiter(o.MaxStreams), snapshots: &snapshotLimiter{limit: max(o.MaxStreams/64, 1)},
 	}
-	s.pages = newPages(o.Origins)
+	s.origins = newOriginPolicy(o.Origins)
 	return s
 }
 
 // database returns the database with the rights of a request's caller.
 func (s *service) database(r *http.Request) (*skiff.DB, error) {
 	if s.options.DB == nil {
-		return s.withRights(r)
+		return s.defaultDB(r)
 	}
 	db, err := s.options.DB(r)
 	if err == nil && db == nil {
@@ -107,8 +107,8 @@ func (s *service) database(r *http.Request) (*skiff.DB, error) {
 	return db, nil
 }
 
-// withRights is the default of Options.DB.
-func (s *service) withRights(r *http.Request) (*skiff.DB, error) {
+// defaultDB is the default of Options.DB.
+func (s *service) defaultDB(r *http.Request) (*skiff.DB, error) {
 	token, hasToken := bearerToken(r)
 	role, certified := roleOf(r)
 	switch {
@@ -149,16 +149,16 @@ func (s *service) withToken(ctx context.Context, token string, given bool) (*ski
 
 // service is the handler.
 type service struct {
-	db      *skiff.DB
-	options Options
-	pages   *pages
-	memory  *bodyMemory
-	room    *room // for answers
-	reads   *reads
-	streams *streams
-	copies  *copies
-	windows sharedWindows
-	tokens  tokenCache
+	db        *skiff.DB
+	options   Options
+	origins   *originPolicy
+	memory    *bodyMemory
+	responses *responseBudget // for answers
+	reads     *readCoalescer
+	streams   *streamLimiter
+	snapshots *snapshotLimiter
+	windows   sharedWindows
+	tokens    tokenCache
 }
 
 // request is a request, and what it may use.
@@ -180,23 +180,23 @@ func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store, no-transform")
 	w.Header().Set("X-Content-Type-Options", "nosniff") // so that no browser takes a value for a page or a script
 	if err := s.serve(w, r); err != nil {
-		fail(w, err)
+		writeError(w, err)
 	}
 }
 
 // serve answers a request, or returns an error before it has answered anything.
 func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
-	if err := s.pages.admit(w, r); err != nil {
+	if err := s.origins.admit(w, r); err != nil {
 		return err
 	}
 	if r.Method == http.MethodOptions {
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
-	s.extend(w, 0)
+	s.extendWriteDeadline(w, 0)
 	db, err := s.database(r)
 	if err != nil && r.URL.Path == "/watch" {
-		return (&request{Request: r}).connectAgain(w, err)
+		return (&request{Request: r}).askToReconnect(w, err)
 	}
 	if err != nil {
 		return err
@@ -214,24 +214,24 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 	return do(q, w)
 }
 
-// extend gives a request time for what is to come, for its own work, and for the answer. The WriteTimeout of the server counts from the
+// extendWriteDeadline gives a request time for what is to come, for its own work, and for the answer. The WriteTimeout of the server counts from the
 // request's beginning, so the result of a write could get lost.
-func (s *service) extend(w http.ResponseWriter, toCome time.Duration) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(toCome + s.options.Timeout + patience)) // some writers have none
+func (s *service) extendWriteDeadline(w http.ResponseWriter, toCome time.Duration) {
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(toCome + s.options.Timeout + ioTimeout)) // some writers have none
 }
 
-// place is what can be done at a path, and the names that its query may have. Others are refused, since "?prefx=a" would mean all keys.
-type place struct {
+// endpoint is what can be done at a path, and the names that its query may have. Others are refused, since "?prefx=a" would mean all keys.
+type endpoint struct {
 	actions map[string]action
 	query   []string
 }
 
-var places = map[string]place{
+var endpoints = map[string]endpoint{
 	"kv":            {map[string]action{http.MethodGet: (*request).list, http.MethodPost: (*request).appendValue}, []string{"prefix", "after", "limit", "read"}},
 	"txn":           {map[string]action{http.MethodPost: (*request).transact}, nil},
 	"watch":         {map[string]action{http.MethodGet: (*request).watch}, []string{"prefix", "state", "after", "lastEventId"}},
 	"lease":         {map[string]action{http.MethodPost: (*request).grantLease}, []string{"ttl"}},
-	"lease/ID":      {map[string]action{http.MethodGet: (*request).lookAtLease, http.MethodPost: (*request).renewLease, http.MethodDelete: (*request).endLease}, nil},
+	"lease/ID":      {map[string]action{http.MethodGet: (*request).leaseStatus, http.MethodPost: (*request).renewLease, http.MethodDelete: (*request).revokeLease}, nil},
 	"outcome/TOKEN": {map[string]action{http.MethodGet: (*request).outcome}, nil},
 	"kv/KEY": {
 		map[string]action{http.MethodGet: (*request).get, http.MethodHead: (*request).get, http.MethodPut: (*request).put, http.MethodDelete: (*request).remove},
@@ -259,9 +259,9 @@ func (q *request) route() (_ map[string]action, err error) {
 	if below {
 		name += cmp.Or(map[string]string{"kv": "/KEY", "lease": "/ID", "outcome": "/TOKEN"}[name], "/")
 	}
-	at, ok := places[name]
+	at, ok := endpoints[name]
 	if !ok {
-		return nil, &statusError{http.StatusNotFound, fmt.Errorf("there are /%s", strings.Join(slices.Sorted(maps.Keys(places)), ", /"))}
+		return nil, &statusError{http.StatusNotFound, fmt.Errorf("there are /%s", strings.Join(slices.Sorted(maps.Keys(endpoints)), ", /"))}
 	}
 	for parameter, values := range q.query {
 		if len(values) > 1 {
@@ -274,9 +274,9 @@ func (q *request) route() (_ map[string]action, err error) {
 	return at.actions, nil
 }
 
-// limited returns a context for the request. A client that has sent everything may close its half of the connection, which ends the
+// timeoutContext returns a context for the request. A client that has sent everything may close its half of the connection, which ends the
 // request's own context, so a write does not use that.
-func (q *request) limited(write bool) (context.Context, context.CancelFunc) {
+func (q *request) timeoutContext(write bool) (context.Context, context.CancelFunc) {
 	ctx := q.Context()
 	if write {
 		ctx = context.WithoutCancel(ctx)
@@ -285,8 +285,8 @@ func (q *request) limited(write bool) (context.Context, context.CancelFunc) {
 }
 
 // reserve waits for room for a part of an answer.
-func (q *request) reserve(size int) (*space, error) {
-	ctx, cancel := q.limited(false)
+func (q *request) reserve(size int) (*reservation, error) {
+	ctx, cancel := q.timeoutContext(false)
 	defer cancel()
-	return q.s.room.reserve(ctx, q.caller(), size)
+	return q.s.responses.reserve(ctx, q.caller(), size)
 }

@@ -34,13 +34,13 @@ func (q *request) transact(w http.ResponseWriter) error {
 	if len(t.Conditions) == 0 && t.Batch.Len() == 0 {
 		return badRequest(errors.New("the body has no operations"))
 	}
-	ctx, cancel := q.limited(true)
+	ctx, cancel := q.timeoutContext(true)
 	defer cancel()
 	version, err := q.db.WriteIf(ctx, &t.Batch, t.Conditions...)
 	if err != nil {
 		return err
 	}
-	answer(w, http.StatusOK, written{Applied: true, Version: version})
+	writeJSON(w, http.StatusOK, writeResult{Applied: true, Version: version})
 	return nil
 }
 
@@ -54,18 +54,18 @@ func (q *request) appendValue(w http.ResponseWriter) error {
 		return err
 	}
 	defer release()
-	ctx, cancel := q.limited(true)
+	ctx, cancel := q.timeoutContext(true)
 	defer cancel()
 	key, err := q.db.Append(ctx, []byte(q.query.Get("prefix")), value)
 	if err != nil {
 		return err
 	}
-	answer(w, http.StatusCreated, json.RawMessage(records.AppendJSON(nil, records.Record{Key: key, KeyOnly: true})))
+	writeJSON(w, http.StatusCreated, json.RawMessage(records.AppendJSON(nil, records.Record{Key: key, KeyOnly: true})))
 	return nil
 }
 
-// written is the result of a write.
-type written struct {
+// writeResult is the result of a write.
+type writeResult struct {
 	Applied bool   `json:"applied"`
 	Version uint64 `json:"version,omitempty"`
 	Reason  string `json:"reason,omitempty"` // why it was not applied
@@ -73,16 +73,16 @@ type written struct {
 
 // outcome returns the result of a write that was unknown.
 func (q *request) outcome(w http.ResponseWriter) error {
-	ctx, cancel := q.limited(false)
+	ctx, cancel := q.timeoutContext(false)
 	defer cancel()
 	version, err := q.db.Resolve(ctx, skiff.Token(q.name))
 	switch {
 	case err == nil:
-		answer(w, http.StatusOK, written{Applied: true, Version: version})
+		writeJSON(w, http.StatusOK, writeResult{Applied: true, Version: version})
 	case errors.Is(err, skiff.ErrUnknownOutcome), errors.Is(err, leveldb.ErrClosed):
 		return err
 	case errors.Is(err, skiff.ErrNotApplied), errors.Is(err, skiff.ErrRejected):
-		answer(w, http.StatusOK, written{Reason: err.Error()})
+		writeJSON(w, http.StatusOK, writeResult{Reason: err.Error()})
 	default:
 		return badRequest(err)
 	}
