@@ -1,7 +1,8 @@
 // Package backup verifies and restores the backups that [skiff.Cluster.Backup] writes.
 //
-// A backup becomes a new cluster. Nothing replaces a running one in one step: start the new cluster beside the old one, look at
-// it, and then let its clients use the other addresses. To copy the keys of a backup into a running cluster, use 'skiff load'.
+// A restore always creates a new cluster; there is no in-place restore. Start the new cluster
+// alongside the old one, check its data, and then point the clients at the new addresses. To copy
+// the keys of a backup into a running cluster, use 'skiff load'.
 package backup
 
 import (
@@ -16,11 +17,12 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// ErrNotBackup means that a file is something else than a backup.
+// ErrNotBackup means that a file is not a Skiff backup.
 var ErrNotBackup = backup.ErrNotBackup
 
-// Verify reads a backup to its end. It returns [skiff.ErrCorrupt] if the backup was cut off or changed, [skiff.ErrOutdated] if a
-// later version of Skiff is needed to restore it, [ErrNotBackup], or the error of ctx or r.
+// Verify reads and checks a whole backup. It returns [skiff.ErrCorrupt] if the backup is truncated
+// or modified, [skiff.ErrOutdated] if restoring it needs a newer version of Skiff, [ErrNotBackup],
+// or the error of ctx or r.
 func Verify(ctx context.Context, r io.Reader) (skiff.BackupReport, error) {
 	var report skiff.BackupReport
 	b, err := backup.NewReader(reader{ctx, r})
@@ -43,7 +45,7 @@ func Verify(ctx context.Context, r io.Reader) (skiff.BackupReport, error) {
 	return report, nil
 }
 
-// reader reads until a context ends.
+// reader is an io.Reader that fails once its context is done.
 type reader struct {
 	ctx context.Context
 	r   io.Reader

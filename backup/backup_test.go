@@ -70,7 +70,8 @@ func bubble(t *testing.T, test func(*testing.T)) {
 	synctest.Test(t, test)
 }
 
-// A restored cluster has what the old one had, and what a program remembers of the old one is never mistaken.
+// A restored cluster has the old cluster's data, roles and placement. Versions and cursors that a
+// program kept from the old cluster are never mistaken for new ones.
 func TestRestoredClusterGoesOn(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithTLS())
@@ -139,8 +140,8 @@ func TestRestoredClusterGoesOn(t *testing.T) {
 	})
 }
 
-// A backup that is tried out does not write into production, and is not written to from there, also if it is restored at the old
-// address, where a partner's link finds it.
+// A trial restore neither writes to production nor receives writes from it. That holds even at the
+// old address, where a partner's link finds it.
 func TestRestoredClusterIsAlone(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		production, partner := skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()

@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/backup"
 )
 
-// A service backs up its cluster into a file, and makes a new cluster of that.
+// A service backs up its cluster to a file, and restores a new cluster from the file.
 func Example() {
 	dir, err := os.MkdirTemp("", "backup-example-")
 	if err != nil {

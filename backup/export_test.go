@@ -1,4 +1,4 @@
 package backup
 
-// Nowhere is the transport of a node without others.
+// Nowhere is a transport without a network.
 type Nowhere = noNetwork

@@ -10,5 +10,5 @@ import (
 
 func TestMain(m *testing.M) {
 	testmode.Quick()
-	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain")) // which lives for a second after Close
+	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain")) // exits a second after Close
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-// noNetwork is a [skiff.Transport] without connections.
+// noNetwork is a [skiff.Transport] that neither makes nor accepts connections.
 type noNetwork struct{}
 
 var errNoNetwork = errors.New("a node that is being restored has no network")
@@ -22,7 +22,7 @@ func (noNetwork) Listen(_ context.Context, address multiaddr.Multiaddr) (net.Lis
 	return &idleListener{address: address.String(), closed: make(chan struct{})}, nil
 }
 
-// idleListener is a listener to which nobody connects.
+// idleListener is a listener whose Accept blocks until Close.
 type idleListener struct {
 	address string
 	once    sync.Once

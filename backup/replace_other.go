@@ -8,7 +8,7 @@ import (
 	"os"
 )
 
-// replace renames a directory to a path at which nothing or an empty directory is.
+// replace renames dir to path, which must be missing or an empty directory.
 func replace(dir, path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

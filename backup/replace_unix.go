@@ -9,7 +9,8 @@ import (
 	"syscall"
 )
 
-// replace renames a directory to a path at which nothing or an empty directory is, in one step. [os.Rename] refuses the latter.
+// replace atomically renames dir to path, which must be missing or an empty directory. [os.Rename]
+// would refuse to replace a directory.
 func replace(dir, path string) error {
 	err := syscall.Rename(dir, path)
 	switch {

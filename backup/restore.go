@@ -20,24 +20,28 @@ import (
 // RestoreReport is the result of [Restore].
 type RestoreReport struct {
 	Dir       string   `json:"dir"`
-	Address   string   `json:"address"`    // of the node, the only member
-	ClusterID string   `json:"cluster_id"` // new, hexadecimal
-	Version   uint64   `json:"version"`    // of the backup; all new versions are greater
-	Links     []string `json:"links"`      // names of those that Restore has paused; link.SetPartner starts them again
-	Mirrors   []string `json:"mirrors"`    // names of those that Restore has paused; mirror.Add starts them again
+	Address   string   `json:"address"`    // address of the node, the only member
+	ClusterID string   `json:"cluster_id"` // the new cluster's ID, in hexadecimal
+	Version   uint64   `json:"version"`    // the backup's version; all new versions are greater
+	Links     []string `json:"links"`      // links that Restore has paused; resume them with link.SetPartner
+	Mirrors   []string `json:"mirrors"`    // mirrors that Restore has paused; resume them with mirror.Add
 }
 
-// Restore creates the data directory of a node at an address from a backup. The node is the only member of a new cluster. Start
-// it with that address and directory; others join it with empty directories.
+// Restore creates a node's data directory from a backup. The node is the only member of a new
+// cluster. Start it with the same address and directory; other nodes then join with empty
+// directories.
 //
-// All keys keep their versions, and what is written next gets later ones than the old cluster can have given. The old cluster
-// may still run, so the new one has another id, and its links and mirrors are paused. If a running cluster has a member at address,
-// the node does not become ready until that member is removed there, see [skiff.ErrPeersDisagree].
+// All keys keep their versions. New writes get versions greater than any that the old cluster can
+// have assigned. Because the old cluster may still be running, the new cluster has a new ID, and
+// its links and mirrors are paused. If a running cluster has a member at address, the node does not
+// become ready until that member is removed from that cluster; see [skiff.ErrPeersDisagree].
 //
-// dir must be missing or empty. It stays so until it gets the complete data in one step: the data is collected in a directory beside
-// it, with the suffix ".restoring". If Restore is interrupted, run it again.
+// dir must be missing or empty. Restore stages the data in a sibling directory with the suffix
+// ".restoring", and renames it to dir only when it is complete. If Restore is interrupted, run it
+// again.
 //
-// Errors are those of [Verify]; [skiff.ErrInUse] if another process restores into dir; and an error of the file system.
+// Restore returns the errors of [Verify], [skiff.ErrInUse] if another process is restoring into
+// dir, or a file system error.
 func Restore(ctx context.Context, r io.Reader, address, dir string) (RestoreReport, error) {
 	report, err := restore(ctx, r, address, dir)
 	return report, wrap("restore "+dir, err)
@@ -70,8 +74,8 @@ func restore(ctx context.Context, r io.Reader, at, dir string) (report RestoreRe
 	return report, s.finish()
 }
 
-// detach pauses the links and mirrors of the restored cluster, and makes it a stranger to those that link it. It does so on a node
-// that nobody can reach.
+// detach pauses the restored cluster's links and mirrors, and keeps link partners from mistaking it
+// for the original cluster. It starts a temporary node without a network for that.
 func (r *RestoreReport) detach(ctx context.Context, dir string) (err error) {
 	node, err := skiff.New(r.Address, skiff.Options{
 		Dir: dir, Transport: noNetwork{}, Logger: slog.New(slog.DiscardHandler),
@@ -91,7 +95,7 @@ func (r *RestoreReport) detach(ctx context.Context, dir string) (err error) {
 	if err != nil {
 		return err
 	}
-	r.ClusterID = node.Stats().ClusterID // which the node knows since it has read
+	r.ClusterID = node.Stats().ClusterID // known after the node's first read
 	r.Links = append(r.Links, links...)
 	return r.pauseMirrors(ctx, node.DB())
 }

@@ -12,15 +12,16 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// staging is a directory beside the target of a restore, in which the data is collected. It is locked until it is closed.
+// staging is a sibling of the target directory, in which a restore builds the data. It is locked
+// until close.
 type staging struct {
 	target, path string
-	old          fs.FileInfo // of an empty directory that is the target, nil without one
+	old          fs.FileInfo // the target if it is an existing empty directory, otherwise nil
 	lock         *flock.Flock
 }
 
-// openStaging also removes what an interrupted restore has left. It verifies that the target is missing or an empty directory that
-// can be replaced.
+// openStaging checks that the target is missing or a replaceable empty directory, and creates and
+// locks the staging directory. It removes the leftovers of an interrupted restore.
 func openStaging(dir string) (*staging, error) {
 	target, err := filepath.Abs(dir)
 	if err != nil {
@@ -56,13 +57,14 @@ func openStaging(dir string) (*staging, error) {
 	return s, nil
 }
 
-// prepare removes what an interrupted restore has left, and replaces an empty target by a directory like it. That fails now, and not
-// after hours, for a mount point and without the right to do so.
+// prepare removes the leftovers of an interrupted restore. If the target exists, prepare rehearses
+// the final rename: it replaces the target with an empty directory of the same owner and mode. So a
+// mount point or a missing permission fails now, and not after hours of restoring.
 func (s *staging) prepare() error {
 	if err := os.RemoveAll(s.data()); err != nil || s.old == nil {
 		return err
 	}
-	datadir.GiveTo(s.path, s.old) // the data is for the owner of the directory that it replaces
+	datadir.GiveTo(s.path, s.old) // the data inherits the owner of the target
 	if err := os.Mkdir(s.data(), 0o700); err != nil {
 		return err
 	}
@@ -73,9 +75,9 @@ func (s *staging) prepare() error {
 	return nil
 }
 
-// explain says why the target cannot be replaced, and what to name instead.
+// explain adds to err why the target cannot be replaced, and suggests another directory.
 func (s *staging) explain(err error) error {
-	other := filepath.Join(s.target, "restored") // a mount point, or one whose parent belongs to somebody else
+	other := filepath.Join(s.target, "restored") // works for a mount point, and for a read-only parent
 	if entries, _ := os.ReadDir(s.target); len(entries) > 0 {
 		err = fmt.Errorf("%w: it has %q", fs.ErrExist, entries[0].Name())
 	}
@@ -85,7 +87,8 @@ func (s *staging) explain(err error) error {
 	return fmt.Errorf("%w; name a new directory, such as %s", err, other)
 }
 
-// hasLock reports whether the locked file is still there: another restore may have ended just now, and removed it.
+// hasLock reports whether the locked file is still at its path. Another restore may have just
+// finished and removed it.
 func (s *staging) hasLock() bool {
 	locked, err := s.lock.Stat()
 	if err != nil {
@@ -98,7 +101,7 @@ func (s *staging) hasLock() bool {
 // data returns the path of the data directory that becomes the target.
 func (s *staging) data() string { return filepath.Join(s.path, "data") }
 
-// finish gives the complete data directory its name.
+// finish renames the complete data directory to the target, and syncs the parent directory.
 func (s *staging) finish() error {
 	if err := replace(s.data(), s.target); err != nil {
 		return err
@@ -106,5 +109,5 @@ func (s *staging) finish() error {
 	return datadir.SyncDir(filepath.Dir(s.target))
 }
 
-// close removes the directory.
+// close removes the staging directory and releases the lock.
 func (s *staging) close() error { return errors.Join(os.RemoveAll(s.path), s.lock.Close()) }

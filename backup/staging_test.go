@@ -14,7 +14,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Whatever the target is, nothing is lost that was there.
+// A restore never destroys existing content at the target path.
 func TestTargets(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		file, _ := take(t, skifftest.New(t, 1).Client())

@@ -17,7 +17,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// After a restore that fails, an empty target is still there, with its rights: a service with another user may need it.
+// After a failed restore, an empty target still exists with its permissions. A service that runs as
+// another user may need it.
 func TestFailedRestoreKeepsTarget(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		file, _ := take(t, skifftest.New(t, 1).Client())

@@ -17,32 +17,34 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// Cache has the keys of a range, as the cluster had them at one version. It is safe for concurrent use.
+// Cache is an in-memory copy of a key range, consistent as of one version of the cluster. It is
+// safe for concurrent use.
 type Cache struct {
 	cancel context.CancelFunc
-	done   chan struct{} // closed when the watch has ended
+	done   chan struct{} // closed when the watch has stopped
 
 	mu      sync.RWMutex
 	values  map[string]string
 	version uint64
-	current time.Time     // when values were proved to be the latest
+	current time.Time     // see Status.Current
 	changed chan struct{} // closed when version or err changes
-	err     error         // why the watch has ended
+	err     error         // why the watch has stopped
 }
 
-// Status says how recent a cache is.
+// Status describes how fresh a cache is.
 type Status struct {
-	// Version is that of the cluster's state whose values the cache has.
+	// Version is the cluster version that the cache reflects.
 	Version uint64
-	// Current is when the cache was last known to have everything that was written before. It is about
-	// the time that a message takes too late. While nothing is wrong, it is at most two seconds ago.
+	// Current is when the cache was last known to contain all earlier writes. It overstates
+	// freshness by about one network delay. For a healthy cache it is at most two seconds old.
 	Current time.Time
-	// Err is why the cache is no longer updated, nil while it is.
+	// Err is why the cache is no longer updated, or nil while it is.
 	Err error
 }
 
-// Open returns a cache when it has all keys in a range; nil means all keys. It follows the cluster until
-// Close, until db is closed, or until the right to read is lost. ctx bounds Open only.
+// Open loads all keys in a range and returns the cache; nil means all keys. The cache follows the
+// cluster until Close is called, db is closed, or db loses its read permission. ctx applies only to
+// Open itself.
 func Open(ctx context.Context, db *skiff.DB, keys *util.Range) (*Cache, error) {
 	watching, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	c := &Cache{cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
@@ -57,14 +59,14 @@ func Open(ctx context.Context, db *skiff.DB, keys *util.Range) (*Cache, error) {
 	return c, nil
 }
 
-// Close ends the cache, and waits for its goroutine.
+// Close stops updating the cache, and waits for its goroutine to exit.
 func (c *Cache) Close() {
 	c.cancel()
 	<-c.done
 }
 
-// Get returns the value of a key, and whether it exists. It keeps working with the last values when the
-// cluster cannot be reached; see Status.
+// Get returns the value of a key, and whether it exists. While the cluster is unreachable, Get
+// returns the last known value; see [Cache.Status].
 func (c *Cache) Get(key string) (value string, exists bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -72,22 +74,22 @@ func (c *Cache) Get(key string) (value string, exists bool) {
 	return value, exists
 }
 
-// All returns a copy of all keys with their values, all of one version.
+// All returns a copy of all keys and values, consistent as of one version.
 func (c *Cache) All() map[string]string {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return maps.Clone(c.values)
 }
 
-// Status returns how recent the cache is.
+// Status returns how fresh the cache is.
 func (c *Cache) Status() Status {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return Status{c.version, c.current, c.err}
 }
 
-// Wait returns when the cache has everything up to a version, such as that of an own write, which
-// [skiff.DB.WriteIf] returns. It returns an error if ctx or the cache ends first.
+// Wait blocks until the cache has caught up to a version. To read your own write, pass the version
+// that [skiff.DB.WriteIf] returned. Wait returns an error if ctx is done or the cache stops first.
 func (c *Cache) Wait(ctx context.Context, version uint64) error {
 	for {
 		c.mu.RLock()
@@ -107,21 +109,23 @@ func (c *Cache) Wait(ctx context.Context, version uint64) error {
 	}
 }
 
-// progressInterval is the interval at which the cache asks for a proof that it is current.
+// progressInterval is the interval of the progress notifications that confirm that the cache is
+// current.
 const progressInterval = time.Second
 
-// follow updates the cache until it cannot go on. After a gap in the history, a copy replaces its values.
+// follow updates the cache until the watch fails or is canceled. After a gap in the history, a new
+// snapshot replaces all values.
 func (c *Cache) follow(ctx context.Context, db *skiff.DB, keys *util.Range) error {
 	if keys == nil {
 		keys = &util.Range{}
 	}
-	var copied map[string]string // what has come of a copy, nil while there is none
-	begun := time.Now()          // the copy has everything from before
+	var copied map[string]string // the snapshot received so far; nil outside a snapshot
+	begun := time.Now()          // a snapshot includes all writes before this time
 	for commit, err := range db.Watch(ctx, keys, skiff.WithResync(), skiff.ProgressEvery(progressInterval)) {
 		if err != nil {
 			return err
 		}
-		if commit.Covers != nil && bytes.Equal(commit.Covers.Start, keys.Start) { // the copy begins, perhaps again
+		if commit.Covers != nil && bytes.Equal(commit.Covers.Start, keys.Start) { // a snapshot starts or restarts
 			copied = map[string]string{}
 		}
 		if commit.Copy {
@@ -147,8 +151,8 @@ func apply(values map[string]string, changes []skiff.Change) {
 	}
 }
 
-// update applies a commit. copied replaces all values if it is not nil. A progress mark proves that the cache
-// has everything from before now.
+// update applies a commit. A non-nil copied first replaces all values. A progress notification that
+// is not stale proves that the cache contains all writes before now.
 func (c *Cache) update(commit skiff.Commit, copied map[string]string, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -159,7 +163,7 @@ func (c *Cache) update(commit skiff.Commit, copied map[string]string, now time.T
 	if len(commit.Changes) == 0 && !commit.Stale {
 		c.current = now
 	}
-	if commit.Version > c.version || copied != nil { // which can have an earlier version, in another history
+	if commit.Version > c.version || copied != nil { // a snapshot of another history can have a lower version
 		c.version = commit.Version
 		c.notify()
 	}

@@ -26,7 +26,7 @@ func bubble(t *testing.T, test func(t *testing.T, ctx context.Context, c *skifft
 	})
 }
 
-// A cache has what the cluster has, also after a node was lost.
+// A cache stays in sync with the cluster, also after a node failure.
 func TestCache(t *testing.T) {
 	bubble(t, func(t *testing.T, ctx context.Context, cluster *skifftest.Cluster) {
 		db := cluster.Client()
@@ -86,7 +86,7 @@ func TestCache(t *testing.T) {
 	})
 }
 
-// A cache whose nodes have no leader keeps its values and says that they may be old.
+// Without a leader, a cache keeps its values, and its status shows that they may be stale.
 func TestCacheWithoutLeader(t *testing.T) {
 	bubble(t, func(t *testing.T, ctx context.Context, cluster *skifftest.Cluster) {
 		db := cluster.DB(0)
@@ -110,8 +110,8 @@ func TestCacheWithoutLeader(t *testing.T) {
 	})
 }
 
-// A cache whose node was cut off for longer than the cluster keeps its history has what the cluster has afterwards,
-// without the keys that were deleted meanwhile.
+// A cache resyncs after a partition that outlasts the cluster's history. Keys deleted during the
+// partition are removed from it.
 func TestCacheAfterGap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -10,11 +10,11 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// The signs of answers and events. The page draws each in a shape of its own.
+// The icons of diagnoses and events. The page draws each with a distinct shape.
 const (
 	signOK    = "ok"
-	signWait  = "wait" // heals by itself
-	signWarn  = "warn" // works, but needs somebody
+	signWait  = "wait" // resolves without intervention
+	signWarn  = "warn" // works, but needs an operator
 	signBad   = "bad"  // does not work
 	signLead  = "lead"
 	signJoin  = "join"
@@ -22,16 +22,17 @@ const (
 	signCopy  = "copy"
 )
 
-// diagnosis says how the cluster is and what to do. It has no number that changes all the time, since screen readers read each
-// new one out.
+// diagnosis is the page's headline about the cluster's health, with advice for the operator. It
+// contains no frequently changing numbers, because screen readers announce each change.
 type diagnosis struct {
 	Sign    string
 	Head    string
 	Todo    string
-	Command string // for the end of Todo
+	Command string // a command line that is shown after Todo
 }
 
-// diagnose returns the most urgent thing to say. The rules after withoutLeader rely on a leader.
+// diagnose returns the most urgent diagnosis. Each rule returns the zero value if it does not
+// apply. The rules after withoutLeader assume that there is a leader.
 func (s *situation) diagnose() diagnosis {
 	for _, rule := range []func() diagnosis{
 		s.outside, s.withoutLeader, s.whileReadOnly, s.withLosses, s.withPartition, s.withDamage, s.withLowDisk,
@@ -44,7 +45,7 @@ func (s *situation) diagnose() diagnosis {
 	return s.healthy()
 }
 
-// outside is for a node that is in no cluster.
+// outside applies if the page's node is not a running member of a cluster.
 func (s *situation) outside() diagnosis {
 	switch {
 	case s.self.State == skiff.StateFailed:
@@ -95,7 +96,7 @@ func (s *situation) noQuorum(lost []*member) diagnosis {
 		"Writes are blocked; committed data is safe. Restart " + start + ".", ""}
 	switch {
 	case s.playground:
-	case strings.Contains(s.self.WaitingFor, "skiff "): // it knows more, such as that disks were lost
+	case strings.Contains(s.self.WaitingFor, "skiff "): // the node has more specific advice, such as for lost disks
 		a.Todo = sentence(s.self.WaitingFor)
 	default:
 		a.Todo, a.Command = a.Todo+" If the nodes are running, check the network. If their disks are permanently lost:", "skiff help recover"
@@ -128,7 +129,7 @@ func (s *situation) withLosses() diagnosis {
 		return a
 	}
 	for _, m := range lost {
-		if m.Connected && m.Error != "" { // it answers, and has stopped itself
+		if m.Connected && m.Error != "" { // it responds, but has stopped itself
 			a.Todo += fmt.Sprintf(" %s reports: %s.", m.short(), m.Error)
 		}
 	}
@@ -149,8 +150,8 @@ func replaceCommand(m *member) string {
 	return join + " && skiff leave " + hostPort(m.Address)
 }
 
-// withPartition is for a member that runs, but is not reached by the leader or by this node.
-// Connections have a direction, so each text names the address to which they fail.
+// withPartition applies to a running member that the leader or this node cannot reach. Partitions
+// can be one-way, so each text names the address to which connections fail.
 func (s *situation) withPartition() diagnosis {
 	leader := s.leader().short()
 	if m := s.first(func(m *member) bool { return m.partitioned && m.Self }); m != nil {
@@ -184,7 +185,7 @@ func (s *situation) withDamage() diagnosis {
 		"A node repairs its state from a healthy replica when it restarts. Check its disk. " + sentence(withoutKeys(damaged[0].Stats.Damage)), ""}
 }
 
-// withWarnings is for a cluster that works, but needs an operator.
+// withWarnings applies to a cluster that works, but needs an operator.
 func (s *situation) withWarnings() diagnosis {
 	const checkSlow = "Writes do not wait for it while the other voters are healthy. Check its disk, CPU load and network."
 	leader := s.leader()
@@ -234,7 +235,7 @@ func (s *situation) whileNotReady() diagnosis {
 	return a
 }
 
-// healthy is for a cluster whose members are all healthy.
+// healthy applies to a cluster whose members are all healthy.
 func (s *situation) healthy() diagnosis {
 	all, leader := len(s.voters()), s.leader()
 	switch all {
@@ -266,7 +267,7 @@ func (s *situation) survives() string {
 	}
 }
 
-// are returns the names of members with the verb that follows them.
+// are returns the members' names followed by "is" or "are".
 func are(members []*member) string {
 	if len(members) == 1 {
 		return members[0].short() + " is"
@@ -274,7 +275,7 @@ func are(members []*member) string {
 	return list(shorts(members), "and") + " are"
 }
 
-// survivesZone reports whether the voters are in several zones, of which each can fail.
+// survivesZone reports whether the cluster keeps its quorum after the loss of any one zone.
 func (s *situation) survivesZone() bool {
 	zones := map[string]int{}
 	for _, m := range s.voters() {
@@ -288,13 +289,14 @@ func (s *situation) survivesZone() bool {
 
 func zone(m *member) string { return strings.Trim(m.Region+"/"+m.Zone, "/") }
 
-// latest returns since when none of the members answers, zero if that is not known.
+// latest returns when the last of the members became unreachable, or zero if that is unknown.
 func latest(members []*member) time.Time {
 	last := slices.MaxFunc(members, func(a, b *member) int { return a.unreachableSince.Compare(b.unreachableSince) })
 	return last.unreachableSince
 }
 
-// since returns a time for the end of a phrase, "" if it is not known.
+// since formats t as the suffix " since 15:04", with the date after 12 hours. It returns "" for the
+// zero time.
 func (s *situation) since(t time.Time) string {
 	switch {
 	case t.IsZero():
@@ -305,7 +307,7 @@ func (s *situation) since(t time.Time) string {
 	return " since " + t.Format("2 Jan, 15:04")
 }
 
-// sentence makes the text of an error one.
+// sentence capitalizes an error text and adds a period.
 func sentence(text string) string {
 	if text == "" {
 		return ""
@@ -313,7 +315,7 @@ func sentence(text string) string {
 	return strings.ToUpper(text[:1]) + text[1:] + "."
 }
 
-// size returns a number of bytes as people read it.
+// size formats a number of bytes with a binary unit, such as "1.5 GiB".
 func size(bytes int64) string {
 	for _, unit := range []string{"TiB", "GiB", "MiB", "KiB"} {
 		power := int64(1) << (10 * (strings.Index("KMGT", unit[:1]) + 1))

@@ -27,7 +27,7 @@ var (
 	readme     = flag.Bool("console.readme", false, "make the picture in README.md again")
 )
 
-// browser returns the command of a browser that runs without a screen.
+// browser returns the command for a headless browser.
 func browser(ctx context.Context, t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome", "chrome"} {
@@ -35,13 +35,13 @@ func browser(ctx context.Context, t *testing.T, args ...string) *exec.Cmd {
 			//nolint:gosec // the name is one of those above
 			cmd := exec.CommandContext(ctx, path, "--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
 				"--disable-component-update", "--disable-sync", "--hide-scrollbars",
-				"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", // it asks nobody but the server
+				"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", // it can reach only the test server
 				"--user-data-dir="+t.TempDir())
 			if os.Geteuid() == 0 { // it refuses to start otherwise
 				cmd.Args = append(cmd.Args, "--no-sandbox")
 			}
 			cmd.Args = append(cmd.Args, args...)
-			cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // so that it ends what it has started
+			cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // lets it stop its child processes
 			cmd.WaitDelay = 10 * time.Second
 			return cmd
 		}
@@ -50,7 +50,7 @@ func browser(ctx context.Context, t *testing.T, args ...string) *exec.Cmd {
 	return nil
 }
 
-// watched serves a page together with a script, which only the test has.
+// watched serves a page with an injected test script.
 func watched(page http.Handler, script string, more map[string]http.HandlerFunc) *httptest.Server {
 	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch serve := more[r.URL.Path]; {
@@ -68,7 +68,7 @@ func watched(page http.Handler, script string, more map[string]http.HandlerFunc)
 	}))
 }
 
-// unsized takes the length from an answer, so that a script can follow.
+// unsized removes Content-Length from a response, so that a script can be appended.
 type unsized struct{ http.ResponseWriter }
 
 func (w unsized) WriteHeader(status int) {
@@ -76,7 +76,8 @@ func (w unsized) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-// watch reports each title of a page, and the keys and links that it shows. It writes a key until each node has it, since an election can interrupt that.
+// watch reports each title of a page, and the keys and links that it shows. It retries writing a
+// key until each node has it, since an election can interrupt the write.
 const watch = `{
 const say = text => fetch("said", { method: "POST", body: text }), keys = () => [...document.querySelectorAll(".keys")].map(e => e.textContent);
 document.getElementById("value").value = "<i>green</i>";
@@ -86,8 +87,8 @@ const dashes = () => [...document.querySelectorAll("#still > path")].map(e => e.
 new MutationObserver(() => say(keys().join(", ") + "; dashes: " + dashes())).observe(document.getElementById("zones"), { childList: true, subtree: true });
 }`
 
-// openPage opens a page with a script in a browser until the test ends. says waits until the script
-// has posted a text with the given beginning to "said".
+// openPage opens a page with a script in a browser, for the rest of the test. says waits until the
+// script has posted a text with the given prefix to "said".
 func openPage(t *testing.T, page http.Handler, script string) (says func(want string)) {
 	t.Helper()
 	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -108,7 +109,7 @@ func openPage(t *testing.T, page http.Handler, script string) (says func(want st
 	}
 	t.Cleanup(func() {
 		stop()
-		_ = cmd.Wait() // with the error that it was interrupted
+		_ = cmd.Wait() // fails because it was interrupted
 		server.CloseClientConnections()
 		server.Close()
 	})
@@ -128,9 +129,9 @@ func openPage(t *testing.T, page http.Handler, script string) (says func(want st
 	}
 }
 
-// In a real browser, a key arrives at each node, and is text. Healthy links are solid. The page says
-// that a node was killed, and recovers by itself when the node is back. It may poll five times until
-// then, which are five seconds where the machine has time.
+// In a real browser, a key appears on each node, and is rendered as text. Healthy links are solid.
+// The page reports a killed node, and recovers by itself when the node is back. It may take five
+// polls for that, which is five seconds on an idle machine.
 func TestPageInBrowser(t *testing.T) {
 	testmode.OnlyFull(t)
 	p := newPlayground(t)
@@ -209,7 +210,7 @@ func TestChartsAndFrozenNodeInBrowser(t *testing.T) {
 	says("Skiff: Healthy")
 }
 
-// picture makes a picture of a page as it is after a while.
+// picture takes a screenshot of a page after a delay.
 func picture(t *testing.T, server *httptest.Server, width, height int, scheme string, after time.Duration, file string) {
 	t.Helper()
 	defer server.Close()
@@ -223,7 +224,7 @@ func picture(t *testing.T, server *httptest.Server, width, height int, scheme st
 		t.Fatal(err)
 	}
 	cmd := browser(t.Context(), t, "--remote-debugging-pipe")
-	cmd.ExtraFiles = []*os.File{commands, answers} // which it expects as 3 and 4
+	cmd.ExtraFiles = []*os.File{commands, answers} // as file descriptors 3 and 4
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -260,7 +261,7 @@ func picture(t *testing.T, server *httptest.Server, width, height int, scheme st
 	call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false})
 	call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}})
 	call("Page.navigate", map[string]any{"url": server.URL + "/"})
-	time.Sleep(after) // what moves is in the picture, too
+	time.Sleep(after) // lets the animation advance
 	data, err := base64.StdEncoding.DecodeString(call("Page.captureScreenshot", nil).Data)
 	if err == nil {
 		err = os.WriteFile(file, data, 0o600)
@@ -277,7 +278,7 @@ func picture(t *testing.T, server *httptest.Server, width, height int, scheme st
 	fromBrowser.Close()
 }
 
-// TestPictures makes pictures of all examples, to look at after a change of the page:
+// TestPictures takes screenshots of all examples, for review after a change of the page:
 //
 //	go test ./console -run Pictures -console.pictures /tmp/pictures
 func TestPictures(t *testing.T) {
@@ -310,14 +311,14 @@ const pauseWrite = `const loading = setInterval(() => {
   document.querySelector("#play button").click();
 }, 100);`
 
-// TestPictureOfReadme makes the picture in README.md again, while a write travels:
+// TestPictureOfReadme regenerates the screenshot in README.md, with a write in flight:
 //
 //	go test ./console -run PictureOfReadme -console.readme
 func TestPictureOfReadme(t *testing.T) {
 	const file = "../docs/console.png"
 	if *readme {
 		p := newPlayground(t)
-		if err := p.nodes[0].TransferLeadership(t.Context(), p.c.Addrs[1]); err != nil { // to the one in the middle
+		if err := p.nodes[0].TransferLeadership(t.Context(), p.c.Addrs[1]); err != nil { // the node in the middle of the diagram
 			t.Fatal(err)
 		}
 		clustertest.MustPut(t, p.nodes[0].DB(), "greeting", "hello")

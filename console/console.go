@@ -19,13 +19,13 @@ import (
 //go:embed page.html page.css page.js
 var files embed.FS
 
-// Handler returns the web UI for a node's cluster. It is read-only, and shows no keys or values.
-// It has no authentication and shows the members' addresses and health, so protect it like
-// /debug/pprof. Mount it at a path that ends with a slash.
+// Handler returns the web UI for a node's cluster. It is read-only, and shows no keys or values. It
+// has no authentication and shows the members' addresses and health, so protect it like
+// /debug/pprof. Mount it at a path with a trailing slash.
 //
 // The handler polls the members at most once a second, however many pages are open, and not at all
-// while none is. Create it before the node starts to include the events of the start. It samples
-// the node until that stops, so call [skiff.Node.Stop] even for a node that never started.
+// while no page is open. Create it before the node starts to include the startup events. It samples
+// the node until the node stops, so call [skiff.Node.Stop] even for a node that never started.
 func Handler(node *skiff.Node) http.Handler {
 	o := newObserver(func(ctx context.Context) situation { return pollNode(ctx, node) })
 	o.extras = func(ctx context.Context) [][2]string { return addonSummary(ctx, node) }
@@ -39,7 +39,7 @@ func pollNode(ctx context.Context, node *skiff.Node) situation {
 	if err := node.Err(); err != nil {
 		s.problem = err.Error()
 	}
-	peers, _ := node.Peers(ctx) // none if the node does not run, which self says
+	peers, _ := node.Peers(ctx) // empty if the node is not running, which s.self shows
 	s.now = time.Now()
 	for _, p := range peers {
 		s.members = append(s.members, member{MemberStatus: p})
@@ -47,7 +47,7 @@ func pollNode(ctx context.Context, node *skiff.Node) situation {
 	return s
 }
 
-// pages serves the page and what it loads, below any path.
+// pages serves the page, its assets and its JSON state, under any path prefix.
 func pages(o *observer) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
@@ -65,7 +65,7 @@ func pages(o *observer) http.Handler {
 			http.ServeFileFS(w, r, files, "page.html")
 		case name == "page.css" || name == "page.js":
 			http.ServeFileFS(w, r, files, name)
-		case name == "ping": // tells a frozen process from a poll that waits for other members
+		case name == "ping": // distinguishes a frozen process from a poll that waits for other members
 			header.Set("Cache-Control", "no-store")
 			w.WriteHeader(http.StatusNoContent)
 		case name == "state":
@@ -79,5 +79,5 @@ func pages(o *observer) http.Handler {
 func writeJSON(w http.ResponseWriter, v *view) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
-	_ = json.NewEncoder(w).Encode(v) // the page may be gone
+	_ = json.NewEncoder(w).Encode(v) // the client may have disconnected
 }

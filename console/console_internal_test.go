@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// fetch returns what a page gets when it asks.
+// fetch returns the view that a page's poll receives.
 func fetch(t *testing.T, h http.Handler) (v view) {
 	t.Helper()
 	w := httptest.NewRecorder()
@@ -27,12 +27,12 @@ func fetch(t *testing.T, h http.Handler) (v view) {
 	return v
 }
 
-// The cluster is asked once a second, however many pages are open, and never while none is.
+// The cluster is polled once a second, however many pages are open, and never without an open page.
 func TestAsksOnceASecondForAllPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked []time.Time
 		h := pages(newObserver(func(context.Context) situation {
-			time.Sleep(300 * time.Millisecond) // the cluster needs a moment
+			time.Sleep(300 * time.Millisecond) // simulates the duration of a poll
 			asked = append(asked, time.Now())
 			return *example("a", "b", "c")
 		}))
@@ -63,7 +63,7 @@ func TestAsksOnceASecondForAllPages(t *testing.T) {
 	})
 }
 
-// While a member is silent, each question takes until its timeout. Pages share the answers then, too.
+// While a member is unresponsive, each poll runs into its timeout. Pages still share the results.
 func TestPagesDoNotQueueForSlowAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 2 * time.Second
@@ -89,7 +89,8 @@ func TestPagesDoNotQueueForSlowAnswers(t *testing.T) {
 	})
 }
 
-// await fetches once a second, as an open page does, until a page says something. It returns how long that took.
+// await polls once a second, like an open page, until the view has the given sign and headline. It
+// returns how long that took.
 func await(t *testing.T, h http.Handler, sign, head string) time.Duration {
 	t.Helper()
 	var v view
@@ -102,7 +103,8 @@ func await(t *testing.T, h http.Handler, sign, head string) time.Duration {
 	return 0
 }
 
-// A page says within five seconds that a node is down, that it does not answer, and that there is no quorum, and gets well by itself.
+// Within five seconds, the page reports a node that is down, an unresponsive node, and a lost
+// quorum. It returns to healthy by itself.
 func TestSaysWhatIsWrong(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
@@ -131,7 +133,7 @@ func TestSaysWhatIsWrong(t *testing.T) {
 	})
 }
 
-// What the page's own node has heard while no page was open is there when one is opened.
+// Events that occur while no page is open are shown when a page opens.
 func TestRemembersWhileNoPageIsOpen(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -172,7 +174,7 @@ func TestRemembersWhileNoPageIsOpen(t *testing.T) {
 	})
 }
 
-// A node can lack more than a leader to be ready. Writes go on then.
+// A node can be not ready although there is a leader. Writes continue in that case.
 func TestNotReadyWithALeader(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.ReadyVoters = 3 })
@@ -203,7 +205,7 @@ type skiffError string
 
 func (e skiffError) Error() string { return string(e) }
 
-// The page loads only what it is allowed to, wherever it is mounted, and changes nothing.
+// Under any mount path, the page loads only allowed resources, and is read-only.
 func TestPageIsServedBelowAnyPath(t *testing.T) {
 	h := pages(newObserver(func(context.Context) situation { return *three() }))
 	for _, test := range []struct {
@@ -232,7 +234,7 @@ func TestPageIsServedBelowAnyPath(t *testing.T) {
 	}
 }
 
-// Only a member that had data is said to have lost it.
+// The event list reports a lost disk only for a member that had data.
 func TestNoteOfAnAdmission(t *testing.T) {
 	for hadData, want := range map[bool]string{false: "joined", true: "was readmitted with an empty disk"} {
 		h := newHistory()

@@ -2,12 +2,13 @@ package console
 
 import "fmt"
 
-// littleSpace is worth a warning on a member without a reserve.
+// littleSpace is the free space, in bytes, below which a member without a reserve gets a warning.
 const littleSpace = 256 << 20
 
 const freeSpace = `Enlarge the disks, or delete keys and run "skiff compact". To find the largest prefixes:`
 
-// knowsDisk reports whether a running member's DiskFree is a measurement, also if it is 0.
+// knowsDisk reports whether a running member has measured DiskFree. A value of 0 then means full,
+// not unknown.
 func (m *member) knowsDisk() bool { return m.Stats.DiskFree > 0 || m.Stats.DiskReserve > 0 }
 
 func (m *member) diskFull() bool { return m.runs() && m.Stats.DiskFree < m.Stats.DiskReserve }
@@ -22,8 +23,8 @@ func (m *member) diskLow() bool {
 	return m.Stats.DiskFree < 2*m.Stats.DiskReserve
 }
 
-// whileReadOnly follows the leader's rule: it accepts data while a majority of the voters is
-// reachable and has more free space than its reserve.
+// whileReadOnly applies if full disks block writes. It repeats the leader's rule: writes are
+// accepted while a majority of the voters is reachable and has more free space than its reserve.
 func (s *situation) whileReadOnly() diagnosis {
 	full := s.filter(func(m *member) bool { return m.Voter && m.diskFull() })
 	if len(full) == 0 || len(full) <= s.spare() {

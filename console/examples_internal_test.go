@@ -17,7 +17,7 @@ func at(minutesAgo float64) time.Time {
 	return noon.Add(-time.Duration(minutesAgo * float64(time.Minute)))
 }
 
-// example returns a cluster in which all is well, with the second member as the leader.
+// example returns a healthy cluster, with the second member as the leader.
 func example(names ...string) *situation {
 	s := &situation{now: noon, leaderSince: at(11), tenure: 11 * time.Minute, self: skiff.Stats{State: skiff.StateFollower, Ready: true, Version: skiff.Version}}
 	for i, name := range names {
@@ -48,7 +48,7 @@ func (s *situation) elect(leader int) *situation {
 	return s
 }
 
-// kill makes members silent since some minutes ago.
+// kill makes members unreachable since minutesAgo.
 func (s *situation) kill(minutesAgo float64, members ...int) *situation {
 	for _, i := range members {
 		m := &s.members[i]
@@ -58,7 +58,7 @@ func (s *situation) kill(minutesAgo float64, members ...int) *situation {
 	return s
 }
 
-// free gives members a reserve of 300 MiB, and so many MiB of free space.
+// free gives members a reserve of 300 MiB, and mib MiB of free space.
 func (s *situation) free(mib int64, members ...int) *situation {
 	for _, i := range members {
 		s.members[i].Stats.DiskFree, s.members[i].Stats.DiskReserve = mib<<20, 300<<20
@@ -90,7 +90,7 @@ func nine() *situation {
 	return s
 }
 
-// examples have a name, what the page says, and how it ends what to do.
+// examples lists named situations with their expected diagnoses.
 var examples = []struct {
 	name string
 	of   func() *situation
@@ -226,7 +226,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// exampleHistory has ten minutes with a load, and some events.
+// exampleHistory returns ten minutes of load samples, and some events.
 func exampleHistory(s *situation) *history {
 	h := newHistory()
 	for i := range maxSamples {

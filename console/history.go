@@ -11,43 +11,44 @@ import (
 
 const (
 	sampleEvery    = 3 * time.Second
-	maxSamples     = 201 // of ten minutes
+	maxSamples     = 201 // covers ten minutes
 	maxNotes       = 20
-	maxUnreachable = 1000 // more than there are members; a node also looks for others at addresses that it was given
+	maxUnreachable = 1000 // exceeds any member count; a node also tries configured addresses of non-members
 )
 
-// history has what has happened on a node. It is recorded all the time, and costs no requests. It is safe for concurrent use.
+// history records a node's recent events and metrics. It records even while no page is open, and
+// sends no requests. It is safe for concurrent use.
 type history struct {
 	mu               sync.Mutex
 	notes            []note
 	samples          []sample
-	counted          skiff.Stats // at the latest sample
-	term             uint64      // in which the latest leader was elected
-	leaderSince      time.Time   // since when it leads; zero if that is not known
+	counted          skiff.Stats // the node's stats at the latest sample
+	term             uint64      // term of the latest leader
+	leaderSince      time.Time   // when that leader was elected; zero if unknown
 	termSeen         time.Time   // when that leader was first seen
 	peers            peerLoad
-	leaderlessSince  time.Time            // since when there is no leader; zero if there is one
-	waits            bool                 // there is a note that there is none
-	unreachableSince map[string]time.Time // members that do not answer, and since when
+	leaderlessSince  time.Time            // zero while there is a leader
+	waits            bool                 // a "no leader" note has been added for the current outage
+	unreachableSince map[string]time.Time // by member address
 }
 
-// note is an event that people should know of.
+// note is an entry in the page's event list.
 type note struct {
 	At   int64
 	Sign string
-	Peer string `json:"-"` // the address of the member that it is about, "" for none
+	Peer string `json:"-"` // address of the member concerned, or ""
 	Text string
 }
 
-// sample has the rates per second since the previous sample, and the latencies of the last minute.
-// Its names are short since the page gets 200 of them each second.
+// sample holds the rates per second since the previous sample, and the latencies of the last
+// minute. Its JSON names are short, because the page receives 200 samples every second.
 type sample struct {
 	At      int64   `json:"t"`
-	Commits float64 `json:"c"`           // log entries, of the whole cluster
-	Local   bool    `json:"l,omitempty"` // the figures below are only those of the page's node
+	Commits float64 `json:"c"`           // log entries committed by the cluster
+	Local   bool    `json:"l,omitempty"` // the fields below cover only the page's node
 	Writes  float64 `json:"w"`
 	Reads   float64 `json:"r"`
-	P50     float64 `json:"a"` // of writes, in ms; 0 if there were none
+	P50     float64 `json:"a"` // write latency in ms; 0 without writes
 	P99     float64 `json:"b"`
 }
 
@@ -73,7 +74,7 @@ func (h *history) record(node *skiff.Node, events *skiff.Subscription) {
 	}
 }
 
-// onEvent takes an event of the node.
+// onEvent records an event of the node.
 func (h *history) onEvent(e skiff.Event) {
 	at := e.Info().Time
 	h.mu.Lock()
@@ -119,24 +120,26 @@ var quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"?`)
 // withoutKeys shortens an error text, and drops what it quotes.
 func withoutKeys(text string) string { return clip(quoted.ReplaceAllString(text, "…"), 100) }
 
-// The methods below record what an event says or what the members report, whichever comes first. The caller holds the lock.
+// The methods below record a change from a node event or from a poll of the members, whichever
+// reports it first. The caller holds h.mu.
 
 func (h *history) onLeader(leader string, term uint64, at time.Time) {
 	if term <= h.term {
-		return // an old report
+		return // stale or already recorded
 	}
 	h.term, h.leaderSince, h.termSeen = term, at, at
 	h.add(at, signLead, leader, fmt.Sprintf("is the leader in term %d", term))
 }
 
-// trackLeader notes who leads by the reports of the members, and returns since when.
+// trackLeader records the leader that a poll has found, and sets leaderSince, leaderlessSince and
+// tenure in s.
 func (h *history) trackLeader(s *situation) {
 	leader := s.leader()
 	switch {
 	case leader == nil && h.leaderlessSince.IsZero():
 		h.leaderlessSince = s.now
 	case leader == nil:
-	case h.term == 0: // since when is not known
+	case h.term == 0: // the first leader seen; its election time is unknown
 		h.term, h.termSeen, h.leaderlessSince = leader.Stats.Term, s.now, time.Time{}
 	default:
 		h.onLeader(leader.Address, leader.Stats.Term, s.now)
@@ -171,7 +174,8 @@ func (h *history) add(at time.Time, sign, peer, text string) {
 	h.notes = h.notes[max(0, len(h.notes)-maxNotes):]
 }
 
-// noteWait notes if there is no leader for longer than an election takes, and when there is one again.
+// noteWait adds a note when there has been no leader for longer than a normal election, and another
+// note when a leader is back.
 func (h *history) noteWait(now time.Time) {
 	waits := !h.leaderlessSince.IsZero() && now.Sub(h.leaderlessSince) > 5*time.Second
 	switch {
@@ -183,11 +187,11 @@ func (h *history) noteWait(now time.Time) {
 	h.waits = waits
 }
 
-// addSample takes the figures of the node.
+// addSample adds a sample from the node's stats and the polled load of the other members.
 func (h *history) addSample(now time.Time, s skiff.Stats) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if s.Leader != "" { // the node was not ready for another reason
+	if s.Leader != "" { // any NotReady event had another cause
 		h.leaderlessSince = time.Time{}
 	}
 	h.noteWait(now)

@@ -6,15 +6,15 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// maxPollGap is the longest time between two polls of a page that is open all the time.
+// maxPollGap is the longest time between two polls for which a page counts as continuously open.
 const maxPollGap = 10 * time.Second
 
-// load is what callers and clients have asked of one or more nodes in some time. An operation
-// counts at the node that received it, not at the leader, so the loads of all members add up to
-// the cluster's.
+// load is the request rate and latency of one or more nodes over an interval. An operation counts
+// at the node that received it, not at the leader, so the loads of all members add up to the
+// cluster's.
 type load struct {
 	writes, reads float64       // per second
-	p50, p99      time.Duration // of writes in the last minute; the highest among the nodes
+	p50, p99      time.Duration // write latency in the last minute; the highest among the nodes
 }
 
 // loadOf returns the load between two reports of a node. It is zero if the node was restarted.
@@ -50,9 +50,9 @@ func (l load) plus(other load) load {
 // peerLoad averages the load of the other members from one sample to the next. It is known only
 // while a page is open, since nothing polls them otherwise.
 type peerLoad struct {
-	sum     load    // of the polls since the latest sample, with operations in place of rates
-	seconds float64 // that these polls cover
-	average load    // at the latest sample
+	sum     load    // totals since the latest sample: operation counts, not rates
+	seconds float64 // the time that sum covers
+	average load    // the result of the latest take
 	polled  time.Time
 }
 
@@ -67,8 +67,9 @@ func (p *peerLoad) add(l load, previous, now time.Time) {
 	p.polled = now
 }
 
-// take returns the average since its last call, and whether a page is open. If no poll has ended
-// meanwhile, as when one waits for an unreachable member, it repeats the previous average.
+// take returns the average since its last call, and whether a page is open. If no poll has finished
+// since then, for example because it waits for an unreachable member, take repeats the previous
+// average.
 func (p *peerLoad) take(now time.Time) (l load, known bool) {
 	if p.seconds > 0 {
 		p.average = load{p.sum.writes / p.seconds, p.sum.reads / p.seconds, p.sum.p50, p.sum.p99}

@@ -10,7 +10,7 @@ import (
 
 var tcpAddress = regexp.MustCompile(`^/(?:ip4|ip6|dns|dns4|dns6)/([^/]+)/tcp/(\d+)(?:/http-path(/.+))?$`)
 
-// hostPort returns a canonical address as people write it.
+// hostPort converts a canonical multiaddr to host:port, or to the path of a Unix socket.
 func hostPort(address string) string {
 	if m := tcpAddress.FindStringSubmatch(address); m != nil {
 		return net.JoinHostPort(m[1], m[2]) + m[3]
@@ -18,7 +18,8 @@ func hostPort(address string) string {
 	return strings.TrimPrefix(address, "/unix")
 }
 
-// shortForms divide a name into what comes before its short form, the short form, and the rest.
+// shortForms are the ways to shorten a name, in order of preference. Each pattern captures a
+// prefix, the short name, and a suffix.
 var shortForms = []*regexp.Regexp{
 	regexp.MustCompile(`^()([^.:[/]*[A-Za-z][^.:[/]*)(.*)$`), // the first part of a host name
 	regexp.MustCompile(`^()(.+)(:\d+.*)$`),                   // the host
@@ -26,7 +27,8 @@ var shortForms = []*regexp.Regexp{
 	regexp.MustCompile(`^()(.*)()$`),
 }
 
-// shorten divides names by the first of shortForms that tells them apart.
+// shorten splits each name into prefix, short name and suffix, by the first of shortForms that
+// gives unique short names.
 func shorten(names []string) [][3]string {
 	parts, shorts := make([][3]string, len(names)), make([]string, len(names))
 	for _, form := range shortForms {
@@ -48,7 +50,8 @@ func shorten(names []string) [][3]string {
 	return parts
 }
 
-// clipNames clips names, so that they still differ. Before begin they are all the same.
+// clipNames shortens long names while keeping them unique. It drops their common prefix, whose
+// length in bytes is begin.
 func clipNames(names []string) (begin int, clipped []string) {
 	for _, begin := range []int{sharedWords(names), sharedPrefix(names)} {
 		clipped = nil
@@ -62,7 +65,7 @@ func clipNames(names []string) (begin int, clipped []string) {
 	return 0, names
 }
 
-// sharedPrefix returns the length of the characters with which all names begin.
+// sharedPrefix returns the length in bytes of the names' common prefix, in whole runes.
 func sharedPrefix(names []string) int {
 	if len(names) == 0 {
 		return 0
@@ -75,7 +78,8 @@ func sharedPrefix(names []string) int {
 	return len(names[0])
 }
 
-// sharedWords returns the length of the words with which all names begin, if that is long enough to leave them out.
+// sharedWords returns the length of the names' common prefix of whole words, up to a hyphen. It
+// returns 0 if that prefix is too short to be worth dropping.
 func sharedWords(names []string) int {
 	const long = 12
 	if len(names) < 2 {
@@ -83,7 +87,7 @@ func sharedWords(names []string) int {
 	}
 	for words := names[0]; len(words) > long; words = words[:len(words)-1] {
 		if strings.HasSuffix(words, "-") && !slices.ContainsFunc(names, func(name string) bool {
-			return !strings.HasPrefix(name, words) || !strings.ContainsFunc(name[len(words):], unicode.IsLetter) // a number alone is no name
+			return !strings.HasPrefix(name, words) || !strings.ContainsFunc(name[len(words):], unicode.IsLetter) // the remainder must be more than a number
 		}) {
 			return len(words)
 		}
@@ -91,7 +95,7 @@ func sharedWords(names []string) int {
 	return 0
 }
 
-// clip leaves out the middle of a text that is longer than two ends and a few characters.
+// clip replaces the middle of a long text with "…", and keeps end runes on each side.
 func clip(text string, end int) string {
 	if runes := []rune(text); len(runes) > 2*end+4 {
 		return string(runes[:end]) + "…" + string(runes[len(runes)-end:])
@@ -99,7 +103,7 @@ func clip(text string, end int) string {
 	return text
 }
 
-// list joins names as a sentence does.
+// list joins names as in "a, b and c". last is the conjunction.
 func list(names []string, last string) string {
 	if len(names) < 2 {
 		return strings.Join(names, "")

@@ -10,40 +10,41 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// pollInterval is the least time between two questions to the cluster.
+// pollInterval is the minimum time between two polls of the cluster.
 const pollInterval = time.Second
 
-// observer asks a cluster for all open pages together, and only when one of them wants to know. It is safe for concurrent use.
+// observer polls a cluster on demand, and shares each result among all open pages. It is safe for
+// concurrent use.
 type observer struct {
 	poll    func(context.Context) situation
-	extras  func(context.Context) [][2]string // see others; nil if there are none
+	extras  func(context.Context) [][2]string // see addonSummary; may be nil
 	history *history
 
-	sem    chan struct{} // has an element while somebody uses the fields below, so that all pages wait for the same answer
+	sem    chan struct{} // a cancellable lock for the fields below; all pages wait for the same poll
 	asked  time.Time
-	polled time.Time // of the latest situation
+	polled time.Time // time of the latest situation
 	latest *view
 	seen   map[string]*memberHistory // by address
 	also   [][2]string
 	alsoAt time.Time
 }
 
-// memberHistory is what an observer remembers of a member.
+// memberHistory is the observer's data about one member from earlier polls.
 type memberHistory struct {
-	latencies []time.Duration // of the latest answers
-	stats     *skiff.Stats    // the latest, nil if it has never answered
+	latencies []time.Duration // of the most recent responses
+	stats     *skiff.Stats    // the latest stats; nil if it has never responded
 	keys      keyList
-	at        time.Time // of the latest answer
-	lag       int64     // the least since it had all data, while a page was open
-	lagAt     time.Time // when it was that
+	at        time.Time // time of the latest response
+	lag       int64     // the lowest lag observed since it was last in sync
+	lagAt     time.Time // when lag was recorded
 }
 
 func newObserver(poll func(context.Context) situation) *observer {
 	return &observer{poll: poll, history: newHistory(), sem: make(chan struct{}, 1), seen: map[string]*memberHistory{}}
 }
 
-// currentView returns the latest view, or nil if ctx ends. A view is at most pollInterval old when it is asked for. After a change, now gets a
-// new one.
+// currentView returns a view that is at most pollInterval older than the call, or nil if ctx is
+// done. With now, it always polls, for example to show the effect of a button.
 func (o *observer) currentView(ctx context.Context, now bool) *view {
 	wanted := time.Now()
 	select {
@@ -52,14 +53,14 @@ func (o *observer) currentView(ctx context.Context, now bool) *view {
 	case <-ctx.Done():
 		return nil
 	}
-	if now || o.latest == nil || wanted.Sub(o.asked) >= pollInterval { // not by the time after the wait: each page would ask again
+	if now || o.latest == nil || wanted.Sub(o.asked) >= pollInterval { // measured from before the wait, or each queued page would poll again
 		o.update()
 	}
 	return o.latest
 }
 
-// update asks the cluster. No page's end may interrupt that, since others wait for the same answer. It takes at most a few
-// seconds, see [skiff.Node.Peers].
+// update polls the cluster. It uses no request's context, because other pages wait for the same
+// result. It takes at most a few seconds; see [skiff.Node.Peers].
 func (o *observer) update() {
 	o.asked = time.Now()
 	s := o.poll(context.Background())
@@ -72,7 +73,8 @@ func (o *observer) update() {
 	o.latest = newView(&s, loads, o.history, o.also)
 }
 
-// remember completes a situation by what was seen before.
+// remember records a poll, and fills in the fields of s that depend on earlier polls. It returns
+// the load of each member, by address.
 func (o *observer) remember(s *situation) map[string]load {
 	if !s.playground {
 		s.arrange()
@@ -80,7 +82,7 @@ func (o *observer) remember(s *situation) map[string]load {
 	o.history.mu.Lock()
 	defer o.history.mu.Unlock()
 	loads, before := map[string]load{}, o.seen
-	o.seen = map[string]*memberHistory{} // without former members
+	o.seen = map[string]*memberHistory{} // drops former members
 	for i := range s.members {
 		m := &s.members[i]
 		seen := before[m.Address]
@@ -92,7 +94,8 @@ func (o *observer) remember(s *situation) map[string]load {
 		if !m.runs() {
 			m.keys, seen.latencies = seen.keys, nil
 			if m.LastContact >= 0 || seen.stats != nil {
-				// A leader's contact can be from an earlier term, and older than the last answer here.
+				// The leader's last contact can be from an earlier term, and older than the
+				// member's last response to this node.
 				o.history.onUnreachable(m.Address, s.now.Add(-min(max(m.LastContact, 0), s.now.Sub(seen.at))))
 			}
 			m.unreachableSince = o.history.unreachableSince[m.Address]
@@ -129,12 +132,13 @@ func (s *situation) arrange() {
 	}
 }
 
-// compareMembers compares members by zone and address, so that each stays in its place.
+// compareMembers orders members by zone and address, so that their positions on the page are
+// stable.
 func compareMembers(a, b member) int {
 	return cmp.Or(strings.Compare(zone(&a), zone(&b)), cmp.Compare(len(a.Address), len(b.Address)), strings.Compare(a.Address, b.Address))
 }
 
-// update takes the answer of a member.
+// update records a member's response, and sets m.lagging, m.minLatency and m.slow.
 func (seen *memberHistory) update(m *member, now time.Time) {
 	const remembered, timeout = 5, 20 * time.Second
 	if !m.catchesUp() || m.Lag < seen.lag || now.Sub(seen.at) > timeout {
@@ -145,16 +149,17 @@ func (seen *memberHistory) update(m *member, now time.Time) {
 	seen.latencies = append(seen.latencies, m.Latency)
 	seen.latencies = seen.latencies[max(0, len(seen.latencies)-remembered):]
 	m.minLatency = slices.Min(seen.latencies)
-	m.slow = len(seen.latencies) >= 3 && !m.Self // for now, see findSlow
+	m.slow = len(seen.latencies) >= 3 && !m.Self // only a candidate; findSlow decides
 }
 
-// findSlow compares members with others of their region: to another one, the way is longer. One that is alone in a distant region
-// is not slow.
+// findSlow keeps the slow flag only for members that respond much more slowly than the others in
+// their region. Other regions have other network latencies, so a member that is alone in a remote
+// region is never slow.
 func (s *situation) findSlow() {
 	const slow, times = 50 * time.Millisecond, 5
 	for _, m := range s.filter(func(m *member) bool { return m.slow }) {
 		others := s.filter(func(other *member) bool { return other != m && other.runs() && !other.Self && other.Region == m.Region })
-		known := len(others) > 0 || m.Region == s.self.Region // how long an answer should take
+		known := len(others) > 0 || m.Region == s.self.Region // there is a baseline for its latency
 		m.slow = known && m.minLatency > slow && !slices.ContainsFunc(others, func(other *member) bool { return m.minLatency < times*other.minLatency })
 	}
 }
@@ -173,7 +178,8 @@ func (s *situation) findTransfers() {
 	}
 }
 
-// findPartitions finds partial partitions: members that only one of the leader and this node can reach.
+// findPartitions finds partial partitions: members that the leader can reach but this node cannot,
+// or the reverse.
 func (s *situation) findPartitions() {
 	const long, short = 5 * time.Second, 3 * time.Second
 	leader := s.leader()
@@ -181,7 +187,7 @@ func (s *situation) findPartitions() {
 		switch {
 		case s.playground:
 			m.partitioned = leader != nil && m.runs() && s.isCut(m, leader)
-		case m.runs(): // one that has just started has not heard from the leader yet
+		case m.runs(): // Uptime excludes a member that has just started, and not heard from the leader yet
 			never := m.LastContact < 0 && m.Stats.Leader == ""
 			m.partitioned = leader != nil && m.Stats.Uptime > long && (m.LastContact > long || never)
 		case m.unreachableSince.IsZero() || s.now.Sub(m.unreachableSince) <= long:

@@ -7,7 +7,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// What one answer does not show, the page knows after some seconds: who is slow, and who does not keep up.
+// Several polls reveal what a single poll cannot: which member is slow, and which cannot keep up.
 func TestObservesMembers(t *testing.T) {
 	for _, test := range []struct {
 		name     string

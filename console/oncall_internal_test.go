@@ -16,7 +16,7 @@ import (
 func relaxed(o *skiff.Options) { o.InMemory, o.HeartbeatTimeout = true, 2*time.Second }
 
 // The page advises a restart first, and a replacement only after ten minutes. Removing the member
-// without one leaves a warning.
+// without a replacement leaves a warning.
 func TestAdviceForAFrozenNode(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, relaxed)
@@ -38,8 +38,8 @@ func TestAdviceForAFrozenNode(t *testing.T) {
 	})
 }
 
-// A node that can connect to the others, but accepts no connections, names its own address. So do
-// the others.
+// If a node can connect to the others but accepts no connections, the pages of all nodes name its
+// address.
 func TestNodeBehindAClosedPort(t *testing.T) {
 	for _, restarted := range []bool{false, true} {
 		clustertest.Bubble(t, func(t *testing.T) {
@@ -62,7 +62,7 @@ func TestNodeBehindAClosedPort(t *testing.T) {
 }
 
 // The leader's page counts requests that came through a follower. While no page is open, samples
-// still have the cluster's commits, and say that the other figures are local.
+// still have the cluster's commit rate, and mark the other metrics as local.
 func TestRatesOfTheCluster(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, relaxed)
@@ -106,7 +106,7 @@ func TestRaftFigures(t *testing.T) {
 	}
 }
 
-// The bar is as full as the disk, also if other programs have filled it.
+// The bar shows the usage of the whole disk, including the files of other programs.
 func TestDiskBar(t *testing.T) {
 	const gib = 1 << 30
 	for _, test := range []struct {
@@ -116,7 +116,7 @@ func TestDiskBar(t *testing.T) {
 	}{
 		{skiff.Stats{DiskSize: 100 * gib, DiskFree: 82 * gib}, []float64{0, 0, 0.18}, "18% of 100 GiB used: log 0 KiB, state 0 KiB, other files 18 GiB; 82 GiB free"},
 		{skiff.Stats{DiskSize: 4 * gib, DiskFree: 2 * gib, LogSize: 3 * gib, StateSize: gib}, []float64{0.25, 0.25, 0}, "50% of 4 GiB used: log 3 GiB, state 1 GiB, other files 0 KiB; 2 GiB free"},
-		{skiff.Stats{DiskFree: 2 * gib, LogSize: gib}, nil, "log 1 GiB, state 0 KiB; 2 GiB free"}, // an earlier version
+		{skiff.Stats{DiskFree: 2 * gib, LogSize: gib}, nil, "log 1 GiB, state 0 KiB; 2 GiB free"}, // an earlier release, without DiskSize
 	} {
 		d := example("a").with(func(s *situation) { s.members[0].Stats = &test.stats }).disk()
 		if !slices.Equal(d.Parts, test.parts) || d.Text != test.text {

@@ -11,9 +11,10 @@ import (
 	"github.com/skiffdb/skiff/outbox"
 )
 
-// addonSummary returns what is in use beside the cluster itself, and how it does. What cannot be read in time is left out.
+// addonSummary returns a label and a status for the cluster's mirrors, links, outboxes and leases.
+// It omits kinds that are unused or cannot be read in time.
 func addonSummary(ctx context.Context, node *skiff.Node) (lines [][2]string) {
-	const soon = 15 * time.Second // what works reports each ten
+	const soon = 15 * time.Second // healthy mirrors and links report every 10 s
 	db := node.DB().WithConsistency(skiff.StaleReads).WithContext(ctx)
 	copies := func(what, command string, all, late int) {
 		how := "up to date"

@@ -28,7 +28,7 @@ func TestOthers(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		must(mirror.Add(ctx, db, mirror.Stored{Name: "archive", Nodes: c.Addrs, Prefix: []byte("a/")})) // nobody runs them
+		must(mirror.Add(ctx, db, mirror.Stored{Name: "archive", Nodes: c.Addrs, Prefix: []byte("a/")})) // stored, but not running
 		must(link.SetPartner(ctx, db, link.Partner{Name: "<b>shop</b>", Nodes: c.Addrs, Prefix: []byte("b/")}))
 		b, err := outbox.Open(t.TempDir(), func(context.Context) (*skiff.DB, error) { return c.Node(0).DB(), nil }, outbox.Options{Prefix: []byte("c/")})
 		must(err)

@@ -1,5 +1,6 @@
 "use strict";
-// The page asks for a view once a second, and draws it. All words come from the server, and only ever become text.
+// The page polls the server for a view (view.go) once a second, and renders it. Strings from the
+// server are only inserted as text, never as HTML.
 const $ = id => document.getElementById(id);
 function make(ns, tag, attrs = {}, ...kids) {
   const e = document.createElementNS(ns, tag);
@@ -12,10 +13,10 @@ const dr = (...a) => make("http://www.w3.org/2000/svg", ...a);
 const set = (e, text) => { if (e.textContent !== text) e.textContent = text; };
 const swap = (e, ...kids) => { if (e.textContent !== kids.map(k => k.textContent).join("")) e.replaceChildren(...kids); };
 const num = n => n < 10 && n % 1 ? n.toFixed(1) : Math.round(n).toLocaleString("en");
-const clock = t => new Date((t + v.Offset) * 1000).toISOString().slice(11, 16); // that of the server, as in its texts
+const clock = t => new Date((t + v.Offset) * 1000).toISOString().slice(11, 16); // in the server's time zone, like its texts
 const still = matchMedia("(prefers-reduced-motion: reduce)");
 
-// Signs differ in shape, not only in colour. Each fits into 16 by 16.
+// The icons differ in shape, not only in colour. Each is 16 by 16.
 const signs = {
   ok: ["water", "M2 8.5l4 4 8-9"],
   warn: ["warn", "M8 1.5L15 14H1zM8 6v4M8 11.8v.4"],
@@ -31,11 +32,11 @@ const sign = (kind, size = 16, more = {}) => dr("svg", { width: size, height: si
   dr("path", { d: signs[kind][1], fill: kind === "lead" ? ink(kind) : "none", stroke: ink(kind), "stroke-width": 1.8, "stroke-linejoin": "round", "stroke-linecap": "round" }));
 
 let v = null; // the latest view
-let parts = []; // the elements of each member
+let parts = []; // the DOM elements of each member
 let column = false, R = 32;
 
-// ---- A write or an election takes milliseconds. It is shown again, slowly: dots go out, and each yes comes back as a tick. ----
-let round = { have: 0 }, flights = [], drawing = false, term = 0; // term is that of the latest leader
+// ---- Animation: replays a write or an election in slow motion. Entries are dots, acks and votes are ticks. ----
+let round = { have: 0 }, flights = [], drawing = false, term = 0; // term is the latest leader's term
 
 function begin(votes) {
   const hub = v.Leader, now = performance.now(), others = v.Members.map((m, i) => i).filter(i => i !== hub && v.Members[i].Reached);
@@ -60,7 +61,7 @@ function frame(now) {
   drawMoving(now);
   if (drawing = flights.length > 0) requestAnimationFrame(frame);
 }
-function follow(old) { // begins to show what has happened since the view before
+function follow(old) { // animates the changes since the previous view
   if (!old || v.Leader < 0) { flights = []; return v.Members.forEach((_, i) => arrive(i)); }
   const elected = term && v.Term > term;
   term = v.Term;
@@ -69,23 +70,23 @@ function follow(old) { // begins to show what has happened since the view before
   if (written && (v.Playground || !flights.length && performance.now() - (round.at || 0) > 5000)) { arrive(v.Leader); return begin(false); }
   v.Members.forEach((_, i) => { if (!flights.some(f => f.kind === "write" && f.to === i)) arrive(i); });
 }
-function arrive(i) { // shows the keys that a member has
+function arrive(i) { // shows a member's keys
   const m = v.Members[i];
   if (v.Playground) swap(parts[i].keys, ...(m.Keys || []).map(([k, x]) => el("li", { text: `${k} = ${x}` })), ...m.KeysNote ? [el("li", { class: "note", text: m.KeysNote })] : []);
 }
 
-// ---- The picture: members stay where they are, and lines go from the one that leads. ----
-function rise(k) { // far members have higher lines
+// ---- Cluster diagram: members have fixed positions, and arcs connect them to the leader. ----
+function rise(k) { // height of the arc between members that are k positions apart
   return 78 - 4 * v.Members.length + (k - 1) * Math.min(32, 105 / (v.Members.length - 2 || 1));
 }
-function arc(a, b) { // above the members, or at their left; returns its path and a function for its points
+function arc(a, b) { // above or left of the members; returns the SVG path, and the point at t in [0, 1]
   const h = column ? Math.min(70, 16 + Math.abs(a.y - b.y) * .12) : rise(Math.abs(a.i - b.i));
   const p = column ? [[a.x - R, a.y], [a.x - R - h, a.y], [b.x - R - h, b.y], [b.x - R, b.y]] : [[a.x, a.y - R], [a.x, a.y - R - h], [b.x, b.y - R - h], [b.x, b.y - R]];
   const at = t => [0, 1].map(k => (1 - t) ** 3 * p[0][k] + 3 * (1 - t) ** 2 * t * p[1][k] + 3 * (1 - t) * t * t * p[2][k] + t ** 3 * p[3][k]);
   return { d: `M${p[0]}C${p[1]} ${p[2]} ${p[3]}`, at };
 }
 const electing = () => round.votes && flights.length > 0;
-function disc(m, i) { // filled as far as the member has the data; a dashed edge has no vote
+function disc(m, i) { // the fill level shows catch-up progress; a dashed edge marks a nonvoter
   const leads = i === v.Leader && !electing(), edge = !m.Runs ? "var(--bad)" : m.Slow || !m.Reached && v.Leader >= 0 ? "var(--warn)" : "var(--water)";
   const f = m.Runs ? m.Full : 0, y = R - 2 * R * f, x = Math.sqrt(Math.max(0, R * R - y * y)), g = dr("g", { transform: `translate(${parts[i].x} ${parts[i].y})` });
   g.append(dr("circle", { r: R, fill: leads ? "var(--water)" : f === 1 ? "var(--wash)" : "var(--paper)" }));
@@ -116,7 +117,7 @@ function drawStill() {
   }
   $("still").replaceChildren(...lines, ...v.Members.map(disc));
 }
-function drawMoving(now) { // a write is a dot, a yes is a tick, a part of a snapshot is a square
+function drawMoving(now) { // a write is a dot, an ack or vote is a tick, a snapshot chunk is a square
   $("moving").replaceChildren(...flights.filter(f => f.at <= now).map(f => {
     const p = (now - f.at) / f.took, e = p < .5 ? 2 * p * p : 1 - 2 * (1 - p) ** 2, at = `translate(${arc(parts[f.from], parts[f.to]).at(e)})`;
     return f.kind === "yes" ? dr("path", { d: "M-6 0l4 5 8-9", fill: "none", stroke: "var(--ink)", "stroke-width": 2.5, "stroke-linecap": "round", transform: at })
@@ -124,7 +125,7 @@ function drawMoving(now) { // a write is a dot, a yes is a tick, a part of a sna
       : dr("circle", { r: 6, fill: "var(--water)", stroke: "var(--paper)", "stroke-width": 1.5, transform: at });
   }));
 }
-function drawCount() { // at the leader: the same count for writes and for votes
+function drawCount() { // the quorum counter at the leader, for both acks and votes
   const n = v.Voters, k = v.Majority, have = round.have || v.Members.filter(m => m.Votes && m.Reached).length, w = n > 5 ? 5 : n > 3 || R < 32 ? 8 : 12, step = w + (n > 5 ? 3 : 4);
   parts.forEach((p, i) => {
     p.count.hidden = i !== v.Leader || n < 2;
@@ -140,7 +141,7 @@ function drawCount() { // at the leader: the same count for writes and for votes
   set($("caption"), electing() ? `An election, in slow motion: a candidate becomes the leader with ${k} of ${n} votes.` : still.matches ? v.Caption.replace(", in slow motion", "") : v.Caption);
 }
 
-// ---- Ten minutes: four curves, one time axis, and the events through all of them. ----
+// ---- Charts: four curves over ten minutes, with a shared time axis and event markers. ----
 let cursor = null; // seconds before now
 const H = 40, step = 68, lanes = 3; // height of a curve and of its row; rows of event icons
 function drawCurve(out, data, x, y0, top, key, local) { // local selects the samples of this node only, which are dashed
@@ -156,7 +157,7 @@ function drawCurve(out, data, x, y0, top, key, local) { // local selects the sam
   if (!local) out.append(dr("path", { d: area, fill: "var(--wash)", opacity: .5 }));
   out.append(dr("path", { d: line, fill: "none", stroke: local ? "var(--soft)" : "var(--water)", "stroke-width": local ? 1 : 1.5, "stroke-dasharray": local ? "3 2" : "none", "stroke-linejoin": "round" }));
 }
-function drawEvents(out, x, rows) { // an icon stays at its time: close ones are stacked, the latest on top
+function drawEvents(out, x, rows) { // icons keep their time position; nearby icons are stacked, the latest on top
   const taken = Array(lanes).fill(Infinity);
   for (const e of (v.Notes || []).filter(e => e.At > v.Now - 600).reverse()) {
     const at = x(e.At), lane = taken.findIndex(left => left - at >= 15);
@@ -199,7 +200,7 @@ function point(seconds) { cursor = seconds == null ? null : Math.max(0, Math.min
 let said = "";
 function say(sign_, head, todo, command) {
   const text = sign_ + head + todo + command;
-  if (text === said) return; // screen readers read each change out
+  if (text === said) return; // screen readers announce each change
   said = text;
   $("answer").replaceChildren(sign(sign_, 32), el("h1", {}, ...head.split(/ (?!\d)/).flatMap(w => [el("span", { class: "word", text: w }), " "])),
     el("div", {}, el("p", { text: todo }), ...command ? [el("code", { text: command })] : []));
@@ -230,7 +231,7 @@ function show(next) {
   $("events").parentElement.hidden = !v.Notes;
   swap($("events"), ...(v.Notes || []).slice(-6).reverse().map(e => {
     const li = el("li", {}, sign(e.Sign), el("time", { text: clock(e.At) }), el("span", { text: e.Text }));
-    li.onpointerenter = () => point(v.Now - e.At); // shows it in the curves
+    li.onpointerenter = () => point(v.Now - e.At); // marks its time in the charts
     li.onpointerleave = () => point(null);
     return li;
   }));
@@ -249,7 +250,7 @@ function drawDisk(d) { // the whole bar is the disk; log, state and other files 
   });
   swap($("disk"), el("h2", { text: d.Head }), ...d.Parts ? [bar] : [], el("p", { class: "state", text: d.Text }));
 }
-function build() { // when members come and go, or the window changes
+function build() { // called when the members or the window change
   const width = $("picture").parentElement.clientWidth, n = v.Members.length, each = width / n, longest = Math.max(...v.Members.map(m => m.Name[1].length));
   column = each < Math.max(100, 6 * longest); R = column ? 15 : each < 150 ? 24 : 32;
   $("zones").style.maxWidth = column ? "400px" : n * 320 + "px";
@@ -293,8 +294,8 @@ $("curves").onpointerleave = $("curves").onblur = () => point(null);
 $("curves").onkeydown = e => { const by = { ArrowLeft: 3, ArrowRight: -3, PageUp: 60, PageDown: -60 }[e.key]; if (by) { e.preventDefault(); point((cursor ?? 0) + by); } };
 addEventListener("resize", () => { if (v) { build(); const now = v; v = null; show(now); } });
 
-let asked = 0, shown = 0, failure = ["", 0], silent = null; // since when the page's own node does not answer
-function receive(number, view) { // answers can overtake each other
+let asked = 0, shown = 0, failure = ["", 0], silent = null; // silent is when the page's own node became unresponsive
+function receive(number, view) { // responses can arrive out of order
   if (number < shown) return;
   shown = number;
   show(view);
@@ -307,7 +308,7 @@ function unresponsive() {
 async function ask() {
   const mine = ++asked;
   let view = null, pending = true;
-  // A poll takes seconds if another member is unreachable. A ping tells that from a frozen node.
+  // A poll takes seconds if another member is unreachable. A ping distinguishes that from a frozen node.
   (async () => {
     for (;;) {
       await new Promise(wake => setTimeout(wake, 500));

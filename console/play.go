@@ -61,7 +61,7 @@ func Play(p Playground) http.Handler {
 	})
 }
 
-// change does what a button asks for.
+// change performs the action of a button.
 func change(ctx context.Context, p Playground, r *http.Request) error {
 	if err := r.ParseForm(); err != nil {
 		return err
@@ -84,7 +84,8 @@ func change(ctx context.Context, p Playground, r *http.Request) error {
 	return errors.New("unknown action or node")
 }
 
-// write writes a key through the leader or, if there is none, through a node that waits for one.
+// write writes a key through the leader. Without a leader it uses any running node, which waits for
+// an election.
 func write(ctx context.Context, nodes []*skiff.Node, key, value string) error {
 	running := slices.DeleteFunc(slices.Clone(nodes), func(n *skiff.Node) bool { return !runs(n.State()) })
 	if len(running) == 0 {
@@ -102,7 +103,8 @@ func runs(s skiff.State) bool {
 	return s != skiff.StateStopped && s != skiff.StateFailed && s != skiff.StateRemoved
 }
 
-// pollPlayground needs no requests, since all nodes are in this process.
+// pollPlayground returns the situation of a playground. It sends no requests, since all nodes are
+// in this process.
 func pollPlayground(ctx context.Context, p Playground) situation {
 	s := situation{now: time.Now(), playground: true, cuts: p.Cuts()}
 	nonvoters := map[string]bool{}
@@ -132,13 +134,13 @@ func pollPlayground(ctx context.Context, p Playground) situation {
 // A playground reads at most keysRead keys of a node per poll, and shows keysShown of them.
 const keysRead, keysShown = 100, 3
 
-// keyList is what a playground shows of a node's keys.
+// keyList is the part of a node's keys that a playground shows.
 type keyList struct {
 	newest [][2]string // keys and values, the latest write first
 	total  int         // keysRead+1 stands for any higher number
 }
 
-// note says that the list is not complete, so that the node does not seem to lose keys.
+// note returns a remark if the list is truncated, so that the node does not seem to have lost keys.
 func (l keyList) note() string {
 	switch {
 	case l.total > keysRead:

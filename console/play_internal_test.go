@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// playground is a cluster of a test.
+// playground implements Playground with a test cluster.
 type playground struct {
 	c *clustertest.Cluster
 
@@ -26,7 +26,7 @@ type playground struct {
 }
 
 func newPlayground(t *testing.T) *playground {
-	c := clustertest.New(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = time.Second }) // a browser that starts needs the machine
+	c := clustertest.New(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = time.Second }) // tolerates the CPU load of a starting browser
 	return &playground{c: c, nodes: slices.Clone(c.Nodes)}
 }
 
@@ -128,7 +128,8 @@ func TestPlayground(t *testing.T) {
 	})
 }
 
-// Keys that look the same when they are clipped count, too. Otherwise the page would read all keys of a node each second.
+// Keys that look the same after clipping count separately. Otherwise the page would read all keys
+// of a node each second.
 func TestShowsKeysThatLookTheSame(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
@@ -149,7 +150,7 @@ func TestShowsKeysThatLookTheSame(t *testing.T) {
 	})
 }
 
-// local makes requests those of a page on this machine.
+// local makes requests look as if they came from a page on this machine.
 func local(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.Host = "127.0.0.1:9000"
@@ -157,7 +158,7 @@ func local(h http.Handler) http.Handler {
 	})
 }
 
-// untouched fails if somebody changes it.
+// untouched is a Playground that fails the test if it is modified.
 type untouched struct {
 	Playground
 	t *testing.T

@@ -8,41 +8,43 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// situation is what is known about a cluster at one moment. What the page says follows from it alone.
+// situation is the observed state of a cluster at one moment. The page's diagnosis is a function of
+// it alone.
 type situation struct {
 	now             time.Time
-	members         []member      // in the order of the page
-	leaderSince     time.Time     // since when the leader leads; zero if that is not known
-	leaderlessSince time.Time     // since when there is no leader
-	tenure          time.Duration // the leader has led for at least so long
+	members         []member      // in display order
+	leaderSince     time.Time     // when the leader was elected; zero if unknown
+	leaderlessSince time.Time     // zero while there is a leader
+	tenure          time.Duration // lower bound for how long the leader has led
 
-	self    skiff.Stats // of the page's own node; not set in a playground
+	self    skiff.Stats // stats of the page's own node; not set in a playground
 	problem string      // why that node has stopped
 
 	playground bool
-	cuts       [][2]int // lines of a playground that are cut
+	cuts       [][2]int // partitioned network links of a playground
 }
 
-// member is a member of the cluster.
+// member is a member's reported status, with the observer's conclusions.
 type member struct {
 	skiff.MemberStatus
-	name             [3]string     // see shorten
-	unreachableSince time.Time     // since when it does not answer; zero if it does, or if that is not known
-	minLatency       time.Duration // what it needs for an answer at best, of the latest ones
-	slow             bool          // it needs much longer than the others
-	lagging          bool          // it is far behind, and does not catch up
-	partitioned      bool          // it runs, but the leader does not reach it
-	cutOffFromHere   bool          // the page's node cannot reach it, but it is the leader or answers the leader
-	received         float64       // the part of a snapshot that it has; 1 if it needs none
-	keys             keyList       // in a playground
+	name             [3]string     // prefix, short name and suffix; see shorten
+	unreachableSince time.Time     // zero if it is reachable, or if the time is unknown
+	minLatency       time.Duration // the lowest of its recent response times
+	slow             bool          // it responds much more slowly than the others
+	lagging          bool          // it is far behind, and is not catching up
+	partitioned      bool          // it is running, but the leader cannot reach it
+	cutOffFromHere   bool          // the page's node cannot reach it, but it is the leader or responds to the leader
+	received         float64       // progress of its snapshot transfer; 1 if there is no transfer
+	keys             keyList       // set only in a playground
 }
 
 func (m *member) short() string { return m.name[1] }
 
-// runs reports whether the member has answered the page's node.
+// runs reports whether the member has responded to the poll of the page's node.
 func (m *member) runs() bool { return m.Stats != nil }
 
-// down reports whether nobody reaches the member, as far as that is known.
+// down reports whether neither the page's node nor, as far as is known, the leader can reach the
+// member.
 func (m *member) down() bool { return !m.runs() && !m.cutOffFromHere }
 
 func shorts(members []*member) []string {
@@ -63,7 +65,7 @@ func (s *situation) filter(condition func(*member) bool) (some []*member) {
 	return some
 }
 
-// first returns the first member for which a condition holds, nil if there is none.
+// first returns the first member for which a condition holds, or nil.
 func (s *situation) first(condition func(*member) bool) *member {
 	return append(s.filter(condition), nil)[0]
 }
@@ -73,11 +75,11 @@ func (s *situation) lostVoters() []*member {
 	return s.filter(func(m *member) bool { return m.Voter && m.down() })
 }
 
-// majority returns how many voters have to agree.
+// majority returns the quorum size.
 func (s *situation) majority() int { return len(s.voters())/2 + 1 }
 
-// leader returns the member that leads, nil if there is none. Of two, the one with the older term does not know yet that
-// it was replaced.
+// leader returns the leader, or nil. If two members claim to lead, the one with the lower term is a
+// deposed leader that has not noticed yet.
 func (s *situation) leader() *member {
 	leaders := s.filter(func(m *member) bool { return m.Role == skiff.StateLeader && m.runs() })
 	if len(leaders) == 0 {
@@ -86,12 +88,12 @@ func (s *situation) leader() *member {
 	return slices.MaxFunc(leaders, func(a, b *member) int { return cmp.Compare(a.Stats.Term, b.Stats.Term) })
 }
 
-// indexOf returns the number of a member, -1 for nil.
+// indexOf returns the index of m in s.members, or -1 for nil.
 func (s *situation) indexOf(m *member) int {
 	return slices.IndexFunc(s.members, func(other member) bool { return m != nil && other.Address == m.Address })
 }
 
-// isCut reports whether a line of a playground is cut.
+// isCut reports whether the playground's network link between two members is partitioned.
 func (s *situation) isCut(a, b *member) bool {
 	pair := [2]int{s.indexOf(a), s.indexOf(b)}
 	slices.Sort(pair[:])
@@ -105,8 +107,8 @@ func (s *situation) spare() int { return len(s.voters()) - len(s.lostVoters()) -
 // counts only voters that take part in commits.
 func (s *situation) tolerance() int {
 	up := len(s.filter(func(m *member) bool { return m.Voter && !m.down() && !m.partitioned && m.Role != skiff.StateWaiting }))
-	// The leader's own count also covers a stalled disk. It dips with each late heartbeat, so it is
-	// used only if there is another sign of trouble.
+	// The leader's own count also covers a hung disk. It dips with each late heartbeat, so it is
+	// used only if some member is not ready.
 	if leader := s.leader(); leader != nil && leader.Stats.ReachedVoters > 0 && len(s.filter((*member).unready)) > 0 {
 		up = min(up, leader.Stats.ReachedVoters)
 	}
@@ -114,8 +116,8 @@ func (s *situation) tolerance() int {
 	return up - len(s.filter(func(m *member) bool { return m.Voter && m.diskFull() })) - s.majority()
 }
 
-// downFor returns a lower bound for the time in which the leader has not reached a member. The
-// leader's last contact alone is none: it can be from an earlier term, or be missing.
+// downFor returns a lower bound for how long the leader has been unable to reach a member.
+// LastContact alone is not such a bound: it can be from an earlier term, or be missing.
 func (s *situation) downFor(m *member) time.Duration {
 	if m.LastContact < 0 {
 		return s.tenure
@@ -125,11 +127,13 @@ func (s *situation) downFor(m *member) time.Duration {
 
 func (m *member) unready() bool { return m.runs() && !m.Stats.Ready }
 
-// manyBehind is a lag in log entries that is more than those of the moment.
+// manyBehind is the lag, in log entries, above which a member counts as behind. A smaller lag can
+// be entries in flight.
 const manyBehind = 1000
 
-// failsToKeepUp reports whether a member gets writes more slowly than they come, as with a slow disk. A snapshot takes its time.
+// failsToKeepUp reports whether a member replicates writes more slowly than they arrive, as with a
+// slow disk. A member that is receiving a snapshot does not count.
 func (m *member) failsToKeepUp() bool { return m.lagging && m.received == 1 }
 
-// catchesUp reports whether a member has not got the data yet.
+// catchesUp reports whether a running member is receiving a snapshot, or is far behind.
 func (m *member) catchesUp() bool { return m.runs() && (m.received < 1 || m.Lag > manyBehind) }

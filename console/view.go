@@ -8,18 +8,18 @@ import (
 	"strings"
 )
 
-// view is what the page shows. It has all words; the page draws.
+// view is the JSON state that page.js renders. The server produces its texts.
 type view struct {
 	diagnosis
-	Seen       string // from where
+	Seen       string // names the node that serves the page
 	Now        int64
-	Offset     int // of the clock that the texts use, in seconds
+	Offset     int // UTC offset of the times in the texts, in seconds
 	Caption    string
 	Figures    [][2]string
 	Members    []memberView
-	Leader     int // in Members, -1 if there is none
+	Leader     int // index in Members, or -1 without a leader
 	Term       uint64
-	Written    uint64 // grows with each write
+	Written    uint64 // the leader's commit index
 	Voters     int
 	Majority   int
 	Cuts       [][2]int
@@ -39,12 +39,12 @@ type memberView struct {
 	Zone        string
 	Votes       bool
 	Runs        bool
-	Reached     bool // by the leader
+	Reached     bool // the leader can reach it
 	Slow        bool
-	Full        float64 // how much of the data it has, between 0 and 1
-	Transfer    bool    // it gets a snapshot
+	Full        float64 // fill level of its disc: how far it has caught up, from 0 to 1
+	Transfer    bool    // it is receiving a snapshot
 	Keys        [][2]string
-	KeysNote    string // says so if Keys are not all
+	KeysNote    string // a remark if Keys is truncated
 }
 
 type diskView struct {
@@ -83,7 +83,7 @@ func newView(s *situation, loads map[string]load, h *history, also [][2]string) 
 		n.Text = strings.TrimSpace(cmp.Or(shown[n.Peer], hostPort(n.Peer)) + " " + n.Text)
 		v.Notes = append(v.Notes, n)
 	}
-	slices.SortStableFunc(v.Notes, func(a, b note) int { return cmp.Compare(a.At, b.At) }) // silence is noticed later than it begins
+	slices.SortStableFunc(v.Notes, func(a, b note) int { return cmp.Compare(a.At, b.At) }) // outages are backdated to their start
 	return v
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// roleAndState returns what a member is and how it does, for the text below it.
+// roleAndState returns the two labels that are shown below a member.
 func (s *situation) roleAndState(m *member) (role, state string) {
 	leader := s.leader()
 	switch {
@@ -54,7 +54,7 @@ func (s *situation) roleAndState(m *member) (role, state string) {
 	return role, state
 }
 
-// caption explains the picture.
+// caption returns the caption of the cluster diagram.
 func (s *situation) caption() string {
 	all, need := len(s.voters()), s.majority()
 	for _, m := range s.members {
@@ -77,7 +77,7 @@ func (s *situation) caption() string {
 	return text
 }
 
-// hint returns what to try next in a playground.
+// hint returns a suggestion for the next action in a playground.
 func (s *situation) hint() string {
 	down, leader := s.filter((*member).down), s.leader()
 	switch {
@@ -95,8 +95,8 @@ func (s *situation) hint() string {
 	return "Write a key and watch it replicate. Then stop the leader, or disconnect a link."
 }
 
-// raftMetrics returns the cluster's Raft state as pairs of name and value. Without a leader, they are
-// the highest that a member reports.
+// raftMetrics returns the cluster's Raft state as pairs of name and value. The commit index is the
+// highest that a member reports. So is the term if there is no leader.
 func (s *situation) raftMetrics() [][2]string {
 	running := s.filter((*member).runs)
 	if len(running) == 0 || len(s.voters()) == 0 {
@@ -117,7 +117,7 @@ func (s *situation) raftMetrics() [][2]string {
 	}
 }
 
-// table has the names of the columns, and then a row for each member.
+// table returns the member table: a header row, and then a row for each member.
 func (s *situation) table(loads map[string]load) [][]string {
 	rows := [][]string{{"address", "role", "state", "zone", "term", "commit index", "lag", "latency", "writes/s", "reads/s", "disk free", "version", "tags"}}
 	for i := range s.members {
@@ -156,7 +156,7 @@ func milliseconds(d time.Duration) string {
 	return strconv.FormatFloat(float64(d)/float64(time.Millisecond), 'f', -1, 64) + " ms"
 }
 
-// count returns a number with commas.
+// count formats a number with thousands separators.
 func count[N int | int64 | uint64](n N) string {
 	text := fmt.Sprint(n)
 	for i := len(text) - 3; i > 0; i -= 3 {

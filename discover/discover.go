@@ -12,23 +12,25 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// Func is a function that finds nodes, such as one that asks a registry. It is a [skiff.Discoverer].
+// Func adapts a function, such as a query to a service registry, to [skiff.Discoverer].
 type Func func(ctx context.Context) ([]string, error)
 
 // Discover calls the function.
 func (f Func) Discover(ctx context.Context) ([]string, error) { return f(ctx) }
 
-// From returns the source of addresses that a text names:
+// From parses a discovery source:
+//   - dns:HOST:PORT: all IP addresses of a host name, with this port. With TLS it needs
+//     [skiff.TLS.MemberName], because certificates contain host names, not these addresses.
+//   - srv:NAME: the hosts and ports in the SRV records of a name. With TLS it also needs
+//     MemberName, unless the members' certificates contain these host names. A registry such as
+//     Consul generates host names that the certificates do not contain.
+//   - file:PATH: the addresses in a text file, separated by newlines, commas or spaces. Lines that
+//     start with # are comments.
+//   - mdns:NAME: the nodes in the local network that [Announce] the name. It needs TLS with
+//     MemberName.
 //
-//   - dns:HOST:PORT: all IP addresses of a host name, with this port. With TLS it needs [skiff.TLS.MemberName], since
-//     certificates name hosts.
-//   - srv:NAME: the hosts and ports in the SRV records of a name. With TLS it needs MemberName, too, unless the members' certificates
-//     have these hosts. A registry such as Consul makes up names that they do not have.
-//   - file:PATH: the addresses in a text file, separated by lines, commas or spaces. Lines that begin with # are comments.
-//   - mdns:NAME: the nodes in the local network that [Announce] the name. It needs TLS with MemberName.
-//
-// The name of a group can follow, as in dns:db.example:9163/customers, except after a file. "dns:9490" is no source, but
-// port 9490 of a host named dns. The error says what is wrong with the text; nothing is looked up yet.
+// Except with file, a group name can follow, as in dns:db.example:9163/customers. "dns:9490" is not
+// a source, but port 9490 of a host named dns. From only checks the syntax; it does no lookup.
 func From(source string) (skiff.Discoverer, error) {
 	if !address.IsSource(source) {
 		return nil, fmt.Errorf("%q is no source of addresses; right are dns:HOST:PORT, srv:NAME, file:PATH and mdns:NAME", source)
@@ -56,7 +58,7 @@ func From(source string) (skiff.Discoverer, error) {
 	return multicast{name, group}, nil
 }
 
-// file is the path of a text with addresses.
+// file is the path of a text file that lists addresses.
 type file string
 
 // Discover implements skiff.Discoverer.

@@ -34,7 +34,7 @@ func TestFrom(t *testing.T) {
 	}
 }
 
-// Files are read as people save them.
+// The file source accepts the formats in which editors save text.
 func TestFile(t *testing.T) {
 	addresses := []string{"10.0.0.1:9490", "db-2.example:9490"}
 	in16 := func(s string) string {

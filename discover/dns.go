@@ -15,7 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/dnscache"
 )
 
-// The look-ups of all sources in the process.
+// These DNS caches are shared by all sources in the process.
 var (
 	hostAddresses = dnscache.New(func(ctx context.Context, host string) ([]netip.Addr, error) {
 		return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
@@ -23,7 +23,7 @@ var (
 	services = dnscache.New(func(ctx context.Context, name string) ([]*net.SRV, error) {
 		_, records, err := net.DefaultResolver.LookupSRV(ctx, "", "", name)
 		if len(records) > 0 {
-			err = nil // others were not valid
+			err = nil // the error only reports other, invalid records
 		}
 		return records, err
 	})
@@ -51,7 +51,7 @@ func (d hosts) Discover(ctx context.Context) ([]string, error) {
 	return slices.Compact(all), err
 }
 
-// errIPAddresses means that certificates do not fit the addresses that a source finds.
+// errIPAddresses means that a source returns IP addresses, which the certificates do not match.
 var errIPAddresses = errors.New("it finds IP addresses, and certificates name hosts: set MemberName (--tls-member-name) to a name that all members' certificates have, or use an srv source")
 
 // CheckTLS is called by package skiff, see [skiff.Discoverer].

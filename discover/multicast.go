@@ -27,19 +27,20 @@ import (
 
 const (
 	service   = "_skiff._tcp"
-	nameField = "name=" // begins the text record with the name that is announced
+	nameField = "name=" // prefix of the TXT record with the announced name
 
-	// queryTimeout is how long a query waits for answers.
+	// queryTimeout is how long a query waits for responses.
 	queryTimeout = 500 * time.Millisecond
-	// maxAnswers is the number of answers to a query that are read, above that of the nodes in a local network.
+	// maxAnswers limits the responses that are read per query. It exceeds the number of nodes
+	// expected in a local network.
 	maxAnswers = 256
-	// interfaceInterval is the interval at which changes of the network are noticed.
+	// interfaceInterval is the interval between checks for changed network interfaces.
 	interfaceInterval = 10 * time.Second
 )
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,63}$`)
 
-// discardLog keeps the library from writing to the log of the program.
+// discardLog keeps the mdns library from writing to the program's log.
 var discardLog = log.New(io.Discard, "", 0)
 
 // errNoMulticast means that no network interface has multicast.
@@ -92,14 +93,15 @@ func (m multicast) Discover(ctx context.Context) ([]string, error) {
 	}
 	asking.Wait()
 	if asked > 0 {
-		failed = nil // the others are no part of the network
+		failed = nil // ignore interfaces that failed if any query worked
 	}
 	slices.Sort(found)
 	return slices.Compact(found), failed
 }
 
-// sendQuery sends a query on one interface, and returns the answers that come within queryTimeout. It has a port of its own, to which
-// the nodes answer directly (RFC 6762, section 6.7), so it needs no route for multicast.
+// sendQuery sends a query on one interface, and returns the responses that arrive within
+// queryTimeout. It sends from an ephemeral port, so the nodes respond by unicast (RFC 6762, section
+// 6.7), and no multicast route is needed.
 func sendQuery(ctx context.Context, network string, on *net.Interface) (answers []*dns.Msg, err error) {
 	conn, err := net.ListenUDP(network, nil)
 	if err != nil {
@@ -133,7 +135,7 @@ func sendQuery(ctx context.Context, network string, on *net.Interface) (answers 
 	for len(answers) < maxAnswers {
 		n, err := conn.Read(buf)
 		if err != nil {
-			break // the time is over
+			break // timed out or canceled
 		}
 		if answer := new(dns.Msg); answer.Unpack(buf[:n]) == nil && answer.Response {
 			answers = append(answers, answer)
@@ -142,7 +144,8 @@ func sendQuery(ctx context.Context, network string, on *net.Interface) (answers 
 	return answers, nil
 }
 
-// addressesIn returns the addresses in a node's answer, none if it has another name.
+// addressesIn returns the addresses in a node's response, or nil if the node announces another
+// name.
 func (m multicast) addressesIn(answer *dns.Msg) (all []string) {
 	var ips []net.IP
 	port, named := 0, false
@@ -166,11 +169,11 @@ func (m multicast) addressesIn(answer *dns.Msg) (all []string) {
 	return all
 }
 
-// canBeDialled reports whether an IP address means the same host everywhere in a network: a link-local one needs the name of
-// an interface.
+// canBeDialled reports whether an IP address identifies the same host throughout a network. A
+// link-local address does not: it needs an interface name.
 func canBeDialled(ip net.IP) bool { return ip.IsGlobalUnicast() }
 
-// networkInterface is an interface with multicast, and its addresses that others can dial.
+// networkInterface is a multicast-capable interface, with the addresses that other hosts can dial.
 type networkInterface struct {
 	net.Interface
 	ips []net.IP
@@ -207,9 +210,10 @@ func interfaces() (all []networkInterface, err error) {
 	return all, nil
 }
 
-// Announce announces by multicast that a node of the cluster with a name is here, until ctx ends; then it returns the reason.
-// On each network interface it names the address that this machine has there, with the port of the node's address. It
-// returns an error at once if no interface allows multicast. Everybody in the network can see the name.
+// Announce advertises a node by multicast DNS under the cluster's name. It runs until ctx is done,
+// and then returns the context's error. On each network interface it announces that interface's
+// addresses, with the port of addr. It fails at once if no interface supports multicast. The name
+// is visible to the whole local network.
 func Announce(ctx context.Context, name, addr string) error {
 	if !validName.MatchString(name) {
 		return fmt.Errorf("announce %q: a name has up to 63 letters, digits, '-', '_' and '.'", name)
@@ -219,7 +223,7 @@ func Announce(ctx context.Context, name, addr string) error {
 		return fmt.Errorf("announce %s: %w", name, err)
 	}
 	a := announcer{name: name, port: port, servers: map[string]*mdns.Server{}}
-	defer func() { _ = a.update(nil) }() // ends all
+	defer func() { _ = a.update(nil) }() // stops all servers
 	ticker := time.NewTicker(interfaceInterval)
 	defer ticker.Stop()
 	for begun := false; ; begun = true {
@@ -251,15 +255,16 @@ func portOf(addr string) (int, error) {
 	return strconv.Atoi(digits)
 }
 
-// announcer has a server for each interface, by its name and addresses.
+// announcer runs one mDNS server per interface. servers is keyed by the interface's name and
+// addresses.
 type announcer struct {
 	name    string
 	port    int
 	servers map[string]*mdns.Server
 }
 
-// update starts and ends servers, so that there is one for each interface. The error is that of an interface if there is no
-// server at all.
+// update starts and stops servers, so that each interface in all has one. It returns an interface's
+// error only if no server is running.
 func (a *announcer) update(all []networkInterface) (failed error) {
 	wanted := map[string]bool{}
 	for _, i := range all {
@@ -287,7 +292,8 @@ func (a *announcer) update(all []networkInterface) (failed error) {
 	return failed
 }
 
-// serve answers queries on one interface. The names are random, since two machines can have the same one.
+// serve answers queries on one interface. The instance and host names are random, because two
+// machines can have the same host name.
 func (a *announcer) serve(i networkInterface) (*mdns.Server, error) {
 	id := rand.Text()
 	zone, err := mdns.NewMDNSService(id, service, "", id+".local.", a.port, i.ips, []string{nameField + a.name})

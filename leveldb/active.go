@@ -16,35 +16,40 @@ import (
 	"github.com/skiffdb/skiff/lock"
 )
 
-// After ReplicateOne, the machine that has the database open holds a lock in the database's group. A process that was paused does not
-// notice at once that it has lost the lock. So each write has the condition that the lock is still held.
+// This file implements the active/passive failover of ReplicateOne. The machine that has the
+// database open holds a lock in the database's group. A paused process does not notice at once that
+// it has lost the lock. So each write is fenced by the condition that the lock is still held.
 
 const (
-	// lockName is the name of that lock. It is the same in all versions, and in docs/leveldb.md.
+	// lockName is the name of that lock. It must be the same in all releases, and docs/leveldb.md
+	// documents it.
 	lockName = "leveldb"
-	// lockTTL is how long the lock stays taken after the death of its holder. The holder gives up a tenth earlier.
+	// lockTTL is how long the lock outlives a crashed holder. A holder that cannot renew the lock
+	// gives it up after 90% of this time.
 	lockTTL = 15 * time.Second
-	// releaseTimeout bounds how long Close tries to release the lock, which ends by itself otherwise.
+	// releaseTimeout limits how long Close tries to release the lock. If that fails, the lock
+	// expires.
 	releaseTimeout = 2 * time.Second
 )
 
 // lost is closed when this process has lost its database.
 var lost = make(chan struct{})
 
-// Lost returns a channel that is closed when this process has lost the database that it had open after [ReplicateOne]: it could not
-// reach a majority of the machines for 8 to 13 s, or was paused. From then on, all calls return [ErrClosed], and another machine can
-// have the database open. What this process has in memory is out of date, so it has to end. It can be started again.
+// Lost returns a channel that is closed when this process loses the database that it opened after
+// [ReplicateOne]. That happens if the process cannot reach a majority of the machines for 8 to 13
+// s, or is paused. All calls then return [ErrClosed], and another machine can open the database.
+// The process must exit, because its in-memory state is stale. It can be restarted.
 func Lost() <-chan struct{} { return lost }
 
-// activeMember is a member whose machine alone has the database open.
+// activeMember is a member that holds the lock, and so has exclusive use of the database.
 type activeMember struct {
 	*member
 	held    *lock.Lock
 	lost    atomic.Bool
-	unwatch func() bool // makes the end of the lock no loss
+	unwatch func() bool // stops treating the release of the lock as a loss
 }
 
-// open returns the database once this machine may use it.
+// open waits until this machine may use the database, and returns it.
 func (m *member) open(ctx context.Context, o *opt.Options) (backend, error) {
 	if o.GetReadOnly() {
 		return m, m.SetReadOnly()
@@ -64,13 +69,15 @@ func (m *member) open(ctx context.Context, o *opt.Options) (backend, error) {
 	return m, nil
 }
 
-// openExclusive waits until no other machine has the database open. holder is the one that has its lock, if any.
+// openExclusive waits for the lock, so that no other machine has the database open. holder is the
+// lock's current holder, if any.
 func (m *member) openExclusive(ctx context.Context, locks *skiff.DB, holder string) (backend, error) {
 	logWait, self := m.waitLogger(), address.Short(m.replica.address)
 	if holder != "" {
-		logWait(holder + " has its lock") // or had, if it is this machine
+		logWait(holder + " has its lock") // may be an earlier process on this machine
 	}
-	// Only one process can listen at this address, so entries with it are of earlier processes.
+	// Only one process can listen at this address, so queue entries with this address belong to
+	// earlier processes.
 	if err := lock.RemoveWaiters(ctx, locks, lockName, []byte(self)); err != nil {
 		m.log().Warn("could not remove this machine's old entries from the lock's queue; the next failover may take 20 s", "reason", err)
 	}
@@ -96,8 +103,9 @@ func (m *member) openExclusive(ctx context.Context, locks *skiff.DB, holder stri
 	return a, nil
 }
 
-// checkOnly returns an error if the program has another database already. Machines that wait for the first one would not run the
-// members of a second one.
+// checkOnly returns an error if, after ReplicateOne, the process has lost its database or opens a
+// second path. Standby machines block in OpenFile for the first database, so they would never start
+// the members of a second.
 func (r *replica) checkOnly(path string) error {
 	if !r.exclusive {
 		return nil
@@ -113,7 +121,7 @@ func (r *replica) checkOnly(path string) error {
 	return nil
 }
 
-// holderOf returns the machine that has the lock, "" if none has it.
+// holderOf returns the address of the machine that holds the lock, or "" if the lock is free.
 func holderOf(ctx context.Context, db *skiff.DB) (string, error) {
 	for holders, err := range lock.Holders(ctx, db, lockName) {
 		if err != nil || len(holders) == 0 {
@@ -124,7 +132,7 @@ func holderOf(ctx context.Context, db *skiff.DB) (string, error) {
 	return "", ctx.Err()
 }
 
-// reason returns why the lock has ended.
+// reason returns the likely reason why the lock was lost.
 func (a *activeMember) reason() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -134,7 +142,8 @@ func (a *activeMember) reason() error {
 	return errors.New("this process was paused, or the lease of its lock was revoked")
 }
 
-// handleLockLoss closes the database, unless the program has.
+// handleLockLoss closes the database and signals Lost. It does nothing if the database is already
+// closed.
 func (a *activeMember) handleLockLoss() {
 	if a.DB.Close() != nil {
 		return
@@ -145,7 +154,8 @@ func (a *activeMember) handleLockLoss() {
 	_ = a.release()
 }
 
-// Close implements opened. After a loss, this machine's member goes on until the process ends.
+// Close implements backend. After the lock was lost, Close fails, and this machine's member keeps
+// running until the process exits.
 func (a *activeMember) Close() error {
 	a.unwatch()
 	if err := a.DB.Close(); err != nil {

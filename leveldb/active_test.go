@@ -20,7 +20,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// onMachines runs a test in a bubble, with machines of which one at a time can have a database open. The database exists.
+// onMachines runs a test in a synctest bubble, with machines configured as by ReplicateOne. The
+// database already exists.
 func onMachines(t *testing.T, n int, test func(t *testing.T, m *machines, network *memnet.Network)) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -34,7 +35,7 @@ func onMachines(t *testing.T, n int, test func(t *testing.T, m *machines, networ
 	})
 }
 
-// restart begins another process on a machine.
+// restart simulates a new process on a machine.
 func (m *machines) restart(i int) {
 	old := m.replicas[i]
 	r, err := newReplica(old.address, old.options, nil)
@@ -56,7 +57,8 @@ func (m *machines) openOne(i int, o *opt.Options) *DB {
 	return db
 }
 
-// closeOne closes the database on a machine, whose member has to go on for the others. It returns a handle for reading.
+// closeOne closes the database on a machine, and reopens it read-only, because the others need its
+// member for a quorum. It returns the read-only handle.
 func (m *machines) closeOne(i int, db *DB) *DB {
 	m.t.Helper()
 	if err := db.Close(); err != nil {
@@ -65,7 +67,8 @@ func (m *machines) closeOne(i int, db *DB) *DB {
 	return m.openOne(i, &opt.Options{ReadOnly: true})
 }
 
-// increment is what a program does that was written for one process. It makes one call at a time, as under a mutex.
+// increment is an unguarded read-modify-write, as in a single-process program. It makes one call at
+// a time, as under a mutex.
 func increment(db *DB, key string) error {
 	n, err := countOf(db, key)
 	if err != nil {
@@ -85,7 +88,8 @@ func countOf(db Reader, key string) (int, error) {
 	return strconv.Atoi(string(text))
 }
 
-// A program that was written for one process counts on three machines. Each acknowledged increment counts.
+// A single-process program increments a counter on three machines. No acknowledged increment is
+// lost.
 func TestCounterOfThreeMachines(t *testing.T) {
 	testmode.OnlyFull(t)
 	onMachines(t, 3, func(t *testing.T, m *machines, _ *memnet.Network) {
@@ -110,7 +114,7 @@ func TestCounterOfThreeMachines(t *testing.T) {
 	})
 }
 
-// The next machine has the database at once after Close, with all that was written. Who only reads does not wait.
+// Failover after Close is immediate, and keeps all writes. A read-only open does not wait.
 func TestNextMachine(t *testing.T) {
 	testmode.OnlyFull(t)
 	onMachines(t, 3, func(t *testing.T, m *machines, _ *memnet.Network) {
@@ -149,8 +153,9 @@ func TestNextMachine(t *testing.T) {
 	})
 }
 
-// A machine that is cut off loses the database before another one can have it. From then on all that it had open returns ErrClosed.
-// The log says why, and the process cannot go on.
+// A partitioned machine loses the database before another machine can open it. Everything that it
+// had open then returns ErrClosed. The log gives the reason, and the process cannot reopen the
+// database.
 func TestLoss(t *testing.T) {
 	onMachines(t, 3, func(t *testing.T, m *machines, network *memnet.Network) {
 		var log bytes.Buffer
@@ -199,7 +204,7 @@ func TestLoss(t *testing.T) {
 	})
 }
 
-// callsOf returns calls of all kinds, also on what is open already.
+// callsOf returns calls of all kinds, including calls on objects that are already open.
 func callsOf(t *testing.T, db *DB) map[string]func() error {
 	t.Helper()
 	k := []byte("k")
@@ -240,7 +245,8 @@ func callsOf(t *testing.T, db *DB) map[string]func() error {
 	return calls
 }
 
-// A process that was paused does not know that its lock has ended. Its next write fails, and that is the loss.
+// A paused process does not know that its lock has expired. Its next write is refused, which
+// triggers the loss of the database.
 func TestRefusedWrite(t *testing.T) {
 	k := []byte("k")
 	for name, write := range map[string]func(db *DB, tr *Transaction) error{
@@ -278,10 +284,11 @@ func TestRefusedWrite(t *testing.T) {
 	}
 }
 
-// A program that was killed, and is started again on the same machine, has the database as soon as another machine would.
+// A program that is killed and restarted on the same machine gets the database as quickly as
+// another machine would.
 func TestSameMachineAfterCrash(t *testing.T) {
 	onMachines(t, 1, func(t *testing.T, m *machines, _ *memnet.Network) {
-		if err := m.openOne(0, nil).backend.(*activeMember).stop(); err != nil { // without Close, which releases the lock
+		if err := m.openOne(0, nil).backend.(*activeMember).stop(); err != nil { // unlike Close, this does not release the lock
 			t.Error(err)
 		}
 		m.restart(0)
@@ -309,7 +316,8 @@ func TestFailoverAfterRestartOfStandbys(t *testing.T) {
 		standbys := []*DB{<-readers, <-readers}
 		next := make(chan int)
 		for i := 1; i < 3; i++ {
-			// A killed process leaves an entry whose lease nobody renews: 1 place, and its address.
+			// A killed process leaves a queue entry whose lease is not renewed. The entry holds the
+			// number of permits (1) and the address.
 			entry := "\x01" + address.Short(m.replicas[i].address)
 			queue := first.backend.(*activeMember).node.DB().Extension("user/lock").WithTTL(lockTTL)
 			_, err := queue.Append(t.Context(), []byte(lockName+"\x00"), []byte(entry))
@@ -333,7 +341,7 @@ func TestFailoverAfterRestartOfStandbys(t *testing.T) {
 	})
 }
 
-// A program has one such database. The same one can be opened again.
+// With ReplicateOne, a program can have only one database. It can reopen that database.
 func TestSecondDatabase(t *testing.T) {
 	onMachines(t, 1, func(t *testing.T, m *machines, _ *memnet.Network) {
 		for range 2 {
@@ -346,7 +354,7 @@ func TestSecondDatabase(t *testing.T) {
 	})
 }
 
-// A machine that was started without SKIFF_ACTIVE=one does not write beside one that was.
+// A machine without SKIFF_ACTIVE=one cannot open the database while a machine with it is active.
 func TestOneBesideAll(t *testing.T) {
 	onMachines(t, 3, func(t *testing.T, m *machines, _ *memnet.Network) {
 		m.replicas[1].exclusive = false

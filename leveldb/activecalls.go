@@ -10,9 +10,11 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// After a loss, skiff.DB returns ErrClosed. The types here do the same for what was open before, and for the write that finds out.
+// After the lock is lost, skiff.DB returns ErrClosed. The wrappers in this file do the same for
+// iterators and transactions that were already open, and for the write that detects the loss.
 
-// mapError returns ErrClosed in place of an error that the loss of the database has caused.
+// mapError returns ErrClosed in place of an error caused by the loss of the lock. If err is the
+// first sign of the loss, mapError also handles the loss.
 func (a *activeMember) mapError(err error) error {
 	if errors.Is(err, skiff.ErrConditionEnded) {
 		a.handleLockLoss()
@@ -91,7 +93,7 @@ func (t activeTransaction) Write(b *Batch, wo *opt.WriteOptions) error {
 func (t activeTransaction) Commit() error { return t.a.mapError(t.tr.Commit()) }
 func (t activeTransaction) Discard()      { t.tr.Discard() }
 
-// activeIterator has no more keys after a loss.
+// activeIterator stops and reports ErrClosed once the lock is lost.
 type activeIterator struct {
 	iterator.Iterator
 	a *activeMember

@@ -7,7 +7,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// These are goleveldb's.
+// These types are aliases of goleveldb's.
 type (
 	Batch                   = leveldb.Batch
 	BatchConfig             = leveldb.BatchConfig
@@ -20,7 +20,7 @@ type (
 	Sizes                   = leveldb.Sizes
 )
 
-// These are goleveldb's, and a cluster returns them, too.
+// These are goleveldb's errors. A replicated database returns them too.
 var (
 	ErrNotFound         = leveldb.ErrNotFound
 	ErrReadOnly         = leveldb.ErrReadOnly
@@ -29,7 +29,7 @@ var (
 	ErrClosed           = leveldb.ErrClosed
 )
 
-// MakeBatch returns an empty batch with room for n bytes.
+// MakeBatch returns an empty batch with a capacity of n bytes.
 func MakeBatch(n int) *Batch { return leveldb.MakeBatch(n) }
 
 // MakeBatchWithConfig returns an empty batch.
@@ -41,7 +41,7 @@ type DB struct {
 	backend backend
 }
 
-// backend is a *leveldb.DB, as local, or a *member.
+// backend implements a DB. It is a local, a *member or an *activeMember.
 type backend interface {
 	Reader
 	Has(key []byte, ro *opt.ReadOptions) (bool, error)
@@ -70,8 +70,9 @@ func (db *DB) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
 	return nonNilValue(db.backend.Get(key, ro))
 }
 
-// nonNilValue makes the value of a key that exists not nil, even if it is empty. goleveldb did so until 2021, and has returned nil
-// since. Skiff requires a later version than some programs do, such as those with cosmos-db, for which nil is a missing key.
+// nonNilValue turns the nil value of an existing key into an empty slice. goleveldb returned an
+// empty slice until 2021, and returns nil since. Importing Skiff upgrades goleveldb for some
+// programs, such as users of cosmos-db, which treat nil as a missing key.
 func nonNilValue(value []byte, err error) ([]byte, error) {
 	if value == nil && err == nil {
 		return []byte{}, nil
@@ -110,8 +111,9 @@ func (db *DB) GetSnapshot() (*Snapshot, error) {
 	return &Snapshot{s}, nil
 }
 
-// OpenTransaction opens a transaction. The caller must commit or discard it. On this machine, other writes wait for its
-// end. In a cluster they do not, and Commit can fail with skiff.ErrConflict.
+// OpenTransaction opens a transaction. The caller must commit or discard it. In a local database,
+// other writes block until then. In a cluster they do not, and Commit can fail with
+// skiff.ErrConflict.
 func (db *DB) OpenTransaction() (*Transaction, error) {
 	t, err := db.backend.transaction()
 	if err != nil {
@@ -135,10 +137,11 @@ func (db *DB) CompactRange(r util.Range) error { return db.backend.CompactRange(
 // SetReadOnly makes all later writes through this handle fail with [ErrReadOnly].
 func (db *DB) SetReadOnly() error { return db.backend.SetReadOnly() }
 
-// Close closes the database. In a cluster it also stops this machine's member, which no longer counts for a quorum then.
+// Close closes the database. In a cluster it also stops this machine's member, which then no longer
+// counts towards a quorum.
 func (db *DB) Close() error { return db.backend.Close() }
 
-// Snapshot is the database at one moment. It is safe for concurrent use.
+// Snapshot is a point-in-time view of the database. It is safe for concurrent use.
 type Snapshot struct{ s snapshot }
 
 type snapshot interface {
@@ -205,12 +208,13 @@ func (tr *Transaction) Put(key, value []byte, wo *opt.WriteOptions) error {
 // Delete deletes key. It is no error if key does not exist.
 func (tr *Transaction) Delete(key []byte, wo *opt.WriteOptions) error { return tr.t.Delete(key, wo) }
 
-// Write adds a batch.
+// Write adds a batch to the transaction.
 func (tr *Transaction) Write(b *Batch, wo *opt.WriteOptions) error { return tr.t.Write(b, wo) }
 
-// Commit applies all writes atomically. If it fails on this machine, it can be called again. In a cluster an error ends the
-// transaction; after skiff.ErrConflict, begin again with a new one.
+// Commit applies all writes atomically. In a local database, a failed Commit can be retried. In a
+// cluster, an error discards the transaction; after skiff.ErrConflict, retry with a new
+// transaction.
 func (tr *Transaction) Commit() error { return tr.t.Commit() }
 
-// Discard ends the transaction without its writes. After Commit it has no effect.
+// Discard rolls back the transaction. After Commit it has no effect.
 func (tr *Transaction) Discard() { tr.t.Discard() }

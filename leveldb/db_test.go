@@ -7,7 +7,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// goleveldb returned an empty value as one that is not nil until 2021, and programs that require such a version rely on it.
+// Until 2021, goleveldb returned an empty value as a non-nil slice. Programs that require such a
+// version rely on that.
 func TestEmptyValueIsNotNil(t *testing.T) {
 	db, err := Open(storage.NewMemStorage(), nil)
 	if err != nil {

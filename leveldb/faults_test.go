@@ -17,8 +17,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A program counts on three machines as on one: it reads the counter when it starts, has it in memory, and writes it after each
-// increment. The active machine is killed, frozen and cut off again and again. Each acknowledged increment counts once.
+// A single-process program runs on three machines: it reads a counter at startup, keeps it in
+// memory, and writes it after each increment. The active machine is repeatedly killed, frozen and
+// partitioned. Each acknowledged increment counts exactly once.
 func TestCounterUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -40,22 +41,23 @@ type counting struct {
 	network *memnet.Network
 	rnd     *rand.Rand
 	running sync.WaitGroup
-	opened  chan *process // unbuffered: the process that has the database open, while it runs
+	opened  chan *process // unbuffered; the active process sends itself while it runs
 	done    chan struct{} // closed at the end
-	readers []*DB         // at the end
+	readers []*DB         // read-only handles, opened at the end
 
 	mu                               sync.Mutex
 	acknowledged, unknown, processes int
 }
 
-// process is the program on one machine, from its start until it ends or is killed.
+// process is one run of the program on one machine.
 type process struct {
 	*replica
 	killed chan struct{}
 	db     *DB
 }
 
-// patience is how long a write waits. One that was sent before the loss can arrive when the next machine counts.
+// patience is the timeout of a write. A write sent before the loss of the lock can arrive while the
+// next machine is active.
 const patience = 30 * time.Second
 
 func newCounting(t *testing.T, seed uint64) *counting {
@@ -133,7 +135,8 @@ func (c *counting) count(p *process) (again bool) {
 	}
 }
 
-// fault lets the active machine fail for a while, and waits until one is active again.
+// fault injects a temporary fault into the active machine, and waits until some machine is active
+// again.
 func (c *counting) fault() {
 	p := <-c.opened
 	time.Sleep(time.Duration(c.rnd.IntN(6000)) * time.Millisecond)
@@ -143,7 +146,7 @@ func (c *counting) fault() {
 	case 0:
 		c.network.Down(p.address)
 		close(p.killed)
-		_ = p.db.backend.(*activeMember).node.Stop(c.t.Context()) // ends its calls
+		_ = p.db.backend.(*activeMember).node.Stop(c.t.Context()) // cancels its calls
 	case 1:
 		c.network.Freeze(p.address)
 		heal = func() { c.network.Thaw(p.address) }
@@ -163,7 +166,7 @@ func (c *counting) fault() {
 	}
 	time.Sleep(time.Duration(c.rnd.IntN(20_000)) * time.Millisecond)
 	heal()
-	time.Sleep(patience + 10*time.Second) // until the machine is a member again, since the next fault costs another one
+	time.Sleep(patience + 10*time.Second) // let the machine rejoin, since the next fault takes down another machine
 }
 
 // end closes the database on one machine after the other, and checks the counter.

@@ -18,7 +18,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// childPath makes the test binary a program that opens the database there, says so, and waits to be killed.
+// childPath is an environment variable that makes the test binary open the database at that path,
+// report it, and wait to be killed.
 const childPath = "SKIFF_TEST_OPEN"
 
 func runChild(path string) {
@@ -34,8 +35,8 @@ func runChild(path string) {
 	select {}
 }
 
-// A program is killed again and again while its data moves into the cluster. In the end the cluster has all keys, and no
-// program can open the old directory by mistake at any time.
+// A program is killed repeatedly during the migration. In the end the cluster has all keys, and at
+// no time can a program open the old directory by mistake.
 func TestKilledWhileDataMoves(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -100,7 +101,8 @@ func fillMany(t *testing.T, path string, n int) {
 	}
 }
 
-// openUntilKilled runs the child, and kills it after a while, or when it has opened the database. It reports whether it has.
+// openUntilKilled runs the child, and kills it after a timeout, or once it has opened the database.
+// It reports whether the child opened the database.
 func openUntilKilled(t *testing.T, environment []string, patience time.Duration) (opened bool) {
 	t.Helper()
 	child := exec.Command(os.Args[0])

@@ -12,23 +12,25 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/goleveldb"
 )
 
-// Open opens or creates a database in a storage. It always stays on this machine.
+// Open opens or creates a database in a storage. The database is never replicated.
 func Open(stor storage.Storage, o *opt.Options) (db *DB, err error) {
 	return wrap(goleveldb.Open(stor, o))
 }
 
-// Recover opens a damaged database in a storage, as far as its tables are readable. It always stays on this machine.
+// Recover opens a damaged database in a storage, and recovers its readable tables. The database is
+// never replicated.
 func Recover(stor storage.Storage, o *opt.Options) (db *DB, err error) {
 	return wrap(goleveldb.Recover(stor, o))
 }
 
-// OpenFile opens or creates the database at path. Without [Replicate] that is a goleveldb, and OpenFile fails with
-// [ErrReplicated] if the database has moved into a cluster.
+// OpenFile opens or creates the database at path. Without [Replicate], it opens a local goleveldb,
+// and fails with [ErrReplicated] if the database has been migrated into a cluster.
 //
-// After Replicate, OpenFile starts this machine's member of the cluster and returns a handle on it, unless path stays on
-// this machine. It waits until the cluster has quorum, at the first time until all machines have started, and until the
-// data of one that had some is in the cluster. After [ReplicateOne] it also waits until no other machine has the database
-// open, unless o is read-only.
+// After Replicate, OpenFile starts this machine's member of the cluster and returns a handle on it,
+// unless path is one of the local paths. It waits until the cluster has a quorum. The first time,
+// it also waits until all machines have started, and until any existing data has been migrated.
+// After [ReplicateOne] it also waits until no other machine has the database open, unless o is
+// read-only.
 func OpenFile(path string, o *opt.Options) (db *DB, err error) {
 	if m := configured.Load(); m != nil && !m.staysLocal(path) {
 		return m.openFile(path, o)
@@ -36,8 +38,8 @@ func OpenFile(path string, o *opt.Options) (db *DB, err error) {
 	return openLocal(path, o, goleveldb.OpenFile)
 }
 
-// RecoverFile opens a damaged database at path, as far as its tables are readable. If the database is in a cluster, or
-// moves there now, the rest is as in [OpenFile].
+// RecoverFile opens a damaged database at path, and recovers its readable tables. For a replicated
+// path, it first recovers any local goleveldb there, and then behaves like [OpenFile].
 func RecoverFile(path string, o *opt.Options) (db *DB, err error) {
 	m := configured.Load()
 	if m == nil || m.staysLocal(path) {
@@ -55,7 +57,8 @@ func RecoverFile(path string, o *opt.Options) (db *DB, err error) {
 	return m.openFile(path, o)
 }
 
-// ErrReplicated means that a database is in a cluster, and that this process was not configured for it, see [Replicate].
+// ErrReplicated means that a database has been migrated into a cluster, but this process is not
+// configured for replication; see [Replicate].
 var ErrReplicated = errors.New("the database has moved into a cluster")
 
 func openLocal(path string, o *opt.Options, open func(string, *opt.Options) (*leveldb.DB, error)) (*DB, error) {

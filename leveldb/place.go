@@ -13,20 +13,21 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// marker is a file at the path of a database that is in a cluster. goleveldb cannot open it, so a program
-// that was started without its configuration fails, instead of using old data or creating an empty database.
+// marker is the file that replaces the directory of a replicated database. goleveldb cannot open
+// it. So a program that is started without its cluster configuration fails, instead of using stale
+// data or creating an empty database.
 type marker struct {
 	Group     string `json:"group"`
-	Address   string `json:"address"` // of this machine's member
+	Address   string `json:"address"` // address of this machine's member
 	ClusterID string `json:"cluster_id"`
-	Before    string `json:"before,omitempty"` // where this machine's goleveldb was moved to
+	Before    string `json:"before,omitempty"` // where the local goleveldb was moved to
 }
 
-// maxMarkerSize is more than any notice has, in bytes.
+// maxMarkerSize is an upper bound for the size of a marker file, in bytes.
 const maxMarkerSize = 64 << 10
 
 func (n marker) text() []byte {
-	line, _ := json.Marshal(n) // it has strings only
+	line, _ := json.Marshal(n) // cannot fail: only strings
 	text := "The database at this path is in a Skiff cluster, as group " + n.Group + ". To read it: skiff scan --node " + n.Address + "\n"
 	if n.Before != "" {
 		text += "Its files from before that are in " + n.Before + ". The program does not use them.\n"
@@ -34,7 +35,8 @@ func (n marker) text() []byte {
 	return append([]byte(text), append(line, '\n')...)
 }
 
-// readMarker returns nil if there is no notice at path.
+// readMarker reads the marker file at path. It returns nil if path is missing or not a regular
+// file.
 func readMarker(path string) (*marker, error) {
 	info, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
@@ -50,7 +52,7 @@ func readMarker(path string) (*marker, error) {
 	if err != nil {
 		return nil, err
 	}
-	text := strings.TrimSpace(string(data)) // somebody may have looked at it in an editor
+	text := strings.TrimSpace(string(data)) // an editor may have added whitespace
 	line := text[strings.LastIndexByte(text, '\n')+1:]
 	var n marker
 	if json.Unmarshal([]byte(line), &n) != nil || n.ClusterID == "" {
@@ -68,11 +70,11 @@ func isDir(path string) bool {
 	return err == nil && info.IsDir()
 }
 
-// databaseFile is the name of a file of goleveldb.
+// databaseFile matches the names of goleveldb's files.
 var databaseFile = regexp.MustCompile(`^(CURRENT(\.\w+)?|MANIFEST-\d+|LOCK|LOG(\.old)?|\d+\.(log|ldb|sst|tmp))$`)
 
-// hasDatabase reports whether a goleveldb is in a directory. The whole directory will be moved, so it is an error if it has
-// anything else.
+// hasDatabase reports whether a directory contains a goleveldb. Any other file in it is an error,
+// because the migration moves the whole directory.
 func hasDatabase(dir string) (found bool, err error) {
 	if !isDir(dir) {
 		return false, nil
@@ -87,7 +89,7 @@ func hasDatabase(dir string) (found bool, err error) {
 	return found, err
 }
 
-// checkReplaceable returns an error if putMarker could not put a notice at path.
+// checkReplaceable returns an error if putMarker could not create a marker file at path.
 func checkReplaceable(path string) error {
 	info, err := os.Lstat(path)
 	if err == nil && info.Mode()&fs.ModeSymlink != 0 {
@@ -107,12 +109,12 @@ func checkReplaceable(path string) error {
 	return errors.Join(probe.Close(), os.Remove(probe.Name()))
 }
 
-// putMarker puts a notice at path. A directory that is there is moved aside.
+// putMarker creates a marker file at path, unless one exists. It moves an existing directory aside.
 func putMarker(path string, n marker) error {
 	if old, err := readMarker(path); err != nil || old != nil {
 		return err
 	}
-	_ = os.Remove(path) // only an empty directory
+	_ = os.Remove(path) // succeeds only for an empty directory
 	written, replace := freeName(path+".before-skiff"), os.Rename
 	if isDir(path) {
 		n.Before, replace = written, exchange
@@ -123,7 +125,8 @@ func putMarker(path string, n marker) error {
 	return errors.Join(replace(written, path), datadir.SyncDir(filepath.Dir(path)))
 }
 
-// freeName returns a name that is not in use, but for a notice that an interrupted attempt has left.
+// freeName returns name, with a numeric suffix if it is in use. A marker file left by an
+// interrupted attempt does not count as a use.
 func freeName(name string) string {
 	candidate := name
 	for i := 2; ; i++ {
@@ -137,8 +140,9 @@ func freeName(name string) string {
 	}
 }
 
-// exchangeByRenaming exchanges a notice and a directory in three steps. If the process dies in between, nothing is at the
-// path of the database until it starts again with its configuration.
+// exchangeByRenaming swaps a marker file and a directory with three renames. If the process dies in
+// between, the database's path can be missing until the program restarts with its cluster
+// configuration.
 func exchangeByRenaming(markerPath, dir string) error {
 	between := markerPath + ".dir"
 	if err := os.Rename(dir, between); err != nil {

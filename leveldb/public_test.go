@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// These tests use the configuration of the process, so none of them is parallel.
+// These tests change the process-wide configuration, so they do not run in parallel.
 
 // become configures this process as machine 0, and lets the other two open "db" read-only.
 func (m *machines) become(replicate func(string, skiff.Options, ...string) error, local ...string) (others <-chan *DB) {

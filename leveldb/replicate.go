@@ -23,27 +23,33 @@ import (
 // configured is set by [Replicate].
 var configured atomic.Pointer[replica]
 
-// Replicate makes [OpenFile] and [RecoverFile] return handles on a cluster from now on. Call it once, before the first of
-// them. Databases at the local paths, and below them, stay on this machine.
+// Replicate makes all later calls of [OpenFile] and [RecoverFile] return handles on a cluster. Call
+// it once, before you open a database. Databases at or under the local paths are not replicated.
 //
-// The address is that of this machine, by which the others reach it: host or host:port; the port is 9163 if there is none.
-// It is opened with the first database, and closed with the last one. o.Peers lists all machines, and o.Dir is a directory
-// for the cluster's data, where no program looks for its own databases. Each database is a group, see [skiff.Network], whose
-// name is the last part of its path. To add a machine later, or replace one that has lost its disk, list some others in o.Join.
+// address is where the other machines reach this machine: host or host:port, with the default port
+// 9163. The listener opens with the first database, and closes with the last. o.Peers lists all
+// machines. o.Dir is the directory for the cluster's data, and must be separate from the program's
+// database paths. Each database is a Raft group (see [skiff.Network]), named after the last element
+// of its path. To add a machine later, or to replace one that has lost its disk, list some existing
+// machines in o.Join.
 //
-// All machines can have a database open at the same time. That is right for a program only if no write depends on what it has read
-// before, or has in memory. For all others, use [ReplicateOne].
+// All machines can have a database open at the same time. That is safe only if none of the
+// program's writes depends on an earlier read or on in-memory state. Other programs must use
+// [ReplicateOne].
 //
-// The error is an [*skiff.OptionError] if an option is wrong.
+// Replicate returns an [*skiff.OptionError] if an option is invalid.
 func Replicate(address string, o skiff.Options, local ...string) error {
 	return replicate(address, o, local, false)
 }
 
-// ReplicateOne is [Replicate] for programs that were written for one process: one machine at a time has the database open.
-// On the others [OpenFile] waits, and their members keep copies of the data. The next machine has the database at once after
-// [DB.Close], and within 20 s after the death of a process. With ReadOnly, OpenFile does not wait.
+// ReplicateOne is [Replicate] with active/passive failover, for programs that were written to run
+// as a single process. Only one machine at a time has the database open. On the other machines
+// [OpenFile] blocks, while their members replicate the data. Failover is immediate after
+// [DB.Close], and takes up to 20 s after a crash. With ReadOnly, OpenFile does not wait for the
+// active machine.
 //
-// A program has one such database. A process can lose it, and has to end then, see [Lost].
+// A program can have only one such database. A process that loses the database must exit; see
+// [Lost].
 func ReplicateOne(address string, o skiff.Options, local ...string) error {
 	return replicate(address, o, local, true)
 }
@@ -65,18 +71,19 @@ func configure(r *replica) error {
 	return nil
 }
 
-// ReplicateFromEnv calls [ReplicateOne] or [Replicate] with what the environment says. Without SKIFF_ADDRESS it changes nothing.
+// ReplicateFromEnv calls [ReplicateOne] or [Replicate] with settings from environment variables.
+// Without SKIFF_ADDRESS it changes nothing.
 //
 //	SKIFF_ADDRESS    the address of this machine
-//	SKIFF_ACTIVE     one: one machine at a time has the database open, as with ReplicateOne; all: all can have it open, as
-//	                 with Replicate; without it they can, too, with a warning
+//	SKIFF_ACTIVE     "one" selects ReplicateOne, "all" selects Replicate;
+//	                 unset means "all", with a warning
 //	SKIFF_PEERS      the addresses of all machines, separated by commas or spaces
-//	SKIFF_JOIN       on a machine that is added later: the addresses of some others
+//	SKIFF_JOIN       on a machine that is added later: the addresses of some existing machines
 //	SKIFF_DIR        the directory for the cluster's data
-//	SKIFF_LOCAL      paths of databases that stay on this machine, separated as in PATH
-//	SKIFF_TLS_CA, SKIFF_TLS_CERT, SKIFF_TLS_KEY, SKIFF_TLS_MEMBER_NAME    files and a name, as in [skiff.TLS]
+//	SKIFF_LOCAL      paths of databases that are not replicated, separated as in PATH
+//	SKIFF_TLS_CA, SKIFF_TLS_CERT, SKIFF_TLS_KEY, SKIFF_TLS_MEMBER_NAME    see [skiff.TLS]
 //
-// Warnings, and how far the data has moved, go to slog.Default().
+// Warnings and migration progress are logged to slog.Default().
 func ReplicateFromEnv() error {
 	addr := strings.TrimSpace(os.Getenv("SKIFF_ADDRESS"))
 	if addr == "" {
@@ -114,7 +121,7 @@ func ReplicateFromEnv() error {
 	return configure(r)
 }
 
-// warnFilter passes on only what a program's log should have of a node.
+// warnFilter drops a node's log records below LevelWarn, to keep them out of the program's log.
 type warnFilter struct{ slog.Handler }
 
 func (w warnFilter) Enabled(ctx context.Context, level slog.Level) bool {
@@ -126,19 +133,19 @@ func (w warnFilter) WithAttrs(attrs []slog.Attr) slog.Handler {
 }
 func (w warnFilter) WithGroup(name string) slog.Handler { return warnFilter{w.Handler.WithGroup(name)} }
 
-// replica is what this machine's members of all groups share.
+// replica is the configuration and the listener that this machine's members of all groups share.
 type replica struct {
 	address string // canonical, without a group
 	options skiff.Options
-	local   []string     // absolute
-	logger  *slog.Logger // for how far data has moved
+	local   []string     // absolute paths that are not replicated
+	logger  *slog.Logger // for migration progress and failover
 
 	exclusive bool          // see ReplicateOne
 	lost      chan struct{} // see Lost
 
 	mu      sync.Mutex
-	only    string            // with one: the path of the first database
-	network *skiff.Network    // while databases are open
+	only    string            // if exclusive: the only path that may be opened
+	network *skiff.Network    // nil while no database is open
 	open    map[string]string // paths of open databases, by group
 }
 
@@ -169,17 +176,18 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 			return nil, &skiff.OptionError{Field: "Dir", Reason: err.Error()}
 		}
 	}
-	// The rest is checked before the first database is opened, but for the port.
+	// Validate the remaining options now, before the first database is opened. The listener's
+	// options are validated when it opens.
 	o.Listen, o.TLS, o.Transport, o.MaxClients, o.ClientMemory = nil, nil, nil, 0, 0
 	_, err = skiff.New(address.WithGroup(addr, "check"), o)
 	return r, err
 }
 
-// staysLocal reports whether a database stays on this machine.
+// staysLocal reports whether a path is excluded from replication.
 func (r *replica) staysLocal(path string) bool {
 	path, err := filepath.Abs(path)
 	if err != nil {
-		return false // open returns the error
+		return false // openFile returns the error
 	}
 	for _, l := range r.local {
 		if within(l, path) {
@@ -189,13 +197,13 @@ func (r *replica) staysLocal(path string) bool {
 	return false
 }
 
-// within reports whether a path is a directory or below it.
+// within reports whether path is dir or is under dir.
 func within(dir, path string) bool {
 	rest, err := filepath.Rel(dir, path)
 	return err == nil && filepath.IsLocal(rest)
 }
 
-// openFile opens the database at a path in the cluster.
+// openFile opens the replicated database for a path.
 func (r *replica) openFile(path string, o *opt.Options) (*DB, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -218,7 +226,8 @@ func (r *replica) openFile(path string, o *opt.Options) (*DB, error) {
 	return &DB{db}, nil
 }
 
-// register notes that a database is opened, and returns the port.
+// register records that a database is open, and returns the shared Network. The first database
+// opens the Network.
 func (r *replica) register(group, path string) (*skiff.Network, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -241,7 +250,7 @@ func (r *replica) register(group, path string) (*skiff.Network, error) {
 	return r.network, nil
 }
 
-// unregister notes that a database is closed. The last one closes the port.
+// unregister records that a database is closed. The last database closes the Network.
 func (r *replica) unregister(group string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -256,7 +265,7 @@ func (r *replica) unregister(group string) error {
 	return err
 }
 
-// member is this machine's member of a group, with the database at a path.
+// member is this machine's node in the Raft group of one database.
 type member struct {
 	*skiff.DB
 	replica     *replica
@@ -284,7 +293,7 @@ func (m *member) start(o *opt.Options) (db backend, err error) {
 	if m.node, err = skiff.New(network.Address(m.group), options); err != nil {
 		return nil, err
 	}
-	ctx := context.Background() // OpenFile has none; the node logs what it waits for
+	ctx := context.Background() // OpenFile takes no context; the node logs what it waits for
 	if err := m.node.Start(ctx); err != nil {
 		return nil, err
 	}
@@ -306,7 +315,7 @@ func (m *member) Close() error {
 	return m.stop()
 }
 
-// stopTimeout is how long Close waits for a disk that hangs.
+// stopTimeout is how long Close waits for a hung disk.
 const stopTimeout = 10 * time.Second
 
 func (m *member) stop() error {

@@ -21,11 +21,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// machines plays several machines in one process.
+// machines simulates several machines in one process.
 type machines struct {
 	t        *testing.T
 	replicas []*replica
-	dirs     []string // where programs have their databases
+	dirs     []string // the directories of the programs' databases
 }
 
 func newMachines(t *testing.T, n int) *machines {
@@ -40,7 +40,7 @@ func newMachines(t *testing.T, n int) *machines {
 // newMachinesOn is newMachines for a bubble.
 func newMachinesOn(t *testing.T, network *memnet.Network, n int) *machines {
 	t.Helper()
-	network.SetLinks(memnet.Link{Delay: 100 * time.Microsecond}) // or no time would pass while a node retries something
+	network.SetLinks(memnet.Link{Delay: 100 * time.Microsecond}) // otherwise fake time would not advance while a node retries
 	var addresses []string
 	for i := range n {
 		addresses = append(addresses, fmt.Sprintf("/ip4/10.0.0.%d/tcp/9163", i+1))
@@ -70,7 +70,7 @@ func optionsIn(dir string) skiff.Options {
 
 func (m *machines) path(i int, name string) string { return filepath.Join(m.dirs[i], name) }
 
-// fill makes a goleveldb on one machine, as a program without Skiff has it.
+// fill creates a plain goleveldb on one machine, as a program without Skiff would.
 func (m *machines) fill(i int, name string, keys ...string) {
 	m.t.Helper()
 	db, err := leveldb.OpenFile(m.path(i, name), nil)
@@ -140,7 +140,7 @@ func keysOf(t *testing.T, db Reader) string {
 	return strings.Join(keys, " ")
 }
 
-// The data of one machine is in the cluster afterwards, and no program goes on with the old directory.
+// One machine's data is migrated into the cluster, and no program can keep using the old directory.
 func TestDataComesAlong(t *testing.T) {
 	t.Parallel()
 	m := newMachines(t, 3)
@@ -188,7 +188,8 @@ func TestDataComesAlong(t *testing.T) {
 	}
 }
 
-// If two machines have data, each says so, and nothing changes. The group begins when one has moved its data away.
+// If two machines have data, OpenFile fails and changes nothing. It succeeds once one machine has
+// moved its data away.
 func TestTwoMachinesHaveData(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -219,7 +220,8 @@ func TestTwoMachinesHaveData(t *testing.T) {
 	}
 }
 
-// What goleveldb's options say about a database that exists or is missing holds for that of the machine.
+// ErrorIfMissing, ErrorIfExist and ReadOnly treat a missing or existing replicated database as
+// goleveldb does.
 func TestExistence(t *testing.T) {
 	t.Parallel()
 	m := newMachines(t, 1)
@@ -286,7 +288,8 @@ func TestRefusedPaths(t *testing.T) {
 	}
 }
 
-// Two paths with the same last part would be the same database. That is refused also if they are never open at the same time.
+// Two paths with the same last element would be the same database. That is refused even if they are
+// never open at the same time.
 func TestSecondPath(t *testing.T) {
 	t.Parallel()
 	m := newMachines(t, 1)
@@ -325,7 +328,7 @@ func TestStaysLocal(t *testing.T) {
 	}
 }
 
-// A path where no file can stand in place of the database is refused before its data is copied.
+// A path that cannot be replaced by a marker file is refused before its data is copied.
 func TestSymbolicLink(t *testing.T) {
 	t.Parallel()
 	m := newMachines(t, 1)
@@ -347,7 +350,8 @@ func TestSymbolicLink(t *testing.T) {
 	}
 }
 
-// A machine that has lost the cluster's data, with all others, does not begin anew in silence.
+// If all machines have lost the cluster's data, OpenFile fails instead of silently creating an
+// empty database.
 func TestLostCluster(t *testing.T) {
 	t.Parallel()
 	m := newMachines(t, 1)
@@ -384,7 +388,8 @@ func TestEnvironment(t *testing.T) {
 	}
 }
 
-// Without SKIFF_ACTIVE, all machines can have a database open, as before there was a choice. A warning names the variable.
+// Without SKIFF_ACTIVE, all machines can have a database open, as in earlier releases. A warning
+// names the variable.
 func TestActiveFromEnvironment(t *testing.T) {
 	defer slog.SetDefault(slog.Default())
 	defer configured.Store(nil)

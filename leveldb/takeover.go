@@ -22,12 +22,13 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// In a new group, each founder stores whether it has a goleveldb with data at the path. OpenFile returns on no machine before all have
-// done so. If one has data, it copies the data into the cluster, and the others wait until the copy is complete. The progress is stored
-// in an extension of the group, so a machine that was stopped continues where it was. The directory stays as it is until the cluster has
-// everything.
+// This file migrates an existing goleveldb into a new group. Each initial member reports whether it
+// has data at the path, and OpenFile blocks on all machines until all have reported. If exactly one
+// machine has data, it imports the data while the others wait. The progress is stored in an
+// extension of the group, so an interrupted import resumes. The local directory is left untouched
+// until the import is complete.
 
-// extension has a record of each machine of a group, under machine/ADDRESS, and the origin of the data.
+// extension holds each machine's report under machine/ADDRESS, and the origin of the data.
 const extension = "leveldb"
 
 const (
@@ -35,42 +36,43 @@ const (
 	originKey     = "origin"
 )
 
-// machineReport is what a machine says.
+// machineReport states a machine's database path, and whether a goleveldb with data is there.
 type machineReport struct {
 	Path string `json:"path"`
 	Data bool   `json:"data"`
 }
 
-// origin says where the data of a group came from. It exists once all founders have spoken.
+// origin records where a group's data came from, and the progress of the import. It is written once
+// all initial members have reported.
 type origin struct {
-	Machine string `json:"machine,omitempty"` // "" if none had data
+	Machine string `json:"machine,omitempty"` // "" if no machine had data
 	Path    string `json:"path,omitempty"`
-	Files   string `json:"files,omitempty"`   // identifies what is copied, see importleveldb.Inspect
-	Attempt string `json:"attempt,omitempty"` // random; the files of the next one are others
-	Cleared bool   `json:"cleared,omitempty"` // the cluster has no keys of an earlier attempt any more
-	Done    bool   `json:"done,omitempty"`    // the cluster has everything
+	Files   string `json:"files,omitempty"`   // fingerprint of the imported files; see importleveldb.Inspect
+	Attempt string `json:"attempt,omitempty"` // random ID of the import; changes when Files does
+	Cleared bool   `json:"cleared,omitempty"` // keys of earlier attempts have been deleted
+	Done    bool   `json:"done,omitempty"`    // the import is complete
 }
 
-// migrationState is what the extension has.
+// migrationState is the content of the extension, read from one snapshot.
 type migrationState struct {
 	machines map[string]machineReport
 	origin   *origin
-	stored   []byte // the origin as it is stored, nil if there is none
-	keys     bool   // the group has users' keys
+	stored   []byte // the encoded origin; nil if it does not exist
+	keys     bool   // the group contains user keys
 }
 
-// step is what a machine does next.
+// step is a machine's next action in the migration.
 type step int
 
 const (
-	stepWait     step = iota // for others
-	stepCreate               // as a new database
-	stepImport               // the data of this machine
-	stepUse                  // the database as it is
-	stepConflict             // several have data
+	stepWait     step = iota // wait for other machines
+	stepCreate               // start with the group's current content, without an import
+	stepImport               // import this machine's data
+	stepUse                  // the migration is done
+	stepConflict             // data exists in more than one location
 )
 
-// next decides what a machine does.
+// next returns the next migration step for the machine self.
 func (k *migrationState) next(self string, initial []string) step {
 	if o := k.origin; o != nil {
 		switch {
@@ -83,7 +85,7 @@ func (k *migrationState) next(self string, initial []string) step {
 	}
 	with := k.withData()
 	if len(k.unreported(initial)) > 0 && (!k.keys || len(with) > 0) {
-		return stepWait // nodes that no program runs never speak, but keys are there then
+		return stepWait // plain Skiff nodes never report, but then the group already has keys
 	}
 	switch {
 	case len(with) == 0:
@@ -96,7 +98,7 @@ func (k *migrationState) next(self string, initial []string) step {
 	return stepWait
 }
 
-// unreported returns the founders that have not spoken.
+// unreported returns the initial members that have not reported yet.
 func (k *migrationState) unreported(initial []string) []string {
 	return slices.DeleteFunc(slices.Clone(initial), func(f string) bool { _, reported := k.machines[f]; return reported })
 }
@@ -111,7 +113,7 @@ func (k *migrationState) withData() (with []string) {
 	return with
 }
 
-// initialMembers returns the addresses of the group's first members, sorted.
+// initialMembers returns the addresses of the group's initial members, sorted.
 func (m *member) initialMembers() []string {
 	machines := slices.Clone(m.replica.options.Peers)
 	if len(m.replica.options.Join) == 0 {
@@ -121,7 +123,7 @@ func (m *member) initialMembers() []string {
 	return slices.Compact(machines)
 }
 
-// members returns the machines of the group, as far as this one knows.
+// members returns the machine addresses of the group's current members, as known to this node.
 func (m *member) members() (machines []string) {
 	for _, p := range m.node.Stats().Peers {
 		machine, _ := address.SplitGroup(p.Address)
@@ -132,7 +134,7 @@ func (m *member) members() (machines []string) {
 
 func (m *member) metadata() *skiff.DB { return m.Extension(extension) }
 
-// ensureMigrated returns when the group has its data, and the path its notice.
+// ensureMigrated returns when the migration is complete, and a marker file is at the path.
 func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
 	if _, err := m.metadata().Has([]byte(originKey), nil); err != nil { // a linearizable read, after which the node knows the cluster's ID
 		return err
@@ -174,7 +176,7 @@ func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
 	if now, err := inspect(ctx, m.path); err != nil || now != here {
 		return cmp.Or(err, fmt.Errorf("a program has written to %s since this one has started: stop it, and start this one again", m.path))
 	}
-	if report, err = m.loadReport(); err == nil && report.Path != m.path { // a machine that has joined has not spoken yet
+	if report, err = m.loadReport(); err == nil && report.Path != m.path { // a machine that joined later has not reported yet
 		err = m.storeReport(here)
 	}
 	if err != nil {
@@ -183,13 +185,13 @@ func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
 	return putMarker(m.path, marker{Group: m.group, Address: address.Short(m.node.Address()), ClusterID: cluster})
 }
 
-// checkOnlyPath returns an error if another path on this machine is the group's database already. Two paths would share one
-// database otherwise, even if they are never open at the same time.
+// checkOnlyPath returns an error if this machine already uses another path for the same group.
+// Otherwise two paths would share one database, even if they are never open at the same time.
 func (m *member) checkOnlyPath(report machineReport, cluster string) error {
 	if report.Path == "" || report.Path == m.path {
 		return nil
 	}
-	isDB, _ := hasDatabase(report.Path) // an error means that the path has something else now
+	isDB, _ := hasDatabase(report.Path) // an error means that the path now holds other files
 	if n, _ := readMarker(report.Path); isDB || n != nil && n.ClusterID == cluster {
 		return fmt.Errorf("group %s has the database at %s: the last parts of all replicated paths must differ; "+
 			"if it shall be here from now on, move %s to this path", m.group, report.Path, report.Path)
@@ -197,7 +199,7 @@ func (m *member) checkOnlyPath(report machineReport, cluster string) error {
 	return nil
 }
 
-// otherCluster says what to do if the notice is of another cluster.
+// otherCluster returns the error for a marker file that belongs to another cluster.
 func (m *member) otherCluster(old *marker, cluster string) error {
 	before := ""
 	if old.Before != "" {
@@ -209,7 +211,7 @@ func (m *member) otherCluster(old *marker, cluster string) error {
 		"Otherwise what was in %s has gone: put it back", m.path, old.ClusterID, cluster, before, m.replica.options.Dir)
 }
 
-// inspect returns what a directory has. It changes nothing there.
+// inspect examines the goleveldb in dir, if there is one, without modifying it.
 func inspect(ctx context.Context, dir string) (found importleveldb.Found, err error) {
 	isDB, err := hasDatabase(dir)
 	if isDB {
@@ -221,11 +223,12 @@ func inspect(ctx context.Context, dir string) (found importleveldb.Found, err er
 	return found, err
 }
 
-// maxConflict is how long several machines may have data before that is an error: one that was started again without its
-// data takes a moment to say so.
+// maxConflict is how long a conflict may last before it is an error. A machine that was restarted
+// without its data needs some time to update its report.
 const maxConflict = 3 * time.Second
 
-// migrate returns when the group has its data. mustExist is set if the database shall not be created.
+// migrate runs the migration steps until the group has its data. With mustExist, it fails instead
+// of creating an empty database.
 func (m *member) migrate(ctx context.Context, here importleveldb.Found, mustExist bool) error {
 	initial := m.members()
 	logWait := m.waitLogger()
@@ -248,7 +251,7 @@ func (m *member) migrate(ctx context.Context, here importleveldb.Found, mustExis
 			if err := m.storeReport(here); err != nil {
 				return err
 			}
-			continue // the watch returns it
+			continue // the watch delivers this write
 		}
 		switch k.next(m.replica.address, initial) {
 		case stepConflict:
@@ -270,7 +273,7 @@ func (m *member) migrate(ctx context.Context, here importleveldb.Found, mustExis
 			}
 			err = m.setOrigin(ctx, k, origin{Done: true})
 		}
-		if err != nil && !errors.Is(err, skiff.ErrConflict) { // otherwise another machine was faster
+		if err != nil && !errors.Is(err, skiff.ErrConflict) { // on a conflict, another machine was faster
 			return err
 		}
 		conflicting = nil
@@ -278,7 +281,8 @@ func (m *member) migrate(ctx context.Context, here importleveldb.Found, mustExis
 	return ctx.Err()
 }
 
-// waitLogger returns a function that logs why a database is not open yet, when the reason changes.
+// waitLogger returns a function that logs why the database is not open yet, whenever the reason
+// changes.
 func (m *member) waitLogger() func(reason string) {
 	last := ""
 	return func(reason string) {
@@ -302,7 +306,7 @@ func (k *migrationState) waitingFor(initial []string) string {
 	return "these machines have not said whether they have data: " + strings.Join(missing, ", ")
 }
 
-// read returns what the extension has, unless there is an error already.
+// read returns the current migration state, or err if that is not nil.
 func (m *member) read(err error) (*migrationState, error) {
 	if err != nil {
 		return nil, err
@@ -331,7 +335,7 @@ func (m *member) read(err error) (*migrationState, error) {
 	return k, errors.Join(err, users.Error(), it.Error())
 }
 
-// loadReport returns what this machine has stored before, if anything.
+// loadReport returns this machine's stored report, or the zero value.
 func (m *member) loadReport() (f machineReport, err error) {
 	text, err := m.metadata().Get([]byte(machinePrefix+m.replica.address), nil)
 	if errors.Is(err, ErrNotFound) {
@@ -343,7 +347,7 @@ func (m *member) loadReport() (f machineReport, err error) {
 	return f, err
 }
 
-// storeReport stores what this machine has.
+// storeReport stores this machine's report.
 func (m *member) storeReport(here importleveldb.Found) error {
 	text, err := json.Marshal(machineReport{m.path, here.Keys})
 	if err != nil {
@@ -352,7 +356,8 @@ func (m *member) storeReport(here importleveldb.Found) error {
 	return m.metadata().Put([]byte(machinePrefix+m.replica.address), text, nil)
 }
 
-// setOrigin fails with an ErrConflict if another machine has set it since k was read.
+// setOrigin stores the origin. It fails with ErrConflict if another machine has changed the origin
+// since k was read.
 func (m *member) setOrigin(ctx context.Context, k *migrationState, o origin) error {
 	text, err := json.Marshal(o)
 	if err != nil {
@@ -370,7 +375,7 @@ func (m *member) setOrigin(ctx context.Context, k *migrationState, o origin) err
 	return err
 }
 
-// copy copies the data of this machine into the cluster, or continues to.
+// copy imports this machine's data into the cluster, or resumes an interrupted import.
 func (m *member) copy(ctx context.Context, k *migrationState, here importleveldb.Found) error {
 	if !here.Keys {
 		return fmt.Errorf("the cluster has a part of the data that was in %s, and there is none any more; put it back, or move %s away on all machines to start with an empty database", k.origin.Path, m.replica.options.Dir)
@@ -411,7 +416,8 @@ func (m *member) copy(ctx context.Context, k *migrationState, here importleveldb
 	return nil
 }
 
-// compare returns an error if the data here is not what the cluster has taken over.
+// compare returns an error if this machine has local data other than the data that the cluster
+// imported.
 func (m *member) compare(here importleveldb.Found, o *origin) error {
 	if !here.Keys || o.Machine == m.replica.address && o.Files == here.Files {
 		return nil

@@ -2,7 +2,8 @@ package leveldb
 
 import "testing"
 
-// What a machine does next depends on what all founders have said, and on who copies.
+// The next migration step depends on the reports of the initial members, and on which machine
+// imports.
 func TestNextStep(t *testing.T) {
 	const a, b, c = "a", "b", "c"
 	founders := []string{a, b, c}

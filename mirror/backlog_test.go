@@ -15,7 +15,7 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// keepWriting makes one write to the target after the other, until stop is called.
+// keepWriting writes to the target continuously, until stop is called.
 func (p *pair) keepWriting() (stop func()) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	ended := make(chan struct{})
@@ -30,7 +30,7 @@ func (p *pair) keepWriting() (stop func()) {
 	return func() { cancel(); <-ended }
 }
 
-// What has piled up lets the writes of others go first, and live changes do not.
+// A backlog is sent as background writes, and live changes are not.
 func TestOnlyBacklogLetsOthersGoFirst(t *testing.T) {
 	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
@@ -63,7 +63,7 @@ func TestOnlyBacklogLetsOthersGoFirst(t *testing.T) {
 			if made == changes {
 				break
 			}
-			p.put(p.source, "k", fmt.Sprint(made)) // when the one before has arrived
+			p.put(p.source, "k", fmt.Sprint(made)) // after the previous change has arrived
 			made++
 		}
 		if d := time.Since(begun); d > changes*4*write {

@@ -42,7 +42,8 @@ func fill(b *testing.B, db *skiff.DB, keys int) {
 	}
 }
 
-// BenchmarkCopy copies a source, and compares that with the speed at which such a target takes batches.
+// BenchmarkCopy measures the initial copy, and compares it with the target's throughput for plain
+// batches.
 func BenchmarkCopy(b *testing.B) {
 	const keys = 2_000_000
 	source, plain := clustertest.DialOnDisk(b, "source"), clustertest.DialOnDisk(b, "plain")
@@ -57,8 +58,8 @@ func BenchmarkCopy(b *testing.B) {
 	b.ReportMetric(keys*float64(b.N)/b.Elapsed().Seconds(), "keys/s-copied")
 }
 
-// BenchmarkDelay measures how long changes take to the copy, while the source gets half of the puts that it and
-// the mirror can take together.
+// BenchmarkDelay measures the replication lag at half of the maximum put rate of the source and the
+// mirror together.
 func BenchmarkDelay(b *testing.B) {
 	source, target := clustertest.DialOnDisk(b, "source"), clustertest.DialOnDisk(b, "target")
 	ctx, cancel := context.WithCancel(b.Context())
@@ -77,7 +78,8 @@ func BenchmarkDelay(b *testing.B) {
 			}
 		}})
 	})
-	// put writes for a while, at some rate for each of 64 callers; 0 means as fast as possible.
+	// put writes for the duration d with 64 callers, each paced by pause; 0 means as fast as
+	// possible.
 	put := func(d, pause time.Duration) (rate float64) {
 		var wg sync.WaitGroup
 		counts := make([]int, 64)

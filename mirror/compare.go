@@ -11,21 +11,22 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// comparison finds what a target lacks, at one moment of both sides.
+// comparison computes the operations that make the target equal to the source, from one snapshot of
+// each side.
 type comparison struct {
 	mapping  *keyMapping
 	from, to view
-	// lossesOnly leaves out operations that lose nothing: keys that the target does not have. Less has to be read
-	// for that.
+	// lossesOnly reports only deletions and overwrites, and skips keys that are merely missing in
+	// the target. Less data has to be read then.
 	lossesOnly bool
-	// empty says that the target has no keys, so there is nothing to compare.
+	// empty means that the target's range has no keys, so hashing is skipped.
 	empty bool
 
-	keys int64 // in the target, as far as compared
+	keys int64 // number of target keys compared so far
 }
 
-// Sizes of the parts whose hashes are compared. A part that differs is divided, down to the smallest size,
-// which is read.
+// Sizes in bytes of the parts whose hashes are compared. A part that differs is split by
+// partDivisor, down to smallestPart, and then compared pair by pair.
 const (
 	largestPart  = 4 << 20
 	smallestPart = 64 << 10
@@ -89,8 +90,8 @@ func (c *comparison) section(ctx context.Context, s section, size int64, do func
 	return nil
 }
 
-// hashAll hashes a range. If it is too large for one hash, Next is set, and the hash is that of its beginning;
-// Keys counts all.
+// hashAll hashes a range. If the range is too large for one hash, Next is set and Sum covers only
+// the first part. Keys always counts the whole range.
 func hashAll(ctx context.Context, v view, r util.Range, trim int) (skiff.RangeHash, error) {
 	first, err := v.Hash(ctx, r, trim, math.MaxInt64)
 	for next := first.Next; next != nil && err == nil; {
@@ -102,12 +103,13 @@ func hashAll(ctx context.Context, v view, r util.Range, trim int) (skiff.RangeHa
 	return first, err
 }
 
-// pairs compares a section pair by pair. Both sides have the same order.
+// pairs compares a section pair by pair, as a merge join: both sides have the same key order.
 func (c *comparison) pairs(ctx context.Context, s section, do func(operation) error) error {
 	to := c.to.Iterator(c.mapping.targetRange(s.keys))
 	defer to.Release()
 	has := to.First()
-	// deleteWhile deletes keys in the target as long as they are not in the source.
+	// deleteWhile advances over the target keys that are missing in the source, and emits a
+	// deletion for each.
 	deleteWhile := func(missing func(key []byte) bool) error {
 		for ; has && missing(to.Key()); has = to.Next() {
 			if err := do(operation{key: bytes.Clone(to.Key()), deletes: true}); err != nil {
@@ -142,7 +144,7 @@ func (c *comparison) pairs(ctx context.Context, s section, do func(operation) er
 	return deleteWhile(func([]byte) bool { return true })
 }
 
-// eachPair calls do with each pair in a range. do may keep them.
+// eachPair calls do with each pair in a range. do may retain the key and the value.
 func eachPair(ctx context.Context, v view, r util.Range, do func(key, value []byte) error) error {
 	it := v.Iterator(r)
 	defer it.Release()

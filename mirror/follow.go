@@ -26,19 +26,20 @@ func splitCursor(c skiff.Cursor) (cluster string, version uint64, err error) {
 }
 
 const (
-	// idleInterval is the interval at which the record is written while nothing changes.
+	// idleInterval is the interval between heartbeats, and between writes of the record while the
+	// source has no changes.
 	idleInterval = 10 * time.Second
-	// originsInterval is the interval at which a mirror looks for a circle.
+	// originsInterval is the interval between checks for a replication cycle.
 	originsInterval = 30 * time.Second
-	// maxWatched is the number of ranges that a watch can have.
+	// maxWatched is the maximum number of ranges in one watch.
 	maxWatched = 64
-	// maxQueued bounds the bytes of changes that wait for the target, also during a first copy. One commit may
-	// exceed it. Further ones wait in the source's log.
+	// maxQueued limits the bytes of changes that are buffered for the target, also during the
+	// initial copy. A single commit may exceed it. Further commits stay in the source's Raft log.
 	maxQueued = 64 << 20
 )
 
-// follow applies each commit after the record's. While the target applies some, others gather, and go
-// together.
+// follow applies the source's commits after the record's cursor. Commits that arrive while the
+// target writes a batch are buffered, and form the next batch.
 func (m *replicator) follow(ctx context.Context) error {
 	g := m.buffered
 	if m.buffered = nil; g == nil {
@@ -65,7 +66,8 @@ func (m *replicator) follow(ctx context.Context) error {
 	return group.Wait()
 }
 
-// withHash returns the cursor of a snapshot with the hash that it lacks: a watch begins with that place.
+// withHash adds the history hash to a snapshot's cursor, which lacks it. It takes the complete
+// cursor from the first event of a watch that starts at c.
 func (m *replicator) withHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor, error) {
 	for commit, err := range m.source.Watch(ctx, &m.mapping.copiedSections()[0].keys, skiff.After(c)) {
 		return commit.Cursor, err
@@ -73,15 +75,15 @@ func (m *replicator) withHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor
 	return "", errs.Ended(ctx)
 }
 
-// changeBuffer receives the changes of the source.
+// changeBuffer buffers the commits that a watch on the source delivers.
 type changeBuffer struct {
 	queue  *backlog.Queue[skiff.Commit]
 	cancel context.CancelFunc
 	done   chan struct{}
-	err    error // valid when ended is closed
+	err    error // valid once done is closed
 }
 
-// bufferChanges begins to receive the changes after a cursor. The caller calls end.
+// bufferChanges starts to buffer the commits after a cursor. The caller must close the result.
 func (m *replicator) bufferChanges(ctx context.Context, after skiff.Cursor) *changeBuffer {
 	ctx, cancel := context.WithCancel(ctx)
 	g := &changeBuffer{queue: backlog.New(maxQueued, sizeOf), cancel: cancel, done: make(chan struct{})}
@@ -92,7 +94,7 @@ func (m *replicator) bufferChanges(ctx context.Context, after skiff.Cursor) *cha
 	return g
 }
 
-// wait returns why there are no more changes.
+// wait blocks until the watch stops or ctx is done, and returns the reason.
 func (g *changeBuffer) wait(ctx context.Context) error {
 	select {
 	case <-g.done:
@@ -114,7 +116,7 @@ func (m *replicator) watch(ctx context.Context, after skiff.Cursor, q *backlog.Q
 		options = append(options, skiff.ProgressEvery(0))
 	}
 	sections := m.mapping.copiedSections()
-	if len(sections) > maxWatched { // operation leaves out what is excluded
+	if len(sections) > maxWatched { // keyMapping.operation filters excluded keys
 		sections = []section{{keys: *m.mapping.all()}}
 	}
 	for _, s := range sections[1:] {
@@ -137,8 +139,9 @@ func (m *replicator) watch(ctx context.Context, after skiff.Cursor, q *backlog.Q
 	return errs.Ended(ctx)
 }
 
-// watchOrigins ends the mirror if its source has become a copy of its target, through mirrors that were
-// started later.
+// watchOrigins periodically checks for a replication cycle, which mirrors started later can create.
+// It returns an error, which stops the mirror, if the source has become a copy of the target, or if
+// a peer refuses the connection.
 func (m *replicator) watchOrigins(ctx context.Context) error {
 	for {
 		timer := time.NewTimer(originsInterval)
@@ -151,7 +154,7 @@ func (m *replicator) watchOrigins(ctx context.Context) error {
 		asked, cancel := context.WithTimeout(ctx, startTimeout)
 		o, err := m.origins(asked)
 		cancel()
-		if errors.Is(err, ErrOverlap) || errors.Is(err, skiff.ErrPeerRefused) { // one side is another cluster now
+		if errors.Is(err, ErrOverlap) || errors.Is(err, skiff.ErrPeerRefused) { // one side was replaced by another cluster
 			return err
 		}
 		if err == nil {
@@ -160,7 +163,7 @@ func (m *replicator) watchOrigins(ctx context.Context) error {
 	}
 }
 
-// apply writes commits, all in one batch.
+// apply writes the commits and the updated record to the target in one batch.
 func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 	next, batch, size, changes, lowPriority := m.record, new(leveldb.Batch), 0, 0, false
 	if o := m.currentOrigins.Load(); o != nil {
@@ -189,7 +192,7 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 	}
 	if changes == 0 && !reached && next.Current.Sub(m.record.Current) < idleInterval {
 		m.report(func(s *Status) { s.Version, s.Current = next.Version, next.Current })
-		return nil // a later record says so too
+		return nil // a later write of the record covers this progress
 	}
 	if err := m.throttle(ctx, size); err != nil {
 		return err
@@ -201,7 +204,7 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 	return nil
 }
 
-// throttle waits until some more bytes may be copied.
+// throttle blocks until Options.Rate allows size more bytes.
 func (m *replicator) throttle(ctx context.Context, size int) error {
 	if m.options.Rate <= 0 {
 		return nil

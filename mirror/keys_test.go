@@ -36,7 +36,8 @@ func TestEmptyKey(t *testing.T) {
 	})
 }
 
-// Values that no mirror wrote are not overwritten, and those of another source neither.
+// By default, a mirror overwrites neither values that no mirror wrote, nor values from another
+// source.
 func TestOtherValues(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.target, "a", "precious")
@@ -59,7 +60,7 @@ func TestOtherValues(t *testing.T) {
 	})
 }
 
-// What was merged is not lost by a later run without that choice.
+// Keys that Merge has kept survive a later run without Merge.
 func TestMergedKeysAreKept(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.target, "precious", "")
@@ -71,7 +72,7 @@ func TestMergedKeysAreKept(t *testing.T) {
 		if err := p.once(mirror.Options{Compare: true}); !errors.As(err, &d) || !d.Foreign || d.Deletes != 1 {
 			p.t.Errorf("a comparison: %v", err)
 		}
-		clustertest.NoErr(p.t, p.once(mirror.Options{})) // which continues
+		clustertest.NoErr(p.t, p.once(mirror.Options{})) // resumes without a comparison
 		if _, err := p.target.Get([]byte("precious"), nil); err != nil {
 			p.t.Error(err)
 		}
@@ -82,7 +83,8 @@ func TestMergedKeysAreKept(t *testing.T) {
 	})
 }
 
-// All that the source accepts can be copied under a longer prefix, however small the keys and the limits.
+// Every write that the source accepts can be copied under a longer prefix, even with tiny keys and
+// limits.
 func TestSizes(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -115,7 +117,7 @@ func TestWrongInput(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		db, err := leveldb.Open(storage.NewMemStorage(), nil)
 		clustertest.NoErr(p.t, err)
-		defer time.Sleep(time.Minute) // goleveldb has a goroutine that stays for a moment
+		defer time.Sleep(time.Minute) // a goleveldb goroutine briefly outlives Close
 		defer db.Close()
 		target := mirror.LevelDB(db)
 		p.put(p.source, "a", "1")

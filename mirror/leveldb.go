@@ -16,12 +16,14 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// recordPrefix is what the keys of records in a plain goleveldb begin with. They are not a part of the copy.
+// recordPrefix is the key prefix of mirror records in a plain goleveldb. These keys are not part of
+// the copy.
 const recordPrefix = "\x00skiff/mirror/"
 
-// LevelDB returns a plain goleveldb as the target of a mirror. Any program can read it. Nothing keeps others
-// from writing to it; [Verify] shows what they have written. Its records of mirrors are under keys that begin
-// with "\x00skiff/mirror/", until [Promote] removes them. Use one Target for a database.
+// LevelDB returns a plain goleveldb as the target of a mirror. Any program can read the database.
+// It is not protected against other writers; [Verify] reports their changes. Mirrors keep their
+// metadata under the prefix "\x00skiff/mirror/" until [Promote] removes it. Use only one Target per
+// database.
 //
 // Open the database with MaxManifestFileSize set to math.MaxInt64: goleveldb can lose committed
 // keys when it rotates its manifest.
@@ -29,9 +31,9 @@ func LevelDB(db *leveldb.DB) Target { return &levelTarget{db: db, heartbeats: ma
 
 type levelTarget struct {
 	db *leveldb.DB
-	mu sync.Mutex // held between the check of a record and the write
+	mu sync.Mutex // makes checking a record and writing atomic
 
-	heartbeats map[string]heartbeat // by Into, guarded by mu. Only this process can run mirrors into the directory.
+	heartbeats map[string]heartbeat // by Into; guarded by mu; in memory, as only this process has the database
 }
 
 func (l *levelTarget) id(context.Context) (string, error) { return "", nil }
@@ -69,7 +71,7 @@ func (l *levelTarget) save(_ context.Context, data *leveldb.Batch, last, next *r
 	if !bytes.Equal(now, stored) {
 		return ErrTakenOver
 	}
-	return l.db.Write(data, nil) // not synced: after a crash, data and record are from the same time
+	return l.db.Write(data, nil) // no sync needed: data and record are in one atomic batch
 }
 
 func (l *levelTarget) remove(_ context.Context, last *record) error {
@@ -78,7 +80,7 @@ func (l *levelTarget) remove(_ context.Context, last *record) error {
 	return l.db.Delete(recordKey(last.Into), nil)
 }
 
-// checkKeys returns an error if a batch has keys of records.
+// checkKeys returns an error if a batch contains a key under recordPrefix.
 func checkKeys(b *leveldb.Batch) error {
 	var c reservedKeys
 	if err := b.Replay(&c); err != nil {
@@ -189,7 +191,7 @@ func (v levelView) Hash(_ context.Context, keys util.Range, trim int, size int64
 	return skiff.HashPairs(it, trim, size)
 }
 
-// withoutRecords goes forward over all keys but those of records.
+// withoutRecords is a forward iterator that skips the keys under recordPrefix.
 type withoutRecords struct{ iterator.Iterator }
 
 func (it withoutRecords) First() bool { return it.Iterator.First() && it.skip() }

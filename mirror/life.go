@@ -14,31 +14,35 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// heartbeat is a sign of life of a run. Each stores one every ten seconds, also while it copies or waits, and one when
-// it ends. New fields can be added.
+// heartbeat shows that a run is alive. A run stores a heartbeat in the target every ten seconds,
+// also while it copies or waits, and a final heartbeat when it stops. The field names are a stored
+// format; new fields can be added.
 type heartbeat struct {
-	Run     string // as in the record
-	Name    string `json:",omitempty"` // of the stored mirror that runs, see Stored
+	Run     string // record.Run
+	Name    string `json:",omitempty"` // Stored.Name, if the run is a stored mirror
 	At      time.Time
 	Ended   bool   `json:",omitempty"`
-	Trouble string `json:",omitempty"` // why the run waits
-	Latest  uint64 `json:",omitempty"` // version of the source
+	Trouble string `json:",omitempty"` // why the run is stalled
+	Latest  uint64 `json:",omitempty"` // the source's latest version
 }
 
 const (
-	// heartbeatTimeout is the time without a sign of life after which a run has ended. Released versions give none, but
-	// write their record as often, except during a first copy.
+	// heartbeatTimeout is how long a run can go without a heartbeat before it counts as stopped.
+	// Earlier releases send no heartbeats, but write their record as often, except during the
+	// initial copy.
 	heartbeatTimeout = 30 * time.Second
-	// restartGrace is the time in which a run that has ended may be followed by the next one of the same mirror.
+	// restartGrace is how long a mirror that stopped cleanly may take to restart before its range
+	// counts as free.
 	restartGrace = 5 * time.Second
-	// finalHeartbeatTimeout bounds the time for the last sign.
+	// finalHeartbeatTimeout limits the time for storing the final heartbeat.
 	finalHeartbeatTimeout = 2 * time.Second
 )
 
-// startHeartbeats reports how the run is, and stores signs of life, until end is called, which stores the last one.
+// startHeartbeats reports the run's status and stores heartbeats in the background. The returned
+// function stops both, and stores the final heartbeat.
 func (m *replicator) startHeartbeats(ctx context.Context) (end func()) {
 	living, cancel := context.WithCancel(ctx)
-	// A sign that is on its way is not cancelled: it could arrive after the last one.
+	// A heartbeat in flight is not canceled, because it could then arrive after the final one.
 	writing, abandon := context.WithCancel(context.WithoutCancel(ctx))
 	var signing sync.WaitGroup
 	signing.Go(func() { m.reportLatest(living) })
@@ -46,7 +50,7 @@ func (m *replicator) startHeartbeats(ctx context.Context) (end func()) {
 		signed, last := time.Time{}, ""
 		for living.Err() == nil {
 			if l := m.newHeartbeat(); time.Since(signed) >= idleInterval || l.Trouble != last {
-				if m.target.storeHeartbeat(writing, m.initial.Into, &l) == nil { // otherwise the run does not own the range yet
+				if m.target.storeHeartbeat(writing, m.initial.Into, &l) == nil { // fails until the run owns the range
 					signed, last = l.At, l.Trouble
 				}
 			}
@@ -59,7 +63,7 @@ func (m *replicator) startHeartbeats(ctx context.Context) (end func()) {
 		signing.Wait()
 		l := m.newHeartbeat()
 		l.Ended, l.Trouble = true, ""
-		_ = m.target.storeHeartbeat(writing, m.initial.Into, &l) // without it, the run counts as ended a little later
+		_ = m.target.storeHeartbeat(writing, m.initial.Into, &l) // on failure, heartbeatTimeout applies
 		abandon()
 	}
 }
@@ -85,8 +89,9 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// controlExtension is the extension with signs of life, by Into, and with stored mirrors. Released versions take everything in
-// the extension with the records for a record.
+// controlExtension is the extension that holds heartbeats (by Into) and stored mirrors. It is
+// separate from the records, because earlier releases decode every key in that extension as a
+// record.
 const controlExtension = "mirrors"
 
 func heartbeatKey(into []byte) []byte { return append([]byte("life/"), into...) }
@@ -112,13 +117,14 @@ func (c cluster) lastHeartbeat(ctx context.Context, r *record) (l heartbeat, err
 	if err == nil {
 		err = json.Unmarshal(encoded, &l)
 	}
-	if err == nil && l.Run != r.Run { // a released version runs the mirror
+	if err == nil && l.Run != r.Run { // an earlier release runs the mirror
 		l = heartbeat{}
 	}
 	return l, err
 }
 
-// hasStopped implements Target. It compares no clocks: it waits for the next sign of life.
+// hasStopped implements Target. It waits for the next heartbeat or write of the record, and so does
+// not compare the clocks of different machines.
 func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 	first, err := c.lastHeartbeat(ctx, r)
 	if err != nil {
@@ -147,8 +153,9 @@ func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 	return true, nil
 }
 
-// checkTakeover returns an error if a run that must not be interrupted writes to the range of a record: that of another source,
-// or, for a stored mirror, one that somebody has started by hand.
+// checkTakeover returns an error if this run must not take over the range of r. That is the case
+// while a mirror of another source is active there. A stored mirror also does not take over from an
+// active run that was started manually.
 func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 	other := r.Source != m.initial.Source
 	if !other && m.options.stored == "" {
@@ -158,7 +165,7 @@ func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 	if err != nil || !other && l.Name == m.options.stored {
 		return err
 	}
-	if free := l.At.Add(2 * r.Every); other && r.Every > 0 && time.Now().Before(free) { // At is by the clock of another machine
+	if free := l.At.Add(2 * r.Every); other && r.Every > 0 && time.Now().Before(free) { // At is from another machine's clock
 		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q every %v; copy into another prefix, or stop that one and start this one after %s; "+
 			"to start it at once, promote the copy, and choose to merge or to replace", ErrOverlap, r.Source, r.Into, r.Every, free.Format(time.RFC3339))
 	}

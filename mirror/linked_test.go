@@ -12,7 +12,7 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// The target is linked with the source. Its copy would return to the source, and be copied again without an end.
+// A mirror is refused if a link would replicate its copy back to the source, in an endless loop.
 func TestTargetIsLinkedWithSource(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		ended := make(chan error)

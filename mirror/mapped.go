@@ -15,18 +15,18 @@ import (
 
 var emptyIterator = iterator.NewEmptyIterator(nil)
 
-// keyHash stands for a key of the target.
+// keyHash is the hash of a target key.
 type keyHash [16]byte
 
-// targetEntry is a pair of the target.
+// targetEntry is a key-value pair of the target, reduced to hashes.
 type targetEntry struct {
 	key   keyHash
-	value [8]byte // a hash
-	found bool    // in the source
+	value [8]byte // hash of the value
+	found bool    // the source has a key that maps to this key
 }
 
-// maxShardKeys is how many keys are compared at a time, which bounds the memory. With more keys, both sides are
-// read several times.
+// maxShardKeys is the number of keys compared in one pass, which bounds memory use. More keys are
+// split into shards by their hash, and both sides are read once per shard.
 const maxShardKeys = 2 << 20
 
 func hashKey(key []byte) keyHash {
@@ -41,11 +41,11 @@ func hashValue(value []byte) [8]byte {
 
 func (h keyHash) compare(other keyHash) int { return bytes.Compare(h[:], other[:]) }
 
-// in reports whether a hash belongs to one of several shares.
+// in reports whether the hash falls into the given shard. of is the number of shards.
 func (h keyHash) in(shard, of uint64) bool { return binary.BigEndian.Uint64(h[:])%of == shard }
 
-// eachMapped is each for a mirror that changes keys or values. The order of keys can differ between the two
-// sides, and hashes of ranges say nothing.
+// eachMapped implements each for a mirror with MapKey or MapValue. Range hashes are useless here,
+// because the values and the key order can differ between the two sides.
 func (c *comparison) eachMapped(ctx context.Context, do func(operation) error) error {
 	largest := int64(0)
 	for _, side := range []struct {
@@ -66,7 +66,8 @@ func (c *comparison) eachMapped(ctx context.Context, do func(operation) error) e
 	return nil
 }
 
-// shard compares one share of the keys.
+// compareShard compares the keys of one shard. It loads the hashes of the target's pairs, checks
+// each source pair against them, and then deletes the target keys that no source key maps to.
 func (c *comparison) compareShard(ctx context.Context, shard, of uint64, do func(operation) error) error {
 	var has []targetEntry
 	err := c.eachCopied(ctx, shard, of, func(key, value []byte) error {
@@ -124,7 +125,7 @@ func (c *comparison) compareShard(ctx context.Context, shard, of uint64, do func
 	})
 }
 
-// eachCopied calls do with the pairs of the target in one share.
+// eachCopied calls do with each pair of the target in one shard.
 func (c *comparison) eachCopied(ctx context.Context, shard, of uint64, do func(key, value []byte) error) error {
 	return eachPair(ctx, c.to, *util.BytesPrefix(c.mapping.into), func(key, value []byte) error {
 		if !hashKey(key).in(shard, of) {
@@ -134,7 +135,7 @@ func (c *comparison) eachCopied(ctx context.Context, shard, of uint64, do func(k
 	})
 }
 
-// eachOperation calls do with a key of the source, and the operation for its pair.
+// eachOperation calls do with each mirrored key of the source, and the target operation for it.
 func (c *comparison) eachOperation(ctx context.Context, do func(key []byte, op operation) error) error {
 	for _, s := range c.mapping.copiedSections() {
 		err := eachPair(ctx, c.from, s.keys, func(key, value []byte) error {
@@ -150,7 +151,8 @@ func (c *comparison) eachOperation(ctx context.Context, do func(key []byte, op o
 	return nil
 }
 
-// collisionError returns the error for two keys that become the same one.
+// collisionError returns an error that names the source keys which MapKey maps to the same target
+// key h.
 func (c *comparison) collisionError(ctx context.Context, h keyHash) error {
 	var keys [][]byte
 	err := c.eachOperation(ctx, func(key []byte, op operation) error {

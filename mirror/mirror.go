@@ -2,13 +2,14 @@
 // a local goleveldb. Use it for reads close to users, for reports, for disaster recovery, and to
 // collect the data of many sites in one cluster.
 //
-// [Run] copies the range, and then follows it. The copy is, at each moment, what the source was at some
-// version. Data and position are written together, so a mirror can be killed at any time and continues where
-// it was. Several mirrors can have one source, and several sources one target, each under a prefix of its
-// own. In a cluster the copy is read-only for everybody else, until [Promote].
+// [Run] makes an initial copy of the range, and then applies the source's changes. Except while
+// [Status.Copying] is set, the copy equals the source at some past version. Data and position are
+// written atomically, so a mirror can be killed at any time and resumes where it stopped. Several
+// mirrors can share a source. Several sources can share a target, each under its own prefix. In a
+// cluster, the copy is read-only for all other clients until [Promote].
 //
-// [Add] stores a mirror in its target, so that nobody has to supervise a process: the node that leads the target
-// runs it, see [ServeStored].
+// [Add] stores a mirror's configuration in the target cluster. The target's leader then runs the
+// mirror, so no separate process is needed; see [ServeStored].
 package mirror
 
 import (
@@ -21,52 +22,58 @@ import (
 
 // Options configures a mirror. The zero value copies all keys.
 type Options struct {
-	// Prefix selects the keys to copy, those that begin with it. In the target they begin with Into instead;
-	// nil means that they keep their names. Into also names the mirror: there is one for each.
+	// Prefix selects the source keys to copy. Into replaces Prefix in the target; nil means that
+	// the keys stay the same. Into also identifies the mirror: a target has at most one mirror per
+	// Into.
 	Prefix, Into []byte
 
 	// Exclude lists prefixes of keys in the source that are not copied.
 	Exclude [][]byte
 
-	// MapKey returns the key under which a key is copied, nil if it is not. Both are without Prefix and
-	// Into. Two keys must not get the same one. Default: the same key.
+	// MapKey maps a source key to its target key, or returns nil to skip the key. The argument
+	// excludes Prefix, and the result excludes Into. Two source keys must not map to the same
+	// target key. Default: the same key.
 	MapKey func(key []byte) []byte
 
-	// MapValue returns the value that is copied, nil if the key is to be missing in the copy. The key is
-	// that of the source, without Prefix. Default: the same value.
+	// MapValue returns the value to store in the target, or nil to leave the key out of the copy.
+	// key is the source key without Prefix. Default: the same value.
 	//
-	// With MapKey or MapValue, comparing both sides has to read all of the source. Set Compare after a
-	// change of one of them.
+	// With MapKey or MapValue, a comparison has to read the whole source range. Set Compare after
+	// you change either function.
 	MapValue func(key, value []byte) []byte
 
-	// Compare compares both sides at the start, also if the mirror could continue. It is needed to change
-	// Prefix or Exclude.
+	// Compare forces a comparison of both sides at the start, even if the mirror could resume. It
+	// is required after a change of Prefix or Exclude.
 	Compare bool
 
-	// OnDifference says what a comparison does with data that no mirror has written, and if more than a tenth
-	// of the target's keys (or MaxDeleted) would be deleted, or changed because the source is another cluster.
-	// Default: the mirror stops with a [*DifferenceError]. The other choices imply Compare.
+	// OnDifference decides what happens if a comparison would destroy data in the target:
+	//   - data that no mirror has written, or
+	//   - more than the fraction MaxDeleted of the target's keys. Deletions count, and so do
+	//     overwrites if the source cluster, Prefix or Exclude has changed.
+	//
+	// By default the mirror stops with a [*DifferenceError]. The other choices imply Compare.
 	OnDifference Choice
-	MaxDeleted   float64 // 1 means all
+	MaxDeleted   float64 // default 0.1; 1 means all keys
 
-	// Once ends Run when the copy has everything that the source had at the start.
+	// Once makes Run return when the copy contains everything that the source had when Run started.
 	Once bool
-	// Every is the interval at which the program calls Run, with Once. Mirrors of other sources into the same keys are
-	// refused between the runs, too, until one was left out.
+	// Every is the interval at which the program calls Run with Once. It reserves the range between
+	// runs: mirrors of other sources into the same keys are refused until twice this time has
+	// passed without a run.
 	Every time.Duration
 
-	// Rate is the maximum number of bytes per second that are copied. Default: no limit.
+	// Rate limits copying, in bytes per second. Default: no limit.
 	Rate int64
 
-	// OnProgress is called after each step, and each second, by one goroutine at a time. It should return
-	// soon.
+	// OnProgress is called after each step and once per second, never concurrently. It should
+	// return quickly.
 	OnProgress func(Status)
 
-	stored string // name of the stored mirror that runs, "" for none
+	stored string // Stored.Name if this run is a stored mirror, otherwise ""
 }
 
-// Choice is what a mirror does with keys in its range that the source does not have. If both have a key, the
-// source's value replaces the other one.
+// Choice selects how a mirror treats target keys in its range that the source does not have. With
+// Merge and Replace, a key that exists on both sides gets the source's value.
 type Choice int
 
 const (
@@ -77,36 +84,43 @@ const (
 
 // Errors of a mirror.
 var (
-	// ErrOverlap means that another mirror writes to the same keys of the target, such as one of another source, or that
-	// the source's keys come from the target.
+	// ErrOverlap means that another mirror, for example of another source, writes to the same
+	// target keys, or that the mirror would create a replication cycle.
 	ErrOverlap = errors.New("mirrors overlap")
-	// ErrTakenOver means that another process runs the same mirror now.
+	// ErrTakenOver means that another process now runs the same mirror.
 	ErrTakenOver = errors.New("another process has taken over this mirror")
-	// ErrChanged means that an earlier run has copied other keys into the range. To change that, set Compare.
+	// ErrChanged means that Prefix or Exclude differs from the previous run. Set Compare to accept
+	// the change.
 	ErrChanged = errors.New("the mirror was started with another prefix or other exclusions")
-	// ErrIncomplete means that a copy is not complete: a first copy or a repair has not ended.
+	// ErrIncomplete means that the initial copy or a repair has not finished.
 	ErrIncomplete = errors.New("the copy is not complete")
-	// ErrPromoted means that the copy was promoted. Run it with [Merge] or [Replace] to make it a copy again.
+	// ErrPromoted means that the copy was promoted. Run the mirror with [Merge] or [Replace] to
+	// make the range a copy again.
 	ErrPromoted = errors.New("the copy was promoted")
-	// ErrRestored means that a copy is of another cluster than the source, or of writes that the source has lost.
+	// ErrRestored means that the copy was made from a different cluster than the source, or
+	// contains writes that the source has since lost.
 	ErrRestored = errors.New("the source is another cluster than the copy's, or was restored; run the mirror, which compares both, and verify again")
-	// ErrNoMirror means that the target has no mirror with the name.
+	// ErrNoMirror means that the target has no such mirror.
 	ErrNoMirror = errors.New("there is no such mirror")
 )
 
-// Run copies keys from source to target, and keeps the copy in step until ctx ends. It waits as long as one
-// of the two cannot be reached and, except with Once, while the target's disks are full. It returns an error, before it has written anything, if it cannot work: if
-// the source cannot be read or the target not written, if mirrors overlap, or if the target's limits are too
-// small. Later it returns one if the mirror was promoted or taken over by another process, if it has lost
-// its rights, or if a comparison has found too many differences.
+// Run copies keys from source to target, and keeps the copy in sync until ctx is done. Once
+// started, it waits while either side is unreachable. Unless Once is set, it also waits while the
+// target's disks are full.
 //
-// If another cluster was mirrored into the same keys a moment ago, Run waits for half a minute at most to see whether
-// that goes on. Then, or if that happens at an interval, it returns [ErrOverlap], since the copy would alternate between
-// the two.
+// Run fails before it writes anything if the source is not readable, the target is not writable,
+// mirrors overlap, or the target's size limits are too small. It fails later if the copy is
+// promoted, another process takes over the mirror, the mirror loses its permissions, or a
+// comparison finds too many differences.
 //
-// Both sides are compared, by hashes of ranges, if the history after the copy's version is gone, or if the
-// source is another cluster than before, such as a restored one, or went on from an older copy of its disks. Then
-// only what differs is copied.
+// If another cluster was recently mirrored into the same keys, Run waits up to 30 s to see whether
+// that mirror is still active. If it is, or if it runs periodically ([Options.Every]), Run returns
+// [ErrOverlap]. Otherwise the copy would alternate between the two sources.
+//
+// Run compares both sides by range hashes, and copies only the differences, in these cases:
+//   - The source has compacted its history after the copy's version.
+//   - The source is a different cluster than before, for example one restored from a backup.
+//   - The source was rolled back to an earlier state of its disks.
 func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error {
 	m, err := start(ctx, source, target, o)
 	if err != nil {
@@ -116,7 +130,7 @@ func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error 
 	for {
 		if m.compare || m.record.Copying {
 			err := m.repair(ctx)
-			if errors.Is(err, ErrTakenOver) && !m.owned { // the first run of another process has begun at the same time
+			if errors.Is(err, ErrTakenOver) && !m.owned { // another process won the race to create the record
 				if err = m.resume(ctx); err == nil {
 					continue
 				}
@@ -129,7 +143,7 @@ func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error 
 		err := m.follow(ctx)
 		switch {
 		case errors.Is(err, skiff.ErrCompacted), errors.Is(err, skiff.ErrCursor):
-			m.compare = true // what has changed is not known any more
+			m.compare = true // the changes since the cursor are unavailable
 		case errors.Is(err, errCaughtUp):
 			return nil
 		default:
@@ -138,7 +152,7 @@ func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error 
 	}
 }
 
-// errCaughtUp ends a mirror that runs once.
+// errCaughtUp stops a run with Options.Once.
 var errCaughtUp = errors.New("caught up")
 
 func wrap(op string, err error) error {
@@ -148,20 +162,21 @@ func wrap(op string, err error) error {
 	return &Error{op, err}
 }
 
-// Error is the error of a mirror.
+// Error wraps the errors of this package with the operation that failed.
 type Error struct {
-	Op  string // what was tried
+	Op  string // the operation that failed
 	Err error
 }
 
 func (e *Error) Error() string { return "mirror: " + e.Op + ": " + e.Err.Error() }
 func (e *Error) Unwrap() error { return e.Err }
 
-// Promote makes a copy writable for everybody, and stops its mirror: what that still sends is refused. into
-// is [Options.Into]. The error is [ErrIncomplete] if the copy is not complete, unless incomplete is set.
+// Promote makes a copy writable and stops its mirror: further writes of the mirror are refused.
+// into is [Options.Into]. If the copy is not complete, Promote returns [ErrIncomplete], unless
+// incomplete is true.
 //
-// In a [LevelDB], Promote removes the mirror's record, so that programs find their own keys only. Then nothing shows that there was a
-// mirror, and a run that starts later compares both sides as the first one did.
+// In a [LevelDB], Promote removes the mirror's metadata, so that programs see only their own keys.
+// No trace of the mirror remains, and a later run compares both sides like a first run.
 func Promote(ctx context.Context, target Target, into []byte, incomplete bool) error {
 	for {
 		r, err := target.load(ctx, into)
@@ -171,7 +186,7 @@ func Promote(ctx context.Context, target Target, into []byte, incomplete bool) e
 		if err == nil {
 			err = target.promote(ctx, &r)
 		}
-		if !errors.Is(err, ErrTakenOver) { // otherwise the mirror has written meanwhile
+		if !errors.Is(err, ErrTakenOver) { // retry if the mirror wrote concurrently
 			return wrap("promote", err)
 		}
 	}

@@ -85,7 +85,7 @@ func (p *pair) wantTarget(want map[string]string) {
 	}
 }
 
-// wantSame waits until the copy has what the source has.
+// wantSame waits until the copy equals the source.
 func (p *pair) wantSame(into string) {
 	p.t.Helper()
 	for range 1000 {
@@ -122,7 +122,7 @@ func TestMirror(t *testing.T) {
 	})
 }
 
-// A mirror that runs follows its source through failures on both sides.
+// A running mirror follows its source through failures on both sides.
 func TestFollow(t *testing.T) {
 	run(t, 3, func(p *pair) {
 		stop := p.start(mirror.Options{})
@@ -185,7 +185,7 @@ func TestPromote(t *testing.T) {
 	})
 }
 
-// The last process that starts a mirror runs it, and the others end.
+// The last process that starts a mirror takes it over, and the others stop.
 func TestTakenOver(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		first := p.start(mirror.Options{})
@@ -204,7 +204,7 @@ func TestTakenOver(t *testing.T) {
 	})
 }
 
-// A mirror deletes neither data that no mirror wrote, nor much at a time, unless it is told to.
+// By default, a mirror deletes neither data that no mirror wrote, nor a large fraction of the copy.
 func TestLargeDeletions(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.target, "precious", "1", "b", "old")
@@ -227,18 +227,18 @@ func TestLargeDeletions(t *testing.T) {
 		clustertest.NoErr(t, p.once(mirror.Options{OnDifference: mirror.Replace, Compare: true}))
 		p.wantTarget(map[string]string{"a": "1", "b": "2"})
 
-		// The source is an empty cluster: perhaps it was set up again.
+		// The source is now an empty cluster, as after a reinstallation.
 		p.source = skifftest.New(p.t, 1).Client()
 		difference(p.once(mirror.Options{}), false, 2)
 		p.wantTarget(map[string]string{"a": "1", "b": "2"})
 		p.put(p.source, "a", "1", "b", "3")
-		difference(p.once(mirror.Options{}), false, 0) // another value for half of the keys
+		difference(p.once(mirror.Options{}), false, 0) // half of the keys would be overwritten
 		clustertest.NoErr(t, p.once(mirror.Options{OnDifference: mirror.Replace}))
 		p.wantTarget(map[string]string{"a": "1", "b": "3"})
 	})
 }
 
-// Mirrors neither write to the same keys, nor in a circle.
+// Mirrors with overlapping target ranges, and replication cycles, are refused.
 func TestOverlap(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		third := skifftest.New(p.t, 1).Client()
@@ -297,7 +297,7 @@ func TestMapAndExclude(t *testing.T) {
 	})
 }
 
-// What is excluded later is deleted in the copy.
+// Keys that are excluded later are deleted from the copy.
 func TestExcludeLater(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		for i := range 20 {
@@ -320,8 +320,8 @@ func TestExcludeLater(t *testing.T) {
 	})
 }
 
-// After a pause that was longer than the source's history, both sides are compared, and only what differs is
-// written.
+// After a pause that outlasts the source's history, both sides are compared, and only the
+// differences are written.
 func TestHistoryIsGone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -352,7 +352,7 @@ func TestHistoryIsGone(t *testing.T) {
 	})
 }
 
-// A source that changes during the copy faster than it keeps history is copied once.
+// The initial copy runs only once, even if the source compacts its history during the copy.
 func TestHistoryIsShorterThanCopy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -390,7 +390,7 @@ func TestLevelDB(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		db, err := leveldb.Open(storage.NewMemStorage(), nil)
 		clustertest.NoErr(t, err)
-		defer time.Sleep(time.Minute) // goleveldb has a goroutine that stays for a moment
+		defer time.Sleep(time.Minute) // a goleveldb goroutine briefly outlives Close
 		defer db.Close()
 		target := mirror.LevelDB(db)
 		p.put(p.source, "a", "1", "b", "2")
@@ -420,12 +420,12 @@ func TestLevelDB(t *testing.T) {
 	})
 }
 
-// After Promote, a mirror that still runs into a plain goleveldb ends, and writes nothing.
+// After Promote, a mirror that still runs into a plain goleveldb stops, and writes nothing.
 func TestPromoteRunningLevelDB(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		db, err := leveldb.Open(storage.NewMemStorage(), nil)
 		clustertest.NoErr(t, err)
-		defer time.Sleep(time.Minute) // goleveldb has a goroutine that stays for a moment
+		defer time.Sleep(time.Minute) // a goleveldb goroutine briefly outlives Close
 		defer db.Close()
 		target := mirror.LevelDB(db)
 		p.put(p.source, "a", "1")
@@ -450,7 +450,7 @@ func TestPromoteRunningLevelDB(t *testing.T) {
 	})
 }
 
-// Near reads what it wrote, from the copy.
+// Near reads its own writes from the copy.
 func TestNear(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a/1", "1", "b/1", "x")
@@ -468,7 +468,7 @@ func TestNear(t *testing.T) {
 			want("a/2", fmt.Sprint(i))
 		}
 		p.wantSame("copy/")
-		want("b/1", "x") // which is not copied
+		want("b/1", "x") // not mirrored
 		if got, want := pairsOf(t, db.NewIterator(util.BytesPrefix([]byte("a/")), nil)), (map[string]string{"a/1": "1", "a/2": "49"}); !maps.Equal(got, want) {
 			t.Errorf("%q", got)
 		}

@@ -20,7 +20,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// supervise runs a mirror again and again, as systemd does. stop ends that, and returns what has ended the runs.
+// supervise restarts a mirror whenever it stops, like systemd. stop cancels that, and returns the
+// errors of the runs.
 func (p *pair) supervise(source *skiff.DB, o mirror.Options) (stop func() []error) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	var errs []error
@@ -37,7 +38,7 @@ func (p *pair) supervise(source *skiff.DB, o mirror.Options) (stop func() []erro
 	return func() []error { cancel(); running.Wait(); return errs }
 }
 
-// state returns the only mirror into the target.
+// state returns the status of the only mirror into the target.
 func (p *pair) state() mirror.Status {
 	p.t.Helper()
 	all, err := mirror.Statuses(p.ctx, mirror.Cluster(p.target))
@@ -47,7 +48,7 @@ func (p *pair) state() mirror.Status {
 	return all[0]
 }
 
-// A status says since when nobody has run the mirror, or why it waits.
+// The status shows when a mirror stopped, or why it is stalled.
 func TestNobodyRunsIt(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
@@ -75,7 +76,8 @@ func TestNobodyRunsIt(t *testing.T) {
 	})
 }
 
-// A source that has lost its quorum still answers, and nothing arrives any more. The status says why, also during the first copy.
+// A source without a quorum still responds, but delivers no changes. The status gives the reason,
+// also during the initial copy.
 func TestSourceWithoutQuorum(t *testing.T) {
 	testmode.OnlyFull(t)
 	for _, rate := range []int64{0, 10 << 10} { // with a rate, the copy takes minutes
@@ -106,7 +108,7 @@ func TestSourceWithoutQuorum(t *testing.T) {
 	}
 }
 
-// A source that is not ready, because it is to have more voters than a quorum, can be mirrored all the same.
+// A source that has a quorum can be mirrored, even if it is not ready because of ReadyVoters.
 func TestSourceThatIsNotReady(t *testing.T) {
 	testmode.OnlyFull(t)
 	run(t, 3, func(p *pair) {
@@ -124,7 +126,7 @@ func TestSourceThatIsNotReady(t *testing.T) {
 	})
 }
 
-// If the source was restored, Verify says so: what has changed since the copy's version is not known.
+// Verify reports a restored source, because the changes since the copy's version are unknown.
 func TestVerifyWithRestoredSource(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
@@ -138,7 +140,8 @@ func TestVerifyWithRestoredSource(t *testing.T) {
 	})
 }
 
-// A mirror follows deletions, and does not take a lost source for one.
+// A mirror follows the deletion of all keys, but stops if the source is replaced by an empty
+// cluster.
 func TestEmptySource(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1", "b", "2")
@@ -160,12 +163,13 @@ func TestEmptySource(t *testing.T) {
 	})
 }
 
-// Two clusters are mirrored into one prefix by mistake: the copy stays that of the first one until its mirror ends.
+// If two clusters are mirrored into one prefix by mistake, the first keeps the range until its
+// mirror stops.
 func TestSecondSource(t *testing.T) {
 	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
 		second := skifftest.New(p.t, 1).Client()
-		for i := range 20 { // a comparison finds too little to stop
+		for i := range 20 { // too few differences to stop a comparison
 			p.put(p.source, fmt.Sprint(i), "same")
 			p.put(second, fmt.Sprint(i), "same")
 		}
@@ -199,19 +203,20 @@ func TestSecondSource(t *testing.T) {
 	})
 }
 
-// Two clusters are mirrored into one prefix at an interval. Between the runs of the first one the second one is refused, too.
+// If two clusters are mirrored into one prefix periodically, the second is also refused between the
+// runs of the first.
 func TestSecondSourceBetweenRuns(t *testing.T) {
 	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
 		db, err := leveldb.Open(storage.NewMemStorage(), nil)
 		clustertest.NoErr(p.t, err)
-		defer time.Sleep(time.Minute) // goleveldb has a goroutine that stays for a moment
+		defer time.Sleep(time.Minute) // a goleveldb goroutine briefly outlives Close
 		defer db.Close()
 		const every = 30 * time.Second
 		second := skifftest.New(p.t, 1).Client()
 		p.put(p.source, "a", "1")
 		p.put(second, "a", "1")
-		for name, target := range map[string]func() mirror.Target{ // in a process of its own each time
+		for name, target := range map[string]func() mirror.Target{ // a new Target per run simulates a new process
 			"cluster": func() mirror.Target { return mirror.Cluster(p.target) },
 			"leveldb": func() mirror.Target { return mirror.LevelDB(db) },
 		} {
@@ -234,8 +239,9 @@ func TestSecondSourceBetweenRuns(t *testing.T) {
 	})
 }
 
-// A mirror has ended for good, and the clock of its machine was a day ahead. If it ran at an interval, the error says how
-// another source can take over, and otherwise that one just does.
+// A mirror has stopped permanently, and its machine's clock was a day ahead. If it ran
+// periodically, the error explains how another source can take over. Otherwise another source takes
+// over without help.
 func TestSecondSourceAfterWrongClock(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		second := skifftest.New(p.t, 1).Client()

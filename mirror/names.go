@@ -9,10 +9,10 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// keyMapping says under which keys a mirror copies what.
+// keyMapping selects the source keys to mirror, and maps them and their values to the target.
 type keyMapping struct {
 	prefix, into []byte
-	exclude      [][]byte // ascending, none begins with another one
+	exclude      [][]byte // sorted; no element is a prefix of another
 	mapKey       func(key []byte) []byte
 	mapValue     func(key, value []byte) []byte
 }
@@ -35,14 +35,14 @@ func newKeyMapping(o Options) (keyMapping, error) {
 	return n, nil
 }
 
-// mapped reports whether keys or values change on their way.
+// mapped reports whether MapKey or MapValue is set.
 func (n *keyMapping) mapped() bool { return n.mapKey != nil || n.mapValue != nil }
 
 func (n *keyMapping) excluded(key []byte) bool {
 	return slices.ContainsFunc(n.exclude, func(e []byte) bool { return bytes.HasPrefix(key, e) })
 }
 
-// key returns the key in the target of one in the source, nil if it is not copied.
+// key returns the target key for a source key, or nil if the key is not mirrored.
 func (n *keyMapping) key(key []byte) []byte {
 	if n.excluded(key) {
 		return nil
@@ -56,14 +56,15 @@ func (n *keyMapping) key(key []byte) []byte {
 	return append(append([]byte{}, n.into...), rest...) // never nil
 }
 
-// operation puts a value in the target, or deletes a key.
+// operation is a put or a deletion in the target.
 type operation struct {
 	key, value []byte
 	deletes    bool
-	overwrites bool // the key exists, with another value
+	overwrites bool // the target has the key with a different value
 }
 
-// operation returns what to do in the target for a pair in the source. ok is false if the key is not copied.
+// operation returns the target operation for a put or a deletion in the source. ok is false if the
+// key is not mirrored.
 func (n *keyMapping) operation(key, value []byte, deleted bool) (op operation, ok bool) {
 	if op.key = n.key(key); op.key == nil {
 		return op, false
@@ -78,20 +79,20 @@ func (n *keyMapping) operation(key, value []byte, deleted bool) (op operation, o
 
 func (op operation) size() int { return len(op.key) + len(op.value) + 16 }
 
-// section is a part of the source's range. All of it is copied, or nothing.
+// section is a subrange of the source's range that is either fully mirrored or fully excluded.
 type section struct {
 	keys     util.Range
 	excluded bool
 }
 
-// sections divides the source's range.
+// sections splits the source's range at the excluded prefixes, in key order.
 func (n *keyMapping) sections() (all []section) {
 	r := *n.all()
 	for _, e := range n.exclude {
 		out := util.BytesPrefix(e)
 		all = append(all, section{util.Range{Start: r.Start, Limit: e}, false}, section{*out, true})
 		if r.Start = out.Limit; r.Start == nil {
-			break // there is nothing after it
+			break // the exclusion extends to the end of the key space
 		}
 	}
 	if r.Start != nil || len(n.exclude) == 0 {
@@ -100,7 +101,7 @@ func (n *keyMapping) sections() (all []section) {
 	return slices.DeleteFunc(all, func(s section) bool { return s.keys.Limit != nil && bytes.Compare(s.keys.Start, s.keys.Limit) >= 0 })
 }
 
-// targetRange returns the range in the target of one in the source, if keys are not mapped.
+// targetRange translates a source range to the target. It ignores MapKey.
 func (n *keyMapping) targetRange(r util.Range) util.Range {
 	c := util.Range{Start: slices.Concat(n.into, r.Start[len(n.prefix):]), Limit: util.BytesPrefix(n.into).Limit}
 	if r.Limit != nil && bytes.HasPrefix(r.Limit, n.prefix) {
@@ -109,7 +110,7 @@ func (n *keyMapping) targetRange(r util.Range) util.Range {
 	return c
 }
 
-// copiedSections returns the sections that are copied.
+// copiedSections returns the sections that are not excluded.
 func (n *keyMapping) copiedSections() []section {
 	return slices.DeleteFunc(n.sections(), func(s section) bool { return s.excluded })
 }

@@ -17,14 +17,14 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// Near reads in a copy and writes to its source, with the methods of *leveldb.DB. Keys are those of the
-// source. It is safe for concurrent use.
+// Near reads from a mirror's copy and writes to its source, with the methods of *leveldb.DB. All
+// keys are source keys. It is safe for concurrent use.
 //
-// A read returns what the source had at some version, which includes all that was written through the same
-// Near. For that it waits until the mirror has copied the last write. It reads at the source instead if that
-// takes longer than [Patience], for keys that the mirror does not copy, while the copy is not complete, and if
-// the copy cannot be read. Where roles have rights, it has to administer the copy's cluster to see how far that
-// is.
+// Near gives read-your-writes consistency: a read returns the source's state at some version that
+// includes all earlier writes through the same Near. To do so, the read waits until the mirror has
+// copied the last write. It falls back to the source if the wait exceeds [Patience], if the keys
+// are not mirrored, if the copy is incomplete, or if the copy cannot be read. With access control,
+// Near needs admin permission in the copy's cluster to read the mirror's position.
 type Near struct {
 	copy, source *skiff.DB
 	into         []byte
@@ -32,22 +32,22 @@ type Near struct {
 	shared       *nearState
 }
 
-// nearState is shared by the handles of a Near.
+// nearState is shared by all handles of a Near.
 type nearState struct {
-	written atomic.Uint64              // the latest version of a copied key that was written
-	mapping atomic.Pointer[keyMapping] // of the mirror, nil if not known
+	written atomic.Uint64              // version of the latest write that may touch mirrored keys
+	mapping atomic.Pointer[keyMapping] // the mirror's mapping; nil if unknown
 }
 
-// Patience is how long a read waits for the mirror.
+// Patience is how long a read waits for the mirror to catch up before it falls back to the source.
 const Patience = 2 * time.Second
 
-// DB returns a database that reads in the copy of a mirror that runs, and writes to its source. into is
-// [Options.Into]. The mirror must not change keys or values.
+// DB returns a database that reads from the copy of a running mirror, and writes to its source.
+// into is [Options.Into]. The mirror must not use MapKey or MapValue.
 func DB(copy, source *skiff.DB, into []byte) *Near {
 	return &Near{copy, source, into, context.Background(), new(nearState)}
 }
 
-// WithContext returns a handle whose calls end with ctx.
+// WithContext returns a handle whose calls are canceled when ctx is done.
 func (n *Near) WithContext(ctx context.Context) *Near {
 	return &Near{n.copy.WithContext(ctx), n.source.WithContext(ctx), n.into, ctx, n.shared}
 }
@@ -119,8 +119,9 @@ func (n *Near) Write(b *leveldb.Batch, _ *opt.WriteOptions) error {
 
 const writeTimeout = 10 * time.Second
 
-// read calls fn with a snapshot of the copy or of the source, and the range in it. cut is the length of the
-// prefix that stands for into, -1 at the source.
+// read calls fn with a snapshot of the copy or of the source, and with keys translated for that
+// snapshot. For the copy, cut is the length of the source prefix that into replaces. For the
+// source, cut is -1.
 func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, cut int) error) error {
 	if keys.Limit != nil && bytes.Compare(keys.Start, keys.Limit) > 0 {
 		keys.Limit = keys.Start
@@ -144,7 +145,7 @@ func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, cu
 	return fn(s, keys, -1)
 }
 
-// copiesAny reports whether a batch has a key that is copied.
+// copiesAny reports whether a batch contains a mirrored key.
 func (n *keyMapping) copiesAny(b *leveldb.Batch) bool {
 	c := copiedKeys{mapping: n}
 	return b.Replay(&c) != nil || c.any
@@ -161,7 +162,7 @@ func (c *copiedKeys) Delete(key []byte) {
 	c.any = c.any || bytes.HasPrefix(key, c.mapping.prefix) && !c.mapping.excluded(key)
 }
 
-// copies reports whether all keys in a range are copied.
+// copies reports whether all keys in a range are mirrored.
 func (n *keyMapping) copies(r util.Range) bool {
 	all := n.all()
 	if !bytes.HasPrefix(r.Start, n.prefix) || all.Limit != nil && (r.Limit == nil || bytes.Compare(r.Limit, all.Limit) > 0) {
@@ -173,7 +174,8 @@ func (n *keyMapping) copies(r util.Range) bool {
 	})
 }
 
-// freshSnapshot returns a snapshot of the copy that has all that was written here, nil if there is none in time.
+// freshSnapshot returns a snapshot of the copy that includes all writes through this Near. It
+// returns nil if the copy is unusable, or does not catch up before ctx is done.
 func (n *Near) freshSnapshot(ctx context.Context) (*skiff.Snapshot, *keyMapping) {
 	for {
 		r, err := Cluster(n.copy).load(ctx, n.into)
@@ -192,7 +194,8 @@ func (n *Near) freshSnapshot(ctx context.Context) (*skiff.Snapshot, *keyMapping)
 	}
 }
 
-// snapshot returns a snapshot of the copy, nil if it is not complete any more.
+// snapshot returns a snapshot of the copy, or nil if the copy is unreadable, incomplete or
+// promoted.
 func (n *Near) snapshot() *skiff.Snapshot {
 	s, err := n.copy.GetSnapshot()
 	if err != nil {
@@ -206,7 +209,7 @@ func (n *Near) snapshot() *skiff.Snapshot {
 	return s
 }
 
-// wait returns when the mirror has copied the last write.
+// wait blocks until the mirror has copied the last write through this Near.
 func (n *Near) wait(ctx context.Context) error {
 	written := n.shared.written.Load()
 	key := util.Range{Start: n.into, Limit: append(slices.Clip(n.into), 0)}
@@ -223,7 +226,7 @@ func (n *Near) wait(ctx context.Context) error {
 	return errs.Ended(ctx)
 }
 
-// prefixIterator returns keys with another prefix.
+// prefixIterator replaces the prefix from with the prefix to in all keys.
 type prefixIterator struct {
 	iterator.Iterator
 	from, to []byte
@@ -238,7 +241,7 @@ func (it *prefixIterator) Key() []byte {
 }
 
 func (it *prefixIterator) Seek(key []byte) bool {
-	if !bytes.HasPrefix(key, it.to) { // before or after all keys
+	if !bytes.HasPrefix(key, it.to) { // key sorts before or after the whole range
 		if bytes.Compare(key, it.to) < 0 {
 			return it.First()
 		}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// report changes the status of the run, and passes it on.
+// report updates the run's status and passes it to OnProgress.
 func (m *replicator) report(change func(*Status)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -18,7 +18,8 @@ func (m *replicator) report(change func(*Status)) {
 	}
 }
 
-// reportRecord reports the record that the target has now, and what was copied since.
+// reportRecord updates the status from the current record, and adds keys and bytes to the run's
+// totals.
 func (m *replicator) reportRecord(keys, bytes int) {
 	m.report(func(s *Status) {
 		next := m.record.status()
@@ -30,16 +31,16 @@ func (m *replicator) reportRecord(keys, bytes int) {
 	})
 }
 
-// slowWrite is the time after which a write to the target is reported.
+// slowWrite is how long a write to the target may take before Status.Trouble reports it.
 const slowWrite = 5 * time.Second
 
-// reportLatest reports the source's latest version each second until ctx ends, or why nothing arrives.
+// reportLatest updates Status.Latest and Status.Trouble once per second, until ctx is done.
 func (m *replicator) reportLatest(ctx context.Context) {
 	for sleep(ctx, time.Second) == nil {
 		asked, cancel := context.WithTimeout(ctx, 5*time.Second)
 		stats, err := m.source.NodeStats(asked)
 		cancel()
-		if err == nil && stats.Leader == "" { // a node answers without quorum, too
+		if err == nil && stats.Leader == "" { // NodeStats also succeeds without a quorum
 			err = fmt.Errorf("the source has no leader: %s", stats.WaitingFor)
 		}
 		if since := m.saving.Load(); since != nil && time.Since(*since) > slowWrite {

@@ -10,20 +10,22 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// record is what a target stores about a mirror, in the same batches as its data. New fields can be added.
-// An older version must not write a record of a newer Format.
+// record is a mirror's metadata and position in the target. While the mirror follows its source,
+// the record is written in the same batch as the data. The field names are a stored format; new
+// fields can be added. A release must not overwrite a record with a newer Format.
 type record struct {
 	Format int
 
-	Source  string // id of the source's cluster
+	Source  string // ID of the source cluster
 	Prefix  []byte
 	Into    []byte
 	Exclude [][]byte
-	Every   time.Duration `json:",omitempty"` // as in Options
-	// Run is a random name of the process that runs the mirror. In a cluster it owns the range, see
-	// skiff.DB.Owners.
+	Every   time.Duration `json:",omitempty"` // Options.Every
+	// Run is a random ID of the run that writes the record. In a cluster, this ID owns the range;
+	// see skiff.DB.Owners.
 	Run string
-	// Writes counts the writes of this record, so that no two are equal.
+	// Writes counts the writes of this record, so that each encoding is unique for
+	// compare-and-swap.
 	Writes uint64
 
 	Cursor  skiff.Cursor
@@ -33,12 +35,13 @@ type record struct {
 
 	Copying  bool
 	Promoted bool
-	Merged   bool // the range has keys that the source does not have, and that must not be lost
+	Merged   bool // Merge has kept target-only keys, which must not be lost
 
-	// Origins are all ranges from which the data comes, directly or through other mirrors.
+	// Origins lists all ranges that the data comes from, directly or through other mirrors. It is
+	// used to detect replication cycles.
 	Origins []origin
 
-	stored []byte // the record as the target has it
+	stored []byte // the encoding that the target holds
 }
 
 // origin is a range of keys in a cluster.
@@ -49,7 +52,8 @@ type origin struct {
 
 const recordFormat = 1
 
-// encodeAfter encodes the record as the one after last, which is nil for none.
+// encodeAfter encodes r as the successor of last, which is nil for the first record. It returns the
+// encodings of last and of r.
 func (r *record) encodeAfter(last *record) (stored, encoded []byte, err error) {
 	if last != nil {
 		stored, r.Writes = last.stored, last.Writes+1
@@ -70,7 +74,7 @@ func decodeRecord(b []byte) (r record, err error) {
 	return r, nil
 }
 
-// sameSelection reports whether two records select the same keys of a source.
+// sameSelection reports whether two records have the same Prefix and Exclude.
 func (r *record) sameSelection(other *record) bool {
 	return bytes.Equal(r.Prefix, other.Prefix) && slices.EqualFunc(r.Exclude, other.Exclude, bytes.Equal)
 }
@@ -85,8 +89,8 @@ func (r *record) status() Status {
 // overlap reports whether a key can begin with both prefixes.
 func overlap(a, b []byte) bool { return bytes.HasPrefix(a, b) || bytes.HasPrefix(b, a) }
 
-// checkInto returns an error if a mirror would write where another one does. into are the mirrors into the
-// target.
+// checkInto returns an error if the target range of next overlaps the range of another mirror. into
+// lists the target's records.
 func checkInto(next *record, into []record) error {
 	for _, r := range into {
 		if !r.Promoted && !bytes.Equal(r.Into, next.Into) && overlap(r.Into, next.Into) {
@@ -96,8 +100,9 @@ func checkInto(next *record, into []record) error {
 	return nil
 }
 
-// checkLinked returns an error if a link brings the copy back among the keys that are copied. These would be copied without an end
-// or, under their own names, be replaced by older values. linked are the prefixes of all links between the source and the target.
+// checkLinked returns an error if a link would replicate the copy back into the mirrored source
+// range. The keys would then be copied in an endless loop or, if Into equals Prefix, be overwritten
+// with older values. linked lists the prefixes of all links between the source and the target.
 func checkLinked(next *record, linked [][]byte) error {
 	if slices.ContainsFunc(next.Exclude, func(x []byte) bool { return bytes.HasPrefix(next.Into, x) }) {
 		return nil
@@ -110,8 +115,9 @@ func checkLinked(next *record, linked [][]byte) error {
 	return nil
 }
 
-// originsOf returns where the keys come from that a mirror copies, directly or through other mirrors. from are
-// the mirrors into the source. It returns an error if they come from the target.
+// originsOf returns the ranges that the mirrored keys come from, directly or through other mirrors.
+// from lists the records of the mirrors into the source. originsOf returns an error if the keys
+// come from the target range, which would be a cycle.
 func originsOf(next *record, target string, from []record) ([]origin, error) {
 	origins := []origin{{next.Source, next.Prefix}}
 	for _, r := range from {

@@ -33,7 +33,7 @@ func encodeJSON(t *testing.T, v any) []byte {
 	return encoded
 }
 
-// Records are in the clusters and directories of users.
+// Records are a stored format, so their encoding must not change.
 func TestRecordFormat(t *testing.T) {
 	first, next := sampleRecord(), sampleRecord()
 	if _, _, err := first.encodeAfter(nil); err != nil {

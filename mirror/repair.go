@@ -16,15 +16,16 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// DifferenceError means that a mirror would lose more than it may, or change data that no mirror has written.
-// It has changed nothing. Run the mirror with [Merge] or [Replace].
+// DifferenceError means that a mirror would destroy more keys than [Options.MaxDeleted] allows, or
+// would change data that no mirror has written. The mirror has changed no data. To proceed, run it
+// with [Merge] or [Replace].
 type DifferenceError struct {
 	Into     []byte
-	Foreign  bool     // no mirror has written what would be lost
-	Keys     int64    // in the target
-	Deletes  int64    // keys that the source does not have
-	Changes  int64    // keys that have other values in the source; counted if Foreign, or if that is another one than before
-	Examples [][]byte // the first ones of these
+	Foreign  bool     // the affected data was not written by a mirror
+	Keys     int64    // number of keys in the target's range
+	Deletes  int64    // target keys that the source does not have
+	Changes  int64    // keys whose values differ; counted for a new range or source
+	Examples [][]byte // the first few affected keys
 }
 
 func (e *DifferenceError) Error() string {
@@ -42,11 +43,11 @@ func (e *DifferenceError) Error() string {
 
 const maxExamples = 5
 
-// repair makes the copy equal to the source. If the node is lost that serves the source, it compares again, and what
-// was copied is equal already.
+// repair makes the copy equal to the source. If the node that serves a snapshot is lost, repair
+// compares again, which skips the data that was already copied.
 //
-// It compares hashes, while [skiff.WithResync] would send all keys again after each gap, with no count of what would be lost
-// before the first of them is applied.
+// repair compares hashes instead of using [skiff.WithResync]. A resync would send all keys again
+// after each gap, and could not count the losses before it applies the first key.
 func (m *replicator) repair(ctx context.Context) error {
 	for {
 		err := m.compareAndCopy(ctx)
@@ -56,8 +57,9 @@ func (m *replicator) repair(ctx context.Context) error {
 	}
 }
 
-// lostNode reports whether a view was lost with its node, or with a damaged replica, so that a view
-// on another node can replace it. With ErrRejected, the client has too many views open instead.
+// lostNode reports whether a read view was lost because its node failed or its replica is damaged,
+// so that a retry on another node can succeed. ErrViewLost together with ErrRejected means instead
+// that the client has too many open views.
 func lostNode(err error) bool {
 	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected)
 }
@@ -86,7 +88,7 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	if err := m.claim(ctx, snapshot{s}, cluster); err != nil {
 		return err
 	}
-	later := m.bufferChanges(ctx, cursor) // the log may be gone after the copy
+	later := m.bufferChanges(ctx, cursor) // the log may be compacted during the copy
 	defer func() {
 		if m.buffered != later {
 			later.close()
@@ -108,7 +110,7 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	return nil
 }
 
-// reload loads the record again, since the last save may have been applied although it was interrupted.
+// reload reads the record again, because an interrupted save may still have been applied.
 func (m *replicator) reload(ctx context.Context) error {
 	if !m.owned {
 		return nil
@@ -123,8 +125,8 @@ func (m *replicator) reload(ctx context.Context) error {
 	return err
 }
 
-// claim checks what a repair would lose, and makes this process the only one that writes to the range. Before
-// that others could write, so it checks again afterwards.
+// claim checks what a repair would destroy, and makes this run the exclusive writer of the range.
+// Other clients can write until the claim succeeds, so claim repeats the check afterwards.
 func (m *replicator) claim(ctx context.Context, from view, cluster string) error {
 	never := m.record.stored == nil || m.record.Promoted
 	other := !never && (m.record.Source != cluster || !m.record.sameSelection(&m.initial))
@@ -154,7 +156,8 @@ func (m *replicator) claim(ctx context.Context, from view, cluster string) error
 	}
 }
 
-// checkOthers withdraws if another mirror has begun to write to the same keys at the same time.
+// checkOthers removes this run's record and returns an error if another mirror has concurrently
+// claimed an overlapping range.
 func (m *replicator) checkOthers(ctx context.Context) error {
 	into, err := m.target.loadAll(ctx)
 	if err != nil {
@@ -166,8 +169,9 @@ func (m *replicator) checkOthers(ctx context.Context) error {
 	return nil
 }
 
-// check returns a DifferenceError if a repair would lose too much. never says that no mirror has written the
-// range, other that it is a copy of another source, or of other keys.
+// check returns a DifferenceError if a repair would destroy too much. never means that the range is
+// not a mirror's copy: it is new, or was promoted. other means that the range is a copy of another
+// source, or of another selection of keys.
 func (m *replicator) check(ctx context.Context, from view, never, other bool) error {
 	to, err := m.target.view(ctx)
 	if err != nil {
@@ -203,15 +207,15 @@ func (m *replicator) check(ctx context.Context, from view, never, other bool) er
 	return nil
 }
 
-// keepOpen reads from views now and then until the returned function is called, for an hour at most: nodes close
-// those that are idle, as while a target is slow.
+// keepOpen reads from the views periodically until stop is called, for at most an hour. Nodes close
+// idle views, and the views are idle while the mirror waits for a slow target.
 func keepOpen(ctx context.Context, views ...view) (stop func()) {
 	ctx, cancel := context.WithTimeout(ctx, time.Hour)
 	var reading sync.WaitGroup
 	reading.Go(func() {
 		for range syncutil.Every(ctx, 10*time.Second) {
 			for _, v := range views {
-				_, _ = v.Get(nil) // the next read returns the error
+				_, _ = v.Get(nil) // the next real read returns any error
 			}
 		}
 	})
@@ -225,13 +229,14 @@ func (m *replicator) isEmpty(to view) bool {
 }
 
 const (
-	// batchSize is about the size of a batch in bytes.
+	// batchSize is the approximate size of a batch, in bytes.
 	batchSize = 1 << 20
-	// writers is the number of batches that are written at the same time.
+	// writers is the number of batches that are written concurrently.
 	writers = 4
 )
 
-// copy writes what the target lacks. It returns whether it has kept keys that the source lacks.
+// copy writes the differences to the target. kept reports whether Merge has kept keys that the
+// source does not have.
 func (m *replicator) copy(ctx context.Context, from view) (kept bool, err error) {
 	to, err := m.target.view(ctx)
 	if err != nil {
@@ -276,16 +281,16 @@ func (m *replicator) copy(ctx context.Context, from view) (kept bool, err error)
 		err = send()
 	}
 	if failed := group.Wait(); failed != nil {
-		return kept, failed // which has ended ctx
+		return kept, failed // the root cause, which canceled ctx
 	}
 	return kept, err
 }
 
-// estimateSize estimates the bytes to copy.
+// estimateSize estimates the number of bytes to copy.
 func (m *replicator) estimateSize(ctx context.Context) int64 {
 	sizes, err := m.source.WithContext(ctx).SizeOf([]util.Range{*util.BytesPrefix(m.mapping.prefix)})
 	if err != nil {
-		return 0 // only a figure
+		return 0 // only used to show progress
 	}
 	return sizes.Sum()
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// retryWhileFull repeats a write while the target's disks are full, and reports that as the run's
-// trouble. With Once it returns the error instead, so that a scheduled run ends.
+// retryWhileFull retries a write while the target's disks are full, and reports that in
+// Status.Trouble. With Once it returns the error instead, so that a scheduled run terminates.
 func (m *replicator) retryWhileFull(ctx context.Context, write func() error) error {
 	for {
 		err := write()
@@ -34,8 +34,9 @@ func (m *replicator) retryWhileFull(ctx context.Context, write func() error) err
 	}
 }
 
-// applyWithSpace is apply for a target that may be full. A batch with one put is refused as a whole,
-// so the commits before the first put are applied separately then: their deletions free space.
+// applyWithSpace is apply for a target that may be full. A full target refuses any batch that
+// contains a put. In that case the commits before the first put are applied separately, because
+// their deletions free space.
 func (m *replicator) applyWithSpace(ctx context.Context, commits []skiff.Commit) error {
 	return m.retryWhileFull(ctx, func() error {
 		err := m.apply(ctx, commits)

@@ -17,38 +17,38 @@ import (
 	"github.com/skiffdb/skiff/link"
 )
 
-// replicator is a mirror that runs.
+// replicator is the state of one run of a mirror.
 type replicator struct {
 	source  *skiff.DB
 	target  Target
 	options Options
 	mapping keyMapping
-	limits  skiff.Limits // of the target
+	limits  skiff.Limits // the target's limits
 	limiter *rate.Limiter
 
-	initial   record // the record for a range that has none, or that of another source
-	record    record // what the target has
-	owned     bool   // the record names this process: nobody else writes to the range
-	compare   bool   // both sides have to be compared first
-	goal      uint64 // with Once: the version to reach, which has everything from before begun
+	initial   record // template for the record when this run claims the range
+	record    record // the record that the target holds
+	owned     bool   // this run owns the range, and is its only writer
+	compare   bool   // a comparison must precede following
+	goal      uint64 // with Once: the source's version at the start of the run
 	startedAt time.Time
 
-	buffered *changeBuffer // what has followed the last comparison; nil when follow has taken it
+	buffered *changeBuffer // commits since the last comparison; nil once follow has taken them
 	catchUp  *backlog.CatchUp
 
-	currentOrigins atomic.Pointer[[]origin] // where the source's keys come from now
+	currentOrigins atomic.Pointer[[]origin] // latest result of watchOrigins
 
-	saving  atomic.Pointer[time.Time] // since when the target has been writing a record
-	refused atomic.Pointer[error]     // why the target refuses writes; nil while it does not
+	saving  atomic.Pointer[time.Time] // start of the save in progress; nil if idle
+	refused atomic.Pointer[error]     // why the target refuses writes; nil if it accepts them
 
-	mu       sync.Mutex // for progress, and held during OnProgress
+	mu       sync.Mutex // guards progress; held during OnProgress
 	progress Status
 }
 
-// startTimeout bounds the checks at the start.
+// startTimeout limits the duration of the startup checks.
 const startTimeout = 30 * time.Second
 
-// start checks everything that can be checked without writing, and then takes over from an earlier run.
+// start runs all checks that need no write, and then takes over from any earlier run.
 func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*replicator, error) {
 	m, err := prepare(ctx, source, target, o)
 	if err != nil {
@@ -103,7 +103,8 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 	return m, err
 }
 
-// position sets the version to reach, and returns the source's cluster. It fails if the source cannot be read.
+// position sets goal to the source's current version, and returns the source's cluster ID. It fails
+// if any mirrored section is unreadable.
 func (m *replicator) position(ctx context.Context) (id string, err error) {
 	m.startedAt = time.Now()
 	s, err := m.source.WithContext(ctx).GetSnapshot()
@@ -127,14 +128,15 @@ func (m *replicator) position(ctx context.Context) (id string, err error) {
 	return id, err
 }
 
-// checkLimits returns an error if the largest write in the source does not fit into the target, with longer
-// keys and a record.
+// checkLimits returns an error if the largest write that the source accepts might not fit into the
+// target. It allows for keys that grow by Into, and for the record.
 func (m *replicator) checkLimits(ctx context.Context) error {
 	from, err := m.source.Cluster().Limits(ctx)
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
-	// See skiff.DB.Owners for what the target accepts in addition. A pair takes 17 bytes at least.
+	// The owner of a range may exceed the target's limits by some margins; see skiff.DB.Owners. A
+	// key-value pair takes at least 17 bytes.
 	const longer, larger, free, smallestPair, recordSize = 1 << 10, 8, 64, 17, 4 << 10
 	to, growth := m.limits, len(m.options.Into)-len(m.options.Prefix)
 	for _, l := range []struct {
@@ -152,7 +154,8 @@ func (m *replicator) checkLimits(ctx context.Context) error {
 	return nil
 }
 
-// resume loads the record of an earlier run, and checks that this one may continue.
+// resume loads the record of an earlier run, checks that this run may continue from it, and takes
+// ownership of the range.
 func (m *replicator) resume(ctx context.Context) error {
 	for {
 		var err error
@@ -171,7 +174,7 @@ func (m *replicator) resume(ctx context.Context) error {
 			return fmt.Errorf("%w: %q without %q", ErrChanged, m.record.Prefix, m.record.Exclude)
 		}
 		m.compare = m.compare || m.record.Promoted || m.record.Source != m.initial.Source
-		if m.record.Promoted { // others write to the range
+		if m.record.Promoted { // not owned; claim takes the range later
 			return nil
 		}
 		if err := m.checkTakeover(ctx, &m.record); err != nil {
@@ -181,18 +184,19 @@ func (m *replicator) resume(ctx context.Context) error {
 		next.Run, next.Every, next.Origins = m.initial.Run, m.initial.Every, m.initial.Origins
 		if err := m.save(ctx, nil, next, false); !errors.Is(err, ErrTakenOver) {
 			return err
-		} // the process before has written meanwhile
+		} // the previous run wrote concurrently; retry
 	}
 }
 
-// origins returns where the source's keys come from. It returns an error if that is the target, by mirrors or by a link.
+// origins returns the ranges that the source's keys come from. It returns an error if they come
+// from the target, through mirrors or through a link.
 func (m *replicator) origins(ctx context.Context) ([]origin, error) {
 	id, err := m.target.id(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("target: %w", err)
 	}
 	from, err := Cluster(m.source).loadAll(ctx)
-	if err != nil && !errors.Is(err, skiff.ErrDenied) { // without the right to see them, circles are not found
+	if err != nil && !errors.Is(err, skiff.ErrDenied) { // without this permission, cycles go undetected
 		return nil, fmt.Errorf("source: %w", err)
 	}
 	if target, ok := m.target.(cluster); ok {
@@ -207,7 +211,7 @@ func (m *replicator) origins(ctx context.Context) ([]origin, error) {
 	return originsOf(&m.initial, id, from)
 }
 
-// save writes operations together with the next record, see Target.save.
+// save writes a batch, which may be nil, atomically with the next record; see Target.save.
 func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record, lowPriority bool) error {
 	if batch == nil {
 		batch = new(leveldb.Batch)
@@ -226,11 +230,11 @@ func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record
 	return nil
 }
 
-// explain returns ErrPromoted for an ErrTakenOver if that is the reason.
+// explain turns ErrTakenOver into ErrPromoted if a promotion caused it.
 func (m *replicator) explain(ctx context.Context, err error) error {
 	if errors.Is(err, ErrTakenOver) {
 		r, readErr := m.target.load(ctx, m.initial.Into)
-		if readErr == nil && r.Promoted || errors.Is(readErr, ErrNoMirror) { // a LevelDB has no record then
+		if readErr == nil && r.Promoted || errors.Is(readErr, ErrNoMirror) { // promotion removes a LevelDB's record
 			return fmt.Errorf("%w: %q", ErrPromoted, m.initial.Into)
 		}
 	}

@@ -8,43 +8,45 @@ import (
 	"time"
 )
 
-// Status describes a mirror, as its target has it.
+// Status describes a mirror, as recorded in its target.
 type Status struct {
-	Name   string   // of a stored mirror, "" for others; see [Add]
-	Nodes  []string // of the source of a stored mirror
+	Name   string   // name of a stored mirror, otherwise ""; see [Add]
+	Nodes  []string // source addresses of a stored mirror
 	Paused bool     // as in [Stored]
 
-	Source  string // id of the source's cluster
-	Prefix  []byte // of the keys in the source
-	Into    []byte // of the keys in the target
+	Source  string // ID of the source cluster
+	Prefix  []byte // key prefix in the source
+	Into    []byte // key prefix in the target
 	Exclude [][]byte
 
-	Version uint64    // the copy is the source at this version
+	Version uint64    // the source version that the copy reflects
 	Time    time.Time // when the latest change in the copy was made
-	// Current is the time up to which the copy has everything. While nothing is wrong, it is at most ten
-	// seconds ago, and during a run about a second.
+	// Current is the time up to which the copy contains all of the source's writes. For a healthy
+	// mirror it is at most ten seconds old, and about one second in [Options.OnProgress].
 	Current time.Time
 
-	// Copying is set during a first copy, and while differences are repaired. Meanwhile the copy has keys
-	// of several versions.
+	// Copying is true during the initial copy and during a repair. The copy then mixes keys of
+	// different versions.
 	Copying  bool
 	Promoted bool
 
-	// Stopped is since when nobody has run the mirror, zero while somebody does. After a crash it takes 30 seconds to
-	// notice.
+	// Stopped is when the mirror stopped running, or zero while it runs. A crash is detected after
+	// 30 seconds.
 	Stopped time.Time
-	// Trouble is why the mirror waits, or why a stored one has stopped, nil if it does neither.
+	// Trouble is the error that stalls the mirror, or that stopped a stored mirror. Otherwise it is
+	// nil.
 	Trouble error
 
-	// The rest is known during a run only: the source's latest version, what the run has copied so far, and
-	// how many bytes it expects to copy in all while Copying is set.
+	// Latest is the source's latest version. The other fields are set only in [Options.OnProgress]:
+	// Keys and Bytes count what this run has copied, and Expected estimates the total bytes while
+	// Copying is true.
 	Latest                uint64
 	Keys, Bytes, Expected int64
 
-	runner string // name of the stored mirror that runs
+	runner string // Name in the latest heartbeat
 }
 
-// Statuses returns all mirrors into a target, in the order of Into.
+// Statuses returns the status of each mirror into a target, sorted by Into.
 func Statuses(ctx context.Context, target Target) ([]Status, error) {
 	all, err := statuses(ctx, target)
 	return all, wrap("get status", err)
@@ -71,7 +73,7 @@ func statuses(ctx context.Context, target Target) ([]Status, error) {
 	}
 	for _, m := range stored {
 		i := slices.IndexFunc(all, func(s Status) bool { return bytes.Equal(s.Into, m.Into) })
-		if i < 0 { // it has not begun yet
+		if i < 0 { // it has no record yet
 			i = len(all)
 			all = append(all, Status{Prefix: m.Prefix, Into: m.Into, Exclude: m.Exclude, Copying: true})
 			all[i].applyHeartbeat(heartbeat{At: m.Added, Ended: m.Paused || m.failure.Error != ""})
@@ -82,10 +84,10 @@ func statuses(ctx context.Context, target Target) ([]Status, error) {
 	return all, nil
 }
 
-// applyHeartbeat adds what the latest sign of life says.
+// applyHeartbeat updates the status from the latest heartbeat.
 func (s *Status) applyHeartbeat(last heartbeat) {
 	seen := last.At
-	if s.Current.After(seen) { // released versions give no signs
+	if s.Current.After(seen) { // earlier releases send no heartbeats
 		seen = s.Current
 	}
 	s.Latest, s.runner = max(last.Latest, s.Version), last.Name
@@ -102,7 +104,7 @@ func (s *Status) applyHeartbeat(last heartbeat) {
 func (s *Status) addStored(m *storedMirror) {
 	s.Name, s.Nodes, s.Paused = m.Name, m.Nodes, m.Paused
 	if s.Paused && s.Stopped.IsZero() && s.runner == m.Name {
-		s.Stopped = m.Added // the leader ends it within seconds, or has crashed and cannot say that it has ended
+		s.Stopped = m.Added // the leader stops it within seconds, or has crashed without a final heartbeat
 	}
 	runs := s.Stopped.IsZero() && s.runner == m.Name
 	if m.failure.Error != "" && !runs && !m.failure.At.Before(s.Stopped) {

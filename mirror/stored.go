@@ -16,25 +16,28 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/sources"
 )
 
-// Stored is a mirror that its target stores. The node that leads the target runs it, see [ServeStored].
+// Stored is the configuration of a mirror that is stored in its target cluster. The target's leader
+// runs the mirror; see [ServeStored].
 type Stored struct {
 	Name  string
-	Nodes []string // addresses of some nodes of the source, or sources of them, see package discover
+	Nodes []string // addresses of source nodes, or discovery sources; see package discover
 
 	// As in [Options].
 	Prefix, Into []byte
 	Exclude      [][]byte
 	Rate         int64
 
-	// As in [Options], for the first run only: a source that is lost later must not replace the copy.
+	// As in [Options], but for the first run only, so that a source which later loses its data
+	// cannot wipe the copy.
 	Compare      bool
 	OnDifference Choice
 
 	Paused bool
 	Added  time.Time // set by Add
 
-	// TLS has the files for connections to the source, on each node that may run the mirror, if it is not the certificate of
-	// the node itself that the source accepts. All nodes then have one role there.
+	// TLS names the certificate files for connections to the source. Set it if the source does not
+	// accept the nodes' own certificates. The files must exist on every node that may run the
+	// mirror. All nodes then have the same role in the source.
 	TLS *skiff.TLS `json:",omitempty"`
 }
 
@@ -48,13 +51,13 @@ func (s *Stored) options() Options {
 func storedKey(name string) []byte  { return []byte("mirror/" + name) }
 func failureKey(name string) []byte { return []byte("failure/" + name) }
 
-// failure is why a stored mirror does not run.
+// failure is the last error of a stored mirror.
 type failure struct {
 	At    time.Time
 	Error string
 }
 
-// storedMirror is a stored mirror, and why it does not run.
+// storedMirror is a stored mirror with its last error.
 type storedMirror struct {
 	Stored
 	failure failure
@@ -77,7 +80,7 @@ func (c cluster) stored(ctx context.Context) ([]storedMirror, error) {
 	return mirrors, err
 }
 
-// Add stores a mirror in its target, db. It replaces the one with the same name.
+// Add stores a mirror in its target, db. It replaces any stored mirror with the same name.
 func Add(ctx context.Context, db *skiff.DB, s Stored) error { return wrap("add", add(ctx, db, s)) }
 
 func add(ctx context.Context, db *skiff.DB, s Stored) error {
@@ -111,7 +114,7 @@ func add(ctx context.Context, db *skiff.DB, s Stored) error {
 	return err
 }
 
-// Remove removes a stored mirror. Its copy stays, and is read-only until [Promote].
+// Remove removes a stored mirror. The copy remains, and is read-only until [Promote].
 func Remove(ctx context.Context, db *skiff.DB, name string) error {
 	b := new(leveldb.Batch)
 	b.Delete(storedKey(name))
@@ -123,7 +126,7 @@ func Remove(ctx context.Context, db *skiff.DB, name string) error {
 	return wrap("remove", err)
 }
 
-// List returns the stored mirrors of a target, in the order of their names. [Statuses] says how they are.
+// List returns the stored mirrors of a target, sorted by name. Use [Statuses] for their state.
 func List(ctx context.Context, db *skiff.DB) (all []Stored, err error) {
 	it := db.Extension(controlExtension).WithContext(ctx).NewIterator(util.BytesPrefix(storedKey("")), nil)
 	defer it.Release()
@@ -148,8 +151,9 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 	return ServeStored(ctx, node, func(ctx context.Context, m Stored) (*skiff.DB, error) { return dial(ctx, m.Nodes) }, logger)
 }
 
-// ServeStored runs the mirrors that are stored in a node's cluster while the node leads, until ctx ends. All nodes should call
-// it. It follows changes within a second or two. It logs when a mirror begins, and why one ends; a nil logger logs nothing.
+// ServeStored runs the mirrors stored in the node's cluster whenever the node is the leader, until
+// ctx is done. Call it on every node. Changes to stored mirrors take effect within about two
+// seconds. It logs when a mirror starts and why it stops; a nil logger disables logging.
 func ServeStored(ctx context.Context, node *skiff.Node, dial DialSource, logger *slog.Logger) error {
 	s := server{node.DB(), dial}
 	runner := jobs.Runner[Stored]{
@@ -195,7 +199,7 @@ func (s *server) run(ctx context.Context, m Stored) error {
 	if err != nil {
 		return fmt.Errorf("connect to the source: %w", err)
 	}
-	defer func() { _ = source.Close() }() // nothing is left to do with it
+	defer func() { _ = source.Close() }() // a close error does not affect the result
 	o := m.options()
 	o.Once = o.Compare || o.OnDifference != Stop
 	if err := Run(ctx, source, Cluster(s.db), o); err != nil {
@@ -204,7 +208,8 @@ func (s *server) run(ctx context.Context, m Stored) error {
 	return s.clearFirstRunOptions(ctx, m)
 }
 
-// clearFirstRunOptions forgets what was chosen for the first run. That begins the next one.
+// clearFirstRunOptions resets Compare and OnDifference in the stored mirror after its first run.
+// This change of the configuration starts the next run.
 func (s *server) clearFirstRunOptions(ctx context.Context, m Stored) error {
 	key := storedKey(m.Name)
 	encoded, version, err := s.db.Extension(controlExtension).GetVersioned(ctx, key)
@@ -212,7 +217,7 @@ func (s *server) clearFirstRunOptions(ctx context.Context, m Stored) error {
 		return err
 	}
 	var now Stored
-	if err := json.Unmarshal(encoded, &now); err != nil || !now.Added.Equal(m.Added) { // somebody has changed the mirror meanwhile
+	if err := json.Unmarshal(encoded, &now); err != nil || !now.Added.Equal(m.Added) { // the mirror was replaced during the run
 		return err
 	}
 	now.Compare, now.OnDifference = false, Stop
@@ -225,12 +230,12 @@ func (s *server) clearFirstRunOptions(ctx context.Context, m Stored) error {
 	return err
 }
 
-// failed stores why a mirror does not run, if that is possible now.
+// failed stores the last error of a stored mirror, on a best-effort basis.
 func (s *server) failed(ctx context.Context, m Stored, cause error) {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout/3)
 	defer cancel()
 	f := failure{time.Now(), cause.Error()}
-	if errors.Is(cause, ErrTakenOver) { // somebody runs the mirror by hand, and nothing is wrong
+	if errors.Is(cause, ErrTakenOver) { // not a failure: the mirror is being run manually
 		f.Error = ""
 	}
 	encoded, err := json.Marshal(&f)
@@ -239,5 +244,5 @@ func (s *server) failed(ctx context.Context, m Stored, cause error) {
 	}
 	b := new(leveldb.Batch)
 	b.Put(failureKey(m.Name), encoded)
-	_, _ = s.db.Extension(controlExtension).WriteIf(ctx, b, skiff.IfPresent(storedKey(m.Name))) // the next one may come through
+	_, _ = s.db.Extension(controlExtension).WriteIf(ctx, b, skiff.IfPresent(storedKey(m.Name))) // the next failure tries again
 }

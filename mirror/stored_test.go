@@ -36,7 +36,7 @@ func (p *pair) add(m mirror.Stored) {
 	clustertest.NoErr(p.t, mirror.Add(p.ctx, p.target, m))
 }
 
-// The node that leads the target runs its stored mirrors, whoever that is.
+// The target's current leader runs its stored mirrors.
 func TestServe(t *testing.T) {
 	testmode.OnlyFull(t)
 	run(t, 3, func(p *pair) {
@@ -76,7 +76,8 @@ func TestServe(t *testing.T) {
 	})
 }
 
-// The node that ran a mirror crashes, and nobody says that it has ended. If the mirror is paused then, its status says so at once.
+// The node that ran a mirror crashes without a final heartbeat. If the mirror is then paused, its
+// status shows it as stopped at once.
 func TestPausedAfterCrash(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		stop := p.serve()
@@ -89,7 +90,7 @@ func TestPausedAfterCrash(t *testing.T) {
 		if s := p.state(); !s.Paused || s.Stopped.IsZero() {
 			p.t.Errorf("%+v", s)
 		}
-		defer p.start(mirror.Options{})() // by hand
+		defer p.start(mirror.Options{})() // a manual run
 		time.Sleep(time.Minute)
 		if s := p.state(); !s.Paused || !s.Stopped.IsZero() {
 			p.t.Errorf("while somebody runs it by hand: %+v", s)
@@ -97,7 +98,8 @@ func TestPausedAfterCrash(t *testing.T) {
 	})
 }
 
-// What is chosen for the first run is not for later ones: a source that is lost does not empty the copy.
+// OnDifference applies only to the first run, so a source that later loses its data does not wipe
+// the copy.
 func TestChoiceIsForFirstRun(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		stop := p.serve()
@@ -131,7 +133,7 @@ func TestChoiceIsForFirstRun(t *testing.T) {
 	})
 }
 
-// A process that runs a stored mirror is not interrupted by the leader, which goes on afterwards.
+// The leader does not interrupt a manual run of a stored mirror, and resumes the mirror afterwards.
 func TestStoredMirrorIsRunByHand(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		defer p.serve()()
@@ -149,7 +151,7 @@ func TestStoredMirrorIsRunByHand(t *testing.T) {
 	})
 }
 
-// A stored mirror that is refused, since another source is mirrored into its range, says so.
+// A stored mirror reports that it is refused because another source is mirrored into its range.
 func TestStoredMirrorIsRefused(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		defer p.serve()()
@@ -167,8 +169,9 @@ func TestStoredMirrorIsRefused(t *testing.T) {
 	})
 }
 
-// A source has another authority and rights. All nodes of the target have one role there, that of the certificate for it.
-// While the source cannot be used, the status says why within seconds.
+// The source has its own CA and access control. All nodes of the target use the role in the
+// certificate of Stored.TLS. While the source is unusable, the status gives the reason within
+// seconds.
 func TestSourceWithRights(t *testing.T) {
 	testmode.OnlyFull(t)
 	run(t, 3, func(p *pair) {

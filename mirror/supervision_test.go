@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// A process takes over from one that is busy.
+// A process can take over a mirror from a busy process.
 func TestTakeOverWhileBusy(t *testing.T) {
 	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
@@ -49,14 +49,14 @@ func TestTakeOverWhileBusy(t *testing.T) {
 	})
 }
 
-// If two processes begin a mirror at the same time, the one that comes later goes on.
+// If two processes start a mirror at the same time, the later process continues.
 func TestBeginTogether(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
 		p.put(p.target, "a", "1")
 		var other error
 		begin := sync.OnceFunc(func() { other = p.once(mirror.Options{}) })
-		err := p.once(mirror.Options{MapValue: func(_, value []byte) []byte { // is called for the comparison before the copy
+		err := p.once(mirror.Options{MapValue: func(_, value []byte) []byte { // first called by the comparison before the copy
 			begin()
 			return value
 		}})
@@ -66,7 +66,7 @@ func TestBeginTogether(t *testing.T) {
 	})
 }
 
-// A circle is found, in whatever order its mirrors are started.
+// A replication cycle is detected, whatever the order in which its mirrors start.
 func TestCircleThatClosesLater(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		third := skifftest.New(p.t, 1).Client()
@@ -89,7 +89,7 @@ func TestCircleThatClosesLater(t *testing.T) {
 	})
 }
 
-// Near does not wait for what the mirror does not copy, nor for a copy that is away.
+// Near does not wait for keys that are not mirrored, or for an unreachable copy.
 func TestNearDoesNotWaitInVain(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		stop := p.start(mirror.Options{Prefix: []byte("a/")})
@@ -116,7 +116,8 @@ func TestNearDoesNotWaitInVain(t *testing.T) {
 	})
 }
 
-// If the target is set up again while the mirror runs, the mirror ends, and does not wait for the old cluster.
+// If the target is replaced by a new cluster, a running mirror stops instead of waiting for the old
+// cluster.
 func TestTargetIsSetUpAgain(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		ended := make(chan error, 1)

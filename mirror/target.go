@@ -16,38 +16,41 @@ import (
 
 // Target is where a mirror writes: a [Cluster] or a [LevelDB].
 type Target interface {
-	// id returns the id of the cluster, "" if the target is none.
+	// id returns the cluster ID, or "" if the target is not a cluster.
 	id(ctx context.Context) (string, error)
-	// limits returns the limits of writes.
+	// limits returns the size limits for writes.
 	limits(ctx context.Context) (skiff.Limits, error)
-	// load returns the record of the mirror into a range. The error is ErrNoMirror if there is none.
+	// load returns the record of the mirror with the target prefix into, or ErrNoMirror.
 	load(ctx context.Context, into []byte) (record, error)
 	loadAll(ctx context.Context) ([]record, error)
-	// save writes a batch together with the next record. The error is ErrTakenOver if the stored record is not last,
-	// which is nil for none. It sets next.Writes. With canWait, a cluster lets the writes of others go first.
+	// save atomically writes a batch and the record next, and sets next.Writes. It is a
+	// compare-and-swap: it returns ErrTakenOver unless the stored record is last. A nil last means
+	// that no record may exist. With lowPriority, a cluster treats the write as a background write.
 	save(ctx context.Context, data *leveldb.Batch, last, next *record, canWait bool) error
 	// remove deletes a record, and makes its range writable.
 	remove(ctx context.Context, last *record) error
 	// promote makes the range of a record writable. The error is ErrTakenOver if the stored record is not last.
 	promote(ctx context.Context, last *record) error
-	// write writes a batch of a first copy, or of a comparison, for the run in a record. The error is ErrTakenOver if there is another one.
+	// write writes a batch of the initial copy or of a repair, without changing the record. It
+	// returns ErrTakenOver if r.Run no longer owns the range.
 	write(ctx context.Context, data *leveldb.Batch, r *record) error
 	view(ctx context.Context) (targetView, error)
 
-	// storeHeartbeat stores a sign of life of the run that writes to a range. It fails for any other run.
+	// storeHeartbeat stores a heartbeat. It fails unless the heartbeat's run owns the range.
 	storeHeartbeat(ctx context.Context, into []byte, l *heartbeat) error
-	// lastHeartbeat returns the latest sign of life of the run in a record, a zero one if there is none.
+	// lastHeartbeat returns the latest heartbeat of r.Run. Without one, a cluster returns the zero
+	// value, and a goleveldb reports the run as ended.
 	lastHeartbeat(ctx context.Context, r *record) (heartbeat, error)
-	// hasStopped waits until it is certain whether the run in a record has ended.
+	// hasStopped reports whether r.Run has stopped. It may wait up to heartbeatTimeout to find out.
 	hasStopped(ctx context.Context, r *record) (bool, error)
-	// stored returns the mirrors that the target stores.
+	// stored returns the target's stored mirrors.
 	stored(ctx context.Context) ([]storedMirror, error)
 }
 
-// targetView also has the records of mirrors.
+// targetView is a view that can also read mirror records.
 type targetView interface {
 	view
-	// record is as Target.load.
+	// record is like Target.load, but reads from the view.
 	record(into []byte) (record, error)
 }
 
@@ -56,19 +59,19 @@ type view interface {
 	Get(key []byte) ([]byte, error)
 	// Iterator returns an iterator over the data in a range.
 	Iterator(keys util.Range) iterator.Iterator
-	// Hash is as skiff.Snapshot.HashRange.
+	// Hash is like skiff.Snapshot.HashRange.
 	Hash(ctx context.Context, keys util.Range, trim int, size int64) (skiff.RangeHash, error)
 	Release()
 }
 
-// Cluster returns a cluster as the target of a mirror. The mirror needs the right to administer it.
+// Cluster returns a cluster as the target of a mirror. db needs admin permission.
 func Cluster(db *skiff.DB) Target {
 	return cluster{db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum)}
 }
 
 type cluster struct{ db *skiff.DB }
 
-// records is the extension that has the records of mirrors, by Into.
+// records is the extension that holds the mirror records, keyed by Into.
 const records = "mirror"
 
 func (c cluster) records() *skiff.DB { return c.db.Extension(records) }
@@ -82,7 +85,7 @@ func (c cluster) id(ctx context.Context) (string, error) {
 	return clusterOf(ctx, snapshot)
 }
 
-// clusterOf returns the id of a snapshot's cluster.
+// clusterOf returns the ID of a snapshot's cluster.
 func clusterOf(ctx context.Context, s *skiff.Snapshot) (string, error) {
 	cursor, err := s.Cursor(ctx)
 	id, _, _ := strings.Cut(string(cursor), ":")
@@ -96,7 +99,7 @@ func (c cluster) load(ctx context.Context, into []byte) (record, error) {
 	return recordFrom(into, value, err)
 }
 
-// recordFrom returns the record in a value that was read.
+// recordFrom decodes the result of reading a record, and maps ErrNotFound to ErrNoMirror.
 func recordFrom(into, value []byte, err error) (record, error) {
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return record{}, fmt.Errorf("%w into %q", ErrNoMirror, into)
@@ -216,8 +219,9 @@ func (s snapshot) Hash(ctx context.Context, keys util.Range, trim int, size int6
 	return s.HashRange(ctx, keys, trim, size)
 }
 
-// retryUnknownOutcome calls do again while the cluster has forgotten what became of its write, as after a long time without
-// a connection. Each call waits itself for nodes and leaders that are missing.
+// retryUnknownOutcome calls do again as long as it returns ErrUnknownOutcome. That happens when the
+// cluster no longer has the write's result, for example after a long disconnection. No backoff is
+// needed, because do itself waits for a reachable leader.
 func retryUnknownOutcome(ctx context.Context, do func() error) error {
 	for {
 		if err := do(); !errors.Is(err, skiff.ErrUnknownOutcome) || ctx.Err() != nil {

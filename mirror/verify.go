@@ -9,19 +9,19 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Report is what [Verify] has found.
+// Report is the result of [Verify].
 type Report struct {
-	Version  uint64 // of the source at which both sides were compared
-	Keys     int64  // in the target
-	Wrong    int64  // keys with another value than in the source, or that are missing in the target
-	Extra    int64  // keys that the source does not have, such as those that others have written
-	Changing int64  // keys that were not compared, because the source has changed them and the mirror has not copied them yet
+	Version  uint64 // the source version that was compared
+	Keys     int64  // number of keys in the target's range
+	Wrong    int64  // keys that are missing in the target, or whose value differs
+	Extra    int64  // target keys that the source does not have, such as foreign writes
+	Changing int64  // keys that were skipped because the mirror has not yet copied their latest change
 	Examples [][]byte
 }
 
-// Verify compares a copy with its source, at one version. into is [Options.Into]; from the other options it
-// uses MapKey and MapValue. It writes nothing, and the mirror may run meanwhile. The error is [ErrRestored] if the copy
-// is not of this source.
+// Verify compares a copy with a snapshot of its source. It uses only Into, MapKey and MapValue of
+// o. It writes nothing, and can run while the mirror does. It returns [ErrRestored] if the copy was
+// not made from this source.
 func Verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*Report, error) {
 	r, err := verify(ctx, source, target, o)
 	return r, wrap("verify", err)
@@ -62,7 +62,7 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 	changing, err := changedSince(ctx, source, &mapping, r.Cursor, report.Version)
 	switch {
 	case errors.Is(err, skiff.ErrCursor):
-		return nil, fmt.Errorf("%w: the copy is of %s, and the source is at %s", ErrRestored, r.Cursor, cursor) // without err, which blames the caller
+		return nil, fmt.Errorf("%w: the copy is of %s, and the source is at %s", ErrRestored, r.Cursor, cursor) // omit err, which would blame the caller
 	case errors.Is(err, skiff.ErrCompacted):
 		return nil, fmt.Errorf("the copy is older than the source's history; run the mirror, and verify again: %w", err)
 	case err != nil:
@@ -88,7 +88,7 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 	return report, err
 }
 
-// changedSince returns the keys in the target of all that the source has changed after a cursor, up to a
+// changedSince returns the target keys for all source changes after a cursor, up to and including a
 // version.
 func changedSince(ctx context.Context, source *skiff.DB, n *keyMapping, after skiff.Cursor, upTo uint64) (map[string]bool, error) {
 	changed := map[string]bool{}

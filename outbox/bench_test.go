@@ -15,7 +15,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// benchDir returns a directory on the disk of BENCH_DIR, since the usual one can be in memory.
+// benchDir returns a directory on the disk of BENCH_DIR, since the default temporary directory can
+// be in memory.
 func benchDir(b *testing.B) string {
 	b.Helper()
 	dir, err := os.MkdirTemp(os.Getenv("BENCH_DIR"), "outbox")
@@ -28,7 +29,8 @@ func benchDir(b *testing.B) string {
 
 const benchWriters = 64
 
-// BenchmarkPut has 64 callers that put events of 256 bytes, beside as many that write them to a plain goleveldb with Sync.
+// BenchmarkPut has 64 callers put events of 256 bytes. The baseline is 64 callers that write to a
+// plain goleveldb with Sync.
 func BenchmarkPut(b *testing.B) {
 	event := make([]byte, 256)
 	b.Run("outbox", func(b *testing.B) {
@@ -49,7 +51,7 @@ func BenchmarkPut(b *testing.B) {
 	})
 }
 
-// callers calls do b.N times by 64 goroutines.
+// callers calls do b.N times, from 64 goroutines.
 func callers(b *testing.B, do func(i int) error) {
 	b.Helper()
 	b.ResetTimer()
@@ -90,7 +92,8 @@ func benchCluster(b *testing.B) *skiff.DB {
 	return node.DB()
 }
 
-// BenchmarkDelivery delivers events of 256 bytes to a cluster of one, beside a program that writes the same batches there.
+// BenchmarkDelivery delivers events of 256 bytes to a single-node cluster. The baseline writes the
+// same batches directly.
 func BenchmarkDelivery(b *testing.B) {
 	event := make([]byte, 256)
 	b.Run("outbox", func(b *testing.B) {
@@ -128,7 +131,7 @@ func BenchmarkDelivery(b *testing.B) {
 		b.ResetTimer()
 		for i := range b.N {
 			batch.Put(keyOf(nil, begun.Add(time.Duration(i)), part), event)
-			if batch.Len() == batchBytes/350 || i == b.N-1 { // about as many as the outbox has in one
+			if batch.Len() == batchBytes/350 || i == b.N-1 { // about the size of an outbox's batch
 				if err := db.Write(&batch, nil); err != nil {
 					b.Fatal(err)
 				}

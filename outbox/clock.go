@@ -10,10 +10,12 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// maxAhead is how far the time of an event may be ahead of all clocks.
+// maxAhead is how far an event's timestamp may be ahead of both the local and the cluster's clock
+// before it counts as wrong.
 const maxAhead = 24 * time.Hour
 
-// clusterTime returns the time of the cluster's latest write, and zero if it is not known. The clock of this machine can be wrong by years.
+// clusterTime returns the time of the cluster's latest write, or zero if it is unknown. It is used
+// because the local clock can be wrong by years.
 func clusterTime(ctx context.Context, db *skiff.DB) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -24,7 +26,7 @@ func clusterTime(ctx context.Context, db *skiff.DB) (time.Time, error) {
 	return timeOf(ctx, db, stats.AppliedIndex)
 }
 
-// timeOf returns when a version was written, and zero if it is not known.
+// timeOf returns when a version was written, or zero if that is unknown.
 func timeOf(ctx context.Context, db *skiff.DB, version uint64) (time.Time, error) {
 	written, err := db.TimeOf(ctx, version)
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -33,15 +35,16 @@ func timeOf(ctx context.Context, db *skiff.DB, version uint64) (time.Time, error
 	return written, err
 }
 
-// isAhead reports whether a time is more than a day ahead of both this machine's clock and the cluster's, and returns the latter. The
-// machine's alone does not count: without a battery, it begins in 1970.
+// isAhead reports whether t is more than maxAhead ahead of both the local clock and the cluster's
+// clock. If so, now is the cluster's time. The local clock alone is not trusted: without a battery,
+// it starts in 1970.
 func (d *delivery) isAhead(ctx context.Context, t time.Time) (now time.Time, ahead bool, err error) {
 	if t.Before(d.spool.clock().Add(maxAhead)) {
 		return now, false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	version, err := d.db.InBackground().WriteIf(ctx, nil) // the latest write can be days old
+	version, err := d.db.InBackground().WriteIf(ctx, nil) // an empty write, as the latest one can be days old
 	if err == nil {
 		now, err = timeOf(ctx, d.db, version)
 	}
@@ -51,8 +54,9 @@ func (d *delivery) isAhead(ctx context.Context, t time.Time) (now time.Time, ahe
 	return now, err == nil && !now.IsZero() && t.After(now.Add(maxAhead)), err
 }
 
-// correctTime begins a new part if the clock was once far ahead: otherwise, all later events would have wrong times, too. It reports whether
-// it did.
+// correctTime starts a new part with a corrected timestamp if the local clock was once far ahead,
+// and reports whether it did. Timestamps never decrease within a part, so all later events would
+// otherwise have wrong times too.
 func (d *delivery) correctTime(ctx context.Context) (corrected bool, err error) {
 	last := d.spool.lastTime()
 	now, ahead, err := d.isAhead(ctx, last)
@@ -74,14 +78,15 @@ func (s *spool) clock() time.Time {
 	return s.now()
 }
 
-// lastTime returns the time after which the next event comes.
+// lastTime returns the lower bound for the timestamp of the next event.
 func (s *spool) lastTime() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return time.Unix(0, s.put.Time)
 }
 
-// restartAt begins a part whose events come after a time, instead of after all earlier ones.
+// restartAt starts a new part, and resets the lower bound for timestamps to t. Later events can
+// then sort before earlier events.
 func (s *spool) restartAt(t time.Time) error {
 	s.writer.Lock()
 	defer s.writer.Unlock()

@@ -20,7 +20,7 @@ func setClock(b *Outbox, to time.Time) {
 	b.spool.now = func() time.Time { return to.Add(time.Since(set)) }
 }
 
-// safeLog is a log that is read while others write to it.
+// safeLog is a log buffer that is safe for concurrent use.
 type safeLog struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -38,8 +38,8 @@ func (l *safeLog) has(text string) bool {
 	return strings.Contains(l.text.String(), text)
 }
 
-// A clock that was decades ahead does not give wrong times for decades, whether the outbox stayed connected or not, and whether it had
-// events.
+// Timestamps recover after the clock was decades ahead, with or without a reopen, and with or
+// without events.
 func TestClockWasDecadesAhead(t *testing.T) {
 	testmode.OnlyFull(t)
 	for name, events := range map[string][]string{"with events": {"a", "b"}, "without": nil} {
@@ -60,7 +60,7 @@ func TestClockWasDecadesAhead(t *testing.T) {
 					defer func() { closed(t, b) }()
 					setClock(b, time.Now())
 					time.Sleep(2 * reportEvery)
-					if !again || events != nil { // otherwise nothing is left of the wrong time
+					if !again || events != nil { // otherwise the wrong time was never stored
 						if !log.has("readers may have gone past") {
 							t.Error("there is no warning")
 						}
@@ -79,7 +79,8 @@ func TestClockWasDecadesAhead(t *testing.T) {
 	}
 }
 
-// A machine without a battery starts in 1970. Then the time that the outbox has stored is the right one, and stays in use.
+// A machine without a battery starts in 1970. The outbox's stored timestamp is then correct, and
+// stays in use.
 func TestClockStartsIn1970(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -97,7 +98,8 @@ func TestClockStartsIn1970(t *testing.T) {
 	})
 }
 
-// The latest write of a cluster can be days older than the events of an outbox that was offline. Then their times are right, too.
+// The cluster's latest write can be days older than the events of an outbox that was offline. Their
+// timestamps must not be taken for wrong.
 func TestClockStartsIn1970AfterQuietDays(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -108,7 +110,7 @@ func TestClockStartsIn1970AfterQuietDays(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.SetClock(0, 2*maxAhead)
-		time.Sleep(2 * time.Minute) // until the cluster follows its clocks
+		time.Sleep(2 * time.Minute) // until the cluster's time has caught up with the clock
 		setClock(b, time.Now().Add(2*maxAhead))
 		key := put(t, b, "a")[0]
 		setClock(b, time.Unix(0, 0))

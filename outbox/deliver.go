@@ -16,22 +16,22 @@ import (
 )
 
 const (
-	// A batch has at most this many events, and about so many bytes.
+	// Limits of a batch. A single event may exceed batchBytes.
 	batchEvents = 4096
 	batchBytes  = 1 << 20
 
-	// requestTimeout is how long the cluster may take for a batch until the outbox tries again.
+	// requestTimeout limits each request to the cluster, such as the write of a batch.
 	requestTimeout = time.Minute
-	// slowAfter is the time after which the status says that the cluster does not answer.
+	// slowAfter is how long an attempt may take before Status reports the cluster as unresponsive.
 	slowAfter = 10 * time.Second
-	// reportEvery is how often an outbox without events writes that it has none.
+	// reportEvery is the interval at which an idle outbox updates its position.
 	reportEvery = time.Minute
 )
 
-// retry is how long the delivery pauses after an error: from half a second to 16 s.
+// retry is the backoff after a delivery error: from 0.5 s to 16 s.
 var retry = session.RetryPolicy{Wait: time.Second}
 
-// deliver delivers events until ctx ends.
+// deliver delivers events until ctx is done, and reconnects after each error.
 func (b *Outbox) deliver(ctx context.Context) {
 	b.setAttemptStart(time.Now())
 	for try := 0; ; try++ {
@@ -46,7 +46,7 @@ func (b *Outbox) deliver(ctx context.Context) {
 	}
 }
 
-// report stores why the delivery does not go on, or nil, and logs each change.
+// report records the result of a delivery attempt, wakes Flush, and logs if the error has changed.
 func (b *Outbox) report(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -62,18 +62,20 @@ func (b *Outbox) report(err error) {
 	}
 }
 
-// deliverTo connects, and delivers events until there is an error. It calls works when some have arrived.
+// deliverTo connects, and delivers events until an error occurs. It calls works after each
+// successful step.
 func (b *Outbox) deliverTo(ctx context.Context, works func()) (err error) {
 	db, err := b.connect(ctx)
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
-	defer func() { _ = db.Close() }() // the first error says why
+	defer func() { _ = db.Close() }() // keep the original error
 	if err := checkLeader(ctx, db); err != nil {
 		return err
 	}
 	d := &delivery{Outbox: b, db: db}
-	// Without the right to do that, the delivery fails too, with an error that is the same each time.
+	// ErrDenied is ignored here. The delivery then fails too, with an error text that is the same
+	// on every attempt.
 	if err := removeOld(ctx, db, b.options.Prefix); err != nil && !errors.Is(err, skiff.ErrDenied) {
 		return err
 	}
@@ -92,8 +94,9 @@ func (b *Outbox) deliverTo(ctx context.Context, works func()) (err error) {
 	}
 }
 
-// checkLeader returns an error if the cluster has no leader, so that the status can name that cause.
-// The requests of a delivery would wait for one in silence. It leaves other errors to them.
+// checkLeader returns an error if the cluster has no leader, so that Status can report the cause.
+// The delivery's requests would just block. checkLeader ignores other errors, which those requests
+// report themselves.
 func checkLeader(ctx context.Context, db *skiff.DB) error {
 	ctx, cancel := context.WithTimeout(ctx, slowAfter/2)
 	defer cancel()
@@ -106,19 +109,19 @@ func checkLeader(ctx context.Context, db *skiff.DB) error {
 	return nil
 }
 
-// delivery delivers events by one connection.
+// delivery is the state of delivering events over one connection.
 type delivery struct {
 	*Outbox
 	db       *skiff.DB
 	part     part
-	position *position // of part; nil if not known
-	reported time.Time // when a position was last written by this connection
+	position *position // position of part; nil if it must be read
+	reported time.Time // when this connection last wrote a position
 
-	delivered  []spooledEvent // that are still in the spool
-	prefetched *batch         // read while the one before it was written; nil if none was
+	delivered  []spooledEvent // delivered, but not yet removed from the spool
+	prefetched *batch         // the next batch, read during the previous write; may be nil
 }
 
-// batch has events of one part, or why they cannot be read.
+// batch holds events of one part, or the error from reading them.
 type batch struct {
 	events []spooledEvent
 	of     part
@@ -179,7 +182,7 @@ func (d *delivery) step(ctx context.Context) error {
 		d.delivered = events
 		return d.drop()
 	}
-	// The disk works while the cluster does.
+	// Overlap disk and network: drop the previous batch and prefetch the next during the write.
 	var ahead batch
 	var reading sync.WaitGroup
 	most := d.batchLimit
@@ -201,10 +204,10 @@ func (d *delivery) step(ctx context.Context) error {
 		d.prefetched = &ahead
 		return nil
 	}
-	return d.drop() // Flush may wait for it, or step has to finish the part first
+	return d.drop() // drop now: Flush may be waiting, or the part may be complete
 }
 
-// loadPosition reads the position of a part.
+// loadPosition reads a part's position from the cluster, and makes that part the current one.
 func (d *delivery) loadPosition(ctx context.Context, of part) error {
 	p, err := readPosition(ctx, d.db, of.positionKey())
 	if err == nil {
@@ -213,7 +216,8 @@ func (d *delivery) loadPosition(ctx context.Context, of part) error {
 	return err
 }
 
-// write writes events and their position. It returns false if the position has to be read again, or the batch has to be smaller.
+// write writes events and the new position atomically. It returns false without an error if the
+// step must be retried, with a reloaded position or a smaller batch.
 func (d *delivery) write(ctx context.Context, events []spooledEvent, watermark time.Time) (delivered bool, err error) {
 	var b leveldb.Batch
 	for _, e := range events {
@@ -241,7 +245,7 @@ func (d *delivery) write(ctx context.Context, events []spooledEvent, watermark t
 		}
 		return true, nil
 	case errors.Is(err, skiff.ErrConflict):
-		d.position = nil // another copy of the outbox has delivered events, or an earlier attempt of this one
+		d.position = nil // a copy of the outbox, or an earlier attempt, has moved the position
 		return false, nil
 	case errors.Is(err, skiff.ErrRejected) && len(events) > 1:
 		d.batchLimit = (len(events) + 1) / 2
@@ -252,7 +256,8 @@ func (d *delivery) write(ctx context.Context, events []spooledEvent, watermark t
 	return false, fmt.Errorf("deliver %q: %w", events[0].key, err)
 }
 
-// idle reports that everything is delivered if that is due, and waits for events.
+// idle handles an empty spool. If a report is due, idle writes a position which states that all
+// events before now are delivered. Otherwise it waits for events, or until a report is due.
 func (d *delivery) idle(ctx context.Context, now time.Time) error {
 	p := d.position
 	if time.Since(d.reported) >= reportEvery || p.version == 0 {
@@ -286,7 +291,8 @@ func (d *delivery) idle(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// removeReplaced ends the position of a part that never had an event. Otherwise the outbox would be listed twice.
+// removeReplaced closes the position of an earlier part that never had an event. Otherwise List
+// would return the outbox twice.
 func (d *delivery) removeReplaced(ctx context.Context) error {
 	key, err := d.spool.replaced()
 	if err != nil || key == nil {
@@ -302,7 +308,7 @@ func (d *delivery) removeReplaced(ctx context.Context) error {
 	return err
 }
 
-// finish notes in the cluster that a part is complete, and forgets it here.
+// finish marks a fully delivered part as done in the cluster, and removes the part from the spool.
 func (d *delivery) finish(ctx context.Context, of part) error {
 	if err := d.loadPosition(ctx, of); err != nil {
 		return err
@@ -310,7 +316,7 @@ func (d *delivery) finish(ctx context.Context, of part) error {
 	if d.position.version > 0 && !d.position.Done {
 		err := d.closePosition(ctx, of.positionKey(), *d.position)
 		if errors.Is(err, skiff.ErrConflict) {
-			return nil // step does it again
+			return nil // the next step retries
 		}
 		if err != nil {
 			return err
@@ -320,8 +326,9 @@ func (d *delivery) finish(ctx context.Context, of part) error {
 	return d.spool.forgetPart()
 }
 
-// closePosition ends the position of a part, and begins that of the part which is delivered next, in one write. So the outbox is always listed:
-// readers would not wait for one whose connection is lost in between.
+// closePosition closes the position of a part, and creates the position of the next part in the
+// same write. So List always includes the outbox. If the connection failed between two separate
+// writes, readers would stop waiting for this outbox.
 func (d *delivery) closePosition(ctx context.Context, key []byte, p position) error {
 	to, now := d.spool.nextPart(), time.Now()
 	next, err := readPosition(ctx, d.db, to.positionKey())
@@ -329,7 +336,7 @@ func (d *delivery) closePosition(ctx context.Context, key []byte, p position) er
 		return err
 	}
 	var own leveldb.Batch
-	if p.Last > 0 { // a copy of the directory can have its events
+	if p.Last > 0 { // keep it: a copy of the directory may still hold these events
 		last := p
 		last.Done, last.Reported, last.Pending = true, now, 0
 		own.Put(key, last.encode())
@@ -356,11 +363,12 @@ func (d *delivery) closePosition(ctx context.Context, key []byte, p position) er
 	return d.spool.setIdle(to)
 }
 
-// cloned reports whether another machine has delivered other events as those of this part. It is a clone that was made while
-// this one ran: both go on with the same part and the same numbers.
+// cloned reports whether another machine has delivered different events for this part. That happens
+// if a running machine is cloned: both machines continue with the same part and the same sequence
+// numbers.
 func (d *delivery) cloned(events []spooledEvent) bool {
 	if d.position.Last > 0 && d.spool.isLastPart(d.part) && !d.sent[string(d.position.Key)] {
-		return true // only this process writes into the part
+		return true // the position has a key that this process never sent
 	}
 	for _, e := range events {
 		if e.number == d.position.Last {
@@ -370,7 +378,8 @@ func (d *delivery) cloned(events []spooledEvent) bool {
 	return false
 }
 
-// forkPart gives the events of a clone a part of their own. Those that the other machine has, too, come again.
+// forkPart moves the undelivered events of a cloned outbox to a new part. Events that both machines
+// hold can be delivered twice.
 func (d *delivery) forkPart() error {
 	d.options.Logger.Warn("this outbox was cloned while it ran; events that both machines have may come again", "outbox", d.spool.dir, "name", d.part.name)
 	d.position, d.prefetched = nil, nil

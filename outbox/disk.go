@@ -16,15 +16,17 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// diskReserve is the room on the disk that events leave free. Without any, the database cannot be opened, so events that wait could
-// not be delivered and removed.
+// diskReserve is the disk space, in bytes, that Put leaves free. goleveldb cannot be opened on a
+// full disk, so pending events could then be neither delivered nor removed.
 const diskReserve = 64 << 20
 
-// compactEvery is after how many bytes of delivered events the disk gets their room back, or after more while many wait, since these
-// may be copied. The database does it by itself only when much is written.
+// compactEvery is the minimum number of delivered bytes between two manual compactions, which
+// reclaim disk space. With a larger backlog the threshold is the backlog's size, because a
+// compaction may rewrite the pending events. goleveldb compacts by itself only after many writes.
 const compactEvery = 8 << 20
 
-// checkNew returns an error if the database is another program's. An outbox begins with a part.
+// checkNew returns an error unless the database is empty. It is called if there are no parts. An
+// outbox writes a part first, so any other key belongs to another program.
 func (s *spool) checkNew() error {
 	it := s.db.NewIterator(nil, nil)
 	defer it.Release()
@@ -34,7 +36,7 @@ func (s *spool) checkNew() error {
 	return it.Error()
 }
 
-// open opens the database. The caller holds disk, unless nobody else uses the spool.
+// open opens the database. The caller holds s.disk, unless the spool is not shared yet.
 func (s *spool) open() error {
 	files, err := s.files()
 	if err != nil {
@@ -52,7 +54,7 @@ func (s *spool) open() error {
 // closeDB closes the database.
 func (s *spool) closeDB() error {
 	s.compaction.Wait()
-	_ = s.reopen() // which removes events whose Put has returned an error
+	_ = s.reopen() // removes events whose Put has failed
 	s.disk.Lock()
 	defer s.disk.Unlock()
 	if s.db == nil {
@@ -64,7 +66,7 @@ func (s *spool) closeDB() error {
 	return err
 }
 
-// get decodes a record. Without one, v stays as it is.
+// get decodes the JSON value of key into v. If the key does not exist, v is unchanged.
 func get(db *leveldb.DB, key []byte, v any) error {
 	text, err := db.Get(key, nil)
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -77,12 +79,12 @@ func get(db *leveldb.DB, key []byte, v any) error {
 }
 
 func encode(c counters) []byte {
-	text, _ := json.Marshal(c) // it has numbers only
+	text, _ := json.Marshal(c) // cannot fail: only numbers
 	return text
 }
 
-// use calls do with the database. After an error, goleveldb refuses all writes, so the database is opened again for the next
-// call.
+// use calls do with the database. goleveldb refuses all writes after an error, so use then closes
+// the database, and the next call reopens it.
 func (s *spool) use(do func(*leveldb.DB) error) error {
 	s.disk.RLock()
 	if s.db == nil {
@@ -104,18 +106,21 @@ func (s *spool) use(do func(*leveldb.DB) error) error {
 	s.disk.Lock()
 	defer s.disk.Unlock()
 	if s.db == db && db != nil {
-		_ = errors.Join(db.Close(), s.opened.Close()) // the first error says why
+		_ = errors.Join(db.Close(), s.opened.Close()) // keep the original error
 		s.db = nil
 	}
 	return fmt.Errorf("outbox %s: %w", s.dir, err)
 }
 
-// errOtherDisk means that a disk has gone, such as one that was unmounted, and that the directory is another one.
+// errOtherDisk means that acknowledged events are missing after a reopen, for example because the
+// disk was unmounted and the path now leads to another directory.
 var errOtherDisk = errors.New("the directory has lost events that were stored; if another disk is mounted there, put the first one back")
 
-// reopen opens the database after an error. Events whose Put has returned that error can be on the disk nevertheless, and
-// are removed: their callers may have put them again. The removal of delivered events is not synced, so it can be undone, or done
-// although it has returned an error. Here it is done and synced, before a part that they belong to is forgotten.
+// reopen opens the database after an error, and reconciles it with the state in memory:
+//   - Events whose Put has failed can be on disk anyway. They are removed, because their callers
+//     may have put them again.
+//   - The removal of delivered events is not synced. It may have been lost, or applied despite an
+//     error. reopen repeats and syncs it before the events' part can be forgotten.
 func (s *spool) reopen() error {
 	s.disk.Lock()
 	defer s.disk.Unlock()
@@ -129,7 +134,7 @@ func (s *spool) reopen() error {
 	made := len(s.parts) > 0
 	s.mu.Unlock()
 	if !made {
-		return nil // it has failed while it was made, and without a part it would be no outbox
+		return nil // creation failed; writing keys without a part would make checkNew refuse it
 	}
 	if err := s.restore(); err != nil {
 		_ = errors.Join(s.db.Close(), s.opened.Close())
@@ -139,9 +144,10 @@ func (s *spool) reopen() error {
 	return nil
 }
 
-// restore makes the database agree with put, gone and parts. These change only while disk is held.
+// restore makes the database match put, dropped and parts. The caller holds s.disk exclusively,
+// which keeps other writers out.
 func (s *spool) restore() error {
-	var put, dropped counters // on the disk
+	var put, dropped counters // the values on disk
 	if err := errors.Join(get(s.db, putKey, &put), get(s.db, droppedKey, &dropped)); err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// A full outbox, or a full disk, refuses events and keeps what it has.
+// A full outbox, or a full disk, refuses new events and keeps the stored events.
 func TestFull(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -58,7 +58,7 @@ func TestFull(t *testing.T) {
 	})
 }
 
-// Events do not take the last room on a disk, which their delivery needs.
+// Put leaves a reserve of disk space, which the delivery needs.
 func TestLeavesRoomOnTheDisk(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -81,7 +81,7 @@ func TestLeavesRoomOnTheDisk(t *testing.T) {
 	})
 }
 
-// The disk gets the room of delivered events back.
+// The disk space of delivered events is reclaimed.
 func TestGivesRoomBack(t *testing.T) {
 	testmode.OnlyFull(t)
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
@@ -101,12 +101,12 @@ func TestGivesRoomBack(t *testing.T) {
 			t.Errorf("the tables have %d bytes, %v", sizes.Sum(), err)
 		}
 		closed(t, b)
-		time.Sleep(2 * time.Second) // a goroutine of goleveldb ends a second after Close, and the clock stops with the test
+		time.Sleep(2 * time.Second) // a goleveldb goroutine exits a second after Close, and the fake clock stops with the test
 	})
 }
 
-// A machine with an outbox crashes at any of its writes, while it puts events and delivers them. Each event whose Put has
-// returned is in the cluster once, in order. One whose Put was interrupted can be.
+// The machine crashes at each of its disk writes, while it puts and delivers events. Each
+// acknowledged event arrives exactly once, in order. An event whose Put was interrupted may arrive.
 func TestCrashes(t *testing.T) {
 	testmode.OnlyFull(t)
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
@@ -160,8 +160,8 @@ func TestCrashes(t *testing.T) {
 	})
 }
 
-// If the disk of an outbox goes away, and its directory is an empty one after that, the outbox does not go on there: what it has
-// acknowledged is on the other disk.
+// If the outbox's disk is unmounted, the outbox does not continue in the empty directory: its
+// acknowledged events are on the other disk.
 func TestAnotherDisk(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -214,7 +214,8 @@ func TestFailedPut(t *testing.T) {
 	})
 }
 
-// Who gives up while another event is written may use the buffer again, and the event is not stored.
+// A Put that is canceled while another event is being written does not store its event, and the
+// caller may reuse the buffer.
 func TestPutThatGivesUp(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -246,8 +247,9 @@ func TestPutThatGivesUp(t *testing.T) {
 	})
 }
 
-// A disk that loses power while events are removed from it has them again, and may have lost what the outbox wrote about them. The
-// outbox goes on with that disk, and delivers no event again, also if a reader has deleted it.
+// After a power loss, removed events can reappear on disk, and the outbox's metadata about them can
+// be lost. The outbox continues with that disk, and delivers no event twice, even if a reader has
+// deleted it.
 func TestDeliveredEventsReappear(t *testing.T) {
 	testmode.OnlyFull(t)
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
@@ -264,7 +266,7 @@ func TestDeliveredEventsReappear(t *testing.T) {
 				p.disk.CrashAfter(1 + n)
 				p.offline.Store(false)
 				flushed(t, b)
-				time.Sleep(time.Minute) // then the outbox has finished the former part
+				time.Sleep(time.Minute) // lets the outbox finish the previous part
 				p.disk.CrashAfter(0)
 				closed(t, b)
 				for _, key := range keys {
@@ -288,7 +290,8 @@ func TestDeliveredEventsReappear(t *testing.T) {
 	})
 }
 
-// A disk can remove delivered events and return an error nevertheless. Then nothing waits for them any more.
+// The removal of delivered events can succeed although the disk returns an error. The events must
+// then not count as pending.
 func TestRemovalWithAnError(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -311,7 +314,7 @@ func TestRemovalWithAnError(t *testing.T) {
 	})
 }
 
-// An outbox whose disk fails while it is made can be opened later.
+// An outbox whose disk fails during its creation can be opened later.
 func TestFailsWhileItIsMade(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		for failed, n := true, 1; failed; n++ {

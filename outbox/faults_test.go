@@ -24,8 +24,9 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Machines with outboxes are killed at any write, cut off for long, filled up, copied, and put back to older states, while the
-// cluster has faults of its own. A reader that goes by cursor, and deletes what it has read, sees each event once, in the order
+// Machines with outboxes crash at any write, lose their connection for a long time, fill their
+// disks, and are copied and rolled back, while the cluster has its own faults. A reader that
+// follows a cursor, and deletes the events it has read, sees each event exactly once, in the order
 // of the Puts.
 func TestOutboxesUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
@@ -82,14 +83,14 @@ type reader struct {
 	seen  map[string]int // the number of the last event, by the name of its machine
 	all   map[string]bool
 	count int
-	begun chan struct{} // closed when it will see all events
+	begun chan struct{} // closed once its watch has started
 }
 
 func (r *reader) read(ctx context.Context) {
 	begin := sync.OnceFunc(func() { close(r.begun) })
 	for cursor := skiff.Cursor(""); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 		for c, err := range r.db.Watch(ctx, util.BytesPrefix([]byte("events/")), skiff.After(cursor), skiff.WithState(), skiff.ProgressEvery(100*time.Millisecond)) {
-			if errors.Is(err, skiff.ErrCompacted) { // when all nodes have lost their disks, one after the other
+			if errors.Is(err, skiff.ErrCompacted) { // happens if all nodes have lost their disks, one after the other
 				cursor = ""
 			}
 			if err != nil {
@@ -101,7 +102,7 @@ func (r *reader) read(ctx context.Context) {
 				if !change.Deleted && (!c.Copy || !r.has(string(change.Value))) {
 					r.see(string(change.Value))
 					if r.count%2 == 0 {
-						_ = r.db.Delete(change.Key, nil) // if it stays, nothing is wrong
+						_ = r.db.Delete(change.Key, nil) // a failed deletion is harmless
 					}
 				}
 			}
@@ -127,15 +128,15 @@ func (r *reader) see(event string) {
 	r.count++
 }
 
-// shaken is a machine with mishaps.
+// shaken is a machine into which faults are injected.
 type shaken struct {
 	*place
 	rnd     *rand.Rand
 	name    string
 	last    int          // the number of the last event
-	sure    map[int]bool // events whose Put has returned nil, and which the disk still had, or the cluster has
+	sure    map[int]bool // acknowledged events that must arrive, as no rollback can have lost them
 	copied  *simdisk.Copy
-	before  int // last when copied was made
+	before  int // the value of last when copied was made
 	mishaps [3]int
 	story   []string
 	copies  sync.WaitGroup
@@ -143,7 +144,7 @@ type shaken struct {
 
 func (m *shaken) log(what string) { m.story = append(m.story, fmt.Sprint(m.last, " ", what)) }
 
-// run runs the machine until ctx ends.
+// run runs the machine until ctx is done.
 func (m *shaken) run(ctx context.Context) {
 	m.sure = map[int]bool{}
 	defer m.copies.Wait()
@@ -156,16 +157,16 @@ func (m *shaken) run(ctx context.Context) {
 			m.log("kept a copy")
 		case 1:
 			if m.copied != nil {
-				m.copies.Wait() // they have earlier events than those that will follow
+				m.copies.Wait() // the copies hold events that precede the next ones
 				m.disk.PutBack(*m.copied)
 				for n := m.before + 1; n <= m.last; n++ {
-					delete(m.sure, n) // gone with the disk, unless it was delivered
+					delete(m.sure, n) // lost in the rollback, unless it was delivered
 				}
 				m.mishaps[1]++
 				m.log(fmt.Sprint("put back the copy of ", m.before))
 			}
 		case 2, 3, 4:
-			m.offline.Store(false) // so that both deliver what waits
+			m.offline.Store(false) // so that both deliver the pending events
 			m.beginCopy(ctx)
 		}
 		m.disk.CrashAfter(1 + m.rnd.IntN(500))
@@ -212,8 +213,8 @@ func (m *shaken) process(ctx context.Context) {
 	m.log(fmt.Sprint("ended: ", err))
 }
 
-// beginCopy runs a copy of the machine's directory for a while, beside the machine. It delivers the same events, and some of its
-// own.
+// beginCopy runs a copy of the machine's directory for a while, in parallel with the machine. The
+// copy delivers the same events, and some of its own.
 func (m *shaken) beginCopy(ctx context.Context) {
 	m.mishaps[2]++
 	m.log("a copy runs")
@@ -237,7 +238,7 @@ func (m *shaken) beginCopy(ctx context.Context) {
 	})
 }
 
-// settle delivers what waits.
+// settle delivers the pending events.
 func (m *shaken) settle() {
 	m.disk.CrashAfter(0)
 	m.offline.Store(false)

@@ -9,13 +9,14 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// timeFormat sorts as times do. All of them have the same length.
+// timeFormat has a fixed width, so its lexical order is chronological.
 const timeFormat = "2006-01-02T15:04:05.000000000Z"
 
 // partLength is the length of a part's name: 65 random bits.
 const partLength = 13
 
-// newPart returns the name of a part. Each Open begins one, so the keys of an outbox differ from those of its copies.
+// newPart returns a random part name. Each Open starts a new part, so copies of an outbox's
+// directory generate different keys.
 func newPart() string { return strings.ToLower(rand.Text())[:partLength] }
 
 // keyOf returns the key of an event.
@@ -24,8 +25,8 @@ func keyOf(prefix []byte, at time.Time, part string) []byte {
 	return append(append(at.UTC().AppendFormat(key, timeFormat), '-'), part...)
 }
 
-// Between returns the range of the keys of events that were put from one time on, and before another one, by all outboxes
-// with a prefix. The times are those of the machines where the outboxes are.
+// Between returns the key range of the events that were put at or after from, and before to, by all
+// outboxes with the given prefix. Timestamps come from the clocks of the outboxes' machines.
 func Between(prefix []byte, from, to time.Time) *util.Range {
 	limit := func(t time.Time) []byte { return t.UTC().AppendFormat(slices.Clone(prefix), timeFormat) }
 	return &util.Range{Start: limit(from), Limit: limit(to)}

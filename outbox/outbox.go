@@ -1,21 +1,23 @@
 // Package outbox is a durable store-and-forward queue for events. It suits machines that are often
-// offline, such as sensors and tills, and services whose writes must not wait for the cluster.
+// offline, such as sensors and point-of-sale terminals, and services whose writes must not wait for
+// the cluster.
 //
-// [Outbox.Put] returns when an event is on the disk of this machine. The outbox delivers events in the background. Each event arrives
-// in the cluster once, in the order of the Puts, despite crashes of either side and weeks without a connection.
+// [Outbox.Put] returns when an event is on the local disk. The outbox delivers events in the
+// background. Each event arrives in the cluster exactly once, in the order of the Puts, despite
+// crashes of either side and weeks without a connection.
 //
 //	box, err := outbox.Open("/var/lib/till/outbox", func(ctx context.Context) (*skiff.DB, error) {
 //		return skiff.Dial(ctx, []string{"db-1.example:9490"}, skiff.DialOptions{})
 //	}, outbox.Options{Prefix: []byte("sales/")})
 //
-// An event that was put survives a crash of this machine. If the machine loses its disk, events that were not delivered are lost. If
-// that is not enough, write to the cluster directly.
+// A stored event survives a crash of the machine, but undelivered events are lost if its disk is
+// lost. If you need more durability, write to the cluster directly.
 //
 // # Reading events
 //
-// The keys of events begin with the prefix and the time of the Put, see [Between]. Events can arrive weeks late, so a reader
-// must continue by the cursor of [skiff.DB.Watch], and not by the last key. [List] returns the time up to which each outbox has
-// delivered everything.
+// An event's key starts with the prefix and the time of the Put; see [Between]. Events can arrive
+// weeks late, so a reader must resume from the cursor of [skiff.DB.Watch], not from the last key.
+// [List] returns the time up to which each outbox has delivered all events.
 package outbox
 
 import (
@@ -39,22 +41,24 @@ import (
 
 // Options configures an [Outbox]. The zero value of each field means its default.
 type Options struct {
-	// Prefix begins the keys of all events, and what the cluster stores about the outbox. A client with the right to write there
-	// needs no other right. If it is nil, the outbox has the prefix of the last Open, and a new one has none. Events that wait
-	// keep theirs.
+	// Prefix is the key prefix of all events, and of the outbox's delivery position in the cluster.
+	// Write permission for this prefix is the only permission needed. nil means the prefix of the
+	// previous Open, or no prefix for a new outbox. Pending events keep the prefix that they were
+	// put with.
 	Prefix []byte
-	// MaxBytes is how many bytes of events may wait for their delivery, where each counts 100 more than it has. Default 1 GiB.
+	// MaxBytes limits the total size of pending events. Each event counts as its size plus 100
+	// bytes. Default 1 GiB.
 	MaxBytes int64
-	// MaxEvent is the maximum size of an event in bytes. Default 1 MiB. The cluster has a limit of its own for values,
-	// see [skiff.Limits].
+	// MaxEvent is the maximum size of an event in bytes. Default 1 MiB. The cluster's limit for
+	// values also applies; see [skiff.Limits].
 	MaxEvent int
-	// Logger gets a record when the delivery stops, with the reason, and when it continues. Default: no logging.
+	// Logger logs when delivery stalls, with the reason, and when it resumes. Default: no logging.
 	Logger *slog.Logger
 }
 
 // Errors of [Outbox.Put]. The event was not stored.
 var (
-	// ErrFull means that too many events wait, see Options.MaxBytes.
+	// ErrFull means that the pending events would exceed Options.MaxBytes.
 	ErrFull = errors.New("the outbox is full")
 	// ErrTooLarge means that an event is larger than Options.MaxEvent.
 	ErrTooLarge = skiff.ErrTooLarge
@@ -62,8 +66,8 @@ var (
 	ErrClosed = errors.New("the outbox is closed")
 )
 
-// Outbox stores events, and delivers them to a cluster. It is safe for concurrent use. One process can have a directory open
-// at a time.
+// Outbox stores events, and delivers them to a cluster. It is safe for concurrent use. Only one
+// process at a time can open a directory.
 type Outbox struct {
 	options Options
 	connect func(context.Context) (*skiff.DB, error)
@@ -71,29 +75,34 @@ type Outbox struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	// For the delivery only: which events let the writes of others go first, since all outboxes come at once after an outage;
-	// how many events the next batch has, fewer after a refusal and on a slow line; and the last keys of the batches that were
-	// sent, from the latest one that has arrived on.
+	// Used only by the delivery goroutine:
+	//   - catchUp selects the backlog, which is sent as background writes, because all outboxes
+	//     reconnect at once after an outage.
+	//   - batchLimit is the maximum number of events in the next batch. It shrinks after a
+	//     rejection or a timeout.
+	//   - sent holds the last key of the latest acknowledged batch, and of each batch sent since.
 	catchUp    *backlog.CatchUp
 	batchLimit int
 	sent       map[string]bool
 
 	mu           sync.Mutex
-	lastErr      error         // why the latest attempt to deliver has failed, nil if it has not
-	attemptStart time.Time     // when the present attempt began, zero while there are no events
-	changed      chan struct{} // closed when events are delivered, or trouble changes
+	lastErr      error         // error of the latest delivery attempt; nil after a success
+	attemptStart time.Time     // start of the current attempt; zero while idle
+	changed      chan struct{} // closed and replaced after each delivery step or error
 }
 
-// Open opens the outbox in a directory, and creates it if necessary. It needs no connection: connect is called in the
-// background, again and again, until it returns a handle. The outbox closes the handle. On a member of the cluster, connect
-// returns [skiff.Node.DB].
+// Open opens the outbox in a directory, and creates it if necessary. Open needs no connection:
+// connect is retried in the background until it returns a handle. The outbox closes that handle. On
+// a cluster member, connect can return [skiff.Node.DB].
 //
-// The error is a [skiff.ErrInUse] if the outbox is open already, and a [skiff.ErrMismatch] if the directory has other data.
+// Open returns [skiff.ErrInUse] if the outbox is already open, and [skiff.ErrMismatch] if the
+// directory contains other data.
 func Open(dir string, connect func(context.Context) (*skiff.DB, error), o Options) (*Outbox, error) {
 	return open(dir, func() (storage.Files, error) { return dirFiles(dir) }, connect, o)
 }
 
-// dirFiles opens the files in a directory, unless they are in use or those of a node.
+// dirFiles opens the files in a directory. It refuses a directory that is in use or belongs to a
+// node.
 func dirFiles(dir string) (storage.Files, error) {
 	if _, err := os.Stat(filepath.Join(dir, "skiff.json")); err == nil {
 		return nil, fmt.Errorf("%w: it has the data of a node", skiff.ErrMismatch)
@@ -132,11 +141,12 @@ func open(dir string, files func() (storage.Files, error), connect func(context.
 	return b, nil
 }
 
-// Put stores an event, and returns the key that it will have in the cluster. When Put returns nil, the event is on this
-// machine's disk, and will be delivered. Otherwise it is not stored, unless ctx has ended: then it may be.
+// Put stores an event, and returns the key that it will have in the cluster. If Put succeeds, the
+// event is on the local disk and will be delivered. After an error the event is not stored, except
+// that it may be stored if ctx is done.
 //
-// Besides [ErrFull], [ErrTooLarge] and [ErrClosed], the error can be that of the disk, such as syscall.ENOSPC, on Linux already
-// when less than 64 MiB are free. Put works again when the disk does.
+// Put returns [ErrFull], [ErrTooLarge], [ErrClosed] or a disk error. On Linux it returns
+// syscall.ENOSPC as soon as less than 64 MiB are free. Put works again once the disk has recovered.
 func (b *Outbox) Put(ctx context.Context, event []byte) (key []byte, err error) {
 	keys, err := b.PutAll(ctx, event)
 	if err != nil {
@@ -145,8 +155,9 @@ func (b *Outbox) Put(ctx context.Context, event []byte) (key []byte, err error) 
 	return keys[0], nil
 }
 
-// PutAll stores several events in their order, which is much faster than as many calls of [Outbox.Put], since the disk syncs
-// once. It returns their keys. After an error, only the first events are stored, as many as there are keys.
+// PutAll stores several events in order, and returns their keys. It syncs the disk once, so it is
+// much faster than separate calls of [Outbox.Put]. After an error, only the first len(keys) events
+// are stored.
 func (b *Outbox) PutAll(ctx context.Context, events ...[]byte) (keys [][]byte, err error) {
 	var large error
 	if i := slices.IndexFunc(events, func(e []byte) bool { return len(e) > b.options.MaxEvent }); i >= 0 {
@@ -159,8 +170,8 @@ func (b *Outbox) PutAll(ctx context.Context, events ...[]byte) (keys [][]byte, e
 	return keys, cmp.Or(err, large)
 }
 
-// Flush waits until all events that were put before are in the cluster. If ctx ends earlier, the error also has the reason
-// why the delivery does not go on.
+// Flush waits until all events put before the call are in the cluster. If ctx is done first, the
+// error includes the reason why delivery is stalled.
 func (b *Outbox) Flush(ctx context.Context) error {
 	last := b.spool.lastPut()
 	for {
@@ -180,16 +191,16 @@ func (b *Outbox) Flush(ctx context.Context) error {
 	}
 }
 
-// Pending returns how many events wait for their delivery.
+// Pending returns the number of undelivered events.
 func (b *Outbox) Pending() int64 { return b.spool.pending() }
 
 // Status is the state of an [Outbox].
 type Status struct {
-	Pending int64     `json:"pending"` // events that wait for their delivery
-	Bytes   int64     `json:"bytes"`   // their size
-	Oldest  time.Time `json:"oldest"`  // when the first of them was put; zero if there is none
-	// Trouble is the reason why the delivery has stopped: there is no connection, or the cluster refuses the next event. It is nil while
-	// the delivery works.
+	Pending int64     `json:"pending"` // number of undelivered events
+	Bytes   int64     `json:"bytes"`   // their total size
+	Oldest  time.Time `json:"oldest"`  // when the oldest was put; zero if nothing is pending
+	// Trouble is why delivery is stalled: there is no connection, or the cluster refuses the next
+	// event. It is nil while delivery works.
 	Trouble error `json:"-"`
 }
 
@@ -200,7 +211,7 @@ func (b *Outbox) Status() Status {
 	return s
 }
 
-// deliveryError returns why the delivery does not go on, nil if it does.
+// deliveryError returns why delivery is stalled, or nil.
 func (b *Outbox) deliveryError() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -210,14 +221,14 @@ func (b *Outbox) deliveryError() error {
 	return b.lastErr
 }
 
-// setAttemptStart notes when an attempt to deliver begins, or a zero time while there are no events.
+// setAttemptStart records the start of a delivery attempt. The zero time means idle.
 func (b *Outbox) setAttemptStart(at time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.attemptStart = at
 }
 
-// Close closes the outbox. Events that wait are delivered after the next Open.
+// Close closes the outbox. Pending events are delivered after the next Open.
 func (b *Outbox) Close() error {
 	b.cancel()
 	if !b.spool.stopAccepting() {

@@ -25,12 +25,13 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// place is a machine with an outbox, on a simulated disk, and with a line to the cluster that can be down.
+// place is a machine with an outbox, a simulated disk, and a connection to the cluster that can be
+// down.
 type place struct {
 	t       testing.TB
 	disk    *simdisk.Disk
 	cluster *skifftest.Cluster
-	node    int // that it uses
+	node    int // the node that it connects to
 	offline atomic.Bool
 }
 
@@ -51,7 +52,7 @@ func (p *place) files() (storage.Files, error) {
 		files, err = root.Open("events")
 	}
 	if err == nil {
-		err = root.SetCurrent("events") // which makes the name durable, as storage.DirFiles does
+		err = root.SetCurrent("events") // makes the name durable, as storage.DirFiles does
 	}
 	if err != nil {
 		return nil, errors.Join(err, volume.Close())
@@ -59,7 +60,7 @@ func (p *place) files() (storage.Files, error) {
 	return closing{files, volume}, nil
 }
 
-// closing are files that close their volume, too.
+// closing wraps files so that Close also closes their volume.
 type closing struct {
 	storage.Files
 	volume interface{ Close() error }
@@ -87,7 +88,8 @@ func (p *place) open(o Options) *Outbox {
 	return b
 }
 
-// clone runs what b is now on another machine, with the same part and the same numbers.
+// clone runs a copy of b's current state on another machine, with the same part and sequence
+// numbers.
 func (p *place) clone(b *Outbox, other *place) *Outbox {
 	p.t.Helper()
 	other.disk.PutBack(p.disk.Copy())
@@ -147,7 +149,7 @@ func bubble(t *testing.T, test func(t *testing.T, c *skifftest.Cluster)) {
 	clustertest.Bubble(t, func(t *testing.T) { test(t, skifftest.New(t, 1)) })
 }
 
-// Events are taken without a connection, and are in the cluster afterwards, in order and under the keys that Put has returned.
+// Events are accepted while offline. They arrive later in order, under the keys that Put returned.
 func TestEventsArriveInOrder(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -189,7 +191,8 @@ func TestEventsArriveInOrder(t *testing.T) {
 	})
 }
 
-// A directory can be copied, and put back to an older state: no event is lost or comes twice, also if a reader has deleted it.
+// A directory can be copied and rolled back. No event is lost or delivered twice, even if a reader
+// has deleted it.
 func TestCopiedAndPutBack(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -227,7 +230,7 @@ func TestCopiedAndPutBack(t *testing.T) {
 	})
 }
 
-// A machine is cloned while it runs, and both go on. Neither loses an event.
+// A running machine is cloned, and both machines continue. Neither loses an event.
 func TestCloneOfARunningMachine(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -254,7 +257,8 @@ func TestCloneOfARunningMachine(t *testing.T) {
 	})
 }
 
-// A clock that was ahead is corrected. Until then the cluster had reported that nothing is missing, and no later event is from before.
+// The clock is set back after the outbox has reported all earlier events as delivered. No later
+// event gets a timestamp before that report.
 func TestClockGoesBack(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -327,7 +331,7 @@ func TestOtherDirectories(t *testing.T) {
 	refused(other, skiff.ErrMismatch)
 }
 
-// An outbox without the right to write its prefix reports that, and logs it once.
+// An outbox without write permission for its prefix reports that, and logs it once.
 func TestDenied(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -360,7 +364,7 @@ func TestDenied(t *testing.T) {
 	})
 }
 
-// While the cluster does not answer, the status says so, long before the outbox gives up an attempt.
+// The status reports an unresponsive cluster long before the attempt times out.
 func TestClusterDoesNotAnswer(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		b, err := open("here", newPlace(t, c).files, func(ctx context.Context) (*skiff.DB, error) {
@@ -391,8 +395,8 @@ func TestClusterDoesNotAnswer(t *testing.T) {
 	})
 }
 
-// The cluster refuses an event, because it is too large there, or a mirror owns the keys. It waits with all that come after it, the
-// status says why, and nothing is skipped.
+// The cluster refuses an event because it is too large, or because a mirror owns the keys. That
+// event and all later events stay pending, the status gives the reason, and nothing is skipped.
 func TestRefusedEvent(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -435,7 +439,8 @@ func TestRefusedEvent(t *testing.T) {
 	})
 }
 
-// Each machine of a clone delivers all that only it has, however much the other one has delivered.
+// After cloning, each machine delivers all its own events, however many the other machine has
+// delivered.
 func TestCloneWithManyEvents(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -447,7 +452,7 @@ func TestCloneWithManyEvents(t *testing.T) {
 		clone.offline.Store(true)
 		same := p.clone(b, clone)
 
-		large := strings.Repeat("-", 400<<10) // more than two are no batch
+		large := strings.Repeat("-", 400<<10) // at most two fit into a batch
 		for i := range 4 {
 			put(t, b, fmt.Sprint("b", i, large))
 		}
@@ -471,7 +476,7 @@ func TestCloneWithManyEvents(t *testing.T) {
 	})
 }
 
-// Events that are gone from the disk are reported. Delivery does not look for them without a pause.
+// Events that are missing on disk are reported, and do not make the delivery spin.
 func TestMissingEvents(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -491,7 +496,7 @@ func TestMissingEvents(t *testing.T) {
 	})
 }
 
-// What has piled up lets the writes of others in the cluster go first.
+// A backlog is delivered as background writes.
 func TestBacklogLetsOthersGoFirst(t *testing.T) {
 	testmode.OnlyFull(t)
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
@@ -505,7 +510,7 @@ func TestBacklogLetsOthersGoFirst(t *testing.T) {
 				put(t, b, strings.Repeat("x", 600<<10))
 			}
 			closed(t, b)
-			time.Sleep(time.Second) // the times of events are later than the clock, so that they differ
+			time.Sleep(time.Second) // let the clock pass the timestamps, which were incremented to be unique
 			p.offline.Store(false)
 			begun := time.Now()
 			b = p.open(Options{})

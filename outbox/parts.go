@@ -9,16 +9,20 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 )
 
-// part is a sequence of events whose delivery has one position in the cluster.
+// part is a run of consecutive events, starting at the sequence number first, that has its own
+// delivery position in the cluster. Each Open starts a part with a new random name. So a copied or
+// rolled-back directory can reuse sequence numbers without its new events being taken for
+// duplicates.
 type part struct {
 	first  uint64
-	prefix string // of its position in the cluster, and of the keys of its events
+	prefix string // key prefix of the part's events and of its position
 	name   string
 }
 
 func (p part) encode() []byte { return []byte(p.prefix + p.name) }
 
-// partAt returns the part of an event, and the number of its last event, which can be in the future. The caller holds mu.
+// partAt returns the part that contains a sequence number, and the part's last sequence number. For
+// the newest part, last is the maximum uint64. The caller holds mu.
 func (s *spool) partAt(number uint64) (of part, last uint64) {
 	i := len(s.parts) - 1
 	for i > 0 && s.parts[i].first > number {
@@ -30,7 +34,8 @@ func (s *spool) partAt(number uint64) (of part, last uint64) {
 	return s.parts[i], 1<<64 - 1
 }
 
-// beginPart begins a part with an event that has not been delivered.
+// beginPart starts a part at the sequence number first, which must be undelivered. It replaces a
+// part with the same start.
 func (s *spool) beginPart(first uint64, prefix string) error {
 	p := part{first, prefix, newPart()}
 	return s.use(func(db *leveldb.DB) error {
@@ -63,7 +68,8 @@ func (s *spool) nextPart() part {
 	return next
 }
 
-// firstPart returns the first part, and whether all of its events are delivered and others follow.
+// firstPart returns the oldest part. complete means that all its events are delivered, and that a
+// newer part exists.
 func (s *spool) firstPart() (first part, complete bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,12 +90,14 @@ func (s *spool) forgetPart() error {
 	})
 }
 
-// setIdle remembers that the cluster has the position of a part without events. The next Open replaces such a part.
+// setIdle records that the cluster has a position for a part that may have no events. The next Open
+// replaces an empty part, and this record lets removeReplaced find its position.
 func (s *spool) setIdle(p part) error {
 	return s.use(func(db *leveldb.DB) error { return db.Put(idleKey, p.positionKey(), &opt.WriteOptions{Sync: true}) })
 }
 
-// replaced returns the key of a position that setIdle has remembered, if another part has replaced that one. Otherwise it is nil.
+// replaced returns the position key that setIdle recorded, if the spool no longer has that part.
+// Otherwise it returns nil.
 func (s *spool) replaced() (position []byte, err error) {
 	err = s.use(func(db *leveldb.DB) error {
 		position, err = db.Get(idleKey, nil)

@@ -15,34 +15,35 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// extension has the positions of all outboxes, under the prefix of their events and the name of the part.
+// extension holds the positions of all outboxes, keyed by event prefix and part name.
 const extension = "user/outbox"
 
-// position is how far a part has been delivered. It is written together with the events. New fields can be added.
+// position records how far a part has been delivered. It is written atomically with the events,
+// which deduplicates retries. The JSON is a stored format; new fields can be added.
 type position struct {
-	Last uint64 `json:"last"` // the number of the last event
-	Key  []byte `json:"key"`  // that of the last event, which differs in a clone of a running machine
+	Last uint64 `json:"last"` // sequence number of the last delivered event
+	Key  []byte `json:"key"`  // key of that event; used to detect a clone of a running machine
 
 	Pending  int64     `json:"pending"`
-	Until    time.Time `json:"until"`    // all events that were put before are delivered
-	Reported time.Time `json:"reported"` // when the position was written, by the clock of the outbox
-	Done     bool      `json:"done"`     // the outbox goes on with another part
+	Until    time.Time `json:"until"`    // all events put before this time are delivered
+	Reported time.Time `json:"reported"` // when the position was written, by the outbox's clock
+	Done     bool      `json:"done"`     // the outbox has moved on to another part
 
 	version uint64
 }
 
-// separator stands between the prefix and the name. Without it, the position of an outbox could be below a longer prefix that
-// another role may write.
+// separator separates the prefix from the part name in a position's key. Without it, the key could
+// fall under a longer prefix that another role may write.
 const separator = "\x00"
 
 func (p part) positionKey() []byte { return []byte(p.prefix + separator + p.name) }
 
 func (p *position) encode() []byte {
-	text, _ := json.Marshal(p) // it has nothing that cannot be encoded
+	text, _ := json.Marshal(p) // cannot fail for these field types
 	return text
 }
 
-// readPosition returns the position of a part, the zero value if there is none.
+// readPosition returns the position of a part, or the zero value if it does not exist.
 func readPosition(ctx context.Context, db *skiff.DB, key []byte) (p position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -50,7 +51,7 @@ func readPosition(ctx context.Context, db *skiff.DB, key []byte) (p position, er
 	switch {
 	case errors.Is(err, leveldb.ErrNotFound):
 		return p, nil
-	case errors.Is(err, skiff.ErrDenied): // it names the right to read, which is not enough
+	case errors.Is(err, skiff.ErrDenied): // err mentions only read permission, which is not enough
 		prefix := key[:bytes.LastIndex(key, []byte(separator))]
 		return p, fmt.Errorf("an outbox needs the right to write all keys that begin with %q: %w", prefix, err)
 	case err == nil:
@@ -60,8 +61,8 @@ func readPosition(ctx context.Context, db *skiff.DB, key []byte) (p position, er
 	return p, err
 }
 
-// write writes a position, and events, if the position is still that of its version. Otherwise the error is a
-// [skiff.ErrConflict].
+// write atomically writes the position and the events, if the stored position still has p.version.
+// Otherwise it returns [skiff.ErrConflict].
 func (p *position) write(ctx context.Context, db *skiff.DB, key []byte, events *leveldb.Batch) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -74,15 +75,17 @@ func (p *position) write(ctx context.Context, db *skiff.DB, key []byte, events *
 	return err
 }
 
-// positionRetention is how long the position of a part is kept after its last use. A directory that was put back to an older state
-// delivers its events again after that.
+// positionRetention is how long a part's position is kept after its last update. After that, a
+// rolled-back directory would deliver its events a second time.
 const positionRetention = 365 * 24 * time.Hour
 
-// firstRelease is before the time of any clock that was ever set. Machines without a battery begin in 1970 or 2000.
+// firstRelease is earlier than any correctly set clock. An earlier time comes from a clock that was
+// never set: machines without a battery start in 1970 or 2000.
 var firstRelease = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// removeOld removes some positions below a prefix that have not been used for long. It looks at few of them, from a random one
-// on: others do the same, and thousands of outboxes can have one prefix. The cluster's time counts.
+// removeOld garbage-collects positions under a prefix that are older than positionRetention, by the
+// cluster's clock. Thousands of outboxes can share a prefix, and each of them calls removeOld. So
+// it checks at most 100 positions, from a random starting point.
 func removeOld(ctx context.Context, db *skiff.DB, prefix []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -111,21 +114,23 @@ func removeOld(ctx context.Context, db *skiff.DB, prefix []byte) error {
 	return it.Error()
 }
 
-// Info is what a cluster knows about an outbox.
+// Info describes an outbox, as recorded in the cluster.
 type Info struct {
 	Prefix []byte `json:"prefix"` // Options.Prefix
-	// Name is random, and ends the keys of the events. An outbox gets a new one at each Open.
+	// Name is the random suffix of the events' keys. It changes with each Open.
 	Name    string `json:"name"`
-	Pending int64  `json:"pending"` // events that waited for their delivery at the time Reported
-	// Until is the time up to which everything has been delivered, by the clock of the outbox's machine.
+	Pending int64  `json:"pending"` // number of undelivered events at the time Reported
+	// Until is the time up to which all events have been delivered, by the clock of the outbox's
+	// machine.
 	Until time.Time `json:"until"`
-	// Reported is when the outbox has last written here. One that is connected does so at least each minute.
+	// Reported is when the outbox last updated this information. A connected outbox does so at
+	// least once a minute.
 	Reported time.Time `json:"reported"`
 }
 
-// List returns the outboxes whose events are in a cluster, ordered by prefix. Those that have been silent for long are there
-// too: the reader decides for which ones to wait. With prefixes, only outboxes below one of them are listed, which needs no
-// right to read other keys.
+// List returns the outboxes that deliver to a cluster, sorted by prefix. It includes outboxes that
+// have not reported for a long time; the reader decides which to wait for. If prefixes are given,
+// List returns only the outboxes under them, and needs read permission only for them.
 func List(ctx context.Context, db *skiff.DB, prefixes ...[]byte) (all []Info, err error) {
 	if len(prefixes) == 0 {
 		prefixes = [][]byte{nil}
@@ -137,7 +142,7 @@ func List(ctx context.Context, db *skiff.DB, prefixes ...[]byte) (all []Info, er
 			key := it.Key()
 			name := len(key) - partLength
 			if name < 1 || key[name-1] != separator[0] || json.Unmarshal(it.Value(), &p) != nil {
-				continue // whoever may write there can have written something else
+				continue // any client with write permission can store other data here
 			}
 			if !p.Done {
 				all = append(all, Info{slices.Clone(key[:name-1]), string(key[name:]), p.Pending, p.Until, p.Reported})

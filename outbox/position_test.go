@@ -10,8 +10,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// The position of a part is kept for a year after its last use, by the clock of the cluster, and for good if that of its machine was
-// never set.
+// A part's position is kept for a year after its last update, by the cluster's clock. It is never
+// removed if the machine's clock was not set.
 func TestOldPositions(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		now := time.Date(2030, time.January, 1, 0, 0, 0, 0, time.UTC)
@@ -20,7 +20,7 @@ func TestOldPositions(t *testing.T) {
 		c.Restart(0)
 		for name, reported := range map[string]time.Time{
 			"zzzzzzzzzzzz2": now.Add(-positionRetention - time.Hour), "zzzzzzzzzzzz3": now.Add(-positionRetention + time.Hour), "zzzzzzzzzzzz4": time.Unix(0, 0),
-		} { // removeOld begins at a random name, which is before these
+		} { // removeOld starts at a random name, which sorts before these
 			p := position{Last: 1, Reported: reported}
 			if err := p.write(t.Context(), c.Client(), part{prefix: "till/", name: name}.positionKey(), nil); err != nil {
 				t.Fatal(err)
@@ -40,13 +40,13 @@ func TestOldPositions(t *testing.T) {
 	})
 }
 
-// An outbox that is opened again without new events is listed once, by the name that it has now.
+// An outbox that is reopened without new events is listed once, under its new name.
 func TestOpenedAgainWithoutEvents(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
 		for range 3 {
 			b := p.open(Options{})
-			time.Sleep(time.Second) // it reports that nothing waits
+			time.Sleep(time.Second) // lets it report that nothing is pending
 			all, err := List(t.Context(), c.Client())
 			if err != nil || len(all) != 1 {
 				t.Errorf("the outboxes are %+v, %v", all, err)
@@ -56,7 +56,8 @@ func TestOpenedAgainWithoutEvents(t *testing.T) {
 	})
 }
 
-// An outbox that is opened again stays listed at each moment. Otherwise readers would not wait for one whose line is cut just then.
+// A reopened outbox is listed at all times. Otherwise, if its connection failed at that moment,
+// readers would not wait for it.
 func TestStaysListed(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -105,8 +106,8 @@ func TestStaysListed(t *testing.T) {
 	})
 }
 
-// The events of an outbox with a new prefix that wait keep the former one, and so does their position. Without a prefix it
-// has the last one.
+// After a change of the prefix, pending events and their position keep the old prefix. A nil prefix
+// means the previous prefix.
 func TestPrefixChanges(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)

@@ -14,22 +14,23 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// putRequest has events that wait to be written.
+// putRequest is one call of PutAll that waits for the spool's writer.
 type putRequest struct {
 	events [][]byte
-	size   int           // of all events
-	keys   [][]byte      // of those that are stored, which are the first ones
-	err    error         // why the others are not
+	size   int           // total size of the events
+	keys   [][]byte      // keys of the stored events, which are a prefix of events
+	err    error         // why the remaining events were not stored
 	done   chan struct{} // closed when keys and err are set
 }
 
-// groupBytes is how many bytes of events are written at once, unless one is larger.
+// groupBytes limits the size of a group commit. A single request may exceed it.
 const groupBytes = 4 << 20
 
-// eventOverhead is what an event counts in Options.MaxBytes besides its size.
+// eventOverhead is the number of bytes that each event counts against Options.MaxBytes in addition
+// to its size.
 const eventOverhead = 100
 
-// enqueue returns an error if the spool has ended.
+// enqueue queues a request for run. It returns ErrClosed if the spool has stopped.
 func (s *spool) enqueue(e *putRequest) error {
 	s.queue.Lock()
 	defer s.queue.Unlock()
@@ -49,11 +50,12 @@ func (s *spool) signal() {
 	}
 }
 
-// add writes events, and returns their keys. After an error, only the first ones are stored, which have keys.
+// add stores events, and returns their keys. After an error, only the events with a returned key
+// are stored, except that more may be stored if ctx is done.
 func (s *spool) add(ctx context.Context, events [][]byte) ([][]byte, error) {
 	e := &putRequest{done: make(chan struct{})}
 	for _, event := range events {
-		e.events = append(e.events, bytes.Clone(event)) // the caller may give up, and use it for something else
+		e.events = append(e.events, bytes.Clone(event)) // the caller may reuse its buffer once ctx is done
 		e.size += len(event)
 	}
 	if err := s.enqueue(e); err != nil {
@@ -70,18 +72,19 @@ func (s *spool) add(ctx context.Context, events [][]byte) ([][]byte, error) {
 	}
 }
 
-// withdraw removes events that nobody waits for any more. It returns false if they are being written.
+// withdraw removes a canceled request from the queue. It returns false if the writer has already
+// taken the request.
 func (s *spool) withdraw(e *putRequest) bool {
 	s.queue.Lock()
 	defer s.queue.Unlock()
 	i := slices.Index(s.queued, e)
 	if i >= 0 {
-		s.queued = slices.Delete(slices.Clone(s.queued), i, i+1) // take returns parts of the same array
+		s.queued = slices.Delete(slices.Clone(s.queued), i, i+1) // clone: take returns slices of the same array
 	}
 	return i >= 0
 }
 
-// run writes what is queued, until the spool has ended.
+// run writes queued requests until the spool has stopped and the queue is empty.
 func (s *spool) run() {
 	for range s.wake {
 		for group := s.take(); len(group) > 0; group = s.take() {
@@ -96,7 +99,7 @@ func (s *spool) run() {
 	}
 }
 
-// take returns the next events to write at once.
+// take removes the requests for the next group commit from the queue.
 func (s *spool) take() []*putRequest {
 	s.queue.Lock()
 	defer s.queue.Unlock()
@@ -109,7 +112,7 @@ func (s *spool) take() []*putRequest {
 	return group
 }
 
-// write writes events with one sync, and answers their callers.
+// write stores a group of requests with one sync, and completes them.
 func (s *spool) write(group []*putRequest) {
 	s.writer.Lock()
 	defer s.writer.Unlock()
@@ -129,7 +132,7 @@ func (s *spool) write(group []*putRequest) {
 			}
 			waiting += size + eventOverhead
 			next.Last, next.Count, next.Bytes = next.Last+1, next.Count+1, next.Bytes+size
-			next.Time = max(now, next.Time+1) // a clock that goes back does not change the order
+			next.Time = max(now, next.Time+1) // keeps keys ordered if the clock goes back
 			key := keyOf(s.options.Prefix, time.Unix(0, next.Time), name)
 			e.keys = append(e.keys, key)
 			b.Put(numbered(eventPrefix, next.Last), encodeEvent(next.Time, key, event))
@@ -142,7 +145,7 @@ func (s *spool) write(group []*putRequest) {
 		b.Put(putKey, encode(next))
 		err = s.use(func(db *leveldb.DB) error {
 			err := db.Write(&b, &opt.WriteOptions{Sync: true})
-			if err == nil { // before openAgain can run, which removes what comes after s.put
+			if err == nil { // update s.put before reopen can run, which removes later events
 				s.mu.Lock()
 				s.put = next
 				close(s.more)
@@ -163,7 +166,8 @@ func (s *spool) write(group []*putRequest) {
 	}
 }
 
-// stopAccepting lets no more events in. It returns false if that was so already.
+// stopAccepting makes the spool refuse new events. It returns false if the spool had already
+// stopped.
 func (s *spool) stopAccepting() bool {
 	s.queue.Lock()
 	defer s.queue.Unlock()

@@ -15,59 +15,60 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// spool has the events of an outbox on the disk of this machine, numbered from 1 on. One goroutine writes them: what comes
-// while it syncs shares the next sync.
+// spool stores an outbox's events in a local goleveldb, under sequence numbers that start at 1. One
+// goroutine writes them with group commit: events that arrive during a sync share the next sync.
 type spool struct {
 	dir       string
 	files     func() (storage.Files, error)
 	options   Options
-	freeSpace func(dir string) (bytes int64, known bool) // on the disk
-	now       func() time.Time                           // the clock
+	freeSpace func(dir string) (bytes int64, known bool) // replaced in tests
+	now       func() time.Time                           // replaced in tests
 
 	queue   sync.Mutex
 	queued  []*putRequest // guarded by queue
-	stopped bool          // guarded by queue: no more are taken
-	wake    chan struct{} // has an element if some are queued, or it has ended
-	closed  chan struct{} // closed when it has ended
+	stopped bool          // guarded by queue; new events are refused
+	wake    chan struct{} // signals run after an enqueue or a stop
+	closed  chan struct{} // closed by stopAccepting
 
-	disk   sync.RWMutex // held for writing while the database is opened, and for reading while it is used
-	db     *leveldb.DB  // nil after an error, until it is opened again
+	disk   sync.RWMutex // write-locked to open or close db, read-locked to use it
+	db     *leveldb.DB  // nil after an error, until reopen
 	opened storage.Files
 
 	compaction sync.WaitGroup // the goroutine of compact
 
-	writer sync.Mutex // held while put changes on the disk
+	writer sync.Mutex // serializes updates of put on disk
 
 	mu      sync.Mutex
-	put     counters      // of all events
-	dropped counters      // of those that were delivered
-	parts   []part        // ascending; each of them begins where the one before it ends
-	more    chan struct{} // closed when there are more events
+	put     counters      // all events ever stored
+	dropped counters      // events that were delivered and removed
+	parts   []part        // contiguous, in ascending order
+	more    chan struct{} // closed and replaced when events are stored
 
-	writing time.Time // when the events that are being written were put, at the earliest; zero if there are none
+	writing time.Time // earliest timestamp of the write in progress; zero if idle
 
 	compacting bool  // whether compact runs
-	compacted  int64 // bytes of delivered events up to the last compaction
+	compacted  int64 // dropped.Bytes at the last compaction
 }
 
-// counters are about events from the first one on.
+// counters are cumulative totals for the events from sequence number 1 to Last.
 type counters struct {
-	Last  uint64 `json:"last"` // its number
-	Time  int64  `json:"time"` // in its key, in nanoseconds since 1970
+	Last  uint64 `json:"last"` // sequence number of the last event
+	Time  int64  `json:"time"` // timestamp in its key, in Unix nanoseconds
 	Count int64  `json:"count"`
 	Bytes int64  `json:"bytes"`
 }
 
-// spooledEvent is an event in the spool.
+// spooledEvent is an event read from the spool.
 type spooledEvent struct {
 	number uint64
-	time   int64 // as in counters
+	time   int64 // Unix nanoseconds
 	key    []byte
 	event  []byte
 }
 
-// droppedKey changes with each delivery and sorts before the events, putKey changes with each Put and sorts after them. Otherwise the
-// key range of each new table would overlap all events that wait, and each compaction would copy them.
+// droppedKey changes with each delivery and sorts before the events. putKey changes with each Put
+// and sorts after them. With any other order, each new goleveldb table would overlap all pending
+// events, and each compaction would rewrite them.
 var (
 	droppedKey = []byte("delivered")
 	idleKey    = []byte("idle")
@@ -131,7 +132,8 @@ func decodeEvent(name, value []byte) (e spooledEvent, err error) {
 	return e, fmt.Errorf("the event %x is damaged", name)
 }
 
-// read returns the events after one, all of one part, which it returns too.
+// read returns the next events after the sequence number after, and their part. It stops at the end
+// of the part, or at the limits most and bytes.
 func (s *spool) read(after uint64, most, bytes int) (events []spooledEvent, of part, err error) {
 	s.mu.Lock()
 	from, to := after+1, s.put.Last
@@ -161,7 +163,7 @@ func (s *spool) read(after uint64, most, bytes int) (events []spooledEvent, of p
 	return events, of, err
 }
 
-// drop removes delivered events, which are the first ones.
+// drop removes delivered events, which must be the oldest events in the spool.
 func (s *spool) drop(events []spooledEvent) error {
 	if len(events) == 0 {
 		return nil
@@ -179,7 +181,7 @@ func (s *spool) drop(events []spooledEvent) error {
 	start := false
 	if err := s.use(func(db *leveldb.DB) error {
 		err := db.Write(&b, nil)
-		if err == nil { // before openAgain can run, which repeats what was not synced
+		if err == nil { // update s.dropped before reopen can run, which redoes unsynced removals
 			s.mu.Lock()
 			s.dropped = dropped
 			start = !s.compacting
@@ -188,7 +190,7 @@ func (s *spool) drop(events []spooledEvent) error {
 		}
 		return err
 	}); err != nil {
-		return err // they stay, and their position says that they were delivered
+		return err // the events remain, but the position prevents a second delivery
 	}
 	if start {
 		s.compaction.Go(s.compact)
@@ -196,7 +198,8 @@ func (s *spool) drop(events []spooledEvent) error {
 	return nil
 }
 
-// compact gives the disk the room of delivered events back, as long as that is worth it.
+// compact reclaims the disk space of delivered events, until less than the threshold remains; see
+// compactEvery.
 func (s *spool) compact() {
 	for {
 		s.mu.Lock()
@@ -208,14 +211,15 @@ func (s *spool) compact() {
 		}
 		s.compacted = dropped.Bytes
 		s.mu.Unlock()
-		_ = s.use(func(db *leveldb.DB) error { // there may be no room for it yet, and there is when fewer events wait
+		_ = s.use(func(db *leveldb.DB) error { // may fail on a full disk; a later compaction covers this range
 			return db.CompactRange(util.Range{Start: []byte(eventPrefix), Limit: numbered(eventPrefix, dropped.Last+1)})
 		})
 	}
 }
 
-// watermark returns a time after which all events were put that are not in the spool yet. The cluster may report that nothing from
-// before is missing, so no later event gets an earlier time, also if the clock goes back.
+// watermark returns a lower bound for the timestamps of events that are not yet spooled. The outbox
+// may report to the cluster that all earlier events are delivered. So watermark also ensures that
+// no later event gets an earlier timestamp, even if the clock goes back.
 func (s *spool) watermark() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -223,7 +227,7 @@ func (s *spool) watermark() time.Time {
 		return s.writing
 	}
 	now := s.now().UnixNano()
-	s.put.Time = max(s.put.Time, now-1) // the next event has a later one
+	s.put.Time = max(s.put.Time, now-1) // the next event gets at least s.put.Time+1
 	return time.Unix(0, max(s.put.Time, now))
 }
 
@@ -239,7 +243,7 @@ func (s *spool) delivered() uint64 {
 	return s.dropped.Last
 }
 
-// await returns a channel that is closed when there are more events than now.
+// await returns a channel that is closed as soon as the spool has pending events.
 func (s *spool) await() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -264,10 +268,10 @@ func (s *spool) status() Status {
 	if status.Pending == 0 {
 		return status
 	}
-	_ = s.use(func(db *leveldb.DB) error { // without the time if the disk does not work, which the next Put reports
+	_ = s.use(func(db *leveldb.DB) error { // on a disk error, omit Oldest; the next Put reports it
 		value, err := db.Get(numbered(eventPrefix, first), nil)
 		if errors.Is(err, leveldb.ErrNotFound) {
-			return nil // delivered meanwhile
+			return nil // delivered concurrently
 		}
 		if len(value) >= 8 {
 			status.Oldest = time.Unix(0, int64(binary.BigEndian.Uint64(value)))

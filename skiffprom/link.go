@@ -10,20 +10,21 @@ import (
 	"github.com/skiffdb/skiff/link"
 )
 
-// NewLinks returns the metrics of the links that are stored in a cluster, see [link.Partners]. They are the same on
-// all its nodes:
+// NewLinks returns a collector for the links stored in a cluster; see [link.Partners]. The metrics
+// are the same on all nodes of the cluster:
 //
 //	skiff_link_up{partner}                          1 while the link runs, otherwise 0
-//	skiff_link_delay_seconds{partner,direction}     age of what the receiver has: direction="sent" or "received"
+//	skiff_link_delay_seconds{partner,direction}     replication lag: direction="sent" or "received"
 //	skiff_link_behind_versions{partner}             versions of this cluster that the partner does not have yet
-//	skiff_link_deletions{partner}                   deletions that are remembered for clusters that may not have them
+//	skiff_link_deletions{partner}                   tombstones kept for clusters that may not have received them
 //	skiff_link_conflicts{partner}                   entries that the current run has added to the conflict log
 //	skiff_link_refused{partner}                     keys that one of the clusters refuses
-//	skiff_link_clocks_seconds{partner}              by which the partner's clock is ahead
+//	skiff_link_clocks_seconds{partner}              clock skew: how far the partner's clock is ahead
 //	skiff_link_must_compare{partner}                1 if all keys will be compared when the partner is back
 //
-// A registry refuses the same metrics twice. For several clusters in one process, give those of each a label, as in the
-// example; for several nodes of one cluster, register those of one node.
+// A registry refuses duplicate metrics. For several clusters in one process, add a label to each
+// cluster's collector, as in the example. For several nodes of one cluster, register only one
+// collector.
 func NewLinks(db *skiff.DB) prometheus.Collector {
 	describe := func(name, help string, more ...string) *prometheus.Desc {
 		return prometheus.NewDesc("skiff_link_"+name, help, append([]string{"partner"}, more...), nil)
@@ -59,7 +60,7 @@ func (c *linkCollector) Collect(ch chan<- prometheus.Metric) {
 	defer cancel()
 	partners, err := link.Partners(ctx, c.db)
 	if err != nil {
-		return // such as on a node that is not ready, which has a metric of its own
+		return // for example, the node is not ready, which skiff_ready reports
 	}
 	for _, p := range partners {
 		gauge(ch, c.up, number(p.Running()), p.Name)

@@ -9,8 +9,8 @@ import (
 )
 
 // NewMemberInfo returns a collector for skiff_member_info{member,voter}, the older name of
-// skiff_peer_info. Register it beside [New] if your alerts or dashboards use that name. It is not
-// part of New, because a program that adds a label called member could not register it.
+// skiff_peer_info. Register it in addition to [New] if your alerts or dashboards use that name. It
+// is not part of New, because a program that adds a label called member could not register it.
 func NewMemberInfo(node *skiff.Node) prometheus.Collector {
 	return &memberInfo{node, prometheus.NewDesc("skiff_member_info", "A member that this node knows; the value is 1.",
 		[]string{"member", "voter"}, prometheus.Labels{"node": label(node.Address())})}

@@ -10,24 +10,25 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// NewMirror returns a collector for a mirror that runs. status returns its latest status, see
-// [mirror.Options].
+// NewMirror returns a collector for a mirror that runs in this process. status must return the
+// latest status passed to [mirror.Options.OnProgress].
 func NewMirror(status func() mirror.Status) prometheus.Collector {
 	c := newMirrorCollector(func() []mirror.Status { return []mirror.Status{status()} })
 	c.copied = c.describe("copied_bytes", "Bytes that this run has copied.")
 	return c
 }
 
-// NewMirrors returns the metrics of all mirrors into a cluster, whichever process runs them, see [mirror.Statuses]. They are the
-// same on all its nodes. They have the names of those of [NewMirror], so a registry can have only one of the two:
+// NewMirrors returns a collector for all mirrors into a cluster, whichever process runs them; see
+// [mirror.Statuses]. The metrics are the same on all nodes of the cluster. [NewMirror] uses the
+// same metric names, so a registry can have only one of the two collectors:
 //
 //	skiff_mirror_up{into}                1 while the mirror runs and reaches its source, otherwise 0
-//	skiff_mirror_version{into}           the copy is the source at this version
+//	skiff_mirror_version{into}           the source version that the copy reflects
 //	skiff_mirror_behind_versions{into}   versions of the source that the copy does not have yet
-//	skiff_mirror_delay_seconds{into}     age of the copy
-//	skiff_mirror_copying{into}           1 during a first copy or a repair, otherwise 0
+//	skiff_mirror_delay_seconds{into}     replication lag
+//	skiff_mirror_copying{into}           1 during the initial copy or a repair, otherwise 0
 //
-// For several clusters in one process, give those of each a label, see [NewLinks].
+// For several clusters in one process, add a label to each cluster's collector; see [NewLinks].
 func NewMirrors(db *skiff.DB) prometheus.Collector {
 	target := mirror.Cluster(db)
 	c := newMirrorCollector(func() []mirror.Status {
@@ -35,7 +36,7 @@ func NewMirrors(db *skiff.DB) prometheus.Collector {
 		defer cancel()
 		all, err := mirror.Statuses(ctx, target)
 		if err != nil {
-			return nil // such as on a node that is not ready, which has a metric of its own
+			return nil // for example, the node is not ready, which skiff_ready reports
 		}
 		return all
 	})
@@ -56,7 +57,7 @@ type mirrorCollector struct {
 	statuses                        func() []mirror.Status
 	all                             []*prometheus.Desc
 	version, behind, delay, copying *prometheus.Desc
-	up, copied                      *prometheus.Desc // nil if it has none
+	up, copied                      *prometheus.Desc // nil if this collector lacks the metric
 }
 
 func (c *mirrorCollector) describe(name, help string) *prometheus.Desc {

@@ -17,7 +17,7 @@ func TestMirrors(t *testing.T) {
 	if err := mirror.Add(t.Context(), node.DB(), m); err != nil {
 		t.Fatal(err)
 	}
-	for _, into := range []string{"\xff/", "\xfe/"} { // no valid values of labels, and different ones
+	for _, into := range []string{"\xff/", "\xfe/"} { // two different prefixes that are invalid UTF-8
 		if err := mirror.Add(t.Context(), node.DB(), mirror.Stored{Name: fmt.Sprintf("%x", into), Nodes: m.Nodes, Into: []byte(into), Paused: true}); err != nil {
 			t.Fatal(err)
 		}

@@ -18,7 +18,7 @@
 //	skiff_feature_level                        the cluster's feature level
 //	skiff_members{voter}                       members of the cluster, voter="true" or "false"
 //	skiff_peer_info{peer,voter}                1 for each member that this node knows, by its address
-//	skiff_reached_voters                       voters that have just answered the leader, with itself; only on the leader
+//	skiff_reached_voters                       voters that recently responded to the leader, including itself; only on the leader
 //	skiff_placement_changes_total              changes that this node has made by the placement policy
 //	skiff_placement_degraded                   1 if the placement policy is not fulfilled, else 0; only on a leader with a policy
 //	skiff_log_last_index                       the last entry in the log
@@ -26,36 +26,36 @@
 //	skiff_applied_index                        the last entry applied to the state
 //	skiff_snapshot_index                       the last entry covered by a snapshot
 //	skiff_log_size_bytes                       size of the log's files
-//	skiff_state_size_bytes                     size of the state's tables
+//	skiff_state_size_bytes                     size of the state store's tables
 //	skiff_state_damaged                        1 if the node has found corruption in its state
 //	skiff_disk_reserve_bytes                   free space below which the disk counts as full
 //	skiff_disk_free_bytes                      free space on the disk of the data directory; only on Linux
 //	skiff_certificate_expiry_timestamp_seconds Unix time at which the node's certificate or its CA expires; only with TLS
 //	skiff_writes_total{outcome}                writes: ok, conflict, not_applied, unknown
 //	skiff_reads_total{consistency,outcome}     reads: linearizable, lease, stale; ok, failed
-//	skiff_write_duration_seconds{quantile}     summary of the writes that ended with ok or conflict
-//	skiff_read_duration_seconds{quantile}      summary of the reads that ended with ok
+//	skiff_write_duration_seconds{quantile}     summary of the writes with outcome ok or conflict
+//	skiff_read_duration_seconds{quantile}      summary of the reads with outcome ok
 //	skiff_write_latency_seconds                histogram of the same writes
 //	skiff_read_latency_seconds                 histogram of the same reads
 //	skiff_log_sync_latency_seconds             histogram of writing log entries to the disk and syncing it
-//	skiff_log_records_dropped_total            records for which skiff.Options.Logger was too slow
+//	skiff_log_records_dropped_total            log records dropped because skiff.Options.Logger was too slow
 //	skiff_views{holder}                        open snapshots, iterators and transactions: holder="process" or "client"
 //	skiff_view_oldest_seconds{holder}          age of the oldest one
-//	skiff_watches                              open watches, with those of clients
+//	skiff_watches                              open watches, including clients' watches
 //	skiff_connections                          open connections
-//	skiff_client_connections                   those from clients
+//	skiff_client_connections                   open connections from clients
 //	skiff_client_connections_refused_total     client connections refused because of the limit
-//	skiff_client_denied_total                  reads and writes of clients without the right to them
+//	skiff_client_denied_total                  client reads and writes that were denied permission
 //	skiff_client_memory_bytes                  clients' requests and replies in memory
 //	skiff_snapshot_transfer_bytes{peer,direction}       bytes so far; direction="sending" or "receiving"
 //	skiff_snapshot_transfer_size_bytes{peer,direction}  approximate total size
 //
-// [NewMirror] has the metrics of a mirror:
+// [NewMirror] exports the metrics of a mirror:
 //
-//	skiff_mirror_version           the copy is the source at this version
-//	skiff_mirror_behind_versions   versions of the source that it does not have yet
-//	skiff_mirror_delay_seconds     age of the copy; about a second while nothing is wrong
-//	skiff_mirror_copying           1 during a first copy or a repair, else 0
+//	skiff_mirror_version           the source version that the copy reflects
+//	skiff_mirror_behind_versions   versions of the source that the copy does not have yet
+//	skiff_mirror_delay_seconds     replication lag; about a second for a healthy mirror
+//	skiff_mirror_copying           1 during the initial copy or a repair, else 0
 //	skiff_mirror_copied_bytes      bytes that this run has copied
 //
 // The quantiles, 0.5 and 0.99, cover about the last minute, and are NaN if it had no operations. Only histograms can be added
@@ -191,8 +191,8 @@ func gauge(ch chan<- prometheus.Metric, d *prometheus.Desc, value float64, label
 	ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 }
 
-// label returns the value of a label for a text that a user has chosen, such as a prefix of keys. One that is not valid UTF-8 is quoted:
-// Prometheus would refuse all metrics.
+// label returns the label value for a user-supplied text, such as a key prefix. It quotes invalid
+// UTF-8, which would make Prometheus refuse all metrics.
 func label(text string) string {
 	if utf8.ValidString(text) {
 		return text
@@ -252,7 +252,7 @@ func (c *collector) collectHistograms(ch chan<- prometheus.Metric) {
 	}
 }
 
-// seconds returns a quantile in seconds, or NaN if there is none.
+// seconds returns a quantile in seconds, or NaN if it has no samples.
 func seconds(d time.Duration) float64 {
 	if d == 0 {
 		return math.NaN()
@@ -298,7 +298,7 @@ func (c *collector) collectData(ch chan<- prometheus.Metric, s skiff.Stats) {
 
 // collectResources exports what can run out: disk space, and the validity of the certificate.
 func (c *collector) collectResources(ch chan<- prometheus.Metric, s skiff.Stats) {
-	// DiskFree is 0 both where it is unknown and on a full disk. The gauge must not disappear in
+	// DiskFree is 0 both if it is unknown and if the disk is full. The gauge must not disappear in
 	// the second case, or its alert would resolve.
 	if s.DiskFree > 0 || runtime.GOOS == "linux" && s.LogStore != "memory" {
 		gauge(ch, c.diskFree, float64(s.DiskFree))

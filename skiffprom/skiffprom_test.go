@@ -200,8 +200,7 @@ func TestMetricsOfStoppedNodes(t *testing.T) {
 	}
 }
 
-// Two transfers with the same peer, the earlier of which is about to end, do not result in
-// duplicate metrics.
+// Two overlapping snapshot transfers with the same peer do not result in duplicate metrics.
 func TestSnapshotTransfers(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)

@@ -22,8 +22,9 @@ import (
 // heartbeat is short, to make elections fast.
 const heartbeat = 100 * time.Millisecond
 
-// operationTimeout returns the time limit for operations that a healthy cluster completes in a moment. After
-// that the test fails. In a bubble of testing/synctest a busy machine takes no time.
+// operationTimeout returns how long an operation may take before the test fails. A healthy cluster
+// needs far less. The limit is shorter in a synctest bubble, whose fake clock is not affected by a
+// busy machine.
 func operationTimeout() time.Duration {
 	if inBubble() {
 		return 30 * time.Second
@@ -31,19 +32,21 @@ func operationTimeout() time.Duration {
 	return 3 * time.Minute
 }
 
-// Cluster is a cluster of nodes in this process. Nodes are numbered; those that New starts have the
-// numbers from 0 on. If an operation fails that should succeed, or hangs, the methods end the test by
-// Fatal: after 30 s in a bubble of testing/synctest, and else after 3 minutes, which a busy machine may
-// need. So they must be called from the test's own goroutine, except [Cluster.Node], [Cluster.DB],
-// [Cluster.Client] and [Cluster.Transport], which can be called from any goroutine.
+// Cluster is an in-process cluster. Nodes are identified by number, and [New] numbers them from 0.
+//
+// The methods call t.Fatal if an operation fails unexpectedly or hangs. The timeout is 30 s in a
+// synctest bubble, and otherwise 3 minutes, to allow for busy machines. So call the methods from
+// the test's own goroutine. Only [Cluster.Node], [Cluster.DB], [Cluster.Client] and
+// [Cluster.Transport] can be called from any goroutine.
 type Cluster struct {
 	*machines
-	group   string // with NewGroups
+	group   string // set by NewGroups
 	members members
 	client  *skiff.DB // created by New, closed at the end of the test
 }
 
-// machines are what clusters run on. Only NewGroups has several clusters on the same machines.
+// machines is the simulated environment that clusters run in. Only NewGroups runs several clusters
+// on the same machines.
 type machines struct {
 	t        testing.TB
 	seed     uint64
@@ -53,14 +56,14 @@ type machines struct {
 	tls      *tlsFiles // nil without TLS
 	leaks    leakDetector
 	clusters []*Cluster
-	ports    map[int]*skiff.Network // nil if each node has a listener of its own
+	ports    map[int]*skiff.Network // by machine; nil unless NewGroups was used
 }
 
 // Option configures a cluster.
 type Option func(*Cluster)
 
-// WithOptions changes the options of nodes before each start. They begin with Skiff's defaults,
-// except for a HeartbeatTimeout of 100 ms. Dir, InMemory and Transport are overwritten afterwards.
+// WithOptions changes a node's options before each start. change receives Skiff's defaults, except
+// for a HeartbeatTimeout of 100 ms. Dir, InMemory and Transport are overwritten afterwards.
 func WithOptions(change func(i int, o *skiff.Options)) Option {
 	return func(c *Cluster) { c.change = append(c.change, change) }
 }
@@ -92,7 +95,7 @@ func newMachines(t testing.TB, options []Option) *machines {
 	return m
 }
 
-// bootstrap starts a cluster of n nodes.
+// bootstrap starts a new cluster of n nodes, and waits until all are ready.
 func (m *machines) bootstrap(n int, group string) *Cluster {
 	m.t.Helper()
 	if n < 1 {
@@ -157,7 +160,7 @@ func (m *machines) cleanup() {
 			m.kill(i, m.clusters)
 		}
 	}
-	for i := range m.ports { // of machines whose members were removed
+	for i := range m.ports { // machines whose members were all removed
 		m.kill(i, m.clusters)
 	}
 	if err := m.leaks.find(time.Minute); err != nil {
@@ -175,7 +178,7 @@ func (c *Cluster) Members() []int { return c.members.numbers() }
 // Address returns the address of a node.
 func (c *Cluster) Address(i int) string { return address.WithGroup(machine(i), c.group) }
 
-// others returns the addresses of all members but one. The result is never nil.
+// others returns the addresses of all members except i. The result is never nil.
 func (c *Cluster) others(i int) []string {
 	addresses := []string{}
 	for _, j := range c.Members() {
@@ -206,8 +209,9 @@ func (c *Cluster) instance(i int) *instance {
 	return nil
 }
 
-// DB returns a handle on a node, or nil while it is down. The handle ends with the node, and each
-// start creates a new one. [Cluster.Client] returns a handle that survives restarts.
+// DB returns a handle on a node, or nil while it is down. The handle stops working when the node
+// stops, and each start creates a new one. [Cluster.Client] returns a handle that survives
+// restarts.
 func (c *Cluster) DB(i int) *skiff.DB {
 	if l := c.instance(i); l != nil {
 		return l.db
@@ -215,10 +219,10 @@ func (c *Cluster) DB(i int) *skiff.DB {
 	return nil
 }
 
-// Client returns the handle of a client outside the cluster ([skiff.Dial]), which uses any node
-// that works. It stays open until the test ends. The client learns about new members within
-// seconds, so keep one that it knows for that long. Create other clients, with other options, by
-// [skiff.Dial] and [Cluster.Transport].
+// Client returns a client of the cluster ([skiff.Dial]), which fails over to any working node. It
+// stays open until the test finishes. The client needs a few seconds to learn about new members, so
+// keep at least one member that it knows running for that long. For clients with other options, use
+// [skiff.Dial] with [Cluster.Transport].
 func (c *Cluster) Client() *skiff.DB { return c.client }
 
 // WaitReady waits until all running nodes are ready, see [skiff.Node.WaitReady].
@@ -275,8 +279,8 @@ func (c *Cluster) WaitLeader() int {
 	return -1
 }
 
-// anyReady waits until any node is ready, and returns the leader that this node knows. Nodes that
-// are cut off do not become ready.
+// anyReady waits until any node is ready, and returns the leader that this node knows. Partitioned
+// nodes do not become ready.
 func (c *Cluster) anyReady(ctx context.Context) (leader string) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -301,8 +305,8 @@ func (c *Cluster) anyReady(ctx context.Context) (leader string) {
 	return leader
 }
 
-// Settle waits until a node has all writes that were acknowledged before the call. If the node had
-// lost its disk, Settle also waits until it is a voter again.
+// Settle waits until a node has applied all writes that were acknowledged before the call. If the
+// node had lost its disk, Settle also waits until it is a voter again.
 func (c *Cluster) Settle(i int) {
 	c.t.Helper()
 	m, n := c.members.get(i), c.Node(i)
@@ -341,7 +345,7 @@ func (c *Cluster) WantSame() {
 				sums[i] = sum
 			}
 		}
-		// A write that its caller had given up may be applied late.
+		// A write whose caller has given up may still be applied later.
 		newest := uint64(0)
 		for _, sum := range sums {
 			newest = max(newest, sum.Index)
@@ -359,7 +363,7 @@ func (c *Cluster) WantSame() {
 	}
 }
 
-// operationContext returns a context that ends after patience.
+// operationContext returns a context that expires after operationTimeout.
 func operationContext() (context.Context, context.CancelFunc) {
 	limit := operationTimeout()
 	return context.WithTimeoutCause(context.Background(), limit, fmt.Errorf("it took more than %v", limit))

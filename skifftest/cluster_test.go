@@ -403,7 +403,7 @@ func TestShakeIsRepeatable(t *testing.T) {
 	}
 }
 
-// The time to start three nodes, wait until they are ready, and stop them.
+// BenchmarkNew measures the time to start three nodes, wait until they are ready, and stop them.
 func BenchmarkNew(b *testing.B) {
 	for b.Loop() {
 		r := &benchRecorder{B: b}

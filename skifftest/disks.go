@@ -15,17 +15,19 @@ func (c *Cluster) FillDisk(i int) {
 	c.mustMember(i).disk.Fill()
 }
 
-// SetDiskFree makes a node's disk report so many free bytes, until [Cluster.HealDisk]. If a majority
-// of the voters has less than its reserve, which is 1 MiB at least, writes fail with
-// [skiff.ErrNoSpace]. Below about 256 KiB, deletions fail too. A leader notices that within a second.
+// SetDiskFree sets the free space that a node's disk reports, until [Cluster.HealDisk]. If a
+// majority of the voters has less free space than its reserve (at least 1 MiB), writes fail with
+// [skiff.ErrNoSpace]. Below about 256 KiB, deletions fail too. The leader notices the change within
+// a second.
 func (c *Cluster) SetDiskFree(i int, bytes int64) {
 	c.t.Helper()
 	c.mustMember(i).disk.ReportFree(max(bytes, 1))
 }
 
-// CorruptState flips a byte in each table of a node that is down, and reports whether it has any. A
-// node has tables after its first restart at the latest. It finds the damage when it reads them, and
-// repairs its state at the next start, see [skiff.Damaged].
+// CorruptState flips a byte in each goleveldb table of a node that is down, and reports whether
+// there were any tables. A node has tables after its first restart at the latest. The node detects
+// the corruption when it reads a table, and repairs its state store at the next start; see
+// [skiff.Damaged].
 func (c *Cluster) CorruptState(i int) bool {
 	c.t.Helper()
 	if c.Node(i) != nil {
@@ -47,7 +49,7 @@ func (c *Cluster) SlowDisk(i int, d time.Duration) {
 	c.mustMember(i).disk.Slow(d)
 }
 
-// HealDisk ends the effects of FillDisk, SetDiskFree, FailDisk and SlowDisk.
+// HealDisk undoes FillDisk, SetDiskFree, FailDisk and SlowDisk.
 func (c *Cluster) HealDisk(i int) {
 	c.t.Helper()
 	d := c.mustMember(i).disk

@@ -6,17 +6,19 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// NewGroups starts a cluster for each name on the same n machines, and waits until all are ready. On each machine the
-// clusters share a [skiff.Network], in which they are groups with these names. They also share the options and the seed.
+// NewGroups starts a cluster for each name on the same n machines, and waits until all are ready.
+// On each machine the clusters share a [skiff.Network], in which they are groups with these names.
+// They also share the options and the seed.
 //
-// What happens to a machine happens to all its nodes: [Cluster.Kill] ends them, [Cluster.Restart] and
-// [Cluster.RestartWith] start again those that Kill has ended, and [Cluster.Pause], [Cluster.Resume] and links have the
-// same effect on all. The rest concerns one cluster: [Cluster.Stop], members, and disks, of which each node has its own.
+// Machine faults affect all nodes on the machine. [Cluster.Kill] kills them all, and
+// [Cluster.Restart] and [Cluster.RestartWith] restart all that were killed. [Cluster.Pause],
+// [Cluster.Resume] and network faults also apply to all. Everything else affects one cluster:
+// [Cluster.Stop], membership changes, and disk faults, as each node has its own disk.
 //
 //	groups := skifftest.NewGroups(t, 3, []string{"customers", "orders"})
 //	customers, orders := groups[0], groups[1]
-//	customers.Stop(0) // orders.Node(0) goes on
-//	orders.Kill(1)    // customers.Node(1) ends, too
+//	customers.Stop(0) // orders.Node(0) keeps running
+//	orders.Kill(1)    // customers.Node(1) is killed too
 func NewGroups(t testing.TB, n int, names []string, options ...Option) (groups []*Cluster) {
 	t.Helper()
 	m := newMachines(t, options)
@@ -27,8 +29,8 @@ func NewGroups(t testing.TB, n int, names []string, options ...Option) (groups [
 	return groups
 }
 
-// share moves what the nodes of a machine share from the options of one of them to the machine's Network. It opens the
-// Network if there is none yet.
+// share makes a node of NewGroups use its machine's Network, and clears the options in o that
+// belong to the Network. If the machine has no Network yet, share opens one with those options.
 func (m *machines) share(i int, o *skiff.Options) (err error) {
 	if m.ports == nil {
 		return nil
@@ -49,7 +51,7 @@ func (m *machines) share(i int, o *skiff.Options) (err error) {
 	return nil
 }
 
-// startKilled starts the nodes of a machine that kill has ended.
+// startKilled restarts the nodes that were killed together with machine i.
 func (m *machines) startKilled(i int) {
 	m.t.Helper()
 	for _, c := range m.clusters {

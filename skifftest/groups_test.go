@@ -8,7 +8,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// A fault of a machine hits the nodes of all groups there. What happens to one node, or to its disk, hits no other.
+// A machine fault affects the nodes of all groups on that machine. A fault of one node or its disk
+// affects no other node.
 func TestGroupsShareMachines(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -24,7 +25,7 @@ func TestGroupsShareMachines(t *testing.T) {
 		}
 		want := func(what string, ofCustomers, ofOther bool) {
 			t.Helper()
-			time.Sleep(time.Second) // in which a node notices a fault
+			time.Sleep(time.Second) // time for a node to notice a fault
 			for i, up := range []bool{ofCustomers, ofOther} {
 				n := groups[i].Node(1)
 				if runs := n != nil && n.Err() == nil && n.Stats().Ready; runs != up {

@@ -10,18 +10,19 @@ import (
 	"time"
 )
 
-// leakDetector finds goroutines that a cluster leaves behind. It identifies them by a profiler label,
-// which a goroutine passes on to those that it starts. So other tests can run at the same time.
+// leakDetector finds the goroutines that a cluster leaks. It identifies them by a pprof label,
+// which new goroutines inherit. So other tests can run in parallel.
 type leakDetector struct{ id string } // unique per cluster
 
 const leakLabel = "skifftest"
 
-// run calls fn with the label.
+// run calls fn with the cluster's pprof label.
 func (l leakDetector) run(fn func()) {
 	pprof.Do(context.Background(), pprof.Labels(leakLabel, l.id), func(context.Context) { fn() })
 }
 
-// find returns an error with the remaining goroutines, if they do not end within patience.
+// find returns an error with the stacks of the labeled goroutines that have not exited within
+// timeout.
 func (l leakDetector) find(timeout time.Duration) error {
 	for begun, wait := time.Now(), time.Millisecond; ; wait *= 2 {
 		left := l.left()
@@ -50,11 +51,12 @@ func (l leakDetector) left() (stacks []string) {
 	return stacks
 }
 
-// isPoolDrain reports whether a goroutine is one that goleveldb keeps for a second after Close.
+// isPoolDrain reports whether a stack is goleveldb's buffer pool goroutine, which exits a second
+// after Close.
 func isPoolDrain(stack string) bool { return strings.Contains(stack, "leveldb.(*DB).mpoolDrain") }
 
-// inBubble reports whether the caller is in a bubble of testing/synctest. At the end of a bubble no
-// goroutine may be left, and waiting takes no real time.
+// inBubble reports whether the caller is in a synctest bubble. There, waiting takes no real time,
+// and no goroutine may outlive the bubble.
 func inBubble() bool {
 	header := make([]byte, 256)
 	header = header[:runtime.Stack(header, false)]

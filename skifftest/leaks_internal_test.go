@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// find reports leaked goroutines of the cluster, but not those of others.
+// find reports the cluster's leaked goroutines, and ignores other clusters.
 func TestLeaks(t *testing.T) {
 	mine, others := leakDetector{"mine"}, leakDetector{"others"}
 	run, done := make(chan struct{}), make(chan struct{})

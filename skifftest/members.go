@@ -12,19 +12,19 @@ import (
 type member struct {
 	instance atomic.Pointer[instance] // nil while it is down
 	disk     *simdisk.Disk
-	// clockOffset is how many microseconds its wall clock is ahead.
+	// clockOffset is how far the node's wall clock is ahead, in microseconds.
 	clockOffset atomic.Int64
 
 	// Used only by the test's own goroutine.
 	copy     simdisk.Copy
 	copied   bool
 	peers    []string // initial members except itself; nil if it was added later
-	wiped    bool     // its disk was wiped or put back, and Settle has not returned since
+	wiped    bool     // its disk was wiped or rolled back, and Settle has not returned since
 	nonvoter bool
-	killed   bool // with its machine, and was not started since
+	killed   bool // killed with its machine, and not restarted since
 }
 
-// instance is a node between a start and its end.
+// instance is one run of a node, from a start until it is stopped or killed.
 type instance struct {
 	node *skiff.Node
 	db   *skiff.DB

@@ -8,7 +8,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// Client is the number of [Cluster.Client]'s host, as one end of a link.
+// Client stands for the host of [Cluster.Client] in methods that take the node numbers of a network
+// link.
 const Client = -1
 
 const clientHost = "client"
@@ -17,17 +18,17 @@ const clientHost = "client"
 // see the effects through TCP: bytes arrive once and in order, but late, and a connection fails if
 // too many packets are lost.
 type Link struct {
-	Delay     time.Duration // of each packet
+	Delay     time.Duration // latency of each packet
 	Jitter    time.Duration // maximum additional delay, at random
-	Drop      float64       // probability of a loss, with retransmissions after 200, 400, … ms
+	Drop      float64       // probability of packet loss; retransmissions follow after 200, 400, … ms
 	Duplicate float64       // probability that a packet is duplicated, which costs bandwidth
 	Reorder   float64       // probability that a packet is overtaken by others, which then wait for it
-	Bandwidth int           // bytes per second, 0 for any number
+	Bandwidth int           // bytes per second; 0 means unlimited
 }
 
 // Transport returns the network as seen from a host, for nodes and clients that the test creates
-// itself. The test must close them before it ends. Each name is a separate host. With the name of a
-// node, [Cluster.Address], a client uses that node's links.
+// itself. The test must close them before it returns. Each name is a separate host. A client whose
+// host is a node's [Cluster.Address] uses that node's links.
 func (c *Cluster) Transport(host string) skiff.Transport {
 	name, _ := address.SplitGroup(host)
 	return c.net.Host(name)
@@ -74,15 +75,15 @@ func (c *Cluster) Cut(from, to int) {
 	c.net.Cut(c.host(from), c.host(to))
 }
 
-// Shield puts a node behind a firewall until Heal: it can connect to others, and nobody can connect to it. Connections that others have
-// opened to it are reset.
+// Shield puts a node behind a firewall until Heal: outgoing connections work, and incoming
+// connections fail. Existing incoming connections are reset.
 func (c *Cluster) Shield(i int) {
 	c.t.Helper()
 	c.net.Shield(c.host(i))
 }
 
-// SetMTU makes a node's links drop larger packets silently, until Heal: heartbeats pass, and large
-// log entries do not.
+// SetMTU makes a node's links silently drop packets larger than bytes, until Heal. Heartbeats then
+// pass, but large log entries do not.
 func (c *Cluster) SetMTU(i, bytes int) {
 	c.t.Helper()
 	c.net.SetMTU(c.host(i), bytes)
@@ -94,9 +95,9 @@ func (c *Cluster) SetLink(from, to int, l Link) {
 	c.net.SetLink(c.host(from), c.host(to), memnet.Link(l))
 }
 
-// SetLinks sets the quality of all links, including those of clients, that were not set by SetLink.
+// SetLinks sets the quality of all links that SetLink has not set, including the links of clients.
 func (c *Cluster) SetLinks(l Link) { c.net.SetLinks(memnet.Link(l)) }
 
-// Heal makes all links perfect, and removes firewalls. Connections over links that were cut are reset, as by hosts that
-// have given up.
+// Heal makes all links perfect, and removes firewalls. Connections over links that were cut are
+// reset, as if the hosts had timed out.
 func (c *Cluster) Heal() { c.net.Heal() }

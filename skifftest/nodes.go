@@ -56,13 +56,13 @@ func (c *Cluster) options(i int) skiff.Options {
 		change(i, &o)
 	}
 	m.nonvoter = o.Nonvoter
-	o.Nonvoter = o.Nonvoter && !o.AwaitJoin // for a node that waits to be added, Add passes it
+	o.Nonvoter = o.Nonvoter && !o.AwaitJoin // with AwaitJoin, Add passes AsNonvoter instead
 	o.Dir, o.InMemory = fmt.Sprintf("the disk of node %d", i), false
 	o.Transport = c.Transport(c.Address(i))
 	return o
 }
 
-// mustMember returns a member, which must exist.
+// mustMember returns member i, and fails the test if it does not exist.
 func (c *Cluster) mustMember(i int) *member {
 	c.t.Helper()
 	m := c.members.get(i)
@@ -72,8 +72,8 @@ func (c *Cluster) mustMember(i int) *member {
 	return m
 }
 
-// Stop shuts a node down gracefully, see [skiff.Node.Stop]. It ends a pause first. It does nothing
-// to a node that is down.
+// Stop shuts a node down gracefully, see [skiff.Node.Stop]. It resumes a paused node first. It does
+// nothing to a node that is down.
 func (c *Cluster) Stop(i int) {
 	c.t.Helper()
 	m := c.mustMember(i)
@@ -84,25 +84,26 @@ func (c *Cluster) Stop(i int) {
 	}
 	ctx, cancel := operationContext()
 	defer cancel()
-	// With any other Err, the node had failed before.
+	// Any other Err means that the node had already failed.
 	if err := l.node.Stop(ctx); err != nil && l.node.Err() == skiff.ErrNotRunning {
 		c.t.Fatalf("stop node %d: %v", i, err)
 	}
 }
 
-// Kill ends a node at once, like a crash of its machine: any part of its unsynced data may be lost.
-// Running operations on its DB fail as they do when a node stops. It does nothing to a node that is
-// down.
+// Kill stops a node at once, like a crash of its machine: any part of its unsynced data may be
+// lost. Running operations on its DB fail as they do when a node stops. It does nothing to a node
+// that is down.
 func (c *Cluster) Kill(i int) {
 	c.t.Helper()
 	c.mustMember(i)
 	c.kill(i, c.clusters)
 }
 
-// discard kills a node that has failed or was removed. The others on its machine go on.
+// discard kills a node that has failed or was removed. Other nodes on its machine keep running.
 func (c *Cluster) discard(i int) { c.kill(i, []*Cluster{c}) }
 
-// kill kills the nodes that some clusters have on a machine. With those of all clusters, the machine crashes.
+// kill kills the nodes of the given clusters on machine i. If all clusters are given, the machine
+// itself crashes.
 func (m *machines) kill(i int, clusters []*Cluster) {
 	m.t.Helper()
 	crash, port := len(clusters) == len(m.clusters), m.ports[i]
@@ -119,7 +120,7 @@ func (m *machines) kill(i int, clusters []*Cluster) {
 			node.killed = crash
 			stop = append(stop, func() {
 				node.disk.Thaw()
-				_ = l.node.Stop(ctx) // its disk is gone, and not all of its errors wrap that one
+				_ = l.node.Stop(ctx) // expected to fail after the disk crash, with varying errors
 			})
 		}
 	}
@@ -138,8 +139,8 @@ func (m *machines) kill(i int, clusters []*Cluster) {
 	}
 }
 
-// Restart starts a node with what is left on its disk, and does not wait until it is ready. It does
-// nothing to a running node, but restarts one that has stopped itself, for example after a disk
+// Restart starts a node from the data on its disk, and does not wait until it is ready. It does
+// nothing to a running node, but restarts a node that has stopped itself, for example after a disk
 // error.
 func (c *Cluster) Restart(i int) {
 	c.t.Helper()
@@ -152,8 +153,8 @@ func (c *Cluster) Restart(i int) {
 	c.start(i)
 }
 
-// RestartWith starts a node that is down with changed options, like an operator's mistake, and
-// returns the error of the start. The change applies until the next start.
+// RestartWith starts a node that is down with changed options, for example to simulate a
+// misconfiguration, and returns the error of the start. The change applies until the next start.
 func (c *Cluster) RestartWith(i int, change func(*skiff.Options)) error {
 	c.t.Helper()
 	if c.Node(i) != nil {
@@ -177,7 +178,7 @@ func (c *Cluster) Pause(i int) {
 	}
 }
 
-// Resume ends a pause.
+// Resume resumes a paused node.
 func (c *Cluster) Resume(i int) {
 	c.t.Helper()
 	c.mustMember(i)
@@ -191,7 +192,8 @@ func (c *Cluster) Resume(i int) {
 
 // Wipe empties the disk of a node that is down or has stopped itself. After a restart the node asks
 // the others to admit it, and has no vote until then. Acknowledged writes are safe as long as only
-// a minority is wiped at the same time, that is until [Cluster.Settle] has returned for each.
+// a minority is wiped at the same time. A node counts as wiped until [Cluster.Settle] has returned
+// for it.
 func (c *Cluster) Wipe(i int) {
 	c.t.Helper()
 	m := c.stoppedMember(i)
@@ -199,7 +201,8 @@ func (c *Cluster) Wipe(i int) {
 	m.wiped = true
 }
 
-// stoppedMember returns a member whose disk is not in use, so that it can be replaced.
+// stoppedMember returns a member whose disk can be replaced. It fails the test if the node is
+// running.
 func (c *Cluster) stoppedMember(i int) *member {
 	c.t.Helper()
 	m := c.mustMember(i)
@@ -220,9 +223,9 @@ func (c *Cluster) CopyDisk(i int) {
 	m.copy, m.copied = m.disk.Copy(), true
 }
 
-// PutBackDisk replaces the disk of a node that is down or has stopped itself with the last copy by
-// CopyDisk. The node loses its later log entries and votes. Acknowledged writes are safe as long as
-// only a minority is put back or wiped at the same time.
+// PutBackDisk rolls back the disk of a node that is down or has stopped itself, to the last copy
+// made by CopyDisk. The node loses its later log entries and votes. Acknowledged writes are safe as
+// long as only a minority is rolled back or wiped at the same time.
 func (c *Cluster) PutBackDisk(i int) {
 	c.t.Helper()
 	m := c.stoppedMember(i)
@@ -234,7 +237,7 @@ func (c *Cluster) PutBackDisk(i int) {
 }
 
 // Add starts a new node and adds it to the cluster, as a voter unless the options say otherwise. It
-// returns the node's number when the node has all data.
+// returns the node's number when the node has caught up.
 func (c *Cluster) Add() (i int) {
 	c.t.Helper()
 	i = c.members.add(c.newDisk())
@@ -264,7 +267,8 @@ func (c *Cluster) Remove(i int) {
 	c.members.remove(i)
 }
 
-// throughLeader returns the handle for membership changes, which works whatever links are cut.
+// throughLeader returns the leader's handle for membership changes, which works regardless of
+// partitioned links to other nodes.
 func (c *Cluster) throughLeader() skiff.Cluster {
 	c.t.Helper()
 	return c.DB(c.WaitLeader()).Cluster()
@@ -300,8 +304,9 @@ func (c *Cluster) tryOnLeader(what string, ask func(context.Context, skiff.Clust
 	}
 }
 
-// SetClock sets the wall clock of a node: ahead of that of the test by d, or behind it if d is negative.
-// It stays so when the node is restarted. Nodes use it for the times of writes only, see [skiff.DB.TimeOf].
+// SetClock sets a node's wall clock ahead of the test's clock by d, or behind it if d is negative.
+// The offset survives restarts. Nodes use the wall clock only to timestamp writes; see
+// [skiff.DB.TimeOf].
 func (c *Cluster) SetClock(i int, d time.Duration) {
 	c.t.Helper()
 	c.mustMember(i).clockOffset.Store(d.Microseconds())

@@ -7,20 +7,20 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
 )
 
-// Shake injects random faults for some time, one at a time and combined: nodes crash, pause, lose
-// their disks and restart, links are cut or degraded, disks are full or fail, members are added and
-// removed, and leadership is transferred. The faults depend on the seed. Shake logs each fault, for
-// how many heartbeat timeouts (100 ms each) it lasts, and the nodes with their roles. Acknowledged
-// writes are safe throughout.
+// Shake injects random faults for the duration d, one at a time and combined: nodes crash, pause,
+// lose their disks and restart, links are cut or degraded, disks are full or fail, members are
+// added and removed, and leadership is transferred. The faults depend on the seed. Shake logs each
+// fault, its duration in heartbeat timeouts (100 ms each), and the nodes with their roles.
+// Acknowledged writes are safe throughout.
 //
 // Shake first starts the nodes that are down. When it returns, all nodes are up and have recovered.
-// The test fails if a node does not recover, see [Cluster] for how long it may take. Clusters of three
-// or more nodes may have other members afterwards, see [Cluster.Members].
+// The test fails if a node does not recover; see [Cluster] for the timeout. Clusters of three or
+// more nodes may have different members afterwards; see [Cluster.Members].
 //
-// Run the code under test in other goroutines meanwhile. The DB of a node is not available while
-// that node is down, see [Cluster.DB].
+// Run the code under test in other goroutines during Shake. The DB of a node is not available while
+// that node is down; see [Cluster.DB].
 //
-// Shake is only for clusters that [New] has started, not for those of [NewGroups].
+// Shake supports only clusters from [New], not from [NewGroups].
 func (c *Cluster) Shake(d time.Duration) {
 	c.t.Helper()
 	if c.ports != nil {

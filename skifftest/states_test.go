@@ -83,7 +83,7 @@ func TestAddWhileOneIsAway(t *testing.T) {
 	}
 }
 
-// fatal is a test that records Fatalf instead of ending.
+// fatal is a test that records Fatalf instead of failing.
 type fatal struct {
 	recorder
 	why string
@@ -96,7 +96,7 @@ func (f *fatal) Fatalf(format string, args ...any) {
 	panic(errFatal)
 }
 
-// Misuse ends the test.
+// Misuse fails the test.
 func TestMisuse(t *testing.T) {
 	t.Parallel()
 	f := &fatal{recorder: recorder{T: t}}

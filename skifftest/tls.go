@@ -12,7 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
 
-// tlsFiles is where a cluster has its certificates.
+// tlsFiles holds a cluster's CA and the directory of its certificates.
 type tlsFiles struct {
 	dir string
 	ca  *secure.Authority
@@ -22,7 +22,7 @@ type tlsFiles struct {
 // memberName is in the certificate of all nodes.
 const memberName = "member"
 
-// WithTLS gives all nodes and clients certificates, so that the cluster can have rights, see
+// WithTLS gives all nodes and clients certificates, so that the cluster can use access control; see
 // [skiff.Cluster.Grant]. [Cluster.Client] has the role "client".
 func WithTLS() Option {
 	return func(c *Cluster) {
@@ -39,11 +39,11 @@ func WithTLS() Option {
 }
 
 func (f *tlsFiles) options(name string) *skiff.TLS {
-	pair := filepath.Join(f.dir, name+".pem") // one file for both, so that they are replaced together
+	pair := filepath.Join(f.dir, name+".pem") // certificate and key share a file, to be replaced atomically
 	return &skiff.TLS{CAFile: filepath.Join(f.dir, "ca.pem"), CertFile: pair, KeyFile: pair, MemberName: memberName}
 }
 
-// write replaces a file, so that a node sees its old or its new content.
+// write replaces a file atomically.
 func (c *Cluster) write(name string, content []byte) {
 	c.t.Helper()
 	path := filepath.Join(c.tls.dir, name)

@@ -7,8 +7,9 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// WithZones spreads the nodes over zones in turn: node i is in zones[i%len(zones)]. "eu/a" is zone a in region
-// eu, "a" a zone without a region. See [skiff.Placement], and [Cluster.InZone].
+// WithZones assigns the nodes to zones round-robin: node i is in zones[i%len(zones)]. "eu/a" is
+// zone a in region eu, and "a" is a zone without a region. See [skiff.Placement] and
+// [Cluster.InZone].
 func WithZones(zones ...string) Option {
 	return WithOptions(func(i int, o *skiff.Options) {
 		region, zone, found := strings.Cut(zones[i%len(zones)], "/")
@@ -19,8 +20,8 @@ func WithZones(zones ...string) Option {
 	})
 }
 
-// InZone returns the members in a zone, such as "eu/a", or in a whole region, "eu/". To lose a zone, kill or cut
-// off all of them.
+// InZone returns the members in a zone, such as "eu/a", or in a whole region, "eu/". To simulate a
+// zone outage, kill or partition all of them.
 func (c *Cluster) InZone(zone string) []int {
 	c.t.Helper()
 	return slices.DeleteFunc(c.Members(), func(i int) bool {

@@ -17,8 +17,9 @@ type valueCodec struct {
 }
 
 const (
-	// maxWalkDepth exceeds the nesting of any value that a codec accepts. It ends a cycle through
-	// fields that the library ignores for reasons of its own, such as a duplicate name.
+	// maxWalkDepth exceeds the nesting of any value that a codec accepts. It stops the walk in a
+	// cycle through fields that the library ignores by its own rules, such as fields with a
+	// duplicate name.
 	maxWalkDepth = 50_000
 	// maxPathSteps bounds the length of a field's path in an error.
 	maxPathSteps = 16
@@ -97,7 +98,7 @@ func (f *format) layoutOfValue(v reflect.Value) *layout {
 	return &s.byValue
 }
 
-// parts returns what the library encodes of a value that has no marshaler.
+// parts returns the elements and fields that the library encodes for a value without a marshaler.
 func (f *format) parts(v reflect.Value, l *layout) iter.Seq2[step, reflect.Value] {
 	return func(yield func(step, reflect.Value) bool) {
 		switch v.Kind() {
@@ -155,7 +156,7 @@ func (f *format) findDropped(v reflect.Value, depth int) *badPart {
 	return nil
 }
 
-// explain says why a dropped field of t is not stored.
+// explain returns the error for a dropped field of t.
 func (l *layout) explain(t reflect.Type, s field) *badPart {
 	const remedy = `export a field, add marshal and unmarshal methods, or omit it with the tag json:"-"`
 	switch {
@@ -206,7 +207,8 @@ func catchPanic(decode func() error) (err error) {
 // findUndecodable returns the innermost part of v that does not decode on its own. err is the error
 // of v. The libraries' errors do not always name the field.
 func (c valueCodec) findUndecodable(v reflect.Value, err error, depth int) *badPart {
-	// What is inside an interface is not decoded as its own type, so it is not to blame.
+	// A value inside an interface is not decoded as its own type, so the error is attributed to the
+	// interface.
 	if l := c.layoutOfValue(v); l.marshaler == nil && v.Kind() != reflect.Interface && depth < 2*maxPathSteps {
 		for s, part := range c.parts(v, l) {
 			if err := c.roundTrip(part); err != nil {

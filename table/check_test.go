@@ -22,7 +22,7 @@ type (
 		Name      string
 		LastError error
 	}
-	// Event is what protoc generates for a oneof.
+	// Event has the shape that protoc generates for a oneof.
 	Event        struct{ Payload isPayload }
 	isPayload    interface{ isPayload() }
 	EventText    struct{ Text string }
@@ -34,7 +34,7 @@ type (
 	base         struct{ ID int }
 	privateState struct{ cache int }
 
-	// Stamped has the marshalers of time.Time.
+	// Stamped inherits the marshalers of time.Time.
 	Stamped struct {
 		time.Time
 		Name string
@@ -62,7 +62,7 @@ func (s *Secret) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// results has the errors of storing a value and reading it back, with each built-in codec.
+// results holds the errors of storing a value and reading it back, with each built-in codec.
 type results struct{ json, strict, msgpack error }
 
 func store[T any](v T) results {

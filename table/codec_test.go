@@ -325,7 +325,7 @@ func wantInvalid[T any](t *testing.T, c table.Codec[T], inputs ...string) {
 	}
 }
 
-// wantCanonical checks that whatever decodes is the only encoding of its key.
+// wantCanonical checks that any input that decodes is the only encoding of its key.
 func wantCanonical[K any](t *testing.T, b []byte) {
 	t.Helper()
 	if key, err := (table.Ordered[K]{}).Decode(b); err == nil {

@@ -58,7 +58,8 @@ func (c cause) Is(target error) bool {
 	return !errors.Is(target, skiff.ErrRejected) && errors.Is(c.error, target)
 }
 
-// As finds everything but a *skiff.Error, whose outcome and token are of the other operation.
+// As matches everything except a *skiff.Error, whose outcome and token belong to the other
+// operation.
 func (c cause) As(target any) bool {
 	_, result := target.(**skiff.Error)
 	return !result && errors.As(c.error, target)

@@ -18,8 +18,8 @@ const (
 	maxGroupSize = 1024
 )
 
-// group is the calls that share a transaction. It has at least one member until the transaction
-// has finished, and that member waits for it.
+// group is a set of calls that share a transaction. It has at least one member until the
+// transaction has finished, and that member waits for the result.
 type group struct {
 	*updater
 	key   []byte
@@ -30,9 +30,10 @@ type group struct {
 	sealed bool // it admits no more calls; only for the group's goroutine
 }
 
-// errStaleRead means that no function has succeeded, and that a member has joined after the snapshot
-// was opened. Without a write no commit validates the read, so that member's function may have failed
-// on a value that was overwritten before its call began. That would not be linearizable.
+// errStaleRead means that no function has succeeded, and that a member has joined after the
+// snapshot was opened. Without a write, no commit validates the read. So that member's function may
+// have failed on a value that was overwritten before its call started, which would not be
+// linearizable.
 var errStaleRead = errors.New("the snapshot is older than a call")
 
 // groupContext is the context of a group's transaction. It belongs to no single caller, but fails
@@ -104,7 +105,7 @@ func (g *group) attempt(tx *skiff.Tx) error {
 		return err
 	}
 	g.mu.Lock()
-	members, grown := g.admit() // after the read, so that calls which arrived meanwhile are included
+	members, grown := g.admit() // after the read, so that calls which arrived during it are included
 	g.mu.Unlock()
 
 	changed, begun := false, time.Now()
@@ -127,7 +128,8 @@ func (g *group) attempt(tx *skiff.Tx) error {
 	return nil
 }
 
-// ask has a member run its function, and returns the result unless it is left out.
+// ask makes a member run its function on value. ok is false if the function failed or timed out, or
+// if the member has left.
 func (g *group) ask(c *call, value stored) (next stored, ok bool) {
 	timeout := time.NewTimer(slowAfter)
 	defer timeout.Stop()
@@ -159,7 +161,7 @@ func (g *group) ask(c *call, value stored) (next stored, ok bool) {
 	return r.to, state == staged
 }
 
-// postpone leaves the last members to the next group, unless this one would have none.
+// postpone moves the members in rest to the next group, unless this group would become empty.
 func (g *group) postpone(rest []*call) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

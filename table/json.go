@@ -13,15 +13,14 @@ import (
 // base64; see [Raw].
 //
 // Encode refuses a value, and names the field, if the value would not decode or would lose content:
-//
 //   - a non-nil interface with methods, such as an error or a protobuf oneof
 //   - a type with MarshalText or MarshalJSON that cannot decode its own output
 //   - a struct with content of which no field is stored, such as struct{ name string }
-//   - an exported field with content beside an embedded type whose marshaler is promoted, such as
+//   - an exported field with content next to an embedded type whose marshaler is promoted, such as
 //     Name in struct{ time.Time; Name string }
 //
-// As in encoding/json, unexported fields beside exported ones are not stored, and Decode ignores
-// unknown fields and reads a number in an interface as a float64. See [StrictJSON].
+// As in encoding/json, the unexported fields of a struct with exported fields are not stored, and
+// Decode ignores unknown fields and reads a number in an interface as a float64. See [StrictJSON].
 type JSON[T any] struct{}
 
 // Encode implements [Codec].

@@ -55,8 +55,8 @@ func (c Ordered[K]) Decode(b []byte) (K, error) {
 	return key, nil
 }
 
-// appendKey appends the encoding of v, which has an address. The order of its cases is a stored
-// format, and parseKey has the same.
+// appendKey appends the encoding of v, which must be addressable. The order of the cases is part of
+// the stored format, and parseKey uses the same order.
 func appendKey(dst []byte, v reflect.Value) ([]byte, error) {
 	switch t := v.Type(); {
 	case v.Kind() == reflect.String:
@@ -83,9 +83,9 @@ func appendKey(dst []byte, v reflect.Value) ([]byte, error) {
 	return nil, unsupportedKey(v.Type())
 }
 
-// parseKey sets v, which has an address, to the key that b encodes. It ignores most parse errors
-// and overflows: Decode finds them by encoding the key again, and also second spellings of a key,
-// which Get would never find.
+// parseKey sets v, which must be addressable, to the key that b encodes. It ignores most parse
+// errors and overflows. Decode detects them by encoding the key again. That also rejects
+// non-canonical encodings, which Get would never find.
 func parseKey(b []byte, v reflect.Value) error {
 	switch t := v.Type(); {
 	case v.Kind() == reflect.String:

@@ -118,6 +118,6 @@ func fillDisks(c *skifftest.Cluster) {
 		c.SetDiskFree(i, 1<<20)
 	}
 	for c.DB(0).Put([]byte("probe"), nil, nil) == nil {
-		time.Sleep(time.Second) // of the fake clock
+		time.Sleep(time.Second) // on the fake clock
 	}
 }

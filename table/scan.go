@@ -42,7 +42,7 @@ func (r Range[K]) refuseLimit() error {
 	return nil
 }
 
-// cursor is an iterator that stands on a row. The slices are valid until the next step.
+// cursor is an iterator that is positioned at a row. The slices are valid until the next step.
 type cursor interface {
 	Key() []byte
 	Value() []byte

@@ -11,7 +11,7 @@ import (
 
 // This file describes how an encoding library treats a Go type. check.go applies that to values.
 
-// format has the rules of one encoding library.
+// format describes the rules of one encoding library.
 type format struct {
 	name string
 	// tags are the struct tags that name or omit a field. The first that a field has applies.
@@ -45,7 +45,7 @@ type shape struct {
 	byValue, byPointer layout
 }
 
-// layout says what is stored of a value.
+// layout describes which parts of a value are stored.
 type layout struct {
 	marshaler *marshaler // nil unless a method encodes the value
 	promoted  string     // the embedded field whose method that is, if any
@@ -108,7 +108,7 @@ func behindPrivatePointer(t reflect.Type, s field) bool {
 // layoutOf returns the layout of t when the methods of receiver, t or *t, are available.
 func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface {
-		return l // its methods are those of the value that it holds
+		return l // the methods belong to the value that it holds
 	}
 	if i := slices.IndexFunc(f.marshalers, func(m marshaler) bool { return receiver.Implements(m.iface) }); i >= 0 {
 		l.marshaler = &f.marshalers[i]

@@ -171,8 +171,9 @@ func (t *Table[K, V]) scan(ctx context.Context, r Range[K], after *K) iter.Seq2[
 
 // Update atomically replaces the value of key with the result of fn, and returns that result. If
 // the key does not exist, fn gets the zero value and found is false. If fn returns an error, the
-// call writes nothing and returns that error unchanged. Other errors are those of
-// [skiff.DB.Update]. Like any write, Update removes the key's TTL unless the table's handle has one.
+// call writes nothing and returns that error unchanged. Other errors are the same as for
+// [skiff.DB.Update]. Like any write, Update removes the key's TTL unless the table's handle has
+// one.
 //
 // fn can return [Remove] to delete the row, or [Keep] to write nothing.
 //
@@ -182,7 +183,6 @@ func (t *Table[K, V]) scan(ctx context.Context, r Range[K], after *K) iter.Seq2[
 //
 // Concurrent calls for one key through one Table use group commit, which makes hot keys fast. Their
 // functions run in order of arrival, each on the result of the one before, in one transaction:
-//
 //   - A function that fails, panics or exits its goroutine is left out. One that takes over 100 ms
 //     leaves the group, and continues alone as [skiff.DB.Update].
 //   - Results and errors of functions are returned only after the commit. After a conflict all
@@ -193,7 +193,7 @@ func (t *Table[K, V]) scan(ctx context.Context, r Range[K], after *K) iter.Seq2[
 //     commit. If you need [skiff.DB.Resolve], use [skiff.DB.Update] with [Table.WithTx].
 //   - Watches see only the last value of a group.
 //   - A group closes after 1,024 calls, or when its functions have taken 250 ms in total. Further
-//     calls form the next one.
+//     calls form the next group.
 func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found bool) (V, error)) (V, error) {
 	var zero, result V
 	k, err := t.Key(key)

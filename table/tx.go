@@ -18,7 +18,7 @@ import (
 type Tx[K, V any] struct {
 	table *Table[K, V]
 	tx    *skiff.Tx
-	err   error // of WithTx; tx is nil then
+	err   error // the error of WithTx; tx is then nil
 }
 
 // WithTx returns the table within a transaction of [skiff.DB.Update] or [skiff.DB.View]. The table
@@ -33,11 +33,11 @@ func (t *Table[K, V]) WithTx(tx *skiff.Tx) Tx[K, V] {
 }
 
 // In returns the table within a transaction of [skiff.DB.Update] or [skiff.DB.View]. The context
-// and the options, such as a TTL, are those of the transaction's handle, not of the table's. If
-// these differ, it logs a warning, once per node or client.
+// and the options, such as a TTL, come from the transaction's handle, not from the table's. If the
+// options differ, In logs a warning, once per node or client.
 //
 // Deprecated: Use [Table.WithTx], which keeps the table's options. With In, a row can lose its TTL
-// or get that of another table.
+// or get another table's TTL.
 func (t *Table[K, V]) In(tx *skiff.Tx) Tx[K, V] {
 	txn.WarnIgnoredOptions(tx, t.db, t.prefix)
 	return Tx[K, V]{table: t, tx: tx}
@@ -94,8 +94,8 @@ func (t Tx[K, V]) Delete(key K) error {
 	return t.tx.Delete(k)
 }
 
-// Scan is [Table.Scan] within the transaction. A loop does not see the writes made after it began.
-// Only the part of the range that the loop has covered can cause a conflict.
+// Scan is [Table.Scan] within the transaction. A loop does not see the writes made after it
+// started. Only the part of the range that the loop has covered can cause a conflict.
 func (t Tx[K, V]) Scan(r Range[K]) iter.Seq2[Row[K, V], error] {
 	return t.table.rows(t.table.walk(context.Background(), r, nil, t.open))
 }

@@ -25,7 +25,7 @@ type stored struct {
 // modifier decodes a value, calls the user's function and encodes its result.
 type modifier func(stored) (stored, error)
 
-// updater has the queues of a table.
+// updater holds a table's per-key queues of Update calls.
 type updater struct {
 	db     *skiff.DB
 	mu     sync.Mutex            // guards queues, and the marked fields of calls and groups
@@ -36,7 +36,7 @@ func newUpdater(db *skiff.DB) *updater { return &updater{db: db, queues: map[str
 
 // call is one call of Update.
 type call struct {
-	input  chan stored   // from the group; has room, since each input is answered before the next
+	input  chan stored   // from the group; never blocks, since each input is answered before the next
 	output chan reply    // to the group
 	done   chan struct{} // closed when the call is out of the queue; then the fields below are final
 
@@ -84,7 +84,7 @@ func (u *updater) update(ctx context.Context, key []byte, modify modifier) (appl
 	case c.state == failed && committed(c.err):
 		return false, last.err
 	case c.state == failed && errors.Is(c.err, skiff.ErrUnknownOutcome):
-		// The function's error is no answer: it may rest on values that were never committed.
+		// Do not return the function's error: it may be based on values that were never committed.
 		return false, updateError(skiff.ErrNotApplied, fmt.Errorf("it depends on other updates: %w", c.err))
 	}
 	return false, c.err // not nil: no attempt commits while a member is pending

@@ -12,7 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Kind says what a [Change] means.
+// Kind is the type of a [Change].
 type Kind int
 
 const (
@@ -56,7 +56,7 @@ type Change[K, V any] struct {
 	More bool
 
 	Copy  bool // part of a snapshot, see [skiff.WithState] and [skiff.WithResync]
-	Stale bool // in a Progress: the node reaches no leader, so there may be newer changes
+	Stale bool // in a Progress: the node cannot reach a leader, so there may be newer changes
 }
 
 // Watch returns the changes of the table in order. It has the options and the guarantees of

@@ -25,9 +25,10 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
-// phone receives an answer, and takes no more than the first bytes of it until it is told to go on.
+// phone is a slow client: it receives the first bytes of a response, and then stalls until goOn is
+// closed.
 type phone struct {
-	*httptest.ResponseRecorder // has the status and the header
+	*httptest.ResponseRecorder // records the status and the header
 
 	begun, stalled, goOn, ended chan struct{} // closed in this order, goOn by the test
 	taken                       int
@@ -35,7 +36,7 @@ type phone struct {
 
 func (p *phone) Write(part []byte) (int, error) {
 	if p.taken == 0 {
-		p.Body.Write(part[:min(len(part), 500)]) // it can be an error
+		p.Body.Write(part[:min(len(part), 500)]) // keep the start, which may be an error text
 		close(p.begun)
 	}
 	if p.taken < slowly && p.taken+len(part) >= slowly {
@@ -47,11 +48,11 @@ func (p *phone) Write(part []byte) (int, error) {
 }
 
 const (
-	slowly  = 10_000  // bytes that a phone takes at first
+	slowly  = 10_000  // bytes that a phone receives before it stalls
 	picture = 2 << 20 // the size of a large value
 )
 
-// load sends a request for each of many phones. They go on when goOn is called, and leave with leave.
+// load sends one request per phone. goOn lets the phones continue, and leave disconnects them.
 func load(t *testing.T, handler http.Handler, path string, phones int) (all []*phone, goOn, leave func()) {
 	t.Helper()
 	ctx, leave := context.WithCancel(t.Context())
@@ -69,7 +70,7 @@ func load(t *testing.T, handler http.Handler, path string, phones int) (all []*p
 	return all, goOn, leave
 }
 
-// await waits until a phone has come so far.
+// await waits until a phone has reached a point.
 func (p *phone) await(t *testing.T, point <-chan struct{}) {
 	t.Helper()
 	select {
@@ -91,13 +92,14 @@ func (p *phone) hasEnded() bool {
 // live returns how many bytes this process uses after a garbage collection.
 func live() int64 {
 	runtime.GC()
-	runtime.GC() // for what the first one has left in pools
+	runtime.GC() // the second collection empties sync.Pools
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc) //nolint:gosec // no process has so much
 }
 
-// However many slow phones load a picture, a node has it in memory once, and so has a program that serves them as a client.
+// However many slow clients download a large value, it is in memory once, on a node and on a
+// gateway.
 func TestManyLoadOneValue(t *testing.T) {
 	testmode.OnlyFull(t)
 	c := clustertest.New(t, 1, clustertest.InMemory)
@@ -120,7 +122,7 @@ func TestManyLoadOneValue(t *testing.T) {
 	}
 }
 
-// However many slow pages watch a prefix, a picture that is stored there is in memory once.
+// However many slow clients watch a prefix, a large value written there is in memory once.
 func TestManyWatchOneValue(t *testing.T) {
 	testmode.OnlyFull(t)
 	db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
@@ -143,7 +145,7 @@ func TestManyWatchOneValue(t *testing.T) {
 	}
 }
 
-// Slow clients of lists do not make a gateway hold large values for which there is no room.
+// Slow clients of lists do not make a gateway hold large values beyond the response budget.
 func TestListsHoldNothingWithoutRoom(t *testing.T) {
 	testmode.OnlyFull(t)
 	c := clustertest.New(t, 1, clustertest.InMemory)
@@ -152,7 +154,7 @@ func TestListsHoldNothingWithoutRoom(t *testing.T) {
 	for _, key := range []string{"list/2", "taken"} {
 		clustertest.MustPut(t, db, key, strings.Repeat("x", picture))
 	}
-	handler := web.Handler(clustertest.DialFrom(t, c, c.Addrs...), web.Options{Memory: 1 << 20, Timeout: time.Hour}) // with room for one picture
+	handler := web.Handler(clustertest.DialFrom(t, c, c.Addrs...), web.Options{Memory: 1 << 20, Timeout: time.Hour}) // the response budget holds one picture
 	phones, free, _ := load(t, handler, "/kv/taken", 1)
 	phones[0].await(t, phones[0].stalled)
 	before := live()
@@ -170,7 +172,7 @@ func TestListsHoldNothingWithoutRoom(t *testing.T) {
 	}
 }
 
-// A request that finds no room waits, and then gets 503. Small ones do not wait.
+// A request that exceeds the response budget waits, and then gets 503. Small requests do not wait.
 func TestNoRoom(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -181,7 +183,7 @@ func TestNoRoom(t *testing.T) {
 		}
 		clustertest.MustPut(t, db, "begins", "")
 		clustertest.MustPut(t, db, "small", large[:60<<10])
-		handler := web.Handler(db, web.Options{Memory: 1 << 20}) // with room for one large value
+		handler := web.Handler(db, web.Options{Memory: 1 << 20}) // the response budget holds one large value
 		get := func(path string, headers ...string) (*httptest.ResponseRecorder, time.Duration) {
 			begun, answer := time.Now(), httptest.NewRecorder()
 			r := httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost"+path, nil)
@@ -227,12 +229,12 @@ func TestNoRoom(t *testing.T) {
 	})
 }
 
-// However many large values one client takes slowly, others get theirs.
+// One client's slow downloads of large values do not starve other clients.
 func TestSlowClientLeavesRoom(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
-		handler := web.Handler(db, web.Options{Memory: 8 << 20}) // with room for 11 pictures
+		handler := web.Handler(db, web.Options{Memory: 8 << 20}) // the response budget holds 11 pictures
 		for i := range 13 {
 			clustertest.MustPut(t, db, fmt.Sprint("picture", i), strings.Repeat("x", picture))
 		}
@@ -247,7 +249,8 @@ func TestSlowClientLeavesRoom(t *testing.T) {
 	})
 }
 
-// When there is room for a value, all get it that have waited for that, however slowly the first one takes it.
+// Once there is memory for a value, all requests that waited for it get it, however slow the first
+// client is.
 func TestManyWaitForRoom(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -255,7 +258,7 @@ func TestManyWaitForRoom(t *testing.T) {
 		for _, key := range []string{"taken", "other"} {
 			clustertest.MustPut(t, db, key, strings.Repeat("x", picture))
 		}
-		handler := web.Handler(db, web.Options{Memory: 1 << 20}) // with room for one picture
+		handler := web.Handler(db, web.Options{Memory: 1 << 20}) // the response budget holds one picture
 		_, free, _ := load(t, handler, "/kv/taken", 1)
 		synctest.Wait()
 		phones, goOn, _ := load(t, handler, "/kv/other", 50)
@@ -271,7 +274,8 @@ func TestManyWaitForRoom(t *testing.T) {
 	})
 }
 
-// A watch that finds no room goes on at its cursor when there is some, or ends after a while, so that its client connects again.
+// A watch that exceeds the response budget resumes at its cursor when memory is free. After a
+// timeout it is closed, so that its client reconnects.
 func TestWatchWithoutRoom(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -302,11 +306,11 @@ func TestWatchWithoutRoom(t *testing.T) {
 	})
 }
 
-// Requests that come together share a value only if each of them may read it, and in the same database.
+// Concurrent requests share a value only if each may read it, and only within the same database.
 func TestSharedValues(t *testing.T) {
 	c, _ := clustertest.Guarded(t, 1, map[string]skiff.Rights{"mail": {Read: clustertest.Prefixes("mail/")}, "other": {Read: clustertest.Prefixes("other/")}})
 	db, value := c.Node(0).DB(), strings.Repeat("x", 100<<10)
-	own, tenants := new(leveldb.Batch), new(leveldb.Batch) // of one version
+	own, tenants := new(leveldb.Batch), new(leveldb.Batch) // written with the same version
 	own.Put([]byte("mail/1"), []byte(value))
 	tenants.Put([]byte("mail/1"), []byte(strings.ToUpper(value)))
 	_, err := db.WriteIf(clustertest.Context(t), own, db.Extension("tenant").Also(tenants))
@@ -342,10 +346,10 @@ func TestSharedValues(t *testing.T) {
 	all.Wait()
 }
 
-// A request that shares a value gets one that was current after it came.
+// A shared value is never older than the request that receives it.
 func TestSharedValuesAreCurrent(t *testing.T) {
 	db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
-	handler, padding := web.Handler(db, web.Options{Memory: 64 << 10}), strings.Repeat("x", 100<<10) // with room for one value
+	handler, padding := web.Handler(db, web.Options{Memory: 64 << 10}), strings.Repeat("x", 100<<10) // the response budget holds one value
 	var written atomic.Int64
 	clustertest.MustPut(t, db, "k", "0"+padding)
 	var readers sync.WaitGroup
@@ -369,7 +373,8 @@ func TestSharedValuesAreCurrent(t *testing.T) {
 	readers.Wait()
 }
 
-// Reads that hang keep neither small values from others, nor stale reads, nor a value from those with other rights.
+// Hung reads block neither reads of other small values, nor stale reads, nor reads of the same key
+// with other permissions.
 func TestReadsThatHang(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -14,10 +14,10 @@ import (
 	"github.com/skiffdb/skiff/internal/base/budget"
 )
 
-// firstPart is for how much of a body there is room before any of it has come.
+// firstPart is the initial buffer size for a request body. It is not charged to the memory budget.
 const firstPart = 4 << 10
 
-// body reads the body of a request. The caller calls release when the body is not needed any more.
+// body reads the request body. The caller must call release when it no longer needs the content.
 func (q *request) body(w http.ResponseWriter) (content []byte, release func(), err error) {
 	if q.Header.Get("Content-Range") != "" {
 		return nil, nil, badRequest(errors.New("a value is replaced as a whole, without Content-Range"))
@@ -41,7 +41,7 @@ type bodyReader struct {
 	memory *allocation
 
 	before, after int  // bytes that the request needs for earlier and for later buffers
-	sharesWindow  bool // it is being received, and counted in service.windows
+	sharesWindow  bool // the body is being received, and is counted in service.windows
 }
 
 // read returns the body, decompressed.
@@ -50,9 +50,10 @@ func (b *bodyReader) read(gzipped bool) ([]byte, error) {
 	if !gzipped {
 		return b.receive(most)
 	}
-	// It is unpacked when all of it has come: until then, that would take more memory than many bodies.
+	// Decompress only after the whole body has arrived. A decompressor that waits for a slow client
+	// would use more memory than many bodies do.
 	b.after = most
-	packed, err := b.receive(most + most/64 + firstPart) // gzip makes some contents longer
+	packed, err := b.receive(most + most/64 + firstPart) // gzip expands incompressible data
 	if err != nil || len(packed) == 0 {
 		return packed, err
 	}
@@ -64,7 +65,7 @@ func (b *bodyReader) read(gzipped bool) ([]byte, error) {
 	return b.collect(unpacked, -1, most)
 }
 
-// receive reads at most so many bytes from the client.
+// receive reads the body from the client, up to a limit of most bytes.
 func (b *bodyReader) receive(most int) ([]byte, error) {
 	if b.ContentLength > int64(most) {
 		return nil, tooLarge(most)
@@ -79,8 +80,8 @@ func (b *bodyReader) receive(most int) ([]byte, error) {
 	return b.collect(b.Body, int(b.ContentLength), most)
 }
 
-// collect reads at most so many bytes into a buffer that grows as they arrive. announced is their
-// number, or -1.
+// collect reads up to most bytes into a buffer that grows as they arrive. announced is the expected
+// length, or -1 if it is unknown.
 func (b *bodyReader) collect(from io.ReadCloser, announced, most int) (content []byte, err error) {
 	in := http.MaxBytesReader(b.w, from, int64(most))
 	for size := 0; ; {
@@ -90,7 +91,7 @@ func (b *bodyReader) collect(from io.ReadCloser, announced, most int) (content [
 			claim = min(announced+1, most)
 		}
 		err := b.allocate(b.before+size, b.before+claim+b.after)
-		_ = http.NewResponseController(b.w).SetReadDeadline(time.Now().Add(ioTimeout)) // some writers have none
+		_ = http.NewResponseController(b.w).SetReadDeadline(time.Now().Add(ioTimeout)) // not all writers support deadlines
 		b.s.extendWriteDeadline(b.w, ioTimeout)
 		if err != nil {
 			return nil, err
@@ -99,7 +100,7 @@ func (b *bodyReader) collect(from io.ReadCloser, announced, most int) (content [
 		n, err := fill(in, larger[copy(larger, content):])
 		content = larger[:len(content)+n]
 		if err == nil && len(content) == most {
-			_, err = fill(in, make([]byte, 1)) // the end, or an error: in ends here
+			_, err = fill(in, make([]byte, 1)) // at the limit, so this returns EOF or an error
 		}
 		if err == io.EOF {
 			return content, nil
@@ -115,9 +116,9 @@ var (
 	errStallsOthers = &statusError{http.StatusServiceUnavailable, errors.New("too many large requests at a time on this HTTP/2 connection: try again; the server can queue them if it uses web.HTTP2Config")}
 )
 
-// allocate waits until the body has size bytes, of at most claim. Options.Timeout bounds only the
-// wait for admission: later, the body waits for others whose read deadlines bound their time.
-// allocate may clear the request's deadlines.
+// allocate waits until the body is granted size bytes, out of at most claim. Options.Timeout limits
+// only the wait for admission. An admitted body waits for other bodies, whose read deadlines bound
+// that wait. allocate may clear the request's deadlines.
 func (b *bodyReader) allocate(size, claim int) error {
 	granted, admitted := b.memory.grow(int64(size), int64(claim))
 	if granted == nil {
@@ -125,7 +126,7 @@ func (b *bodyReader) allocate(size, claim int) error {
 	}
 	// The client is not to blame for this wait, and over HTTP/2 deadlines also fire between reads.
 	control := http.NewResponseController(b.w)
-	_, _ = control.SetReadDeadline(time.Time{}), control.SetWriteDeadline(time.Time{}) // some writers have none
+	_, _ = control.SetReadDeadline(time.Time{}), control.SetWriteDeadline(time.Time{}) // not all writers support deadlines
 	var timeout, stalled <-chan time.Time
 	if !admitted {
 		timeout = time.After(b.s.options.Timeout)
@@ -149,8 +150,9 @@ func (b *bodyReader) allocate(size, claim int) error {
 	}
 }
 
-// nextSize returns for how much of a body there has to be room when size bytes have come: twice as much, or what the client has announced
-// and a byte, which shows that it ends there. (A handler around this one can have decompressed it.)
+// nextSize returns the next buffer size after size bytes have arrived. It doubles the size, but
+// stops at the announced length plus one byte, which is needed to detect EOF. A body can be longer
+// than announced if middleware has decompressed it.
 func nextSize(size, announced, most int) int {
 	next := max(2*size, firstPart)
 	if announced+1 > size {
@@ -159,7 +161,8 @@ func nextSize(size, announced, most int) int {
 	return min(next, most)
 }
 
-// fill reads until p is full, or returns the error of r. [io.ReadFull] returns the same error for a body that ends and for one that breaks off.
+// fill reads until p is full, or returns the error of r. [io.ReadFull] does not fit here: it
+// returns the same error for a complete body and for a truncated one.
 func fill(r io.Reader, p []byte) (n int, err error) {
 	for n < len(p) && err == nil {
 		var more int

@@ -26,19 +26,20 @@ func gzipped(t *testing.T, content string) string {
 	return packed.String()
 }
 
-// A compressed body is stored as what it contains, and limits are for that. An incomplete one is not stored.
+// A compressed body is stored decompressed, and the limits apply to that size. A truncated body is
+// not stored.
 func TestCompressedBodies(t *testing.T) {
 	testmode.OnlyFull(t)
 	const most = 256 << 10
 	url := serve(t, clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{Memory: 4 * most})
 	random := make([]byte, most)
-	_, _ = rand.Read(random) // it has no error
+	_, _ = rand.Read(random) // never fails
 	text, event := strings.Repeat("21 °C\n", 1000), `{"key":"k","value":"from a transaction"}`
 	packed := gzipped(t, text)
 	for _, test := range []struct {
 		name, method, path, coding, body string
 		status                           int
-		want                             string // the value of the key k then
+		want                             string // the value of the key k afterwards
 	}{
 		{"a value", "PUT", "/kv/k", "gzip", packed, 204, text},
 		{"as old clients name it", "PUT", "/kv/k", "X-Gzip", gzipped(t, "v"), 204, "v"},
@@ -63,7 +64,7 @@ func TestCompressedBodies(t *testing.T) {
 	}
 }
 
-// A value without a key gets one that is greater than those before it.
+// Each appended value gets a key that is greater than all earlier keys.
 func TestAppend(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		url, last := serve(t, db, web.Options{}), "event/"

@@ -17,8 +17,8 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
-// The page in docs/http.md shows the keys that there are, and then each change, in a real browser. The web server before the API answers
-// 502 while the node restarts.
+// In a real browser, the page in docs/http.md shows the existing keys, and then each change. The
+// reverse proxy returns 502 while the node restarts.
 func TestPageInBrowser(t *testing.T) {
 	testmode.OnlyDeep(t)
 	browser := ""
@@ -61,24 +61,24 @@ func TestPageInBrowser(t *testing.T) {
 	ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
 	//nolint:gosec // the name is one of those above
 	cmd := exec.CommandContext(ctx, browser, "--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
-		"--disable-component-update", "--disable-sync", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", // it asks nobody but the server
+		"--disable-component-update", "--disable-sync", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", // it can reach only the test server
 		"--user-data-dir="+t.TempDir(), "--remote-debugging-port=0")
 	if os.Geteuid() == 0 { // it refuses to start otherwise
 		cmd.Args = append(cmd.Args, "--no-sandbox")
 	}
 	cmd.Args = append(cmd.Args, server.URL+"/page")
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // so that it ends what it has started
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // lets it stop its child processes
 	cmd.WaitDelay = 10 * time.Second
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	defer func() {
 		stop()
-		_ = cmd.Wait() // with the error that it was interrupted
+		_ = cmd.Wait() // fails because it was interrupted
 		server.CloseClientConnections()
 		server.Close()
 	}()
-	expect := func(want string) { // at last: a copy of the state begins with an empty list
+	expect := func(want string) { // skips other states: a snapshot starts with an empty list
 		t.Helper()
 		for got := "nothing"; got != want; {
 			select {
@@ -110,7 +110,7 @@ func TestPageInBrowser(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("<li>&lt;b&gt;Ada&lt;/b&gt;</li><li>Joan</li>")
-	server.CloseClientConnections() // the browser connects again by itself
+	server.CloseClientConnections() // the browser reconnects by itself
 	clustertest.MustPut(t, db, "user/4", "Mary")
 	expect("<li>&lt;b&gt;Ada&lt;/b&gt;</li><li>Joan</li><li>Mary</li>")
 

@@ -34,7 +34,7 @@ func (q *request) identify() string {
 	role, certified := roleOf(q.Request)
 	ownLogins := q.s.options.DB != nil
 	if token, ok := bearerToken(q.Request); ok && !ownLogins {
-		checked := q.TLS != nil && !certified // by withRights
+		checked := q.TLS != nil && !certified // defaultDB has already verified the token
 		if hash := access.HashToken(token); checked || q.tokenExists(token, hash) {
 			return "token " + access.RoleOfToken(hash)
 		}
@@ -70,8 +70,8 @@ func bearerToken(r *http.Request) (token string, ok bool) {
 // tokenCheckTimeout bounds what a token check adds to a stale read while there is no leader.
 const tokenCheckTimeout = time.Second
 
-// tokenExists reports whether the cluster is known to have a token. The result selects a quota, and
-// grants no permission, so it may be out of date.
+// tokenExists reports whether the cluster is known to have a token. The result only selects a quota
+// and grants no permission, so it may be stale.
 func (q *request) tokenExists(token string, hash access.Token) bool {
 	if exists, cached := q.s.tokens.get(hash); cached {
 		return exists

@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// A client is one caller, whatever it sends as Authorization where nobody checks that.
+// A client cannot get further quotas by sending unverified Authorization headers.
 func TestCaller(t *testing.T) {
 	node, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true}) // not started, so it confirms no token
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
-// Over TLS, each caller has the rights of its access token or of its certificate's role, and one without either has none.
+// Over TLS, each caller has the permissions of its access token or of its certificate's role. A
+// caller with neither is refused.
 func TestRoles(t *testing.T) {
 	c, authority := clustertest.Guarded(t, 1, map[string]skiff.Rights{"mail": {Read: clustertest.Prefixes("mail/"), Write: clustertest.Prefixes("mail/")}})
 	server := httptest.NewUnstartedServer(web.Handler(c.Node(0).DB(), web.Options{}))
@@ -70,8 +71,8 @@ func TestRoles(t *testing.T) {
 	}
 }
 
-// Over TLS, a token that no role has opens nothing, also in a cluster that does not check rights yet. With a certificate, and without
-// TLS, a token can be that of something else.
+// Over TLS, an unknown token is refused, even before access control is enabled. With a certificate,
+// or without TLS, it is accepted, since it may be meant for another service.
 func TestInventedTokens(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -124,7 +125,8 @@ func TestInventedTokens(t *testing.T) {
 	})
 }
 
-// If the cluster refuses the program that serves a handler, its callers do not learn that their own tokens are wrong.
+// If the cluster refuses the gateway's own credentials, callers are not told that their tokens are
+// invalid.
 func TestHandlerThatIsRefused(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -147,7 +149,7 @@ func TestHandlerThatIsRefused(t *testing.T) {
 	})
 }
 
-// A handler can be there before its node has started.
+// A handler can be created before its node has started.
 func TestTokenBeforeStart(t *testing.T) {
 	node, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true})
 	clustertest.NoErr(t, err)
@@ -159,7 +161,7 @@ func TestTokenBeforeStart(t *testing.T) {
 	}
 }
 
-// A watch ends when its caller's token is revoked.
+// A watch is closed when its caller's token is revoked.
 func TestWatchWithRevokedToken(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -190,7 +192,8 @@ func TestWatchWithRevokedToken(t *testing.T) {
 	})
 }
 
-// withoutRights returns a cluster with TLS that does not check rights yet, its authority, and a token. It has the key k.
+// withoutRights returns a cluster with TLS but without access control, its CA, and a token. The
+// cluster contains the key k.
 func withoutRights(t *testing.T) (c *clustertest.Cluster, a *clustertest.Authority, token string) {
 	t.Helper()
 	a = clustertest.NewAuthority(t)

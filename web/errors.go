@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// statusError is an error with the status of its answer.
+// statusError is an error with an HTTP status code.
 type statusError struct {
 	status int
 	error
@@ -18,13 +18,14 @@ func (e *statusError) Unwrap() error { return e.error }
 
 func badRequest(err error) error { return &statusError{http.StatusBadRequest, err} }
 
-// errorResponse is the body of an answer that is an error.
+// errorResponse is the JSON body of an error response.
 type errorResponse struct {
 	Error string      `json:"error"`
-	Token skiff.Token `json:"token,omitempty"` // of a write that may have been applied
+	Token skiff.Token `json:"token,omitempty"` // identifies a write with an unknown outcome
 }
 
-// statusOf returns the status of an answer. After 503 or 507, nothing was written.
+// statusOf returns the HTTP status code for an error. 503 and 507 guarantee that nothing was
+// written.
 func statusOf(err error) int {
 	var known *statusError
 	var invalid *skiff.OptionError
@@ -51,7 +52,7 @@ func statusOf(err error) int {
 	return http.StatusServiceUnavailable
 }
 
-// writeError answers with an error.
+// writeError sends an error response.
 func writeError(w http.ResponseWriter, err error) {
 	f, status := errorResponse{Error: err.Error()}, statusOf(err)
 	if e, ok := errors.AsType[*skiff.Error](err); ok {
@@ -70,11 +71,11 @@ func writeError(w http.ResponseWriter, err error) {
 	writeJSON(w, status, f)
 }
 
-// writeJSON answers with a value as JSON.
+// writeJSON sends a response with a JSON body.
 func writeJSON(w http.ResponseWriter, status int, value any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false)
-	_ = e.Encode(value) // the client may be gone
+	_ = e.Encode(value) // the client may have disconnected
 }

@@ -11,10 +11,11 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// etag returns a version as HTTP has it.
+// etag formats a version as an ETag.
 func etag(version uint64) string { return fmt.Sprintf(`"%d"`, version) }
 
-// etagPattern matches an ETag. Web servers that compress answers make it weak, or add the encoding.
+// etagPattern matches an ETag. It accepts the changes of proxies that compress responses: a weak
+// tag, or an encoding as a suffix.
 var etagPattern = regexp.MustCompile(`^(?:W/)?"([1-9]\d*)(?:--?(?:gzip|br|deflate|zstd))?"$`)
 
 // versionOf returns the version in an ETag, or an error if no key can have it.
@@ -26,16 +27,16 @@ func versionOf(tag string) (uint64, error) {
 	return strconv.ParseUint(m[1], 10, 64)
 }
 
-// quoted returns an ETag in If-Match, where some clients leave the quotes out.
+// quoted normalizes an ETag from If-Match, where some clients omit the quotes.
 func quoted(tag string) string { return `"` + strings.Trim(strings.TrimPrefix(tag, "W/"), `"`) + `"` }
 
-// matches reports whether a version fulfils the If-Match of a read, which can be a list.
+// matches reports whether a version satisfies the If-Match header of a read, which can be a list.
 func (q *request) matches(version uint64) bool {
 	list := strings.Join(q.Header.Values("If-Match"), ",")
 	return strings.TrimSpace(list) == "" || listMatches(list, version, quoted)
 }
 
-// notModified reports whether If-None-Match names a version.
+// notModified reports whether the If-None-Match header matches a version.
 func (q *request) notModified(version uint64) bool {
 	return listMatches(strings.Join(q.Header.Values("If-None-Match"), ","), version, func(tag string) string { return tag })
 }
@@ -50,8 +51,9 @@ func listMatches(list string, version uint64, form func(string) string) bool {
 	return false
 }
 
-// conditions returns the conditions of a write. Empty ones are refused: they come from clients that have lost an ETag, and would overwrite
-// what they have not seen.
+// conditions returns the conditions in a write's If-Match and If-None-Match headers. It refuses an
+// empty header: the client has probably lost its ETag, and would overwrite a value that it has not
+// seen.
 func (q *request) conditions() (all []skiff.Condition, err error) {
 	key := []byte(q.name)
 	if match := q.Header.Values("If-Match"); len(match) > 0 {

@@ -49,7 +49,7 @@ type sharedWindows struct {
 	bodies map[string]int // by remote address
 }
 
-// add changes the count of a connection, and returns the new one.
+// add adds n to the count of a connection, and returns the new count.
 func (s *sharedWindows) add(conn string, n int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

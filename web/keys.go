@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/client"
 )
 
-// reader returns the database for reads of the request.
+// reader returns the database handle with the read consistency that the request asks for.
 func (q *request) reader() (*skiff.DB, error) {
 	switch q.query.Get("read") {
 	case "", "linearizable":
@@ -77,7 +77,7 @@ func (q *request) remove(w http.ResponseWriter) error {
 	return q.write(w, batch)
 }
 
-// write writes a batch for the key in the path, on the conditions in the headers.
+// write writes a batch for the key in the path, with the conditions in the headers.
 func (q *request) write(w http.ResponseWriter, batch *leveldb.Batch) error {
 	conditions, err := q.conditions()
 	if err != nil {
@@ -111,13 +111,13 @@ func (q *request) write(w http.ResponseWriter, batch *leveldb.Batch) error {
 	return nil
 }
 
-// list streams the keys with a prefix and their values, from one moment.
+// list streams the keys under a prefix and their values, from one snapshot.
 func (q *request) list(w http.ResponseWriter) error {
 	db, err := q.reader()
 	if err != nil {
 		return err
 	}
-	if !q.ProtoAtLeast(1, 1) { // a client could not tell a list that was cut off
+	if !q.ProtoAtLeast(1, 1) { // an HTTP/1.0 client could not detect a truncated list
 		return &statusError{http.StatusHTTPVersionNotSupported, errors.New(`lists need HTTP/1.1; for nginx, set "proxy_http_version 1.1"`)}
 	}
 	keys, limit, err := q.keys()
@@ -129,7 +129,8 @@ func (q *request) list(w http.ResponseWriter) error {
 		return err
 	}
 	defer leave()
-	// The snapshot waits for a leader as long as its client does. So it is opened when there is one.
+	// The snapshot uses the request's context, so opening it would wait for a leader without a
+	// timeout. Wait for a leader first, with a read that has one.
 	ctx, cancel := q.timeoutContext(false)
 	_, err = db.WithContext(ctx).Has([]byte(q.query.Get("prefix")), nil)
 	cancel()
@@ -149,15 +150,15 @@ func (q *request) list(w http.ResponseWriter) error {
 	return nil
 }
 
-// listing is a list that is being sent.
+// listing is the state of a list response.
 type listing struct {
 	*request
 	snapshot *skiff.Snapshot
-	keys     *util.Range // those that follow
-	left     int         // how many of them, -1 for all
+	keys     *util.Range // the range that remains to be sent
+	left     int         // remaining number of keys, or -1 for no limit
 	out      *stream
-	buf      []byte    // is not sent yet
-	renewed  time.Time // when the snapshot was
+	buf      []byte    // encoded output that is not sent yet
+	renewed  time.Time // when the snapshot was last kept alive
 }
 
 func (l *listing) send() error {
@@ -165,7 +166,7 @@ func (l *listing) send() error {
 	for {
 		size, err := l.sendUntilFull(reserved)
 		if err == nil {
-			err = l.flush() // the iterator, which held a large value, is released
+			err = l.flush() // by this point the iterator has released its large value
 		}
 		if err != nil || size == 0 {
 			return err
@@ -176,8 +177,9 @@ func (l *listing) send() error {
 	}
 }
 
-// sendUntilFull sends keys and values, all but the last ones. If there is no room for a large value, it returns how much that needs. It
-// takes over the reserved space, which is for the first value.
+// sendUntilFull sends keys and values, and may leave the last few in buf. If the response budget
+// cannot hold a large value, it stops and returns that value's size. It takes ownership of
+// reserved, which is for the first value.
 func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 	defer func() { reserved.release() }()
 	it := l.snapshot.NewIterator(l.keys, nil)
@@ -202,16 +204,18 @@ func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 	return 0, it.Error()
 }
 
-// spill sends a part of a value. All of it can take longer than a node keeps an idle snapshot open for a gateway, so this renews it.
+// spill sends part of a value, and keeps the snapshot alive. Sending one large value can take
+// longer than a node keeps a gateway's idle snapshot open.
 func (l *listing) spill(part []byte) []byte {
 	if time.Since(l.renewed) > client.RenewView {
 		l.renewed = time.Now()
-		_, _ = l.snapshot.Has([]byte(l.query.Get("prefix")), nil) // the next read returns the error
+		_, _ = l.snapshot.Has([]byte(l.query.Get("prefix")), nil) // the next real read returns any error
 	}
 	return l.out.spill(part)
 }
 
-// flush sends what there is. Before anything is sent, the answer can still be an error.
+// flush sends the buffered output. It sends nothing if the buffer is empty, so that an error
+// response is still possible.
 func (l *listing) flush() error {
 	if len(l.buf) == 0 {
 		return nil
@@ -221,7 +225,7 @@ func (l *listing) flush() error {
 	return l.out.write(part)
 }
 
-// keys returns which keys a list has, and how many of them, -1 for all.
+// keys returns the key range of a list request, and its limit, or -1 for no limit.
 func (q *request) keys() (*util.Range, int, error) {
 	keys, limit := util.BytesPrefix([]byte(q.query.Get("prefix"))), -1
 	if after := q.query.Get("after"); q.query.Has("after") && after >= string(keys.Start) {

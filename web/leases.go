@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/duration"
 )
 
-// lease is a lease as clients see it. Times are in seconds.
+// lease is the JSON form of a lease. Times are in seconds.
 type lease struct {
 	ID   uint64  `json:"lease"`
 	TTL  float64 `json:"ttl"`
@@ -26,13 +26,14 @@ func leaseID(text string) (uint64, error) {
 	return id, nil
 }
 
-// leaseError returns the error of a request about a lease. It may have had an effect, and can be repeated.
+// leaseError maps the error of a lease request to its HTTP status. 503 becomes 504, because the
+// request may have taken effect. The client can retry it.
 func leaseError(err error) error {
 	switch {
 	case errors.Is(err, skiff.ErrLeaseEnded):
 		return &statusError{http.StatusNotFound, err}
 	case statusOf(err) == http.StatusServiceUnavailable, statusOf(err) == http.StatusGatewayTimeout:
-		return &statusError{http.StatusGatewayTimeout, errors.New(err.Error())} // without a token: the caller needs the lease, not the result
+		return &statusError{http.StatusGatewayTimeout, errors.New(err.Error())} // drop the token: the client needs a lease, not the outcome
 	}
 	return err
 }

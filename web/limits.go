@@ -9,21 +9,22 @@ import (
 	"time"
 )
 
-// streamLimiter limits how many lists and watches run at a time. If one caller's watches have taken all places, there are some more for lists, and
-// for callers that have none.
+// streamLimiter limits the number of concurrent lists and watches. Beyond the regular limit there
+// are two pools of extra slots: one for lists, and one for callers without any stream. So one
+// caller's watches cannot lock out lists or other callers.
 type streamLimiter struct {
 	limit, extra int
 
 	mu                           sync.Mutex
-	regular, lists, firstStreams int            // places that are taken
-	byCaller                     map[string]int // by caller; guarded by mu, as those above
+	regular, lists, firstStreams int            // slots in use, per pool
+	byCaller                     map[string]int // streams per caller; mu guards this and the counts above
 }
 
 func newStreamLimiter(most int) *streamLimiter {
 	return &streamLimiter{limit: most, extra: min(max(most/8, 1), 64), byCaller: map[string]int{}}
 }
 
-// enter takes a place. The caller of enter calls leave.
+// enter takes a slot, or fails with 503. The caller must call leave.
 func (s *streamLimiter) enter(caller string, list bool) (leave func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,12 +50,12 @@ func (s *streamLimiter) enter(caller string, list bool) (leave func(), err error
 	}, nil
 }
 
-// snapshotLimiter limits how many watches send a copy of the state at a time.
+// snapshotLimiter limits how many watches send an initial snapshot concurrently.
 type snapshotLimiter struct {
 	limit int
 
 	mu      sync.Mutex
-	running []*activeSnapshot // the oldest first; guarded by mu
+	running []*activeSnapshot // oldest first; guarded by mu
 }
 
 type activeSnapshot struct {
@@ -62,10 +63,12 @@ type activeSnapshot struct {
 	cancel  context.CancelFunc
 }
 
-// snapshotPreemptAfter is how long a copy may take while others wait for its place.
+// snapshotPreemptAfter is how long an initial snapshot may run before a new one can take its slot.
 const snapshotPreemptAfter = 10 * time.Minute
 
-// begin takes a place, that of the oldest copy if need be. Then the context of that one ends. The caller calls leave.
+// begin takes a slot, and returns the context for the snapshot. If all slots are in use, it cancels
+// the oldest snapshot if that has run for snapshotPreemptAfter, and otherwise fails with 503. The
+// caller must call leave.
 func (c *snapshotLimiter) begin(ctx context.Context) (_ context.Context, leave func(), err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

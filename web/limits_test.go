@@ -16,7 +16,8 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
-// visit sends a request from an address, and returns a function that reports the answer after all that happens at once.
+// visit sends a request from an address. It returns a function that reports the response so far,
+// once all goroutines are blocked.
 func visit(ctx context.Context, handler http.Handler, address, path string) (answer func() (body string, ended bool), leave func()) {
 	ctx, leave = context.WithCancel(ctx)
 	r := httptest.NewRequestWithContext(ctx, "GET", "http://localhost"+path, nil)
@@ -37,7 +38,8 @@ func visit(ctx context.Context, handler http.Handler, address, path string) (ans
 	}, leave
 }
 
-// If the tabs of one address have taken all places, there are some for lists, and for other addresses.
+// If the tabs of one address use all regular slots, extra slots remain for lists and for other
+// addresses.
 func TestManyTabs(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -71,13 +73,14 @@ func TestManyTabs(t *testing.T) {
 	})
 }
 
-// If slow pages have taken all places for copies of the state, the oldest gives way after ten minutes.
+// If slow clients use all slots for initial snapshots, the oldest snapshot is preempted after ten
+// minutes.
 func TestSlowCopies(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 		clustertest.MustPut(t, db, "k", strings.Repeat("x", 1<<20))
-		handler := web.Handler(db, web.Options{MaxStreams: 128}) // two copies
+		handler := web.Handler(db, web.Options{MaxStreams: 128}) // two snapshot slots
 		first, goOn, _ := load(t, handler, "/watch?state", 1)
 		time.Sleep(5 * time.Minute)
 		second, _, _ := load(t, handler, "/watch?state", 1)
@@ -106,7 +109,7 @@ func TestSlowCopies(t *testing.T) {
 	})
 }
 
-// slowLink is a client that takes 3 KB a second.
+// slowLink is a client that receives 3 KB per second.
 type slowLink struct {
 	*httptest.ResponseRecorder
 	deadline time.Time
@@ -124,8 +127,8 @@ func (l *slowLink) Write(part []byte) (int, error) {
 	return l.ResponseRecorder.Write(part)
 }
 
-// Over a slow link, a large value arrives in each kind of answer, and what comes after it. From a gateway, that takes longer than its node
-// keeps an idle snapshot open.
+// Over a slow link, each kind of response delivers a large value and the data after it. On a
+// gateway, that takes longer than its node keeps an idle snapshot open.
 func TestSlowLink(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -146,15 +149,15 @@ func TestSlowLink(t *testing.T) {
 	})
 }
 
-// A page that is slow gets what has changed during its copy of the state, although the log does not have that any more. So long it counts as
-// a copy, since its changes wait in memory.
+// A slow client gets the changes made during its initial snapshot, even if the Raft log no longer
+// has them. It keeps its snapshot slot until then, because these changes are buffered in memory.
 func TestChangesDuringCopy(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, func(o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 20, 100*time.Millisecond, 10
 		}).Node(0).DB()
-		handler, value := web.Handler(db, web.Options{MaxStreams: 64}), strings.Repeat("x", 30_000) // one copy, ten seconds for a value
+		handler, value := web.Handler(db, web.Options{MaxStreams: 64}), strings.Repeat("x", 30_000) // one snapshot slot; a value takes ten seconds
 		clustertest.MustPut(t, db, "k/copied", value)
 		link, ended := &slowLink{ResponseRecorder: httptest.NewRecorder()}, make(chan struct{})
 		ctx, cancel := context.WithCancel(t.Context())

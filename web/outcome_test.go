@@ -19,11 +19,12 @@ func ask(t *testing.T, db *skiff.DB, method, path string) (status int, token, bo
 	answer := httptest.NewRecorder()
 	web.Handler(db, web.Options{Timeout: 2 * time.Second}).ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), method, "http://localhost"+path, strings.NewReader("v")))
 	var failure struct{ Token string }
-	_ = json.Unmarshal(answer.Body.Bytes(), &failure) // a value is none
+	_ = json.Unmarshal(answer.Body.Bytes(), &failure) // the body may be a raw value
 	return answer.Code, failure.Token, answer.Body.String()
 }
 
-// Without a quorum, 503 means that nothing was written, and 504 has a token that tells later.
+// Without a quorum, 503 means that nothing was written, and 504 has a token for looking up the
+// outcome.
 func TestOutcomes(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		clustertest.MustPut(t, db, "before", "v")
@@ -67,7 +68,7 @@ func TestOutcomes(t *testing.T) {
 	})
 }
 
-// A write that was applied, but does not reach the members that the program asks for, is no 503.
+// A write that was applied, but misses its commit level, does not return 503.
 func TestNotEverywhere(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -11,18 +11,19 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/httputil"
 )
 
-// originPolicy decides which pages in browsers may use the handler. Other programs may always.
+// originPolicy decides which web pages may use the handler. It implements CORS, and protects
+// against CSRF and DNS rebinding.
 type originPolicy struct {
 	origins []string
-	hosts   []string // of the origins
+	hosts   []string // host names of the origins
 	unsafe  *http.CrossOriginProtection
-	invalid error // in Options.Origins
+	invalid error // set if Options.Origins is invalid
 }
 
 func newOriginPolicy(origins []string) *originPolicy {
 	p := &originPolicy{unsafe: http.NewCrossOriginProtection()}
 	for _, given := range origins {
-		sent, _ := httputil.NormalizeOrigin(given) // if browsers send none like it, it has no effect
+		sent, _ := httputil.NormalizeOrigin(given) // an origin that no browser sends has no effect
 		p.origins = append(p.origins, sent)
 		if err := p.unsafe.AddTrustedOrigin(sent); err != nil {
 			p.invalid = &statusError{http.StatusInternalServerError, fmt.Errorf("web.Options.Origins: %w", err)}
@@ -34,8 +35,8 @@ func newOriginPolicy(origins []string) *originPolicy {
 	return p
 }
 
-// admit returns an error for a request of a page that may not use the handler. To others it allows to read the answer, which browsers
-// ask for.
+// admit returns an error for a request from a page that may not use the handler. For an allowed
+// origin it sets the CORS headers.
 func (p *originPolicy) admit(w http.ResponseWriter, r *http.Request) error {
 	if p.invalid != nil {
 		return p.invalid
@@ -50,8 +51,9 @@ func (p *originPolicy) admit(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// knowsHost reports whether a request names this machine. Without TLS, a page can give its own name any address, and then counts as of
-// the same origin. Its name has a dot.
+// knowsHost reports whether the request's Host is safe from DNS rebinding. Without TLS, a foreign
+// page can point its own domain at this machine, and then counts as same-origin. Such a domain
+// always contains a dot.
 func (p *originPolicy) knowsHost(r *http.Request) bool {
 	host := strings.ToLower(r.Host)
 	if name, _, err := net.SplitHostPort(host); err == nil {

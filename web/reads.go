@@ -12,42 +12,45 @@ import (
 	"github.com/skiffdb/skiff/internal/base/budget"
 )
 
-// maxRunning is how many reads of a value run at a time for requests with the same rights. Further requests wait for up to two reads, so it
-// is more than most small values need.
+// maxRunning limits the concurrent reads per target. Further requests wait for up to two reads, so
+// the limit is higher than most small values ever reach.
 const maxRunning = 16
 
-// readCoalescer lets requests with the same rights share reads, so that a value which many load at once is read a few times, and not sent to a
-// gateway for each of them. A request gets the result of a read that began after it came, which is linearizable.
+// readCoalescer lets requests for the same key with the same permissions share reads. A value that
+// many clients request at once is then read, and sent to a gateway, only a few times. A request
+// only gets the result of a read that started after the request arrived, which keeps it
+// linearizable.
 type readCoalescer struct {
-	slots *budget.Pool // for values that a node in this process reads. Other nodes limit what they send to it.
+	slots *budget.Pool // limits concurrent reads on a local node; remote nodes have their own limits
 
 	mu   sync.Mutex
-	keys map[target]*keyReads // those that are being read; guarded by mu, as all that is in it
+	keys map[target]*keyReads // keys with reads in progress; mu guards the map and its values
 }
 
-// target is equal for requests that read the same value with the same rights.
+// target identifies the requests that can share a read: same key, consistency and permissions.
 type target struct {
 	key   string
-	stale bool // does not wait for the others, which need a leader
+	stale bool // stale reads must not wait behind reads that need a leader
 
-	db                  *skiff.DB // what Options.DB has returned, or nil
-	authorization, role string    // otherwise
+	db                  *skiff.DB // the result of Options.DB, if that is set
+	authorization, role string    // the credentials, if Options.DB is not set
 }
 
 type keyReads struct {
 	target
 	running int
 	next    *batch        // nil if no request waits for a read
-	full    chan struct{} // has an element while a request waits for room. The others wait for that one, and share what it has found.
+	full    chan struct{} // lock held by the one request that waits for memory; the others then share its value
 }
 
-// batch are requests that wait for a read to end, and then share the next one.
+// batch is a group of requests that wait for a running read to finish, and then share the next
+// read.
 type batch struct {
-	waiting int           // with the one that reads
-	read    chan struct{} // has an element when one of them shall read
-	done    chan struct{} // closed when what follows is set
+	waiting int           // includes the request that reads
+	read    chan struct{} // signals one of the requests to do the read
+	done    chan struct{} // closed when found and err are set
 
-	found *payload // nil without err: the request that has read is gone, so the others have to read again
+	found *payload // if both are nil, the reading request was canceled, and the others must retry
 	err   error
 }
 
@@ -55,7 +58,8 @@ func newReadCoalescer(slots int64) *readCoalescer {
 	return &readCoalescer{slots: budget.NewPool(slots, slots), keys: map[target]*keyReads{}}
 }
 
-// join returns a key for a request, and what it has to wait for, nil if it can read at once.
+// join registers a request. It returns the state of the key, and the batch to wait in. The batch is
+// nil if the request may read at once.
 func (r *readCoalescer) join(t target) (*keyReads, *batch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -75,7 +79,7 @@ func (r *readCoalescer) join(t target) (*keyReads, *batch) {
 	return k, k.next
 }
 
-// finish ends a read, and begins the next one. The caller holds r.mu.
+// finish releases a running read's slot, or passes it to the waiting batch. The caller holds r.mu.
 func (r *readCoalescer) finish(k *keyReads) {
 	switch {
 	case k.next != nil:
@@ -88,7 +92,7 @@ func (r *readCoalescer) finish(k *keyReads) {
 	}
 }
 
-// leave is for a request that does not wait any more.
+// leave removes a canceled request from its batch.
 func (r *readCoalescer) leave(k *keyReads, b *batch, responses *responseBudget) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,7 +109,7 @@ func (r *readCoalescer) leave(k *keyReads, b *batch, responses *responseBudget) 
 	case b.waiting > 0:
 	case k.next == b:
 		k.next = nil
-	default: // it was to read
+	default: // the batch was told to read, but has no request left
 		r.finish(k)
 	}
 }
@@ -126,9 +130,10 @@ func (q *request) target() target {
 	return t
 }
 
-// read returns the key's value when there is room for it. The caller calls room.release when it is sent.
+// read returns the key's value once the response budget can hold it. The caller must release the
+// payload after sending it.
 func (q *request) read(ctx context.Context, db *skiff.DB) (*payload, error) {
-	if q.Method == http.MethodHead || q.Header.Get("If-None-Match") != "" { // the answer needs no room, or seldom
+	if q.Method == http.MethodHead || q.Header.Get("If-None-Match") != "" { // such responses rarely have a body
 		return q.fetch(ctx, db, make(chan struct{}, 1))
 	}
 	for {
@@ -150,7 +155,7 @@ func (q *request) read(ctx context.Context, db *skiff.DB) (*payload, error) {
 	}
 }
 
-// readFor reads the value for a batch, or for this request alone if that is nil.
+// readFor reads the value for all requests in b, or only for this request if b is nil.
 func (q *request) readFor(ctx context.Context, db *skiff.DB, k *keyReads, b *batch) (found *payload, err error) {
 	defer func() {
 		r := q.s.reads
@@ -171,7 +176,8 @@ func (q *request) readFor(ctx context.Context, db *skiff.DB, k *keyReads, b *bat
 	return q.fetch(ctx, db, k.full)
 }
 
-// fetch reads the value. full is that of its key.
+// fetch reads the value. If the response budget is exhausted, it waits for memory and reads again.
+// full is keyReads.full of the key.
 func (q *request) fetch(ctx context.Context, db *skiff.DB, full chan struct{}) (*payload, error) {
 	found, _, err := q.load(ctx, db, nil)
 	if found != nil || err != nil {
@@ -195,7 +201,8 @@ func (q *request) fetch(ctx context.Context, db *skiff.DB, full chan struct{}) (
 	}
 }
 
-// load reads the value. If there is no room for it, load returns how much it needs. It takes over the reserved space.
+// load reads the value once. If the response budget cannot hold the value, found is nil and size is
+// the memory needed. load takes ownership of reserved.
 func (q *request) load(ctx context.Context, db *skiff.DB, reserved *reservation) (found *payload, size int, err error) {
 	ctx, slot := q.s.reads.slots.WithSlot(ctx)
 	defer slot.Release()
@@ -209,7 +216,7 @@ func (q *request) load(ctx context.Context, db *skiff.DB, reserved *reservation)
 	}
 	changes := []skiff.Change{{Key: []byte(q.name), Value: value, Version: version}}
 	found = q.s.responses.acquire(q.caller, payloadKey{q.name, q.name, version}, changes, reserved)
-	if found == nil && (q.Method == http.MethodHead || q.notModified(version)) { // the answer has no body
+	if found == nil && (q.Method == http.MethodHead || q.notModified(version)) { // the response has no body
 		found = &payload{changes: changes}
 	}
 	return found, sizeOf(changes), nil

@@ -13,7 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// However many requests wait for a leader, they read only as many values at a time as there is memory for.
+// However many requests wait for a leader, the number of concurrent reads stays within the memory
+// limit.
 func TestPlacesForReads(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -59,7 +60,8 @@ func TestPlacesForReads(t *testing.T) {
 	})
 }
 
-// Requests that come together share a few reads, also if the key does not exist: it may get a large value at any moment.
+// Concurrent requests share a few reads, even if the key does not exist: it may get a large value
+// at any time.
 func TestPollersShareReads(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -87,7 +89,8 @@ func TestPollersShareReads(t *testing.T) {
 	})
 }
 
-// Requests that wait for one value get it although some of them leave, also those that were to read it for others. Nothing is left of them.
+// Requests that share a read get the value even if some of them are canceled, including the request
+// that was to read it. No state is leaked.
 func TestSomeLeaveSharedRead(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -101,7 +104,7 @@ func TestSomeLeaveSharedRead(t *testing.T) {
 		for i := range 5 * maxRunning {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			stays := i%5 == 4 // the first ones read, and among them are some that leave
+			stays := i%5 == 4 // the first requests read, and some of them are canceled
 			if !stays {
 				leave = append(leave, cancel)
 			}

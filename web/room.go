@@ -12,13 +12,15 @@ import (
 	"github.com/skiffdb/skiff/internal/base/budget"
 )
 
-// responseBudget limits the memory for what answers send. A quarter of it is for answers up to 64 KiB, which do not wait for larger ones.
+// responseBudget limits the memory for the values in responses. A quarter of it is reserved for
+// responses up to 64 KiB, so that they do not queue behind larger ones.
 //
-// Each request reads with the rights of its caller. Those that have read the same keep one copy of it. A request that finds no room keeps
-// nothing: it waits until there is some, and reads again.
+// Each request reads with its caller's permissions. Requests that have read the same data share one
+// copy of it. A request that gets no memory drops its data, waits for memory, and reads again.
 //
-// One caller may have a quarter of it, or one value, so that a client which takes many answers slowly leaves room for others. What several
-// callers share counts for the first one. [localCaller] has no such quota.
+// One caller may use a quarter of the budget, or one value, so that a client with many slow
+// downloads cannot starve others. A shared payload is charged to its first caller. [localCaller]
+// has no quota.
 type responseBudget struct {
 	memory *budget.Memory
 
@@ -26,36 +28,39 @@ type responseBudget struct {
 	payloads map[payloadKey]*payload // guarded by mu
 
 	quotaMu sync.Mutex
-	quotas  map[string]*callerQuota // by caller; guarded by sharing
+	quotas  map[string]*callerQuota // by caller; guarded by quotaMu
 }
 
-// largeValue is the largest size that a value has by default.
+// largeValue is the default maximum size of a value.
 const largeValue = 8 << 20
 
 func newResponseBudget(bytes int64) *responseBudget {
 	return &responseBudget{memory: budget.NewMemory(bytes, max(bytes/4, largeValue)), payloads: map[payloadKey]*payload{}, quotas: map[string]*callerQuota{}}
 }
 
-// payloadKey is equal for answers that send the same, unless Options.DB returns several databases.
+// payloadKey identifies a payload. Equal keys mean equal data, unless Options.DB returns different
+// databases.
 type payloadKey struct {
-	prefix, first string // the keys that were asked for, and the first one that is sent
+	prefix, first string // the requested key or prefix, and the first key in the payload
 	version       uint64
 }
 
-// payload is what one or several answers send. It does not change while they do.
+// payload is the reference-counted data of one or more responses. It is immutable while it is
+// referenced.
 type payload struct {
 	changes     []skiff.Change
 	key         payloadKey
-	reservation *reservation // nil if it is too small to be counted
-	refs        int          // guarded by room.mu
+	reservation *reservation // nil if the payload is too small to be charged
+	refs        int          // guarded by responseBudget.mu
 }
 
-// uncounted is the size of what costs no more than the request itself.
+// uncounted is the size up to which a payload is not charged to the budget. It costs no more than
+// the request itself.
 const uncounted = 4 << 10
 
-// acquire returns the one copy of changes that answers share, or nil if there is no room for them. It takes over the reserved space, which may
-// be nil. The caller calls leave when its answer is sent. who is called only if the changes count, since
-// it can cost a round trip.
+// acquire returns a reference to the shared payload for changes, or nil if the budget cannot hold
+// them. It takes ownership of reserved, which may be nil. The caller must release the payload after
+// sending it. who is called only for payloads that are charged, because it can cost a round trip.
 func (r *responseBudget) acquire(who func() string, about payloadKey, changes []skiff.Change, reserved *reservation) *payload {
 	size := sizeOf(changes)
 	if size <= uncounted {
@@ -83,7 +88,7 @@ func (r *responseBudget) acquire(who func() string, about payloadKey, changes []
 }
 
 func (r *responseBudget) add(caller string, changes []skiff.Change, size int, reserved *reservation) *payload {
-	if reserved == nil || reserved.size != size { // the value has changed meanwhile
+	if reserved == nil || reserved.size != size { // the value may have changed during the wait
 		reserved.release()
 		reserved = r.tryReserve(caller, size)
 	}
@@ -93,14 +98,14 @@ func (r *responseBudget) add(caller string, changes []skiff.Change, size int, re
 	return &payload{changes: changes, reservation: reserved, refs: 1}
 }
 
-// addRefs is for more answers that send s. Each of them calls leave.
+// addRefs adds references to s for more responses. Each of them must call release.
 func (r *responseBudget) addRefs(s *payload, more int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s.refs += more
 }
 
-// release releases what no answer sends any more.
+// release drops a reference, and frees the payload's memory after the last one.
 func (r *responseBudget) release(s *payload) {
 	if s.reservation == nil {
 		return
@@ -128,13 +133,14 @@ func sizeOf(changes []skiff.Change) (n int) {
 	return n
 }
 
-// callerQuota is what a caller may have of a room.
+// callerQuota is one caller's share of a responseBudget.
 type callerQuota struct {
 	*budget.MemoryShare
-	reservations int // guarded by room.quotaMu
+	reservations int // guarded by responseBudget.quotaMu
 }
 
-// reservation is a part of a room. Nobody who has one waits for another, since both can be of one share.
+// reservation is memory taken from a responseBudget. The holder of a reservation must not wait for
+// a second one: both can count against the same quota, which could deadlock.
 type reservation struct {
 	owner  *responseBudget
 	caller string
@@ -142,14 +148,14 @@ type reservation struct {
 	size   int
 }
 
-// newReservation returns a space that is not acquired yet.
+// newReservation returns a reservation whose memory is not acquired yet.
 func (r *responseBudget) newReservation(caller string, size int) *reservation {
 	r.quotaMu.Lock()
 	defer r.quotaMu.Unlock()
 	s := r.quotas[caller]
 	if s == nil {
 		s = &callerQuota{MemoryShare: r.memory.NewShare()}
-		if caller != localCaller { // each of its spaces has a share of its own
+		if caller != localCaller { // localCaller gets a fresh quota for each reservation
 			r.quotas[caller] = s
 		}
 	}
@@ -157,7 +163,7 @@ func (r *responseBudget) newReservation(caller string, size int) *reservation {
 	return &reservation{r, caller, s, size}
 }
 
-// drop forgets a space that is not acquired.
+// drop discards a reservation that holds no memory.
 func (s *reservation) drop() {
 	s.owner.quotaMu.Lock()
 	defer s.owner.quotaMu.Unlock()
@@ -166,7 +172,7 @@ func (s *reservation) drop() {
 	}
 }
 
-// tryReserve returns a space if there is one.
+// tryReserve returns a reservation, or nil if the memory is not available now.
 func (r *responseBudget) tryReserve(caller string, size int) *reservation {
 	s := r.newReservation(caller, size)
 	if !s.quota.TryAcquire(size) {
@@ -176,7 +182,7 @@ func (r *responseBudget) tryReserve(caller string, size int) *reservation {
 	return s
 }
 
-// reserve waits for a space. Meanwhile the caller keeps nothing.
+// reserve waits for a reservation. The caller must hold no payload or reservation while it waits.
 func (r *responseBudget) reserve(ctx context.Context, caller string, size int) (*reservation, error) {
 	s := r.newReservation(caller, size)
 	if s.quota.Acquire(ctx, size) != nil {
@@ -186,7 +192,7 @@ func (r *responseBudget) reserve(ctx context.Context, caller string, size int) (
 	return s, nil
 }
 
-// release may be called for nil.
+// release frees the reservation. It is a no-op on nil.
 func (s *reservation) release() {
 	if s != nil {
 		s.quota.Release(s.size)

@@ -7,32 +7,35 @@ import (
 	"time"
 )
 
-// ioTimeout is how long a client may take for a part of an answer, or of a body.
+// ioTimeout is how long a client may take to receive one piece of a response, or to send one part
+// of a body.
 const ioTimeout = 30 * time.Second
 
-// stream is an answer that is written in parts, so that a client which takes none does not hold it for long. It has a write deadline only
-// while a part is written: over HTTP/2, a deadline ends a stream also while nothing is. The caller of newStream calls end.
+// stream writes a response in pieces, each with a write deadline, so that a client that stops
+// reading is disconnected. The deadline is cleared between pieces, because over HTTP/2 it would
+// also reset an idle stream. The caller of newStream must call close.
 type stream struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
 
-	mu      sync.Mutex // guards writing, and what follows
+	mu      sync.Mutex // serializes writes, and guards the fields below
 	started bool
 	closed  bool
-	err     error // of the first piece that was not sent
+	err     error // the first write error
 }
 
 func newStream(w http.ResponseWriter, contentType string) *stream {
 	w.Header().Set("Content-Type", contentType)
 	s := &stream{w: w, control: http.NewResponseController(w)}
-	_ = s.control.SetWriteDeadline(time.Time{}) // some writers have none
+	_ = s.control.SetWriteDeadline(time.Time{}) // not all writers support deadlines
 	return s
 }
 
-// pieceSize is how much a client has to take within [ioTimeout].
+// pieceSize is the number of bytes that a client must receive within [ioTimeout].
 const pieceSize = 64 << 10
 
-// write sends a part. The error means that the client is gone, or has not taken this part or an earlier one.
+// write sends part. An error means that the client has disconnected, or has timed out on this part
+// or an earlier one.
 func (s *stream) write(part []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -47,7 +50,7 @@ func (s *stream) write(part []byte) error {
 	return s.err
 }
 
-// spill is write for a [records.Encoder]. The next write returns the error.
+// spill adapts write to [records.Encoder]. The next write returns any error.
 func (s *stream) spill(part []byte) []byte {
 	_ = s.write(part)
 	return part[:0]
@@ -58,7 +61,7 @@ func (s *stream) send(piece []byte) {
 		return
 	}
 	s.started = true
-	// Writers around that of the server may have neither deadlines nor Flush.
+	// A ResponseWriter wrapped by middleware may support neither deadlines nor Flush.
 	err := s.control.SetWriteDeadline(time.Now().Add(ioTimeout))
 	if err == nil || errors.Is(err, http.ErrNotSupported) {
 		_, err = s.w.Write(piece)
@@ -72,10 +75,10 @@ func (s *stream) send(piece []byte) {
 	}
 }
 
-// begin sends a comment unless something was sent.
+// begin sends an SSE comment if nothing has been sent yet.
 func (s *stream) begin(comment string) {
 	if !s.mu.TryLock() {
-		return // something is being sent
+		return // a write is in progress
 	}
 	defer s.mu.Unlock()
 	if !s.started && !s.closed {
@@ -83,17 +86,18 @@ func (s *stream) begin(comment string) {
 	}
 }
 
-// close makes further writes fail, and reports whether there was one. Nobody may write after the handler has returned.
+// close makes further writes fail, and reports whether anything was sent. net/http forbids writes
+// after the handler has returned.
 func (s *stream) close() (begun bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
-	_ = s.control.SetWriteDeadline(time.Now().Add(ioTimeout)) // for what the server still writes
+	_ = s.control.SetWriteDeadline(time.Now().Add(ioTimeout)) // for the server's final writes
 	return s.started
 }
 
-// canFlush reports whether what is written reaches the client at once. A [http.ResponseController] tells that only after it has sent the
-// status.
+// canFlush reports whether w supports Flush. With a [http.ResponseController], finding that out
+// would already send the status.
 func canFlush(w http.ResponseWriter) bool {
 	for {
 		switch inner := w.(type) {
@@ -107,7 +111,8 @@ func canFlush(w http.ResponseWriter) bool {
 	}
 }
 
-// fail returns the error, or aborts the connection if a part was sent: otherwise the client would take what it has for everything.
+// fail returns err if nothing has been sent. Otherwise it aborts the response, so that the client
+// does not mistake a truncated body for a complete one.
 func (s *stream) fail(err error) error {
 	if s.close() {
 		panic(http.ErrAbortHandler)

@@ -83,7 +83,7 @@ func uploadClient(t *testing.T, memory int64, http2 bool, config *http.HTTP2Conf
 	server := httptest.NewUnstartedServer(web.Handler(db, web.Options{
 		Memory: memory, DB: func(*http.Request) (*skiff.DB, error) { return db, nil },
 	}))
-	_ = server.Listener.Close() // a bubble needs one in memory
+	_ = server.Listener.Close() // a bubble needs an in-memory listener
 	address, err := multiaddr.NewMultiaddr("/ip4/10.0.0.9/tcp/443")
 	clustertest.NoErr(t, err)
 	server.Listener, err = c.Net.Host("server").Listen(t.Context(), address)
@@ -101,7 +101,7 @@ func uploadClient(t *testing.T, memory int64, http2 bool, config *http.HTTP2Conf
 	return client, db
 }
 
-// The sizes have the ratio of the largest value to the default of Options.Memory.
+// The sizes have the same ratio as the largest value and the default of Options.Memory.
 const (
 	uploadSize   = 500_000
 	uploadMemory = 4 << 20

@@ -16,7 +16,8 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
-// watch sends each commit as a server-sent event. Its id is the cursor, which an EventSource sends when it connects again, to any node.
+// watch sends each commit as a server-sent event. The event's id is the cursor. An EventSource
+// sends that id when it reconnects, and can resume on any node.
 func (q *request) watch(w http.ResponseWriter) error {
 	if !canFlush(w) {
 		return &statusError{http.StatusInternalServerError, errors.New("events would not arrive: a handler around this one hides the Flush method of the ResponseWriter; give its own writer a method Unwrap")}
@@ -27,8 +28,9 @@ func (q *request) watch(w http.ResponseWriter) error {
 	}
 	defer leave()
 	out := newStream(w, "text/event-stream")
-	w.Header().Set("X-Accel-Buffering", "no") // for nginx, which would hold events back
-	// Without a leader, the first commit takes as long as there is none, and a proxy would give up.
+	w.Header().Set("X-Accel-Buffering", "no") // keeps nginx from buffering events
+	// Without a leader, the first commit can take indefinitely. Send a comment early, so that a
+	// proxy does not time out.
 	defer out.close()
 	defer time.AfterFunc(ioTimeout/10, func() { out.begin(q.endComment(":")) }).Stop()
 	cursor := cmp.Or(q.Header.Get("Last-Event-ID"), q.query.Get("lastEventId"), q.query.Get("after"))
@@ -44,29 +46,33 @@ func (q *request) watch(w http.ResponseWriter) error {
 		}
 	}
 	if begun := out.close(); begun || q.Context().Err() != nil {
-		return nil // an EventSource connects again
+		return nil // an EventSource reconnects
 	}
 	return q.askToReconnect(w, err)
 }
 
-// askToReconnect makes an EventSource connect again after an error that can pass, which it would not do after an answer with that error.
+// askToReconnect turns a temporary error (503) into an event stream that only has a retry hint. An
+// EventSource reconnects after that, but would give up after an error status. Other errors are
+// returned unchanged.
 func (q *request) askToReconnect(w http.ResponseWriter, err error) error {
 	if statusOf(err) != http.StatusServiceUnavailable {
 		return err
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
-	fmt.Fprint(w, q.endComment(fmt.Sprintf(": %s\nretry: 2000", strings.ReplaceAll(err.Error(), "\n", " ")))) // the client may be gone
+	fmt.Fprint(w, q.endComment(fmt.Sprintf(": %s\nretry: 2000", strings.ReplaceAll(err.Error(), "\n", " ")))) // the client may have disconnected
 	return nil
 }
 
-// wantsEvents reports whether a client asks for server-sent events, as all libraries for them do. It gets progress marks as events of their
-// own type, with data: Firefox, Safari and several libraries forget the id of an event without data. Others, such as scripts that use curl
-// and wait for lines with data, get marks without.
+// wantsEvents reports whether the client accepts text/event-stream, as all SSE libraries do. Such a
+// client gets progress notifications as "progress" events with data, because Firefox, Safari and
+// several libraries ignore the id of an event without data. Other clients, such as curl scripts
+// that wait for data lines, get progress notifications without data.
 func (q *request) wantsEvents() bool {
 	return strings.Contains(strings.ToLower(strings.Join(q.Header.Values("Accept"), ",")), "text/event-stream")
 }
 
-// endComment ends lines that are no event. After them, some libraries would take an empty line for an event without data.
+// endComment terminates lines that are not an event. SSE clients get no empty line after them,
+// because some libraries would dispatch an event without data.
 func (q *request) endComment(lines string) string {
 	if q.wantsEvents() {
 		return lines + "\n"
@@ -74,17 +80,18 @@ func (q *request) endComment(lines string) string {
 	return lines + "\n\n"
 }
 
-// tokenRecheckInterval is how often a watch checks that its caller's token still exists. A cluster that checks rights does so for each commit.
+// tokenRecheckInterval is how often a watch checks that its caller's token still exists. With
+// access control enabled, the cluster also checks permissions for each commit.
 const tokenRecheckInterval = 30 * time.Second
 
-// watchStream is a watch that is being sent.
+// watchStream is the state of a watch response.
 type watchStream struct {
 	*request
 	keys     *util.Range
 	out      *stream
-	checked  time.Time    // when its caller's token existed
-	reached  skiff.Cursor // of the last commit that was sent
-	reserved *reservation // for the next commit with changes, after one had no room
+	checked  time.Time    // when the caller's token was last checked
+	reached  skiff.Cursor // cursor of the last commit sent
+	reserved *reservation // memory for the next commit with changes, after one did not fit
 }
 
 // resetID is the id of a reset event. A client that reconnects with it has an incomplete snapshot,
@@ -95,8 +102,9 @@ const resetID = "reset"
 // that reads line by line never drops its keys while it keeps its old id.
 var reset = []byte("id: " + resetID + "\nevent: reset\ndata: {}\n\n")
 
-// sendState sends a copy of the state, and then what has changed meanwhile, which the log may not have any more. No event has a cursor as
-// its id before the copy is complete. So a client that connects again meanwhile gets another copy.
+// sendState sends an initial snapshot, and then the changes made during the snapshot, which the
+// Raft log may no longer contain. No event has a cursor as its id until the snapshot is complete.
+// So a client that reconnects earlier gets a new snapshot.
 func (w *watchStream) sendState() error {
 	ctx, leave, err := w.s.snapshots.begin(w.Context())
 	if err != nil {
@@ -104,12 +112,12 @@ func (w *watchStream) sendState() error {
 	}
 	defer leave()
 	first, marks := reset, 0
-	for commit, err := range w.db.Watch(ctx, w.keys, skiff.WithState(), skiff.ProgressEvery(0)) { // 0: as soon as it has caught up
+	for commit, err := range w.db.Watch(ctx, w.keys, skiff.WithState(), skiff.ProgressEvery(0)) { // 0: notify as soon as it has caught up
 		if err != nil {
 			return err
 		}
 		fits, err := w.send(ctx, &commit, first)
-		if err == nil && !fits { // the copy cannot go on later, so this waits here: few copies run at a time
+		if err == nil && !fits { // a snapshot cannot be resumed, so wait here; snapshotLimiter bounds the waiters
 			if w.reserved, err = w.reserve(sizeOf(commit.Changes)); err == nil {
 				_, err = w.send(ctx, &commit, first)
 			}
@@ -121,14 +129,15 @@ func (w *watchStream) sendState() error {
 		if !commit.Copy && len(commit.Changes) == 0 {
 			marks++
 		}
-		if marks == 2 { // the first one has ended the copy
+		if marks == 2 { // the first notification completes the snapshot, the second the catch-up
 			break
 		}
 	}
 	return nil
 }
 
-// sendChanges sends the commits after w.reached, or from now on, until there is an error.
+// sendChanges sends the commits after w.reached, or from now on if that is empty, until an error
+// occurs.
 func (w *watchStream) sendChanges() error {
 	for {
 		size, err := w.sendUntilFull()
@@ -141,7 +150,8 @@ func (w *watchStream) sendChanges() error {
 	}
 }
 
-// sendUntilFull sends commits until there is no room for one, and returns how much that needs.
+// sendUntilFull sends commits until one does not fit into the response budget, and returns its
+// size.
 func (w *watchStream) sendUntilFull() (size int, err error) {
 	for commit, err := range w.db.Watch(w.Context(), w.keys, skiff.After(w.reached)) {
 		if err != nil {
@@ -154,7 +164,8 @@ func (w *watchStream) sendUntilFull() (size int, err error) {
 	return 0, nil
 }
 
-// send sends a commit if there is room for its changes. It replaces them by those that all watches share. first comes before the commit.
+// send sends a commit if its changes fit into the response budget. It replaces commit.Changes with
+// the copy that all watches share. The bytes in first are sent before the commit.
 func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, first []byte) (fits bool, err error) {
 	if w.s.options.DB == nil && time.Since(w.checked) > tokenRecheckInterval {
 		w.checked = time.Now()
@@ -162,7 +173,7 @@ func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, first []by
 			return false, err
 		}
 	}
-	if len(commit.Changes) > 0 { // a progress mark needs no room
+	if len(commit.Changes) > 0 { // a progress notification needs no memory
 		about := payloadKey{w.query.Get("prefix"), string(commit.Changes[0].Key), commit.Version}
 		kept := w.s.responses.acquire(w.caller, about, commit.Changes, w.reserved)
 		w.reserved = nil
@@ -176,26 +187,27 @@ func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, first []by
 	return true, w.sendCommit(ctx, *commit, first)
 }
 
-// sendCommit sends a commit as an event. first comes before it.
+// sendCommit sends the bytes in first, and then the commit as an event.
 func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, first []byte) error {
 	event, id := slices.Clone(first), ""
 	if !commit.Copy {
 		id = fmt.Sprintf("id: %s\n", commit.Cursor)
 	}
 	json := records.Encoder{Spill: func(part []byte) []byte {
-		if ctx.Err() == nil { // otherwise this copy of the state has to give way
+		if ctx.Err() == nil { // otherwise the snapshot was preempted, or the client has left
 			return w.out.spill(part)
 		}
 		return part[:0]
 	}}
 	switch {
-	case commit.Copy && len(commit.Changes) == 0: // the copy begins again
+	case commit.Copy && len(commit.Changes) == 0: // the snapshot restarts
 		event = append(event, reset...)
 	case w.wantsEvents():
 		if len(commit.Changes) == 0 {
 			event = append(event, "event: progress\n"...)
 		}
-		// The id comes last: fetch-event-source would go on after an event that has broken off.
+		// The id comes last. Otherwise fetch-event-source would resume after an event that was
+		// truncated.
 		event = json.AppendCommit(append(event, "data: "...), commit)
 		event = append(append(event, id...), '\n')
 	case len(commit.Changes) > 0:

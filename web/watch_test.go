@@ -13,7 +13,8 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
-// watched returns what a client with an Accept header gets within five seconds, in which during runs.
+// watched returns the output that a client with an Accept header receives in five seconds. It calls
+// during in that time.
 func watched(t *testing.T, handler http.Handler, query, accept string, during func()) string {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -32,8 +33,9 @@ func watched(t *testing.T, handler http.Handler, query, accept string, during fu
 	return answer.Body.String()
 }
 
-// Clients for server-sent events, which ask for them, get no event without data: many forget its id, and then miss changes. The id is the last
-// line, since some take it from an event that has broken off. Scripts get what they always have.
+// Clients that accept text/event-stream get no event without data: many ignore its id, and then
+// miss changes. The id is the last line, since some clients take it from a truncated event. The
+// format for scripts is unchanged.
 func TestProgressMarks(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -62,7 +64,8 @@ func TestProgressMarks(t *testing.T) {
 	})
 }
 
-// While there is no leader, or no place, clients for server-sent events get no empty line, which some of them take for an event.
+// While there is no leader or no free slot, SSE clients get no empty line, which some of them treat
+// as an event.
 func TestCommentsOfWatches(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -73,7 +76,7 @@ func TestCommentsOfWatches(t *testing.T) {
 		for accept, end := range map[string]string{"text/event-stream": "\n$", "": "\n\n$"} {
 			var refused string
 			waiting := watched(t, handler, "", accept, func() {
-				visit(t.Context(), handler, "10.0.0.1", "/watch") // it takes the place for one more
+				visit(t.Context(), handler, "10.0.0.1", "/watch") // takes the extra slot
 				refused = watched(t, handler, "", accept, func() {})
 			})
 			if !regexp.MustCompile("^:" + end).MatchString(waiting) {

@@ -5,9 +5,9 @@
 //	http.Handle("/", web.Handler(node.DB(), web.Options{}))
 //
 // docs/http.md is the API reference, with examples for curl, Python and a web page. The guarantees
-// are those of [skiff.DB]: reads and writes are linearizable on any node, and a write with an
-// unknown outcome returns a token with which the client can look up the result. After an access
-// token is revoked, its watches can go on for up to 30 s.
+// match [skiff.DB]: reads and writes are linearizable on any node, and a write with an unknown
+// outcome returns a token with which the client can look up the result. After an access token is
+// revoked, its watches can continue for up to 30 s.
 package web
 
 import (
@@ -26,21 +26,25 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
-// Options are the options of a [Handler]. The zero value of each field means the default.
+// Options configures a [Handler]. The zero value of each field means the default.
 type Options struct {
-	// Origins are the origins of pages that may use the handler, such as "https://app.example". Pages of the handler's own origin
-	// are always allowed. A host that is not in ASCII needs the form that browsers send, as in "https://xn--bcher-kva.example".
+	// Origins lists the origins of web pages that may use the handler (CORS), such as
+	// "https://app.example". The handler's own origin is always allowed. Write a non-ASCII host in
+	// Punycode, as in "https://xn--bcher-kva.example".
 	//
-	// Without TLS, the Host of a request must be an IP address, a name without a dot such as localhost, or the host of one of the
-	// Origins. Otherwise a foreign page could reach the handler by a name of its own that points to this machine.
+	// Without TLS, a request's Host must be an IP address, a name without a dot such as localhost,
+	// or the host of one of the Origins. This prevents DNS rebinding.
 	Origins []string
 
-	// DB returns the database with the rights of the caller, such as db.As(role). If it returns an error, the answer is 403. Requests
-	// for which it returns the same handle share reads of a value.
+	// DB returns a handle with the caller's permissions, such as db.As(role). If it returns an
+	// error, the response is 403. Requests for which it returns the same handle share reads of a
+	// value.
 	//
-	// By default, a caller has the rights of its access token ("Authorization: Bearer", see [skiff.Cluster.NewToken]) or else of its
-	// certificate's role. Over TLS, one without a certificate needs a token that a role has, also while the cluster does not check
-	// rights yet; otherwise the answer is 401. Without TLS, one without a token has the rights of the handler's DB.
+	// By default, a caller has the permissions of its access token ("Authorization: Bearer", see
+	// [skiff.Cluster.NewToken]), or else of its certificate's role. Over TLS, a caller without a
+	// certificate needs a valid token, even if access control is not enabled yet; otherwise the
+	// response is 401. Without TLS, a caller without a token has the permissions of the handler's
+	// DB.
 	DB func(*http.Request) (*skiff.DB, error)
 
 	// Caller names the client of a request for the per-caller quotas of Memory and MaxStreams. Set
@@ -53,33 +57,39 @@ type Options struct {
 	// counts. Requests over loopback or a Unix socket with neither a name nor a token have no quota.
 	Caller func(*http.Request) string
 
-	// Timeout is the longest time for a request, except for streams and for receiving a body.
-	// Default 10 s.
+	// Timeout limits the duration of a request, except for streaming a response and receiving a
+	// body. Default 10 s.
 	Timeout time.Duration
 
-	// Memory is the budget for all request bodies, in bytes. One body may have a quarter of it.
+	// Memory is the budget for all request bodies, in bytes. One body may use a quarter of it.
 	// Default 64 MiB. A body that is not admitted within Timeout gets 503. Once admitted, it may
 	// pause while others finish, but does not fail for lack of memory; for HTTP/2, see [Handler].
 	//
-	// The values in all responses may take four times as much, and those for one Caller a quarter of
-	// that. Responses that send the same value share it. On a node, one value is read at a time for
-	// each 8 MiB of Memory. A response that finds no memory waits, and gets 503 after Timeout.
+	// The values in all responses have a separate budget of four times Memory, of which one Caller
+	// may use a quarter. Responses with the same value share its memory. A node reads one value at
+	// a time per 8 MiB of Memory. A response waits for memory, and gets 503 after Timeout.
 	Memory int64
 
-	// MaxStreams is how many lists and watches may run at a time. Default 1,024. When they do, an eighth, but at most 64, is added for
-	// lists, and as many for callers that have none. Further lists get 503. Further watches end at once, and an EventSource
-	// tries again after two seconds. A 64th part of them may be copies of the state for watches. If there are more, the oldest copy that
-	// has run for ten minutes ends.
+	// MaxStreams limits the number of concurrent lists and watches. Default 1,024.
+	//
+	// At the limit, MaxStreams/8 extra slots (at most 64) remain for lists, and as many for callers
+	// without any stream. Further lists get 503. Further watches are closed at once, and an
+	// EventSource retries after two seconds.
+	//
+	// At most MaxStreams/64 watches send an initial snapshot at a time. If another watch needs a
+	// snapshot, the oldest snapshot is canceled, provided that it has run for ten minutes.
 	MaxStreams int
 }
 
-// Handler returns a handler for the keys of a database, on a node or a client. To serve it below a path, use [http.StripPrefix]. If one of
-// the Origins is invalid, it answers each request with that.
+// Handler returns the HTTP API for a database, on a node or a client. To serve it under a path
+// prefix, use [http.StripPrefix]. If one of the Origins is invalid, every request fails with that
+// error.
 //
-// A watch ends when its client leaves, the node stops, or the server closes: [http.Server.Shutdown] waits for watches, so call Close after
-// a moment. A list that breaks off panics with [http.ErrAbortHandler], which a handler around this one must not turn into an answer.
+// A watch runs until its client disconnects, the node stops, or the server closes.
+// [http.Server.Shutdown] waits for watches, so call Close after a grace period. A list that fails
+// midway panics with [http.ErrAbortHandler]; middleware must not turn that panic into a response.
 //
-// A TLS server speaks HTTP/2 by default: set [http.Server.HTTP2] to [HTTP2Config]. Otherwise clients
+// A TLS server uses HTTP/2 by default: set [http.Server.HTTP2] to [HTTP2Config]. Otherwise clients
 // that stop reading hold their requests, and an upload that has to wait for memory gets 503 after a
 // second if it stalls other uploads on its connection.
 func Handler(db *skiff.DB, o Options) http.Handler {
@@ -92,7 +102,7 @@ func Handler(db *skiff.DB, o Options) http.Handler {
 	return s
 }
 
-// database returns the database with the rights of a request's caller.
+// database returns a handle with the permissions of the request's caller.
 func (s *service) database(r *http.Request) (*skiff.DB, error) {
 	if s.options.DB == nil {
 		return s.defaultDB(r)
@@ -107,7 +117,7 @@ func (s *service) database(r *http.Request) (*skiff.DB, error) {
 	return db, nil
 }
 
-// defaultDB is the default of Options.DB.
+// defaultDB is the default for Options.DB.
 func (s *service) defaultDB(r *http.Request) (*skiff.DB, error) {
 	token, hasToken := bearerToken(r)
 	role, certified := roleOf(r)
@@ -132,8 +142,8 @@ func roleOf(r *http.Request) (role string, certified bool) {
 	return r.TLS.VerifiedChains[0][0].Subject.CommonName, true
 }
 
-// withToken returns the database for a caller that could be anybody. Its token has to exist: until a cluster checks rights, a role that
-// does not exist may do everything.
+// withToken returns the handle for a TLS client without a certificate. Its token must exist: until
+// access control is enabled, even a role that does not exist has all permissions.
 func (s *service) withToken(ctx context.Context, token string, given bool) (*skiff.DB, error) {
 	if !given {
 		return nil, &statusError{http.StatusUnauthorized, errors.New("this needs an access token, or a client certificate whose common name is a role")}
@@ -141,19 +151,19 @@ func (s *service) withToken(ctx context.Context, token string, given bool) (*ski
 	ctx, cancel := context.WithTimeout(ctx, s.options.Timeout)
 	defer cancel()
 	db, err := s.db.AsToken(ctx, token)
-	if errors.Is(err, skiff.ErrDenied) && !errors.Is(err, skiff.ErrPeerRefused) { // otherwise this program's own token is wrong
+	if errors.Is(err, skiff.ErrDenied) && !errors.Is(err, skiff.ErrPeerRefused) { // ErrPeerRefused is about this program's own credentials
 		return nil, &statusError{http.StatusUnauthorized, err}
 	}
 	return db, err
 }
 
-// service is the handler.
+// service implements the handler.
 type service struct {
 	db        *skiff.DB
 	options   Options
 	origins   *originPolicy
 	memory    *bodyMemory
-	responses *responseBudget // for answers
+	responses *responseBudget
 	reads     *readCoalescer
 	streams   *streamLimiter
 	snapshots *snapshotLimiter
@@ -161,30 +171,30 @@ type service struct {
 	tokens    tokenCache
 }
 
-// request is a request, and what it may use.
+// request is an HTTP request with its parsed URL and its database handle.
 type request struct {
 	*http.Request
 	s     *service
-	db    *skiff.DB // with the rights of the caller
+	db    *skiff.DB // has the caller's permissions
 	query url.Values
-	name  string // the key, the id or the token in the path
+	name  string // the key, lease ID or token in the path
 
 	callerName string // caches the result of caller
 }
 
-// action answers a request, or returns an error before it has answered anything.
+// action handles a request. If it returns an error, it must not have written a response.
 type action func(*request, http.ResponseWriter) error
 
 // ServeHTTP implements [http.Handler].
 func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store, no-transform")
-	w.Header().Set("X-Content-Type-Options", "nosniff") // so that no browser takes a value for a page or a script
+	w.Header().Set("X-Content-Type-Options", "nosniff") // keeps browsers from treating a value as a page or a script
 	if err := s.serve(w, r); err != nil {
 		writeError(w, err)
 	}
 }
 
-// serve answers a request, or returns an error before it has answered anything.
+// serve handles a request. If it returns an error, it has not written a response.
 func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 	if err := s.origins.admit(w, r); err != nil {
 		return err
@@ -214,13 +224,15 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 	return do(q, w)
 }
 
-// extendWriteDeadline gives a request time for what is to come, for its own work, and for the answer. The WriteTimeout of the server counts from the
-// request's beginning, so the result of a write could get lost.
+// extendWriteDeadline sets the write deadline to allow for toCome (the time to receive more of the
+// body), for Options.Timeout, and for sending the response. The server's WriteTimeout counts from
+// the start of the request, so it could drop the result of a slow write.
 func (s *service) extendWriteDeadline(w http.ResponseWriter, toCome time.Duration) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(toCome + s.options.Timeout + ioTimeout)) // some writers have none
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(toCome + s.options.Timeout + ioTimeout)) // not all writers support deadlines
 }
 
-// endpoint is what can be done at a path, and the names that its query may have. Others are refused, since "?prefx=a" would mean all keys.
+// endpoint lists the actions at a path by HTTP method, and the allowed query parameters. Other
+// parameters are refused, because a typo such as "?prefx=a" would select all keys.
 type endpoint struct {
 	actions map[string]action
 	query   []string
@@ -239,8 +251,8 @@ var endpoints = map[string]endpoint{
 	},
 }
 
-// route returns what can be done at the request's path. There is no ServeMux, since it would redirect a request for the key "a//b" to
-// another key.
+// route parses the URL, and returns the actions for its path. It does not use a ServeMux, which
+// would redirect a request for the key "a//b" to another key.
 func (q *request) route() (_ map[string]action, err error) {
 	if q.query, err = url.ParseQuery(q.URL.RawQuery); err != nil {
 		return nil, badRequest(err)
@@ -274,8 +286,9 @@ func (q *request) route() (_ map[string]action, err error) {
 	return at.actions, nil
 }
 
-// timeoutContext returns a context for the request. A client that has sent everything may close its half of the connection, which ends the
-// request's own context, so a write does not use that.
+// timeoutContext returns a context that expires after Options.Timeout. For a write, it ignores the
+// cancellation of the request: a client may half-close the connection after sending, which cancels
+// the request's context.
 func (q *request) timeoutContext(write bool) (context.Context, context.CancelFunc) {
 	ctx := q.Context()
 	if write {
@@ -284,7 +297,7 @@ func (q *request) timeoutContext(write bool) (context.Context, context.CancelFun
 	return context.WithTimeout(ctx, q.s.options.Timeout)
 }
 
-// reserve waits for room for a part of an answer.
+// reserve waits up to Options.Timeout for size bytes of the response budget.
 func (q *request) reserve(size int) (*reservation, error) {
 	ctx, cancel := q.timeoutContext(false)
 	defer cancel()

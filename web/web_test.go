@@ -28,7 +28,7 @@ func serve(t *testing.T, db *skiff.DB, o web.Options) string {
 	return s.URL
 }
 
-// call sends a request. headers has names and values in turn.
+// call sends a request. headers alternates names and values.
 func call(t *testing.T, method, url, body string, headers ...string) (*http.Response, string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
@@ -60,7 +60,7 @@ func TestRequests(t *testing.T) {
 			method, path, body string
 			headers            []string
 			status             int
-			want               string // a part of the answer
+			want               string // a substring of the response
 		}{
 			{"GET", "/kv/a", "", nil, 404, "no such key"},
 			{"PUT", "/kv/a", "1", nil, 204, ""},
@@ -145,7 +145,8 @@ func TestRequests(t *testing.T) {
 	})
 }
 
-// Pages of other origins can neither write nor read, unless the options name them. Programs that are no browser always can.
+// Pages of other origins can neither write nor read, unless Options.Origins lists them. Clients
+// other than browsers always can.
 func TestPages(t *testing.T) {
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	url := serve(t, c.Node(0).DB(), web.Options{Origins: []string{"https://App.example:443/"}}) + "/kv/k"
@@ -175,7 +176,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// A lease ends with its keys.
+// A lease's keys are deleted together with the lease.
 func TestLease(t *testing.T) {
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	url := serve(t, c.Node(0).DB(), web.Options{})
@@ -236,7 +237,7 @@ func events(t *testing.T, url, last string) func() event {
 	}
 }
 
-// A watch continues by the id of its last event. One that cannot begins again with a copy.
+// A watch resumes from the id of its last event. If it cannot, it restarts with a snapshot.
 func TestWatch(t *testing.T) {
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	db := c.Node(0).DB()
@@ -259,7 +260,7 @@ func TestWatch(t *testing.T) {
 			where += "&after=" + first.id
 		}
 		next := events(t, where, last)
-		next() // says where it begins
+		next() // the initial progress notification
 		if again := next(); again != one {
 			t.Errorf("after %q comes %+v, want %+v", last, again, one)
 		}
@@ -277,7 +278,8 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// The handler can be served below a path, and behind one that wraps the ResponseWriter. If that hides Flush, a watch says so.
+// The handler works under a path prefix, and behind middleware that wraps the ResponseWriter. If
+// the wrapper hides Flush, a watch reports that.
 func TestBehindOtherHandlers(t *testing.T) {
 	handler := http.StripPrefix("/api", web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{}))
 	mux := http.NewServeMux()
@@ -310,7 +312,7 @@ func TestBehindOtherHandlers(t *testing.T) {
 	}
 }
 
-// wrapped is a writer as middleware has it.
+// wrapped is a ResponseWriter wrapper, as middleware uses.
 type wrapped struct {
 	http.ResponseWriter
 	inner http.ResponseWriter
@@ -322,7 +324,7 @@ func (w wrapped) Unwrap() http.ResponseWriter { return w.inner }
 func secured(t *testing.T, c *clustertest.Cluster, handler http.Handler, http2 bool, timeout time.Duration) *http.Client {
 	t.Helper()
 	server := httptest.NewUnstartedServer(handler)
-	_ = server.Listener.Close() // a bubble needs one in memory
+	_ = server.Listener.Close() // a bubble needs an in-memory listener
 	address, err := multiaddr.NewMultiaddr("/ip4/10.0.0.9/tcp/443")
 	clustertest.NoErr(t, err)
 	server.Listener, err = c.Net.Host("server").Listen(t.Context(), address)
@@ -359,7 +361,7 @@ func TestServerWithWriteTimeout(t *testing.T) {
 	}
 }
 
-// Over HTTP/2, a watch can be silent for longer than a client may take for a part of an answer.
+// Over HTTP/2, a watch can be idle for longer than the write timeout of a response.
 func TestSilentWatchOverHTTP2(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -385,7 +387,8 @@ func TestSilentWatchOverHTTP2(t *testing.T) {
 	})
 }
 
-// A body that breaks off, or is refused, gives its room back; and the largest one fits, however little memory there is.
+// A truncated or refused body releases its memory. The largest allowed body fits, however small the
+// budget is.
 func TestBodies(t *testing.T) {
 	const memory = 128 << 10
 	handler := web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{Memory: memory, Timeout: time.Second})
@@ -399,7 +402,7 @@ func TestBodies(t *testing.T) {
 		{"as large as may be", func() io.Reader { return strings.NewReader(strings.Repeat("1", memory/4)) }, 204},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			for range 10 { // more than there is room for
+			for range 10 { // more than the budget holds
 				r := httptest.NewRequestWithContext(t.Context(), "PUT", "http://localhost/kv/a", test.body())
 				answer := httptest.NewRecorder()
 				if handler.ServeHTTP(answer, r); answer.Code != test.status {
@@ -410,7 +413,7 @@ func TestBodies(t *testing.T) {
 	}
 }
 
-// Clients that have sent a part of a small body hold only that, and leave room for others.
+// Clients that have sent part of a small body hold only that much memory, and do not block others.
 func TestHalfSentBodies(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

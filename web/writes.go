@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
-// transact writes the JSON lines in the body, all or nothing.
+// transact atomically applies the operations in the body, which is in JSON Lines format.
 func (q *request) transact(w http.ResponseWriter) error {
 	body, release, err := q.body(w)
 	if err != nil {
@@ -64,14 +64,14 @@ func (q *request) appendValue(w http.ResponseWriter) error {
 	return nil
 }
 
-// writeResult is the result of a write.
+// writeResult is the JSON result of a write.
 type writeResult struct {
 	Applied bool   `json:"applied"`
 	Version uint64 `json:"version,omitempty"`
 	Reason  string `json:"reason,omitempty"` // why it was not applied
 }
 
-// outcome returns the result of a write that was unknown.
+// outcome looks up the result of a write with an unknown outcome, by its token.
 func (q *request) outcome(w http.ResponseWriter) error {
 	ctx, cancel := q.timeoutContext(false)
 	defer cancel()
