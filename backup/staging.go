@@ -34,7 +34,7 @@ func openStaging(dir string) (*staging, error) {
 	s.old, err = os.Lstat(target)
 	if err == nil {
 		if !s.old.IsDir() {
-			return nil, fmt.Errorf("%w: %s is no directory", fs.ErrExist, target)
+			return nil, fmt.Errorf("%w: %s is not a directory", fs.ErrExist, target)
 		}
 		if entries, err := os.ReadDir(target); err != nil || len(entries) > 0 {
 			return nil, s.explain(err)
@@ -79,7 +79,7 @@ func (s *staging) prepare() error {
 func (s *staging) explain(err error) error {
 	other := filepath.Join(s.target, "restored") // works for a mount point, and for a read-only parent
 	if entries, _ := os.ReadDir(s.target); len(entries) > 0 {
-		err = fmt.Errorf("%w: it has %q", fs.ErrExist, entries[0].Name())
+		err = fmt.Errorf("%w: the directory contains %q", fs.ErrExist, entries[0].Name())
 	}
 	if _, isData := os.Stat(filepath.Join(s.target, "skiff.json")); isData == nil {
 		other = s.target + "-restored"

@@ -33,7 +33,7 @@ func (f Func) Discover(ctx context.Context) ([]string, error) { return f(ctx) }
 // a source, but port 9490 of a host named dns. From only checks the syntax; it does no lookup.
 func From(source string) (skiff.Discoverer, error) {
 	if !address.IsSource(source) {
-		return nil, fmt.Errorf("%q is no source of addresses; right are dns:HOST:PORT, srv:NAME, file:PATH and mdns:NAME", source)
+		return nil, fmt.Errorf("%q is not a discovery source; use dns:HOST:PORT, srv:NAME, file:PATH or mdns:NAME", source)
 	}
 	kind, rest, _ := strings.Cut(source, ":")
 	if kind == "file" {

@@ -22,8 +22,8 @@ func TestFrom(t *testing.T) {
 		"dns:db.example:9490": "", "dns:10.0.0.1:9490": "", "dns:db.example:9163/customers": "",
 		"srv:_skiff._tcp.example": "", "file:/etc/skiff/nodes": "", "file:nodes.txt": "", "mdns:shop": "", "mdns:shop/orders": "",
 
-		"10.0.0.1:9490": "no source of addresses", "dns:9490": "no source of addresses", "mdns:9490/orders": "no source of addresses",
-		"": "no source of addresses", "http://example": "no source of addresses", "file:": "no source of addresses",
+		"10.0.0.1:9490": "not a discovery source", "dns:9490": "not a discovery source", "mdns:9490/orders": "not a discovery source",
+		"": "not a discovery source", "http://example": "not a discovery source", "file:": "not a discovery source",
 		"dns:db.example": "missing port", "dns:db.example:http": "not a port", "dns:db.example:9163/A B": "not the name of a group",
 		"mdns:a shop": "cannot be announced",
 	} {

@@ -52,7 +52,7 @@ func (d hosts) Discover(ctx context.Context) ([]string, error) {
 }
 
 // errIPAddresses means that a source returns IP addresses, which the certificates do not match.
-var errIPAddresses = errors.New("it finds IP addresses, and certificates name hosts: set MemberName (--tls-member-name) to a name that all members' certificates have, or use an srv source")
+var errIPAddresses = errors.New("the source returns IP addresses, but certificates contain host names: set MemberName (--tls-member-name) to a name that all members' certificates have, or use an srv source")
 
 // CheckTLS is called by package skiff, see [skiff.Discoverer].
 func (d hosts) CheckTLS(t *skiff.TLS) error {

@@ -53,7 +53,7 @@ type multicast struct{ name, group string }
 func (m multicast) CheckTLS(t *skiff.TLS) error {
 	switch {
 	case t == nil || t.AllowPlain:
-		return fmt.Errorf("mdns:%s needs TLS: everybody in the local network can answer, and certificates decide who belongs to the cluster", m.name)
+		return fmt.Errorf("mdns:%s needs TLS: any host in the local network can respond, so members must be authenticated by certificates", m.name)
 	case t.MemberName == "":
 		return fmt.Errorf("mdns:%s: %w", m.name, errIPAddresses)
 	}

@@ -64,7 +64,7 @@ func (m *member) open(ctx context.Context, o *opt.Options) (backend, error) {
 	}
 	if holder != "" {
 		return nil, fmt.Errorf("%s has it open with SKIFF_ACTIVE=one: stop this program on all machines, and start it everywhere with the same value; "+
-			"the lock of a process that was killed ends within 20 s", holder)
+			"the lock of a killed process expires within 20 s", holder)
 	}
 	return m, nil
 }
@@ -112,11 +112,11 @@ func (r *replica) checkOnly(path string) error {
 	}
 	select {
 	case <-r.lost:
-		return errors.New("this process has lost the database: end it, and start it again")
+		return errors.New("this process has lost the database: stop it, and start it again")
 	default:
 	}
 	if r.only = cmp.Or(r.only, path); r.only != path {
-		return fmt.Errorf("this program has %s, and with SKIFF_ACTIVE=one a program has one database in the cluster: list this path in SKIFF_LOCAL to keep it on this machine", r.only)
+		return fmt.Errorf("this program already uses %s, and SKIFF_ACTIVE=one allows only one replicated database: list this path in SKIFF_LOCAL to keep it on this machine", r.only)
 	}
 	return nil
 }
@@ -149,7 +149,7 @@ func (a *activeMember) handleLockLoss() {
 		return
 	}
 	a.lost.Store(true)
-	a.log().Error("this machine has lost the database, and another one may have it: end this process, and start it again", "reason", a.reason())
+	a.log().Error("this machine has lost the database, and another machine may be active: stop this process, and start it again", "reason", a.reason())
 	close(a.replica.lost)
 	_ = a.release()
 }
@@ -162,7 +162,7 @@ func (a *activeMember) Close() error {
 		return err
 	}
 	if err := a.release(); err != nil {
-		a.log().Warn("the next machine has the database within 20 s, and not at once", "reason", err)
+		a.log().Warn("could not release the lock; failover may take up to 20 s", "reason", err)
 	}
 	return a.stop()
 }

@@ -62,7 +62,7 @@ func readMarker(path string) (*marker, error) {
 }
 
 func notAMarker(path string) error {
-	return fmt.Errorf("%s is a file, and neither a database nor the notice of one in a cluster", path)
+	return fmt.Errorf("%s is a file, and neither a database nor the marker file of a replicated database", path)
 }
 
 func isDir(path string) bool {
@@ -93,18 +93,18 @@ func hasDatabase(dir string) (found bool, err error) {
 func checkReplaceable(path string) error {
 	info, err := os.Lstat(path)
 	if err == nil && info.Mode()&fs.ModeSymlink != 0 {
-		return fmt.Errorf("%s is a symbolic link, and a file will stand in place of the database: open the path that the link names", path)
+		return fmt.Errorf("%s is a symbolic link, so it cannot be replaced by a marker file: open the link's target", path)
 	}
 	parent := filepath.Dir(path)
 	if err := os.MkdirAll(parent, 0o755); err != nil {
 		return err
 	}
 	if err == nil && isMount(path, parent) {
-		return fmt.Errorf("%s is a mount point, and a file will stand in place of the database: open a directory below it", path)
+		return fmt.Errorf("%s is a mount point, so it cannot be replaced by a marker file: open a directory below it", path)
 	}
 	probe, err := os.CreateTemp(parent, ".skiff-*")
 	if err != nil {
-		return fmt.Errorf("%w; a file will stand in place of the database: give this program the right to write into %s", err, parent)
+		return fmt.Errorf("%w; the database must be replaced by a marker file: give this program write permission for %s", err, parent)
 	}
 	return errors.Join(probe.Close(), os.Remove(probe.Name()))
 }

@@ -214,10 +214,10 @@ func (r *replica) openFile(path string, o *opt.Options) (*DB, error) {
 		return nil, fmt.Errorf("open %s: the last part of a replicated path names its group: %w; rename it, or let it stay local", path, err)
 	}
 	if o.GetComparer().Name() != comparer.DefaultComparer.Name() {
-		return nil, fmt.Errorf("open %s: a cluster has its keys in the order of their bytes, and not in that of comparer %s", path, o.GetComparer().Name())
+		return nil, fmt.Errorf("open %s: a replicated database sorts keys bytewise, and does not support comparer %s", path, o.GetComparer().Name())
 	}
 	if dir, err := filepath.Abs(r.options.Dir); err != nil || r.options.Dir != "" && (within(dir, path) || within(path, dir)) {
-		return nil, fmt.Errorf("open %s: %s has the cluster's data, so neither of the two can be within the other", path, r.options.Dir)
+		return nil, fmt.Errorf("open %s: %s is the cluster's data directory, and neither path may be within the other", path, r.options.Dir)
 	}
 	db, err := m.start(o)
 	if err != nil {

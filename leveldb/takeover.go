@@ -194,7 +194,7 @@ func (m *member) checkOnlyPath(report machineReport, cluster string) error {
 	isDB, _ := hasDatabase(report.Path) // an error means that the path now holds other files
 	if n, _ := readMarker(report.Path); isDB || n != nil && n.ClusterID == cluster {
 		return fmt.Errorf("group %s has the database at %s: the last parts of all replicated paths must differ; "+
-			"if it shall be here from now on, move %s to this path", m.group, report.Path, report.Path)
+			"to relocate the database, move %s to this path", m.group, report.Path, report.Path)
 	}
 	return nil
 }
@@ -205,10 +205,10 @@ func (m *member) otherCluster(old *marker, cluster string) error {
 	if old.Before != "" {
 		before = "; the data from before the cluster is in " + old.Before
 	}
-	return fmt.Errorf("the file %s says that the database is in cluster %s, and the one here is %s%s. "+
-		"If that was recovered or restored from a backup, delete the file and start again. "+
-		"If the path had another name before, give it back. "+
-		"Otherwise what was in %s has gone: put it back", m.path, old.ClusterID, cluster, before, m.replica.options.Dir)
+	return fmt.Errorf("the marker file %s belongs to cluster %s, but this node is in cluster %s%s. "+
+		"If the cluster was recovered or restored from a backup, delete the file and start again. "+
+		"If the path was renamed, undo that. "+
+		"Otherwise the cluster's data in %s is missing: put it back", m.path, old.ClusterID, cluster, before, m.replica.options.Dir)
 }
 
 // inspect examines the goleveldb in dir, if there is one, without modifying it.
@@ -297,13 +297,13 @@ func (m *member) log() *slog.Logger { return m.replica.logger.With("path", m.pat
 
 func (k *migrationState) waitingFor(initial []string) string {
 	if k.origin != nil {
-		return address.Short(k.origin.Machine) + " copies its data into the cluster"
+		return address.Short(k.origin.Machine) + " is copying its data into the cluster"
 	}
 	missing := k.unreported(initial)
 	for i := range missing {
 		missing[i] = address.Short(missing[i])
 	}
-	return "these machines have not said whether they have data: " + strings.Join(missing, ", ")
+	return "these machines have not reported whether they have data: " + strings.Join(missing, ", ")
 }
 
 // read returns the current migration state, or err if that is not nil.
@@ -378,7 +378,7 @@ func (m *member) setOrigin(ctx context.Context, k *migrationState, o origin) err
 // copy imports this machine's data into the cluster, or resumes an interrupted import.
 func (m *member) copy(ctx context.Context, k *migrationState, here importleveldb.Found) error {
 	if !here.Keys {
-		return fmt.Errorf("the cluster has a part of the data that was in %s, and there is none any more; put it back, or move %s away on all machines to start with an empty database", k.origin.Path, m.replica.options.Dir)
+		return fmt.Errorf("the import from %s is incomplete, and the data there is now missing; put it back, or move %s away on all machines to start with an empty database", k.origin.Path, m.replica.options.Dir)
 	}
 	o := k.origin
 	if o == nil || o.Files != here.Files {
@@ -422,11 +422,11 @@ func (m *member) compare(here importleveldb.Found, o *origin) error {
 	if !here.Keys || o.Machine == m.replica.address && o.Files == here.Files {
 		return nil
 	}
-	from := "began empty"
+	from := "was created empty"
 	if o.Machine != "" {
 		from = "has the data of " + o.Path + " on " + address.Short(o.Machine)
 	}
-	return fmt.Errorf("the cluster %s, and %s here has other data, which nobody would use: move it away. To write it over what the cluster has: skiff load --leveldb DIR --node %s", from, m.path, address.Short(m.node.Address()))
+	return fmt.Errorf("the cluster %s, but %s on this machine has different data, which would be ignored: move it away. To overwrite the cluster's keys with it: skiff load --leveldb DIR --node %s", from, m.path, address.Short(m.node.Address()))
 }
 
 func (k *migrationState) conflict() error {
@@ -437,5 +437,5 @@ func (k *migrationState) conflict() error {
 	if k.keys {
 		with = append(with, "the cluster")
 	}
-	return fmt.Errorf("a new database can begin with one machine's data only, and there is data in %s; nothing was changed: move all but one away, and start again", strings.Join(with, " and in "))
+	return fmt.Errorf("only one machine's data can be migrated, but there is data in %s; nothing was changed: move all but one away, and start again", strings.Join(with, " and in "))
 }

@@ -87,7 +87,7 @@ func checkKeys(b *leveldb.Batch) error {
 		return err
 	}
 	if c.key != nil {
-		return fmt.Errorf("key %q of the source cannot be copied: the target has the records of mirrors there", c.key)
+		return fmt.Errorf("key %q of the source cannot be copied: its prefix is reserved for the records of mirrors in the target", c.key)
 	}
 	return nil
 }

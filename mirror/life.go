@@ -166,7 +166,7 @@ func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 		return err
 	}
 	if free := l.At.Add(2 * r.Every); other && r.Every > 0 && time.Now().Before(free) { // At is from another machine's clock
-		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q every %v; copy into another prefix, or stop that one and start this one after %s; "+
+		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q every %v; copy into another prefix, or stop that mirror and start this one after %s; "+
 			"to start it at once, promote the copy, and choose to merge or to replace", ErrOverlap, r.Source, r.Into, r.Every, free.Format(time.RFC3339))
 	}
 	m.report(func(s *Status) {
@@ -181,7 +181,7 @@ func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 		m.report(func(s *Status) { s.Trouble = nil })
 		return nil
 	case other:
-		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q; stop that one, or copy into another prefix", ErrOverlap, r.Source, r.Into)
+		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q; stop that mirror, or copy into another prefix", ErrOverlap, r.Source, r.Into)
 	}
 	return ErrTakenOver
 }

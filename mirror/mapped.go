@@ -161,5 +161,5 @@ func (c *comparison) collisionError(ctx context.Context, h keyHash) error {
 		}
 		return nil
 	})
-	return errors.Join(err, fmt.Errorf("MapKey makes one key of %q", keys))
+	return errors.Join(err, fmt.Errorf("MapKey maps the source keys %q to the same target key", keys))
 }

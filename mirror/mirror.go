@@ -91,7 +91,7 @@ var (
 	ErrTakenOver = errors.New("another process has taken over this mirror")
 	// ErrChanged means that Prefix or Exclude differs from the previous run. Set Compare to accept
 	// the change.
-	ErrChanged = errors.New("the mirror was started with another prefix or other exclusions")
+	ErrChanged = errors.New("the mirror was previously run with a different prefix or different exclusions")
 	// ErrIncomplete means that the initial copy or a repair has not finished.
 	ErrIncomplete = errors.New("the copy is not complete")
 	// ErrPromoted means that the copy was promoted. Run the mirror with [Merge] or [Replace] to
@@ -99,7 +99,7 @@ var (
 	ErrPromoted = errors.New("the copy was promoted")
 	// ErrRestored means that the copy was made from a different cluster than the source, or
 	// contains writes that the source has since lost.
-	ErrRestored = errors.New("the source is another cluster than the copy's, or was restored; run the mirror, which compares both, and verify again")
+	ErrRestored = errors.New("the copy was made from a different cluster, or the source was restored; run the mirror, which compares both sides, and verify again")
 	// ErrNoMirror means that the target has no such mirror.
 	ErrNoMirror = errors.New("there is no such mirror")
 )

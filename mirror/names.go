@@ -23,10 +23,10 @@ func newKeyMapping(o Options) (keyMapping, error) {
 	slices.SortFunc(sorted, bytes.Compare)
 	for _, e := range sorted {
 		if !bytes.HasPrefix(e, n.prefix) {
-			return n, fmt.Errorf("%q is to be excluded, and does not begin with %q", e, n.prefix)
+			return n, fmt.Errorf("excluded prefix %q is outside the mirrored prefix %q", e, n.prefix)
 		}
 		if len(e) == len(n.prefix) {
-			return n, fmt.Errorf("%q is to be excluded, and nothing else is to be copied", e)
+			return n, fmt.Errorf("excluded prefix %q covers the whole mirrored range", e)
 		}
 		if k := len(n.exclude); k == 0 || !bytes.HasPrefix(e, n.exclude[k-1]) {
 			n.exclude = append(n.exclude, e)

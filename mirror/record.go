@@ -65,10 +65,10 @@ func (r *record) encodeAfter(last *record) (stored, encoded []byte, err error) {
 
 func decodeRecord(b []byte) (r record, err error) {
 	if err := json.Unmarshal(b, &r); err != nil {
-		return r, fmt.Errorf("record of a mirror: %w", err)
+		return r, fmt.Errorf("decode mirror record: %w", err)
 	}
 	if r.Format != recordFormat {
-		return r, fmt.Errorf("record of a mirror in format %d, which needs a later version of Skiff", r.Format)
+		return r, fmt.Errorf("mirror record has format %d, which needs a newer version of Skiff", r.Format)
 	}
 	r.stored = b
 	return r, nil

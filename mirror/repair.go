@@ -29,9 +29,9 @@ type DifferenceError struct {
 }
 
 func (e *DifferenceError) Error() string {
-	what := fmt.Sprintf("the source lacks %d, and has other values for %d,", e.Deletes, e.Changes)
+	what := fmt.Sprintf("the mirror would delete %d and overwrite %d", e.Deletes, e.Changes)
 	if e.Foreign {
-		what = "no mirror has written all of this range; " + what
+		what = "the target range contains data that no mirror has written; " + what
 	}
 	examples := make([]string, len(e.Examples))
 	for i, k := range e.Examples {

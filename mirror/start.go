@@ -148,7 +148,7 @@ func (m *replicator) checkLimits(ctx context.Context) error {
 		{"MaxBatchSize", from.MaxBatchSize + from.MaxBatchSize/smallestPair*max(growth-free, 0) + recordSize, to.MaxBatchSize + to.MaxBatchSize/larger},
 	} {
 		if l.from > l.to {
-			return fmt.Errorf("%w: the source allows more than the target can copy; raise %s there by %d", skiff.ErrTooLarge, l.name, l.from-l.to)
+			return fmt.Errorf("%w: the source accepts larger writes than the target; raise %s in the target by %d", skiff.ErrTooLarge, l.name, l.from-l.to)
 		}
 	}
 	return nil

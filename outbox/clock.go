@@ -63,7 +63,7 @@ func (d *delivery) correctTime(ctx context.Context) (corrected bool, err error) 
 	if !ahead || err != nil {
 		return false, err
 	}
-	d.options.Logger.Warn("the clock of this machine was far ahead, and is right again; readers may have gone past the times of the events that come from here on",
+	d.options.Logger.Warn("local clock was far ahead and has been corrected; readers may have gone past the timestamps of new events",
 		"outbox", d.spool.dir, "was", last, "is", now)
 	d.position, d.prefetched = nil, nil
 	if err := d.spool.restartAt(now); err != nil {

@@ -56,9 +56,9 @@ func (b *Outbox) report(err error) {
 	b.changed = make(chan struct{})
 	switch {
 	case err != nil && (before == nil || before.Error() != err.Error()):
-		b.options.Logger.Warn("events wait for their delivery", "outbox", b.spool.dir, "err", err)
+		b.options.Logger.Warn("event delivery is stalled; retrying", "outbox", b.spool.dir, "err", err)
 	case err == nil && before != nil:
-		b.options.Logger.Info("events are delivered again", "outbox", b.spool.dir)
+		b.options.Logger.Info("event delivery has resumed", "outbox", b.spool.dir)
 	}
 }
 
@@ -381,7 +381,7 @@ func (d *delivery) cloned(events []spooledEvent) bool {
 // forkPart moves the undelivered events of a cloned outbox to a new part. Events that both machines
 // hold can be delivered twice.
 func (d *delivery) forkPart() error {
-	d.options.Logger.Warn("this outbox was cloned while it ran; events that both machines have may come again", "outbox", d.spool.dir, "name", d.part.name)
+	d.options.Logger.Warn("outbox was cloned while running; events that both machines hold may be delivered twice", "outbox", d.spool.dir, "name", d.part.name)
 	d.position, d.prefetched = nil, nil
 	if err := d.drop(); err != nil {
 		return err

@@ -31,7 +31,7 @@ func (s *spool) checkNew() error {
 	it := s.db.NewIterator(nil, nil)
 	defer it.Release()
 	if it.Next() {
-		return fmt.Errorf("%w: it has a goleveldb that is no outbox", skiff.ErrMismatch)
+		return fmt.Errorf("%w: the directory contains a goleveldb that is not an outbox", skiff.ErrMismatch)
 	}
 	return it.Error()
 }
@@ -114,7 +114,7 @@ func (s *spool) use(do func(*leveldb.DB) error) error {
 
 // errOtherDisk means that acknowledged events are missing after a reopen, for example because the
 // disk was unmounted and the path now leads to another directory.
-var errOtherDisk = errors.New("the directory has lost events that were stored; if another disk is mounted there, put the first one back")
+var errOtherDisk = errors.New("stored events are missing from the directory; if its disk was unmounted or replaced, mount the original disk")
 
 // reopen opens the database after an error, and reconciles it with the state in memory:
 //   - Events whose Put has failed can be on disk anyway. They are removed, because their callers

@@ -105,7 +105,7 @@ func Open(dir string, connect func(context.Context) (*skiff.DB, error), o Option
 // node.
 func dirFiles(dir string) (storage.Files, error) {
 	if _, err := os.Stat(filepath.Join(dir, "skiff.json")); err == nil {
-		return nil, fmt.Errorf("%w: it has the data of a node", skiff.ErrMismatch)
+		return nil, fmt.Errorf("%w: the directory contains a node's data", skiff.ErrMismatch)
 	}
 	files, err := storage.DirFiles(dir)
 	if errors.Is(err, syscall.EAGAIN) {
@@ -161,7 +161,7 @@ func (b *Outbox) Put(ctx context.Context, event []byte) (key []byte, err error) 
 func (b *Outbox) PutAll(ctx context.Context, events ...[]byte) (keys [][]byte, err error) {
 	var large error
 	if i := slices.IndexFunc(events, func(e []byte) bool { return len(e) > b.options.MaxEvent }); i >= 0 {
-		large = fmt.Errorf("%w: the event has %d bytes, and may have %d", ErrTooLarge, len(events[i]), b.options.MaxEvent)
+		large = fmt.Errorf("%w: the event has %d bytes, and the limit is %d", ErrTooLarge, len(events[i]), b.options.MaxEvent)
 		events = events[:i]
 	}
 	if len(events) > 0 {

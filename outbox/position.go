@@ -53,7 +53,7 @@ func readPosition(ctx context.Context, db *skiff.DB, key []byte) (p position, er
 		return p, nil
 	case errors.Is(err, skiff.ErrDenied): // err mentions only read permission, which is not enough
 		prefix := key[:bytes.LastIndex(key, []byte(separator))]
-		return p, fmt.Errorf("an outbox needs the right to write all keys that begin with %q: %w", prefix, err)
+		return p, fmt.Errorf("an outbox needs write permission for all keys that begin with %q: %w", prefix, err)
 	case err == nil:
 		err = json.Unmarshal(text, &p)
 	}

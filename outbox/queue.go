@@ -127,7 +127,7 @@ func (s *spool) write(group []*putRequest) {
 		for _, event := range e.events {
 			size := int64(len(event))
 			if waiting+size+eventOverhead > s.options.MaxBytes {
-				e.err = fmt.Errorf("%w: %d bytes of events wait for their delivery", ErrFull, waiting)
+				e.err = fmt.Errorf("%w: %d bytes of events are pending", ErrFull, waiting)
 				break
 			}
 			waiting += size + eventOverhead
@@ -140,7 +140,7 @@ func (s *spool) write(group []*putRequest) {
 	}
 	var err error
 	if free, known := s.freeSpace(s.dir); known && free < diskReserve {
-		err = fmt.Errorf("outbox %s: %w: the last %d MiB are kept for the delivery", s.dir, syscall.ENOSPC, diskReserve>>20)
+		err = fmt.Errorf("outbox %s: %w: the last %d MiB are reserved for delivering pending events", s.dir, syscall.ENOSPC, diskReserve>>20)
 	} else if b.Len() > 0 {
 		b.Put(putKey, encode(next))
 		err = s.use(func(db *leveldb.DB) error {

@@ -99,7 +99,7 @@ func newMachines(t testing.TB, options []Option) *machines {
 func (m *machines) bootstrap(n int, group string) *Cluster {
 	m.t.Helper()
 	if n < 1 {
-		m.t.Fatalf("a cluster of %d nodes", n)
+		m.t.Fatalf("a cluster needs at least one node, got %d", n)
 	}
 	c := &Cluster{machines: m, group: group}
 	m.clusters = append(m.clusters, c)
@@ -311,7 +311,7 @@ func (c *Cluster) Settle(i int) {
 	c.t.Helper()
 	m, n := c.members.get(i), c.Node(i)
 	if n == nil {
-		c.t.Fatalf("node %d is to settle, and is down", i)
+		c.t.Fatalf("cannot settle node %d: it is down", i)
 	}
 	ctx, cancel := operationContext()
 	defer cancel()
@@ -323,7 +323,7 @@ func (c *Cluster) Settle(i int) {
 		err = c.throughLeader().Join(ctx, c.Address(i)) // returns when it is a voter
 	}
 	if err != nil {
-		c.t.Fatalf("node %d does not settle: %v", i, errors.Join(err, n.Err()))
+		c.t.Fatalf("node %d did not catch up: %v", i, errors.Join(err, n.Err()))
 	}
 	m.wiped = false
 }

@@ -30,7 +30,7 @@ func (l leakDetector) find(timeout time.Duration) error {
 			return nil
 		}
 		if time.Since(begun) > timeout {
-			return fmt.Errorf("goroutines are left that %s has started, or what it was given, a Logger say:\n%s", l.id, strings.Join(left, "\n"))
+			return fmt.Errorf("goroutines leaked by %s, or by a Logger or Transport passed to it:\n%s", l.id, strings.Join(left, "\n"))
 		}
 		time.Sleep(wait)
 	}

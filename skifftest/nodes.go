@@ -158,7 +158,7 @@ func (c *Cluster) Restart(i int) {
 func (c *Cluster) RestartWith(i int, change func(*skiff.Options)) error {
 	c.t.Helper()
 	if c.Node(i) != nil {
-		c.t.Fatalf("node %d runs; it is restarted after Stop or Kill", i)
+		c.t.Fatalf("node %d is running; call Stop or Kill before RestartWith", i)
 	}
 	o := c.options(i)
 	change(&o)
@@ -208,7 +208,7 @@ func (c *Cluster) stoppedMember(i int) *member {
 	m := c.mustMember(i)
 	if n := c.Node(i); n != nil {
 		if n.Err() == nil {
-			c.t.Fatalf("node %d runs; its disk is replaced after Stop or Kill", i)
+			c.t.Fatalf("node %d is running; call Stop or Kill before replacing its disk", i)
 		}
 		c.discard(i)
 	}
@@ -249,7 +249,7 @@ func (c *Cluster) Add() (i int) {
 	ctx, cancel := operationContext()
 	defer cancel()
 	if err := c.throughLeader().Join(ctx, c.Address(i), options...); err != nil {
-		c.t.Fatalf("take in node %d: %v", i, err)
+		c.t.Fatalf("add node %d: %v", i, err)
 	}
 	return i
 }
@@ -261,7 +261,7 @@ func (c *Cluster) Remove(i int) {
 	ctx, cancel := operationContext()
 	defer cancel()
 	if err := c.throughLeader().Leave(ctx, c.Address(i)); err != nil {
-		c.t.Fatalf("take out node %d: %v", i, err)
+		c.t.Fatalf("remove node %d: %v", i, err)
 	}
 	c.discard(i)
 	c.members.remove(i)
@@ -277,7 +277,7 @@ func (c *Cluster) throughLeader() skiff.Cluster {
 // Transfer asks the leader to transfer its leadership to a node. It may have no effect, for example
 // if the node is down.
 func (c *Cluster) Transfer(to int) {
-	c.tryOnLeader("hand over", func(ctx context.Context, cluster skiff.Cluster) error {
+	c.tryOnLeader("transfer leadership", func(ctx context.Context, cluster skiff.Cluster) error {
 		return cluster.TransferLeadership(ctx, c.Address(to))
 	})
 }
@@ -294,7 +294,7 @@ func (c *Cluster) tryOnLeader(what string, ask func(context.Context, skiff.Clust
 	c.t.Helper()
 	db := c.DB(c.Leader())
 	if db == nil {
-		c.t.Logf("%s: nobody leads", what)
+		c.t.Logf("%s: no leader", what)
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*heartbeat)

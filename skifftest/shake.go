@@ -34,7 +34,7 @@ func (c *Cluster) Shake(d time.Duration) {
 	s := system{c}
 	n := nemesis.Nemesis{System: s, Unit: heartbeat, Log: c.t.Logf, Wrong: c.t.Errorf}
 	n.Run(ctx, nemesis.NewSchedule(c.rnd.Uint64(), nemesis.Possible(s, nemesis.All())))
-	c.t.Logf("shaken, and how long it took to recover:\n%s", n.Report())
+	c.t.Logf("injected faults and recovery times:\n%s", n.Report())
 }
 
 // system adapts a Cluster to nemesis.System.

@@ -20,7 +20,7 @@ const firstPart = 4 << 10
 // body reads the request body. The caller must call release when it no longer needs the content.
 func (q *request) body(w http.ResponseWriter) (content []byte, release func(), err error) {
 	if q.Header.Get("Content-Range") != "" {
-		return nil, nil, badRequest(errors.New("a value is replaced as a whole, without Content-Range"))
+		return nil, nil, badRequest(errors.New("Content-Range is not supported: a value is replaced as a whole"))
 	}
 	gzipped, err := httputil.Gzipped(q.Header)
 	if err != nil {
@@ -173,7 +173,7 @@ func fill(r io.Reader, p []byte) (n int, err error) {
 }
 
 func tooLarge(most int) error {
-	return &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf("a body has at most %d bytes", most)}
+	return &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf("the request body must be at most %d bytes", most)}
 }
 
 func bodyError(err error, most int) error {
@@ -181,7 +181,7 @@ func bodyError(err error, most int) error {
 		return tooLarge(most)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return &statusError{http.StatusRequestTimeout, fmt.Errorf("the body comes too slowly: a part of it took %v", ioTimeout)}
+		return &statusError{http.StatusRequestTimeout, fmt.Errorf("the request body is arriving too slowly: a part of it took more than %v", ioTimeout)}
 	}
 	return badRequest(fmt.Errorf("read the body: %w", err))
 }

@@ -66,7 +66,7 @@ func writeError(w http.ResponseWriter, err error) {
 	case status == http.StatusServiceUnavailable:
 		w.Header().Set("Retry-After", "1")
 	case status == http.StatusGatewayTimeout && f.Token != "":
-		f.Error = "the write may have been applied, and GET /outcome/TOKEN tells it: " + f.Error
+		f.Error = "the write may have been applied; check with GET /outcome/TOKEN: " + f.Error
 	}
 	writeJSON(w, status, f)
 }

@@ -61,7 +61,7 @@ func (q *request) conditions() (all []skiff.Condition, err error) {
 		version, err := versionOf(tag)
 		switch {
 		case len(match) > 1, tag == `""`, strings.Contains(tag, ","):
-			return nil, badRequest(errors.New("If-Match is *, or one ETag"))
+			return nil, badRequest(errors.New("If-Match must be * or a single ETag"))
 		case match[0] == "*":
 			all = append(all, skiff.IfPresent(key))
 		case err != nil:
@@ -72,7 +72,7 @@ func (q *request) conditions() (all []skiff.Condition, err error) {
 	}
 	if none := q.Header.Values("If-None-Match"); len(none) > 0 {
 		if len(none) > 1 || none[0] != "*" {
-			return nil, badRequest(errors.New("for a write, If-None-Match is *"))
+			return nil, badRequest(errors.New("for a write, If-None-Match must be *"))
 		}
 		all = append(all, skiff.IfAbsent(key))
 	}

@@ -25,7 +25,7 @@ func (q *request) reader() (*skiff.DB, error) {
 	case "stale":
 		return q.db.WithConsistency(skiff.StaleReads), nil
 	}
-	return nil, badRequest(errors.New("read is linearizable or stale"))
+	return nil, badRequest(errors.New("read must be linearizable or stale"))
 }
 
 func (q *request) get(w http.ResponseWriter) error {
@@ -43,7 +43,7 @@ func (q *request) get(w http.ResponseWriter) error {
 	value, version := found.changes[0].Value, found.changes[0].Version
 	w.Header().Set("ETag", etag(version))
 	if !q.matches(version) {
-		return &statusError{http.StatusPreconditionFailed, fmt.Errorf("the key has another ETag than %s", q.Header.Get("If-Match"))}
+		return &statusError{http.StatusPreconditionFailed, fmt.Errorf("the key's ETag does not match %s", q.Header.Get("If-Match"))}
 	}
 	if q.notModified(version) {
 		w.WriteHeader(http.StatusNotModified)
@@ -94,7 +94,7 @@ func (q *request) write(w http.ResponseWriter, batch *leveldb.Batch) error {
 	if q.query.Has("ttl") {
 		ttl, err := duration.Parse(q.query.Get("ttl"))
 		if err != nil || q.query.Has("lease") {
-			return badRequest(errors.New("ttl is a time such as 30s, and stands alone"))
+			return badRequest(errors.New("ttl must be a duration such as 30s, and cannot be combined with lease"))
 		}
 		db = db.WithTTL(ttl)
 	}
@@ -234,7 +234,7 @@ func (q *request) keys() (*util.Range, int, error) {
 	if q.query.Has("limit") {
 		n, err := strconv.Atoi(q.query.Get("limit"))
 		if err != nil || n < 1 {
-			return nil, 0, badRequest(errors.New("limit is a positive number"))
+			return nil, 0, badRequest(errors.New("limit must be a positive number"))
 		}
 		limit = n
 	}

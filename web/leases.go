@@ -21,7 +21,7 @@ type lease struct {
 func leaseID(text string) (uint64, error) {
 	id, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, badRequest(fmt.Errorf("%q is not the number of a lease", text))
+		return 0, badRequest(fmt.Errorf("%q is not a lease ID", text))
 	}
 	return id, nil
 }
@@ -41,7 +41,7 @@ func leaseError(err error) error {
 func (q *request) grantLease(w http.ResponseWriter) error {
 	ttl, err := duration.Parse(q.query.Get("ttl"))
 	if err != nil {
-		return badRequest(errors.New("ttl is a time such as 30s"))
+		return badRequest(errors.New("ttl must be a duration such as 30s"))
 	}
 	ctx, cancel := q.timeoutContext(true)
 	defer cancel()

@@ -75,7 +75,7 @@ func (c *snapshotLimiter) begin(ctx context.Context) (_ context.Context, leave f
 	if len(c.running) == c.limit {
 		oldest := c.running[0]
 		if time.Since(oldest.started) < snapshotPreemptAfter {
-			return nil, nil, &statusError{http.StatusServiceUnavailable, errors.New("too many copies of the state at a time: try again, here or at another node")}
+			return nil, nil, &statusError{http.StatusServiceUnavailable, errors.New("too many watches are receiving an initial snapshot: try again, here or at another node")}
 		}
 		oldest.cancel()
 		c.running = c.running[1:]

@@ -42,11 +42,11 @@ func (p *originPolicy) admit(w http.ResponseWriter, r *http.Request) error {
 		return p.invalid
 	}
 	if !p.knowsHost(r) {
-		return &statusError{http.StatusForbidden, fmt.Errorf("without TLS, %q could be the name that a web page has given this machine: use an IP address, or name the origin http://%s in Options.Origins (--api-origin)", r.Host, r.Host)}
+		return &statusError{http.StatusForbidden, fmt.Errorf("without TLS, host %q is refused to prevent DNS rebinding: use an IP address, or list the origin http://%s in Options.Origins (--api-origin)", r.Host, r.Host)}
 	}
 	httputil.AllowOrigin(w, r, p.origins)
 	if err := p.unsafe.Check(r); err != nil {
-		return &statusError{http.StatusForbidden, fmt.Errorf("a page of another origin may not write: name it in Options.Origins (--api-origin): %w", err)}
+		return &statusError{http.StatusForbidden, fmt.Errorf("cross-origin write refused: list the origin in Options.Origins (--api-origin): %w", err)}
 	}
 	return nil
 }

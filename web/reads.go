@@ -116,7 +116,7 @@ func (r *readCoalescer) leave(k *keyReads, b *batch, responses *responseBudget) 
 
 var (
 	errNoKey = &statusError{http.StatusNotFound, errors.New("there is no such key")}
-	errBusy  = &statusError{http.StatusServiceUnavailable, errors.New("earlier requests for this value have no answer yet: try again, here or at another node")}
+	errBusy  = &statusError{http.StatusServiceUnavailable, errors.New("timed out behind earlier requests for this value: try again, here or at another node")}
 )
 
 func (q *request) target() target {

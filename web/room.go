@@ -187,7 +187,7 @@ func (r *responseBudget) reserve(ctx context.Context, caller string, size int) (
 	s := r.newReservation(caller, size)
 	if s.quota.Acquire(ctx, size) != nil {
 		s.drop()
-		return nil, &statusError{http.StatusServiceUnavailable, fmt.Errorf("no memory for an answer of %d KiB while others are sent: try again, here or at another node", size>>10)}
+		return nil, &statusError{http.StatusServiceUnavailable, fmt.Errorf("no memory for a response of %d KiB while others are being sent: try again, here or at another node", size>>10)}
 	}
 	return s, nil
 }

@@ -20,7 +20,7 @@ import (
 // sends that id when it reconnects, and can resume on any node.
 func (q *request) watch(w http.ResponseWriter) error {
 	if !canFlush(w) {
-		return &statusError{http.StatusInternalServerError, errors.New("events would not arrive: a handler around this one hides the Flush method of the ResponseWriter; give its own writer a method Unwrap")}
+		return &statusError{http.StatusInternalServerError, errors.New("cannot stream events: middleware hides the Flush method of the ResponseWriter; add an Unwrap method to its writer")}
 	}
 	leave, err := q.s.streams.enter(q.caller(), false)
 	if err != nil {

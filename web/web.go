@@ -273,7 +273,7 @@ func (q *request) route() (_ map[string]action, err error) {
 	}
 	at, ok := endpoints[name]
 	if !ok {
-		return nil, &statusError{http.StatusNotFound, fmt.Errorf("there are /%s", strings.Join(slices.Sorted(maps.Keys(endpoints)), ", /"))}
+		return nil, &statusError{http.StatusNotFound, fmt.Errorf("unknown path; the endpoints are /%s", strings.Join(slices.Sorted(maps.Keys(endpoints)), ", /"))}
 	}
 	for parameter, values := range q.query {
 		if len(values) > 1 {

@@ -47,7 +47,7 @@ func (q *request) transact(w http.ResponseWriter) error {
 // appendValue stores the body under a new key, see [skiff.DB.Append].
 func (q *request) appendValue(w http.ResponseWriter) error {
 	if len(q.query) != 1 || !q.query.Has("prefix") {
-		return badRequest(errors.New("to store a value under a new key, name the beginning of that and nothing else: /kv?prefix=P"))
+		return badRequest(errors.New("to store a value under a new key, pass a prefix and nothing else: /kv?prefix=P"))
 	}
 	value, release, err := q.body(w)
 	if err != nil {

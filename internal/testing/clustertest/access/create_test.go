@@ -100,7 +100,7 @@ func TestOutboxNeedsMoreThanTheRightToCreate(t *testing.T) {
 		clustertest.NoErr(t, err)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if err := box.Flush(ctx); !errors.Is(err, skiff.ErrDenied) || !strings.Contains(err.Error(), `needs the right to write all keys that begin with "event/"`) {
+		if err := box.Flush(ctx); !errors.Is(err, skiff.ErrDenied) || !strings.Contains(err.Error(), `needs write permission for all keys that begin with "event/"`) {
 			t.Errorf("flush: %v", err)
 		}
 	})
