@@ -72,7 +72,7 @@ func bubble(t *testing.T, test func(*testing.T)) {
 
 // A restored cluster has the old cluster's data, roles and placement. Versions and cursors that a
 // program kept from the old cluster are never mistaken for new ones.
-func TestRestoredClusterGoesOn(t *testing.T) {
+func TestRestoredClusterKeepsDataAndVersions(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithTLS())
 		db, ctx := c.DB(0), t.Context()
@@ -142,7 +142,7 @@ func TestRestoredClusterGoesOn(t *testing.T) {
 
 // A trial restore neither writes to production nor receives writes from it. That holds even at the
 // old address, where a partner's link finds it.
-func TestRestoredClusterIsAlone(t *testing.T) {
+func TestRestoredClusterIsIsolated(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		production, partner := skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()
 		ctx := t.Context()

@@ -28,7 +28,7 @@ func fetch(t *testing.T, h http.Handler) (v view) {
 }
 
 // The cluster is polled once a second, however many pages are open, and never without an open page.
-func TestAsksOnceASecondForAllPages(t *testing.T) {
+func TestPollsOnceASecondForAllPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked []time.Time
 		h := pages(newObserver(func(context.Context) situation {
@@ -64,7 +64,7 @@ func TestAsksOnceASecondForAllPages(t *testing.T) {
 }
 
 // While a member is unresponsive, each poll runs into its timeout. Pages still share the results.
-func TestPagesDoNotQueueForSlowAnswers(t *testing.T) {
+func TestPagesShareSlowPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 2 * time.Second
 		h := pages(newObserver(func(context.Context) situation {
@@ -105,7 +105,7 @@ func await(t *testing.T, h http.Handler, sign, head string) time.Duration {
 
 // Within five seconds, the page reports a node that is down, an unresponsive node, and a lost
 // quorum. It returns to healthy by itself.
-func TestSaysWhatIsWrong(t *testing.T) {
+func TestReportsFailures(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		h := Handler(c.Node(0))
@@ -235,7 +235,7 @@ func TestPageIsServedBelowAnyPath(t *testing.T) {
 }
 
 // The event list reports a lost disk only for a member that had data.
-func TestNoteOfAnAdmission(t *testing.T) {
+func TestReadmissionEvent(t *testing.T) {
 	for hadData, want := range map[bool]string{false: "joined", true: "was readmitted with an empty disk"} {
 		h := newHistory()
 		h.onEvent(skiff.Readmitted{Peer: "/dns/db-3/tcp/9490", HadData: hadData})

@@ -216,7 +216,7 @@ const (
 	checkIt      = "Writes do not wait for it while the other voters are healthy. Check its disk, CPU load and network."
 )
 
-func TestAnswers(t *testing.T) {
+func TestDiagnoses(t *testing.T) {
 	for _, e := range examples {
 		t.Run(e.name, func(t *testing.T) {
 			if got := e.of().diagnose(); got != e.diagnosis {

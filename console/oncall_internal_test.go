@@ -92,7 +92,7 @@ func TestRatesOfTheCluster(t *testing.T) {
 	})
 }
 
-func TestRaftFigures(t *testing.T) {
+func TestRaftMetrics(t *testing.T) {
 	s := three().kill(1, 0).with(func(s *situation) { s.members[2].Lag = 12 })
 	v := newView(s, nil, newHistory(), nil)
 	want := [][2]string{{"Term", "7"}, {"Commit index", "48,211,904"}, {"Quorum", "2 of 3"}, {"Failures tolerated", "0"}}

@@ -14,7 +14,7 @@ import (
 )
 
 // The page counts mirrors, links, outboxes and leases, if there are any.
-func TestOthers(t *testing.T) {
+func TestAddonSummary(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		db, ctx := c.Node(0).DB(), t.Context()

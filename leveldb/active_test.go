@@ -115,7 +115,7 @@ func TestCounterOfThreeMachines(t *testing.T) {
 }
 
 // Failover after Close is immediate, and keeps all writes. A read-only open does not wait.
-func TestNextMachine(t *testing.T) {
+func TestFailoverAfterClose(t *testing.T) {
 	testmode.OnlyFull(t)
 	onMachines(t, 3, func(t *testing.T, m *machines, _ *memnet.Network) {
 		reader := make(chan *DB, 1)
@@ -355,7 +355,7 @@ func TestSecondDatabase(t *testing.T) {
 }
 
 // A machine without SKIFF_ACTIVE=one cannot open the database while a machine with it is active.
-func TestOneBesideAll(t *testing.T) {
+func TestMixedActiveModes(t *testing.T) {
 	onMachines(t, 3, func(t *testing.T, m *machines, _ *memnet.Network) {
 		m.replicas[1].exclusive = false
 		reader := make(chan *DB)

@@ -56,9 +56,9 @@ type process struct {
 	db     *DB
 }
 
-// patience is the timeout of a write. A write sent before the loss of the lock can arrive while the
+// writeTimeout is the timeout of a write. A write sent before the loss of the lock can arrive while the
 // next machine is active.
-const patience = 30 * time.Second
+const writeTimeout = 30 * time.Second
 
 func newCounting(t *testing.T, seed uint64) *counting {
 	network := memnet.NewSeeded(seed)
@@ -67,7 +67,7 @@ func newCounting(t *testing.T, seed uint64) *counting {
 		opened: make(chan *process), done: make(chan struct{}), readers: make([]*DB, 3),
 	}
 	for i, r := range c.replicas {
-		r.exclusive, r.options.RequestTimeout = true, patience
+		r.exclusive, r.options.RequestTimeout = true, writeTimeout
 		c.running.Go(func() {
 			for c.run(i) {
 			}
@@ -166,7 +166,7 @@ func (c *counting) fault() {
 	}
 	time.Sleep(time.Duration(c.rnd.IntN(20_000)) * time.Millisecond)
 	heal()
-	time.Sleep(patience + 10*time.Second) // let the machine rejoin, since the next fault takes down another machine
+	time.Sleep(writeTimeout + 10*time.Second) // let the machine rejoin, since the next fault takes down another machine
 }
 
 // end closes the database on one machine after the other, and checks the counter.

@@ -37,7 +37,7 @@ func runChild(path string) {
 
 // A program is killed repeatedly during the migration. In the end the cluster has all keys, and at
 // no time can a program open the old directory by mistake.
-func TestKilledWhileDataMoves(t *testing.T) {
+func TestKilledDuringMigration(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	const keys = 40_000
@@ -58,11 +58,11 @@ func TestKilledWhileDataMoves(t *testing.T) {
 		kills = 30
 	}
 	for opened := false; !opened; kills-- {
-		patience := 5 * time.Minute
+		timeout := 5 * time.Minute
 		if kills > 0 {
-			patience = time.Duration(rnd.IntN(700)) * time.Millisecond
+			timeout = time.Duration(rnd.IntN(700)) * time.Millisecond
 		}
-		opened = openUntilKilled(t, environment, patience)
+		opened = openUntilKilled(t, environment, timeout)
 		if info, err := os.Stat(path); err != nil {
 			t.Fatalf("nothing is at the path of the database: %v", err)
 		} else if !info.IsDir() == opened {
@@ -103,7 +103,7 @@ func fillMany(t *testing.T, path string, n int) {
 
 // openUntilKilled runs the child, and kills it after a timeout, or once it has opened the database.
 // It reports whether the child opened the database.
-func openUntilKilled(t *testing.T, environment []string, patience time.Duration) (opened bool) {
+func openUntilKilled(t *testing.T, environment []string, timeout time.Duration) (opened bool) {
 	t.Helper()
 	child := exec.Command(os.Args[0])
 	child.Env = environment
@@ -114,7 +114,7 @@ func openUntilKilled(t *testing.T, environment []string, patience time.Duration)
 	if err != nil {
 		t.Fatal(err)
 	}
-	kill := time.AfterFunc(patience, func() { _ = child.Process.Kill() })
+	kill := time.AfterFunc(timeout, func() { _ = child.Process.Kill() })
 	defer kill.Stop()
 	for lines := bufio.NewScanner(out); !opened && lines.Scan(); {
 		if opened = lines.Text() == "open"; !opened {

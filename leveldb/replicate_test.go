@@ -141,7 +141,7 @@ func keysOf(t *testing.T, db Reader) string {
 }
 
 // One machine's data is migrated into the cluster, and no program can keep using the old directory.
-func TestDataComesAlong(t *testing.T) {
+func TestDataIsMigrated(t *testing.T) {
 	t.Parallel()
 	m := newMachines(t, 3)
 	m.fill(1, "accounts", "a", "b")

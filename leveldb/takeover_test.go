@@ -6,7 +6,7 @@ import "testing"
 // imports.
 func TestNextStep(t *testing.T) {
 	const a, b, c = "a", "b", "c"
-	founders := []string{a, b, c}
+	initial := []string{a, b, c}
 	with, without := machineReport{Data: true}, machineReport{}
 	tests := []struct {
 		name  string
@@ -30,7 +30,7 @@ func TestNextStep(t *testing.T) {
 		{"a machine that joins uses what is there", migrationState{origin: &origin{Done: true}}, "d", stepUse},
 	}
 	for _, test := range tests {
-		if got := test.known.next(test.self, founders); got != test.want {
+		if got := test.known.next(test.self, initial); got != test.want {
 			t.Errorf("%s: step %d, want %d", test.name, got, test.want)
 		}
 	}

@@ -31,7 +31,7 @@ func (p *pair) keepWriting() (stop func()) {
 }
 
 // A backlog is sent as background writes, and live changes are not.
-func TestOnlyBacklogLetsOthersGoFirst(t *testing.T) {
+func TestOnlyBacklogIsLowPriority(t *testing.T) {
 	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
 		const write = 10 * time.Millisecond

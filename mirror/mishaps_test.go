@@ -49,7 +49,7 @@ func (p *pair) state() mirror.Status {
 }
 
 // The status shows when a mirror stopped, or why it is stalled.
-func TestNobodyRunsIt(t *testing.T) {
+func TestStatusOfStoppedMirror(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
 		clustertest.NoErr(p.t, p.once(mirror.Options{}))

@@ -172,7 +172,7 @@ func TestStoredMirrorIsRefused(t *testing.T) {
 // The source has its own CA and access control. All nodes of the target use the role in the
 // certificate of Stored.TLS. While the source is unusable, the status gives the reason within
 // seconds.
-func TestSourceWithRights(t *testing.T) {
+func TestSourceWithAccessControl(t *testing.T) {
 	testmode.OnlyFull(t)
 	run(t, 3, func(p *pair) {
 		p.from = skifftest.New(p.t, 1, skifftest.WithTLS())

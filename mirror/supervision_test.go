@@ -50,7 +50,7 @@ func TestTakeOverWhileBusy(t *testing.T) {
 }
 
 // If two processes start a mirror at the same time, the later process continues.
-func TestBeginTogether(t *testing.T) {
+func TestConcurrentFirstRuns(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
 		p.put(p.target, "a", "1")
@@ -67,7 +67,7 @@ func TestBeginTogether(t *testing.T) {
 }
 
 // A replication cycle is detected, whatever the order in which its mirrors start.
-func TestCircleThatClosesLater(t *testing.T) {
+func TestCycleCreatedLater(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		third := skifftest.New(p.t, 1).Client()
 		ended := make(chan error, 3)
@@ -90,7 +90,7 @@ func TestCircleThatClosesLater(t *testing.T) {
 }
 
 // Near does not wait for keys that are not mirrored, or for an unreachable copy.
-func TestNearDoesNotWaitInVain(t *testing.T) {
+func TestNearFallsBackWithoutWaiting(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		stop := p.start(mirror.Options{Prefix: []byte("a/")})
 		p.put(p.source, "a/1", "1")
@@ -118,7 +118,7 @@ func TestNearDoesNotWaitInVain(t *testing.T) {
 
 // If the target is replaced by a new cluster, a running mirror stops instead of waiting for the old
 // cluster.
-func TestTargetIsSetUpAgain(t *testing.T) {
+func TestTargetIsReplaced(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		ended := make(chan error, 1)
 		go func() { ended <- mirror.Run(p.ctx, p.source, mirror.Cluster(p.target), mirror.Options{}) }()

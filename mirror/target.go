@@ -26,7 +26,7 @@ type Target interface {
 	// save atomically writes a batch and the record next, and sets next.Writes. It is a
 	// compare-and-swap: it returns ErrTakenOver unless the stored record is last. A nil last means
 	// that no record may exist. With lowPriority, a cluster treats the write as a background write.
-	save(ctx context.Context, data *leveldb.Batch, last, next *record, canWait bool) error
+	save(ctx context.Context, data *leveldb.Batch, last, next *record, lowPriority bool) error
 	// remove deletes a record, and makes its range writable.
 	remove(ctx context.Context, last *record) error
 	// promote makes the range of a record writable. The error is ErrTakenOver if the stored record is not last.

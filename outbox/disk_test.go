@@ -59,7 +59,7 @@ func TestFull(t *testing.T) {
 }
 
 // Put leaves a reserve of disk space, which the delivery needs.
-func TestLeavesRoomOnTheDisk(t *testing.T) {
+func TestKeepsDiskReserve(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
 		b := p.open(Options{})
@@ -82,7 +82,7 @@ func TestLeavesRoomOnTheDisk(t *testing.T) {
 }
 
 // The disk space of delivered events is reclaimed.
-func TestGivesRoomBack(t *testing.T) {
+func TestReclaimsDiskSpace(t *testing.T) {
 	testmode.OnlyFull(t)
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -216,7 +216,7 @@ func TestFailedPut(t *testing.T) {
 
 // A Put that is canceled while another event is being written does not store its event, and the
 // caller may reuse the buffer.
-func TestPutThatGivesUp(t *testing.T) {
+func TestCanceledPut(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
 		b := p.open(Options{})
@@ -315,7 +315,7 @@ func TestRemovalWithAnError(t *testing.T) {
 }
 
 // An outbox whose disk fails during its creation can be opened later.
-func TestFailsWhileItIsMade(t *testing.T) {
+func TestDiskFailsDuringCreation(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		for failed, n := true, 1; failed; n++ {
 			p := newPlace(t, c)

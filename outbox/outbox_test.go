@@ -193,7 +193,7 @@ func TestEventsArriveInOrder(t *testing.T) {
 
 // A directory can be copied and rolled back. No event is lost or delivered twice, even if a reader
 // has deleted it.
-func TestCopiedAndPutBack(t *testing.T) {
+func TestCopiedAndRolledBack(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
 		p.offline.Store(true)
@@ -497,7 +497,7 @@ func TestMissingEvents(t *testing.T) {
 }
 
 // A backlog is delivered as background writes.
-func TestBacklogLetsOthersGoFirst(t *testing.T) {
+func TestBacklogIsLowPriority(t *testing.T) {
 	testmode.OnlyFull(t)
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		const write, batches = 10 * time.Millisecond, 20

@@ -247,9 +247,9 @@ func TestAddAReadReplica(t *testing.T) {
 }
 
 // A leader whose disk is full or fails is replaced, and can be restarted when the disk works again.
-func TestDiskTrouble(t *testing.T) {
+func TestDiskFaults(t *testing.T) {
 	testmode.OnlyFull(t)
-	for _, trouble := range []struct {
+	for _, fault := range []struct {
 		name  string
 		begin func(*skifftest.Cluster, int)
 		cause error
@@ -257,15 +257,15 @@ func TestDiskTrouble(t *testing.T) {
 		{"full", (*skifftest.Cluster).FillDisk, syscall.ENOSPC},
 		{"failing", (*skifftest.Cluster).FailDisk, syscall.EIO},
 	} {
-		t.Run(trouble.name, func(t *testing.T) {
+		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
 			c := skifftest.New(t, 3)
 			leader := c.WaitLeader()
-			trouble.begin(c, leader)
+			fault.begin(c, leader)
 			mustPut(t, c.Client(), "k", "v")
 			n := c.Node(leader)
 			<-n.Done()
-			if err := n.Err(); !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, trouble.cause) {
+			if err := n.Err(); !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, fault.cause) {
 				t.Errorf("it failed by %v", err)
 			}
 			c.HealDisk(leader)

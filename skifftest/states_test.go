@@ -72,7 +72,7 @@ func TestVotersWithoutLeader(t *testing.T) {
 }
 
 // Members can be added and removed while any one node is cut off.
-func TestAddWhileOneIsAway(t *testing.T) {
+func TestAddWhileOneNodeIsPartitioned(t *testing.T) {
 	t.Parallel()
 	c := skifftest.New(t, 3)
 	for away := range 3 {

@@ -146,7 +146,7 @@ func TestManyWatchOneValue(t *testing.T) {
 }
 
 // Slow clients of lists do not make a gateway hold large values beyond the response budget.
-func TestListsHoldNothingWithoutRoom(t *testing.T) {
+func TestListsRespectResponseBudget(t *testing.T) {
 	testmode.OnlyFull(t)
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	db := c.Node(0).DB()
@@ -173,7 +173,7 @@ func TestListsHoldNothingWithoutRoom(t *testing.T) {
 }
 
 // A request that exceeds the response budget waits, and then gets 503. Small requests do not wait.
-func TestNoRoom(t *testing.T) {
+func TestResponseBudgetExhausted(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
@@ -230,7 +230,7 @@ func TestNoRoom(t *testing.T) {
 }
 
 // One client's slow downloads of large values do not starve other clients.
-func TestSlowClientLeavesRoom(t *testing.T) {
+func TestSlowClientDoesNotStarveOthers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
@@ -251,7 +251,7 @@ func TestSlowClientLeavesRoom(t *testing.T) {
 
 // Once there is memory for a value, all requests that waited for it get it, however slow the first
 // client is.
-func TestManyWaitForRoom(t *testing.T) {
+func TestManyWaitForMemory(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
@@ -276,7 +276,7 @@ func TestManyWaitForRoom(t *testing.T) {
 
 // A watch that exceeds the response budget resumes at its cursor when memory is free. After a
 // timeout it is closed, so that its client reconnects.
-func TestWatchWithoutRoom(t *testing.T) {
+func TestWatchWaitsForMemory(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()

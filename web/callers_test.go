@@ -76,7 +76,7 @@ func TestRoles(t *testing.T) {
 func TestInventedTokens(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a, token := withoutRights(t)
+		c, a, token := withoutAccessControl(t)
 		ctx, cluster := clustertest.Context(t), c.Node(0).DB().Cluster()
 		handlers := map[string]http.Handler{"a client": web.Handler(c.As(a, "app"), web.Options{Timeout: 2 * time.Second})}
 		for i := range 3 {
@@ -130,7 +130,7 @@ func TestInventedTokens(t *testing.T) {
 func TestHandlerThatIsRefused(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a, token := withoutRights(t)
+		c, a, token := withoutAccessControl(t)
 		ctx, cluster := clustertest.Context(t), c.Node(0).DB().Cluster()
 		clustertest.NoErr(t, cluster.Grant(ctx, "gateway", skiff.Rights{Read: clustertest.Prefixes("")}))
 		own, err := cluster.NewToken(ctx, "gateway")
@@ -166,7 +166,7 @@ func TestWatchWithRevokedToken(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, _, token := withoutRights(t)
+		c, _, token := withoutAccessControl(t)
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "https://localhost/watch", nil)
 		r.Header.Set("Authorization", "Bearer "+token)
 		ended := make(chan struct{})
@@ -192,9 +192,9 @@ func TestWatchWithRevokedToken(t *testing.T) {
 	})
 }
 
-// withoutRights returns a cluster with TLS but without access control, its CA, and a token. The
+// withoutAccessControl returns a cluster with TLS but without access control, its CA, and a token. The
 // cluster contains the key k.
-func withoutRights(t *testing.T) (c *clustertest.Cluster, a *clustertest.Authority, token string) {
+func withoutAccessControl(t *testing.T) (c *clustertest.Cluster, a *clustertest.Authority, token string) {
 	t.Helper()
 	a = clustertest.NewAuthority(t)
 	c = clustertest.Secured(t, a, 3)

@@ -75,7 +75,7 @@ func TestManyTabs(t *testing.T) {
 
 // If slow clients use all slots for initial snapshots, the oldest snapshot is preempted after ten
 // minutes.
-func TestSlowCopies(t *testing.T) {
+func TestSlowSnapshotIsPreempted(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
@@ -151,7 +151,7 @@ func TestSlowLink(t *testing.T) {
 
 // A slow client gets the changes made during its initial snapshot, even if the Raft log no longer
 // has them. It keeps its snapshot slot until then, because these changes are buffered in memory.
-func TestChangesDuringCopy(t *testing.T) {
+func TestChangesDuringSnapshot(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, func(o *skiff.Options) {

@@ -15,7 +15,7 @@ import (
 
 // However many requests wait for a leader, the number of concurrent reads stays within the memory
 // limit.
-func TestPlacesForReads(t *testing.T) {
+func TestConcurrentReadsAreLimited(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
@@ -91,7 +91,7 @@ func TestPollersShareReads(t *testing.T) {
 
 // Requests that share a read get the value even if some of them are canceled, including the request
 // that was to read it. No state is leaked.
-func TestSomeLeaveSharedRead(t *testing.T) {
+func TestSharedReadSurvivesCancellations(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)

@@ -151,7 +151,7 @@ func TestParallelUploadsWithSharedWindow(t *testing.T) {
 }
 
 // Clients that stall hold memory for what they have sent, not for what they have announced.
-func TestStalledUploadsBlockNobody(t *testing.T) {
+func TestStalledUploadsDoNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name          string

@@ -36,7 +36,7 @@ func watched(t *testing.T, handler http.Handler, query, accept string, during fu
 // Clients that accept text/event-stream get no event without data: many ignore its id, and then
 // miss changes. The id is the last line, since some clients take it from a truncated event. The
 // format for scripts is unchanged.
-func TestProgressMarks(t *testing.T) {
+func TestProgressNotifications(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()

@@ -147,7 +147,7 @@ func TestRequests(t *testing.T) {
 
 // Pages of other origins can neither write nor read, unless Options.Origins lists them. Clients
 // other than browsers always can.
-func TestPages(t *testing.T) {
+func TestOriginPolicy(t *testing.T) {
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	url := serve(t, c.Node(0).DB(), web.Options{Origins: []string{"https://App.example:443/"}}) + "/kv/k"
 	for _, test := range []struct {
@@ -362,7 +362,7 @@ func TestServerWithWriteTimeout(t *testing.T) {
 }
 
 // Over HTTP/2, a watch can be idle for longer than the write timeout of a response.
-func TestSilentWatchOverHTTP2(t *testing.T) {
+func TestIdleWatchOverHTTP2(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
