@@ -141,8 +141,8 @@ var featureBugs = []bug{
 		name: "a mirror writes its position before the data",
 		edits: []edit{{
 			file: "mirror/follow.go",
-			old:  "	if err := m.save(ctx, batch, next, canWait); err != nil {\n",
-			new:  "	if err := m.save(ctx, new(leveldb.Batch), next, canWait); err != nil {\n		return err\n	}\n	time.Sleep(10 * time.Millisecond) // until the data is on its way\n	if err := m.target.write(ctx, batch, &m.record); err != nil {\n",
+			old:  "	if err := m.save(ctx, batch, next, lowPriority); err != nil {\n",
+			new:  "	if err := m.save(ctx, new(leveldb.Batch), next, lowPriority); err != nil {\n		return err\n	}\n	time.Sleep(10 * time.Millisecond) // until the data is on its way\n	if err := m.target.write(ctx, batch, &m.record); err != nil {\n",
 		}},
 		says: `the copy is not the source|the copy differs`,
 		test: "TestMirrorUnderFaults",
@@ -243,8 +243,8 @@ var featureBugs = []bug{
 		name: "a machine does not notice that it has lost the database",
 		edits: []edit{{
 			file: "leveldb/active.go",
-			old:  "context.AfterFunc(held.Context(), a.lose)",
-			new:  "context.AfterFunc(context.Background(), a.lose)",
+			old:  "context.AfterFunc(held.Context(), a.handleLockLoss)",
+			new:  "context.AfterFunc(context.Background(), a.handleLockLoss)",
 		}},
 		says: `the machine has noticed|before the loss`, of: "leveldb", test: "TestLoss", alone: true,
 	},
