@@ -83,7 +83,7 @@ func TestRequests(t *testing.T) {
 			{"GET", "/kv/a", "", []string{"If-Match", `"1", VERSION`}, 200, "2"},
 			{"GET", "/kv/a", "", []string{"If-Match", "*"}, 200, "2"},
 			{"GET", "/kv/a", "", []string{"If-Match", ""}, 200, "2"},
-			{"GET", "/kv/a", "", []string{"If-Match", `"1"`}, 412, "another ETag"},
+			{"GET", "/kv/a", "", []string{"If-Match", `"1"`}, 412, "does not match"},
 			{"GET", "/kv/none", "", []string{"If-Match", `"1"`}, 404, "no such key"},
 			{"GET", "/kv/a", "", []string{"If-None-Match", "W/CHANGED-gzip\""}, 304, ""},
 			{"PUT", "/kv/a", "2", []string{"If-Match", "CHANGED-gzip\""}, 204, ""},
