@@ -70,8 +70,9 @@ func bubble(t *testing.T, test func(*testing.T)) {
 	synctest.Test(t, test)
 }
 
-// A restored cluster has what the old one had, and what a program remembers of the old one is never mistaken.
-func TestRestoredClusterGoesOn(t *testing.T) {
+// A restored cluster has the old cluster's data, roles and placement. Versions and cursors that a
+// program kept from the old cluster are never mistaken for new ones.
+func TestRestoredClusterKeepsDataAndVersions(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithTLS())
 		db, ctx := c.DB(0), t.Context()
@@ -139,9 +140,9 @@ func TestRestoredClusterGoesOn(t *testing.T) {
 	})
 }
 
-// A backup that is tried out does not write into production, and is not written to from there, also if it is restored at the old
-// address, where a partner's link finds it.
-func TestRestoredClusterIsAlone(t *testing.T) {
+// A trial restore neither writes to production nor receives writes from it. That holds even at the
+// old address, where a partner's link finds it.
+func TestRestoredClusterIsIsolated(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		production, partner := skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()
 		ctx := t.Context()

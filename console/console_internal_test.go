@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// fetch returns what a page gets when it asks.
+// fetch returns the view that a page's poll receives.
 func fetch(t *testing.T, h http.Handler) (v view) {
 	t.Helper()
 	w := httptest.NewRecorder()
@@ -27,12 +27,12 @@ func fetch(t *testing.T, h http.Handler) (v view) {
 	return v
 }
 
-// The cluster is asked once a second, however many pages are open, and never while none is.
-func TestAsksOnceASecondForAllPages(t *testing.T) {
+// The cluster is polled once a second, however many pages are open, and never without an open page.
+func TestPollsOnceASecondForAllPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked []time.Time
 		h := pages(newObserver(func(context.Context) situation {
-			time.Sleep(300 * time.Millisecond) // the cluster needs a moment
+			time.Sleep(300 * time.Millisecond) // simulates the duration of a poll
 			asked = append(asked, time.Now())
 			return *example("a", "b", "c")
 		}))
@@ -63,8 +63,8 @@ func TestAsksOnceASecondForAllPages(t *testing.T) {
 	})
 }
 
-// While a member is silent, each question takes until its timeout. Pages share the answers then, too.
-func TestPagesDoNotQueueForSlowAnswers(t *testing.T) {
+// While a member is unresponsive, each poll runs into its timeout. Pages still share the results.
+func TestPagesShareSlowPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 2 * time.Second
 		h := pages(newObserver(func(context.Context) situation {
@@ -89,7 +89,8 @@ func TestPagesDoNotQueueForSlowAnswers(t *testing.T) {
 	})
 }
 
-// await fetches once a second, as an open page does, until a page says something. It returns how long that took.
+// await polls once a second, like an open page, until the view has the given sign and headline. It
+// returns how long that took.
 func await(t *testing.T, h http.Handler, sign, head string) time.Duration {
 	t.Helper()
 	var v view
@@ -102,8 +103,9 @@ func await(t *testing.T, h http.Handler, sign, head string) time.Duration {
 	return 0
 }
 
-// A page says within five seconds that a node is down, that it does not answer, and that there is no quorum, and gets well by itself.
-func TestSaysWhatIsWrong(t *testing.T) {
+// Within five seconds, the page reports a node that is down, an unresponsive node, and a lost
+// quorum. It returns to healthy by itself.
+func TestReportsFailures(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		h := Handler(c.Node(0))
@@ -131,7 +133,7 @@ func TestSaysWhatIsWrong(t *testing.T) {
 	})
 }
 
-// What the page's own node has heard while no page was open is there when one is opened.
+// Events that occur while no page is open are shown when a page opens.
 func TestRemembersWhileNoPageIsOpen(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -172,7 +174,7 @@ func TestRemembersWhileNoPageIsOpen(t *testing.T) {
 	})
 }
 
-// A node can lack more than a leader to be ready. Writes go on then.
+// A node can be not ready although there is a leader. Writes continue in that case.
 func TestNotReadyWithALeader(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.ReadyVoters = 3 })
@@ -193,7 +195,7 @@ func TestNotReadyWithALeader(t *testing.T) {
 
 func TestWarningsNameNoKeys(t *testing.T) {
 	h := newHistory()
-	h.heard(skiff.Warning{Err: skiffError(`an Update has conflicted with its own write of "user/\"1" 10 times`)})
+	h.onEvent(skiff.Warning{Err: skiffError(`an Update has conflicted with its own write of "user/\"1" 10 times`)})
 	if want := "an Update has conflicted with its own write of … 10 times"; h.notes[0].Text != want {
 		t.Errorf("%q, want %q", h.notes[0].Text, want)
 	}
@@ -203,7 +205,7 @@ type skiffError string
 
 func (e skiffError) Error() string { return string(e) }
 
-// The page loads only what it is allowed to, wherever it is mounted, and changes nothing.
+// Under any mount path, the page loads only allowed resources, and is read-only.
 func TestPageIsServedBelowAnyPath(t *testing.T) {
 	h := pages(newObserver(func(context.Context) situation { return *three() }))
 	for _, test := range []struct {
@@ -232,11 +234,11 @@ func TestPageIsServedBelowAnyPath(t *testing.T) {
 	}
 }
 
-// Only a member that had data is said to have lost it.
-func TestNoteOfAnAdmission(t *testing.T) {
+// The event list reports a lost disk only for a member that had data.
+func TestReadmissionEvent(t *testing.T) {
 	for hadData, want := range map[bool]string{false: "joined", true: "was readmitted with an empty disk"} {
 		h := newHistory()
-		h.heard(skiff.Readmitted{Peer: "/dns/db-3/tcp/9490", HadData: hadData})
+		h.onEvent(skiff.Readmitted{Peer: "/dns/db-3/tcp/9490", HadData: hadData})
 		if len(h.notes) != 1 || h.notes[0].Text != want {
 			t.Errorf("notes: %+v, want %q", h.notes, want)
 		}

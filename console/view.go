@@ -8,18 +8,18 @@ import (
 	"strings"
 )
 
-// view is what the page shows. It has all words; the page draws.
+// view is the JSON state that page.js renders. The server produces its texts.
 type view struct {
-	answer
-	Seen       string // from where
+	diagnosis
+	Seen       string // names the node that serves the page
 	Now        int64
-	Offset     int // of the clock that the texts use, in seconds
+	Offset     int // UTC offset of the times in the texts, in seconds
 	Caption    string
 	Figures    [][2]string
 	Members    []memberView
-	Leader     int // in Members, -1 if there is none
+	Leader     int // index in Members, or -1 without a leader
 	Term       uint64
-	Written    uint64 // grows with each write
+	Written    uint64 // the leader's commit index
 	Voters     int
 	Majority   int
 	Cuts       [][2]int
@@ -39,12 +39,12 @@ type memberView struct {
 	Zone        string
 	Votes       bool
 	Runs        bool
-	Reached     bool // by the leader
+	Reached     bool // the leader can reach it
 	Slow        bool
-	Full        float64 // how much of the data it has, between 0 and 1
-	Transfer    bool    // it gets a snapshot
+	Full        float64 // fill level of its disc: how far it has caught up, from 0 to 1
+	Transfer    bool    // it is receiving a snapshot
 	Keys        [][2]string
-	KeysNote    string // says so if Keys are not all
+	KeysNote    string // a remark if Keys is truncated
 }
 
 type diskView struct {
@@ -57,9 +57,9 @@ func newView(s *situation, loads map[string]load, h *history, also [][2]string) 
 	leader := s.leader()
 	_, offset := s.now.Zone()
 	v := &view{
-		answer: s.answer(), Now: s.now.Unix(), Offset: offset, Caption: s.caption(), Leader: s.place(leader),
+		diagnosis: s.diagnose(), Now: s.now.Unix(), Offset: offset, Caption: s.caption(), Leader: s.indexOf(leader),
 		Voters: len(s.voters()), Majority: s.majority(), Cuts: s.cuts, Playground: s.playground,
-		Figures: s.figures(), Table: s.table(loads), Disk: s.disk(), Also: also,
+		Figures: s.raftMetrics(), Table: s.table(loads), Disk: s.disk(), Also: also,
 	}
 	v.Seen = "demo on this machine"
 	if !s.playground {
@@ -83,26 +83,26 @@ func newView(s *situation, loads map[string]load, h *history, also [][2]string) 
 		n.Text = strings.TrimSpace(cmp.Or(shown[n.Peer], hostPort(n.Peer)) + " " + n.Text)
 		v.Notes = append(v.Notes, n)
 	}
-	slices.SortStableFunc(v.Notes, func(a, b note) int { return cmp.Compare(a.At, b.At) }) // silence is noticed later than it begins
+	slices.SortStableFunc(v.Notes, func(a, b note) int { return cmp.Compare(a.At, b.At) }) // outages are backdated to their start
 	return v
 }
 
 func (s *situation) memberView(m *member) memberView {
-	role, state := s.words(m)
+	role, state := s.roleAndState(m)
 	full := m.received
 	if m.runs() && m.received == 1 && m.Lag > manyBehind {
 		full = max(0.1, 1-math.Log10(float64(m.Lag))/6)
 	}
 	return memberView{
-		Name: m.name, Title: hostPort(m.Address), Role: role, State: state, Zone: zone(m), Votes: m.Voter, Runs: m.runs() || m.hidden,
-		Reached: !m.down() && !m.apart, Slow: m.slow || m.failsToKeepUp(), Full: full, Transfer: m.received < 1,
+		Name: m.name, Title: hostPort(m.Address), Role: role, State: state, Zone: zone(m), Votes: m.Voter, Runs: m.runs() || m.cutOffFromHere,
+		Reached: !m.down() && !m.partitioned, Slow: m.slow || m.failsToKeepUp(), Full: full, Transfer: m.received < 1,
 		Keys: m.keys.newest, KeysNote: m.keys.note(),
 	}
 }
 
 // disk describes the disk with the least free space.
 func (s *situation) disk() *diskView {
-	known := s.which(func(m *member) bool { return m.runs() && m.knowsDisk() })
+	known := s.filter(func(m *member) bool { return m.runs() && m.knowsDisk() })
 	if len(known) == 0 || s.playground {
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// These are goleveldb's.
+// These types are aliases of goleveldb's.
 type (
 	Batch                   = leveldb.Batch
 	BatchConfig             = leveldb.BatchConfig
@@ -20,7 +20,7 @@ type (
 	Sizes                   = leveldb.Sizes
 )
 
-// These are goleveldb's, and a cluster returns them, too.
+// These are goleveldb's errors. A replicated database returns them too.
 var (
 	ErrNotFound         = leveldb.ErrNotFound
 	ErrReadOnly         = leveldb.ErrReadOnly
@@ -29,7 +29,7 @@ var (
 	ErrClosed           = leveldb.ErrClosed
 )
 
-// MakeBatch returns an empty batch with room for n bytes.
+// MakeBatch returns an empty batch with a capacity of n bytes.
 func MakeBatch(n int) *Batch { return leveldb.MakeBatch(n) }
 
 // MakeBatchWithConfig returns an empty batch.
@@ -38,11 +38,11 @@ func MakeBatchWithConfig(config *BatchConfig) *Batch { return leveldb.MakeBatchW
 // DB is a database: a goleveldb on this machine, or a handle on a cluster, see [Replicate]. Its methods are goleveldb's.
 // It is safe for concurrent use, and must be closed.
 type DB struct {
-	opened opened
+	backend backend
 }
 
-// opened is a *leveldb.DB, as local, or a *member.
-type opened interface {
+// backend implements a DB. It is a local, a *member or an *activeMember.
+type backend interface {
 	Reader
 	Has(key []byte, ro *opt.ReadOptions) (bool, error)
 	Put(key, value []byte, wo *opt.WriteOptions) error
@@ -67,12 +67,13 @@ func (l local) transaction() (transaction, error) { return l.OpenTransaction() }
 
 // Get returns the value of key, or [ErrNotFound]. The caller owns the value.
 func (db *DB) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
-	return exists(db.opened.Get(key, ro))
+	return nonNilValue(db.backend.Get(key, ro))
 }
 
-// exists makes the value of a key that exists not nil, even if it is empty. goleveldb did so until 2021, and has returned nil
-// since. Skiff requires a later version than some programs do, such as those with cosmos-db, for which nil is a missing key.
-func exists(value []byte, err error) ([]byte, error) {
+// nonNilValue turns the nil value of an existing key into an empty slice. goleveldb returned an
+// empty slice until 2021, and returns nil since. Importing Skiff upgrades goleveldb for some
+// programs, such as users of cosmos-db, which treat nil as a missing key.
+func nonNilValue(value []byte, err error) ([]byte, error) {
 	if value == nil && err == nil {
 		return []byte{}, nil
 	}
@@ -81,39 +82,40 @@ func exists(value []byte, err error) ([]byte, error) {
 
 // Has reports whether key exists.
 func (db *DB) Has(key []byte, ro *opt.ReadOptions) (ret bool, err error) {
-	return db.opened.Has(key, ro)
+	return db.backend.Has(key, ro)
 }
 
 // Put sets the value of key.
 func (db *DB) Put(key, value []byte, wo *opt.WriteOptions) error {
-	return db.opened.Put(key, value, wo)
+	return db.backend.Put(key, value, wo)
 }
 
 // Delete deletes key. It is no error if key does not exist.
-func (db *DB) Delete(key []byte, wo *opt.WriteOptions) error { return db.opened.Delete(key, wo) }
+func (db *DB) Delete(key []byte, wo *opt.WriteOptions) error { return db.backend.Delete(key, wo) }
 
 // Write applies a batch atomically.
-func (db *DB) Write(batch *Batch, wo *opt.WriteOptions) error { return db.opened.Write(batch, wo) }
+func (db *DB) Write(batch *Batch, wo *opt.WriteOptions) error { return db.backend.Write(batch, wo) }
 
 // NewIterator returns an iterator over the keys in slice, or over all keys if it is nil, as they are at this moment. The
 // caller must release it.
 func (db *DB) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
-	return db.opened.NewIterator(slice, ro)
+	return db.backend.NewIterator(slice, ro)
 }
 
 // GetSnapshot returns a snapshot of the database. The caller must release it.
 func (db *DB) GetSnapshot() (*Snapshot, error) {
-	s, err := db.opened.snapshot()
+	s, err := db.backend.snapshot()
 	if err != nil {
 		return nil, err
 	}
 	return &Snapshot{s}, nil
 }
 
-// OpenTransaction opens a transaction. The caller must commit or discard it. On this machine, other writes wait for its
-// end. In a cluster they do not, and Commit can fail with skiff.ErrConflict.
+// OpenTransaction opens a transaction. The caller must commit or discard it. In a local database,
+// other writes block until then. In a cluster they do not, and Commit can fail with
+// skiff.ErrConflict.
 func (db *DB) OpenTransaction() (*Transaction, error) {
-	t, err := db.opened.transaction()
+	t, err := db.backend.transaction()
 	if err != nil {
 		return nil, err
 	}
@@ -121,24 +123,25 @@ func (db *DB) OpenTransaction() (*Transaction, error) {
 }
 
 // GetProperty returns a property of the goleveldb on this machine, such as "leveldb.stats".
-func (db *DB) GetProperty(name string) (value string, err error) { return db.opened.GetProperty(name) }
+func (db *DB) GetProperty(name string) (value string, err error) { return db.backend.GetProperty(name) }
 
 // Stats fills s with statistics of the goleveldb on this machine.
-func (db *DB) Stats(s *DBStats) error { return db.opened.Stats(s) }
+func (db *DB) Stats(s *DBStats) error { return db.backend.Stats(s) }
 
 // SizeOf estimates the size of ranges of keys, in bytes on this machine's disk.
-func (db *DB) SizeOf(ranges []util.Range) (Sizes, error) { return db.opened.SizeOf(ranges) }
+func (db *DB) SizeOf(ranges []util.Range) (Sizes, error) { return db.backend.SizeOf(ranges) }
 
 // CompactRange compacts a range of keys on this machine. The zero range means all keys.
-func (db *DB) CompactRange(r util.Range) error { return db.opened.CompactRange(r) }
+func (db *DB) CompactRange(r util.Range) error { return db.backend.CompactRange(r) }
 
 // SetReadOnly makes all later writes through this handle fail with [ErrReadOnly].
-func (db *DB) SetReadOnly() error { return db.opened.SetReadOnly() }
+func (db *DB) SetReadOnly() error { return db.backend.SetReadOnly() }
 
-// Close closes the database. In a cluster it also stops this machine's member, which no longer counts for a quorum then.
-func (db *DB) Close() error { return db.opened.Close() }
+// Close closes the database. In a cluster it also stops this machine's member, which then no longer
+// counts towards a quorum.
+func (db *DB) Close() error { return db.backend.Close() }
 
-// Snapshot is the database at one moment. It is safe for concurrent use.
+// Snapshot is a point-in-time view of the database. It is safe for concurrent use.
 type Snapshot struct{ s snapshot }
 
 type snapshot interface {
@@ -150,7 +153,7 @@ type snapshot interface {
 
 // Get returns the value of key in the snapshot, or [ErrNotFound]. The caller owns the value.
 func (s *Snapshot) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
-	return exists(s.s.Get(key, ro))
+	return nonNilValue(s.s.Get(key, ro))
 }
 
 // Has reports whether key exists in the snapshot.
@@ -185,7 +188,7 @@ type transaction interface {
 
 // Get returns the value of key as the transaction sees it, or [ErrNotFound]. The caller owns the value.
 func (tr *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
-	return exists(tr.t.Get(key, ro))
+	return nonNilValue(tr.t.Get(key, ro))
 }
 
 // Has reports whether key exists in the transaction.
@@ -205,12 +208,13 @@ func (tr *Transaction) Put(key, value []byte, wo *opt.WriteOptions) error {
 // Delete deletes key. It is no error if key does not exist.
 func (tr *Transaction) Delete(key []byte, wo *opt.WriteOptions) error { return tr.t.Delete(key, wo) }
 
-// Write adds a batch.
+// Write adds a batch to the transaction.
 func (tr *Transaction) Write(b *Batch, wo *opt.WriteOptions) error { return tr.t.Write(b, wo) }
 
-// Commit applies all writes atomically. If it fails on this machine, it can be called again. In a cluster an error ends the
-// transaction; after skiff.ErrConflict, begin again with a new one.
+// Commit applies all writes atomically. In a local database, a failed Commit can be retried. In a
+// cluster, an error discards the transaction; after skiff.ErrConflict, retry with a new
+// transaction.
 func (tr *Transaction) Commit() error { return tr.t.Commit() }
 
-// Discard ends the transaction without its writes. After Commit it has no effect.
+// Discard rolls back the transaction. After Commit it has no effect.
 func (tr *Transaction) Discard() { tr.t.Discard() }

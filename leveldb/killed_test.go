@@ -18,7 +18,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// childPath makes the test binary a program that opens the database there, says so, and waits to be killed.
+// childPath is an environment variable that makes the test binary open the database at that path,
+// report it, and wait to be killed.
 const childPath = "SKIFF_TEST_OPEN"
 
 func runChild(path string) {
@@ -34,9 +35,9 @@ func runChild(path string) {
 	select {}
 }
 
-// A program is killed again and again while its data moves into the cluster. In the end the cluster has all keys, and no
-// program can open the old directory by mistake at any time.
-func TestKilledWhileDataMoves(t *testing.T) {
+// A program is killed repeatedly during the migration. In the end the cluster has all keys, and at
+// no time can a program open the old directory by mistake.
+func TestKilledDuringMigration(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	const keys = 40_000
@@ -57,17 +58,17 @@ func TestKilledWhileDataMoves(t *testing.T) {
 		kills = 30
 	}
 	for opened := false; !opened; kills-- {
-		patience := 5 * time.Minute
+		timeout := 5 * time.Minute
 		if kills > 0 {
-			patience = time.Duration(rnd.IntN(700)) * time.Millisecond
+			timeout = time.Duration(rnd.IntN(700)) * time.Millisecond
 		}
-		opened = openUntilKilled(t, environment, patience)
+		opened = openUntilKilled(t, environment, timeout)
 		if info, err := os.Stat(path); err != nil {
 			t.Fatalf("nothing is at the path of the database: %v", err)
 		} else if !info.IsDir() == opened {
 			continue
 		}
-		if n, err := readNotice(path); err != nil || opened && n == nil {
+		if n, err := readMarker(path); err != nil || opened && n == nil {
 			t.Fatalf("the notice is %v, %v, and the program has opened the database: %v", n, err, opened)
 		}
 	}
@@ -100,8 +101,9 @@ func fillMany(t *testing.T, path string, n int) {
 	}
 }
 
-// openUntilKilled runs the child, and kills it after a while, or when it has opened the database. It reports whether it has.
-func openUntilKilled(t *testing.T, environment []string, patience time.Duration) (opened bool) {
+// openUntilKilled runs the child, and kills it after a timeout, or once it has opened the database.
+// It reports whether the child opened the database.
+func openUntilKilled(t *testing.T, environment []string, timeout time.Duration) (opened bool) {
 	t.Helper()
 	child := exec.Command(os.Args[0])
 	child.Env = environment
@@ -112,7 +114,7 @@ func openUntilKilled(t *testing.T, environment []string, patience time.Duration)
 	if err != nil {
 		t.Fatal(err)
 	}
-	kill := time.AfterFunc(patience, func() { _ = child.Process.Kill() })
+	kill := time.AfterFunc(timeout, func() { _ = child.Process.Kill() })
 	defer kill.Stop()
 	for lines := bufio.NewScanner(out); !opened && lines.Scan(); {
 		if opened = lines.Text() == "open"; !opened {

@@ -26,25 +26,26 @@ func splitCursor(c skiff.Cursor) (cluster string, version uint64, err error) {
 }
 
 const (
-	// quiet is the interval at which the record is written while nothing changes.
-	quiet = 10 * time.Second
-	// originsInterval is the interval at which a mirror looks for a circle.
+	// idleInterval is the interval between heartbeats, and between writes of the record while the
+	// source has no changes.
+	idleInterval = 10 * time.Second
+	// originsInterval is the interval between checks for a replication cycle.
 	originsInterval = 30 * time.Second
-	// maxWatched is the number of ranges that a watch can have.
+	// maxWatched is the maximum number of ranges in one watch.
 	maxWatched = 64
-	// maxQueued bounds the bytes of changes that wait for the target, also during a first copy. One commit may
-	// exceed it. Further ones wait in the source's log.
+	// maxQueued limits the bytes of changes that are buffered for the target, also during the
+	// initial copy. A single commit may exceed it. Further commits stay in the source's Raft log.
 	maxQueued = 64 << 20
 )
 
-// follow applies each commit after the record's. While the target applies some, others gather, and go
-// together.
-func (m *running) follow(ctx context.Context) error {
-	g := m.later
-	if m.later = nil; g == nil {
-		g = m.gather(ctx, m.record.Cursor)
+// follow applies the source's commits after the record's cursor. Commits that arrive while the
+// target writes a batch are buffered, and form the next batch.
+func (m *replicator) follow(ctx context.Context) error {
+	g := m.buffered
+	if m.buffered = nil; g == nil {
+		g = m.bufferChanges(ctx, m.record.Cursor)
 	}
-	defer g.end()
+	defer g.close()
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return g.wait(ctx) })
 	group.Go(func() error { return m.watchOrigins(ctx) })
@@ -65,57 +66,58 @@ func (m *running) follow(ctx context.Context) error {
 	return group.Wait()
 }
 
-// withHash returns the cursor of a snapshot with the hash that it lacks: a watch begins with that place.
-func (m *running) withHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor, error) {
-	for commit, err := range m.source.Watch(ctx, &m.names.copiedSections()[0].keys, skiff.After(c)) {
+// withHash adds the history hash to a snapshot's cursor, which lacks it. It takes the complete
+// cursor from the first event of a watch that starts at c.
+func (m *replicator) withHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor, error) {
+	for commit, err := range m.source.Watch(ctx, &m.mapping.copiedSections()[0].keys, skiff.After(c)) {
 		return commit.Cursor, err
 	}
 	return "", errs.Ended(ctx)
 }
 
-// gathering receives the changes of the source.
-type gathering struct {
+// changeBuffer buffers the commits that a watch on the source delivers.
+type changeBuffer struct {
 	queue  *backlog.Queue[skiff.Commit]
 	cancel context.CancelFunc
-	ended  chan struct{}
-	err    error // valid when ended is closed
+	done   chan struct{}
+	err    error // valid once done is closed
 }
 
-// gather begins to receive the changes after a cursor. The caller calls end.
-func (m *running) gather(ctx context.Context, after skiff.Cursor) *gathering {
+// bufferChanges starts to buffer the commits after a cursor. The caller must close the result.
+func (m *replicator) bufferChanges(ctx context.Context, after skiff.Cursor) *changeBuffer {
 	ctx, cancel := context.WithCancel(ctx)
-	g := &gathering{queue: backlog.New(maxQueued, sizeOf), cancel: cancel, ended: make(chan struct{})}
+	g := &changeBuffer{queue: backlog.New(maxQueued, sizeOf), cancel: cancel, done: make(chan struct{})}
 	go func() {
-		defer close(g.ended)
+		defer close(g.done)
 		g.err = m.watch(ctx, after, g.queue)
 	}()
 	return g
 }
 
-// wait returns why there are no more changes.
-func (g *gathering) wait(ctx context.Context) error {
+// wait blocks until the watch stops or ctx is done, and returns the reason.
+func (g *changeBuffer) wait(ctx context.Context) error {
 	select {
-	case <-g.ended:
+	case <-g.done:
 		return g.err
 	case <-ctx.Done():
 		return errs.Ended(ctx)
 	}
 }
 
-func (g *gathering) end() {
+func (g *changeBuffer) close() {
 	g.cancel()
-	<-g.ended
+	<-g.done
 }
 
 // watch passes all commits after a cursor to a queue.
-func (m *running) watch(ctx context.Context, after skiff.Cursor, q *backlog.Queue[skiff.Commit]) error {
+func (m *replicator) watch(ctx context.Context, after skiff.Cursor, q *backlog.Queue[skiff.Commit]) error {
 	options := []skiff.WatchOption{skiff.After(after), skiff.ProgressEvery(time.Second)}
 	if m.options.Once {
 		options = append(options, skiff.ProgressEvery(0))
 	}
-	sections := m.names.copiedSections()
-	if len(sections) > maxWatched { // operation leaves out what is excluded
-		sections = []section{{keys: *m.names.all()}}
+	sections := m.mapping.copiedSections()
+	if len(sections) > maxWatched { // keyMapping.operation filters excluded keys
+		sections = []section{{keys: *m.mapping.all()}}
 	}
 	for _, s := range sections[1:] {
 		options = append(options, skiff.AndRange(&s.keys))
@@ -137,9 +139,10 @@ func (m *running) watch(ctx context.Context, after skiff.Cursor, q *backlog.Queu
 	return errs.Ended(ctx)
 }
 
-// watchOrigins ends the mirror if its source has become a copy of its target, through mirrors that were
-// started later.
-func (m *running) watchOrigins(ctx context.Context) error {
+// watchOrigins periodically checks for a replication cycle, which mirrors started later can create.
+// It returns an error, which stops the mirror, if the source has become a copy of the target, or if
+// a peer refuses the connection.
+func (m *replicator) watchOrigins(ctx context.Context) error {
 	for {
 		timer := time.NewTimer(originsInterval)
 		select {
@@ -151,30 +154,30 @@ func (m *running) watchOrigins(ctx context.Context) error {
 		asked, cancel := context.WithTimeout(ctx, startTimeout)
 		o, err := m.origins(asked)
 		cancel()
-		if errors.Is(err, ErrOverlap) || errors.Is(err, skiff.ErrPeerRefused) { // one side is another cluster now
+		if errors.Is(err, ErrOverlap) || errors.Is(err, skiff.ErrPeerRefused) { // one side was replaced by another cluster
 			return err
 		}
 		if err == nil {
-			m.latest.Store(&o)
+			m.currentOrigins.Store(&o)
 		}
 	}
 }
 
-// apply writes commits, all in one batch.
-func (m *running) apply(ctx context.Context, commits []skiff.Commit) error {
-	next, batch, size, changes, canWait := m.record, new(leveldb.Batch), 0, 0, false
-	if o := m.latest.Load(); o != nil {
+// apply writes the commits and the updated record to the target in one batch.
+func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
+	next, batch, size, changes, lowPriority := m.record, new(leveldb.Batch), 0, 0, false
+	if o := m.currentOrigins.Load(); o != nil {
 		next.Origins = *o
 	}
 	for _, c := range commits {
 		for _, ch := range c.Changes {
-			if op, ok := m.names.operation(ch.Key, ch.Value, ch.Deleted); ok {
+			if op, ok := m.mapping.operation(ch.Key, ch.Value, ch.Deleted); ok {
 				op.add(batch)
 				size += op.size()
 			}
 		}
 		if changes == 0 && len(c.Changes) > 0 {
-			canWait = m.catchUp.Includes(c.Time)
+			lowPriority = m.catchUp.Includes(c.Time)
 		}
 		changes += len(c.Changes)
 		next.Cursor, next.Version = c.Cursor, c.Version
@@ -184,25 +187,25 @@ func (m *running) apply(ctx context.Context, commits []skiff.Commit) error {
 		}
 	}
 	reached := m.options.Once && next.Version >= m.goal
-	if reached && next.Current.Before(m.begun) {
-		next.Current = m.begun
+	if reached && next.Current.Before(m.startedAt) {
+		next.Current = m.startedAt
 	}
-	if changes == 0 && !reached && next.Current.Sub(m.record.Current) < quiet {
+	if changes == 0 && !reached && next.Current.Sub(m.record.Current) < idleInterval {
 		m.report(func(s *Status) { s.Version, s.Current = next.Version, next.Current })
-		return nil // a later record says so too
+		return nil // a later write of the record covers this progress
 	}
-	if err := m.wait(ctx, size); err != nil {
+	if err := m.throttle(ctx, size); err != nil {
 		return err
 	}
-	if err := m.save(ctx, batch, next, canWait); err != nil {
+	if err := m.save(ctx, batch, next, lowPriority); err != nil {
 		return err
 	}
 	m.reportRecord(batch.Len(), size)
 	return nil
 }
 
-// wait waits until some more bytes may be copied.
-func (m *running) wait(ctx context.Context, size int) error {
+// throttle blocks until Options.Rate allows size more bytes.
+func (m *replicator) throttle(ctx context.Context, size int) error {
 	if m.options.Rate <= 0 {
 		return nil
 	}

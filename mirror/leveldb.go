@@ -16,43 +16,45 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// recordPrefix is what the keys of records in a plain goleveldb begin with. They are not a part of the copy.
+// recordPrefix is the key prefix of mirror records in a plain goleveldb. These keys are not part of
+// the copy.
 const recordPrefix = "\x00skiff/mirror/"
 
-// LevelDB returns a plain goleveldb as the target of a mirror. Any program can read it. Nothing keeps others
-// from writing to it; [Verify] shows what they have written. Its records of mirrors are under keys that begin
-// with "\x00skiff/mirror/", until [Promote] removes them. Use one Target for a database.
+// LevelDB returns a plain goleveldb as the target of a mirror. Any program can read the database.
+// It is not protected against other writers; [Verify] reports their changes. Mirrors keep their
+// metadata under the prefix "\x00skiff/mirror/" until [Promote] removes it. Use only one Target per
+// database.
 //
 // Open the database with MaxManifestFileSize set to math.MaxInt64: goleveldb can lose committed
 // keys when it rotates its manifest.
-func LevelDB(db *leveldb.DB) Target { return &level{db: db, lives: map[string]life{}} }
+func LevelDB(db *leveldb.DB) Target { return &levelTarget{db: db, heartbeats: map[string]heartbeat{}} }
 
-type level struct {
+type levelTarget struct {
 	db *leveldb.DB
-	mu sync.Mutex // held between the check of a record and the write
+	mu sync.Mutex // makes checking a record and writing atomic
 
-	lives map[string]life // by Into, guarded by mu. Only this process can run mirrors into the directory.
+	heartbeats map[string]heartbeat // by Into; guarded by mu; in memory, as only this process has the database
 }
 
-func (l *level) id(context.Context) (string, error) { return "", nil }
+func (l *levelTarget) id(context.Context) (string, error) { return "", nil }
 
-func (l *level) limits(context.Context) (skiff.Limits, error) {
+func (l *levelTarget) limits(context.Context) (skiff.Limits, error) {
 	return skiff.Limits{MaxKeySize: math.MaxInt32, MaxValueSize: math.MaxInt32, MaxBatchSize: math.MaxInt32}, nil
 }
 
 func recordKey(into []byte) []byte { return append([]byte(recordPrefix), into...) }
 
-func (l *level) load(_ context.Context, into []byte) (record, error) {
+func (l *levelTarget) load(_ context.Context, into []byte) (record, error) {
 	value, err := l.db.Get(recordKey(into), nil)
-	return found(into, value, err)
+	return recordFrom(into, value, err)
 }
 
-func (l *level) loadAll(context.Context) ([]record, error) {
+func (l *levelTarget) loadAll(context.Context) ([]record, error) {
 	return allRecords(l.db.NewIterator(util.BytesPrefix([]byte(recordPrefix)), nil))
 }
 
-func (l *level) save(_ context.Context, data *leveldb.Batch, last, next *record, _ bool) error {
-	stored, encoded, err := next.follow(last)
+func (l *levelTarget) save(_ context.Context, data *leveldb.Batch, last, next *record, _ bool) error {
+	stored, encoded, err := next.encodeAfter(last)
 	if err != nil {
 		return err
 	}
@@ -69,23 +71,23 @@ func (l *level) save(_ context.Context, data *leveldb.Batch, last, next *record,
 	if !bytes.Equal(now, stored) {
 		return ErrTakenOver
 	}
-	return l.db.Write(data, nil) // not synced: after a crash, data and record are from the same time
+	return l.db.Write(data, nil) // no sync needed: data and record are in one atomic batch
 }
 
-func (l *level) remove(_ context.Context, last *record) error {
+func (l *levelTarget) remove(_ context.Context, last *record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.db.Delete(recordKey(last.Into), nil)
 }
 
-// checkKeys returns an error if a batch has keys of records.
+// checkKeys returns an error if a batch contains a key under recordPrefix.
 func checkKeys(b *leveldb.Batch) error {
 	var c reservedKeys
 	if err := b.Replay(&c); err != nil {
 		return err
 	}
 	if c.key != nil {
-		return fmt.Errorf("key %q of the source cannot be copied: the target has the records of mirrors there", c.key)
+		return fmt.Errorf("key %q of the source cannot be copied: its prefix is reserved for the records of mirrors in the target", c.key)
 	}
 	return nil
 }
@@ -100,7 +102,7 @@ func (c *reservedKeys) Delete(key []byte) {
 	}
 }
 
-func (l *level) promote(_ context.Context, last *record) error {
+func (l *levelTarget) promote(_ context.Context, last *record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now, err := l.db.Get(recordKey(last.Into), nil)
@@ -113,7 +115,7 @@ func (l *level) promote(_ context.Context, last *record) error {
 	return l.db.Delete(recordKey(last.Into), &opt.WriteOptions{Sync: true})
 }
 
-func (l *level) write(ctx context.Context, data *leveldb.Batch, r *record) error {
+func (l *levelTarget) write(ctx context.Context, data *leveldb.Batch, r *record) error {
 	if err := checkKeys(data); err != nil {
 		return err
 	}
@@ -129,7 +131,7 @@ func (l *level) write(ctx context.Context, data *leveldb.Batch, r *record) error
 	return l.db.Write(data, nil)
 }
 
-func (l *level) sign(ctx context.Context, into []byte, last *life) error {
+func (l *levelTarget) storeHeartbeat(ctx context.Context, into []byte, last *heartbeat) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r, err := l.load(ctx, into)
@@ -137,32 +139,32 @@ func (l *level) sign(ctx context.Context, into []byte, last *life) error {
 		err = ErrTakenOver
 	}
 	if err == nil {
-		l.lives[string(into)] = *last
+		l.heartbeats[string(into)] = *last
 	}
 	return err
 }
 
-func (l *level) life(_ context.Context, r *record) (life, error) {
+func (l *levelTarget) lastHeartbeat(_ context.Context, r *record) (heartbeat, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if last := l.lives[string(r.Into)]; last.Run == r.Run {
+	if last := l.heartbeats[string(r.Into)]; last.Run == r.Run {
 		return last, nil
 	}
 	latest := r.Current
 	if r.Time.After(latest) {
 		latest = r.Time
 	}
-	return life{Run: r.Run, At: latest, Ended: true}, nil
+	return heartbeat{Run: r.Run, At: latest, Ended: true}, nil
 }
 
-func (l *level) isFree(ctx context.Context, r *record) (bool, error) {
-	last, err := l.life(ctx, r)
+func (l *levelTarget) hasStopped(ctx context.Context, r *record) (bool, error) {
+	last, err := l.lastHeartbeat(ctx, r)
 	return last.Ended, err
 }
 
-func (l *level) stored(context.Context) ([]storedMirror, error) { return nil, nil }
+func (l *levelTarget) stored(context.Context) ([]storedMirror, error) { return nil, nil }
 
-func (l *level) view(context.Context) (targetView, error) {
+func (l *levelTarget) view(context.Context) (targetView, error) {
 	s, err := l.db.GetSnapshot()
 	if err != nil {
 		return nil, err
@@ -174,7 +176,7 @@ type levelView struct{ *leveldb.Snapshot }
 
 func (v levelView) record(into []byte) (record, error) {
 	value, err := v.Snapshot.Get(recordKey(into), nil)
-	return found(into, value, err)
+	return recordFrom(into, value, err)
 }
 
 func (v levelView) Get(key []byte) ([]byte, error) { return v.Snapshot.Get(key, nil) }
@@ -189,7 +191,7 @@ func (v levelView) Hash(_ context.Context, keys util.Range, trim int, size int64
 	return skiff.HashPairs(it, trim, size)
 }
 
-// withoutRecords goes forward over all keys but those of records.
+// withoutRecords is a forward iterator that skips the keys under recordPrefix.
 type withoutRecords struct{ iterator.Iterator }
 
 func (it withoutRecords) First() bool { return it.Iterator.First() && it.skip() }

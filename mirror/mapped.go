@@ -13,21 +13,21 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-var nothing = iterator.NewEmptyIterator(nil)
+var emptyIterator = iterator.NewEmptyIterator(nil)
 
-// keyHash stands for a key of the target.
+// keyHash is the hash of a target key.
 type keyHash [16]byte
 
-// copied is a pair of the target.
-type copied struct {
+// targetEntry is a key-value pair of the target, reduced to hashes.
+type targetEntry struct {
 	key   keyHash
-	value [8]byte // a hash
-	found bool    // in the source
+	value [8]byte // hash of the value
+	found bool    // the source has a key that maps to this key
 }
 
-// maxShare is how many keys are compared at a time, which bounds the memory. With more keys, both sides are
-// read several times.
-const maxShare = 2 << 20
+// maxShardKeys is the number of keys compared in one pass, which bounds memory use. More keys are
+// split into shards by their hash, and both sides are read once per shard.
+const maxShardKeys = 2 << 20
 
 func hashKey(key []byte) keyHash {
 	sum := sha256.Sum256(key)
@@ -41,45 +41,46 @@ func hashValue(value []byte) [8]byte {
 
 func (h keyHash) compare(other keyHash) int { return bytes.Compare(h[:], other[:]) }
 
-// in reports whether a hash belongs to one of several shares.
-func (h keyHash) in(share, of uint64) bool { return binary.BigEndian.Uint64(h[:])%of == share }
+// in reports whether the hash falls into the given shard. of is the number of shards.
+func (h keyHash) in(shard, of uint64) bool { return binary.BigEndian.Uint64(h[:])%of == shard }
 
-// eachMapped is each for a mirror that changes keys or values. The order of keys can differ between the two
-// sides, and hashes of ranges say nothing.
+// eachMapped implements each for a mirror with MapKey or MapValue. Range hashes are useless here,
+// because the values and the key order can differ between the two sides.
 func (c *comparison) eachMapped(ctx context.Context, do func(operation) error) error {
 	largest := int64(0)
 	for _, side := range []struct {
 		view
 		keys util.Range
-	}{{c.from, *c.names.all()}, {c.to, *util.BytesPrefix(c.names.into)}} {
+	}{{c.from, *c.mapping.all()}, {c.to, *util.BytesPrefix(c.mapping.into)}} {
 		h, err := hashAll(ctx, side, side.keys, 0)
 		if err != nil {
 			return err
 		}
 		largest = max(largest, h.Keys)
 	}
-	for share, of := uint64(0), uint64(largest/maxShare+1); share < of; share++ {
-		if err := c.share(ctx, share, of, do); err != nil {
+	for shard, of := uint64(0), uint64(largest/maxShardKeys+1); shard < of; shard++ {
+		if err := c.compareShard(ctx, shard, of, do); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// share compares one share of the keys.
-func (c *comparison) share(ctx context.Context, share, of uint64, do func(operation) error) error {
-	var has []copied
-	err := c.eachCopied(ctx, share, of, func(key, value []byte) error {
-		has = append(has, copied{key: hashKey(key), value: hashValue(value)})
+// compareShard compares the keys of one shard. It loads the hashes of the target's pairs, checks
+// each source pair against them, and then deletes the target keys that no source key maps to.
+func (c *comparison) compareShard(ctx context.Context, shard, of uint64, do func(operation) error) error {
+	var has []targetEntry
+	err := c.eachCopied(ctx, shard, of, func(key, value []byte) error {
+		has = append(has, targetEntry{key: hashKey(key), value: hashValue(value)})
 		return nil
 	})
 	if err != nil {
 		return err
 	}
 	c.keys += int64(len(has))
-	slices.SortFunc(has, func(a, b copied) int { return a.key.compare(b.key) })
-	find := func(key keyHash) *copied {
-		i, found := slices.BinarySearchFunc(has, key, func(p copied, key keyHash) int { return p.key.compare(key) })
+	slices.SortFunc(has, func(a, b targetEntry) int { return a.key.compare(b.key) })
+	find := func(key keyHash) *targetEntry {
+		i, found := slices.BinarySearchFunc(has, key, func(p targetEntry, key keyHash) int { return p.key.compare(key) })
 		if !found {
 			return nil
 		}
@@ -88,7 +89,7 @@ func (c *comparison) share(ctx context.Context, share, of uint64, do func(operat
 	var wanted []keyHash
 	err = c.eachOperation(ctx, func(_ []byte, op operation) error {
 		h := hashKey(op.key)
-		if !h.in(share, of) || op.deletes {
+		if !h.in(shard, of) || op.deletes {
 			return nil
 		}
 		wanted = append(wanted, h)
@@ -99,7 +100,7 @@ func (c *comparison) share(ctx context.Context, share, of uint64, do func(operat
 			}
 			op.overwrites = true
 		}
-		if c.losses && !op.overwrites {
+		if c.lossesOnly && !op.overwrites {
 			return nil
 		}
 		return do(op)
@@ -110,13 +111,13 @@ func (c *comparison) share(ctx context.Context, share, of uint64, do func(operat
 	slices.SortFunc(wanted, keyHash.compare)
 	for i := 1; i < len(wanted); i++ {
 		if wanted[i] == wanted[i-1] {
-			return c.twice(ctx, wanted[i])
+			return c.collisionError(ctx, wanted[i])
 		}
 	}
-	if !slices.ContainsFunc(has, func(p copied) bool { return !p.found }) {
+	if !slices.ContainsFunc(has, func(p targetEntry) bool { return !p.found }) {
 		return nil
 	}
-	return c.eachCopied(ctx, share, of, func(key, _ []byte) error {
+	return c.eachCopied(ctx, shard, of, func(key, _ []byte) error {
 		if find(hashKey(key)).found {
 			return nil
 		}
@@ -124,21 +125,21 @@ func (c *comparison) share(ctx context.Context, share, of uint64, do func(operat
 	})
 }
 
-// eachCopied calls do with the pairs of the target in one share.
-func (c *comparison) eachCopied(ctx context.Context, share, of uint64, do func(key, value []byte) error) error {
-	return eachPair(ctx, c.to, *util.BytesPrefix(c.names.into), func(key, value []byte) error {
-		if !hashKey(key).in(share, of) {
+// eachCopied calls do with each pair of the target in one shard.
+func (c *comparison) eachCopied(ctx context.Context, shard, of uint64, do func(key, value []byte) error) error {
+	return eachPair(ctx, c.to, *util.BytesPrefix(c.mapping.into), func(key, value []byte) error {
+		if !hashKey(key).in(shard, of) {
 			return nil
 		}
 		return do(key, value)
 	})
 }
 
-// eachOperation calls do with a key of the source, and the operation for its pair.
+// eachOperation calls do with each mirrored key of the source, and the target operation for it.
 func (c *comparison) eachOperation(ctx context.Context, do func(key []byte, op operation) error) error {
-	for _, s := range c.names.copiedSections() {
+	for _, s := range c.mapping.copiedSections() {
 		err := eachPair(ctx, c.from, s.keys, func(key, value []byte) error {
-			if op, ok := c.names.operation(key, value, false); ok {
+			if op, ok := c.mapping.operation(key, value, false); ok {
 				return do(key, op)
 			}
 			return nil
@@ -150,8 +151,9 @@ func (c *comparison) eachOperation(ctx context.Context, do func(key []byte, op o
 	return nil
 }
 
-// twice returns the error for two keys that become the same one.
-func (c *comparison) twice(ctx context.Context, h keyHash) error {
+// collisionError returns an error that names the source keys which MapKey maps to the same target
+// key h.
+func (c *comparison) collisionError(ctx context.Context, h keyHash) error {
 	var keys [][]byte
 	err := c.eachOperation(ctx, func(key []byte, op operation) error {
 		if hashKey(op.key) == h && !op.deletes {
@@ -159,5 +161,5 @@ func (c *comparison) twice(ctx context.Context, h keyHash) error {
 		}
 		return nil
 	})
-	return errors.Join(err, fmt.Errorf("MapKey makes one key of %q", keys))
+	return errors.Join(err, fmt.Errorf("MapKey maps the source keys %q to the same target key", keys))
 }

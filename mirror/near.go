@@ -17,37 +17,37 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// Near reads in a copy and writes to its source, with the methods of *leveldb.DB. Keys are those of the
-// source. It is safe for concurrent use.
+// Near reads from a mirror's copy and writes to its source, with the methods of *leveldb.DB. All
+// keys are source keys. It is safe for concurrent use.
 //
-// A read returns what the source had at some version, which includes all that was written through the same
-// Near. For that it waits until the mirror has copied the last write. It reads at the source instead if that
-// takes longer than [Patience], for keys that the mirror does not copy, while the copy is not complete, and if
-// the copy cannot be read. Where roles have rights, it has to administer the copy's cluster to see how far that
-// is.
+// Near gives read-your-writes consistency: a read returns the source's state at some version that
+// includes all earlier writes through the same Near. To do so, the read waits until the mirror has
+// copied the last write. It falls back to the source if the wait exceeds [Patience], if the keys
+// are not mirrored, if the copy is incomplete, or if the copy cannot be read. With access control,
+// Near needs admin permission in the copy's cluster to read the mirror's position.
 type Near struct {
 	copy, source *skiff.DB
 	into         []byte
 	ctx          context.Context // for all calls; Background without WithContext
-	shared       *progress
+	shared       *nearState
 }
 
-// progress is shared by the handles of a Near.
-type progress struct {
-	written atomic.Uint64         // the latest version of a copied key that was written
-	names   atomic.Pointer[names] // of the mirror, nil if not known
+// nearState is shared by all handles of a Near.
+type nearState struct {
+	written atomic.Uint64              // version of the latest write that may touch mirrored keys
+	mapping atomic.Pointer[keyMapping] // the mirror's mapping; nil if unknown
 }
 
-// Patience is how long a read waits for the mirror.
+// Patience is how long a read waits for the mirror to catch up before it falls back to the source.
 const Patience = 2 * time.Second
 
-// DB returns a database that reads in the copy of a mirror that runs, and writes to its source. into is
-// [Options.Into]. The mirror must not change keys or values.
+// DB returns a database that reads from the copy of a running mirror, and writes to its source.
+// into is [Options.Into]. The mirror must not use MapKey or MapValue.
 func DB(copy, source *skiff.DB, into []byte) *Near {
-	return &Near{copy, source, into, context.Background(), new(progress)}
+	return &Near{copy, source, into, context.Background(), new(nearState)}
 }
 
-// WithContext returns a handle whose calls end with ctx.
+// WithContext returns a handle whose calls are canceled when ctx is done.
 func (n *Near) WithContext(ctx context.Context) *Near {
 	return &Near{n.copy.WithContext(ctx), n.source.WithContext(ctx), n.into, ctx, n.shared}
 }
@@ -79,7 +79,7 @@ func (n *Near) NewIterator(slice *util.Range, ro *opt.ReadOptions) (it iterator.
 	err := n.read(*slice, func(s *skiff.Snapshot, r util.Range, cut int) error {
 		it = s.NewIterator(&r, ro)
 		if cut >= 0 {
-			it = &renamed{Iterator: it, from: n.into, to: slice.Start[:cut:cut]}
+			it = &prefixIterator{Iterator: it, from: n.into, to: slice.Start[:cut:cut]}
 		}
 		return nil
 	})
@@ -108,7 +108,7 @@ func (n *Near) Write(b *leveldb.Batch, _ *opt.WriteOptions) error {
 	ctx, cancel := context.WithTimeout(n.ctx, writeTimeout)
 	defer cancel()
 	version, err := n.source.WriteIf(ctx, b)
-	if names := n.shared.names.Load(); err != nil || names != nil && !names.copiesAny(b) {
+	if mapping := n.shared.mapping.Load(); err != nil || mapping != nil && !mapping.copiesAny(b) {
 		return err
 	}
 	for last := n.shared.written.Load(); version > last && !n.shared.written.CompareAndSwap(last, version); {
@@ -119,20 +119,21 @@ func (n *Near) Write(b *leveldb.Batch, _ *opt.WriteOptions) error {
 
 const writeTimeout = 10 * time.Second
 
-// read calls fn with a snapshot of the copy or of the source, and the range in it. cut is the length of the
-// prefix that stands for into, -1 at the source.
+// read calls fn with a snapshot of the copy or of the source, and with keys translated for that
+// snapshot. For the copy, cut is the length of the source prefix that into replaces. For the
+// source, cut is -1.
 func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, cut int) error) error {
 	if keys.Limit != nil && bytes.Compare(keys.Start, keys.Limit) > 0 {
 		keys.Limit = keys.Start
 	}
-	if known := n.shared.names.Load(); known == nil || known.copies(keys) {
+	if known := n.shared.mapping.Load(); known == nil || known.copies(keys) {
 		ctx, cancel := context.WithTimeout(n.ctx, Patience)
-		s, names := n.recent(ctx)
+		s, mapping := n.freshSnapshot(ctx)
 		cancel()
 		if s != nil {
 			defer s.Release()
-			if names.copies(keys) {
-				return fn(s, names.copied(keys), len(names.prefix))
+			if mapping.copies(keys) {
+				return fn(s, mapping.targetRange(keys), len(mapping.prefix))
 			}
 		}
 	}
@@ -144,25 +145,25 @@ func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, cu
 	return fn(s, keys, -1)
 }
 
-// copiesAny reports whether a batch has a key that is copied.
-func (n *names) copiesAny(b *leveldb.Batch) bool {
-	c := copiedKeys{names: n}
+// copiesAny reports whether a batch contains a mirrored key.
+func (n *keyMapping) copiesAny(b *leveldb.Batch) bool {
+	c := copiedKeys{mapping: n}
 	return b.Replay(&c) != nil || c.any
 }
 
 type copiedKeys struct {
-	names *names
-	any   bool
+	mapping *keyMapping
+	any     bool
 }
 
 func (c *copiedKeys) Put(key, _ []byte) { c.Delete(key) }
 
 func (c *copiedKeys) Delete(key []byte) {
-	c.any = c.any || bytes.HasPrefix(key, c.names.prefix) && !c.names.excluded(key)
+	c.any = c.any || bytes.HasPrefix(key, c.mapping.prefix) && !c.mapping.excluded(key)
 }
 
-// copies reports whether all keys in a range are copied.
-func (n *names) copies(r util.Range) bool {
+// copies reports whether all keys in a range are mirrored.
+func (n *keyMapping) copies(r util.Range) bool {
 	all := n.all()
 	if !bytes.HasPrefix(r.Start, n.prefix) || all.Limit != nil && (r.Limit == nil || bytes.Compare(r.Limit, all.Limit) > 0) {
 		return false
@@ -173,16 +174,17 @@ func (n *names) copies(r util.Range) bool {
 	})
 }
 
-// recent returns a snapshot of the copy that has all that was written here, nil if there is none in time.
-func (n *Near) recent(ctx context.Context) (*skiff.Snapshot, *names) {
+// freshSnapshot returns a snapshot of the copy that includes all writes through this Near. It
+// returns nil if the copy is unusable, or does not catch up before ctx is done.
+func (n *Near) freshSnapshot(ctx context.Context) (*skiff.Snapshot, *keyMapping) {
 	for {
 		r, err := Cluster(n.copy).load(ctx, n.into)
 		if err != nil || r.Copying || r.Promoted {
-			n.shared.names.Store(nil)
+			n.shared.mapping.Store(nil)
 			return nil, nil
 		}
-		known := &names{prefix: r.Prefix, into: n.into, exclude: r.Exclude}
-		n.shared.names.Store(known)
+		known := &keyMapping{prefix: r.Prefix, into: n.into, exclude: r.Exclude}
+		n.shared.mapping.Store(known)
 		if r.Version >= n.shared.written.Load() {
 			return n.snapshot(), known
 		}
@@ -192,7 +194,8 @@ func (n *Near) recent(ctx context.Context) (*skiff.Snapshot, *names) {
 	}
 }
 
-// snapshot returns a snapshot of the copy, nil if it is not complete any more.
+// snapshot returns a snapshot of the copy, or nil if the copy is unreadable, incomplete or
+// promoted.
 func (n *Near) snapshot() *skiff.Snapshot {
 	s, err := n.copy.GetSnapshot()
 	if err != nil {
@@ -206,7 +209,7 @@ func (n *Near) snapshot() *skiff.Snapshot {
 	return s
 }
 
-// wait returns when the mirror has copied the last write.
+// wait blocks until the mirror has copied the last write through this Near.
 func (n *Near) wait(ctx context.Context) error {
 	written := n.shared.written.Load()
 	key := util.Range{Start: n.into, Limit: append(slices.Clip(n.into), 0)}
@@ -223,13 +226,13 @@ func (n *Near) wait(ctx context.Context) error {
 	return errs.Ended(ctx)
 }
 
-// renamed returns keys with another prefix.
-type renamed struct {
+// prefixIterator replaces the prefix from with the prefix to in all keys.
+type prefixIterator struct {
 	iterator.Iterator
 	from, to []byte
 }
 
-func (it *renamed) Key() []byte {
+func (it *prefixIterator) Key() []byte {
 	key := it.Iterator.Key()
 	if key == nil {
 		return nil
@@ -237,8 +240,8 @@ func (it *renamed) Key() []byte {
 	return slices.Concat(it.to, key[len(it.from):])
 }
 
-func (it *renamed) Seek(key []byte) bool {
-	if !bytes.HasPrefix(key, it.to) { // before or after all keys
+func (it *prefixIterator) Seek(key []byte) bool {
+	if !bytes.HasPrefix(key, it.to) { // key sorts before or after the whole range
 		if bytes.Compare(key, it.to) < 0 {
 			return it.First()
 		}

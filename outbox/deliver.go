@@ -16,24 +16,24 @@ import (
 )
 
 const (
-	// A batch has at most this many events, and about so many bytes.
+	// Limits of a batch. A single event may exceed batchBytes.
 	batchEvents = 4096
 	batchBytes  = 1 << 20
 
-	// patience is how long the cluster may take for a batch until the outbox tries again.
-	patience = time.Minute
-	// slow is the time after which the status says that the cluster does not answer.
-	slow = 10 * time.Second
-	// reportEvery is how often an outbox without events writes that it has none.
+	// requestTimeout limits each request to the cluster, such as the write of a batch.
+	requestTimeout = time.Minute
+	// slowAfter is how long an attempt may take before Status reports the cluster as unresponsive.
+	slowAfter = 10 * time.Second
+	// reportEvery is the interval at which an idle outbox updates its position.
 	reportEvery = time.Minute
 )
 
-// retry is how long the delivery pauses after an error: from half a second to 16 s.
+// retry is the backoff after a delivery error: from 0.5 s to 16 s.
 var retry = session.RetryPolicy{Wait: time.Second}
 
-// deliver delivers events until ctx ends.
+// deliver delivers events until ctx is done, and reconnects after each error.
 func (b *Outbox) deliver(ctx context.Context) {
-	b.attempt(time.Now())
+	b.setAttemptStart(time.Now())
 	for try := 0; ; try++ {
 		err := b.deliverTo(ctx, func() { try = 0 })
 		if ctx.Err() != nil {
@@ -46,34 +46,36 @@ func (b *Outbox) deliver(ctx context.Context) {
 	}
 }
 
-// report stores why the delivery does not go on, or nil, and logs each change.
-func (b *Outbox) report(trouble error) {
+// report records the result of a delivery attempt, wakes Flush, and logs if the error has changed.
+func (b *Outbox) report(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	before := b.trouble
-	b.trouble, b.begun = trouble, time.Now()
+	before := b.lastErr
+	b.lastErr, b.attemptStart = err, time.Now()
 	close(b.changed)
 	b.changed = make(chan struct{})
 	switch {
-	case trouble != nil && (before == nil || before.Error() != trouble.Error()):
-		b.options.Logger.Warn("events wait for their delivery", "outbox", b.spool.place, "err", trouble)
-	case trouble == nil && before != nil:
-		b.options.Logger.Info("events are delivered again", "outbox", b.spool.place)
+	case err != nil && (before == nil || before.Error() != err.Error()):
+		b.options.Logger.Warn("event delivery is stalled; retrying", "outbox", b.spool.dir, "err", err)
+	case err == nil && before != nil:
+		b.options.Logger.Info("event delivery has resumed", "outbox", b.spool.dir)
 	}
 }
 
-// deliverTo connects, and delivers events until there is an error. It calls works when some have arrived.
+// deliverTo connects, and delivers events until an error occurs. It calls works after each
+// successful step.
 func (b *Outbox) deliverTo(ctx context.Context, works func()) (err error) {
 	db, err := b.connect(ctx)
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
-	defer func() { _ = db.Close() }() // the first error says why
+	defer func() { _ = db.Close() }() // keep the original error
 	if err := checkLeader(ctx, db); err != nil {
 		return err
 	}
 	d := &delivery{Outbox: b, db: db}
-	// Without the right to do that, the delivery fails too, with an error that is the same each time.
+	// ErrDenied is ignored here. The delivery then fails too, with an error text that is the same
+	// on every attempt.
 	if err := removeOld(ctx, db, b.options.Prefix); err != nil && !errors.Is(err, skiff.ErrDenied) {
 		return err
 	}
@@ -92,10 +94,11 @@ func (b *Outbox) deliverTo(ctx context.Context, works func()) (err error) {
 	}
 }
 
-// checkLeader returns an error if the cluster has no leader, so that the status can name that cause.
-// The requests of a delivery would wait for one in silence. It leaves other errors to them.
+// checkLeader returns an error if the cluster has no leader, so that Status can report the cause.
+// The delivery's requests would just block. checkLeader ignores other errors, which those requests
+// report themselves.
 func checkLeader(ctx context.Context, db *skiff.DB) error {
-	ctx, cancel := context.WithTimeout(ctx, slow/2)
+	ctx, cancel := context.WithTimeout(ctx, slowAfter/2)
 	defer cancel()
 	s, err := db.WithContext(ctx).GetSnapshot()
 	if err == nil {
@@ -106,35 +109,35 @@ func checkLeader(ctx context.Context, db *skiff.DB) error {
 	return nil
 }
 
-// delivery delivers events by one connection.
+// delivery is the state of delivering events over one connection.
 type delivery struct {
 	*Outbox
 	db       *skiff.DB
 	part     part
-	position *position // of part; nil if not known
-	reported time.Time // when a position was last written by this connection
+	position *position // position of part; nil if it must be read
+	reported time.Time // when this connection last wrote a position
 
-	delivered []stored // that are still in the spool
-	ahead     *batch   // read while the one before it was written; nil if none was
+	delivered  []spooledEvent // delivered, but not yet removed from the spool
+	prefetched *batch         // the next batch, read during the previous write; may be nil
 }
 
-// batch has events of one part, or why they cannot be read.
+// batch holds events of one part, or the error from reading them.
 type batch struct {
-	events []stored
+	events []spooledEvent
 	of     part
 	err    error
 }
 
 // next returns the next batch. It is empty if there are no events.
 func (d *delivery) next() batch {
-	if b := d.ahead; b != nil {
-		d.ahead = nil
+	if b := d.prefetched; b != nil {
+		d.prefetched = nil
 		return *b
 	}
 	if err := d.drop(); err != nil {
 		return batch{err: err}
 	}
-	return d.read(d.spool.delivered(), d.most)
+	return d.read(d.spool.delivered(), d.batchLimit)
 }
 
 func (d *delivery) read(after uint64, most int) (b batch) {
@@ -156,20 +159,20 @@ func (d *delivery) step(ctx context.Context) error {
 	if first, complete := d.spool.firstPart(); complete {
 		return d.finish(ctx, first)
 	}
-	began := d.spool.settled()
+	watermark := d.spool.watermark()
 	next := d.next()
 	events, err := next.events, next.err
 	if err == nil && (d.position == nil || d.part != next.of) {
-		err = d.find(ctx, next.of)
+		err = d.loadPosition(ctx, next.of)
 	}
 	if err != nil {
 		return err
 	}
 	if len(events) == 0 {
-		return d.idle(ctx, began)
+		return d.idle(ctx, watermark)
 	}
 	if d.cloned(events) {
-		return d.begin()
+		return d.forkPart()
 	}
 	fresh := events
 	for len(fresh) > 0 && fresh[0].number <= d.position.Last {
@@ -179,16 +182,16 @@ func (d *delivery) step(ctx context.Context) error {
 		d.delivered = events
 		return d.drop()
 	}
-	// The disk works while the cluster does.
+	// Overlap disk and network: drop the previous batch and prefetch the next during the write.
 	var ahead batch
 	var reading sync.WaitGroup
-	most := d.most
+	most := d.batchLimit
 	reading.Go(func() {
 		if ahead.err = d.drop(); ahead.err == nil {
 			ahead = d.read(events[len(events)-1].number, most)
 		}
 	})
-	delivered, err := d.write(ctx, fresh, began)
+	delivered, err := d.write(ctx, fresh, watermark)
 	reading.Wait()
 	if !delivered {
 		return err
@@ -198,14 +201,14 @@ func (d *delivery) step(ctx context.Context) error {
 		return ahead.err
 	}
 	if len(ahead.events) > 0 && ahead.of == d.part {
-		d.ahead = &ahead
+		d.prefetched = &ahead
 		return nil
 	}
-	return d.drop() // Flush may wait for it, or step has to finish the part first
+	return d.drop() // drop now: Flush may be waiting, or the part may be complete
 }
 
-// find reads the position of a part.
-func (d *delivery) find(ctx context.Context, of part) error {
+// loadPosition reads a part's position from the cluster, and makes that part the current one.
+func (d *delivery) loadPosition(ctx context.Context, of part) error {
 	p, err := readPosition(ctx, d.db, of.positionKey())
 	if err == nil {
 		d.part, d.position = of, &p
@@ -213,16 +216,17 @@ func (d *delivery) find(ctx context.Context, of part) error {
 	return err
 }
 
-// write writes events and their position. It returns false if the position has to be read again, or the batch has to be smaller.
-func (d *delivery) write(ctx context.Context, events []stored, began time.Time) (delivered bool, err error) {
+// write writes events and the new position atomically. It returns false without an error if the
+// step must be retried, with a reloaded position or a smaller batch.
+func (d *delivery) write(ctx context.Context, events []spooledEvent, watermark time.Time) (delivered bool, err error) {
 	var b leveldb.Batch
 	for _, e := range events {
 		b.Put(e.key, e.event)
 	}
 	last := events[len(events)-1]
 	next := position{Last: last.number, Key: last.key, Until: time.Unix(0, last.time), Reported: time.Now(), version: d.position.version}
-	if next.Pending = int64(d.spool.lastPut() - last.number); next.Pending == 0 && began.After(next.Until) {
-		next.Until = began
+	if next.Pending = int64(d.spool.lastPut() - last.number); next.Pending == 0 && watermark.After(next.Until) {
+		next.Until = watermark
 	}
 	db := d.db
 	if d.catchUp.Includes(time.Unix(0, events[0].time)) {
@@ -236,23 +240,24 @@ func (d *delivery) write(ctx context.Context, events []stored, began time.Time) 
 		d.position = &next
 		clear(d.sent)
 		d.sent[string(last.key)] = true
-		if time.Since(d.reported) < patience/8 {
-			d.most = min(2*d.most, batchEvents)
+		if time.Since(d.reported) < requestTimeout/8 {
+			d.batchLimit = min(2*d.batchLimit, batchEvents)
 		}
 		return true, nil
 	case errors.Is(err, skiff.ErrConflict):
-		d.position = nil // another copy of the outbox has delivered events, or an earlier attempt of this one
+		d.position = nil // a copy of the outbox, or an earlier attempt, has moved the position
 		return false, nil
 	case errors.Is(err, skiff.ErrRejected) && len(events) > 1:
-		d.most = (len(events) + 1) / 2
+		d.batchLimit = (len(events) + 1) / 2
 		return false, nil
 	case errors.Is(err, context.DeadlineExceeded):
-		d.most = (len(events) + 1) / 2
+		d.batchLimit = (len(events) + 1) / 2
 	}
 	return false, fmt.Errorf("deliver %q: %w", events[0].key, err)
 }
 
-// idle reports that everything is delivered if that is due, and waits for events.
+// idle handles an empty spool. If a report is due, idle writes a position which states that all
+// events before now are delivered. Otherwise it waits for events, or until a report is due.
 func (d *delivery) idle(ctx context.Context, now time.Time) error {
 	p := d.position
 	if time.Since(d.reported) >= reportEvery || p.version == 0 {
@@ -275,8 +280,8 @@ func (d *delivery) idle(ctx context.Context, now time.Time) error {
 	}
 	timer := time.NewTimer(reportEvery - time.Since(d.reported))
 	defer timer.Stop()
-	d.attempt(time.Time{})
-	defer func() { d.attempt(time.Now()) }()
+	d.setAttemptStart(time.Time{})
+	defer func() { d.setAttemptStart(time.Now()) }()
 	select {
 	case <-d.spool.await():
 	case <-timer.C:
@@ -286,7 +291,8 @@ func (d *delivery) idle(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// removeReplaced ends the position of a part that never had an event. Otherwise the outbox would be listed twice.
+// removeReplaced closes the position of an earlier part that never had an event. Otherwise List
+// would return the outbox twice.
 func (d *delivery) removeReplaced(ctx context.Context) error {
 	key, err := d.spool.replaced()
 	if err != nil || key == nil {
@@ -296,21 +302,21 @@ func (d *delivery) removeReplaced(ctx context.Context) error {
 	if err != nil || p.version == 0 || p.Last > 0 {
 		return err
 	}
-	if err = d.end(ctx, key, p); errors.Is(err, skiff.ErrConflict) {
+	if err = d.closePosition(ctx, key, p); errors.Is(err, skiff.ErrConflict) {
 		return nil // a clone of this machine uses it
 	}
 	return err
 }
 
-// finish notes in the cluster that a part is complete, and forgets it here.
+// finish marks a fully delivered part as done in the cluster, and removes the part from the spool.
 func (d *delivery) finish(ctx context.Context, of part) error {
-	if err := d.find(ctx, of); err != nil {
+	if err := d.loadPosition(ctx, of); err != nil {
 		return err
 	}
 	if d.position.version > 0 && !d.position.Done {
-		err := d.end(ctx, of.positionKey(), *d.position)
+		err := d.closePosition(ctx, of.positionKey(), *d.position)
 		if errors.Is(err, skiff.ErrConflict) {
-			return nil // step does it again
+			return nil // the next step retries
 		}
 		if err != nil {
 			return err
@@ -320,16 +326,17 @@ func (d *delivery) finish(ctx context.Context, of part) error {
 	return d.spool.forgetPart()
 }
 
-// end ends the position of a part, and begins that of the part which is delivered next, in one write. So the outbox is always listed:
-// readers would not wait for one whose connection is lost in between.
-func (d *delivery) end(ctx context.Context, key []byte, p position) error {
+// closePosition closes the position of a part, and creates the position of the next part in the
+// same write. So List always includes the outbox. If the connection failed between two separate
+// writes, readers would stop waiting for this outbox.
+func (d *delivery) closePosition(ctx context.Context, key []byte, p position) error {
 	to, now := d.spool.nextPart(), time.Now()
 	next, err := readPosition(ctx, d.db, to.positionKey())
 	if err != nil {
 		return err
 	}
 	var own leveldb.Batch
-	if p.Last > 0 { // a copy of the directory can have its events
+	if p.Last > 0 { // keep it: a copy of the directory may still hold these events
 		last := p
 		last.Done, last.Reported, last.Pending = true, now, 0
 		own.Put(key, last.encode())
@@ -347,7 +354,7 @@ func (d *delivery) end(ctx context.Context, key []byte, p position) error {
 		}
 		own.Put(to.positionKey(), begun.encode())
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	_, err = d.db.Extension(extension).InBackground().WriteIf(ctx, &own, skiff.IfVersion(key, p.version), skiff.IfVersion(to.positionKey(), next.version))
 	if err != nil {
@@ -356,11 +363,12 @@ func (d *delivery) end(ctx context.Context, key []byte, p position) error {
 	return d.spool.setIdle(to)
 }
 
-// cloned reports whether another machine has delivered other events as those of this part. It is a clone that was made while
-// this one ran: both go on with the same part and the same numbers.
-func (d *delivery) cloned(events []stored) bool {
+// cloned reports whether another machine has delivered different events for this part. That happens
+// if a running machine is cloned: both machines continue with the same part and the same sequence
+// numbers.
+func (d *delivery) cloned(events []spooledEvent) bool {
 	if d.position.Last > 0 && d.spool.isLastPart(d.part) && !d.sent[string(d.position.Key)] {
-		return true // only this process writes into the part
+		return true // the position has a key that this process never sent
 	}
 	for _, e := range events {
 		if e.number == d.position.Last {
@@ -370,10 +378,11 @@ func (d *delivery) cloned(events []stored) bool {
 	return false
 }
 
-// begin gives the events of a clone a part of their own. Those that the other machine has, too, come again.
-func (d *delivery) begin() error {
-	d.options.Logger.Warn("this outbox was cloned while it ran; events that both machines have may come again", "outbox", d.spool.place, "name", d.part.name)
-	d.position, d.ahead = nil, nil
+// forkPart moves the undelivered events of a cloned outbox to a new part. Events that both machines
+// hold can be delivered twice.
+func (d *delivery) forkPart() error {
+	d.options.Logger.Warn("outbox was cloned while running; events that both machines hold may be delivered twice", "outbox", d.spool.dir, "name", d.part.name)
+	d.position, d.prefetched = nil, nil
 	if err := d.drop(); err != nil {
 		return err
 	}

@@ -14,26 +14,27 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// entry has events that wait to be written.
-type entry struct {
+// putRequest is one call of PutAll that waits for the spool's writer.
+type putRequest struct {
 	events [][]byte
-	size   int           // of all events
-	keys   [][]byte      // of those that are stored, which are the first ones
-	err    error         // why the others are not
+	size   int           // total size of the events
+	keys   [][]byte      // keys of the stored events, which are a prefix of events
+	err    error         // why the remaining events were not stored
 	done   chan struct{} // closed when keys and err are set
 }
 
-// groupBytes is how many bytes of events are written at once, unless one is larger.
+// groupBytes limits the size of a group commit. A single request may exceed it.
 const groupBytes = 4 << 20
 
-// eventOverhead is what an event counts in Options.MaxBytes besides its size.
+// eventOverhead is the number of bytes that each event counts against Options.MaxBytes in addition
+// to its size.
 const eventOverhead = 100
 
-// enqueue returns an error if the spool has ended.
-func (s *spool) enqueue(e *entry) error {
+// enqueue queues a request for run. It returns ErrClosed if the spool has stopped.
+func (s *spool) enqueue(e *putRequest) error {
 	s.queue.Lock()
 	defer s.queue.Unlock()
-	if s.ended {
+	if s.stopped {
 		return ErrClosed
 	}
 	s.queued = append(s.queued, e)
@@ -49,11 +50,12 @@ func (s *spool) signal() {
 	}
 }
 
-// add writes events, and returns their keys. After an error, only the first ones are stored, which have keys.
+// add stores events, and returns their keys. After an error, only the events with a returned key
+// are stored, except that more may be stored if ctx is done.
 func (s *spool) add(ctx context.Context, events [][]byte) ([][]byte, error) {
-	e := &entry{done: make(chan struct{})}
+	e := &putRequest{done: make(chan struct{})}
 	for _, event := range events {
-		e.events = append(e.events, bytes.Clone(event)) // the caller may give up, and use it for something else
+		e.events = append(e.events, bytes.Clone(event)) // the caller may reuse its buffer once ctx is done
 		e.size += len(event)
 	}
 	if err := s.enqueue(e); err != nil {
@@ -64,31 +66,32 @@ func (s *spool) add(ctx context.Context, events [][]byte) ([][]byte, error) {
 		return e.keys, e.err
 	case <-ctx.Done():
 		if s.withdraw(e) {
-			return nil, fmt.Errorf("outbox %s: %w", s.place, errs.Ended(ctx))
+			return nil, fmt.Errorf("outbox %s: %w", s.dir, errs.Ended(ctx))
 		}
-		return nil, fmt.Errorf("outbox %s: %w; the event may be stored", s.place, errs.Ended(ctx))
+		return nil, fmt.Errorf("outbox %s: %w; the event may be stored", s.dir, errs.Ended(ctx))
 	}
 }
 
-// withdraw removes events that nobody waits for any more. It returns false if they are being written.
-func (s *spool) withdraw(e *entry) bool {
+// withdraw removes a canceled request from the queue. It returns false if the writer has already
+// taken the request.
+func (s *spool) withdraw(e *putRequest) bool {
 	s.queue.Lock()
 	defer s.queue.Unlock()
 	i := slices.Index(s.queued, e)
 	if i >= 0 {
-		s.queued = slices.Delete(slices.Clone(s.queued), i, i+1) // take returns parts of the same array
+		s.queued = slices.Delete(slices.Clone(s.queued), i, i+1) // clone: take returns slices of the same array
 	}
 	return i >= 0
 }
 
-// run writes what is queued, until the spool has ended.
+// run writes queued requests until the spool has stopped and the queue is empty.
 func (s *spool) run() {
 	for range s.wake {
 		for group := s.take(); len(group) > 0; group = s.take() {
 			s.write(group)
 		}
 		s.queue.Lock()
-		ended := s.ended && len(s.queued) == 0
+		ended := s.stopped && len(s.queued) == 0
 		s.queue.Unlock()
 		if ended {
 			return
@@ -96,8 +99,8 @@ func (s *spool) run() {
 	}
 }
 
-// take returns the next events to write at once.
-func (s *spool) take() []*entry {
+// take removes the requests for the next group commit from the queue.
+func (s *spool) take() []*putRequest {
 	s.queue.Lock()
 	defer s.queue.Unlock()
 	n := 0
@@ -109,13 +112,13 @@ func (s *spool) take() []*entry {
 	return group
 }
 
-// write writes events with one sync, and answers their callers.
-func (s *spool) write(group []*entry) {
+// write stores a group of requests with one sync, and completes them.
+func (s *spool) write(group []*putRequest) {
 	s.writer.Lock()
 	defer s.writer.Unlock()
 	s.mu.Lock()
 	next, name := s.put, s.parts[len(s.parts)-1].name
-	waiting := s.put.Bytes - s.gone.Bytes + eventOverhead*(s.put.Count-s.gone.Count)
+	waiting := s.put.Bytes - s.dropped.Bytes + eventOverhead*(s.put.Count-s.dropped.Count)
 	s.writing = s.now()
 	now := s.writing.UnixNano()
 	s.mu.Unlock()
@@ -124,25 +127,25 @@ func (s *spool) write(group []*entry) {
 		for _, event := range e.events {
 			size := int64(len(event))
 			if waiting+size+eventOverhead > s.options.MaxBytes {
-				e.err = fmt.Errorf("%w: %d bytes of events wait for their delivery", ErrFull, waiting)
+				e.err = fmt.Errorf("%w: %d bytes of events are pending", ErrFull, waiting)
 				break
 			}
 			waiting += size + eventOverhead
 			next.Last, next.Count, next.Bytes = next.Last+1, next.Count+1, next.Bytes+size
-			next.Time = max(now, next.Time+1) // a clock that goes back does not change the order
+			next.Time = max(now, next.Time+1) // keeps keys ordered if the clock goes back
 			key := keyOf(s.options.Prefix, time.Unix(0, next.Time), name)
 			e.keys = append(e.keys, key)
 			b.Put(numbered(eventPrefix, next.Last), encodeEvent(next.Time, key, event))
 		}
 	}
 	var err error
-	if room, known := s.room(s.place); known && room < reserved {
-		err = fmt.Errorf("outbox %s: %w: the last %d MiB are kept for the delivery", s.place, syscall.ENOSPC, reserved>>20)
+	if free, known := s.freeSpace(s.dir); known && free < diskReserve {
+		err = fmt.Errorf("outbox %s: %w: the last %d MiB are reserved for delivering pending events", s.dir, syscall.ENOSPC, diskReserve>>20)
 	} else if b.Len() > 0 {
 		b.Put(putKey, encode(next))
 		err = s.use(func(db *leveldb.DB) error {
 			err := db.Write(&b, &opt.WriteOptions{Sync: true})
-			if err == nil { // before openAgain can run, which removes what comes after s.put
+			if err == nil { // update s.put before reopen can run, which removes later events
 				s.mu.Lock()
 				s.put = next
 				close(s.more)
@@ -163,14 +166,15 @@ func (s *spool) write(group []*entry) {
 	}
 }
 
-// end lets no more events in. It returns false if that was so already.
-func (s *spool) end() bool {
+// stopAccepting makes the spool refuse new events. It returns false if the spool had already
+// stopped.
+func (s *spool) stopAccepting() bool {
 	s.queue.Lock()
 	defer s.queue.Unlock()
-	if s.ended {
+	if s.stopped {
 		return false
 	}
-	s.ended = true
+	s.stopped = true
 	close(s.closed)
 	s.signal()
 	return true

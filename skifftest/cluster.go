@@ -22,28 +22,31 @@ import (
 // heartbeat is short, to make elections fast.
 const heartbeat = 100 * time.Millisecond
 
-// patience returns the time limit for operations that a healthy cluster completes in a moment. After
-// that the test fails. In a bubble of testing/synctest a busy machine takes no time.
-func patience() time.Duration {
+// operationTimeout returns how long an operation may take before the test fails. A healthy cluster
+// needs far less. The limit is shorter in a synctest bubble, whose fake clock is not affected by a
+// busy machine.
+func operationTimeout() time.Duration {
 	if inBubble() {
 		return 30 * time.Second
 	}
 	return 3 * time.Minute
 }
 
-// Cluster is a cluster of nodes in this process. Nodes are numbered; those that New starts have the
-// numbers from 0 on. If an operation fails that should succeed, or hangs, the methods end the test by
-// Fatal: after 30 s in a bubble of testing/synctest, and else after 3 minutes, which a busy machine may
-// need. So they must be called from the test's own goroutine, except [Cluster.Node], [Cluster.DB],
-// [Cluster.Client] and [Cluster.Transport], which can be called from any goroutine.
+// Cluster is an in-process cluster. Nodes are identified by number, and [New] numbers them from 0.
+//
+// The methods call t.Fatal if an operation fails unexpectedly or hangs. The timeout is 30 s in a
+// synctest bubble, and otherwise 3 minutes, to allow for busy machines. So call the methods from
+// the test's own goroutine. Only [Cluster.Node], [Cluster.DB], [Cluster.Client] and
+// [Cluster.Transport] can be called from any goroutine.
 type Cluster struct {
 	*machines
-	group   string // with NewGroups
+	group   string // set by NewGroups
 	members members
 	client  *skiff.DB // created by New, closed at the end of the test
 }
 
-// machines are what clusters run on. Only NewGroups has several clusters on the same machines.
+// machines is the simulated environment that clusters run in. Only NewGroups runs several clusters
+// on the same machines.
 type machines struct {
 	t        testing.TB
 	seed     uint64
@@ -51,16 +54,16 @@ type machines struct {
 	net      *memnet.Network
 	change   []func(i int, o *skiff.Options)
 	tls      *tlsFiles // nil without TLS
-	leaks    leaks
+	leaks    leakDetector
 	clusters []*Cluster
-	ports    map[int]*skiff.Network // nil if each node has a listener of its own
+	ports    map[int]*skiff.Network // by machine; nil unless NewGroups was used
 }
 
 // Option configures a cluster.
 type Option func(*Cluster)
 
-// WithOptions changes the options of nodes before each start. They begin with Skiff's defaults,
-// except for a HeartbeatTimeout of 100 ms. Dir, InMemory and Transport are overwritten afterwards.
+// WithOptions changes a node's options before each start. change receives Skiff's defaults, except
+// for a HeartbeatTimeout of 100 ms. Dir, InMemory and Transport are overwritten afterwards.
 func WithOptions(change func(i int, o *skiff.Options)) Option {
 	return func(c *Cluster) { c.change = append(c.change, change) }
 }
@@ -75,7 +78,7 @@ func WithSeed(seed uint64) Option {
 // test ends.
 func New(t testing.TB, n int, options ...Option) *Cluster {
 	t.Helper()
-	return newMachines(t, options).found(n, "")
+	return newMachines(t, options).bootstrap(n, "")
 }
 
 func newMachines(t testing.TB, options []Option) *machines {
@@ -88,15 +91,15 @@ func newMachines(t testing.TB, options []Option) *machines {
 	t.Logf("the seed of the cluster is %d", m.seed) // for hangs and panics; needs -v
 	m.rnd = rand.New(rand.NewPCG(m.seed, 0))
 	m.net = memnet.NewSeeded(m.rnd.Uint64())
-	t.Cleanup(m.end)
+	t.Cleanup(m.cleanup)
 	return m
 }
 
-// found starts a cluster of n nodes.
-func (m *machines) found(n int, group string) *Cluster {
+// bootstrap starts a new cluster of n nodes, and waits until all are ready.
+func (m *machines) bootstrap(n int, group string) *Cluster {
 	m.t.Helper()
 	if n < 1 {
-		m.t.Fatalf("a cluster of %d nodes", n)
+		m.t.Fatalf("a cluster needs at least one node, got %d", n)
 	}
 	c := &Cluster{machines: m, group: group}
 	m.clusters = append(m.clusters, c)
@@ -128,10 +131,10 @@ func newSeed(t testing.TB) uint64 {
 // dial creates the client.
 func (c *Cluster) dial(addresses []string) {
 	c.t.Helper()
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	var err error
-	c.leaks.in(func() {
+	c.leaks.run(func() {
 		c.client, err = skiff.Dial(ctx, addresses, skiff.DialOptions{Transport: c.Transport(clientHost), TLS: c.TLS("client")})
 	})
 	if err != nil {
@@ -139,8 +142,8 @@ func (c *Cluster) dial(addresses []string) {
 	}
 }
 
-// end stops everything, and reports leaked goroutines.
-func (m *machines) end() {
+// cleanup stops everything, and reports leaked goroutines.
+func (m *machines) cleanup() {
 	m.t.Helper()
 	if m.t.Failed() {
 		m.t.Logf("repeat with SKIFFTEST_SEED=%d", m.seed)
@@ -157,7 +160,7 @@ func (m *machines) end() {
 			m.kill(i, m.clusters)
 		}
 	}
-	for i := range m.ports { // of machines whose members were removed
+	for i := range m.ports { // machines whose members were all removed
 		m.kill(i, m.clusters)
 	}
 	if err := m.leaks.find(time.Minute); err != nil {
@@ -175,7 +178,7 @@ func (c *Cluster) Members() []int { return c.members.numbers() }
 // Address returns the address of a node.
 func (c *Cluster) Address(i int) string { return address.WithGroup(machine(i), c.group) }
 
-// others returns the addresses of all members but one. The result is never nil.
+// others returns the addresses of all members except i. The result is never nil.
 func (c *Cluster) others(i int) []string {
 	addresses := []string{}
 	for _, j := range c.Members() {
@@ -193,38 +196,39 @@ func machine(i int) string { return fmt.Sprintf("/ip4/10.0.%d.%d/tcp/9490", i/25
 // has stopped itself is returned until it is killed or restarted; [skiff.Node.Err] returns the
 // reason.
 func (c *Cluster) Node(i int) *skiff.Node {
-	if l := c.life(i); l != nil {
+	if l := c.instance(i); l != nil {
 		return l.node
 	}
 	return nil
 }
 
-func (c *Cluster) life(i int) *life {
+func (c *Cluster) instance(i int) *instance {
 	if m := c.members.get(i); m != nil {
-		return m.life.Load()
+		return m.instance.Load()
 	}
 	return nil
 }
 
-// DB returns a handle on a node, or nil while it is down. The handle ends with the node, and each
-// start creates a new one. [Cluster.Client] returns a handle that survives restarts.
+// DB returns a handle on a node, or nil while it is down. The handle stops working when the node
+// stops, and each start creates a new one. [Cluster.Client] returns a handle that survives
+// restarts.
 func (c *Cluster) DB(i int) *skiff.DB {
-	if l := c.life(i); l != nil {
+	if l := c.instance(i); l != nil {
 		return l.db
 	}
 	return nil
 }
 
-// Client returns the handle of a client outside the cluster ([skiff.Dial]), which uses any node
-// that works. It stays open until the test ends. The client learns about new members within
-// seconds, so keep one that it knows for that long. Create other clients, with other options, by
-// [skiff.Dial] and [Cluster.Transport].
+// Client returns a client of the cluster ([skiff.Dial]), which fails over to any working node. It
+// stays open until the test finishes. The client needs a few seconds to learn about new members, so
+// keep at least one member that it knows running for that long. For clients with other options, use
+// [skiff.Dial] with [Cluster.Transport].
 func (c *Cluster) Client() *skiff.DB { return c.client }
 
 // WaitReady waits until all running nodes are ready, see [skiff.Node.WaitReady].
 func (c *Cluster) WaitReady() {
 	c.t.Helper()
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	for _, i := range c.running() {
 		if err := c.Node(i).WaitReady(ctx); err != nil {
@@ -260,7 +264,7 @@ func (c *Cluster) Leader() int {
 // WaitLeader waits until there is a leader with a quorum, and returns its number.
 func (c *Cluster) WaitLeader() int {
 	c.t.Helper()
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	for ctx.Err() == nil {
 		leader := c.anyReady(ctx)
@@ -275,8 +279,8 @@ func (c *Cluster) WaitLeader() int {
 	return -1
 }
 
-// anyReady waits until any node is ready, and returns the leader that this node knows. Nodes that
-// are cut off do not become ready.
+// anyReady waits until any node is ready, and returns the leader that this node knows. Partitioned
+// nodes do not become ready.
 func (c *Cluster) anyReady(ctx context.Context) (leader string) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -301,15 +305,15 @@ func (c *Cluster) anyReady(ctx context.Context) (leader string) {
 	return leader
 }
 
-// Settle waits until a node has all writes that were acknowledged before the call. If the node had
-// lost its disk, Settle also waits until it is a voter again.
+// Settle waits until a node has applied all writes that were acknowledged before the call. If the
+// node had lost its disk, Settle also waits until it is a voter again.
 func (c *Cluster) Settle(i int) {
 	c.t.Helper()
 	m, n := c.members.get(i), c.Node(i)
 	if n == nil {
-		c.t.Fatalf("node %d is to settle, and is down", i)
+		c.t.Fatalf("cannot settle node %d: it is down", i)
 	}
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	err := n.ReadConsensus(ctx)
 	for err != nil && ctx.Err() == nil && n.Err() == nil {
@@ -319,7 +323,7 @@ func (c *Cluster) Settle(i int) {
 		err = c.throughLeader().Join(ctx, c.Address(i)) // returns when it is a voter
 	}
 	if err != nil {
-		c.t.Fatalf("node %d does not settle: %v", i, errors.Join(err, n.Err()))
+		c.t.Fatalf("node %d did not catch up: %v", i, errors.Join(err, n.Err()))
 	}
 	m.wiped = false
 }
@@ -328,7 +332,7 @@ func (c *Cluster) Settle(i int) {
 // writes may be running.
 func (c *Cluster) WantSame() {
 	c.t.Helper()
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	sums := map[int]skiff.Checksum{}
 	for last := uint64(0); ; {
@@ -341,7 +345,7 @@ func (c *Cluster) WantSame() {
 				sums[i] = sum
 			}
 		}
-		// A write that its caller had given up may be applied late.
+		// A write whose caller has given up may still be applied later.
 		newest := uint64(0)
 		for _, sum := range sums {
 			newest = max(newest, sum.Index)
@@ -359,8 +363,8 @@ func (c *Cluster) WantSame() {
 	}
 }
 
-// bounded returns a context that ends after patience.
-func bounded() (context.Context, context.CancelFunc) {
-	limit := patience()
+// operationContext returns a context that expires after operationTimeout.
+func operationContext() (context.Context, context.CancelFunc) {
+	limit := operationTimeout()
 	return context.WithTimeoutCause(context.Background(), limit, fmt.Errorf("it took more than %v", limit))
 }

@@ -20,7 +20,7 @@ func (c *Cluster) start(i int) {
 
 func (c *Cluster) tryStart(i int, o skiff.Options) error {
 	c.t.Helper()
-	m := c.known(i)
+	m := c.mustMember(i)
 	c.net.Up(machine(i))
 	if err := c.share(i, &o); err != nil {
 		return err
@@ -31,18 +31,18 @@ func (c *Cluster) tryStart(i int, o skiff.Options) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
-	ctx = clock.With(disk.With(ctx, m.disk), func() int64 { return clock.Wall() + m.ahead.Load() })
-	c.leaks.in(func() { err = n.Start(ctx) })
+	ctx = clock.With(disk.With(ctx, m.disk), func() int64 { return clock.Wall() + m.clockOffset.Load() })
+	c.leaks.run(func() { err = n.Start(ctx) })
 	if err == nil {
-		m.life.Store(&life{n, n.DB()})
+		m.instance.Store(&instance{n, n.DB()})
 	}
 	return err
 }
 
 func (c *Cluster) options(i int) skiff.Options {
-	m := c.known(i)
+	m := c.mustMember(i)
 	o := skiff.Options{Timing: skiff.Timing{HeartbeatTimeout: heartbeat}}
 	switch {
 	case m.peers == nil && !m.wiped:
@@ -56,14 +56,14 @@ func (c *Cluster) options(i int) skiff.Options {
 		change(i, &o)
 	}
 	m.nonvoter = o.Nonvoter
-	o.Nonvoter = o.Nonvoter && !o.AwaitJoin // for a node that waits to be added, Add passes it
+	o.Nonvoter = o.Nonvoter && !o.AwaitJoin // with AwaitJoin, Add passes AsNonvoter instead
 	o.Dir, o.InMemory = fmt.Sprintf("the disk of node %d", i), false
 	o.Transport = c.Transport(c.Address(i))
 	return o
 }
 
-// known returns a member, which must exist.
-func (c *Cluster) known(i int) *member {
+// mustMember returns member i, and fails the test if it does not exist.
+func (c *Cluster) mustMember(i int) *member {
 	c.t.Helper()
 	m := c.members.get(i)
 	if m == nil {
@@ -72,37 +72,38 @@ func (c *Cluster) known(i int) *member {
 	return m
 }
 
-// Stop shuts a node down gracefully, see [skiff.Node.Stop]. It ends a pause first. It does nothing
-// to a node that is down.
+// Stop shuts a node down gracefully, see [skiff.Node.Stop]. It resumes a paused node first. It does
+// nothing to a node that is down.
 func (c *Cluster) Stop(i int) {
 	c.t.Helper()
-	m := c.known(i)
+	m := c.mustMember(i)
 	c.Resume(i)
-	l := m.life.Swap(nil)
+	l := m.instance.Swap(nil)
 	if l == nil {
 		return
 	}
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
-	// With any other Err, the node had failed before.
+	// Any other Err means that the node had already failed.
 	if err := l.node.Stop(ctx); err != nil && l.node.Err() == skiff.ErrNotRunning {
 		c.t.Fatalf("stop node %d: %v", i, err)
 	}
 }
 
-// Kill ends a node at once, like a crash of its machine: any part of its unsynced data may be lost.
-// Running operations on its DB fail as they do when a node stops. It does nothing to a node that is
-// down.
+// Kill stops a node at once, like a crash of its machine: any part of its unsynced data may be
+// lost. Running operations on its DB fail as they do when a node stops. It does nothing to a node
+// that is down.
 func (c *Cluster) Kill(i int) {
 	c.t.Helper()
-	c.known(i)
+	c.mustMember(i)
 	c.kill(i, c.clusters)
 }
 
-// discard kills a node that has failed or was removed. The others on its machine go on.
+// discard kills a node that has failed or was removed. Other nodes on its machine keep running.
 func (c *Cluster) discard(i int) { c.kill(i, []*Cluster{c}) }
 
-// kill kills the nodes that some clusters have on a machine. With those of all clusters, the machine crashes.
+// kill kills the nodes of the given clusters on machine i. If all clusters are given, the machine
+// itself crashes.
 func (m *machines) kill(i int, clusters []*Cluster) {
 	m.t.Helper()
 	crash, port := len(clusters) == len(m.clusters), m.ports[i]
@@ -114,12 +115,12 @@ func (m *machines) kill(i int, clusters []*Cluster) {
 		if node == nil {
 			continue
 		}
-		if l := node.life.Swap(nil); l != nil {
+		if l := node.instance.Swap(nil); l != nil {
 			node.disk.Crash()
 			node.killed = crash
 			stop = append(stop, func() {
 				node.disk.Thaw()
-				_ = l.node.Stop(ctx) // its disk is gone, and not all of its errors wrap that one
+				_ = l.node.Stop(ctx) // expected to fail after the disk crash, with varying errors
 			})
 		}
 	}
@@ -138,8 +139,8 @@ func (m *machines) kill(i int, clusters []*Cluster) {
 	}
 }
 
-// Restart starts a node with what is left on its disk, and does not wait until it is ready. It does
-// nothing to a running node, but restarts one that has stopped itself, for example after a disk
+// Restart starts a node from the data on its disk, and does not wait until it is ready. It does
+// nothing to a running node, but restarts a node that has stopped itself, for example after a disk
 // error.
 func (c *Cluster) Restart(i int) {
 	c.t.Helper()
@@ -152,12 +153,12 @@ func (c *Cluster) Restart(i int) {
 	c.start(i)
 }
 
-// RestartWith starts a node that is down with changed options, like an operator's mistake, and
-// returns the error of the start. The change applies until the next start.
+// RestartWith starts a node that is down with changed options, for example to simulate a
+// misconfiguration, and returns the error of the start. The change applies until the next start.
 func (c *Cluster) RestartWith(i int, change func(*skiff.Options)) error {
 	c.t.Helper()
 	if c.Node(i) != nil {
-		c.t.Fatalf("node %d runs; it is restarted after Stop or Kill", i)
+		c.t.Fatalf("node %d is running; call Stop or Kill before RestartWith", i)
 	}
 	o := c.options(i)
 	change(&o)
@@ -168,19 +169,19 @@ func (c *Cluster) RestartWith(i int, change func(*skiff.Options)) error {
 // anything, and its disk operations block. It does nothing to a node that is down.
 func (c *Cluster) Pause(i int) {
 	c.t.Helper()
-	c.known(i)
+	c.mustMember(i)
 	for _, all := range c.clusters {
-		if node := all.members.get(i); node != nil && node.life.Load() != nil {
+		if node := all.members.get(i); node != nil && node.instance.Load() != nil {
 			c.net.Freeze(machine(i))
 			node.disk.Freeze()
 		}
 	}
 }
 
-// Resume ends a pause.
+// Resume resumes a paused node.
 func (c *Cluster) Resume(i int) {
 	c.t.Helper()
-	c.known(i)
+	c.mustMember(i)
 	for _, all := range c.clusters {
 		if node := all.members.get(i); node != nil {
 			node.disk.Thaw()
@@ -191,21 +192,23 @@ func (c *Cluster) Resume(i int) {
 
 // Wipe empties the disk of a node that is down or has stopped itself. After a restart the node asks
 // the others to admit it, and has no vote until then. Acknowledged writes are safe as long as only
-// a minority is wiped at the same time, that is until [Cluster.Settle] has returned for each.
+// a minority is wiped at the same time. A node counts as wiped until [Cluster.Settle] has returned
+// for it.
 func (c *Cluster) Wipe(i int) {
 	c.t.Helper()
-	m := c.unused(i)
+	m := c.stoppedMember(i)
 	m.disk.Wipe()
 	m.wiped = true
 }
 
-// unused returns a member whose disk is not in use, so that it can be replaced.
-func (c *Cluster) unused(i int) *member {
+// stoppedMember returns a member whose disk can be replaced. It fails the test if the node is
+// running.
+func (c *Cluster) stoppedMember(i int) *member {
 	c.t.Helper()
-	m := c.known(i)
+	m := c.mustMember(i)
 	if n := c.Node(i); n != nil {
 		if n.Err() == nil {
-			c.t.Fatalf("node %d runs; its disk is replaced after Stop or Kill", i)
+			c.t.Fatalf("node %d is running; call Stop or Kill before replacing its disk", i)
 		}
 		c.discard(i)
 	}
@@ -216,16 +219,16 @@ func (c *Cluster) unused(i int) *member {
 // may be running.
 func (c *Cluster) CopyDisk(i int) {
 	c.t.Helper()
-	m := c.known(i)
+	m := c.mustMember(i)
 	m.copy, m.copied = m.disk.Copy(), true
 }
 
-// PutBackDisk replaces the disk of a node that is down or has stopped itself with the last copy by
-// CopyDisk. The node loses its later log entries and votes. Acknowledged writes are safe as long as
-// only a minority is put back or wiped at the same time.
+// PutBackDisk rolls back the disk of a node that is down or has stopped itself, to the last copy
+// made by CopyDisk. The node loses its later log entries and votes. Acknowledged writes are safe as
+// long as only a minority is rolled back or wiped at the same time.
 func (c *Cluster) PutBackDisk(i int) {
 	c.t.Helper()
-	m := c.unused(i)
+	m := c.stoppedMember(i)
 	if !m.copied {
 		c.t.Fatalf("the disk of node %d was not copied", i)
 	}
@@ -234,19 +237,19 @@ func (c *Cluster) PutBackDisk(i int) {
 }
 
 // Add starts a new node and adds it to the cluster, as a voter unless the options say otherwise. It
-// returns the node's number when the node has all data.
+// returns the node's number when the node has caught up.
 func (c *Cluster) Add() (i int) {
 	c.t.Helper()
 	i = c.members.add(c.newDisk())
 	c.start(i)
 	var options []skiff.JoinOption
-	if c.known(i).nonvoter {
+	if c.mustMember(i).nonvoter {
 		options = append(options, skiff.AsNonvoter)
 	}
-	ctx, cancel := bounded()
+	ctx, cancel := operationContext()
 	defer cancel()
 	if err := c.throughLeader().Join(ctx, c.Address(i), options...); err != nil {
-		c.t.Fatalf("take in node %d: %v", i, err)
+		c.t.Fatalf("add node %d: %v", i, err)
 	}
 	return i
 }
@@ -254,17 +257,18 @@ func (c *Cluster) Add() (i int) {
 // Remove removes a node from the cluster permanently, whether it is up or not.
 func (c *Cluster) Remove(i int) {
 	c.t.Helper()
-	c.known(i)
-	ctx, cancel := bounded()
+	c.mustMember(i)
+	ctx, cancel := operationContext()
 	defer cancel()
 	if err := c.throughLeader().Leave(ctx, c.Address(i)); err != nil {
-		c.t.Fatalf("take out node %d: %v", i, err)
+		c.t.Fatalf("remove node %d: %v", i, err)
 	}
 	c.discard(i)
 	c.members.remove(i)
 }
 
-// throughLeader returns the handle for membership changes, which works whatever links are cut.
+// throughLeader returns the leader's handle for membership changes, which works regardless of
+// partitioned links to other nodes.
 func (c *Cluster) throughLeader() skiff.Cluster {
 	c.t.Helper()
 	return c.DB(c.WaitLeader()).Cluster()
@@ -273,7 +277,7 @@ func (c *Cluster) throughLeader() skiff.Cluster {
 // Transfer asks the leader to transfer its leadership to a node. It may have no effect, for example
 // if the node is down.
 func (c *Cluster) Transfer(to int) {
-	c.electorate("hand over", func(ctx context.Context, cluster skiff.Cluster) error {
+	c.tryOnLeader("transfer leadership", func(ctx context.Context, cluster skiff.Cluster) error {
 		return cluster.TransferLeadership(ctx, c.Address(to))
 	})
 }
@@ -281,16 +285,16 @@ func (c *Cluster) Transfer(to int) {
 // Weaken prevents a node from becoming leader for some time, see [skiff.Node.Weaken]. It may have
 // no effect.
 func (c *Cluster) Weaken(i int, d time.Duration) {
-	c.electorate("weaken", func(ctx context.Context, cluster skiff.Cluster) error {
+	c.tryOnLeader("weaken", func(ctx context.Context, cluster skiff.Cluster) error {
 		return cluster.Weaken(ctx, c.Address(i), d)
 	})
 }
 
-func (c *Cluster) electorate(what string, ask func(context.Context, skiff.Cluster) error) {
+func (c *Cluster) tryOnLeader(what string, ask func(context.Context, skiff.Cluster) error) {
 	c.t.Helper()
 	db := c.DB(c.Leader())
 	if db == nil {
-		c.t.Logf("%s: nobody leads", what)
+		c.t.Logf("%s: no leader", what)
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*heartbeat)
@@ -300,9 +304,10 @@ func (c *Cluster) electorate(what string, ask func(context.Context, skiff.Cluste
 	}
 }
 
-// SetClock sets the wall clock of a node: ahead of that of the test by d, or behind it if d is negative.
-// It stays so when the node is restarted. Nodes use it for the times of writes only, see [skiff.DB.TimeOf].
+// SetClock sets a node's wall clock ahead of the test's clock by d, or behind it if d is negative.
+// The offset survives restarts. Nodes use the wall clock only to timestamp writes; see
+// [skiff.DB.TimeOf].
 func (c *Cluster) SetClock(i int, d time.Duration) {
 	c.t.Helper()
-	c.known(i).ahead.Store(d.Microseconds())
+	c.mustMember(i).clockOffset.Store(d.Microseconds())
 }

@@ -72,7 +72,7 @@ func TestVotersWithoutLeader(t *testing.T) {
 }
 
 // Members can be added and removed while any one node is cut off.
-func TestAddWhileOneIsAway(t *testing.T) {
+func TestAddWhileOneNodeIsPartitioned(t *testing.T) {
 	t.Parallel()
 	c := skifftest.New(t, 3)
 	for away := range 3 {
@@ -83,7 +83,7 @@ func TestAddWhileOneIsAway(t *testing.T) {
 	}
 }
 
-// fatal is a test that records Fatalf instead of ending.
+// fatal is a test that records Fatalf instead of failing.
 type fatal struct {
 	recorder
 	why string
@@ -96,7 +96,7 @@ func (f *fatal) Fatalf(format string, args ...any) {
 	panic(errFatal)
 }
 
-// Misuse ends the test.
+// Misuse fails the test.
 func TestMisuse(t *testing.T) {
 	t.Parallel()
 	f := &fatal{recorder: recorder{T: t}}

@@ -12,17 +12,17 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
 
-// tlsFiles is where a cluster has its certificates.
+// tlsFiles holds a cluster's CA and the directory of its certificates.
 type tlsFiles struct {
-	dir       string
-	authority *secure.Authority
-	mu        sync.Mutex // held while files are written
+	dir string
+	ca  *secure.Authority
+	mu  sync.Mutex // held while files are written
 }
 
 // memberName is in the certificate of all nodes.
 const memberName = "member"
 
-// WithTLS gives all nodes and clients certificates, so that the cluster can have rights, see
+// WithTLS gives all nodes and clients certificates, so that the cluster can use access control; see
 // [skiff.Cluster.Grant]. [Cluster.Client] has the role "client".
 func WithTLS() Option {
 	return func(c *Cluster) {
@@ -30,7 +30,7 @@ func WithTLS() Option {
 		if err != nil {
 			c.t.Fatal(err)
 		}
-		c.tls = &tlsFiles{dir: c.t.TempDir(), authority: authority}
+		c.tls = &tlsFiles{dir: c.t.TempDir(), ca: authority}
 		c.write("ca.pem", pair.Cert)
 		c.ReplaceCertificates()
 		options := c.tls.options(memberName)
@@ -39,11 +39,11 @@ func WithTLS() Option {
 }
 
 func (f *tlsFiles) options(name string) *skiff.TLS {
-	pair := filepath.Join(f.dir, name+".pem") // one file for both, so that they are replaced together
+	pair := filepath.Join(f.dir, name+".pem") // certificate and key share a file, to be replaced atomically
 	return &skiff.TLS{CAFile: filepath.Join(f.dir, "ca.pem"), CertFile: pair, KeyFile: pair, MemberName: memberName}
 }
 
-// write replaces a file, so that a node sees its old or its new content.
+// write replaces a file atomically.
 func (c *Cluster) write(name string, content []byte) {
 	c.t.Helper()
 	path := filepath.Join(c.tls.dir, name)
@@ -56,7 +56,7 @@ func (c *Cluster) write(name string, content []byte) {
 // them for their next connections.
 func (c *Cluster) ReplaceCertificates() {
 	c.t.Helper()
-	pair, err := c.tls.authority.Member([]string{memberName}, 365*24*time.Hour)
+	pair, err := c.tls.ca.Member([]string{memberName}, 365*24*time.Hour)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func (c *Cluster) TLS(role string) *skiff.TLS {
 	if _, err := os.Stat(options.CertFile); err == nil {
 		return options
 	}
-	pair, err := c.tls.authority.Client(role, 365*24*time.Hour)
+	pair, err := c.tls.ca.Client(role, 365*24*time.Hour)
 	if err != nil {
 		c.t.Fatal(err)
 	}

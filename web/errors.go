@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// statusError is an error with the status of its answer.
+// statusError is an error with an HTTP status code.
 type statusError struct {
 	status int
 	error
@@ -18,13 +18,14 @@ func (e *statusError) Unwrap() error { return e.error }
 
 func badRequest(err error) error { return &statusError{http.StatusBadRequest, err} }
 
-// failure is the body of an answer that is an error.
-type failure struct {
+// errorResponse is the JSON body of an error response.
+type errorResponse struct {
 	Error string      `json:"error"`
-	Token skiff.Token `json:"token,omitempty"` // of a write that may have been applied
+	Token skiff.Token `json:"token,omitempty"` // identifies a write with an unknown outcome
 }
 
-// statusOf returns the status of an answer. After 503 or 507, nothing was written.
+// statusOf returns the HTTP status code for an error. 503 and 507 guarantee that nothing was
+// written.
 func statusOf(err error) int {
 	var known *statusError
 	var invalid *skiff.OptionError
@@ -51,9 +52,9 @@ func statusOf(err error) int {
 	return http.StatusServiceUnavailable
 }
 
-// fail answers with an error.
-func fail(w http.ResponseWriter, err error) {
-	f, status := failure{Error: err.Error()}, statusOf(err)
+// writeError sends an error response.
+func writeError(w http.ResponseWriter, err error) {
+	f, status := errorResponse{Error: err.Error()}, statusOf(err)
 	if e, ok := errors.AsType[*skiff.Error](err); ok {
 		f.Token = e.Token
 	}
@@ -65,16 +66,16 @@ func fail(w http.ResponseWriter, err error) {
 	case status == http.StatusServiceUnavailable:
 		w.Header().Set("Retry-After", "1")
 	case status == http.StatusGatewayTimeout && f.Token != "":
-		f.Error = "the write may have been applied, and GET /outcome/TOKEN tells it: " + f.Error
+		f.Error = "the write may have been applied; check with GET /outcome/TOKEN: " + f.Error
 	}
-	answer(w, status, f)
+	writeJSON(w, status, f)
 }
 
-// answer answers with a value as JSON.
-func answer(w http.ResponseWriter, status int, value any) {
+// writeJSON sends a response with a JSON body.
+func writeJSON(w http.ResponseWriter, status int, value any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false)
-	_ = e.Encode(value) // the client may be gone
+	_ = e.Encode(value) // the client may have disconnected
 }

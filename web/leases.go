@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/duration"
 )
 
-// lease is a lease as clients see it. Times are in seconds.
+// lease is the JSON form of a lease. Times are in seconds.
 type lease struct {
 	ID   uint64  `json:"lease"`
 	TTL  float64 `json:"ttl"`
@@ -21,18 +21,19 @@ type lease struct {
 func leaseID(text string) (uint64, error) {
 	id, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, badRequest(fmt.Errorf("%q is not the number of a lease", text))
+		return 0, badRequest(fmt.Errorf("%q is not a lease ID", text))
 	}
 	return id, nil
 }
 
-// leaseError returns the error of a request about a lease. It may have had an effect, and can be repeated.
+// leaseError maps the error of a lease request to its HTTP status. 503 becomes 504, because the
+// request may have taken effect. The client can retry it.
 func leaseError(err error) error {
 	switch {
 	case errors.Is(err, skiff.ErrLeaseEnded):
 		return &statusError{http.StatusNotFound, err}
 	case statusOf(err) == http.StatusServiceUnavailable, statusOf(err) == http.StatusGatewayTimeout:
-		return &statusError{http.StatusGatewayTimeout, errors.New(err.Error())} // without a token: the caller needs the lease, not the result
+		return &statusError{http.StatusGatewayTimeout, errors.New(err.Error())} // drop the token: the client needs a lease, not the outcome
 	}
 	return err
 }
@@ -40,43 +41,43 @@ func leaseError(err error) error {
 func (q *request) grantLease(w http.ResponseWriter) error {
 	ttl, err := duration.Parse(q.query.Get("ttl"))
 	if err != nil {
-		return badRequest(errors.New("ttl is a time such as 30s"))
+		return badRequest(errors.New("ttl must be a duration such as 30s"))
 	}
-	ctx, cancel := q.limited(true)
+	ctx, cancel := q.timeoutContext(true)
 	defer cancel()
 	l, err := q.db.Leases().Grant(ctx, ttl)
 	if err != nil {
 		return leaseError(err)
 	}
-	answer(w, http.StatusCreated, lease{l.ID, l.TTL.Seconds(), l.Left.Seconds()})
+	writeJSON(w, http.StatusCreated, lease{l.ID, l.TTL.Seconds(), l.Left.Seconds()})
 	return nil
 }
 
 func (q *request) renewLease(w http.ResponseWriter) error { return q.useLease(w, skiff.Leases.Renew) }
 
-func (q *request) lookAtLease(w http.ResponseWriter) error { return q.useLease(w, skiff.Leases.Status) }
+func (q *request) leaseStatus(w http.ResponseWriter) error { return q.useLease(w, skiff.Leases.Status) }
 
 func (q *request) useLease(w http.ResponseWriter, use func(skiff.Leases, context.Context, uint64) (skiff.LeaseStatus, error)) error {
 	id, err := leaseID(q.name)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := q.limited(true)
+	ctx, cancel := q.timeoutContext(true)
 	defer cancel()
 	l, err := use(q.db.Leases(), ctx, id)
 	if err != nil {
 		return leaseError(err)
 	}
-	answer(w, http.StatusOK, lease{l.ID, l.TTL.Seconds(), l.Left.Seconds()})
+	writeJSON(w, http.StatusOK, lease{l.ID, l.TTL.Seconds(), l.Left.Seconds()})
 	return nil
 }
 
-func (q *request) endLease(w http.ResponseWriter) error {
+func (q *request) revokeLease(w http.ResponseWriter) error {
 	id, err := leaseID(q.name)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := q.limited(true)
+	ctx, cancel := q.timeoutContext(true)
 	defer cancel()
 	if err := q.db.Leases().End(ctx, id); err != nil && !errors.Is(err, skiff.ErrLeaseEnded) {
 		return leaseError(err)

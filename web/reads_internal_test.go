@@ -13,8 +13,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// However many requests wait for a leader, they read only as many values at a time as there is memory for.
-func TestPlacesForReads(t *testing.T) {
+// However many requests wait for a leader, the number of concurrent reads stays within the memory
+// limit.
+func TestConcurrentReadsAreLimited(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
@@ -30,7 +31,7 @@ func TestPlacesForReads(t *testing.T) {
 			synctest.Wait()
 			return ended
 		}
-		places := service.reads.places
+		places := service.reads.slots
 		<-get("missing")
 		c.Isolate(follower)
 		var waiting []chan int
@@ -59,7 +60,8 @@ func TestPlacesForReads(t *testing.T) {
 	})
 }
 
-// Requests that come together share a few reads, also if the key does not exist: it may get a large value at any moment.
+// Concurrent requests share a few reads, even if the key does not exist: it may get a large value
+// at any time.
 func TestPollersShareReads(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -87,8 +89,9 @@ func TestPollersShareReads(t *testing.T) {
 	})
 }
 
-// Requests that wait for one value get it although some of them leave, also those that were to read it for others. Nothing is left of them.
-func TestSomeLeaveSharedRead(t *testing.T) {
+// Requests that share a read get the value even if some of them are canceled, including the request
+// that was to read it. No state is leaked.
+func TestSharedReadSurvivesCancellations(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
@@ -101,7 +104,7 @@ func TestSomeLeaveSharedRead(t *testing.T) {
 		for i := range 5 * maxRunning {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			stays := i%5 == 4 // the first ones read, and among them are some that leave
+			stays := i%5 == 4 // the first requests read, and some of them are canceled
 			if !stays {
 				leave = append(leave, cancel)
 			}
@@ -119,8 +122,8 @@ func TestSomeLeaveSharedRead(t *testing.T) {
 		}
 		c.Net.Heal()
 		staying.Wait()
-		if held := service.room.memory.Held(); held != 0 || len(service.reads.keys) != 0 || len(service.room.shares) != 0 {
-			t.Errorf("%d bytes are held, by %d callers, and %d keys", held, len(service.room.shares), len(service.reads.keys))
+		if held := service.responses.memory.Held(); held != 0 || len(service.reads.keys) != 0 || len(service.responses.quotas) != 0 {
+			t.Errorf("%d bytes are held, by %d callers, and %d keys", held, len(service.responses.quotas), len(service.reads.keys))
 		}
 	})
 }

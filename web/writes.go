@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
-// transact writes the JSON lines in the body, all or nothing.
+// transact atomically applies the operations in the body, which is in JSON Lines format.
 func (q *request) transact(w http.ResponseWriter) error {
 	body, release, err := q.body(w)
 	if err != nil {
@@ -34,55 +34,55 @@ func (q *request) transact(w http.ResponseWriter) error {
 	if len(t.Conditions) == 0 && t.Batch.Len() == 0 {
 		return badRequest(errors.New("the body has no operations"))
 	}
-	ctx, cancel := q.limited(true)
+	ctx, cancel := q.timeoutContext(true)
 	defer cancel()
 	version, err := q.db.WriteIf(ctx, &t.Batch, t.Conditions...)
 	if err != nil {
 		return err
 	}
-	answer(w, http.StatusOK, written{Applied: true, Version: version})
+	writeJSON(w, http.StatusOK, writeResult{Applied: true, Version: version})
 	return nil
 }
 
 // appendValue stores the body under a new key, see [skiff.DB.Append].
 func (q *request) appendValue(w http.ResponseWriter) error {
 	if len(q.query) != 1 || !q.query.Has("prefix") {
-		return badRequest(errors.New("to store a value under a new key, name the beginning of that and nothing else: /kv?prefix=P"))
+		return badRequest(errors.New("to store a value under a new key, pass a prefix and nothing else: /kv?prefix=P"))
 	}
 	value, release, err := q.body(w)
 	if err != nil {
 		return err
 	}
 	defer release()
-	ctx, cancel := q.limited(true)
+	ctx, cancel := q.timeoutContext(true)
 	defer cancel()
 	key, err := q.db.Append(ctx, []byte(q.query.Get("prefix")), value)
 	if err != nil {
 		return err
 	}
-	answer(w, http.StatusCreated, json.RawMessage(records.AppendJSON(nil, records.Record{Key: key, KeyOnly: true})))
+	writeJSON(w, http.StatusCreated, json.RawMessage(records.AppendJSON(nil, records.Record{Key: key, KeyOnly: true})))
 	return nil
 }
 
-// written is the result of a write.
-type written struct {
+// writeResult is the JSON result of a write.
+type writeResult struct {
 	Applied bool   `json:"applied"`
 	Version uint64 `json:"version,omitempty"`
 	Reason  string `json:"reason,omitempty"` // why it was not applied
 }
 
-// outcome returns the result of a write that was unknown.
+// outcome looks up the result of a write with an unknown outcome, by its token.
 func (q *request) outcome(w http.ResponseWriter) error {
-	ctx, cancel := q.limited(false)
+	ctx, cancel := q.timeoutContext(false)
 	defer cancel()
 	version, err := q.db.Resolve(ctx, skiff.Token(q.name))
 	switch {
 	case err == nil:
-		answer(w, http.StatusOK, written{Applied: true, Version: version})
+		writeJSON(w, http.StatusOK, writeResult{Applied: true, Version: version})
 	case errors.Is(err, skiff.ErrUnknownOutcome), errors.Is(err, leveldb.ErrClosed):
 		return err
 	case errors.Is(err, skiff.ErrNotApplied), errors.Is(err, skiff.ErrRejected):
-		answer(w, http.StatusOK, written{Reason: err.Error()})
+		writeJSON(w, http.StatusOK, writeResult{Reason: err.Error()})
 	default:
 		return badRequest(err)
 	}

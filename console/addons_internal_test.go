@@ -14,11 +14,11 @@ import (
 )
 
 // The page counts mirrors, links, outboxes and leases, if there are any.
-func TestOthers(t *testing.T) {
+func TestAddonSummary(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		db, ctx := c.Node(0).DB(), t.Context()
-		if got := others(ctx, c.Node(0)); len(got) > 0 {
+		if got := addonSummary(ctx, c.Node(0)); len(got) > 0 {
 			t.Errorf("a new cluster has %q", got)
 		}
 
@@ -28,7 +28,7 @@ func TestOthers(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		must(mirror.Add(ctx, db, mirror.Stored{Name: "archive", Nodes: c.Addrs, Prefix: []byte("a/")})) // nobody runs them
+		must(mirror.Add(ctx, db, mirror.Stored{Name: "archive", Nodes: c.Addrs, Prefix: []byte("a/")})) // stored, but not running
 		must(link.SetPartner(ctx, db, link.Partner{Name: "<b>shop</b>", Nodes: c.Addrs, Prefix: []byte("b/")}))
 		b, err := outbox.Open(t.TempDir(), func(context.Context) (*skiff.DB, error) { return c.Node(0).DB(), nil }, outbox.Options{Prefix: []byte("c/")})
 		must(err)
@@ -45,7 +45,7 @@ func TestOthers(t *testing.T) {
 			{"outboxes: 1", "0 events pending"},
 			{"leases: 1", ""},
 		}
-		if got := others(ctx, c.Node(0)); !slices.Equal(got, want) {
+		if got := addonSummary(ctx, c.Node(0)); !slices.Equal(got, want) {
 			t.Errorf("got  %q\nwant %q", got, want)
 		}
 	})

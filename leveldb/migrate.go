@@ -1,0 +1,441 @@
+package leveldb
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb/opt"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/importleveldb"
+	"github.com/skiffdb/skiff/internal/rpc/address"
+)
+
+// This file migrates an existing goleveldb into a new group. Each initial member reports whether it
+// has data at the path, and OpenFile blocks on all machines until all have reported. If exactly one
+// machine has data, it imports the data while the others wait. The progress is stored in an
+// extension of the group, so an interrupted import resumes. The local directory is left untouched
+// until the import is complete.
+
+// extension holds each machine's report under machine/ADDRESS, and the origin of the data.
+const extension = "leveldb"
+
+const (
+	machinePrefix = "machine/"
+	originKey     = "origin"
+)
+
+// machineReport states a machine's database path, and whether a goleveldb with data is there.
+type machineReport struct {
+	Path string `json:"path"`
+	Data bool   `json:"data"`
+}
+
+// origin records where a group's data came from, and the progress of the import. It is written once
+// all initial members have reported.
+type origin struct {
+	Machine string `json:"machine,omitempty"` // "" if no machine had data
+	Path    string `json:"path,omitempty"`
+	Files   string `json:"files,omitempty"`   // fingerprint of the imported files; see importleveldb.Inspect
+	Attempt string `json:"attempt,omitempty"` // random ID of the import; changes when Files does
+	Cleared bool   `json:"cleared,omitempty"` // keys of earlier attempts have been deleted
+	Done    bool   `json:"done,omitempty"`    // the import is complete
+}
+
+// migrationState is the content of the extension, read from one snapshot.
+type migrationState struct {
+	machines map[string]machineReport
+	origin   *origin
+	stored   []byte // the encoded origin; nil if it does not exist
+	keys     bool   // the group contains user keys
+}
+
+// step is a machine's next action in the migration.
+type step int
+
+const (
+	stepWait     step = iota // wait for other machines
+	stepCreate               // start with the group's current content, without an import
+	stepImport               // import this machine's data
+	stepUse                  // the migration is done
+	stepConflict             // data exists in more than one location
+)
+
+// next returns the next migration step for the machine self.
+func (k *migrationState) next(self string, initial []string) step {
+	if o := k.origin; o != nil {
+		switch {
+		case o.Done:
+			return stepUse
+		case o.Machine == self:
+			return stepImport
+		}
+		return stepWait
+	}
+	with := k.withData()
+	if len(k.unreported(initial)) > 0 && (!k.keys || len(with) > 0) {
+		return stepWait // plain Skiff nodes never report, but then the group already has keys
+	}
+	switch {
+	case len(with) == 0:
+		return stepCreate
+	case len(with) > 1 || k.keys:
+		return stepConflict
+	case with[0] == self:
+		return stepImport
+	}
+	return stepWait
+}
+
+// unreported returns the initial members that have not reported yet.
+func (k *migrationState) unreported(initial []string) []string {
+	return slices.DeleteFunc(slices.Clone(initial), func(f string) bool { _, reported := k.machines[f]; return reported })
+}
+
+// withData returns the machines that have data, sorted.
+func (k *migrationState) withData() (with []string) {
+	for _, machine := range slices.Sorted(maps.Keys(k.machines)) {
+		if k.machines[machine].Data {
+			with = append(with, machine)
+		}
+	}
+	return with
+}
+
+// initialMembers returns the addresses of the group's initial members, sorted.
+func (m *member) initialMembers() []string {
+	machines := slices.Clone(m.replica.options.Peers)
+	if len(m.replica.options.Join) == 0 {
+		machines = append(machines, m.replica.address)
+	}
+	slices.Sort(machines)
+	return slices.Compact(machines)
+}
+
+// members returns the machine addresses of the group's current members, as known to this node.
+func (m *member) members() (machines []string) {
+	for _, p := range m.node.Stats().Peers {
+		machine, _ := address.SplitGroup(p.Address)
+		machines = append(machines, machine)
+	}
+	return machines
+}
+
+func (m *member) metadata() *skiff.DB { return m.Extension(extension) }
+
+// ensureMigrated returns when the migration is complete, and a marker file is at the path.
+func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
+	if _, err := m.metadata().Has([]byte(originKey), nil); err != nil { // a linearizable read, after which the node knows the cluster's ID
+		return err
+	}
+	cluster := m.node.Stats().ClusterID
+	old, err := readMarker(m.path)
+	if err != nil {
+		return err
+	}
+	if old != nil {
+		switch {
+		case old.ClusterID != cluster:
+			return m.otherCluster(old, cluster)
+		case o.GetErrorIfExist():
+			return os.ErrExist
+		}
+		return nil
+	}
+	report, err := m.loadReport()
+	if err != nil {
+		return err
+	}
+	if err := m.checkOnlyPath(report, cluster); err != nil {
+		return err
+	}
+	here, err := inspect(ctx, m.path)
+	if err != nil {
+		return err
+	}
+	if here.Keys && o.GetErrorIfExist() {
+		return os.ErrExist
+	}
+	if err := checkReplaceable(m.path); err != nil {
+		return err
+	}
+	if err := m.migrate(ctx, here, o.GetErrorIfMissing() || o.GetReadOnly()); err != nil {
+		return err
+	}
+	if now, err := inspect(ctx, m.path); err != nil || now != here {
+		return cmp.Or(err, fmt.Errorf("a program has written to %s since this one has started: stop it, and start this one again", m.path))
+	}
+	if report, err = m.loadReport(); err == nil && report.Path != m.path { // a machine that joined later has not reported yet
+		err = m.storeReport(here)
+	}
+	if err != nil {
+		return err
+	}
+	return putMarker(m.path, marker{Group: m.group, Address: address.Short(m.node.Address()), ClusterID: cluster})
+}
+
+// checkOnlyPath returns an error if this machine already uses another path for the same group.
+// Otherwise two paths would share one database, even if they are never open at the same time.
+func (m *member) checkOnlyPath(report machineReport, cluster string) error {
+	if report.Path == "" || report.Path == m.path {
+		return nil
+	}
+	isDB, _ := hasDatabase(report.Path) // an error means that the path now holds other files
+	if n, _ := readMarker(report.Path); isDB || n != nil && n.ClusterID == cluster {
+		return fmt.Errorf("group %s has the database at %s: the last parts of all replicated paths must differ; "+
+			"to relocate the database, move %s to this path", m.group, report.Path, report.Path)
+	}
+	return nil
+}
+
+// otherCluster returns the error for a marker file that belongs to another cluster.
+func (m *member) otherCluster(old *marker, cluster string) error {
+	before := ""
+	if old.Before != "" {
+		before = "; the data from before the cluster is in " + old.Before
+	}
+	return fmt.Errorf("the marker file %s belongs to cluster %s, but this node is in cluster %s%s. "+
+		"If the cluster was recovered or restored from a backup, delete the file and start again. "+
+		"If the path was renamed, undo that. "+
+		"Otherwise the cluster's data in %s is missing: put it back", m.path, old.ClusterID, cluster, before, m.replica.options.Dir)
+}
+
+// inspect examines the goleveldb in dir, if there is one, without modifying it.
+func inspect(ctx context.Context, dir string) (found importleveldb.Found, err error) {
+	isDB, err := hasDatabase(dir)
+	if isDB {
+		found, err = importleveldb.Inspect(ctx, dir)
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		err = fmt.Errorf("%w; run this program as the user who owns %s", err, dir)
+	}
+	return found, err
+}
+
+// maxConflict is how long a conflict may last before it is an error. A machine that was restarted
+// without its data needs some time to update its report.
+const maxConflict = 3 * time.Second
+
+// migrate runs the migration steps until the group has its data. With mustExist, it fails instead
+// of creating an empty database.
+func (m *member) migrate(ctx context.Context, here importleveldb.Found, mustExist bool) error {
+	initial := m.members()
+	logWait := m.waitLogger()
+	reported := false
+	var conflicting error // while several machines have data
+	var since time.Time
+	for c, err := range m.metadata().Watch(ctx, nil, skiff.WithResync(), skiff.ProgressEvery(time.Second)) {
+		if conflicting != nil && err == nil && len(c.Changes) == 0 {
+			if time.Since(since) > maxConflict {
+				return conflicting
+			}
+			continue
+		}
+		k, err := m.read(err)
+		if err != nil {
+			return err
+		}
+		if !reported && k.origin == nil {
+			reported = true
+			if err := m.storeReport(here); err != nil {
+				return err
+			}
+			continue // the watch delivers this write
+		}
+		switch k.next(m.replica.address, initial) {
+		case stepConflict:
+			conflicting, since = k.conflict(), time.Now()
+			continue
+		case stepUse:
+			return m.compare(here, k.origin)
+		case stepWait:
+			if initial = m.members(); k.origin != nil || len(k.unreported(initial)) > 0 {
+				logWait(k.waitingFor(initial))
+			}
+		case stepImport:
+			if err = m.copy(ctx, k, here); err == nil {
+				return nil
+			}
+		case stepCreate:
+			if mustExist && !k.keys {
+				return os.ErrNotExist
+			}
+			err = m.setOrigin(ctx, k, origin{Done: true})
+		}
+		if err != nil && !errors.Is(err, skiff.ErrConflict) { // on a conflict, another machine was faster
+			return err
+		}
+		conflicting = nil
+	}
+	return ctx.Err()
+}
+
+// waitLogger returns a function that logs why the database is not open yet, whenever the reason
+// changes.
+func (m *member) waitLogger() func(reason string) {
+	last := ""
+	return func(reason string) {
+		if reason != last {
+			last = reason
+			m.log().Warn("the database is not open yet", "reason", reason)
+		}
+	}
+}
+
+func (m *member) log() *slog.Logger { return m.replica.logger.With("path", m.path, "group", m.group) }
+
+func (k *migrationState) waitingFor(initial []string) string {
+	if k.origin != nil {
+		return address.Short(k.origin.Machine) + " is copying its data into the cluster"
+	}
+	missing := k.unreported(initial)
+	for i := range missing {
+		missing[i] = address.Short(missing[i])
+	}
+	return "these machines have not reported whether they have data: " + strings.Join(missing, ", ")
+}
+
+// read returns the current migration state, or err if that is not nil.
+func (m *member) read(err error) (*migrationState, error) {
+	if err != nil {
+		return nil, err
+	}
+	s, err := m.GetSnapshot()
+	if err != nil {
+		return nil, err
+	}
+	defer s.Release()
+	k := &migrationState{machines: map[string]machineReport{}}
+	users := s.NewIterator(nil, nil)
+	k.keys = users.First()
+	users.Release()
+	it := s.Extension(extension).NewIterator(nil, nil)
+	defer it.Release()
+	for it.Next() {
+		if name, ok := strings.CutPrefix(string(it.Key()), machinePrefix); ok {
+			var f machineReport
+			err = errors.Join(err, json.Unmarshal(it.Value(), &f))
+			k.machines[name] = f
+		} else if string(it.Key()) == originKey {
+			k.stored = slices.Clone(it.Value())
+			err = errors.Join(err, json.Unmarshal(it.Value(), &k.origin))
+		}
+	}
+	return k, errors.Join(err, users.Error(), it.Error())
+}
+
+// loadReport returns this machine's stored report, or the zero value.
+func (m *member) loadReport() (f machineReport, err error) {
+	text, err := m.metadata().Get([]byte(machinePrefix+m.replica.address), nil)
+	if errors.Is(err, ErrNotFound) {
+		return f, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &f)
+	}
+	return f, err
+}
+
+// storeReport stores this machine's report.
+func (m *member) storeReport(here importleveldb.Found) error {
+	text, err := json.Marshal(machineReport{m.path, here.Keys})
+	if err != nil {
+		return err
+	}
+	return m.metadata().Put([]byte(machinePrefix+m.replica.address), text, nil)
+}
+
+// setOrigin stores the origin. It fails with ErrConflict if another machine has changed the origin
+// since k was read.
+func (m *member) setOrigin(ctx context.Context, k *migrationState, o origin) error {
+	text, err := json.Marshal(o)
+	if err != nil {
+		return err
+	}
+	var b Batch
+	b.Put([]byte(originKey), text)
+	unchanged := skiff.IfAbsent([]byte(originKey))
+	if k.stored != nil {
+		unchanged = skiff.IfValue([]byte(originKey), k.stored)
+	}
+	if _, err = m.metadata().WriteIf(ctx, &b, unchanged); err == nil {
+		k.origin, k.stored = &o, text
+	}
+	return err
+}
+
+// copy imports this machine's data into the cluster, or resumes an interrupted import.
+func (m *member) copy(ctx context.Context, k *migrationState, here importleveldb.Found) error {
+	if !here.Keys {
+		return fmt.Errorf("the import from %s is incomplete, and the data there is now missing; put it back, or move %s away on all machines to start with an empty database", k.origin.Path, m.replica.options.Dir)
+	}
+	o := k.origin
+	if o == nil || o.Files != here.Files {
+		o = &origin{Machine: m.replica.address, Path: m.path, Files: here.Files, Attempt: rand.Text()}
+		if err := m.setOrigin(ctx, k, *o); err != nil {
+			return err
+		}
+	}
+	if !o.Cleared {
+		if _, err := m.DeleteRange(ctx, nil); err != nil {
+			return err
+		}
+		o.Cleared = true
+		if err := m.setOrigin(ctx, k, *o); err != nil {
+			return err
+		}
+	}
+	log := m.log()
+	log.Info("copying the database into the cluster")
+	told := time.Now()
+	_, err := importleveldb.Load(ctx, m.DB, m.path, importleveldb.Options{Name: o.Attempt, Progress: func(p importleveldb.Progress) {
+		if time.Since(told) > 10*time.Second {
+			told = time.Now()
+			log.Info("copying the database into the cluster", "keys", p.Keys, "bytes", p.Bytes, "total_bytes", p.Total)
+		}
+	}})
+	if err != nil {
+		return err
+	}
+	o.Done = true
+	if err := m.setOrigin(ctx, k, *o); err != nil {
+		return err
+	}
+	log.Info("the database is in the cluster")
+	return nil
+}
+
+// compare returns an error if this machine has local data other than the data that the cluster
+// imported.
+func (m *member) compare(here importleveldb.Found, o *origin) error {
+	if !here.Keys || o.Machine == m.replica.address && o.Files == here.Files {
+		return nil
+	}
+	from := "was created empty"
+	if o.Machine != "" {
+		from = "has the data of " + o.Path + " on " + address.Short(o.Machine)
+	}
+	return fmt.Errorf("the cluster %s, but %s on this machine has different data, which would be ignored: move it away. To overwrite the cluster's keys with it: skiff load --leveldb DIR --node %s", from, m.path, address.Short(m.node.Address()))
+}
+
+func (k *migrationState) conflict() error {
+	with := k.withData()
+	for i, machine := range with {
+		with[i] = k.machines[machine].Path + " on " + address.Short(machine)
+	}
+	if k.keys {
+		with = append(with, "the cluster")
+	}
+	return fmt.Errorf("only one machine's data can be migrated, but there is data in %s; nothing was changed: move all but one away, and start again", strings.Join(with, " and in "))
+}

@@ -1,0 +1,187 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/errs"
+)
+
+// heartbeat shows that a run is alive. A run stores a heartbeat in the target every ten seconds,
+// also while it copies or waits, and a final heartbeat when it stops. The field names are a stored
+// format; new fields can be added.
+type heartbeat struct {
+	Run     string // record.Run
+	Name    string `json:",omitempty"` // Stored.Name, if the run is a stored mirror
+	At      time.Time
+	Ended   bool   `json:",omitempty"`
+	Trouble string `json:",omitempty"` // why the run is stalled
+	Latest  uint64 `json:",omitempty"` // the source's latest version
+}
+
+const (
+	// heartbeatTimeout is how long a run can go without a heartbeat before it counts as stopped.
+	// Earlier releases send no heartbeats, but write their record as often, except during the
+	// initial copy.
+	heartbeatTimeout = 30 * time.Second
+	// restartGrace is how long a mirror that stopped cleanly may take to restart before its range
+	// counts as free.
+	restartGrace = 5 * time.Second
+	// finalHeartbeatTimeout limits the time for storing the final heartbeat.
+	finalHeartbeatTimeout = 2 * time.Second
+)
+
+// startHeartbeats reports the run's status and stores heartbeats in the background. The returned
+// function stops both, and stores the final heartbeat.
+func (m *replicator) startHeartbeats(ctx context.Context) (end func()) {
+	living, cancel := context.WithCancel(ctx)
+	// A heartbeat in flight is not canceled, because it could then arrive after the final one.
+	writing, abandon := context.WithCancel(context.WithoutCancel(ctx))
+	var signing sync.WaitGroup
+	signing.Go(func() { m.reportLatest(living) })
+	signing.Go(func() {
+		signed, last := time.Time{}, ""
+		for living.Err() == nil {
+			if l := m.newHeartbeat(); time.Since(signed) >= idleInterval || l.Trouble != last {
+				if m.target.storeHeartbeat(writing, m.initial.Into, &l) == nil { // fails until the run owns the range
+					signed, last = l.At, l.Trouble
+				}
+			}
+			_ = sleep(living, time.Second)
+		}
+	})
+	return func() {
+		cancel()
+		defer time.AfterFunc(finalHeartbeatTimeout, abandon).Stop()
+		signing.Wait()
+		l := m.newHeartbeat()
+		l.Ended, l.Trouble = true, ""
+		_ = m.target.storeHeartbeat(writing, m.initial.Into, &l) // on failure, heartbeatTimeout applies
+		abandon()
+	}
+}
+
+func (m *replicator) newHeartbeat() heartbeat {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	l := heartbeat{Run: m.initial.Run, Name: m.options.stored, At: time.Now(), Latest: m.progress.Latest}
+	if m.progress.Trouble != nil {
+		l.Trouble = m.progress.Trouble.Error()
+	}
+	return l
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return nil
+	case <-ctx.Done():
+		return errs.Ended(ctx)
+	}
+}
+
+// controlExtension is the extension that holds heartbeats (by Into) and stored mirrors. It is
+// separate from the records, because earlier releases decode every key in that extension as a
+// record.
+const controlExtension = "mirrors"
+
+func heartbeatKey(into []byte) []byte { return append([]byte("life/"), into...) }
+
+// storeHeartbeat implements Target.
+func (c cluster) storeHeartbeat(ctx context.Context, into []byte, l *heartbeat) error {
+	encoded, err := json.Marshal(l)
+	if err != nil {
+		return err
+	}
+	b := new(leveldb.Batch)
+	b.Put(heartbeatKey(into), encoded)
+	_, err = c.db.Extension(controlExtension).WriteIf(ctx, b, c.db.Owners().Also(nil, skiff.IfValue(into, []byte(l.Run))))
+	return err
+}
+
+// lastHeartbeat implements Target.
+func (c cluster) lastHeartbeat(ctx context.Context, r *record) (l heartbeat, err error) {
+	encoded, _, err := c.db.Extension(controlExtension).GetVersioned(ctx, heartbeatKey(r.Into))
+	if errors.Is(err, leveldb.ErrNotFound) {
+		return heartbeat{}, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(encoded, &l)
+	}
+	if err == nil && l.Run != r.Run { // an earlier release runs the mirror
+		l = heartbeat{}
+	}
+	return l, err
+}
+
+// hasStopped implements Target. It waits for the next heartbeat or write of the record, and so does
+// not compare the clocks of different machines.
+func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
+	first, err := c.lastHeartbeat(ctx, r)
+	if err != nil {
+		return false, err
+	}
+	timeout := heartbeatTimeout
+	if first.Ended {
+		timeout = restartGrace
+	}
+	for begun := time.Now(); time.Since(begun) < timeout; {
+		if err := sleep(ctx, time.Second); err != nil {
+			return false, err
+		}
+		now, err := c.load(ctx, r.Into)
+		if errors.Is(err, ErrNoMirror) {
+			return true, nil
+		}
+		if err != nil {
+			return false, err
+		}
+		last, err := c.lastHeartbeat(ctx, &now)
+		if err != nil || now.Writes != r.Writes || !last.At.Equal(first.At) {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// checkTakeover returns an error if this run must not take over the range of r. That is the case
+// while a mirror of another source is active there. A stored mirror also does not take over from an
+// active run that was started manually.
+func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
+	other := r.Source != m.initial.Source
+	if !other && m.options.stored == "" {
+		return nil
+	}
+	l, err := m.target.lastHeartbeat(ctx, r)
+	if err != nil || !other && l.Name == m.options.stored {
+		return err
+	}
+	if free := l.At.Add(2 * r.Every); other && r.Every > 0 && time.Now().Before(free) { // At is from another machine's clock
+		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q every %v; copy into another prefix, or stop that mirror and start this one after %s; "+
+			"to start it at once, promote the copy, and choose to merge or to replace", ErrOverlap, r.Source, r.Into, r.Every, free.Format(time.RFC3339))
+	}
+	m.report(func(s *Status) {
+		*s = r.status()
+		s.Trouble = fmt.Errorf("a mirror of cluster %s has written to %q: waiting to see whether it still runs", r.Source, r.Into)
+	})
+	free, err := m.target.hasStopped(ctx, r)
+	switch {
+	case err != nil:
+		return err
+	case free:
+		m.report(func(s *Status) { s.Trouble = nil })
+		return nil
+	case other:
+		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q; stop that mirror, or copy into another prefix", ErrOverlap, r.Source, r.Into)
+	}
+	return ErrTakenOver
+}

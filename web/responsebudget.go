@@ -1,0 +1,201 @@
+package web
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/budget"
+)
+
+// responseBudget limits the memory for the values in responses. A quarter of it is reserved for
+// responses up to 64 KiB, so that they do not queue behind larger ones.
+//
+// Each request reads with its caller's permissions. Requests that have read the same data share one
+// copy of it. A request that gets no memory drops its data, waits for memory, and reads again.
+//
+// One caller may use a quarter of the budget, or one value, so that a client with many slow
+// downloads cannot starve others. A shared payload is charged to its first caller. [localCaller]
+// has no quota.
+type responseBudget struct {
+	memory *budget.Memory
+
+	mu       sync.Mutex
+	payloads map[payloadKey]*payload // guarded by mu
+
+	quotaMu sync.Mutex
+	quotas  map[string]*callerQuota // by caller; guarded by quotaMu
+}
+
+// largeValue is the default maximum size of a value.
+const largeValue = 8 << 20
+
+func newResponseBudget(bytes int64) *responseBudget {
+	return &responseBudget{memory: budget.NewMemory(bytes, max(bytes/4, largeValue)), payloads: map[payloadKey]*payload{}, quotas: map[string]*callerQuota{}}
+}
+
+// payloadKey identifies a payload. Equal keys mean equal data, unless Options.DB returns different
+// databases.
+type payloadKey struct {
+	prefix, first string // the requested key or prefix, and the first key in the payload
+	version       uint64
+}
+
+// payload is the reference-counted data of one or more responses. It is immutable while it is
+// referenced.
+type payload struct {
+	changes     []skiff.Change
+	key         payloadKey
+	reservation *reservation // nil if the payload is too small to be charged
+	refs        int          // guarded by responseBudget.mu
+}
+
+// uncounted is the size up to which a payload is not charged to the budget. It costs no more than
+// the request itself.
+const uncounted = 4 << 10
+
+// acquire returns a reference to the shared payload for changes, or nil if the budget cannot hold
+// them. It takes ownership of reserved, which may be nil. The caller must release the payload after
+// sending it. who is called only for payloads that are charged, because it can cost a round trip.
+func (r *responseBudget) acquire(who func() string, about payloadKey, changes []skiff.Change, reserved *reservation) *payload {
+	size := sizeOf(changes)
+	if size <= uncounted {
+		reserved.release()
+		return &payload{changes: changes}
+	}
+	caller := who()
+	r.mu.Lock()
+	s := r.payloads[about]
+	if s == nil {
+		defer r.mu.Unlock()
+		if s = r.add(caller, changes, size, reserved); s != nil {
+			s.key, r.payloads[about] = about, s
+		}
+		return s
+	}
+	s.refs++
+	r.mu.Unlock()
+	if slices.EqualFunc(s.changes, changes, sameChange) {
+		reserved.release()
+		return s
+	}
+	r.release(s)
+	return r.add(caller, changes, size, reserved)
+}
+
+func (r *responseBudget) add(caller string, changes []skiff.Change, size int, reserved *reservation) *payload {
+	if reserved == nil || reserved.size != size { // the value may have changed during the wait
+		reserved.release()
+		reserved = r.tryReserve(caller, size)
+	}
+	if reserved == nil {
+		return nil
+	}
+	return &payload{changes: changes, reservation: reserved, refs: 1}
+}
+
+// addRefs adds references to s for more responses. Each of them must call release.
+func (r *responseBudget) addRefs(s *payload, more int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s.refs += more
+}
+
+// release drops a reference, and frees the payload's memory after the last one.
+func (r *responseBudget) release(s *payload) {
+	if s.reservation == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if s.refs--; s.refs > 0 {
+		return
+	}
+	if r.payloads[s.key] == s {
+		delete(r.payloads, s.key)
+	}
+	s.changes = nil
+	s.reservation.release()
+}
+
+func sameChange(a, b skiff.Change) bool {
+	return a.Version == b.Version && a.Deleted == b.Deleted && bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
+}
+
+func sizeOf(changes []skiff.Change) (n int) {
+	for _, c := range changes {
+		n += len(c.Key) + len(c.Value) + 128
+	}
+	return n
+}
+
+// callerQuota is one caller's share of a responseBudget.
+type callerQuota struct {
+	*budget.MemoryShare
+	reservations int // guarded by responseBudget.quotaMu
+}
+
+// reservation is memory taken from a responseBudget. The holder of a reservation must not wait for
+// a second one: both can count against the same quota, which could deadlock.
+type reservation struct {
+	owner  *responseBudget
+	caller string
+	quota  *callerQuota
+	size   int
+}
+
+// newReservation returns a reservation whose memory is not acquired yet.
+func (r *responseBudget) newReservation(caller string, size int) *reservation {
+	r.quotaMu.Lock()
+	defer r.quotaMu.Unlock()
+	s := r.quotas[caller]
+	if s == nil {
+		s = &callerQuota{MemoryShare: r.memory.NewShare()}
+		if caller != localCaller { // localCaller gets a fresh quota for each reservation
+			r.quotas[caller] = s
+		}
+	}
+	s.reservations++
+	return &reservation{r, caller, s, size}
+}
+
+// drop discards a reservation that holds no memory.
+func (s *reservation) drop() {
+	s.owner.quotaMu.Lock()
+	defer s.owner.quotaMu.Unlock()
+	if s.quota.reservations--; s.quota.reservations == 0 {
+		delete(s.owner.quotas, s.caller)
+	}
+}
+
+// tryReserve returns a reservation, or nil if the memory is not available now.
+func (r *responseBudget) tryReserve(caller string, size int) *reservation {
+	s := r.newReservation(caller, size)
+	if !s.quota.TryAcquire(size) {
+		s.drop()
+		return nil
+	}
+	return s
+}
+
+// reserve waits for a reservation. The caller must hold no payload or reservation while it waits.
+func (r *responseBudget) reserve(ctx context.Context, caller string, size int) (*reservation, error) {
+	s := r.newReservation(caller, size)
+	if s.quota.Acquire(ctx, size) != nil {
+		s.drop()
+		return nil, &statusError{http.StatusServiceUnavailable, fmt.Errorf("no memory for a response of %d KiB while others are being sent: try again, here or at another node", size>>10)}
+	}
+	return s, nil
+}
+
+// release frees the reservation. It is a no-op on nil.
+func (s *reservation) release() {
+	if s != nil {
+		s.quota.Release(s.size)
+		s.drop()
+	}
+}
