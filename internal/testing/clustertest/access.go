@@ -12,7 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
 
-// Guarded starts a cluster with TLS and these roles. The first member has given them.
+// NewWithRoles starts a cluster with mTLS. Through node 0 it grants the admin role "root" and the
+// given roles.
 func Guarded(t *testing.T, nodes int, roles map[string]skiff.Rights, changes ...func(*skiff.Options)) (*Cluster, *Authority) {
 	t.Helper()
 	a := NewAuthority(t)
@@ -33,7 +34,7 @@ func Guarded(t *testing.T, nodes int, roles map[string]skiff.Rights, changes ...
 	return c, a
 }
 
-// As connects a client whose certificate has the name of a role.
+// As connects a client whose certificate names the given role.
 func (c *Cluster) As(a *Authority, role string) *skiff.DB {
 	c.T.Helper()
 	db, err := skiff.Dial(Context(c.T), c.Addrs, skiff.DialOptions{
@@ -51,7 +52,8 @@ func Prefixes(all ...string) (p [][]byte) {
 	return p
 }
 
-// RawClient returns a client below the public API, which always uses one key space at a time.
+// RawClient returns an internal client, pinned to node 0. Unlike the public API, it is not confined
+// to one key space at a time.
 func (c *Cluster) RawClient(a *Authority, role string) *client.Client {
 	c.T.Helper()
 	layer, err := secure.New(secure.Config(*a.Files(a.Client(role, 24*time.Hour))))
@@ -65,7 +67,7 @@ func (c *Cluster) RawClient(a *Authority, role string) *client.Client {
 	return cl
 }
 
-// Authority issues certificates into files of a test.
+// Authority is a test CA that writes certificates to temporary files.
 type Authority struct {
 	t testing.TB
 	*secure.Authority
@@ -90,7 +92,8 @@ func (a *Authority) Write(name string, content []byte) {
 	}
 }
 
-// Files returns the options for a pair, which it writes into new files.
+// Files writes a certificate and its key to new files, and returns TLS options that name them. It
+// fails the test if err is not nil.
 func (a *Authority) Files(p secure.Pair, err error) *skiff.TLS {
 	a.t.Helper()
 	if err != nil {
@@ -109,7 +112,8 @@ func (a *Authority) MemberTLS(addr string) *skiff.TLS {
 
 func (a *Authority) ClientTLS() *skiff.TLS { return a.Files(a.Client("app", 24*time.Hour)) }
 
-// Secured returns a cluster whose nodes have certificates of an authority. They are not started.
+// PrepareTLS returns a cluster of n nodes with certificates issued by a. It does not start the
+// nodes.
 func Secured(t *testing.T, a *Authority, n int) *Cluster {
 	c := Prepare(t, n, nil)
 	certificates := map[string]*skiff.TLS{}

@@ -12,8 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 )
 
-// Dial returns a client. Its address on the network is "client". It is closed at the end of
-// the test.
+// Dial returns a client on the network host "client". The client is closed at the end of the test.
 func Dial(c *Cluster) *skiff.DB {
 	c.T.Helper()
 	db, err := skiff.Dial(Context(c.T), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client")})
@@ -24,7 +23,7 @@ func Dial(c *Cluster) *skiff.DB {
 	return db
 }
 
-// DialFrom connects a client to a cluster.
+// DialFrom is like [Dial], but gives the client only these addresses.
 func DialFrom(t testing.TB, c *Cluster, addresses ...string) *skiff.DB {
 	t.Helper()
 	db, err := skiff.Dial(Context(t), addresses, ClientOptions(c))
@@ -35,7 +34,7 @@ func DialFrom(t testing.TB, c *Cluster, addresses ...string) *skiff.DB {
 	return db
 }
 
-// DialOnce returns a client that stays with one node and retries a request only once.
+// DialOnce returns a client that is pinned to one node and retries a request only once.
 func DialOnce(c *Cluster, node int) *skiff.DB {
 	c.T.Helper()
 	db, err := skiff.Dial(Context(c.T), []string{c.Addrs[node]}, skiff.DialOptions{
@@ -77,7 +76,7 @@ func FreeAddresses(tb testing.TB, n int) []string {
 	return addrs
 }
 
-// WithoutHash returns a cursor as version 0.1 has it.
+// WithoutHash returns the cursor in the format of version 0.1, which has no hash.
 func WithoutHash(c skiff.Cursor) skiff.Cursor {
 	cluster, place, _ := strings.Cut(string(c), ":")
 	version, _, _ := strings.Cut(place, ":")
@@ -94,7 +93,7 @@ func (c *Cluster) Isolate(i int) {
 	}
 }
 
-// Among returns the addresses of the nodes with these numbers.
+// AddrsOf returns the addresses of the nodes with these numbers.
 func (c *Cluster) Among(numbers ...int) (all []string) {
 	for _, i := range numbers {
 		all = append(all, c.Addrs[i])
@@ -102,7 +101,8 @@ func (c *Cluster) Among(numbers ...int) (all []string) {
 	return all
 }
 
-// KeepOnly is the repair that errors about several clusters of one node describe.
+// KeepOnly resolves a split brain of three single-node clusters as the error message advises. It
+// keeps one node, and wipes the other two and joins them to it.
 func (c *Cluster) KeepOnly(keep int) {
 	c.T.Helper()
 	for i := range 3 {
@@ -115,7 +115,7 @@ func (c *Cluster) KeepOnly(keep int) {
 	if c.Node(keep) == nil {
 		c.Start(keep)
 	}
-	for ctx := Context(c.T); ; time.Sleep(time.Second) { // it notices by itself that the others are gone
+	for ctx := Context(c.T); ; time.Sleep(time.Second) { // the node notices by itself that the others are gone
 		if err := c.Node(keep).WaitReady(ctx); err == nil {
 			break
 		} else if !errors.Is(err, skiff.ErrPeersDisagree) || ctx.Err() != nil {
@@ -130,7 +130,7 @@ func (c *Cluster) KeepOnly(keep int) {
 	c.WantOneCluster()
 }
 
-// DialOnDisk returns a client of a new cluster of one node, with its data on disk.
+// DialOnDisk starts a single-node cluster on a real disk, and returns a client connected to it.
 func DialOnDisk(b *testing.B, name string) *skiff.DB {
 	b.Helper()
 	dir := b.TempDir()

@@ -23,28 +23,27 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 )
 
-// Cluster is a cluster in this process, with a network in memory that can be partitioned.
+// Cluster is an in-process cluster on an in-memory network that can be partitioned.
 type Cluster struct {
 	T       testing.TB
 	Net     *memnet.Network
-	Dir     string // empty: in memory
+	Dir     string // parent of the data directories; unused with InMemory
 	Options skiff.Options
-	// Disks has the simulated disks of the nodes. If nil, they use Dir.
+	// Disks holds one simulated disk per node. If it is nil, the nodes use Dir.
 	Disks []*simdisk.Disk
 	// ChangeNode, if not nil, sets options of node i at its next start.
 	ChangeNode func(i int, o *skiff.Options)
 
 	Founders int                          // number of initial members
-	Joiners  map[int]func(*skiff.Options) // options of the other nodes
+	Joiners  map[int]func(*skiff.Options) // options of the nodes that are not initial members
 
 	Mu    sync.Mutex
 	Addrs []string
 	Nodes []*skiff.Node
 }
 
-// New starts n nodes. It waits until they are ready and all of them have been admitted;
-// before that, the loss of one of three would be a loss of quorum. change, if not nil, sets
-// options.
+// New starts n nodes, and waits until all are ready and admitted. Before all are admitted, losing
+// one node of three would lose the quorum. change, if not nil, sets options.
 func New(t testing.TB, n int, change func(*skiff.Options)) *Cluster {
 	t.Helper()
 	c := Prepare(t, n, change)
@@ -67,7 +66,7 @@ func Prepare(t testing.TB, n int, change func(*skiff.Options)) *Cluster {
 		change(&c.Options)
 	}
 	if c.Options.StateOptions == nil {
-		c.Options.StateOptions = &opt.Options{WriteBuffer: 1 << 20} // a node allocates it when it starts
+		c.Options.StateOptions = &opt.Options{WriteBuffer: 1 << 20} // allocated when a node starts
 	}
 	for i := range n {
 		c.Addrs = append(c.Addrs, fmt.Sprintf("/ip4/10.0.0.%d/tcp/9490", i+1))
@@ -80,8 +79,8 @@ func Prepare(t testing.TB, n int, change func(*skiff.Options)) *Cluster {
 	return c
 }
 
-// OnDisks prepares a cluster with simulated disks. It truncates its logs often, so that data lost
-// from a state in a crash is often not in the log either.
+// OnDisks prepares a cluster with simulated disks. The nodes truncate their Raft logs often, so
+// data that a state store loses in a crash often cannot be replayed from the log.
 func OnDisks(t *testing.T, n int, seed uint64) *Cluster {
 	t.Helper()
 	c := Prepare(t, n, func(o *skiff.Options) {
@@ -116,7 +115,8 @@ func Seed(t *testing.T) uint64 {
 	return seed
 }
 
-// Context returns a context for operations that should take only a moment.
+// Context returns a context for operations that should finish quickly. It expires after five
+// minutes.
 func Context(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeoutCause(context.Background(), 5*time.Minute, errors.New("test took too long"))
 	t.Cleanup(cancel)
@@ -180,7 +180,8 @@ func (c *Cluster) StartAll() {
 	c.WantOneCluster()
 }
 
-// OnDisk returns a context for Start with the simulated disk of node i, if it has one.
+// OnDisk returns a context for Node.Start that carries node i's simulated disk. Without simulated
+// disks it returns ctx.
 func (c *Cluster) OnDisk(i int, ctx context.Context) context.Context {
 	if c.Disks == nil {
 		return ctx
@@ -196,7 +197,7 @@ func (c *Cluster) Add(join func(*skiff.Options)) (i int) {
 	return i
 }
 
-// Reserve is add without starting the node.
+// Reserve is like Add, but does not start the node.
 func (c *Cluster) Reserve(join func(*skiff.Options)) (i int) {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
@@ -215,7 +216,7 @@ func (c *Cluster) Node(i int) *skiff.Node {
 	return c.Nodes[i]
 }
 
-// Stop stops node i gracefully, if it runs.
+// Stop stops node i gracefully, if it is running.
 func (c *Cluster) Stop(i int) { c.StopWith(i, Context(c.T)) }
 
 // Kill stops node i without a leadership transfer.
@@ -239,14 +240,14 @@ func (c *Cluster) StopWith(i int, ctx context.Context) {
 	}
 }
 
-// Forget removes a node that the test has stopped from the cluster's list.
+// Forget removes node i from Nodes. Call it after the test has stopped the node directly.
 func (c *Cluster) Forget(i int) {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
 	c.Nodes[i] = nil
 }
 
-// Crash stops a node like a power loss.
+// Crash simulates a power loss on node i, which must have a simulated disk.
 func (c *Cluster) Crash(i int) {
 	c.T.Helper()
 	n := c.Node(i)
@@ -308,7 +309,7 @@ func (c *Cluster) Follower() int {
 	return -1
 }
 
-// Within reports the cluster's errors to a subtest until the returned function is called.
+// Within makes the cluster report failures to the subtest t, until the returned function is called.
 func (c *Cluster) Within(t testing.TB) func() {
 	parent := c.T
 	c.T = t

@@ -1,4 +1,6 @@
-// Package clustertest has clusters for the tests of this module. Those of a subject are in a package below it.
+// Package clustertest provides in-process clusters and assertions for this module's tests. Its
+// subpackages contain the cluster tests, one package per subject.
 //
-// Users of the library test with package skifftest, which has more faults and fewer ways to look inside.
+// Users of the library test with package skifftest, which injects more kinds of faults but exposes
+// fewer internals.
 package clustertest

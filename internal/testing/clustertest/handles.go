@@ -17,8 +17,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// The methods of goleveldb that callers use, with goleveldb's signatures. Snapshots and
-// transactions have types of this package.
+// These interfaces list the goleveldb methods that callers use, with goleveldb's signatures. The
+// snapshot and transaction types are type parameters, because Skiff's differ from goleveldb's.
 type (
 	LevelReader interface {
 		Get(key []byte, ro *opt.ReadOptions) (value []byte, err error)
@@ -80,7 +80,8 @@ func WantAbsent(t testing.TB, db LevelReader, key string) {
 	}
 }
 
-// WantKinds checks that err is an *Error of a node, and matches all kinds.
+// WantKinds checks that err is a *skiff.Error that names an operation and the node, and that
+// errors.Is matches each of kinds.
 func WantKinds(t testing.TB, err error, node string, kinds ...error) {
 	t.Helper()
 	var e *skiff.Error
@@ -94,7 +95,7 @@ func WantKinds(t testing.TB, err error, node string, kinds ...error) {
 	}
 }
 
-// EndsSoon returns a context for calls that cannot succeed.
+// ShortContext returns a context that expires after 100 ms, for calls that cannot succeed.
 func EndsSoon(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	t.Cleanup(cancel)
@@ -106,8 +107,11 @@ func (c *Cluster) Others(i int) []string {
 	return slices.Delete(slices.Clone(c.Addrs), i, i+1)
 }
 
-// CheckOutcomes compares the errors of writes, each to its own key, with the database. Writes with
-// unknown results may still be applied, but only once: a key that is deleted must not come back.
+// CheckOutcomes checks the errors returned by writes against the data on all nodes. outcomes maps
+// each key to the error of the only write to that key.
+//
+// A write with an unknown outcome may still be applied, but at most once. To check that,
+// CheckOutcomes deletes such keys and verifies that they do not reappear.
 func (c *Cluster) CheckOutcomes(outcomes map[string]error) {
 	t := c.T
 	counts := map[string]int{}
@@ -206,7 +210,8 @@ func GetKey(key string) func(*skiff.Transaction) error {
 	}
 }
 
-// Walk returns a read of a range. An empty limit means no limit.
+// Walk returns a function that iterates over a whole range in a transaction. An empty limit means
+// no upper bound.
 func Walk(start, limit string) func(*skiff.Transaction) error {
 	return Move(start, limit, func(it iterator.Iterator) bool {
 		for it.Next() {
@@ -215,7 +220,8 @@ func Walk(start, limit string) func(*skiff.Transaction) error {
 	})
 }
 
-// Move returns a read that opens an iterator on a range and moves it.
+// Move returns a function that opens an iterator on a range in a transaction, and applies the moves
+// to it.
 func Move(start, limit string, moves ...func(iterator.Iterator) bool) func(*skiff.Transaction) error {
 	return func(tr *skiff.Transaction) error {
 		r := &util.Range{Start: []byte(start)}
@@ -252,11 +258,11 @@ func MustOpen(t testing.TB, db *skiff.DB) *skiff.Transaction {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(tr.Discard) // has no effect after the end
+	t.Cleanup(tr.Discard) // no effect after Commit or Discard
 	return tr
 }
 
-// KeysOf returns the pairs of an iterator.
+// KeysOf returns the entries in a range, formatted as "key=value".
 func KeysOf(t testing.TB, r LevelReader, slice *util.Range) (pairs []string) {
 	t.Helper()
 	it := r.NewIterator(slice, nil)
@@ -277,8 +283,8 @@ func WantPairs(t testing.TB, r LevelReader, slice *util.Range, want ...string) {
 	}
 }
 
-// EveryKindOfHandle runs a test with a handle at the leader, one at a follower, and one of a
-// client, each in a bubble.
+// EveryKindOfHandle runs test three times: with the leader's DB, a follower's DB and a client's DB.
+// Each run has its own cluster and synctest bubble.
 func EveryKindOfHandle(t *testing.T, test func(t *testing.T, c *Cluster, db *skiff.DB)) {
 	t.Parallel()
 	for kind, handle := range map[string]func(t *testing.T, c *Cluster) *skiff.DB{

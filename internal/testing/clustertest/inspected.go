@@ -19,15 +19,15 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// Node is a node whose parts a test can use.
+// Node is a skiff.Node that exposes its internal components to a test.
 type Node struct {
 	*skiff.Node
 	testhook.Parts
-	Options skiff.Options // as given
+	Options skiff.Options // as passed to StartNode
 }
 
-// StartNode starts a node, and stops it at the end of the test. ctx may have its disk, its clock, and changes of what
-// answers requests, see [WithClientHandler].
+// StartNode starts a node, and stops it at the end of the test. ctx may carry the node's disk, its
+// clock, and wrappers for its request handlers (see [WithClientHandler]).
 func StartNode(t testing.TB, ctx context.Context, addr string, o skiff.Options) *Node {
 	t.Helper()
 	n, err := skiff.New(addr, o)
@@ -45,7 +45,7 @@ func StartNode(t testing.TB, ctx context.Context, addr string, o skiff.Options) 
 	return &Node{n, looksInto.Parts, o}
 }
 
-// WithClientHandler returns a context for [StartNode] that changes what answers requests of clients.
+// WithClientHandler returns a context for [StartNode] that wraps the handler for client requests.
 func WithClientHandler(ctx context.Context, change func(serve wire.Handler) wire.Handler) context.Context {
 	return testhook.With(ctx, &testhook.Test{Change: func(s *rpc.Services) {
 		accept := s.Client
@@ -57,12 +57,14 @@ func WithClientHandler(ctx context.Context, change func(serve wire.Handler) wire
 	}})
 }
 
-// WithNodeHandler returns a context for [StartNode] that changes what answers requests of other nodes.
+// WithNodeHandler returns a context for [StartNode] that wraps the handler for requests from other
+// nodes.
 func WithNodeHandler(ctx context.Context, change func(serve wire.Handler) wire.Handler) context.Context {
 	return testhook.With(ctx, &testhook.Test{Change: func(s *rpc.Services) { s.Node = change(s.Node) }})
 }
 
-// OverStores returns a context for the start of a node that uses d, with the changes of change to the stores for raft.
+// WithStores returns a context that starts a node on disk d, and lets change wrap or replace the
+// node's Raft stores.
 func OverStores(ctx context.Context, d disk.Disk, change func(*raftlog.Stores)) context.Context {
 	return disk.With(ctx, changedDisk{d, change})
 }
@@ -90,31 +92,34 @@ func (v changedVolume) Raft() (*raftlog.Stores, error) {
 	return s, err
 }
 
-// Inspected is a cluster in memory whose nodes a test can look into. No node is restarted.
+// Inspected is an in-memory cluster whose nodes expose their internals. Its nodes are never
+// restarted.
 type Inspected struct {
 	T     testing.TB
-	Ctx   context.Context // bounds the test
+	Ctx   context.Context // expires when the test takes too long
 	Net   *memnet.Network
 	Addrs []string
 	Nodes []*Node
 
-	EndHeartbeats func() // set by Led: ends the additional heartbeats
+	EndHeartbeats func() // set by StartWithFixedLeader; stops the extra heartbeats
 }
 
-// Start is how a node of an [Inspected] starts. A test may change both.
+// Start holds the context and options with which a node of an [Inspected] starts. A test may change
+// both.
 type Start struct {
 	context.Context
 	skiff.Options
 }
 
-// Stores returns a change for [Inspect] and the like, of the stores for raft.
+// Stores returns a change function for [Inspect] and its variants that modifies each node's Raft
+// stores.
 func Stores(change func(i int, s *raftlog.Stores)) func(int, *Start) {
 	return func(i int, s *Start) {
 		s.Context = OverStores(s.Context, disk.Memory{}, func(stores *raftlog.Stores) { change(i, stores) })
 	}
 }
 
-// OnlyFirst returns a change for [Inspect] and the like, of the first node.
+// OnlyFirst returns a change function for [Inspect] and its variants that applies only to node 0.
 func OnlyFirst(change func(*Start)) func(int, *Start) {
 	return func(i int, s *Start) {
 		if i == 0 {
@@ -123,7 +128,8 @@ func OnlyFirst(change func(*Start)) func(int, *Start) {
 	}
 }
 
-// Inspect starts nodes, and does not wait for a leader. change, if not nil, may change the start of each.
+// Inspect starts size nodes, and does not wait for a leader. change, if not nil, may modify each
+// node's context and options.
 func Inspect(t testing.TB, size int, change func(i int, s *Start)) *Inspected {
 	t.Helper()
 	c := &Inspected{T: t, Ctx: Context(t), Net: memnet.New()}
@@ -149,20 +155,20 @@ func (c *Inspected) Put(node int, value string) {
 	NoErr(c.T, c.Nodes[node].DB().WithContext(c.Ctx).Put([]byte("k"), []byte(value), nil))
 }
 
-// Calm starts nodes without election timeouts, and makes the first one the leader. A node starts an election only when the
-// test requests it with Elect, and a leader leads until another one is elected.
+// StartWithManualElections starts nodes whose election timeouts are too long to fire during a test,
+// and makes node 0 the leader. The leader changes only when the test calls Elect.
 func Calm(t testing.TB, size int, change func(i int, s *Start)) *Inspected {
 	t.Helper()
 	c := CalmWithoutLeader(t, size, change)
 	c.Elect(0)
 	for _, n := range c.Nodes {
 		NoErr(t, n.WaitReady(c.Ctx))
-		NoErr(t, n.ReadConsensus(c.Ctx)) // it has applied the cluster's id
+		NoErr(t, n.ReadConsensus(c.Ctx)) // the node has now applied the cluster ID
 	}
 	return c
 }
 
-// CalmWithoutLeader is [Calm] before the first election.
+// StartWithoutLeader is like [StartWithManualElections], but returns before the first election.
 func CalmWithoutLeader(t testing.TB, size int, change func(i int, s *Start)) *Inspected {
 	t.Helper()
 	c := Inspect(t, size, func(i int, s *Start) {
@@ -186,7 +192,7 @@ func (c *Inspected) Elect(i int) {
 	NoErr(c.T, n.WaitReady(c.Ctx))
 }
 
-// Wait waits for an event.
+// Wait waits until it can receive from event, and fails the test if c.Ctx expires first.
 func (c *Inspected) Wait(what string, event <-chan struct{}) {
 	c.T.Helper()
 	select {
@@ -202,8 +208,8 @@ func (c *Inspected) Header(from int) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: addr, Addr: addr}
 }
 
-// Led starts three nodes, the first of which leads. It sends heartbeats as often as the others expect them, so its own
-// timeouts may be much longer.
+// StartWithFixedLeader starts three nodes and makes node 0 the leader. A goroutine sends extra
+// heartbeats from node 0 every 20 ms, so node 0 may have much longer timeouts than its followers.
 func Led(t testing.TB, change func(i int, s *Start)) *Inspected {
 	t.Helper()
 	c := Inspect(t, 3, change)
@@ -239,10 +245,11 @@ func (c *Inspected) sendHeartbeats() {
 	c.T.Cleanup(c.EndHeartbeats)
 }
 
-// AloneAddr is the address of the node that [Alone] starts.
+// SingleNodeAddr is the address of the node that [StartSingleNode] starts.
 const AloneAddr = "/ip4/10.0.0.1/tcp/9490"
 
-// Alone starts a cluster of one, and waits until it is ready. change, if not nil, sets its options.
+// StartSingleNode starts a single-node cluster, and waits until it is ready. change, if not nil,
+// sets its options.
 func Alone(t testing.TB, ctx context.Context, change func(*skiff.Options)) (*Node, *memnet.Network) {
 	t.Helper()
 	network := memnet.New()
@@ -255,7 +262,7 @@ func Alone(t testing.TB, ctx context.Context, change func(*skiff.Options)) (*Nod
 	return n, network
 }
 
-// RequestPreVote sends a pre-vote request of an old term, which may happen at any time.
+// RequestPreVote sends a pre-vote request with an old term. Such a request can arrive at any time.
 func RequestPreVote(from, of *Node) error {
 	id := of.Address()
 	return from.Raft.Transport.RequestPreVote(raft.ServerID(id), raft.ServerAddress(id), &raft.RequestPreVoteRequest{

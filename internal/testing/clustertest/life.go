@@ -4,13 +4,14 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// LifeKinds lists the events of a node that has no problems and no load.
+// LifecycleKinds lists the events that a healthy, idle node emits.
 var LifeKinds = []skiff.EventKind{
 	skiff.KindStarted, skiff.KindStopped, skiff.KindStateChanged, skiff.KindLeading,
 	skiff.KindNewLeader, skiff.KindReady, skiff.KindNotReady,
 }
 
-// StartWatched starts node i, and returns a subscription from the beginning.
+// StartSubscribed starts node i, and returns a subscription to all its lifecycle events, including
+// those of the start.
 func (c *Cluster) StartWatched(i int) *skiff.Subscription {
 	c.T.Helper()
 	n := c.NewNode(i)

@@ -14,7 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Main is a TestMain that also checks that the tests of a package leave no goroutine behind.
+// Main is a TestMain that also fails if the package's tests leak a goroutine.
 func Main(m *testing.M) {
 	testmode.Quick()
 	flag.Parse()
@@ -32,8 +32,9 @@ func Main(m *testing.M) {
 	os.Exit(code)
 }
 
-// leaks reports goroutines that do not end by themselves. It does not wait for one of goleveldb's, which lives for a
-// second after Close: a store that is open has others.
+// leaks returns an error if goroutines are still running after a minute. It ignores goleveldb's
+// mpoolDrain, which runs for a second after Close. A leaked store is still detected, by its other
+// goroutines.
 func leaks() error {
 	deadline := time.Now().Add(time.Minute)
 	for {

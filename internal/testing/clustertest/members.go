@@ -34,7 +34,7 @@ func (c *Cluster) WantNoLeader() {
 	}
 }
 
-// Running returns the running nodes.
+// Running returns the numbers of the running nodes.
 func (c *Cluster) Running() (all []int) {
 	for i := range c.Nodes {
 		if c.Node(i) != nil {
@@ -126,7 +126,8 @@ func (c *Cluster) WantMembersOf(i, count int) {
 	}
 }
 
-// WantWaiting checks that all places which report why a node is not ready have the same text.
+// WantWaiting checks that WaitReady and Stats both report want as the reason why node i is not
+// ready.
 func (c *Cluster) WantWaiting(i int, want string) {
 	c.T.Helper()
 	n := c.Node(i)
@@ -140,8 +141,8 @@ func (c *Cluster) WantWaiting(i int, want string) {
 	}
 }
 
-// WaitAway waits until a leader has noticed that a node is down: it has tried to connect for two
-// heartbeats.
+// WaitPeerFailed waits until the leader has emitted three PeerFailed events for node gone. By then
+// it has failed to reach that node for two heartbeats.
 func (c *Cluster) WaitAway(leader, gone int) {
 	c.T.Helper()
 	failures := c.Node(leader).Subscribe(100, skiff.KindPeerFailed)

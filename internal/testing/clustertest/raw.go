@@ -22,7 +22,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// Attacked starts three nodes for raw connections, and checks at the end of the test that the cluster still works.
+// StartForRawConns starts three nodes for tests that send malformed input over raw connections. At
+// the end of the test it checks that the cluster still works.
 func Attacked(t testing.TB) *Inspected {
 	t.Helper()
 	c := Inspect(t, 3, func(_ int, s *Start) {
@@ -34,7 +35,7 @@ func Attacked(t testing.TB) *Inspected {
 		NoErr(t, n.WaitReady(c.Ctx))
 	}
 	MustPut(t, c.Nodes[0].DB(), "mine", "v")
-	for _, n := range c.Nodes { // by then each node has applied the cluster's id
+	for _, n := range c.Nodes { // afterwards each node has applied the cluster ID
 		NoErr(t, n.ReadConsensus(c.Ctx))
 	}
 	t.Cleanup(func() {
@@ -51,7 +52,7 @@ func Attacked(t testing.TB) *Inspected {
 	return c
 }
 
-// DialRaw opens a raw connection, on which the preface of a client was accepted.
+// DialRaw opens a raw connection, sends a client preface, and reads the reply.
 func DialRaw(t testing.TB, ctx context.Context, network *memnet.Network, to string) net.Conn {
 	t.Helper()
 	port, _ := address.SplitGroup(to)
@@ -63,7 +64,7 @@ func DialRaw(t testing.TB, ctx context.Context, network *memnet.Network, to stri
 	return c
 }
 
-// Knock opens a connection to the node at p.To, and returns the reply to the preface.
+// Handshake connects to the node at p.To, sends the preface p, and returns the reply.
 func Knock(t testing.TB, host *memnet.Host, p wire.Preface) (net.Conn, wire.PrefaceReply) {
 	t.Helper()
 	c, err := host.Dial(t.Context(), multiaddr.StringCast(p.To))
@@ -74,7 +75,8 @@ func Knock(t testing.TB, host *memnet.Host, p wire.Preface) (net.Conn, wire.Pref
 	return c, reply
 }
 
-// Enter opens a raw connection to node i, on which its handshake has accepted a stranger.
+// RawConn opens a raw connection to node i from an address that is not a member, and fails the test
+// unless the handshake is accepted.
 func (c *Inspected) Enter(i int, kind wire.Kind) net.Conn {
 	c.T.Helper()
 	conn, reply := Knock(c.T, c.Net.Host("stranger"), wire.Preface{
@@ -86,7 +88,7 @@ func (c *Inspected) Enter(i int, kind wire.Kind) net.Conn {
 	return conn
 }
 
-// Client opens a connection to node i for requests.
+// Client opens an RPC connection to node i.
 func (c *Inspected) Client(i int, kind wire.Kind) *wire.Conn {
 	c.T.Helper()
 	conn := wire.NewConn(c.Enter(i, kind), wire.Config{})
@@ -94,12 +96,12 @@ func (c *Inspected) Client(i int, kind wire.Kind) *wire.Conn {
 	return conn
 }
 
-// Ask sends a request in the format of clients.
+// Call sends a request in the client format, which includes a deadline, and returns the response.
 func (c *Inspected) Ask(conn *wire.Conn, method byte, payload []byte) ([]byte, error) {
 	return conn.Call(c.Ctx, method, protocol.WithDeadline(c.Ctx, payload))
 }
 
-// OpenSession opens a session for writes, and returns its id.
+// OpenSession opens a write session, and returns its ID.
 func (c *Inspected) OpenSession(conn *wire.Conn) uint64 {
 	c.T.Helper()
 	reply, err := c.Ask(conn, protocol.MethodSubmit, command.EncodeRegister(command.Proof{}))
@@ -109,10 +111,10 @@ func (c *Inspected) OpenSession(conn *wire.Conn) uint64 {
 	return result.Index
 }
 
-// Name returns the stored name of a user's key.
+// Name returns the key under which the state store keeps a user key.
 func Name(key string) []byte { return keyspace.Users.Name([]byte(key)) }
 
-// PutOp returns the operation that writes a user's key.
+// PutOp returns an operation that puts a user key.
 func PutOp(key, value string) command.Op {
 	return command.Op{Key: Name(key), Value: []byte(value)}
 }
@@ -120,7 +122,7 @@ func PutOp(key, value string) command.Op {
 // Ops returns a write without conditions.
 func Ops(ops ...command.Op) command.Write { return command.Write{Ops: ops} }
 
-// Marshal returns the encoding of a message.
+// Marshal returns the msgpack encoding of a message. It panics on an error.
 func Marshal(message any) []byte {
 	b, err := msgpack.Marshal(message)
 	if err != nil {
@@ -129,7 +131,8 @@ func Marshal(message any) []byte {
 	return b
 }
 
-// Play answers the requests of nodes at an address, as a node without a cluster, until the end of the test.
+// FakeNode listens at addr as a node that belongs to no cluster, and serves requests from other
+// nodes with answer until the end of the test.
 func Play(t testing.TB, network *memnet.Network, addr string, answer wire.Handler) {
 	t.Helper()
 	host := network.Host(addr)

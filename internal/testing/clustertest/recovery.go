@@ -28,7 +28,8 @@ func (c *Cluster) Recover(i int) skiff.RecoverReport {
 	return report
 }
 
-// AwaitedText is a log handler that waits for a text.
+// AwaitedText is an io.Writer for a log handler. It closes Seen at the first line that contains
+// Text.
 type AwaitedText struct {
 	Text string
 	once sync.Once
@@ -42,8 +43,8 @@ func (a *AwaitedText) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// Refusals returns a function that waits until node i, after its next start, has logged that it
-// refuses a connection because of the cluster's id.
+// Refusals captures the log of node i from its next start. The returned function waits until the
+// node logs that it refused a connection because of a cluster ID mismatch.
 func (c *Cluster) Refusals(i int) (wait func()) {
 	a := &AwaitedText{Text: "cluster mismatch", Seen: make(chan struct{})}
 	c.ChangeNode = func(j int, o *skiff.Options) {
@@ -61,7 +62,8 @@ func (c *Cluster) Refusals(i int) (wait func()) {
 	}
 }
 
-// WantOnly checks that some nodes have a key, and others do not.
+// WantOnly checks that the nodes in has store the key with this value, and that the nodes in hasNot
+// lack the key.
 func (c *Cluster) WantOnly(key, value string, has, hasNot []int) {
 	c.T.Helper()
 	for _, i := range has {
@@ -76,7 +78,8 @@ func (c *Cluster) WantOnly(key, value string, has, hasNot []int) {
 	}
 }
 
-// Check checks that the directory of node i, which must be stopped, has no problems.
+// Check runs skiff.Check on the directory of node i, which must be stopped. It fails the test if a
+// problem is not repairable.
 func (c *Cluster) Check(i int) skiff.CheckReport {
 	c.T.Helper()
 	report, err := skiff.Check(Context(c.T), c.DirOf(i))
@@ -95,7 +98,7 @@ func (c *Cluster) Identity(i int) string {
 	return string(data)
 }
 
-// RecoverFails checks that Recover refuses the directory of node i, which runs.
+// RecoverFails checks that Recover refuses the directory of node i, which must be running.
 func (c *Cluster) RecoverFails(i int) {
 	c.T.Helper()
 	if _, err := skiff.Recover(Context(c.T), c.DirOf(i)); !errors.Is(err, skiff.ErrInUse) {
@@ -103,7 +106,8 @@ func (c *Cluster) RecoverFails(i int) {
 	}
 }
 
-// MoveTo changes the addresses of the stopped nodes, and returns the moves.
+// MoveTo assigns new addresses to the nodes, which must be stopped. It returns a map from old to
+// new addresses.
 func (c *Cluster) MoveTo(next []string) map[string]string {
 	moves := map[string]string{}
 	for i, to := range next {
@@ -147,7 +151,8 @@ func (c *Cluster) WantStopped(i int) error {
 	return c.Node(i).Err()
 }
 
-// HandOver transfers leadership between two nodes the given number of times.
+// TransferBetween transfers leadership back and forth between nodes a and b, the given number of
+// times.
 func (c *Cluster) HandOver(a, b, times int) {
 	c.T.Helper()
 	for range times {
@@ -161,7 +166,8 @@ func (c *Cluster) HandOver(a, b, times int) {
 	}
 }
 
-// WantEverywhereBut checks that all nodes but one have a key.
+// WantEverywhereBut checks that the key exists on every running node, skipping the node numbered
+// not.
 func (c *Cluster) WantEverywhereBut(not int, key string) {
 	c.T.Helper()
 	for i := range c.Nodes {
@@ -173,7 +179,8 @@ func (c *Cluster) WantEverywhereBut(not int, key string) {
 	}
 }
 
-// WantNobodyLeads checks that the nodes do not elect a leader within a while.
+// WantNoLeaderAmong sleeps for 20 heartbeat timeouts, and then checks that none of the nodes knows
+// a leader.
 func (c *Cluster) WantNobodyLeads(nodes ...int) {
 	c.T.Helper()
 	time.Sleep(20 * c.Options.HeartbeatTimeout)

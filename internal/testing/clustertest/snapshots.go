@@ -11,7 +11,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// MarkersOnDemand disables automatic snapshots, and keeps almost no log entries after one.
+// ManualSnapshots disables automatic snapshots, and keeps only one trailing log entry after a
+// snapshot.
 func MarkersOnDemand(o *skiff.Options) {
 	o.SnapshotInterval = time.Hour
 	o.TrailingLogs = 1
@@ -27,7 +28,7 @@ func (c *Cluster) Snapshot(nodes ...int) {
 	}
 }
 
-// StoreModes lists the ways to store log and state.
+// StoreModes lists the storage configurations: the two Raft log stores, and in-memory.
 var StoreModes = []struct {
 	Name   string
 	Change func(*skiff.Options)
@@ -37,18 +38,19 @@ var StoreModes = []struct {
 	{"memory", func(o *skiff.Options) { o.InMemory = true }},
 }
 
-// NewMarkedCluster starts a cluster without automatic snapshots.
+// NewWithManualSnapshots starts a three-node cluster without automatic snapshots.
 func NewMarkedCluster(t *testing.T, mode func(*skiff.Options)) *Cluster {
 	return New(t, 3, func(o *skiff.Options) { MarkersOnDemand(o); mode(o) })
 }
 
-// Truncate takes snapshots on the nodes until their logs no longer have the earlier entries.
+// Truncate takes a snapshot on each of the nodes, which truncates their Raft logs.
 func (c *Cluster) Truncate(nodes ...int) {
 	c.T.Helper()
 	c.Snapshot(nodes...)
 }
 
-// LeaderAmong returns the leader of some connected nodes.
+// LeaderAmong waits until one of the nodes is the leader, and returns its number. The nodes must be
+// connected.
 func (c *Cluster) LeaderAmong(nodes ...int) int {
 	c.T.Helper()
 	ctx := Context(c.T)
@@ -65,7 +67,7 @@ func (c *Cluster) LeaderAmong(nodes ...int) int {
 	}
 }
 
-// WantOneState checks that a stopped node has only its current state on disk.
+// WantOneState checks that node i, which must be stopped, has exactly one state directory on disk.
 func (c *Cluster) WantOneState(i int) {
 	c.T.Helper()
 	states, err := filepath.Glob(filepath.Join(c.Dir, fmt.Sprint(i), "state", "state-*"))
@@ -74,7 +76,7 @@ func (c *Cluster) WantOneState(i int) {
 	}
 }
 
-// Fill writes incompressible data through node i.
+// Fill writes size bytes of incompressible data through node i, rounded down to 256 KiB.
 func (c *Cluster) Fill(i, size int) {
 	c.T.Helper()
 	const valueSize = 256 << 10
@@ -124,8 +126,8 @@ func (c *Cluster) WaitInstalled(i int) {
 	}
 }
 
-// Laggard is a cluster of three with a follower that is cut off, and lacks more than the others
-// have in their logs, so that it needs a snapshot transfer.
+// Laggard is a three-node cluster with one partitioned follower, Away. The other nodes have
+// truncated entries that Away lacks, so it needs a snapshot transfer.
 type Laggard struct {
 	*Cluster
 	Leader, Other, Away int

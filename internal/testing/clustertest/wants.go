@@ -49,7 +49,8 @@ func (c *Cluster) WantSameState() {
 		case err != nil:
 			c.T.Fatalf("checksum of node %d: %v", i, err)
 		case sum.Index > first.Index:
-			// This is the first node, or a write whose caller had given up was applied late.
+			// Either this is the first node, or an abandoned write was applied late. Start over
+			// with this checksum.
 			if first = sum; i > 0 {
 				i = -1
 			}
@@ -60,8 +61,8 @@ func (c *Cluster) WantSameState() {
 	}
 }
 
-// WantOneCluster waits until the running nodes are ready, checks that they are in one cluster, and
-// returns its id.
+// WantOneCluster waits until the running nodes are ready, checks that they have the same cluster
+// ID, and returns it.
 func (c *Cluster) WantOneCluster() (id string) {
 	c.T.Helper()
 	for i := range c.Nodes {
@@ -72,7 +73,7 @@ func (c *Cluster) WantOneCluster() (id string) {
 		if err := n.WaitReady(Context(c.T)); err != nil {
 			c.T.Fatalf("node %d is not ready: %v", i, err)
 		}
-		// The entry with the cluster's id is one of the first in the log.
+		// The cluster ID is in one of the first log entries.
 		if err := n.ReadConsensus(Context(c.T)); err != nil {
 			c.T.Fatalf("node %d: %v", i, err)
 		}
@@ -105,7 +106,8 @@ func (c *Cluster) WaitValue(node int, key []byte, value string) {
 	c.T.Fatal(context.Cause(ctx))
 }
 
-// WaitProblem waits until node i has found out why it cannot become a member.
+// WaitProblem waits until WaitReady fails on node i, and returns the error: the reason why the node
+// cannot become a member.
 func (c *Cluster) WaitProblem(i int) error {
 	c.T.Helper()
 	err := c.Node(i).WaitReady(Context(c.T))
@@ -115,7 +117,8 @@ func (c *Cluster) WaitProblem(i int) error {
 	return err
 }
 
-// Until polls a condition for which there is no event.
+// Until polls ok until it returns true, and fails the test after five minutes. Use it for
+// conditions that have no event.
 func Until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for ctx := Context(t); !ok(); time.Sleep(time.Millisecond) {
@@ -125,7 +128,7 @@ func Until(t testing.TB, what string, ok func() bool) {
 	}
 }
 
-// NextOf waits for the next event of a type.
+// NextOf returns the next event of type E, and discards events of other types.
 func NextOf[E skiff.Event](t testing.TB, s *skiff.Subscription) E {
 	t.Helper()
 	for {

@@ -19,19 +19,20 @@ type Open interface {
 	Transport(host string) skiff.Transport
 }
 
-// greedyRole is the role of greedy clients in a cluster with rights.
+// greedyRole is the role of greedy clients in a cluster with access control.
 const greedyRole = "greedy"
 
-// abuse is a way for clients to use more than a fair share of a cluster. The cluster must serve all
-// other clients meanwhile. To add one, write a function and list it in abuses.
+// abuse is a way for clients to use more than a fair share of a cluster. The cluster must keep
+// serving all other clients. To add an abuse, write a function and list it in abuses.
 type abuse struct {
 	name string
-	link nemesis.Link // the quality of all links meanwhile; zero: unchanged
-	// take runs until ctx ends. Its operations may fail.
+	link nemesis.Link // quality of all links during the abuse; zero: unchanged
+	// run generates the load. It must return when ctx is canceled. Its operations may fail.
 	take func(ctx context.Context, g *guest)
 }
 
-// Greedy returns the greedy clients, as faults of a cluster that is [Open].
+// Greedy returns one fault for each kind of greedy client. The faults need a cluster that
+// implements [Open].
 func Greedy() (faults []nemesis.Fault) {
 	for _, g := range abuses {
 		f := nemesis.Fault{
@@ -74,26 +75,26 @@ func (k abuse) begin(s *nemesis.Scene) (end func()) {
 	}
 }
 
-// guest is the host on which greedy clients run. Its methods may be called concurrently.
+// greedyHost is the host on which greedy clients run. Its methods may be called concurrently.
 type guest struct {
 	name    string
 	scene   *nemesis.Scene
 	open    Open
-	members []int // at the beginning
+	members []int // when the fault was injected
 	seed    uint64
 
 	mu      sync.Mutex
 	handles []*skiff.DB
-	conns   []net.Conn // that the nodes must close
+	conns   []net.Conn // abandoned connections, which the nodes must close
 }
 
 // rand returns the random source of one client.
 func (g *guest) rand(client int) *rand.Rand { return rand.New(rand.NewPCG(g.seed, uint64(client))) }
 
-// transport returns the guest's network.
+// transport returns the network as seen from this host.
 func (g *guest) transport() skiff.Transport { return g.open.Transport("greedy") }
 
-// dial returns a new handle that works until ctx ends, or nil if it cannot connect.
+// dial returns a new client that is bound to ctx, or nil if it cannot connect.
 func (g *guest) dial(ctx context.Context, transport skiff.Transport) *skiff.DB {
 	var addresses []string
 	for _, i := range g.members {

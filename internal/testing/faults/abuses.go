@@ -15,8 +15,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
 )
 
-// abuses lists all known ways to be greedy. Each does a limited amount of work, to keep tests
-// short, but holds its resources until the fault ends.
+// abuses lists all kinds of greedy clients. Each does a limited amount of work, to keep tests
+// short, but holds its resources until the fault is healed.
 var abuses = []abuse{
 	{name: "a large value is read by many at once", take: readLarge},
 	{name: "large batches", take: writeLarge},
@@ -151,7 +151,8 @@ func watchAll(ctx context.Context, g *guest) {
 	})
 }
 
-// copySlowly takes half a minute for each part of a copy, whose keys are written all the time.
+// readInitialSnapshotSlowly runs watchers that take 30 s for each chunk of their initial snapshot,
+// while another client overwrites the keys.
 func copySlowly(ctx context.Context, g *guest) {
 	db := g.dial(ctx, g.transport())
 	if db == nil {
@@ -192,8 +193,8 @@ func openSessions(ctx context.Context, g *guest) {
 	})
 }
 
-// writeAndEnd leaves sessions behind: the process of each client ends without Close, and the system
-// closes its connections.
+// writeAndExit leaks sessions: each client process exits without calling Close, and the OS closes
+// its connections.
 func writeAndEnd(ctx context.Context, g *guest) {
 	g.all(10, func(client int) {
 		for i := range 30 {
@@ -274,7 +275,7 @@ func flood(ctx context.Context, g *guest) {
 	})
 }
 
-// checkLarge makes small writes whose conditions are about large values.
+// checkLarge makes small writes with conditions on keys that have large values.
 func checkLarge(ctx context.Context, g *guest) {
 	const keys = 50
 	db := g.dial(ctx, g.transport())
@@ -321,7 +322,7 @@ func writeMany(ctx context.Context, g *guest) {
 	})
 }
 
-// writeIf makes writes, each on condition that many keys exist.
+// writeIf makes writes that are each conditional on the existence of many keys.
 func (g *guest) writeIf(ctx context.Context, db *skiff.DB, keys int) {
 	var conditions []skiff.Condition
 	for i := range keys {
@@ -353,7 +354,7 @@ func importMuch(ctx context.Context, g *guest) {
 	})
 }
 
-// askMuch sends requests that scan a node's whole state.
+// scanState sends requests that scan a node's whole state store.
 func askMuch(ctx context.Context, g *guest) {
 	db := g.dial(ctx, g.transport())
 	if db == nil {

@@ -7,18 +7,18 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
 )
 
-// availability measures how long clients wait for answers. It is safe for concurrent use.
+// availability measures how long clients go without a response. It is safe for concurrent use.
 type availability struct {
 	mu    sync.Mutex
-	waits map[*waiting]bool // of the running clients
+	waits map[*waiting]bool // one entry per running client
 }
 
-// waiting measures how long one client waits.
+// clientWait tracks how long one client goes without a response.
 type waiting struct {
 	name    string
 	roams   bool
-	since   time.Time     // time of the last answer
-	longest time.Duration // since reset
+	since   time.Time     // time of the last response
+	longest time.Duration // longest wait since the last reset
 }
 
 // enter adds a client.
@@ -40,7 +40,7 @@ func (s *availability) leave(w *waiting) {
 	delete(s.waits, w)
 }
 
-// served records an answer to a client.
+// served records that a client got a response.
 func (s *availability) served(w *waiting) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,7 +57,7 @@ func (s *availability) reset() {
 	}
 }
 
-// worst returns the longest wait among some clients, including waits that have not ended, and the
+// worst returns the longest wait among the selected clients, including ongoing waits, and that
 // client's name.
 func (s *availability) worst(of nemesis.Clients) (longest time.Duration, who string) {
 	s.mu.Lock()

@@ -19,8 +19,9 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Backups that are made while nodes, disks and links fail are restored beside the cluster. Each has what the cluster had at the
-// backup's version, with the version of each key.
+// Backups are taken while nodes, disks and links fail, and are restored to separate nodes. Each
+// backup must match the cluster's content at the backup's version, including the version of each
+// key.
 func TestBackupsUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -54,7 +55,7 @@ func TestBackupsUnderFaults(t *testing.T) {
 	})
 }
 
-// backups has the backups of a cluster, and its whole history.
+// backups records a cluster's backups and its complete change history.
 type backups struct {
 	t      *testing.T
 	db     *skiff.DB
@@ -80,7 +81,7 @@ func (b *backups) one(ctx context.Context) (k taken) {
 	return k
 }
 
-// take makes backups until ctx ends.
+// take makes backups until ctx is canceled.
 func (b *backups) take(ctx context.Context) {
 	for ctx.Err() == nil {
 		if k := b.one(ctx); k.err == nil {
@@ -93,7 +94,8 @@ func (b *backups) take(ctx context.Context) {
 	}
 }
 
-// watch records the history, and closes begun when it will miss no write.
+// watch records the history. It closes begun once the watch is established, after which it misses
+// no write.
 func (b *backups) watch(ctx context.Context, begun chan struct{}) {
 	after := skiff.Cursor("")
 	for ctx.Err() == nil {
@@ -112,7 +114,7 @@ func (b *backups) watch(ctx context.Context, begun chan struct{}) {
 	}
 }
 
-// awaitWatch waits until the history reaches all backups.
+// awaitWatch waits until the recorded history covers the version of the last backup.
 func (b *backups) awaitWatch() {
 	last := b.taken[len(b.taken)-1]
 	if last.err != nil {
@@ -129,7 +131,7 @@ func (b *backups) awaitWatch() {
 	}
 }
 
-// at returns what the history says of a version.
+// at replays the history up to a version, and returns the keys with their values and versions.
 func (b *backups) at(version uint64) map[string]string {
 	pairs := map[string]string{}
 	for _, commit := range b.commits {
@@ -153,7 +155,7 @@ func (b *backups) compare(k taken) {
 	}
 }
 
-// restored returns what a node that was restored from a backup has.
+// restored restores a backup to a new node, and returns its keys with their values and versions.
 func (b *backups) restored(file []byte) map[string]string {
 	const address = "/ip4/10.9.0.1/tcp/9163"
 	t := b.t

@@ -11,10 +11,12 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Bank has clients that transfer money between accounts. Each transfer writes a receipt. Audits
-// read all accounts on all nodes, through each kind of snapshot, also stale ones: the sum must
-// never change, and must agree with the receipts. In the end the receipt of each acknowledged
-// transfer must exist, and the receipt of a transfer that failed must not.
+// Bank is a workload whose clients transfer money between accounts. Each transfer also writes a
+// receipt.
+//
+// Audits read all accounts on any node, through each kind of read view, including stale views. The
+// total must never change, and the balances must agree with the receipts. At the end, each
+// acknowledged transfer must have a receipt, and each transfer reported as not applied must not.
 var Bank = Workload{"bank", func(s *scope) work {
 	return &bank{scope: s, receipts: map[string]outcome{}}
 }}
@@ -100,7 +102,7 @@ type transfer struct {
 	receipt          []byte
 }
 
-// make reads only the two accounts.
+// move performs the transfer. It reads only the two accounts involved.
 func (tr *transfer) make(tx keyTx) error {
 	from, err := balance(tx.Get(tr.b.account(tr.from)))
 	if err != nil {
@@ -113,8 +115,8 @@ func (tr *transfer) make(tx keyTx) error {
 	return tr.write(tx, from, to)
 }
 
-// level moves money from the richest account to the poorest. It finds them by a scan of all
-// accounts, and reads none by its key.
+// level moves money from the richest account to the poorest. It finds both by a range scan, without
+// point reads.
 func (tr *transfer) level(tx keyTx) error {
 	read, err := tr.b.look(tx, false)
 	if err != nil {

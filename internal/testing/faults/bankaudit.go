@@ -13,15 +13,16 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// accounts is the range of the accounts' keys, and books that of accounts and receipts.
+// accounts returns the key range of the accounts. books returns the range of accounts and receipts.
 func (b *bank) accounts() *util.Range { return util.BytesPrefix(b.key(accountPrefix)) }
 func (b *bank) books() *util.Range    { return util.BytesPrefix(b.key("")) }
 
-// books holds balances, with the transfers of all receipts that were read undone.
+// books is the result of an audit: the account balances after undoing the transfer of each receipt
+// that was read.
 type books struct {
 	balances [bankAccounts]int
 	receipts int
-	keys     int // of accounts and receipts
+	keys     int // number of accounts and receipts read
 }
 
 // readBooks reads accounts, and receipts if they are in the iterator's range. It releases the
@@ -46,8 +47,8 @@ func (b *bank) readBooks(it iterator.Iterator) (read books, err error) {
 	return read, it.Error()
 }
 
-// wrong returns an error unless the sum is the initial one. If all receipts were read, each account
-// must have its initial balance.
+// validate returns an error if the total differs from the initial total. If complete is set, all
+// receipts were read and undone, so each account must also have its initial balance.
 func (b books) wrong(complete bool) error {
 	sum := 0
 	for i, n := range b.balances {
@@ -62,11 +63,11 @@ func (b books) wrong(complete bool) error {
 	return nil
 }
 
-// maxReceipts is the number of receipts from which audits no longer read all of them.
+// maxReceipts is the number of receipts at which audits stop reading them.
 const maxReceipts = 1000
 
-// audit reads all accounts from one snapshot, on some node, in each way. Stale reads are fast, so
-// it repeats them: with many of them, one would see half a transfer if that were possible.
+// audit reads all accounts on a random node, once for each entry of audits. Stale reads are fast,
+// so it repeats them, which raises the chance of catching a partially applied transfer.
 func (b *bank) audit(cl *client) {
 	ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 	defer cancel()
@@ -125,7 +126,7 @@ var audits = []struct {
 	}},
 }
 
-// look reads all accounts, and optionally all receipts, by one iterator.
+// scan reads all accounts with one iterator, and also all receipts if complete is set.
 func (b *bank) look(r keyReader, complete bool) (books, error) {
 	if complete {
 		return b.readBooks(r.NewIterator(b.books()))
@@ -133,7 +134,8 @@ func (b *bank) look(r keyReader, complete bool) (books, error) {
 	return b.readBooks(r.NewIterator(b.accounts()))
 }
 
-// compare reads the accounts of one snapshot by an iterator and by Get, and compares the values.
+// compare reads the accounts of one snapshot both with an iterator and with Get, and compares the
+// values.
 func (b *bank) compare(r keyReader, complete bool) (books, error) {
 	read, err := b.look(r, false)
 	if err != nil {
@@ -154,8 +156,8 @@ func (b *bank) compare(r keyReader, complete bool) (books, error) {
 	return read, nil
 }
 
-// check compares the receipts on each member with the outcomes of the transfers, and audits the
-// accounts in each way.
+// check compares the receipts on each member with the outcomes of the transfers, and runs all
+// audits.
 func (b *bank) check(ctx context.Context) {
 	b.t.Helper()
 	b.everywhere(func(node int, db *skiff.DB) {

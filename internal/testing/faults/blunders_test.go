@@ -21,12 +21,13 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// blunder is an operator's mistake with a whole cluster, after which the cluster may be unable to
+// operatorError is an operator's mistake that affects a whole cluster, and may leave it unable to
 // continue. If acknowledged writes are lost, the nodes must report that.
 type blunder struct {
 	name string
 	do   func(t *testing.T, c *skifftest.Cluster)
-	// back means that no node can detect the loss, so the cluster continues with the old state.
+	// undetectable means that no node can detect the loss, so the cluster continues without the
+	// lost writes.
 	back bool
 }
 
@@ -69,7 +70,7 @@ var blunders = []blunder{
 		replaceDisks(c, c.Wipe, 1)
 	}},
 	{name: "all disks are emptied, and a client goes on", back: true, do: func(t *testing.T, c *skifftest.Cluster) {
-		time.Sleep(time.Second) // a client learns the id of a new cluster within a moment
+		time.Sleep(time.Second) // lets the client learn the ID of the new cluster
 		replaceDisks(c, func(i int) { foundAnew(c, i) }, 0, 1, 2)
 		if _, err := c.Client().Get([]byte("old0"), nil); !errors.Is(err, skiff.ErrPeerRefused) {
 			t.Errorf("a client takes another cluster for its own: %v", err)
@@ -143,14 +144,16 @@ func replaceDisks(c *skifftest.Cluster, how func(i int), nodes ...int) {
 	}
 }
 
-// foundAnew empties the disk of a node, and starts it as one that founds a cluster with the others.
+// wipeAndBootstrap wipes a node's disk, and starts the node with options to bootstrap a cluster
+// with the other nodes.
 func foundAnew(c *skifftest.Cluster, i int) {
 	c.Wipe(i)
 	// The start may fail.
 	_ = c.RestartWith(i, func(o *skiff.Options) { o.Peers, o.Join = others(c, i), nil })
 }
 
-// setClocks sets the clocks of all nodes, and restarts them one after the other, as one does after mending a clock.
+// setClocks sets the clocks of all nodes, and does a rolling restart, as an operator would after
+// correcting a clock.
 func setClocks(c *skifftest.Cluster, ahead time.Duration) {
 	for _, i := range c.Members() {
 		c.SetClock(i, ahead)
@@ -197,8 +200,8 @@ func TestOperatorMistakes(t *testing.T) {
 	}
 }
 
-// complaints records whether a node has logged that it has diverged, or that there is more than one
-// cluster.
+// divergenceLog is a log handler that records whether any node has logged ErrDiverged or
+// ErrPeersDisagree.
 type complaints struct {
 	slog.Handler
 	found atomic.Bool
@@ -262,8 +265,8 @@ func wantOneState(t *testing.T, c *skifftest.Cluster) (lost bool) {
 	return lost
 }
 
-// After older copies of all disks were put back, the cluster goes on in another history. Whoever follows it
-// notices that, also if the cluster has taken more writes than it has lost.
+// After all disks are rolled back, the cluster continues with a different history. Watches, caches
+// and mirrors detect that, even if the cluster has since accepted more writes than it lost.
 func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)

@@ -2,9 +2,10 @@ package faults_test
 
 import "slices"
 
-// Several workloads notice a broken guarantee, and any can be the first.
+// Several workloads can detect the same broken guarantee, and any of them may report it first.
 const (
-	// lostWrite matches the errors for an acknowledged write that is gone, or was never there.
+	// lostWrite matches the failures reported for an acknowledged write that was lost or never
+	// stored.
 	lostWrite = `not linearizable|incompatible order|G-single|sets: lost|was acknowledged|as somebody was told|` +
 		`not all answers are the same|has version|is lost|that the cluster does not have|does not have that entry|after the latest one`
 	earlyEnd   = `two have the lock|has lived for`

@@ -14,9 +14,11 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// The checkers accept correct histories, and find the errors in all others.
+// These tests verify that the checkers accept correct histories and report the anomalies in
+// incorrect histories.
 
-// wantFound fails the test unless there are errors that all contain want, or none if want is empty.
+// wantFound checks that found is not empty and that each entry contains want. If want is "", found
+// must be empty. Empty entries are ignored.
 func wantFound(t *testing.T, want string, found ...string) {
 	t.Helper()
 	found = slices.DeleteFunc(found, func(s string) bool { return s == "" })

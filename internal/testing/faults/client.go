@@ -12,18 +12,19 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// client runs one operation after the other.
+// client is a simulated client that runs operations sequentially.
 type client struct {
 	nodes Nodes
 	id    int // unique within the workload
-	home  int // the member that it uses, if that is up; every third client uses all nodes
+	home  int // preferred member; every third client uses all nodes instead
 	rnd   *rand.Rand
 
-	leases bool // it may use lease reads
-	sticks bool // it uses a single node for some operations
+	leases bool // may use lease reads
+	sticks bool // is pinned to one node for some operations
 
-	// served tells how long the client has waited. Load calls it after each operation that was answered,
-	// and the client itself when a long one brings something.
+	// served records that the client got a response, for the availability check. Load calls it
+	// after each step with a response. A long operation, such as a watch, calls it whenever it
+	// receives data.
 	served func()
 }
 
@@ -38,7 +39,7 @@ func (cl *client) db() *skiff.DB {
 	return handle(cl.nodes, cl.home)
 }
 
-// fresh turns some reads of a handle into lease reads, which have the same guarantee.
+// maybeLease randomly switches db to lease reads, if enabled. Lease reads are linearizable too.
 func (cl *client) fresh(db *skiff.DB) *skiff.DB {
 	if cl.leases && cl.rnd.IntN(2) == 0 {
 		return db.WithConsistency(skiff.LeaseReads)
@@ -46,7 +47,7 @@ func (cl *client) fresh(db *skiff.DB) *skiff.DB {
 	return db
 }
 
-// anyDB returns a handle on a random member, or on all nodes. A client that may use all nodes
+// anyDB returns either a random member's DB or the client that uses all nodes. A roaming client
 // always gets the latter.
 func (cl *client) anyDB() *skiff.DB {
 	if cl.roams() || cl.rnd.IntN(4) == 0 {
@@ -55,7 +56,8 @@ func (cl *client) anyDB() *skiff.DB {
 	return handle(cl.nodes, cl.rnd.IntN(100))
 }
 
-// handle returns a handle on the member with number home, or on the next one that is up.
+// handle returns the DB of the member at index home, modulo the number of members, or of the next
+// member that is up. If all are down, it returns the client that uses all nodes.
 func handle(nodes Nodes, home int) *skiff.DB {
 	members := nodes.Members()
 	for i := range members {
@@ -66,8 +68,8 @@ func handle(nodes Nodes, home int) *skiff.DB {
 	return nodes.Client()
 }
 
-// patience returns the context of an operation. Some operations get a short timeout, so that they
-// are cancelled at any point.
+// opContext returns the context for one operation. Some operations get a short random timeout, so
+// that cancellation is tested at every stage.
 func (cl *client) patience() (context.Context, context.CancelFunc) {
 	d := 10 * time.Second
 	switch cl.rnd.IntN(30) {

@@ -1,11 +1,12 @@
-// Package faults tests a cluster under faults: clients read and write while a nemesis injects
-// faults, and the history of what they observed is checked.
+// Package faults runs Jepsen-style tests: clients read and write while a nemesis injects faults,
+// and the recorded history is checked.
 //
-// A [Workload] defines what clients do. Each workload has keys of its own, so that all of them can
-// run at the same time on one cluster ([Load]). [Run] does so, with the faults of package nemesis,
-// on any [Cluster]: nodes in this process, or separate processes. It proceeds in rounds. At the end
-// of each round all faults are healed, the histories are checked and dropped, and the replicas are
-// compared.
+// A [Workload] defines what clients do. Each workload uses its own keys, so all workloads can run
+// on one cluster at the same time ([Load]). [Run] combines them with the faults of package nemesis
+// on any [Cluster], whose nodes may run in this process or in separate processes.
+//
+// Run proceeds in rounds. At the end of each round it heals all faults, checks and discards the
+// histories, and compares the replicas.
 package faults
 
 import (
@@ -19,12 +20,11 @@ type Nodes interface {
 	// Members returns the members of the cluster, in ascending order.
 	Members() []int
 
-	// DB returns a handle that uses only node i, or nil while the node is down or not a member.
-	// After a restart the node has another handle. The cluster owns it.
+	// DB returns a handle that uses only node i, or nil while the node is down or not a member. A
+	// restarted node has a new handle. The cluster owns the handle.
 	DB(i int) *skiff.DB
 
-	// Client returns a handle of a client outside the cluster, which may use all nodes. The cluster
-	// owns it.
+	// Client returns an external client that may use all nodes. The cluster owns the client.
 	Client() *skiff.DB
 }
 

@@ -16,11 +16,12 @@ import (
 	"github.com/skiffdb/skiff/table"
 )
 
-// Counters are incremented by each kind of conditional write, by transactions, which retry on a
-// conflict, and by the group commit of table.Update. In the end each step of a counter must belong
-// to exactly one client that got an acknowledgement, or to one with an unknown outcome. An
-// increment that was applied twice, or that was applied and then reported as a conflict because it
-// was repeated, leaves a step without an owner.
+// Counters is a workload that increments counters with each kind of conditional write, with
+// transactions that retry on a conflict, and with the group commit of table.Update.
+//
+// At the end, each step of a counter from n to n+1 must be explained by exactly one acknowledged
+// increment, or by an increment with an unknown outcome. An unexplained step means that an
+// increment was applied twice, or that it was applied and its retry was reported as a conflict.
 var Counters = Workload{"counters", func(s *scope) work {
 	c := &counters{scope: s}
 	for range counterKinds {
@@ -58,7 +59,8 @@ var counterKinds = []struct {
 		}
 		return db.WriteIf(ctx, &b, conditions...)
 	}},
-	// The extension stores the value too, like the cursor of an extension that copies data.
+	// This counter is also stored in an extension's key space, like the cursor of an extension that
+	// copies data.
 	{cursorCounter, func(ctx context.Context, db *skiff.DB, key []byte, n int, _ uint64) (uint64, error) {
 		var b leveldb.Batch
 		b.Put(key, fmt.Append(nil, n+1))
@@ -85,7 +87,7 @@ var counterKinds = []struct {
 		}
 		return 0, tr.Commit()
 	}},
-	{name: tableCounter}, // reads the counter by itself, see incrementInGroup
+	{name: tableCounter}, // reads the counter itself; see incrementInGroup
 }
 
 const cursorCounter, tableCounter = "cursor", "table"
@@ -116,7 +118,7 @@ func (c *counters) client(cl *client) (step func()) {
 
 func (c *counters) counter(kind int) []byte { return c.key(counterKinds[kind].name) }
 
-// increment retries on conflicts, until the increment is applied or ends with another error.
+// increment retries on conflicts, until the increment is applied or fails with another error.
 func (c *counters) increment(cl *client, kind int) {
 	ctx, cancel := cl.patience()
 	defer cancel()
@@ -140,8 +142,9 @@ func (c *counters) increment(cl *client, kind int) {
 
 var errDeclined = errors.New("declined")
 
-// incrementInGroup makes concurrent calls of one table's Update, each with its own timeout. Some of
-// their functions fail, and must be left out. JSON stores the number as the other kinds do.
+// incrementInGroup calls Update on one table concurrently, each call with its own timeout. Some
+// update functions return an error, and their changes must not be committed. The table's JSON
+// encoding of the number matches the format of the other counters.
 func (c *counters) incrementInGroup(cl *client, kind int) {
 	counters := table.New[string, int](cl.db(), c.prefix)
 	var calls sync.WaitGroup
@@ -151,7 +154,7 @@ func (c *counters) incrementInGroup(cl *client, kind int) {
 		declines := cl.rnd.IntN(8) == 0
 		calls.Go(func() {
 			defer cancel()
-			step := 0 // of the function's last run, the only one that can be applied
+			step := 0 // result of the function's last run, the only run that can be applied
 			n, err := counters.Update(ctx, tableCounter, func(n int, _ bool) (int, error) {
 				if declines {
 					return n + 1, errDeclined
@@ -212,7 +215,8 @@ func (c *counters) check(ctx context.Context) {
 	})
 }
 
-// compareCursor compares the counter in the users' keys with its copy in the extension's.
+// compareCursor compares the counter in the user key space with its copy in the extension's key
+// space.
 func (c *counters) compareCursor(ctx context.Context, db *skiff.DB) error {
 	return db.View(ctx, func(tx *skiff.Tx) error {
 		key := c.key(cursorCounter)
@@ -228,8 +232,9 @@ func (c *counters) compareCursor(ctx context.Context, db *skiff.DB) error {
 	})
 }
 
-// checkCounter returns an error for each step up to n that no client can have made, and for each
-// acknowledged one beyond n.
+// checkCounter checks a counter whose final value is n. It reports steps up to n that no client can
+// have made, acknowledged steps beyond n, steps acknowledged twice, and versions that do not
+// increase.
 func checkCounter(steps map[int]*counterStep, n int, version uint64) (wrong []string) {
 	report := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
 	last := uint64(0)

@@ -10,8 +10,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// crashedClient is the transport of a process that ends without closing its handle. From then on nothing
-// that the handle sends leaves the process.
+// crashedClient is the transport of a client process that exits without closing its DB. After exit,
+// nothing that the DB sends reaches the network.
 type crashedClient struct {
 	skiff.Transport
 
@@ -36,7 +36,7 @@ func (m *crashedClient) Dial(ctx context.Context, address multiaddr.Multiaddr) (
 	return c, nil
 }
 
-// end ends the process. The system closes its connections.
+// exit simulates the exit of the process: the OS closes its connections.
 func (m *crashedClient) end() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -7,18 +7,19 @@ import (
 	"strings"
 )
 
-// dependency is a set of reasons why one transaction must precede another.
+// dependency is a bit set of the reasons why a transaction A must precede a transaction B.
 type dependency uint8
 
 const (
-	writeWrite dependency = 1 << iota // the other appended after its append
-	writeRead                         // the other read its append as the last element
-	readWrite                         // it did not read an append of the other
-	realTime                          // it had returned before the other was called
+	writeWrite dependency = 1 << iota // B appended after A's append
+	writeRead                         // B read A's append as the last element
+	readWrite                         // A's read did not include B's append
+	realTime                          // A returned before B was called
 )
 
-// cycleKinds are Adya's names for cycles, the most severe first. A cycle of a kind has one edge of
-// type one, and all its other edges are among the types in other.
+// cycleKinds lists Adya's classes of dependency cycles, the most severe first. A cycle belongs to a
+// class if one edge has the type in the field one, and all remaining edges have types in the field
+// other.
 var cycleKinds = []struct {
 	name       string
 	one, other dependency
@@ -33,9 +34,10 @@ var cycleKinds = []struct {
 	{"G2 in real time", readWrite, math.MaxUint8},
 }
 
-// dependencies is a graph whose edges lead from a transaction to those that it must precede.
+// dependencies is a graph with an edge from each transaction to the transactions that it must
+// precede.
 type dependencies struct {
-	edges []map[int]dependency // from each node
+	edges []map[int]dependency // outgoing edges, by node
 }
 
 func newDependencies(nodes int) *dependencies {
@@ -58,7 +60,8 @@ func (g *dependencies) add(from, to int, why dependency) {
 	g.edges[from][to] |= why
 }
 
-// cycles returns a description of one cycle of the most severe kind, or nothing.
+// cycles returns a description of one cycle of the most severe class, or nil if the graph is
+// acyclic.
 func (g *dependencies) cycles(describe func(int) string) []string {
 	for _, kind := range cycleKinds {
 		component := g.components(kind.one | kind.other)
@@ -76,7 +79,7 @@ func (g *dependencies) cycles(describe func(int) string) []string {
 	return nil
 }
 
-// tell formats a path.
+// format formats a path for a failure message.
 func (g *dependencies) tell(path []int, describe func(int) string) string {
 	var b strings.Builder
 	for i, node := range path {
@@ -98,7 +101,7 @@ func (d dependency) String() string {
 	return "(" + strings.Join(names, " ") + ")"
 }
 
-// path returns a shortest path along edges of certain kinds, or nil.
+// path returns a shortest path that uses only edges of the given kinds, or nil.
 func (g *dependencies) path(from, to int, kinds dependency) []int {
 	before := map[int]int{from: from}
 	for queue := []int{from}; len(queue) > 0; queue = queue[1:] {
@@ -122,8 +125,8 @@ func (g *dependencies) path(from, to int, kinds dependency) []int {
 	return nil
 }
 
-// components returns the strongly connected component of each node, along edges of certain kinds,
-// by Tarjan's algorithm. Two nodes are on a cycle if they have the same number.
+// components returns the ID of each node's strongly connected component, using Tarjan's algorithm
+// on the edges of the given kinds. Two nodes with the same ID are on a cycle.
 func (g *dependencies) components(kinds dependency) []int {
 	t := &tarjan{g: g, kinds: kinds, visit: make([]int, len(g.edges)), low: make([]int, len(g.edges)), component: make([]int, len(g.edges))}
 	for node := range g.edges {

@@ -42,8 +42,8 @@ func (l *logs) options(seed uint64, more []skifftest.Option) []skifftest.Option 
 	}))
 }
 
-// newBubbleCluster is newCluster for a bubble of testing/synctest. Its links have a delay, because
-// otherwise no time would pass while a node retries something.
+// newBubbleCluster is newCluster for a synctest bubble. Its links have a delay, because otherwise
+// time would not advance while a node retries in a loop.
 func newBubbleCluster(t testing.TB, seed uint64, more ...skifftest.Option) cluster {
 	t.Helper()
 	c := newCluster(t, seed, more...)
@@ -52,7 +52,7 @@ func newBubbleCluster(t testing.TB, seed uint64, more ...skifftest.Option) clust
 	return c
 }
 
-// RestartFounding implements nemesis.Misled.
+// RestartBootstrapping implements nemesis.Misconfigurer.
 func (c cluster) RestartFounding(i int, others []int) {
 	err := c.RestartWith(i, func(o *skiff.Options) {
 		o.Peers, o.Join, o.AwaitJoin = nil, nil, false
@@ -63,7 +63,7 @@ func (c cluster) RestartFounding(i int, others []int) {
 	c.t.Logf("node %d founds a cluster with %v: %v", i, others, err)
 }
 
-// RestartSlower implements nemesis.Misled.
+// RestartSlower implements nemesis.Misconfigurer.
 func (c cluster) RestartSlower(i, times int) {
 	err := c.RestartWith(i, func(o *skiff.Options) { o.HeartbeatTimeout *= time.Duration(times) })
 	if err != nil {
@@ -83,8 +83,8 @@ func (c cluster) Heal() {
 	c.Degrade(nemesis.Link{})
 }
 
-// All workloads tolerate each single fault, and greedy clients do not block others. Each run covers only
-// one of the faults, and scripts/deep all of them.
+// All workloads tolerate each single fault, and greedy clients do not block other clients. A normal
+// run picks one fault at random; scripts/deep runs all faults.
 func TestSingleFaults(t *testing.T) {
 	t.Parallel()
 	all := chosen()
@@ -116,8 +116,8 @@ func TestAllFaults(t *testing.T) {
 	})
 }
 
-// All faults, in a bubble of testing/synctest. Time only passes while all goroutines wait, so a
-// busy machine causes no timeouts, and a minute takes seconds.
+// All workloads tolerate all faults in a synctest bubble. Time advances only while all goroutines
+// are blocked, so a busy machine causes no timeouts, and a simulated minute takes seconds.
 func TestAllFaultsInABubble(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -128,8 +128,8 @@ func TestAllFaultsInABubble(t *testing.T) {
 	})
 }
 
-// All faults with TLS, certificates that are replaced all the time, and clients that try what they have
-// no right to.
+// All workloads tolerate all faults with TLS, while certificates are rotated continuously and
+// clients attempt operations without permission.
 func TestAllFaultsWithTLS(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -172,9 +172,9 @@ func chosen() []nemesis.Fault {
 const (
 	// rest is the longest pause of clients in a bubble.
 	rest = 200 * time.Millisecond
-	// maxWait is the longest time that a client may be without an answer there. It is longer than a
-	// client's pause plus an election, and than the time in which a client leaves two nodes that
-	// stand still, one after the other, 1.5 s each.
+	// maxWait is the longest time that a client may go without a response in a bubble. It exceeds a
+	// client's pause plus an election. It also exceeds the time that a client needs to fail over
+	// from two unresponsive nodes in sequence, 1.5 s each.
 	maxWait = 5 * time.Second
 )
 

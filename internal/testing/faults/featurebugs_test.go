@@ -1,6 +1,7 @@
 package faults_test
 
-// featureBugs break what is built on the log: watches, leases, locks, and replication between sites.
+// featureBugs break the features built on the Raft log: watches, leases, locks, and replication
+// between sites.
 var featureBugs = []bug{
 	{
 		name: "a watch skips a commit when it goes on",

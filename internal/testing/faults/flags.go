@@ -15,7 +15,7 @@ var (
 	durationFlag = flag.Duration("faults.duration", 0, "how long a test goes on with faults; 0: a moment")
 )
 
-// Seed returns the value of -faults.seed, or a random one.
+// Seed returns the value of -faults.seed, or a random seed if the flag is 0.
 func Seed() uint64 {
 	if *seedFlag != 0 {
 		return *seedFlag
@@ -39,8 +39,8 @@ func Duration(d time.Duration) time.Duration {
 	return d
 }
 
-// TellRepeat logs the command that repeats a failed test. The repetition is not exact, because
-// timing differs.
+// LogRepeatCommand logs the command that repeats the test, if the test has failed. The repetition
+// is not exact, because timing differs.
 func TellRepeat(t testing.TB, seed uint64, d time.Duration) {
 	t.Helper()
 	if t.Failed() {

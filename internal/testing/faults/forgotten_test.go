@@ -16,10 +16,10 @@ import (
 
 var forgetful = flag.Int("faults.forgetful", 10, "how often a majority continues without writes that it has forgotten")
 
-// Older copies of two disks are put back, and these nodes continue with other writes. Then all nodes
-// are killed and restarted, before anybody has repaired the third one. The majority remains the
-// cluster, whoever is elected first, and has the last acknowledged write. The third node reports that
-// it has diverged, and is repaired by emptying its directory.
+// Two of three disks are rolled back, and those two nodes accept new writes. Then all nodes are
+// killed and restarted before the third node is repaired. Regardless of which node is elected
+// first, the two nodes remain the cluster and keep the last acknowledged write. The third node
+// reports ErrDiverged, and is repaired by wiping its directory.
 func TestMajorityForgetsWrites(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -27,7 +27,7 @@ func TestMajorityForgetsWrites(t *testing.T) {
 		t.Run(fmt.Sprint(round), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := skifftest.New(t, 3)
-				if round%2 > 0 { // answers arrive later than a member waits for them
+				if round%2 > 0 { // responses arrive after the member has stopped waiting
 					c.SetLinks(skifftest.Link{Delay: 20 * time.Millisecond})
 				}
 				forgetWrites(t, c)
@@ -83,13 +83,13 @@ func forgetWrites(t *testing.T, c *skifftest.Cluster) {
 	case <-c.Node(third).Done():
 	case <-time.After(30 * time.Second):
 	}
-	// A crash may have set the third node's state back to before the others differ. Then it is one of
-	// them again.
+	// A crash may have reset the third node's state to a point before the histories diverge. In
+	// that case it rejoins normally.
 	diverged := c.Node(third).Err()
 	if diverged != nil && !errors.Is(diverged, skiff.ErrDiverged) {
 		t.Errorf("node %d has ended: %v", third, diverged)
 	}
-	c.WaitReady() // the others
+	c.WaitReady() // waits for the other two nodes
 	for _, i := range c.Members() {
 		if i == third {
 			continue

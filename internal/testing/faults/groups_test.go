@@ -14,7 +14,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Two groups share the ports of three machines. While one has faults, no write fails in the other, and none has to wait.
+// Two Raft groups share the ports of three machines. Faults in one group neither fail nor delay
+// writes in the other group.
 func TestWritesBesideFaultyGroup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -32,7 +33,7 @@ func TestWritesBesideFaultyGroup(t *testing.T) {
 	})
 }
 
-// All workloads run in one group, while the other one has faults and greedy clients.
+// All workloads run in one group, while the other group suffers faults and greedy clients.
 func TestWorkloadsBesideFaultyGroup(t *testing.T) {
 	t.Parallel()
 	faults.OnlyForLong(t)
@@ -46,7 +47,7 @@ func TestWorkloadsBesideFaultyGroup(t *testing.T) {
 				s.System = faulty
 				return begin(s)
 			}
-			if f.Kind != nemesis.OnNetwork { // the groups have the same links
+			if f.Kind != nemesis.OnNetwork { // the groups share their links
 				all = append(all, f)
 			}
 		}
@@ -58,8 +59,8 @@ func TestWorkloadsBesideFaultyGroup(t *testing.T) {
 	})
 }
 
-// All workloads run in two groups at the same time, while their machines, the network between them and the nodes of one group
-// have all faults.
+// All workloads run in two groups at the same time, while all faults are injected into the shared
+// machines, the network, and the nodes of one group.
 func TestAllFaultsInTwoGroups(t *testing.T) {
 	t.Parallel()
 	faults.OnlyForLong(t)
@@ -104,11 +105,11 @@ func twoGroups(t *testing.T, seed uint64, more ...skifftest.Option) (faulty, hea
 		o.InactivityTimeout = 2 * time.Second
 	}))
 	groups := skifftest.NewGroups(t, 3, []string{"faulty", "healthy"}, options...)
-	groups[0].SetLinks(skifftest.Link{Delay: 100 * time.Microsecond}) // or no time would pass while a node retries something
+	groups[0].SetLinks(skifftest.Link{Delay: 100 * time.Microsecond}) // lets time advance during retries
 	return groups[0], groups[1]
 }
 
-// faultsOf returns faults that hit one group, and not its machines.
+// faultsOf returns faults that affect only one group, not the machines that it shares.
 func faultsOf(c *skifftest.Cluster) (all []nemesis.Fault) {
 	for _, f := range []struct {
 		name  string

@@ -14,8 +14,9 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// halfOpen is a transport for clients that vanish at any point. On each connection it sends and reads
-// only a limited number of bytes, and it never closes the connection. The node must.
+// halfOpen is a transport that simulates clients which vanish at an arbitrary point. Each
+// connection sends and reads only a limited number of bytes, and is never closed by the client. The
+// node must close it.
 type halfOpen struct {
 	skiff.Transport
 	g            *guest
@@ -37,13 +38,13 @@ func (r halfOpen) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Co
 // halfOpenConn is a connection of a halfOpen transport.
 type halfOpenConn struct {
 	net.Conn
-	sends  int // left; used by one writer at a time
-	reads  int // left; used by one reader at a time
+	sends  int // bytes left to send; used by one writer at a time
+	reads  int // bytes left to read; used by one reader at a time
 	closed chan struct{}
 	once   sync.Once
 }
 
-// Write implements net.Conn. It discards what exceeds the limit, and reports success.
+// Write implements net.Conn. It discards the bytes beyond the limit, and reports success.
 func (c *halfOpenConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b[:min(len(b), c.sends)])
 	c.sends -= n
@@ -64,7 +65,7 @@ func (c *halfOpenConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close implements net.Conn. It ends the client's reads, but leaves the connection open.
+// Close implements net.Conn. It unblocks the client's reads, but leaves the connection open.
 func (c *halfOpenConn) Close() error {
 	c.once.Do(func() {
 		close(c.closed)
@@ -83,8 +84,8 @@ func (g *guest) leaveOpen(c net.Conn) {
 	g.conns = append(g.conns, c)
 }
 
-// leave closes all handles, and waits until the nodes have closed the connections that were left
-// open.
+// cleanup closes all clients, and checks that the nodes close the abandoned connections within
+// maxHold.
 func (g *guest) leave() {
 	for _, db := range g.handles {
 		_ = db.Close() // the cluster may have closed it

@@ -68,8 +68,8 @@ var viewKinds = []func(db *skiff.DB, v *views) (*heldView, error){
 
 func (v *views) slice() *util.Range { return util.BytesPrefix(v.key("")) }
 
-// holdHalfWay returns an iterator that stands in the middle of its range, on a snapshot that has
-// been released. Each read continues from there.
+// holdHalfWay returns an iterator that is positioned in the middle of its range, and whose snapshot
+// has been released. Each read continues from that position.
 func holdHalfWay(db *skiff.DB, v *views) (*heldView, error) {
 	s, err := db.GetSnapshot()
 	if err != nil {
@@ -127,8 +127,8 @@ func readValues(r keyReader, slice *util.Range) ([]pair, error) {
 	return pairs, err
 }
 
-// checkView returns why the content of a view cannot be the state at one log index, or "". A stale
-// view may be empty, which was the state before the first write.
+// checkView returns the reason why a view's content cannot be the state at a single log index, or
+// "" if it can. A stale view may be empty, which is the state before the first write.
 func checkView(pairs []pair, prefix string, stale bool) string {
 	if stale && len(pairs) == 0 {
 		return ""

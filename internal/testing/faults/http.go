@@ -21,15 +21,16 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
-// HTTP has clients that speak only HTTP, see package web. What they read and write is linearizable. Each watcher gets each change once, in
-// order, and goes on by the id of its last event, at any node.
+// HTTP is a workload whose clients use only the HTTP API of package web. Their reads and writes
+// must be linearizable. Each watcher resumes on any node with the ID of its last event, and must
+// receive each change exactly once, in order.
 var HTTP = Workload{"http", func(s *scope) work {
 	return &overHTTP{registers: &registers{scope: s, versions: map[string]uint64{}}}
 }}
 
 type overHTTP struct {
 	*registers
-	watchers []*eventReader // each is used by its client only, until that has stopped
+	watchers []*eventReader // each is used only by its client, until the clients stop
 }
 
 func (h *overHTTP) client(c *client) (step func()) {
@@ -40,17 +41,18 @@ func (h *overHTTP) client(c *client) (step func()) {
 		ctx, cancel := c.patience()
 		defer cancel()
 		if c.rnd.IntN(8) == 0 {
-			_ = w.follow(ctx, c.anyDB(), 0) // it records the result
+			_ = w.follow(ctx, c.anyDB(), 0) // follow records the result
 			return
 		}
 		cl.step(ctx)
 	}
 }
 
-// httpClient is a client of registers.
+// httpClient runs the operations of the Registers workload over HTTP.
 type httpClient struct{ *registerClient }
 
-// answerOf returns the status, the body and the version of an answer.
+// request serves one HTTP request from db, and returns the response's status, body and version
+// (ETag).
 func (cl *httpClient) answerOf(ctx context.Context, db *skiff.DB, method, path, body, condition string) (status int, content string, version uint64) {
 	r := httptest.NewRequestWithContext(ctx, method, "http://localhost"+path, strings.NewReader(body))
 	switch condition {
@@ -107,12 +109,12 @@ func (cl *httpClient) read(ctx context.Context, key int, path string) {
 	cl.r.learn(value, version)
 }
 
-// send sends a write, and asks for its result if that is not known.
+// send sends a write. If the outcome is unknown, it tries to resolve it through /outcome.
 func (cl *httpClient) send(ctx context.Context, method, path, value, condition string) error {
 	status, body, version := cl.answerOf(ctx, cl.db(), method, path, value, condition)
 	if status == http.StatusGatewayTimeout {
 		var unknown struct{ Token string }
-		_ = json.Unmarshal([]byte(body), &unknown) // without a token, the next answer says so
+		_ = json.Unmarshal([]byte(body), &unknown) // without a token, the next request fails
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer cancel()
 		result, text, _ := cl.answerOf(ctx, cl.anyDB(), http.MethodGet, "/outcome/"+unknown.Token, "", "")
@@ -139,7 +141,7 @@ func (cl *httpClient) send(ctx context.Context, method, path, value, condition s
 	return cl.failure(status, body)
 }
 
-// failure returns the error that a Go client would have got.
+// failure maps an HTTP status to the error that a Go client would have received.
 func (cl *httpClient) failure(status int, body string) error {
 	switch status {
 	case http.StatusPreconditionFailed:
@@ -158,19 +160,20 @@ func (cl *httpClient) failure(status int, body string) error {
 // eventReader reads server-sent events.
 type eventReader struct {
 	*httpClient
-	last  string          // id of an event
-	since uint64          // it has seen all changes after this version
-	at    uint64          // and has everything up to here
-	seen  map[string]bool // values
+	last  string          // ID of the last event
+	since uint64          // the reader has seen every change in (since, at]
+	at    uint64          // version up to which the reader is in sync
+	seen  map[string]bool // values received so far
 
-	page map[string]string // what a page shows that follows docs/http.md: values by key
+	page map[string]string // values by key, as in a web page written per docs/http.md
 }
 
-// follow reads events for a while, or until it has everything up to a version.
+// follow reads events until the reader is in sync up to version until. If until is 0, it reads for
+// a short time.
 func (w *eventReader) follow(ctx context.Context, db *skiff.DB, until uint64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	if until == 0 {
-		ctx, cancel = context.WithTimeout(ctx, time.Second) // where nothing changes, the next event can take ten
+		ctx, cancel = context.WithTimeout(ctx, time.Second) // if idle, the next event can take 10 s
 	}
 	in, out := io.Pipe()
 	r := httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/watch?state&prefix="+url.QueryEscape(string(w.r.key(""))), nil)
@@ -227,7 +230,7 @@ func eventsIn(in io.Reader) func(yield func(sentEvent) bool) {
 			case "event":
 				e.name = value
 			case "data":
-				_ = json.Unmarshal([]byte(value), &e.data) // an event without a version is noticed
+				_ = json.Unmarshal([]byte(value), &e.data) // a missing version is detected later
 			case "":
 				if !yield(e) {
 					return
@@ -239,7 +242,7 @@ func eventsIn(in io.Reader) func(yield func(sentEvent) bool) {
 }
 
 func (w *eventReader) see(e sentEvent) {
-	if e.name == "reset" { // what was between is not shown
+	if e.name == "reset" { // changes were skipped
 		clear(w.page)
 		clear(w.seen)
 		w.since, w.at, w.last = 0, 0, e.id
@@ -314,7 +317,7 @@ func (h *overHTTP) check(ctx context.Context) {
 	}
 }
 
-// streamed is an answer that is read while it is written.
+// streamWriter is an http.ResponseWriter whose body is read while it is written.
 type streamed struct {
 	header http.Header
 	status int

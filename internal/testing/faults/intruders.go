@@ -12,20 +12,20 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Intruders has clients of a role that may use some keys, and that try to read and write others. They
-// must never learn anything about those, whatever fails meanwhile, and must always be allowed to use
-// their own. It needs a cluster with TLS, and is not in [All].
+// Intruders is a workload whose clients have permissions for some keys, and try to read and write
+// other keys. Under any fault they must learn nothing about the other keys, and must never be
+// denied access to their own. The workload needs a cluster with TLS, so it is not in [All].
 var Intruders = Workload{"intruders", func(s *scope) work { return &intruders{scope: s} }}
 
 type intruders struct {
 	*scope
-	outside *skiff.DB // with the certificate of an intruder
+	outside *skiff.DB // client with the intruder role's certificate
 }
 
 // The roles of the suite's clients.
 const (
 	intruderRole = "intruder"
-	clientRole   = "client" // of all others, see skifftest.WithTLS
+	clientRole   = "client" // role of all other clients; see skifftest.WithTLS
 )
 
 const secrets = 10
@@ -64,7 +64,8 @@ func (s *intruders) begin(ctx context.Context) error {
 
 var errNothingYet = errors.New("there is nothing yet")
 
-// attempts are the ways to a key that is not the intruder's. Each must fail without an answer.
+// attempts lists the ways to access a key without permission. Each must fail without revealing
+// anything about the key.
 var attempts = []struct {
 	name string
 	do   func(ctx context.Context, db *skiff.DB, key []byte) error
@@ -73,7 +74,7 @@ var attempts = []struct {
 	{"stale get", func(_ context.Context, db *skiff.DB, key []byte) error {
 		_, err := db.WithConsistency(skiff.StaleReads).Get(key, nil)
 		if err == leveldb.ErrNotFound {
-			err = errNothingYet // a state from before the first rights has no secrets
+			err = errNothingYet // a state from before the first grant contains no secrets
 		}
 		return err
 	}},
@@ -123,7 +124,7 @@ func (s *intruders) client(cl *client) (step func()) {
 
 func (s *intruders) check(context.Context) {
 	s.t.Helper()
-	_ = s.outside.Close() // it has no writes whose result matters
+	_ = s.outside.Close() // no pending write matters
 	s.everywhere(func(node int, db *skiff.DB) {
 		for n := range secrets {
 			if v, err := db.Get(s.secret(n), nil); err != nil || !bytes.Equal(v, []byte("secret")) {

@@ -41,9 +41,9 @@ var causes = []error{
 	context.DeadlineExceeded,
 }
 
-// classify returns the outcome of an operation, the name under which to count it, and whether its
-// error is documented. A read's error must be one of the causes. A write's must have exactly one
-// outcome, with or without a cause.
+// classify returns an operation's outcome, the label under which Tally counts it, and whether its
+// error is documented. A read error must match one of causes. A write error must match exactly one
+// key of outcomes, and need not match a cause.
 func classify(class class, err error) (o outcome, kind string, known bool) {
 	if err == nil || class == reading && err == leveldb.ErrNotFound {
 		return applied, "ok", true

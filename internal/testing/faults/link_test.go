@@ -19,11 +19,12 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Three linked clusters, of which each has faults, take writes at any time. In the end all have the same: for keys
-// that one cluster writes, its last write.
+// Three linked clusters accept writes while each suffers faults. At the end all have the same
+// content, and a key that only one cluster writes has the value last written there.
 //
-// Operators make mistakes, too: one cluster has a mirror's copy where the others write, a partner is installed anew, with
-// settings that nobody wants, and a program writes one key in all clusters all the time.
+// The test also simulates operator errors. One cluster has a mirror target in a range that the
+// others write. A partner is reinstalled and writes unwanted defaults. A program continuously
+// writes the same key in all clusters.
 func TestLinksUnderFaults(t *testing.T) {
 	t.Parallel()
 	faults.OnlyForLong(t)
@@ -73,9 +74,9 @@ func TestLinksUnderFaults(t *testing.T) {
 type linked struct {
 	t        *testing.T
 	clusters []*skifftest.Cluster
-	own      []map[string]string // by cluster: the keys that only it writes; "?" if the result of a write is unknown
+	own      []map[string]string // by cluster: keys that only it writes; "?" after an unknown outcome
 	mu       sync.Mutex
-	shared   map[string][]write // by key: to those that all clusters write
+	shared   map[string][]write // writes to the keys that all clusters write, by key
 	writes   [3]int
 
 	disagreed []string // keys with a conflict that was made on purpose
@@ -85,7 +86,7 @@ type linked struct {
 type write struct {
 	value      string // "" for a deletion
 	begun, end time.Time
-	known      bool // it was applied
+	known      bool // the outcome is known
 	none       bool // there was nothing to delete
 }
 
@@ -94,7 +95,9 @@ const (
 	refusing   = 1 // the cluster that refuses some keys
 )
 
-// installAnew replaces a partner by an empty cluster again and again, whose installation has written all keys.
+// reinstallPartner syncs once with a partner, and then repeatedly tries to sync with a fresh
+// cluster under the same name. The fresh cluster has default values for all keys, and each such
+// sync must fail.
 func (l *linked) installAnew(ctx context.Context, fresh *skiff.DB) {
 	db := l.clusters[0].Client()
 	p := link.Partner{Name: "paris", Nodes: []string{"/ip4/10.9.0.1/tcp/9490"}, Accept: true}
@@ -122,7 +125,8 @@ func (l *linked) installAnew(ctx context.Context, fresh *skiff.DB) {
 	}
 }
 
-// checkConflicts checks that what has lost the latest disagreements is listed, whatever else was.
+// checkConflicts checks that link.Conflicts lists each key of the conflicts that createConflicts
+// made, regardless of earlier conflicts.
 func (l *linked) checkConflicts(ctx context.Context) {
 	listed := map[string]bool{}
 	for _, c := range l.clusters {
@@ -140,7 +144,8 @@ func (l *linked) checkConflicts(ctx context.Context) {
 	}
 }
 
-// disagree writes all shared keys in two clusters, without a link, and far enough apart to tell which is the later one.
+// createConflicts writes each shared key in two clusters while no link is running. The writes are
+// far enough apart for their order to be clear.
 func (l *linked) disagree(ctx context.Context) {
 	r := rand.New(rand.NewPCG(l.clusters[0].Seed(), 3))
 	for i := range sharedKeys {
@@ -157,13 +162,13 @@ func (l *linked) disagree(ctx context.Context) {
 	}
 }
 
-// write writes keys of a cluster's own, and others that all write.
+// write writes both keys that only cluster i writes and keys that all clusters write.
 func (l *linked) write(ctx context.Context, i int) {
 	r := rand.New(rand.NewPCG(l.clusters[i].Seed(), 1))
 	for n := 0; ctx.Err() == nil; n++ {
 		value := fmt.Sprint(i, "-", n)
 		if r.IntN(3) == 0 {
-			l.writeShared(ctx, r, i, fmt.Sprint("shared-", r.IntN(sharedKeys)*r.IntN(2)), value) // half of them to one key
+			l.writeShared(ctx, r, i, fmt.Sprint("shared-", r.IntN(sharedKeys)*r.IntN(2)), value) // half go to one hot key
 		} else {
 			key := fmt.Sprint("own-", i, "-", r.IntN(500))
 			if r.IntN(10) == 0 && i != refusing {
@@ -210,7 +215,8 @@ func (l *linked) writeOne(ctx context.Context, r *rand.Rand, i int, key, value s
 	return w
 }
 
-// link links a cluster with the next one, and is killed now and then.
+// link runs the link between cluster i and the next cluster, and kills and restarts it at random
+// times.
 func (l *linked) link(ctx context.Context, i int) {
 	r := rand.New(rand.NewPCG(l.clusters[i].Seed(), 2))
 	for ctx.Err() == nil {
@@ -229,9 +235,9 @@ func (l *linked) link(ctx context.Context, i int) {
 	}
 }
 
-// checkShared checks that no later write has lost. The clusters' clocks agree within a second.
+// checkShared checks that the last write won. The clusters' clocks agree within a second.
 func (l *linked) checkShared(key, got string, writes []write) {
-	var latest time.Time // when the write of the value that was kept may have been made
+	var latest time.Time // latest possible time of the write that won
 	for _, w := range writes {
 		if w.value == got && (w.end.After(latest) || !w.known) {
 			latest = w.end

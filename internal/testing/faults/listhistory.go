@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// This file checks histories of transactions that append numbers to lists and read lists, as Elle
-// does (Kingsbury and Alvaro, 2020). No number is appended twice, so a list that was read shows
-// which transactions appended to it, and in which order. From that follows a graph of which
-// transaction must precede which. A cycle in it means that no serial order explains the history.
-// Adya's names classify the cycles.
+// This file checks histories of transactions that read lists and append numbers to them, as Elle
+// does (Kingsbury and Alvaro, 2020). No number is appended twice, so each read of a list shows
+// which transactions appended to it, and in which order. That yields a dependency graph of the
+// transactions. A cycle in the graph means that no serial order explains the history. Cycles are
+// classified with Adya's names.
 
 // listTxn is a transaction on lists, as its client observed it.
 type listTxn struct {
@@ -27,14 +27,14 @@ type listOp struct {
 	read   []int
 }
 
-// checkSerializable returns the anomalies of a history. There is none if a serial order of its
-// transactions explains it, in which a transaction that had returned before another was called
-// comes first (strict serializability).
+// checkSerializable returns the anomalies of a history, or nil if it is strictly serializable. That
+// requires a serial order in which a transaction that returned before another was called comes
+// first.
 func checkSerializable(txns []listTxn) []string {
 	h := &listHistory{txns: txns, writers: map[element]int{}, lists: map[int][]int{}, unread: map[int][]int{}}
 	h.index()
 	h.checkReads()
-	if len(h.anomalies) == 0 { // otherwise there is no order of versions to go by
+	if len(h.anomalies) == 0 { // otherwise the version order is undefined
 		h.connect()
 		h.anomalies = h.graph.cycles(h.describe)
 	}
@@ -43,10 +43,10 @@ func checkSerializable(txns []listTxn) []string {
 
 type listHistory struct {
 	txns      []listTxn
-	reads     [][]listOp      // of each transaction, without its own appends
+	reads     [][]listOp      // by transaction, without its own appends
 	writers   map[element]int // the transaction that appended a number
-	lists     map[int][]int   // the longest version that was read
-	unread    map[int][]int   // acknowledged transactions whose appends were never read
+	lists     map[int][]int   // by list: the longest version that was read
+	unread    map[int][]int   // by list: acknowledged transactions whose appends were never read
 	graph     *dependencies
 	anomalies []string
 }
@@ -92,8 +92,8 @@ func (txn listTxn) appends() map[int][]int {
 	return own
 }
 
-// externalReads returns the lists as other transactions had left them. A transaction must see its
-// own appends, and no other changes while it runs.
+// externalReads returns a transaction's reads with its own appends removed. It reports an anomaly
+// if the transaction missed its own appends, or saw other changes while it ran.
 func (h *listHistory) externalReads(txn listTxn) (reads []listOp) {
 	own := map[int][]int{}
 	found := map[int][]int{}
@@ -190,7 +190,7 @@ func (h *listHistory) connect() {
 func (h *listHistory) writer(list, number int) int { return h.writers[element{list, number}] }
 
 // next returns the transactions that appended directly after the first n numbers of a list. Appends
-// that were never read follow those that were.
+// that were never read are ordered after all appends that were read.
 func (h *listHistory) next(list, n int) []int {
 	if numbers := h.lists[list]; n < len(numbers) {
 		return []int{h.writer(list, numbers[n])}
@@ -208,10 +208,12 @@ func (h *listHistory) seen(txn int) bool {
 	return false
 }
 
-// connectInTime adds the order in real time: a transaction that had returned precedes those that
-// were called later. Instead of an edge for each such pair there is a chain of moments. Each return
-// has an edge to its moment, and the last moment before a call has an edge to the called
-// transaction.
+// connectInTime adds the real-time order: a transaction precedes every transaction that was called
+// after it returned.
+//
+// To avoid an edge for each such pair, it adds a chain of auxiliary nodes ("moments"), one per
+// return. Each transaction has an edge to the moment of its return, and an edge from the last
+// moment before its call.
 func (h *listHistory) connectInTime() {
 	var returned []int
 	for i, txn := range h.txns {
@@ -242,7 +244,7 @@ func (h *listHistory) connectInTime() {
 
 func (h *listHistory) describe(node int) string {
 	if node >= len(h.txns) {
-		return "" // a moment
+		return "" // an auxiliary node of connectInTime
 	}
 	return h.txns[node].String()
 }

@@ -16,7 +16,7 @@ func TestAnomaliesAreFound(t *testing.T) {
 	maybe := func(call int64, ops ...listOp) listTxn { return listTxn{ops, unknown, call, 0} }
 	for _, test := range []struct {
 		name    string
-		want    string // empty: nothing
+		want    string // empty: no anomaly
 		history []listTxn
 	}{
 		{"nothing happened", "", nil},

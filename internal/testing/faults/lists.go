@@ -14,16 +14,16 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Lists has transactions of a few steps that read lists and append to them. One serial order of the
-// applied transactions, consistent with real time, must explain what all clients observed,
-// including the reads of transactions that failed.
+// Lists is a workload of short transactions that read lists and append to them. The history must be
+// strictly serializable: one serial order of the applied transactions, consistent with real time,
+// must explain all reads, including those in failed transactions.
 var Lists = Workload{"lists", func(s *scope) work {
 	return &lists{scope: s, length: map[int]int{}}
 }}
 
 const (
 	listsInUse  = 5
-	listAppends = 40 // per list, since long ones are slow to read
+	listAppends = 40 // maximum per list, because long lists are slow to read
 )
 
 // lists holds the history of transactions. A list is either the value of one key, or a range of
@@ -34,8 +34,8 @@ type lists struct {
 	txns   []listTxn
 	inUse  [listsInUse]int
 	length map[int]int // upper bound, by list
-	count  int         // of lists; they are numbered from 1
-	number int         // the last one appended to any list
+	count  int         // number of lists; they are numbered from 1
+	number int         // the last number appended to any list
 }
 
 func (l *lists) begin(context.Context) error { return nil }
@@ -91,9 +91,9 @@ func (l *lists) step(cl *client) {
 type listAttempt struct {
 	l     *lists
 	plan  []listOp
-	stale bool // it uses stale reads
+	stale bool // uses stale reads
 	call  int64
-	again int64    // when the next run may have begun
+	again int64    // earliest logical time at which the next run can start
 	done  []listOp // steps of the current run
 	err   error    // of the last run
 }
@@ -123,7 +123,8 @@ func (a *listAttempt) run(tx keyTx) (err error) {
 	return nil
 }
 
-// transaction also returns the class of the operation that the error belongs to.
+// transaction runs the attempt with OpenTransaction. It returns the error, and the class of the
+// operation that produced it.
 func (a *listAttempt) transaction(db *skiff.DB) (class, error) {
 	tr, err := db.OpenTransaction()
 	if err != nil {
@@ -216,7 +217,7 @@ func (l *lists) append(tx keyTx, list int, numbers []int) error {
 	return tx.Put(l.list(list), []byte(strings.Trim(fmt.Sprint(numbers), "[]")))
 }
 
-// atoi returns -1 for a value that no test has written.
+// atoi parses a number. It returns -1, which no workload writes, if s is not a number.
 func atoi(s string) int {
 	n, err := strconv.Atoi(s)
 	if err != nil {

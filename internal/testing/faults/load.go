@@ -19,16 +19,16 @@ import (
 
 // LoadOptions configure the clients.
 type LoadOptions struct {
-	Seed      uint64        // of the clients' random choices
-	Workloads []Workload    // nil: all of them
+	Seed      uint64        // seeds the clients' random choices
+	Workloads []Workload    // nil: all workloads
 	Clients   int           // per workload, 3 if 0; every third uses all nodes
-	Prefix    string        // of all keys
+	Prefix    string        // prefix of all keys
 	Tally     *Tally        // counts operations; may be nil
-	Rest      time.Duration // longest pause after a step, most are shorter; 0: none
-	Leases    bool          // use lease reads too: the clocks of all nodes run at the same rate
+	Rest      time.Duration // longest pause after a step; most are shorter; 0: no pause
+	Leases    bool          // also use lease reads; all clocks must run at the same rate
 }
 
-// Load runs clients on a cluster, and records what they observe. It is safe for concurrent use.
+// Load runs clients against a cluster, and records their history. It is safe for concurrent use.
 type Load struct {
 	t     testing.TB
 	nodes Nodes
@@ -37,12 +37,12 @@ type Load struct {
 	tally *Tally
 	parts []part
 
-	working context.Context // ends when the clients must stop, or after a failure
+	working context.Context // canceled to stop the clients, also after a failure
 	stop    context.CancelFunc
 	clients sync.WaitGroup
 
 	mu     sync.Mutex
-	done   int           // operations
+	done   int           // number of successful operations
 	grown  chan struct{} // closed when done grows
 	wrongs int
 
@@ -60,11 +60,12 @@ const (
 	maxSteps = 20_000
 	// maxWrongs limits the number of reported failures.
 	maxWrongs = 20
-	// patience is the timeout of what normally takes a moment, for a busy machine.
+	// opTimeout is the timeout for operations that are normally fast. It is long to tolerate a busy
+	// machine.
 	patience = time.Minute
 )
 
-// Begin starts the clients. The caller must call End or Stop. The cluster must work.
+// Begin starts the clients. The cluster must be healthy. The caller must call End or Stop.
 func Begin(t testing.TB, nodes Nodes, o LoadOptions) *Load {
 	t.Helper()
 	l := &Load{t: t, nodes: nodes, keys: o.Prefix, tally: o.Tally, grown: make(chan struct{})}
@@ -115,7 +116,7 @@ func (l *Load) run(o LoadOptions) {
 	}
 }
 
-// mayGoOn counts a step, and returns false once the workload has made maxSteps.
+// takeStep counts a step, and returns false once the workload has made maxSteps.
 func (l *Load) mayGoOn(s *scope) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -123,7 +124,7 @@ func (l *Load) mayGoOn(s *scope) bool {
 	return s.steps <= maxSteps
 }
 
-// answersTo returns how many operations of a workload were answered, including rejected writes.
+// responses returns how many of a workload's operations succeeded or were rejected.
 func (l *Load) answersTo(s *scope) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -193,7 +194,7 @@ func (l *Load) idle() bool {
 	return slices.ContainsFunc(l.parts, func(p part) bool { return p.scope.good == 0 })
 }
 
-// wrong fails the test, and stops the clients.
+// failf fails the test, and stops the clients.
 func (l *Load) wrong(format string, args ...any) {
 	l.t.Helper()
 	l.mu.Lock()
@@ -215,9 +216,9 @@ func (l *Load) Stop() {
 	l.clients.Wait()
 }
 
-// End waits until each workload has had a successful operation, and stops the clients. It checks
-// their histories, compares the state of all members, and deletes the keys that the clients have
-// written. The cluster must work.
+// End waits until each workload has had a successful operation, and stops the clients. It then
+// checks their histories, compares the state of all members, and deletes the clients' keys. The
+// cluster must be healthy.
 func (l *Load) End() {
 	l.t.Helper()
 	l.until(func() bool { return !l.idle() })
@@ -233,7 +234,7 @@ func (l *Load) End() {
 	}
 }
 
-// clear deletes all keys, and those of the extension that the counters use.
+// clear deletes the load's keys, including the keys in the extension that Counters uses.
 func (l *Load) clear(ctx context.Context) error {
 	db := l.nodes.Client().WithContext(ctx)
 	return errors.Join(l.clearIn(db), l.clearIn(db.Extension(cursorCounter)))
@@ -279,7 +280,7 @@ func (l *Load) compareReplicas(ctx context.Context) {
 				l.wrong("checksum of node %d: %v", node, err)
 			case first.Index == 0:
 				first = sum
-			case sum.Index > first.Index: // a write that its client had given up was applied late
+			case sum.Index > first.Index: // an abandoned write was applied late
 				first, again = sum, true
 			case sum.Index == first.Index && sum.Sum != first.Sum:
 				l.wrong("states differ at index %d: %s has %s, %s has %s", sum.Index, first.Address, first, sum.Address, sum)

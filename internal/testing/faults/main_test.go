@@ -44,7 +44,7 @@ func runTests(m *testing.M) int {
 	}
 	before := openFiles()
 	if code := m.Run(); code != 0 {
-		return code // the files in temp may show the reason
+		return code // keep the files in temp for debugging
 	}
 	err = errors.Join(wantNoGoroutines(), wantNoOpenFiles(before), wantEmpty(temp), wantSmallHeap(), os.RemoveAll(temp))
 	if err != nil {
@@ -54,8 +54,8 @@ func runTests(m *testing.M) int {
 	return 0
 }
 
-// wantNoGoroutines waits for goroutines that end by themselves. goleveldb's pool of buffers lives
-// for a second after Close, longer than goleak waits.
+// wantNoGoroutines waits up to a minute for all goroutines to exit. goleveldb's buffer pool runs
+// for a second after Close, which is longer than goleak waits.
 func wantNoGoroutines() error {
 	for deadline := time.Now().Add(time.Minute); ; {
 		if err := goleak.Find(); err == nil || time.Now().After(deadline) {
@@ -93,8 +93,9 @@ func wantEmpty(dir string) error {
 	return err
 }
 
-// wantSmallHeap waits for a while, since pending timers, such as those of request timeouts, refer
-// to stopped nodes. Objects with finalizers or in pools also survive the first collection.
+// wantSmallHeap waits up to a minute for the heap to shrink to maxHeap. Pending timers, such as
+// request timeouts, keep stopped nodes reachable. Objects with finalizers or in pools also survive
+// the first collection.
 func wantSmallHeap() error {
 	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
 		runtime.GC()

@@ -21,8 +21,9 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// A mirror between two clusters, of which each has faults, is at each moment what the source was at some
-// version. Whoever runs it is killed again and again, the source keeps little history, and operators make mistakes.
+// While both clusters suffer faults, a mirror's complete copy always equals the source at some
+// version. The process that runs the mirror is killed repeatedly, the source retains little
+// history, and operators make mistakes.
 func TestMirrorUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -72,16 +73,17 @@ func TestMirrorUnderFaults(t *testing.T) {
 	})
 }
 
-// mirrored has a source whose whole content depends on the number of transactions so far.
+// mirrorTest holds the clusters of the test. The source's whole content is a function of the number
+// of transactions so far.
 type mirrored struct {
 	t              *testing.T
 	from, to       *skifftest.Cluster
 	source, target *skiff.DB
-	staging        *skiff.DB          // has a copy of the source now and then
-	reinstalled    *skifftest.Cluster // the source when it was set up again, and has nothing
+	staging        *skiff.DB          // occasionally receives a copy of the source
+	reinstalled    *skifftest.Cluster // plays the source after a reinstall; empty
 
 	written, runs, mistakes, seen int
-	compared                      chan struct{} // closed when seen is not 0 any more
+	compared                      chan struct{} // closed after the first comparison
 }
 
 const (
@@ -108,11 +110,11 @@ func transact(number int, do func(key, value string)) {
 	do(countKey, fmt.Sprint(number))
 }
 
-// write makes transactions until ctx ends.
+// write runs transactions until ctx is canceled.
 func (m *mirrored) write(ctx context.Context) {
 	for ctx.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, 5*time.Second)
-		_ = m.source.Update(limited, func(tx *skiff.Tx) error { // if the result is unknown, the count says what happened
+		_ = m.source.Update(limited, func(tx *skiff.Tx) error { // the count reveals an unknown outcome
 			value, err := tx.Get([]byte(countKey))
 			if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
 				return err
@@ -135,7 +137,8 @@ func (m *mirrored) write(ctx context.Context) {
 	}
 }
 
-// mirror runs the mirror by turns in a process, which is killed after a while, and on the nodes of the target.
+// mirror runs the mirror alternately in a standalone process, which is killed after a random time,
+// and on the target's nodes.
 func (m *mirrored) mirror(ctx context.Context, r *rand.Rand) {
 	o := mirror.Options{Into: []byte(mirrorInto)}
 	for begun, first := time.Now(), r.IntN(4); ctx.Err() == nil; {
@@ -157,19 +160,20 @@ func (m *mirrored) mirror(ctx context.Context, r *rand.Rand) {
 		mistake.Wait()
 		m.runs++
 		o.OnDifference = mirror.Stop
-		if _, ok := errors.AsType[*mirror.DifferenceError](err); ok { // the source has deleted much meanwhile
+		if _, ok := errors.AsType[*mirror.DifferenceError](err); ok { // the source has deleted many keys
 			o.OnDifference = mirror.Replace
 		}
 		if r.IntN(10) == 0 {
 			m.mirrorEmptySource(ctx)
 		}
-		if r.IntN(4) == 0 { // long enough to lose the history
+		if r.IntN(4) == 0 { // long enough for the source to truncate its history
 			time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 		}
 	}
 }
 
-// clone copies the source to the staging cluster, if it is there, and if the target has a copy, too.
+// clone copies the source to the staging cluster, provided that the target has a complete copy. It
+// reports whether it succeeded.
 func (m *mirrored) clone(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -188,7 +192,8 @@ func (m *mirrored) mirrorSecondSource(ctx context.Context) {
 	}
 }
 
-// mirrorEmptySource starts the mirror when its source was set up again, and has nothing.
+// mirrorEmptySource runs the mirror against a reinstalled, empty source. The mirror must refuse to
+// empty the copy.
 func (m *mirrored) mirrorEmptySource(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
@@ -201,7 +206,8 @@ func (m *mirrored) mirrorEmptySource(ctx context.Context) {
 	}
 }
 
-// watch compares the copy with what the source was after the same transaction.
+// watch repeatedly compares the copy with the source's content after the same number of
+// transactions.
 func (m *mirrored) watch(ctx context.Context) {
 	count, want := 0, map[string]string{}
 	for ctx.Err() == nil {
@@ -233,11 +239,11 @@ func (m *mirrored) watch(ctx context.Context) {
 	}
 }
 
-// copied returns the copy at one moment, and whether it is incomplete.
+// copied returns a snapshot of the copy, and whether the copy is incomplete.
 func (m *mirrored) copied(ctx context.Context) (pairs map[string]string, copying bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	for range 2 { // a repair may begin while the pairs are read
+	for range 2 { // a repair may start while the pairs are read
 		statuses, err := mirror.Statuses(ctx, mirror.Cluster(m.target))
 		if err != nil || len(statuses) == 0 || statuses[0].Copying {
 			return nil, true, err

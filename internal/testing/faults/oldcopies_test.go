@@ -10,8 +10,9 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Two of three nodes get older copies of their disks, and take writes. The third one comes back, whose log is longer, and of later
-// terms. The majority that has taken writes since remains the cluster, and the third one stops.
+// Two of three nodes are rolled back, and then accept writes. The third node returns with a longer
+// log and later terms. The two nodes that have accepted writes remain the cluster, and the third
+// node stops.
 func TestThirdReturnsToTwoOlderCopies(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -27,7 +28,7 @@ func TestThirdReturnsToTwoOlderCopies(t *testing.T) {
 			if !t.Run(fmt.Sprint(name, " ", round), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { thirdReturns(t, round, down) })
 			}) {
-				return // hundreds of others may follow
+				return // skip the remaining rounds, which may be hundreds
 			}
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// A cluster of seven in three zones loses nodes and whole zones, one after the other. Each time the placement policy
-// replaces the lost voters, and nobody else does anything. Clients write all the time.
+// A seven-node cluster in three zones repeatedly loses a node or a whole zone, while clients write.
+// Each time the placement policy replaces the lost voters without an operator.
 func TestPlacementUnderFaults(t *testing.T) {
 	t.Parallel()
 	faults.OnlyForLong(t)
@@ -59,20 +59,22 @@ type placed struct {
 	t *testing.T
 
 	mu                                sync.Mutex
-	last                              time.Time // when a write has returned
+	last                              time.Time // when the last write succeeded
 	fewer                             time.Time // since when there are too few voters
 	longest                           time.Duration
 	writes, everywhere, notEverywhere int
 }
 
-// triedBoth reports whether writes have reached all voters, and others have not. That depends on who was lost.
+// triedBoth reports whether some CommitAll writes have succeeded and some have failed with
+// ErrNotEverywhere. That depends on which nodes were lost.
 func (p *placed) triedBoth() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.everywhere > 0 && p.notEverywhere > 0
 }
 
-// lose takes a node or a zone away, waits until the leader has done what it can, and brings it back.
+// lose takes down a node or a zone, waits until the leader has no more placement changes to make,
+// and restores the nodes.
 func (p *placed) lose(r *rand.Rand) {
 	lost := []int{r.IntN(7)}
 	if r.IntN(2) == 0 {
@@ -101,14 +103,15 @@ func (p *placed) lose(r *rand.Rand) {
 	p.settle(nil)
 }
 
-// settle waits until the leader has nothing to do. Then no voter is lost if there is a standby.
+// settle waits until the leader has no placement change pending. It then checks that lost voters
+// were replaced, as far as standby nodes were available.
 func (p *placed) settle(lost []int) {
 	latest := ""
 	for begun := time.Now(); ; {
 		if time.Since(begun) > time.Minute {
 			p.t.Fatalf("the leader, %d, still has something to do: %s", p.Leader(), latest)
 		}
-		time.Sleep(500 * time.Millisecond) // in which the leader notices a loss
+		time.Sleep(500 * time.Millisecond) // time for the leader to notice a loss
 		ctx, cancel := context.WithTimeout(p.t.Context(), 5*time.Second)
 		plan, err := p.Client().Cluster().PlacementPlan(ctx)
 		cancel()
@@ -137,7 +140,7 @@ func (p *placed) voters() (voters []int) {
 	return voters
 }
 
-// write writes all the time. The cluster takes writes again within seconds.
+// write writes continuously, and fails the test if the cluster accepts no write for 5 s.
 func (p *placed) write(ctx context.Context, i int) {
 	for n := 0; ctx.Err() == nil; n++ {
 		if p.Client().WithContext(ctx).Put(fmt.Append(nil, "key-", i), fmt.Append(nil, n), nil) == nil {
@@ -155,7 +158,8 @@ func (p *placed) write(ctx context.Context, i int) {
 	}
 }
 
-// count counts the voters. But for the moment of an exchange, there are never fewer than wanted.
+// count checks that the number of voters is below the target only briefly, while a voter is being
+// replaced.
 func (p *placed) count() {
 	n := p.Node(p.Leader())
 	if n == nil {
@@ -175,7 +179,7 @@ func (p *placed) count() {
 	}
 }
 
-// writeEverywhere makes writes that have to get to all voters, and looks whether they have.
+// writeEverywhere writes with CommitAll, and checks that each successful write is on all voters.
 func (p *placed) writeEverywhere(ctx context.Context, i int) {
 	key := fmt.Append(nil, "everywhere-", i)
 	for n := 0; ctx.Err() == nil; n++ {

@@ -20,30 +20,31 @@ import (
 
 var planted = flag.Bool("faults.planted", false, "test that the suite finds bugs that are planted for it; takes minutes")
 
-// bug breaks a guarantee, with the errors that the suite must report.
+// bug is a source mutation that breaks a guarantee, and the failure that the suite must report for
+// it.
 type bug struct {
 	name  string
-	edits []edit // more than one, if several parts of Skiff prevent the same
-	says  string // regular expression for the error
-	only  string // only faults whose names match this; all, if empty
-	// hasty means that nodes with the bug retry without a pause, so that no time would pass in a
-	// bubble.
+	edits []edit // several, if redundant safeguards must all be disabled
+	says  string // regular expression for the expected failure
+	only  string // regular expression for the faults to inject; empty: all
+	// hasty means that nodes with the bug retry without a pause. Time would not advance in a
+	// synctest bubble, so the test runs in real time.
 	hasty bool
-	test  string // that finds it; TestAllFaultsInABubble, if empty
-	of    string // the package of the test, below the module's root; this one, if empty
-	late  bool   // the test finds it at its end only
-	alone bool   // the test injects no faults, and has none of the suite's flags
+	test  string // the test that detects the bug; empty: TestAllFaultsInABubble
+	of    string // the test's package, relative to the module root; empty: this package
+	late  bool   // the test detects the bug only in its final check
+	alone bool   // the test injects no faults, and lacks the -faults flags
 }
 
 // edit is a change of Skiff's source.
 type edit struct {
-	file string // below the module's root
+	file string // relative to the module root
 	old  string // occurs exactly once in the file
 	new  string
 }
 
-// Each bug can still be planted, and with SKIFF_TEST_DEEP all of them together build. If the code has moved or changed, adapt the
-// bug.
+// Each bug's edits still match the source. With SKIFF_TEST_DEEP the test also checks that all edits
+// compile together. If the code has moved or changed, adapt the bug.
 func TestPlantedBugsMatchSource(t *testing.T) {
 	var edits []edit
 	for _, b := range bugs {
@@ -60,7 +61,7 @@ func TestPlantedBugsMatchSource(t *testing.T) {
 	}
 }
 
-// The suite finds each planted bug. The go command applies the edits by an overlay.
+// The suite detects each planted bug. The edits are applied with the go command's -overlay flag.
 func TestPlantedBugsAreFound(t *testing.T) {
 	if !*planted {
 		t.Skip("set -faults.planted")
@@ -69,8 +70,8 @@ func TestPlantedBugsAreFound(t *testing.T) {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 			binary := build(t, b.of, plant(t, b.edits))
-			// Faults are random, so a run can miss the bug. A bug can also cause different errors,
-			// and only the one that names the broken guarantee counts.
+			// Faults are random, so a run can miss the bug. A bug can also cause different
+			// failures, and only a failure that names the broken guarantee counts.
 			for range 3 {
 				begun := time.Now()
 				out, failed := b.run(t, binary)
@@ -113,7 +114,7 @@ func (b bug) run(t *testing.T, binary string) (out []byte, failed bool) {
 		args = append(args, "-faults.only="+b.only)
 	}
 	cmd := exec.CommandContext(t.Context(), binary, args...)
-	cmd.Env = append(os.Environ(), "SKIFF_TEST_DEEP=1", "TMPDIR="+t.TempDir()) // which keeps files that show why it failed
+	cmd.Env = append(os.Environ(), "SKIFF_TEST_DEEP=1", "TMPDIR="+t.TempDir()) // a failed run leaves files there
 	out, err := cmd.CombinedOutput()
 	return out, err != nil
 }
@@ -150,7 +151,7 @@ func build(t *testing.T, of, overlay string) (binary string) {
 	t.Helper()
 	of = golden.Path(cmp.Or(of, "internal/testing/faults"))
 	binary = filepath.Join(t.TempDir(), "faults.test")
-	// Without paths, packages that are the same are built once for all overlays.
+	// With -trimpath, unchanged packages are built once for all overlays.
 	out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-trimpath", "-overlay", overlay, "-o", binary, of).CombinedOutput()
 	if err != nil {
 		t.Fatal(fmt.Errorf("build: %w\n%s", err, out))

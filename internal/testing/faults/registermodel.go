@@ -17,18 +17,18 @@ const (
 	swapRegister // write if the key has the expected value
 )
 
-// registerInput and registerOutput describe an operation on one key. An absent key has the value
-// "", which is never written: to write it is to delete the key. Since no value is written twice, a
-// condition on a version is the same as one on its value.
+// registerInput and registerOutput describe an operation on one key. The value "" stands for an
+// absent key, so writing "" models a deletion. No value is written twice, so a condition on a
+// version is equivalent to a condition on its value.
 type registerInput struct {
 	action registerAction
 	key    int
-	expect string // of a swap
-	value  string // to write
+	expect string // expected value of a swap
+	value  string // value to write
 }
 
 type registerOutput struct {
-	value   string // of a read
+	value   string // value returned by a read
 	swapped bool
 	unknown bool // the outcome of the swap is unknown
 }

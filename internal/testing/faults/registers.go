@@ -14,9 +14,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Registers has clients that put, get, delete and compare-and-swap a few keys. For each key, one
-// order of all operations, including acknowledged writes, must explain what the clients observed
-// (linearizability).
+// Registers is a workload whose clients put, get, delete and compare-and-swap a few keys. The
+// history of each key must be linearizable.
 var Registers = Workload{"registers", func(s *scope) work {
 	return &registers{scope: s, versions: map[string]uint64{}}
 }}
@@ -27,9 +26,9 @@ const (
 	// outcomes stay pending, and make a long history slow to check.
 	registerSteps = 2000
 
-	// Client numbers in the history. After an unknown outcome, which counts as an operation that
-	// never returns, a client continues under another number. finalReader is the first number of
-	// the final reads.
+	// Client IDs in the history. A write with an unknown outcome is modeled as an operation that
+	// never returns, so the client then continues with its ID increased by anotherClient. The final
+	// reads use IDs from finalReader up.
 	anotherClient = 1000
 	finalReader   = 500
 )
@@ -37,9 +36,9 @@ const (
 // registers holds the history of all clients.
 type registers struct {
 	*scope
-	taken    int // steps
+	taken    int // number of steps so far
 	ops      []porcupine.Operation
-	versions map[string]uint64 // of each value; no value is written twice
+	versions map[string]uint64 // version by value; no value is written twice
 }
 
 func (r *registers) begin(context.Context) error { return nil }
@@ -64,7 +63,7 @@ func (r *registers) record(op porcupine.Operation) {
 	r.ops = append(r.ops, op)
 }
 
-// learn checks that a value always has the same version.
+// checkVersion checks that a value always has the same version.
 func (r *registers) learn(value string, version uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -81,8 +80,8 @@ func (r *registers) learn(value string, version uint64) {
 type registerClient struct {
 	*client
 	r      *registers
-	as     int               // its number in the history, see anotherClient
-	writes int               // so far
+	as     int               // client ID in the history; see anotherClient
+	writes int               // number of writes so far
 	seen   map[int]versioned // the last value it observed, by key
 }
 
@@ -126,7 +125,7 @@ func (cl *registerClient) get(db *skiff.DB, key int) {
 	cl.r.gotten(cl.as, key, call, string(value), err)
 }
 
-// gotten records the result of a read. A read that failed is not part of the history.
+// recordRead records the result of a read. Failed reads are not part of the history.
 func (r *registers) gotten(client, key int, call int64, value string, err error) {
 	if !r.answered(err) {
 		return
@@ -137,7 +136,7 @@ func (r *registers) gotten(client, key int, call int64, value string, err error)
 	})
 }
 
-// look is like get, and also checks the version.
+// getVersioned is like get, and also checks the version.
 func (cl *registerClient) look(ctx context.Context, db *skiff.DB, key int) {
 	call := cl.r.now()
 	value, version, err := db.GetVersioned(ctx, cl.r.register(key))
@@ -148,8 +147,8 @@ func (cl *registerClient) look(ctx context.Context, db *skiff.DB, key int) {
 	}
 }
 
-// swap writes on condition that the key is still as the client last observed it, which may be long
-// ago.
+// swap writes the key on condition that it is unchanged since the client last observed it, which
+// may be long ago.
 func (cl *registerClient) swap(ctx context.Context, db *skiff.DB, key int) {
 	seen, name, value := cl.seen[key], cl.r.register(key), cl.next()
 	var version uint64
@@ -230,9 +229,9 @@ func (r *registers) visualize(info porcupine.LinearizationInfo) string {
 	return filepath.ToSlash(f.Name())
 }
 
-// checkRegisters checks that a history is linearizable. An operation that has not returned may take
-// effect at any time after its call, or never. The latter is the same as an effect after the end,
-// when there are no more reads.
+// checkRegisters checks that a history is linearizable. An operation that never returned may take
+// effect at any time after its call, or never. It is given the return time end: taking effect after
+// all reads is equivalent to never taking effect.
 func checkRegisters(ops []porcupine.Operation, end int64) (porcupine.CheckResult, porcupine.LinearizationInfo) {
 	for i := range ops {
 		if ops[i].Return == 0 {

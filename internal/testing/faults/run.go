@@ -13,19 +13,19 @@ import (
 
 // RunOptions configure a Run.
 type RunOptions struct {
-	Seed      uint64        // of the faults, and of the clients' choices
-	Duration  time.Duration // of all faults together
+	Seed      uint64        // seeds the faults and the clients' choices
+	Duration  time.Duration // total time during which faults are injected
 	Steps     int           // maximum number of steps; 0: unlimited
 	Round     time.Duration // time after which histories are checked and dropped; 10 s if 0
-	Unit      time.Duration // unit of the nemesis' times; 150 ms if 0
+	Unit      time.Duration // the nemesis' unit of time; 150 ms if 0
 	Faults    []nemesis.Fault
 	Workloads []Workload    // nil: all
 	Clients   int           // see LoadOptions
 	Rest      time.Duration // see LoadOptions
 	Leases    bool          // see LoadOptions
 
-	// MaxWait is the longest time that a client may be without an answer during a fault that spares
-	// it. 0: unlimited, for busy machines.
+	// MaxWait is the longest time that a client may go without a response during a fault that
+	// spares it (see nemesis.Fault.Spares). 0 means no limit, for busy machines.
 	MaxWait time.Duration
 
 	// MaxHeap is the maximum size of the heap after a round, in bytes. 0: unlimited.
@@ -69,10 +69,10 @@ type run struct {
 	told     time.Time // when progress was last logged
 
 	rounds, steps int
-	operations    map[string]int // successful ones, by workload
+	operations    map[string]int // successful operations, by workload
 	tally         Tally
-	heap          uint64        // the largest after a round
-	wait          time.Duration // the longest of a client during a fault that spares it
+	heap          uint64        // largest heap size after a round
+	wait          time.Duration // longest wait of a client during a fault that spares it
 	story         []string      // log of the current round
 }
 
@@ -86,7 +86,7 @@ func (r *run) more() bool {
 	return !r.t.Failed() && time.Since(r.begun) < o.Duration && (o.Steps == 0 || r.steps < o.Steps)
 }
 
-// round runs one round. The cluster works at its beginning and at its end.
+// round runs one round. The cluster is healthy before and after it.
 func (r *run) round() {
 	r.rounds++
 	r.story = nil
@@ -110,8 +110,8 @@ func (r *run) round() {
 	r.tellProgress()
 }
 
-// step injects the faults of one step and heals them. Faults that spare clients last for longer
-// than MaxWait, so that a client without service is noticed.
+// step injects the faults of one step and heals them. If the faults spare some clients, it holds
+// them for longer than MaxWait, so that a client without service is detected.
 func (r *run) step(ctx context.Context, load *Load, s nemesis.Step) {
 	r.steps++
 	limit := r.options.MaxWait
@@ -140,7 +140,7 @@ func (r *run) measureHeap() {
 	}
 }
 
-// tellProgress logs a summary, at most once a minute.
+// logProgress logs a summary, at most once a minute.
 func (r *run) tellProgress() {
 	if time.Since(r.told) < time.Minute {
 		return

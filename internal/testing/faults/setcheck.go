@@ -71,7 +71,8 @@ func firstSeen(elements int, reads []setRead) []int64 {
 	return first
 }
 
-// problem returns what is wrong if a read has found an element that many times, or "".
+// problem returns the anomaly in read r, which found the element times times, or "" if there is no
+// anomaly. seen is the end time of the first read that found the element.
 func (e *setElement) problem(times int, seen int64, r setRead) string {
 	gone := e.removed.possible(r.end)
 	switch {

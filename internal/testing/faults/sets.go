@@ -12,9 +12,10 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Sets has clients that add elements to sets, remove some, and read whole sets. A read must find
-// each element whose addition was acknowledged, or seen by another read, before it began. It must
-// find it once, and must not find elements that were removed before or never added.
+// Sets is a workload whose clients add elements to sets, remove some, and read whole sets. A read
+// must contain, exactly once, each element that was acknowledged or seen by another read before the
+// read started, unless the element may have been removed. It must not contain elements that were
+// already removed, or never added.
 var Sets = Workload{"sets", func(s *scope) work { return &sets{scope: s} }}
 
 // setSize is the number of elements per set. Large sets are slow to read.
@@ -107,10 +108,10 @@ func (s *sets) read(cl *client) {
 	s.mu.Lock()
 	n := max(0, (len(s.elements)-1)/setSize-cl.rnd.IntN(2))
 	s.mu.Unlock()
-	_ = s.look(ctx, cl.db(), n) // look records the result
+	_ = s.look(ctx, cl.db(), n) // scan records the result
 }
 
-// look reads a set, and records what it found.
+// scan reads set n, and records the elements that it found.
 func (s *sets) look(ctx context.Context, db *skiff.DB, n int) error {
 	r := setRead{set: n, call: s.now()}
 	it := db.WithContext(ctx).NewIterator(util.BytesPrefix(s.set(n)), nil)

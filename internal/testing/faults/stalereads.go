@@ -9,10 +9,10 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// StaleReads has writers, and readers that use one node with stale reads. A handle must always show
-// the state at some log index, which never goes back while the node runs: a reader that has seen a
-// write sees all earlier writes too, on any key. The same holds for linearizable reads through that
-// handle.
+// StaleReads is a workload with writers, and with readers that each make stale reads on one node. A
+// node's DB must always show the state at some log index, and that index must not decrease while
+// the node runs. So a reader that has seen a write must also see all earlier writes, on any key.
+// The same holds for linearizable reads through that DB.
 var StaleReads = Workload{"stale reads", func(s *scope) work { return &staleReads{scope: s} }}
 
 const staleKeys = 6
@@ -20,7 +20,7 @@ const staleKeys = 6
 // staleReads holds the writes and reads of all clients.
 type staleReads struct {
 	*scope
-	writes   []versionedWrite // acknowledged ones
+	writes   []versionedWrite // acknowledged writes only
 	sessions []*staleSession
 	numbers  int
 }
@@ -43,8 +43,8 @@ func (s *staleReads) client(cl *client) (step func()) {
 	}
 }
 
-// sticky returns the handle of the last node as long as that runs, then the handle of the next node
-// that is up, or nil.
+// sticky returns last while its node is running. Otherwise it returns the DB of the next node that
+// is up, or nil.
 func (s *staleReads) sticky(cl *client, last *skiff.DB) (next *skiff.DB) {
 	members := s.nodes.Members()
 	for i := range members {

@@ -10,14 +10,15 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// runStored stores the mirror in the target, whose nodes run it for a while. Then the source is reinstalled, and empty, or a
-// second source is mirrored into the same range.
+// runStored stores the mirror's configuration in the target, whose nodes run it for the duration d.
+// If second is set, a second source is mirrored into the same range at the same time. Afterwards
+// the nodes may run the mirror against a reinstalled, empty source.
 func (m *mirrored) runStored(ctx context.Context, d time.Duration, second bool) {
 	run, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	stored := mirror.Stored{Name: "copy", Nodes: []string{m.from.Address(0)}, Into: []byte(mirrorInto)}
 	if all, err := mirror.Statuses(run, mirror.Cluster(m.target)); err == nil && len(all) == 1 && all[0].Trouble != nil && !all[0].Stopped.IsZero() {
-		stored.OnDifference = mirror.Replace // the source has deleted much meanwhile
+		stored.OnDifference = mirror.Replace // the source has deleted many keys
 	}
 	if mirror.Add(run, m.target, stored) != nil {
 		return // there is no leader
@@ -37,7 +38,8 @@ func (m *mirrored) runStored(ctx context.Context, d time.Duration, second bool) 
 	}
 }
 
-// decided reports whether the copy is complete, and the stored mirror has no leave to replace it.
+// isProtected reports whether the copy is complete and the stored mirror is configured to stop
+// rather than replace it.
 func (m *mirrored) decided(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -49,8 +51,8 @@ func (m *mirrored) decided(ctx context.Context) bool {
 	return err == nil && len(all) == 1 && all[0].OnDifference == mirror.Stop
 }
 
-// serve runs the stored mirror on all nodes of the target until ctx ends, also on those that start later. A cluster answers at
-// the address of the source.
+// serve runs the stored mirror on all nodes of the target, including restarted nodes, until ctx is
+// canceled. The source's address is routed to the cluster source.
 func (m *mirrored) serve(ctx context.Context, source *skifftest.Cluster) {
 	dial := func(ctx context.Context, nodes []string) (*skiff.DB, error) {
 		return skiff.Dial(ctx, nodes, skiff.DialOptions{Transport: source.Transport("mirror")})

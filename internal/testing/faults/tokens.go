@@ -17,21 +17,23 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Tokens has writers with short timeouts. A writer that gets no outcome passes the token to others,
-// as if to another process. These resolve the token or repeat the write, through other nodes, up to
-// two at a time, and again at the end. All answers about a write must be the same and true: an
-// applied write is present, with the version that was returned, and one that was not applied never
-// appears. A token that was modified to name another write of the session must have no effect on
-// that write.
+// Tokens is a workload whose writers have short timeouts. A writer that gets ErrUnknownOutcome
+// passes the write's token to other clients, as if to another process. Up to two of them
+// concurrently resolve the token or repeat the write, through random nodes. Each token is resolved
+// again at the end.
+//
+// All results for a write must agree and be true: an applied write is present with the returned
+// version, and a write reported as not applied never appears. A token that was altered to name
+// another write of the session must not affect that write.
 var Tokens = Workload{"tokens", func(s *scope) work { return &truths{scope: s} }}
 
-// truths holds the answers about all writes. Each write has a key of its own.
+// tokenHistory records all writes and their reported results. Each write has its own key.
 type truths struct {
 	*scope
 	writes []*soleWrite
 }
 
-// soleWrite is a write, and the answers about it.
+// trackedWrite is a write and all results reported for it.
 type soleWrite struct {
 	kind    *writeKind
 	key     []byte // no other key has this prefix
@@ -39,10 +41,11 @@ type soleWrite struct {
 	answers []writeAnswer
 }
 
-// writeAnswer is one definite answer about a write. The version is 0 if the API does not return it.
+// writeAnswer is one definite result reported for a write. The version is 0 if the API does not
+// return it.
 type writeAnswer struct {
 	told     outcome
-	rejected bool // it was not applied because of a conflict
+	rejected bool // not applied because of a conflict
 	version  uint64
 }
 
@@ -53,7 +56,7 @@ func (a writeAnswer) String() string {
 	return fmt.Sprintf("%s at %d", a.told, a.version)
 }
 
-// writeKinds are the ways to write a key. The repeatable ones return the version.
+// writeKinds are the ways to write a key. The repeatable kinds return the version.
 var writeKinds = []writeKind{
 	{name: "put", repeatable: true},
 	{name: "put if absent", repeatable: true, condition: skiff.IfAbsent},
@@ -113,7 +116,7 @@ func (tr *truths) step(cl *client) {
 	}
 }
 
-// hear records an answer, or the token if the outcome is unknown.
+// record records a result, or the write's token if the outcome is unknown.
 func (tr *truths) hear(w *soleWrite, question string, version uint64, err error) {
 	a := writeAnswer{tr.wrote(err), errors.Is(err, skiff.ErrConflict), version}
 	tr.mu.Lock()
@@ -132,7 +135,7 @@ func (tr *truths) hear(w *soleWrite, question string, version uint64, err error)
 	}
 }
 
-// ask has two other clients find out the outcome of a write, or none. Sometimes one more client
+// ask starts two concurrent lookups of a write's outcome, in half of the calls. Sometimes it also
 // tries a forged token.
 func (tr *truths) ask(cl *client, w *soleWrite) {
 	var asking sync.WaitGroup
@@ -155,7 +158,7 @@ func (tr *truths) ask(cl *client, w *soleWrite) {
 	}
 }
 
-// find resolves the token of a write, or repeats the write.
+// resolve resolves a write's token, or repeats the write with the token if repeat is set.
 func (tr *truths) find(ctx context.Context, db *skiff.DB, w *soleWrite, repeat bool) {
 	if repeat {
 		version, err := w.write(ctx, db, w.token)
@@ -166,8 +169,8 @@ func (tr *truths) find(ctx context.Context, db *skiff.DB, w *soleWrite, repeat b
 	tr.hear(w, "resolve", version, err)
 }
 
-// forge tries to resolve the write after the one with this token. If the cluster accepted that, it
-// would cancel that write.
+// forge alters token to name the session's next write, and tries to resolve it. If the cluster
+// accepted the forged token, it would cancel that write.
 func (tr *truths) forge(ctx context.Context, db *skiff.DB, token skiff.Token) {
 	parts := strings.Split(string(token), "-") // cluster, session, number, proof
 	number, err := strconv.ParseUint(parts[2], 10, 64)
@@ -181,8 +184,8 @@ func (tr *truths) forge(ctx context.Context, db *skiff.DB, token skiff.Token) {
 	}
 }
 
-// check resolves each token once more through each member. It compares the answers with each other
-// and with the keys that exist.
+// check resolves each token once more through each member. It compares the results with each other
+// and with the stored keys.
 func (tr *truths) check(ctx context.Context) {
 	tr.t.Helper()
 	tr.everywhere(func(_ int, db *skiff.DB) {
@@ -228,8 +231,8 @@ func (tr *truths) read(ctx context.Context, db *skiff.DB) (there map[string][]ui
 	return there, it.Error()
 }
 
-// wrong compares the answers about a write with each other and with the versions of its keys that
-// exist. It returns what is wrong, or "".
+// validate compares a write's results with each other and with the versions of its stored keys. It
+// returns the anomaly, or "".
 func (w *soleWrite) wrong(versions []uint64) string {
 	for _, a := range w.answers {
 		switch first := w.answers[0]; {
@@ -248,5 +251,5 @@ func (w *soleWrite) wrong(versions []uint64) string {
 	if len(versions) > 1 {
 		return fmt.Sprintf("it is there with versions %d", versions)
 	}
-	return "" // without an answer there is nothing to compare
+	return "" // without a result there is nothing to compare
 }

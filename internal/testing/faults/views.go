@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Views has snapshots, iterators and transactions that stay open while other clients write and
-// faults occur. Each must show the state at one log index, the same at each read. If its node is
-// gone, it must return an error and no other content.
+// Views is a workload that keeps read views (snapshots, iterators and transactions) open while
+// other clients write and faults occur. A view must show the state at one log index on every read.
+// If its node is gone, it must return an error rather than different content.
 var Views = Workload{"views", func(s *scope) work { return &views{scope: s} }}
 
 const (
@@ -21,7 +21,7 @@ const (
 	viewsHeld = 3
 	// viewKeys is the number of keys that are written in one batch, with the same number.
 	viewKeys = 8
-	// viewPadding makes the content of a view larger than what a client fetches at once.
+	// viewPadding makes a view's content too large for a client to fetch in one request.
 	viewPadding = 4 << 10
 )
 
@@ -29,7 +29,7 @@ const (
 type views struct {
 	*scope
 	number  int
-	holders []*holder // each is used by its client only, until that has stopped
+	holders []*holder // each is used only by its client, until the clients stop
 }
 
 // holder is a client and its open views.
@@ -98,8 +98,8 @@ func (h *holder) open() {
 	h.held = append(h.held, view)
 }
 
-// look reads a view again and compares the content. It closes the view if last is set, or after an
-// error.
+// reread reads view i again and compares the content. It closes the view if last is set, or after
+// an error.
 func (h *holder) look(i int, last bool) {
 	view := h.held[i]
 	got, err := view.read()

@@ -15,9 +15,9 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Watches has clients that count up pairs of keys, and watch them. Each watcher goes on at its cursor, on
-// any node, also after it was interrupted. It must get each number of a pair once, in order, and that of
-// both keys in one commit.
+// Watches is a workload whose clients increment pairs of keys, and watch them. A watcher resumes
+// from its cursor on any node, also after an interruption. It must receive each value of a pair
+// exactly once and in order, with the changes to both keys in the same commit.
 var Watches = Workload{"watches", func(s *scope) work { return &watches{scope: s} }}
 
 // countedPairs is the number of pairs of keys.
@@ -25,8 +25,8 @@ const countedPairs = 4
 
 type watches struct {
 	*scope
-	watchers     []*watcher                 // each is used by its client only, until that has stopped
-	acknowledged [countedPairs]atomic.Int64 // the numbers that were written for sure
+	watchers     []*watcher                 // each is used only by its client, until the clients stop
+	acknowledged [countedPairs]atomic.Int64 // highest acknowledged value of each pair
 }
 
 // latest returns the acknowledged numbers.
@@ -37,13 +37,13 @@ func (w *watches) latest() (all [countedPairs]int64) {
 	return all
 }
 
-// watcher is a client with what it knows of the pairs.
+// watcher is a client and its local copy of the pairs.
 type watcher struct {
 	*client
 	w       *watches
 	cursor  skiff.Cursor
 	numbers map[string]int // by key
-	copied  uint64         // version of the copy that is being received
+	copied  uint64         // version of the initial snapshot that is being received
 }
 
 func (w *watches) begin(context.Context) error { return nil }
@@ -76,7 +76,7 @@ func (f *watcher) count(ctx context.Context) {
 			failedRead = err
 			return err
 		}
-		n, _ := strconv.Atoi(string(value)) // 0 at first
+		n, _ := strconv.Atoi(string(value)) // 0 if the key is absent
 		written = int64(n) + 1
 		next := strconv.AppendInt(nil, written, 10)
 		return errors.Join(tx.Put(f.w.key(fmt.Sprint("a-", i)), next), tx.Put(f.w.key(fmt.Sprint("b-", i)), next))
@@ -91,7 +91,7 @@ func (f *watcher) count(ctx context.Context) {
 	}
 }
 
-// failToWrite writes something that no watcher may see, since its condition does not hold.
+// failToWrite makes a write whose condition does not hold. No watcher may see it.
 func (f *watcher) failToWrite(ctx context.Context) {
 	var b leveldb.Batch
 	b.Put(f.w.key("a-0"), []byte("never"))
@@ -101,21 +101,22 @@ func (f *watcher) failToWrite(ctx context.Context) {
 	}
 }
 
-// follow watches for a while, or until it has everything up to a version.
+// follow watches until the watcher is in sync up to version until. If until is 0, it watches for a
+// short time.
 func (f *watcher) follow(ctx context.Context, db *skiff.DB, until uint64) error {
 	var failure error
 	commits, marks, most, pause := 0, 0, 20, time.Duration(0)
-	if until == 0 && f.rnd.IntN(3) == 0 { // slower than the writes, so that some wait at the node
+	if until == 0 && f.rnd.IntN(3) == 0 { // slower than the writes, so that commits queue at the node
 		most, pause = 200, time.Duration(f.rnd.IntN(5))*time.Millisecond
 	}
-	var since [countedPairs]int64 // what was acknowledged before the next mark was proved
+	var since [countedPairs]int64 // values acknowledged at the previous progress notification
 	for c, err := range db.Watch(ctx, util.BytesPrefix(f.w.key("")), skiff.After(f.cursor), skiff.WithState(), skiff.ProgressEvery(100*time.Millisecond)) {
 		if err == nil || errors.Is(err, skiff.ErrCompacted) {
 			f.served()
 		}
 		switch {
 		case errors.Is(err, skiff.ErrCompacted):
-			f.cursor = "" // the next watch begins with a copy
+			f.cursor = "" // the next watch starts with an initial snapshot
 		case err != nil:
 			failure = err
 		case c.Copy:
@@ -123,7 +124,7 @@ func (f *watcher) follow(ctx context.Context, db *skiff.DB, until uint64) error 
 			continue
 		default:
 			if f.cursor == "" && f.copied != c.Version {
-				clear(f.numbers) // nothing was there to copy
+				clear(f.numbers) // the initial snapshot was empty
 			}
 			f.cursor, f.copied = c.Cursor, 0
 			f.see(c)
@@ -173,7 +174,9 @@ func (f *watcher) see(c skiff.Commit) {
 	}
 }
 
-// seeMark checks that a progress mark comes after all that was acknowledged before it was proved.
+// checkProgress checks that the watcher has received all values in since when a progress
+// notification arrives. Those values were acknowledged before the node confirmed that the watch is
+// current.
 func (f *watcher) seeMark(c skiff.Commit, since [countedPairs]int64) {
 	for i, n := range since {
 		if got := f.numbers[fmt.Sprint("a-", i)]; !c.Stale && f.cursor != "" && int64(got) < n {
@@ -182,7 +185,7 @@ func (f *watcher) seeMark(c skiff.Commit, since [countedPairs]int64) {
 	}
 }
 
-// check lets all watchers catch up, and compares what they know with the state.
+// check lets all watchers catch up, and compares their local copies with the database.
 func (w *watches) check(ctx context.Context) {
 	w.t.Helper()
 	db := w.nodes.Client().WithContext(ctx)

@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Workload is a type of client operations, with a check of their results.
+// Workload defines a mix of client operations, and a check of their history.
 type Workload struct {
 	Name  string
 	start func(*scope) work
@@ -25,8 +25,8 @@ type work interface {
 	// concurrently.
 	client(cl *client) (step func())
 
-	// check reports errors in the history. The clients have stopped, and all members are up and
-	// work.
+	// check reports anomalies in the history. It is called after the clients have stopped, when all
+	// members are up and healthy.
 	check(ctx context.Context)
 }
 
@@ -40,8 +40,8 @@ func All() []Workload {
 type scope struct {
 	*Load
 	name   string
-	prefix string // of all keys
-	steps  int    // so far; guarded by Load.mu
+	prefix string // prefix of the workload's keys
+	steps  int    // steps so far; guarded by Load.mu
 	good   int    // successful operations; guarded by Load.mu
 
 	refused int // writes that failed with ErrRejected; guarded by Load.mu
@@ -52,11 +52,11 @@ type scope struct {
 // key returns a key in the workload's range.
 func (s *scope) key(name string) []byte { return []byte(s.prefix + name) }
 
-// now returns a logical time, greater than all earlier ones. It is a counter because two readings
-// of a clock can be equal, and in a bubble of testing/synctest most are.
+// now returns a strictly increasing logical time. It is a counter because two clock readings can be
+// equal, and in a synctest bubble most are.
 func (s *scope) now() int64 { return s.clock.Add(1) }
 
-// wrong fails the test.
+// failf fails the test, with the workload's name as a prefix.
 func (s *scope) wrong(format string, args ...any) {
 	s.t.Helper()
 	s.Load.wrong(s.name+": "+format, args...)
@@ -82,7 +82,8 @@ func (s *scope) committed(err error) outcome { return s.ended(transacting, err) 
 // answered counts a read, and reports whether it succeeded.
 func (s *scope) answered(err error) bool { return s.ended(reading, err) == applied }
 
-// ended counts an operation, and fails the test if its error is not documented.
+// recordResult counts an operation and returns its outcome. It fails the test if the error is not
+// documented.
 func (s *scope) ended(class class, err error) outcome {
 	o, kind, known := classify(class, err)
 	if !known {
@@ -102,11 +103,11 @@ func (s *scope) ended(class class, err error) outcome {
 	return o
 }
 
-// respite is the pause of a client after an error that means its node cannot serve. Without it the
-// client would do nothing but retry.
+// retryPause is how long a client sleeps after an error which means that its node cannot serve.
+// Without the pause the client would busy-loop.
 const respite = 5 * time.Millisecond
 
-// hasGone reports whether an error means that the node cannot serve.
+// isNodeDown reports whether an error means that the node cannot serve.
 func hasGone(err error) bool {
 	return slices.ContainsFunc([]error{skiff.ErrNotRunning, skiff.ErrFailed, skiff.ErrNodeRemoved, skiff.ErrNodeReplaced, skiff.ErrNotMember},
 		func(kind error) bool { return errors.Is(err, kind) })

@@ -1,9 +1,9 @@
-// Package golden compares what tests encode with what earlier versions have encoded. Those bytes are
-// in the logs, the states and the requests of clusters that run them.
+// Package golden checks that encodings stay compatible with earlier versions. Clusters that run
+// those versions have these bytes in their Raft logs, state stores and requests.
 //
-// A golden file has one encoding per line: its name, a colon, and the bytes in hexadecimal. Run the
-// test with -golden.add to add the names that the file lacks. Lines that are there never change: a
-// new encoding needs a new version of the format, or a feature level.
+// A golden file holds one encoding per line: its name, a colon, and the bytes in hexadecimal. Run
+// the test with -golden.add to append missing names. Existing lines must never change: a new
+// encoding needs a new format version or a feature level.
 package golden
 
 import (
@@ -23,7 +23,7 @@ type Encoding struct {
 	Bytes []byte
 }
 
-// Compare fails the test unless file has exactly these encodings.
+// Compare fails the test unless file contains exactly these encodings.
 func Compare(t *testing.T, file string, encodings []Encoding) {
 	t.Helper()
 	CompareFunc(t, file, encodings, func(old, current []byte) error {
@@ -34,8 +34,8 @@ func Compare(t *testing.T, file string, encodings []Encoding) {
 	})
 }
 
-// CompareFunc calls compatible with the earlier and the current encoding of each name, and fails
-// the test if it returns an error, or if the names are not those in file.
+// CompareFunc calls compatible with the recorded and the current encoding of each name. It fails
+// the test if compatible returns an error, or if the set of names differs from the file's.
 func CompareFunc(t *testing.T, file string, encodings []Encoding, compatible func(old, current []byte) error) {
 	t.Helper()
 	earlier := read(t, file)

@@ -12,9 +12,9 @@ import (
 
 var release = flag.Bool("golden.release", false, "add what a new release offers to the lists of what released versions offer")
 
-// Released fails the test if offered lacks a line of file: something that users of a released version
-// rely on, such as the name of a flag or a metric. What the file does not have may still change. When a
-// version is released, run the test with -golden.release to add it.
+// Released fails the test if a line of file is missing from offered. Each line is something that
+// users of a released version rely on, such as the name of a flag or a metric. Anything not in the
+// file may still change. At a release, run the test with -golden.release to add the new items.
 func Released(t *testing.T, file string, offered []string) {
 	t.Helper()
 	content, err := os.ReadFile(file)

@@ -15,17 +15,17 @@ type conn struct {
 	host    *host
 	peer    *conn // the other end
 
-	accepted bool // by a listener; the other end has dialled
+	accepted bool // true at the listener's end, false at the dialer's
 	out, in  *stream
 
 	reading, writing side
 
-	writer     bool  // a Write is running; others wait for it
+	writer     bool  // a Write is in progress; other Writes wait
 	stuck      bool  // a packet exceeded the MTU, so nothing more arrives
-	closed     bool  // by its owner
+	closed     bool  // Close was called on this end
 	err        error // why the connection has failed, or nil
-	unanswered int   // bytes written since the last write of the other end; see Network.Limit
-	buffer     int   // maximum number of unread bytes; 0: see Network.SetBuffers
+	unanswered int   // bytes written since the peer's last write; see Network.Limit
+	buffer     int   // maximum unread bytes; 0: the value of Network.SetBuffers
 }
 
 // connect creates a connection between two hosts.
@@ -76,8 +76,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 }
 
-// waitToRead waits until the state of the connection may have changed. The first reader that waits
-// may receive the bytes directly, see stream.hand.
+// waitToRead blocks until the connection's state may have changed. The first waiting reader may
+// receive bytes directly in b (see stream.handOff); n is their count.
 func (c *conn) waitToRead(b []byte) (n int) {
 	if c.in.reader != nil || len(b) == 0 {
 		c.reading.wait()
@@ -122,7 +122,7 @@ func (c *conn) Write(b []byte) (written int, err error) {
 	}
 }
 
-// mayPass reports whether bytes can be written now.
+// canWrite reports whether bytes can be written now.
 func (c *conn) mayPass() bool { return !c.host.frozen && !c.out.path.cut && c.out.room() > 0 }
 
 // await waits until may returns true. It returns an error when a write can no longer succeed.
@@ -158,8 +158,8 @@ func (c *conn) Close() error {
 	return nil
 }
 
-// finish notifies the other end that this one was closed. A frozen host does so when it is thawed.
-// It may be called twice.
+// finish sends EOF to the peer if this end is closed. A frozen host sends it when it is thawed.
+// finish may be called twice.
 func (c *conn) finish() {
 	if c.closed && c.err == nil && !c.host.frozen {
 		c.out.finish()
@@ -174,7 +174,7 @@ func (c *conn) abort() {
 	}
 }
 
-// fail fails a connection at this end.
+// fail makes this end return err, and drops the data that it has in transit.
 func (c *conn) fail(err error) {
 	if c.err == nil {
 		c.err = err
@@ -183,7 +183,8 @@ func (c *conn) fail(err error) {
 	c.end()
 }
 
-// end cleans up after Close or a failure of the connection.
+// cleanup wakes all waiters after Close or a failure. Once both ends are closed or have failed, it
+// removes the closed ends from the network.
 func (c *conn) end() {
 	c.reading.close()
 	c.writing.close()
@@ -192,7 +193,7 @@ func (c *conn) end() {
 	}
 	for _, e := range []*conn{c, c.peer} {
 		e.out.lose()
-		if e.closed { // its owner may still wait for data
+		if e.closed { // the owner of an unclosed end may still wait for data
 			delete(c.network.conns, e)
 		}
 	}
@@ -201,7 +202,7 @@ func (c *conn) end() {
 // ended reports whether this end was closed or has failed.
 func (c *conn) ended() bool { return c.closed || c.err != nil }
 
-// failure returns an error like those of package net.
+// failure wraps err in a *net.OpError, as package net does.
 func (c *conn) failure(op string, err error) error {
 	return &net.OpError{Op: op, Net: network, Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: err}
 }

@@ -97,12 +97,12 @@ func TestClose(t *testing.T) {
 	}
 }
 
-// Pending reads and writes return when the connection ends, at either end.
+// Pending reads and writes return when either end closes or the connection fails.
 func TestCloseEndsWaitingCalls(t *testing.T) {
 	for _, test := range []struct {
 		name        string
 		end         func(n *memnet.Network, a, b net.Conn)
-		read, write error // at a
+		read, write error // errors at host a
 	}{
 		{"closed here", func(_ *memnet.Network, a, _ net.Conn) { a.Close() }, net.ErrClosed, net.ErrClosed},
 		{"closed there", func(_ *memnet.Network, _, b net.Conn) { b.Close() }, io.EOF, syscall.EPIPE},
@@ -253,7 +253,7 @@ func TestConcurrentReads(t *testing.T) {
 	}
 }
 
-// A Write that waits for another one continues when that has returned.
+// A Write that is blocked behind another Write continues when the first has returned.
 func TestWriteBehindAWrite(t *testing.T) {
 	const buffer = 256 << 10
 	synctest.Test(t, func(t *testing.T) {

@@ -32,8 +32,9 @@ func (n *Network) Cut(from, to string) {
 	n.path(from, to).sever()
 }
 
-// Shield puts a host behind a firewall that lets nobody in, until Heal: dials of other hosts block, and the connections that they have
-// opened are reset. The host itself can connect to others.
+// Shield puts a host behind a firewall that blocks incoming connections, until Heal. Dials to the
+// host block, and the connections that it has accepted are reset. The host can still dial other
+// hosts.
 func (n *Network) Shield(name string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -46,21 +47,22 @@ func (n *Network) Shield(name string) {
 	}
 }
 
-// SetMTU makes a host's links drop larger packets silently, until Heal. A connection that writes more
-// than that at once is stuck from then on, as with TCP.
+// SetMTU makes a host's links silently drop packets larger than bytes, until Heal. A connection
+// with a single larger write is stuck from then on, as with TCP.
 func (n *Network) SetMTU(name string, bytes int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.host(name).mtu = bytes
 }
 
-// tooLarge reports whether a write of so many bytes is dropped.
+// tooLarge reports whether a write of this size exceeds the MTU of either host.
 func (c *conn) tooLarge(bytes int) bool {
 	drops := func(h *host) bool { return h.mtu > 0 && bytes > h.mtu }
 	return c.host != c.peer.host && (drops(c.host) || drops(c.peer.host))
 }
 
-// Heal makes all links perfect, and removes all firewalls. Connections over links that were cut are reset.
+// Heal restores all links to perfect quality, and removes all firewalls and MTU limits. It resets
+// connections that were cut or stuck.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -87,7 +89,7 @@ func (p *path) sever() {
 	}
 }
 
-// mend restores all cut links except some.
+// healExcept restores all cut links that are not in but, and resets their connections.
 func (n *Network) mend(but map[direction]bool) {
 	for d, p := range n.paths {
 		if !p.cut || but[d] {

@@ -150,7 +150,7 @@ func TestExceeded(t *testing.T) {
 	}
 }
 
-// Nobody can connect to a shielded host, which can connect to others, until Heal.
+// Until Heal, a shielded host accepts no connections, but can dial other hosts.
 func TestShield(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()

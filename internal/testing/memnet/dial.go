@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Connection attempts are repeated like those of Linux.
+// Connection attempts are retried with exponential backoff, as on Linux.
 const (
-	dialTimeout  = time.Second // of the first attempt; doubled after each
+	dialTimeout  = time.Second // for the first attempt; doubles after each
 	dialAttempts = 7
 )
 
@@ -38,8 +38,8 @@ func (n *Network) dial(ctx context.Context, from, address string) (*conn, error)
 	return nil, syscall.ETIMEDOUT
 }
 
-// reach waits until no cut, firewall or frozen host blocks the way to an address, and returns the
-// host there. It is called without the lock.
+// awaitRoute waits until no cut link, firewall or frozen dialer blocks the route to an address, and
+// returns the name of the host at that address. It is called without the lock.
 func (n *Network) reach(ctx context.Context, from, address string) (host string, err error) {
 	for {
 		n.mu.Lock()
@@ -64,7 +64,8 @@ func (n *Network) reach(ctx context.Context, from, address string) (host string,
 	}
 }
 
-// bars reports whether a cut in either direction, or a firewall, keeps a host from connecting to another one.
+// isBlocked reports whether a firewall, or a cut in either direction, prevents from from connecting
+// to to.
 func (n *Network) bars(from string, to *host) bool {
 	return n.path(from, to.name).cut || n.path(to.name, from).cut || to.shielded && to.name != from
 }
@@ -85,8 +86,8 @@ func (n *Network) roundTrip(from, to string) (took time.Duration, lost bool) {
 	return took, lost
 }
 
-// establish connects to the listener at an address. It returns nil if the way has been blocked
-// since reach. It is called without the lock.
+// establish connects to the listener at an address. It returns nil, nil if the route was blocked
+// after awaitRoute returned. It is called without the lock.
 func (n *Network) establish(from, address string) (*conn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-// Transport has the methods of skiff.Transport.
+// Transport is the same interface as skiff.Transport.
 type Transport interface {
 	Listen(context.Context, multiaddr.Multiaddr) (net.Listener, error)
 	Dial(context.Context, multiaddr.Multiaddr) (net.Conn, error)
@@ -22,10 +22,10 @@ type DialLog struct {
 	mu      sync.Mutex
 	began   map[string][]time.Time // start times, by the dialled address
 	pending map[string]int
-	most    map[string]int // maximum number pending at the same time
+	most    map[string]int // maximum of pending, by address
 }
 
-// Around returns a Transport whose dials are recorded.
+// Around wraps t so that d records its dials.
 func (d *DialLog) Around(t Transport) Transport { return loggingTransport{t, d} }
 
 // Dials returns the start times of all dials of an address.

@@ -19,7 +19,7 @@ type host struct {
 	name         string
 	down, frozen bool
 	shielded     bool // see Network.Shield
-	mtu          int  // see Network.SetMTU; 0: none
+	mtu          int  // see Network.SetMTU; 0: unlimited
 }
 
 func (n *Network) host(name string) *host {
@@ -31,8 +31,7 @@ func (n *Network) host(name string) *host {
 	return h
 }
 
-// Host returns the network as seen from the host named name. It has the methods
-// of skiff.Transport.
+// Host returns the network as seen from the named host. The result implements skiff.Transport.
 func (n *Network) Host(name string) *Host { return &Host{n, name} }
 
 // Listen implements skiff.Transport.
@@ -44,8 +43,8 @@ func (h *Host) Listen(_ context.Context, address multiaddr.Multiaddr) (net.Liste
 	return l, nil
 }
 
-// Dial implements skiff.Transport. Over a cut link it blocks until ctx ends. It does not wait for
-// Accept.
+// Dial implements skiff.Transport. Over a cut link it blocks until ctx is done. It does not wait
+// for Accept.
 func (h *Host) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn, error) {
 	c, err := h.network.dial(ctx, h.name, address.String())
 	if err != nil {

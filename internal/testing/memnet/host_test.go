@@ -283,7 +283,7 @@ func TestFreezeHidesWhatHappens(t *testing.T) {
 	}
 }
 
-// A frozen host accepts no connections until Thaw. A crash ends a pending Accept.
+// A frozen host accepts no connections until Thaw. A crash unblocks a pending Accept.
 func TestFreezeStopsAccept(t *testing.T) {
 	for _, test := range []struct {
 		name string

@@ -8,7 +8,7 @@ func (n *Network) OnWrite(fn func(from, to string, bytes int)) {
 	n.onWrite = fn
 }
 
-// tellWrite calls the function that was set by OnWrite, without the lock.
+// callOnWrite calls the OnWrite hook. It releases the lock during the call.
 func (n *Network) tellWrite(p *path, bytes int) {
 	if fn := n.onWrite; fn != nil {
 		n.mu.Unlock()
@@ -45,8 +45,9 @@ func (c *conn) exceeds(bytes int) bool {
 	return true
 }
 
-// SetBuffers limits the number of unread bytes per connection. Linux lets buffers grow to some MiB.
-// On a narrow link all of that is sent before later data on other connections.
+// SetBuffers limits the number of unread bytes per connection. Linux lets socket buffers grow to
+// several MiB. On a low-bandwidth link, all buffered data is sent before later data on other
+// connections.
 func (n *Network) SetBuffers(bytes int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// Link is the quality of one direction between two hosts. The zero value is a perfect link.
+// Link describes the quality of one direction between two hosts. The zero value is a perfect link.
 type Link struct {
-	Delay     time.Duration // of each packet
+	Delay     time.Duration // added to each packet
 	Jitter    time.Duration // maximum additional delay, at random
-	Drop      float64       // probability of a loss, with retransmissions after a doubling timeout
+	Drop      float64       // probability of a loss; retransmissions use exponential backoff
 	Duplicate float64       // probability that a packet is duplicated, which only costs bandwidth
-	Reorder   float64       // probability that a packet is delayed twice, and later ones wait for it
-	Bandwidth int           // bytes per second of all connections together; 0: unlimited
+	Reorder   float64       // probability that a packet is delayed twice, blocking later packets
+	Bandwidth int           // bytes per second, shared by all connections; 0: unlimited
 }
 
-// SetLink sets the quality of one direction from now on, also for open connections. It does not
-// affect packets in transit, only those that wait for bandwidth or for a retransmission.
+// SetLink sets the quality of one direction, also for open connections. Packets in transit are not
+// affected, but packets that wait for bandwidth or for a retransmission are.
 func (n *Network) SetLink(from, to string, l Link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -49,8 +49,8 @@ func (p *path) perfect() bool { return !p.cut && p.behaviour() == Link{} }
 // dead reports whether no packet can get through.
 func (p *path) dead() bool { return p.cut || p.behaviour().Drop >= 1 }
 
-// transmit reserves bandwidth for some bytes that are ready at a time, and returns when the last of
-// them has been sent.
+// transmit reserves bandwidth for bytes that are ready to send at the time at. It returns the time
+// at which the last byte has been sent.
 func (p *path) transmit(bytes int, at time.Time) time.Time {
 	bandwidth := p.behaviour().Bandwidth
 	if bandwidth <= 0 {
@@ -71,7 +71,7 @@ func (p *path) relink() {
 		stream *stream
 		packet *packet
 	}
-	var queue []waiting // for bandwidth
+	var queue []waiting // packets that wait for bandwidth
 	for _, s := range streams {
 		for i := range s.flying {
 			if s.flying[i].sent.After(now) {

@@ -20,8 +20,8 @@ import (
 
 const ms = time.Millisecond
 
-// arrivals writes messages of some sizes at the same time, and returns after which time each has
-// arrived completely.
+// arrivals writes messages of the given sizes at the same time, and returns how long each took to
+// arrive completely.
 func arrivals(t *testing.T, a, b net.Conn, sizes ...int) (times []time.Duration) {
 	t.Helper()
 	begun := time.Now()
@@ -84,7 +84,7 @@ func TestChance(t *testing.T) {
 		name string
 		link memnet.Link
 		may  func(took time.Duration) bool
-		kind func(took time.Duration) bool // an outcome that must occur in a certain fraction
+		kind func(took time.Duration) bool // selects the outcomes whose share is checked
 		part float64
 	}{
 		{"jitter", memnet.Link{Delay: 10 * ms, Jitter: 20 * ms},

@@ -121,7 +121,7 @@ func waits(t *testing.T, what string, result <-chan error) {
 	}
 }
 
-// took checks the time since something began.
+// took checks that the time elapsed since since is want.
 func took(t *testing.T, what string, since time.Time, want time.Duration) {
 	t.Helper()
 	if got := time.Since(since); got != want {

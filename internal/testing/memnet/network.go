@@ -1,12 +1,12 @@
-// Package memnet is an in-memory network for tests. Any multiaddr is a host. The quality of each
-// direction between two hosts can be set, and hosts can crash or be frozen.
+// Package memnet is an in-memory network for tests. Any multiaddr can be a host. Link quality can
+// be set per direction between two hosts, and hosts can crash or freeze.
 //
 // Connections behave like TCP over a network that loses, delays and reorders packets: data arrives
 // once and in order, and lost packets are retransmitted until the connection fails. All random
-// decisions depend on a seed.
+// decisions derive from a seed.
 //
-// Connections have no goroutines, and all waiting is durable in the sense of testing/synctest, so a
-// network that is created in a bubble uses the bubble's clock.
+// Connections use no goroutines, and all waits are durably blocking as testing/synctest defines it.
+// A network created in a synctest bubble therefore runs on the bubble's clock.
 package memnet
 
 import (
@@ -27,8 +27,8 @@ type Network struct {
 	addresses map[string]*host // the last host that listened there
 	listeners map[string]*listener
 	paths     map[direction]*path
-	conns     map[*conn]struct{} // those that their owner or its peer still uses
-	link      Link               // quality of the paths without a link of their own
+	conns     map[*conn]struct{} // ends that their owner or its peer still uses
+	link      Link               // default for paths whose link is nil
 	changed   chan struct{}      // closed when pending dials must check again
 	onWrite   func(from, to string, n int)
 	exceeded  int
@@ -38,8 +38,8 @@ type Network struct {
 // New returns a network without hosts, with a fixed seed.
 func New() *Network { return NewSeeded(0) }
 
-// NewSeeded returns a network without hosts. Networks with the same seed treat the same writes, to
-// the same connections at the same times, alike.
+// NewSeeded returns a network without hosts. Two networks with the same seed behave identically if
+// the same connections get the same writes at the same times.
 func NewSeeded(seed uint64) *Network {
 	return &Network{
 		seed:      seed,
@@ -53,7 +53,7 @@ func NewSeeded(seed uint64) *Network {
 	}
 }
 
-// announce wakes up pending dials.
+// wakeDials makes pending dials check their route again.
 func (n *Network) announce() {
 	close(n.changed)
 	n.changed = make(chan struct{})
@@ -66,9 +66,9 @@ type direction struct{ from, to string }
 type path struct {
 	direction
 	network *Network
-	link    *Link // nil: the network's
+	link    *Link // nil: use Network.link
 	cut     bool
-	random  *rand.Rand // its own, so that traffic on other paths has no influence
+	random  *rand.Rand // per path, so that traffic on other paths has no influence
 	busy    time.Time  // when the bandwidth is free again
 
 	limited bool
@@ -87,7 +87,7 @@ func (n *Network) path(from, to string) *path {
 	return p
 }
 
-// over returns the streams that use a path.
+// streamsOver returns the streams that use a path.
 func (n *Network) over(p *path) (streams []*stream) {
 	for c := range n.conns {
 		if c.out.path == p {

@@ -8,8 +8,9 @@ import (
 const (
 	packetSize = 16 << 10
 
-	// Like in Linux, but with fewer retransmissions: a connection fails after about 100 s.
-	resendTimeout = 200 * time.Millisecond // the first one, plus the round trip
+	// Retransmission works as on Linux, but with fewer attempts: a connection fails after about 100
+	// s.
+	resendTimeout = 200 * time.Millisecond // initial timeout, plus the round-trip time
 	attempts      = 9
 
 	// lateness is the minimum additional delay of a reordered packet.
@@ -19,16 +20,16 @@ const (
 // packet is a part of a stream in transit.
 type packet struct {
 	size int       // bytes of the stream
-	last bool      // it ends the stream
-	load int       // bytes that use bandwidth
+	last bool      // marks the end of the stream, like FIN
+	load int       // bytes charged to the bandwidth
 	sent time.Time // end of the first transmission
-	left time.Time // start of the transmission that arrives
+	left time.Time // start of the transmission that succeeds
 	due  time.Time // time of arrival, or of the failure
 	lost bool
 }
 
-// plan decides when a packet arrives over a link, or that it is lost for good. Transmissions before
-// now have failed.
+// plan decides when the packet arrives over link l, or that all its transmissions are lost.
+// Transmissions scheduled before now count as lost.
 func (p *packet) plan(l Link, now time.Time, random *rand.Rand) {
 	p.left = p.sent
 	timeout := resendTimeout + 2*(l.Delay+l.Jitter)

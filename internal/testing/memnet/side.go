@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// side is a condition variable with a deadline, for the readers or for the writers of a connection.
-// Its lock is the network's.
+// deadlineCond is a condition variable with a deadline. Each connection has one for its readers and
+// one for its writers. Its lock is Network.mu.
 type side struct {
 	sync.Cond
 	deadline time.Time
 	alarm    *time.Timer // wakes all waiters; nil before the first wait with a deadline
-	set      time.Time   // the time of alarm; zero: it has fired
+	set      time.Time   // when alarm fires; zero after it has fired
 }
 
 // wait returns when something may have changed, or when the deadline expires.
@@ -27,7 +27,7 @@ func (s *side) wait() {
 	s.Wait()
 }
 
-// ring wakes all waiters at the deadline. It is called without the lock.
+// onDeadline wakes all waiters. It is called without the lock.
 func (s *side) ring() {
 	s.L.Lock()
 	defer s.L.Unlock()
@@ -47,7 +47,7 @@ func (s *side) setDeadline(t time.Time) {
 	s.Broadcast()
 }
 
-// close stops the alarm when there will be no more waits.
+// close wakes all waiters and stops the alarm. There must be no waits afterwards.
 func (s *side) close() {
 	s.Broadcast()
 	if s.alarm != nil {

@@ -18,8 +18,8 @@ type stream struct {
 	source, target *conn
 
 	data    bytes.Buffer // written but not read yet
-	arrived int          // bytes of data that can be read
-	ended   bool         // the source's Close has arrived too
+	arrived int          // length of the prefix of data that can be read
+	ended   bool         // the source's EOF has arrived
 	flying  []packet     // the rest of data, in transit and in order
 	event   *time.Timer  // fires when the first packet is due; nil before the first packet
 
@@ -35,7 +35,7 @@ func (s *stream) room() int {
 	return max(buffer-s.data.Len(), 0)
 }
 
-// send sends b, which must fit into room.
+// send sends b, which must not be longer than freeSpace.
 func (s *stream) send(b []byte) {
 	b = b[s.hand(b):]
 	s.data.Write(b)
@@ -52,8 +52,8 @@ func (s *stream) send(b []byte) {
 	s.settle(now)
 }
 
-// hand copies the data directly to a waiting Read if it arrives at once. That saves a copy, which
-// is most of the work on a perfect link.
+// handOff copies b directly into the buffer of a waiting Read if delivery is immediate, and returns
+// the number of bytes copied. That saves a copy, which is most of the work on a perfect link.
 func (s *stream) hand(b []byte) int {
 	if s.reader == nil || s.handed > 0 || s.data.Len() > 0 || s.target.host.frozen || !s.atOnce() {
 		return 0
@@ -63,7 +63,7 @@ func (s *stream) hand(b []byte) int {
 	return s.handed
 }
 
-// finish sends the end of the stream.
+// finish sends EOF.
 func (s *stream) finish() {
 	switch {
 	case s.path.cut:
@@ -76,7 +76,7 @@ func (s *stream) finish() {
 	}
 }
 
-// atOnce reports whether data arrives as soon as it is sent.
+// immediate reports whether data arrives as soon as it is sent.
 func (s *stream) atOnce() bool { return len(s.flying) == 0 && s.path.perfect() }
 
 func (s *stream) launch(p packet, now time.Time) {
@@ -87,23 +87,23 @@ func (s *stream) launch(p packet, now time.Time) {
 	s.flying = append(s.flying, p)
 }
 
-// leave schedules a packet for when there is bandwidth.
+// schedule reserves bandwidth for a packet, and plans its arrival.
 func (s *stream) leave(p *packet, now time.Time) {
 	p.sent = s.path.transmit(p.load, now)
 	p.plan(s.path.behaviour(), now, s.random)
 }
 
-// replan schedules packets again that were not sent yet, after a change of the path.
+// replan reschedules the packets that have not left yet, after the link quality has changed.
 func (s *stream) replan(now time.Time) {
 	for i := range s.flying {
 		if p := &s.flying[i]; p.left.After(now) {
-			p.plan(s.path.behaviour(), now.Add(1), s.random) // what leaves now counts as sent
+			p.plan(s.path.behaviour(), now.Add(1), s.random) // a packet that leaves now counts as sent
 		}
 	}
 	s.settle(now)
 }
 
-// settle delivers all packets that are due, in order, and sets the timer for the next one.
+// deliverDue delivers all packets that are due, in order, and sets the timer for the next packet.
 func (s *stream) settle(now time.Time) {
 	for len(s.flying) > 0 && !s.flying[0].due.After(now) {
 		p := s.flying[0]
@@ -123,7 +123,7 @@ func (s *stream) settle(now time.Time) {
 	}
 }
 
-// happen is called by the timer, without the lock.
+// onTimer is the timer's callback. It is called without the lock.
 func (s *stream) happen() {
 	n := s.path.network
 	n.mu.Lock()
@@ -133,7 +133,7 @@ func (s *stream) happen() {
 
 func (s *stream) deliver(p packet) {
 	if s.target.err != nil && !s.source.in.path.dead() {
-		s.source.fail(syscall.ECONNRESET) // like the RST of a host without such a connection
+		s.source.fail(syscall.ECONNRESET) // like a TCP RST for an unknown connection
 		return
 	}
 	s.arrived += p.size
@@ -144,7 +144,7 @@ func (s *stream) deliver(p packet) {
 	}
 }
 
-// read removes bytes that have arrived.
+// read moves bytes that have arrived into b, and wakes blocked writers.
 func (s *stream) read(b []byte) int {
 	n, _ := s.data.Read(b[:min(len(b), s.arrived)]) // fails only if nothing has arrived
 	s.arrived -= n
@@ -152,7 +152,7 @@ func (s *stream) read(b []byte) int {
 	return n
 }
 
-// lose drops everything in transit.
+// dropInFlight drops all packets in transit.
 func (s *stream) lose() {
 	s.flying = nil
 	if s.event != nil {

@@ -6,10 +6,11 @@ import (
 	"time"
 )
 
-// Kind is the type of a fault. Faults of one kind do not happen at the same time. Faults end in the
-// order of their kinds, since nodes can only recover on a working network, and members can only be
-// removed from a working cluster. Member faults also begin first. Greedy clients continue until the
-// nodes have recovered.
+// Kind is the category of a fault. A step has at most one fault of each kind.
+//
+// Faults are healed in the order of their kinds, because nodes can recover only on a working
+// network, and members can be removed only from a working cluster. A member fault is also injected
+// first. Greedy clients (OnClients) keep running until the nodes have recovered.
 type Kind int
 
 const (
@@ -22,13 +23,13 @@ const (
 	kinds = iota
 )
 
-// Clients is a group of clients.
+// Clients selects a group of clients.
 type Clients int
 
 const (
 	Nobody    Clients = iota
-	Roaming           // those that may use all nodes
-	Everybody         // also those that use a single node
+	Roaming           // clients that may use any node
+	Everybody         // also clients that are pinned to one node
 )
 
 // Fault is a fault that can be injected into a cluster.
@@ -36,36 +37,36 @@ type Fault struct {
 	Name string
 	Kind Kind
 
-	// Spares are the clients that the cluster must serve during the fault, after a short
-	// interruption at most.
+	// Spares selects the clients that the cluster must keep serving during the fault, apart from a
+	// short interruption.
 	Spares Clients
 
-	// Alone prevents other faults at the same time. Together with them, more nodes could be lost
-	// than a cluster tolerates.
+	// Alone means that the fault is never combined with other faults. In combination, more nodes
+	// could be lost than the cluster tolerates.
 	Alone bool
 
-	// Possible reports whether the fault can be injected into a system. Nil: into any.
+	// Possible reports whether the fault can be injected into a system. Nil means always.
 	Possible func(System) bool
 
-	// Begin injects the fault. The function that it returns ends the fault.
+	// Begin injects the fault, and returns a function that heals it.
 	Begin func(*Scene) (end func())
 }
 
-// Scene is the environment of a fault.
+// Scene is the environment in which a fault runs.
 type Scene struct {
 	System
 	Rand *rand.Rand    // seeded by the schedule
 	Unit time.Duration // unit of Wait, and of a step's Hold
 
-	// Wait waits for some units of time.
+	// Wait sleeps for a multiple of Unit.
 	Wait func(units int)
 	// Log logs details of the fault.
 	Log func(format string, args ...any)
-	// Wrong reports an error of the system, and fails the test.
+	// Wrong reports incorrect behavior of the system, and fails the test.
 	Wrong func(format string, args ...any)
 }
 
-// someone returns the leader, or with the same probability a random other node.
+// anyNode returns the leader or a random other node, each with probability 1/2.
 func (s *Scene) someone() int {
 	leader, other := s.leader(), s.other()
 	if s.Rand.IntN(2) == 0 {
@@ -88,7 +89,7 @@ func (s *Scene) other() int {
 	return nodes[s.Rand.IntN(len(nodes))]
 }
 
-// others returns the nodes that are not the leader. If there is only one node, it returns that.
+// others returns all nodes except the leader. In a single-node cluster it returns the only node.
 func (s *Scene) others() []int {
 	leader, nodes := s.leader(), s.Members()
 	if len(nodes) == 1 {
@@ -104,7 +105,7 @@ func (s *Scene) all() []int {
 	return nodes
 }
 
-// split cuts all links between the nodes of a group and the others.
+// split partitions the nodes in group from all other nodes.
 func (s *Scene) split(group ...int) {
 	for _, i := range s.Members() {
 		for _, j := range s.Members() {
@@ -130,7 +131,7 @@ func All() []Fault {
 	return slices.Concat(NodeFaults(), NetworkFaults(), LeadershipFaults(), MemberFaults(), OperatorFaults(), GrayFaults())
 }
 
-// offers reports whether a system implements T.
+// implements reports whether a system implements T.
 func offers[T any](s System) bool {
 	_, ok := s.(T)
 	return ok

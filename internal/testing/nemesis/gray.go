@@ -2,7 +2,8 @@ package nemesis
 
 import "time"
 
-// GrayFaults returns the faults in which all nodes keep running, and answer heartbeats.
+// GrayFaults returns the gray failures: faults in which nodes are impaired, but keep responding to
+// heartbeats.
 func GrayFaults() []Fault {
 	repairable := func(s System) bool { return offers[Gray](s) && len(s.Members()) >= 3 }
 	return []Fault{
@@ -50,8 +51,9 @@ func smallMTU(s *Scene) func() {
 	return s.Heal
 }
 
-// corrupt damages the states of nodes. A node finds the damage in one run, and repairs it in the next,
-// so it is killed and started until it is healthy.
+// corrupt damages the state stores of nodes. A node detects the damage while it runs, and repairs
+// it at its next start. The returned function therefore kills and restarts each node until it is
+// healthy.
 func (s *Scene) corrupt(nodes ...int) func() {
 	gray := s.System.(Gray)
 	s.Log("nodes %v", nodes)

@@ -8,8 +8,8 @@ func MemberFaults() []Fault {
 	}
 }
 
-// canSpare reports whether a member can be replaced. With fewer than three nodes, clients that use
-// a single node might be without service.
+// canSpare reports whether a member can be replaced. With fewer than three nodes, clients that are
+// pinned to one node might lose service.
 func canSpare(s System) bool { return offers[Crowd](s) && len(s.Members()) >= 3 }
 
 func comeAndGo(s *Scene) func() {

@@ -1,21 +1,21 @@
-// Package nemesis injects faults into a cluster: it draws them from a seed, begins and ends them,
+// Package nemesis injects faults into a cluster. It picks random faults, injects and heals them,
 // and measures how long the cluster takes to recover.
 //
-// It uses a cluster through [System], either nodes in this process or separate processes. The
-// faults ([Schedule]) depend only on the seed, so that a run can be repeated. Which node is the
-// leader at that time, and what the clients do, does not.
+// It controls the cluster through [System], whose nodes may run in this process or in separate
+// processes. The sequence of faults ([Schedule]) depends only on a seed, so a run can be repeated.
+// The seed does not determine which node leads at a given time, or what the clients do.
 package nemesis
 
 import (
 	"time"
 )
 
-// Client is the number of all clients outside the cluster, as one end of a link.
+// Client is the node number that stands for all external clients, as one end of a link.
 const Client = -1
 
-// System is a cluster into which faults can be injected. Its nodes are numbered. The methods are
-// called by one goroutine. If one of them fails although it should succeed, the system fails its
-// test.
+// System is a cluster into which faults can be injected. Nodes are identified by number. All
+// methods are called from one goroutine. If a method fails unexpectedly, the implementation fails
+// the test.
 type System interface {
 	// Members returns the members of the cluster in ascending order, including those that are down.
 	Members() []int
@@ -23,8 +23,8 @@ type System interface {
 	// Leader returns the last known leader, or -1. It may be down.
 	Leader() int
 
-	// Stop shuts a node down. Kill ends it like a crash: unsynced data may be lost. Both do nothing
-	// to a node that is down.
+	// Stop shuts a node down gracefully. Kill simulates a crash, in which unsynced data may be
+	// lost. Both do nothing if the node is down.
 	Stop(i int)
 	Kill(i int)
 
@@ -36,11 +36,12 @@ type System interface {
 	Pause(i int)
 	Resume(i int)
 
-	// Cut cuts one direction of a link, until Heal, which restores all of them.
+	// Cut cuts one direction of a link. Heal restores all links.
 	Cut(from, to int)
 	Heal()
 
-	// Settle waits until a node has answered a linearizable read. All faults have ended before.
+	// Settle waits until node i has served a linearizable read. It is called after all faults are
+	// healed.
 	Settle(i int)
 }
 
@@ -48,10 +49,10 @@ type System interface {
 type Link struct {
 	Delay     time.Duration // of each packet
 	Jitter    time.Duration // maximum additional delay, at random
-	Drop      float64       // and retransmitted later
-	Duplicate float64       // is duplicated
+	Drop      float64       // probability that a packet is lost, and retransmitted later
+	Duplicate float64       // probability that a packet is duplicated
 	Reorder   float64       // probability that a packet is overtaken
-	Bandwidth int           // bytes per second, 0 for any number
+	Bandwidth int           // bytes per second; 0: unlimited
 }
 
 // Degrader is a [System] whose network can be degraded.
@@ -60,9 +61,10 @@ type Degrader interface {
 	Degrade(l Link)
 }
 
-// Walled is a [System] whose nodes can be behind firewalls.
+// Firewaller is a [System] that can put nodes behind firewalls.
 type Walled interface {
-	// Shield lets nobody connect to a node, until Heal. The node can connect to others.
+	// Shield blocks incoming connections to a node, until Heal. The node can still dial other
+	// nodes.
 	Shield(i int)
 }
 
@@ -74,17 +76,17 @@ type Wiper interface {
 
 // Copier is a [System] whose disks can be copied and restored.
 type Copier interface {
-	// CopyDisk copies a node's disk, whether the node runs or not.
+	// CopyDisk copies a node's disk, whether or not the node is running.
 	CopyDisk(i int)
-	// PutBackDisk replaces the disk of a node that is down with its last copy.
+	// PutBackDisk rolls back the disk of a node that is down to the last copy made by CopyDisk.
 	PutBackDisk(i int)
 }
 
-// Misled is a [System] whose nodes can be started with wrong options, or with options that differ
-// from those of the other nodes. These apply until the next restart.
+// Misconfigurer is a [System] that can start a node with wrong options, or with options that differ
+// from the other nodes'. The options apply until the next restart.
 type Misled interface {
-	// RestartFounding starts a node that is down with options to found a cluster with others. The
-	// node may refuse to start.
+	// RestartBootstrapping starts a node that is down with options to bootstrap a cluster with
+	// others. The node may refuse to start.
 	RestartFounding(i int, others []int)
 
 	// RestartSlower starts a node that is down with all timeouts multiplied by times.
@@ -98,8 +100,8 @@ type Logs interface {
 	UnblockLog(i int)
 }
 
-// Disks is a [System] whose disks can fail, until HealDisk. The node may stop itself because of
-// that. Then it must be killed and restarted.
+// Disks is a [System] whose disks can fail, until HealDisk. A disk failure may make the node stop
+// itself. The node must then be killed and restarted.
 type Disks interface {
 	FillDisk(i int)                  // no space left
 	FailDisk(i int)                  // syncs fail, and the data may be lost
@@ -107,21 +109,21 @@ type Disks interface {
 	HealDisk(i int)
 }
 
-// Gray is a [System] with failures that no crash announces. Disks stay so until HealDisk, and the
-// network until Heal.
+// Gray is a [System] that supports gray failures, which impair a node without crashing it. Disk
+// faults last until HealDisk, and network faults until Heal.
 type Gray interface {
-	LimitDisk(i int, free int64) // the disk reports so many free bytes
+	LimitDisk(i int, free int64) // the disk reports this many free bytes
 	HangDisk(i int, d time.Duration)
 	HealDisk(i int)
 	LimitMTU(i, bytes int)
 
-	// Corrupt damages the state of a running node, and leaves it down. StartRepairing starts a node that
-	// is down, if it can, and reports whether its whole state is readable then.
+	// Corrupt damages the state store of a running node, and leaves the node down. StartRepairing
+	// tries to start a node that is down, and reports whether its whole state is then readable.
 	Corrupt(i int)
 	StartRepairing(i int) bool
 }
 
-// Crowd is a [System] to which members can be added.
+// Resizer is a [System] whose members can be added and removed.
 type Crowd interface {
 	// Add adds a new node as a voter, and returns its number.
 	Add() (i int)
@@ -130,7 +132,7 @@ type Crowd interface {
 	Remove(i int)
 }
 
-// Electorate is a [System] whose leadership can be influenced. The methods may have no effect, for
+// LeaderMover is a [System] whose leadership can be influenced. The methods may have no effect, for
 // example when there is no leader.
 type Electorate interface {
 	Transfer(to int)

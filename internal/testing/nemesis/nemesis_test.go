@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// patient is a System that records its faults.
+// fakeSystem is a System that only records the injected faults.
 type patient struct {
 	t       *testing.T
 	members []int
@@ -135,7 +135,7 @@ func (p *patient) Remove(i int) {
 	}
 }
 
-// Each fault has an effect, and ends completely.
+// Each fault has an effect, and is healed completely.
 func TestEachFaultEnds(t *testing.T) {
 	for _, f := range All() {
 		for _, size := range []int{1, 3, 5} {
@@ -161,7 +161,7 @@ func TestEachFaultEnds(t *testing.T) {
 	}
 }
 
-// Combined faults end completely, in an order in which members can be removed.
+// Combined faults are healed completely, in an order that allows members to be removed.
 func TestStepsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPatient(t, 5)
@@ -270,7 +270,7 @@ func TestRing(t *testing.T) {
 	}
 }
 
-// When ctx ends, Run ends the current step with all its faults.
+// When ctx is canceled, Run heals all faults of the current step.
 func TestRunEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPatient(t, 3)

@@ -64,9 +64,9 @@ func (s *Scene) upTo(d time.Duration) time.Duration {
 	return time.Duration(s.Rand.Int64N(int64(d) + 1))
 }
 
-// ring leaves each node connected to a majority, but with five nodes no two of them to the same
-// one: each node keeps its links to the nearest neighbours on both sides. Three nodes in a ring
-// would all be connected, so they form a chain.
+// ring partitions the network so that each node reaches a majority, but with five nodes no two
+// nodes reach the same majority. Each node keeps only the links to its nearest neighbors on both
+// sides. A ring of three nodes would be fully connected, so three nodes form a chain instead.
 func ring(s *Scene) {
 	nodes := s.all()
 	if len(nodes) == 3 {

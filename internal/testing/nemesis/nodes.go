@@ -69,8 +69,8 @@ func (s *Scene) pause(i int) func() {
 	return func() { s.Resume(i) }
 }
 
-// wipe empties a node's disk. It waits until the node has all data again before another disk may be
-// lost: until then, an acknowledged write may exist on only one other node.
+// wipe empties a node's disk. Healing the fault waits until the node has caught up. No other disk
+// may be lost before that, because an acknowledged write may exist on only one other node.
 func wipe(s *Scene) func() {
 	i := s.someone()
 	s.Log("node %d", i)
@@ -83,12 +83,12 @@ func wipe(s *Scene) func() {
 }
 
 // survivesWiping reports whether the cluster tolerates the loss of one disk. An acknowledged write
-// is on a majority, and one node less must be enough.
+// is on a majority, and must still exist after one of those nodes is wiped.
 func survivesWiping(s System) bool { return offers[Wiper](s) && len(s.Members()) >= 3 }
 
-// meetLagging leaves two of three nodes running, a majority that lacks acknowledged writes: one
-// node never received them, and the other has lost them with its disk. These two must not elect a
-// leader.
+// runWithLaggingNode leaves a majority running that lacks acknowledged writes. One of its two nodes
+// was partitioned and never received the writes. The other node loses them when lose is called.
+// These two nodes must not elect a leader.
 func (s *Scene) meetLagging(lose func(i int)) func() {
 	leader, others := s.leader(), s.others()
 	s.Rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
@@ -132,9 +132,9 @@ func slowDisk(s *Scene) func() {
 
 func survivesPowerLoss(s System) bool { return offers[Disks](s) && len(s.Members()) >= 3 }
 
-// slowLeaderLosesPower cuts the power of a leader whose disk is slow, and of the only follower that
-// has the acknowledged writes too. Then the leader restarts without that follower, and forms a
-// majority with a node that lacks these writes. So the leader must have them on its disk.
+// slowLeaderLosesPower checks that a leader acknowledges only writes that are on its own disk. It
+// partitions one follower, slows the leader's disk, and cuts the power of the leader and the other
+// follower. Only the leader restarts, and forms a majority with the follower that lacks the writes.
 func slowLeaderLosesPower(s *Scene) func() {
 	leader, others, disks := s.leader(), s.others(), s.System.(Disks)
 	s.Rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })

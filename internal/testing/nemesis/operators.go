@@ -1,6 +1,6 @@
 package nemesis
 
-// OperatorFaults returns mistakes of operators.
+// OperatorFaults returns faults that simulate operator errors.
 func OperatorFaults() []Fault {
 	return []Fault{
 		{Name: "an older copy of a disk is put back", Kind: OnNodes, Alone: true, Possible: survivesPuttingBack, Begin: putBack},
@@ -15,8 +15,9 @@ func OperatorFaults() []Fault {
 
 func survivesPuttingBack(s System) bool { return offers[Copier](s) && len(s.Members()) >= 3 }
 
-// putBack restores an older copy of a node's disk. The node loses the log entries since then, and
-// its vote. The other nodes have the entries, unless one of them is cut off too.
+// rollBackDisk restores a node's disk from an earlier copy. The node loses its vote and the log
+// entries written since the copy. The other nodes have those entries, unless one of them is
+// partitioned too.
 func putBack(s *Scene) func() {
 	i, copier := s.someone(), s.System.(Copier)
 	s.Log("node %d", i)
@@ -34,9 +35,9 @@ func putBack(s *Scene) func() {
 	return func() { s.Settle(i) }
 }
 
-// oldCopyMeetsLagging leaves an older copy and a lagging node running, as meetLagging does with an
-// empty disk. All nodes are restarted after the copies were made, and the nodes remember each
-// other's restarts. Without such a trace no node could detect that the copy is old.
+// rollBackWithLaggingNode runs runWithLaggingNode with a rolled-back disk. Each node is restarted
+// after its disk is copied, and the nodes remember each other's restarts. Without that evidence no
+// node could detect the rollback.
 func oldCopyMeetsLagging(s *Scene) func() {
 	copier := s.System.(Copier)
 	for _, i := range s.all() {
@@ -48,7 +49,7 @@ func oldCopyMeetsLagging(s *Scene) func() {
 	return s.meetLagging(copier.PutBackDisk)
 }
 
-// wipeInARow empties all disks, each after the previous node has all data again.
+// wipeInARow wipes all disks in sequence, each after the previous node has caught up.
 func wipeInARow(s *Scene) func() {
 	nodes := s.all()
 	replace := func(i int) {
@@ -82,8 +83,8 @@ func canBeMisled(s System) bool {
 	return offers[Misled](s) && offers[Wiper](s) && len(s.Members()) >= 3
 }
 
-// foundWithWrongList starts a node that has lost its disk with options to found a cluster with some
-// of the others, which already have one.
+// bootstrapWithWrongPeers wipes a node, and starts it with options to bootstrap a cluster with some
+// of the other nodes, which already belong to a cluster.
 func foundWithWrongList(s *Scene) func() {
 	nodes := s.all()
 	i, others := nodes[0], nodes[1:2+s.Rand.IntN(len(nodes)-1)]
@@ -99,8 +100,8 @@ func foundWithWrongList(s *Scene) func() {
 	}
 }
 
-// changeTimes gives one node longer timeouts, makes it the leader and cuts it off. The others, with
-// their shorter timeouts, elect a new leader before the old one steps down.
+// mixTimeouts gives one node longer timeouts, makes it the leader and partitions it. The other
+// nodes have shorter timeouts, so they elect a new leader before the old leader steps down.
 func changeTimes(s *Scene) func() {
 	i := s.someone()
 	s.Log("node %d", i)

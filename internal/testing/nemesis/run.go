@@ -21,8 +21,8 @@ type Nemesis struct {
 	recoveries map[string][]time.Duration
 }
 
-// Run applies the steps of a schedule until ctx ends, and completes the current one. It returns the
-// number of steps.
+// Run applies the steps of a schedule until ctx is done, and then completes the current step. It
+// returns the number of steps.
 func (n *Nemesis) Run(ctx context.Context, s *Schedule) (steps int) {
 	for ; ctx.Err() == nil; steps++ {
 		n.Do(ctx, s.Next())
@@ -30,8 +30,8 @@ func (n *Nemesis) Run(ctx context.Context, s *Schedule) (steps int) {
 	return steps
 }
 
-// Do begins the faults of a step, ends them after the step's time, and waits until all nodes have
-// recovered. When ctx ends, it ends the faults at once.
+// Do injects the faults of a step, heals them after step.Hold, and waits until all nodes have
+// recovered. If ctx is done, it heals the faults without waiting for step.Hold.
 func (n *Nemesis) Do(ctx context.Context, step Step) {
 	n.Log("%s", step)
 	ends := n.begin(ctx, step)
@@ -51,7 +51,7 @@ func (n *Nemesis) Do(ctx context.Context, step Step) {
 	}
 }
 
-// begin begins the faults of a step, and returns the functions that end them, by kind.
+// begin injects the faults of a step, and returns the functions that heal them, indexed by kind.
 func (n *Nemesis) begin(ctx context.Context, step Step) (ends [kinds]func()) {
 	for i, f := range step.Faults {
 		ends[f.Kind] = f.Begin(&Scene{
@@ -81,8 +81,9 @@ func (n *Nemesis) recovered(s Step, after time.Duration) {
 	n.recoveries[name] = append(n.recoveries[name], after)
 }
 
-// Report returns a table: for each fault, how often it happened alone, and how long all nodes then
-// took to answer linearizable reads again.
+// Report returns a table that shows, for each fault, how often it was injected alone and how long
+// it then took until all nodes served linearizable reads again. Steps with several faults share one
+// row.
 func (n *Nemesis) Report() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%-36s %6s %10s %10s\n", "fault", "times", "median", "longest")

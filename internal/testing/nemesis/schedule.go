@@ -8,9 +8,9 @@ import (
 
 // Step is one fault, or several of different kinds at the same time.
 type Step struct {
-	Number int // from 1
+	Number int // starts at 1
 	Faults []Fault
-	Hold   int // duration in units of time
+	Hold   int // duration, in multiples of Nemesis.Unit
 
 	seeds []uint64
 }
@@ -31,7 +31,7 @@ const maxHold = 8
 type Schedule struct {
 	rnd    *rand.Rand
 	faults []Fault
-	left   []Fault // not yet drawn in this round; a round has each fault once
+	left   []Fault // not yet drawn in this round; each round draws each fault once
 	number int
 }
 

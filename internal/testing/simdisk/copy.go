@@ -9,15 +9,16 @@ import (
 // Copy is an immutable copy of a disk's content.
 type Copy struct{ content *content }
 
-// Copy copies the disk, as a snapshot of a volume does. The disk stays open, and unsynced data may
-// be missing in the copy, at random.
+// Copy copies the disk, like a volume snapshot. The disk stays open. A random part of the unsynced
+// data is missing from the copy.
 func (d *Disk) Copy() Copy {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return Copy{d.content.copy(d.random, Losses[d.random.IntN(len(Losses))])}
 }
 
-// PutBack replaces the disk's content with a copy. The disk's current user gets [ErrCrashed].
+// PutBack rolls the disk back to a copy. Operations on the currently open volume fail with
+// [ErrCrashed].
 func (d *Disk) PutBack(c Copy) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -25,7 +26,7 @@ func (d *Disk) PutBack(c Copy) {
 	d.end(ErrCrashed)
 }
 
-// copy returns what a crash would leave, as separate content.
+// copy returns an independent copy of the content that would survive a crash with loss l.
 func (c *content) copy(r *rand.Rand, l Loss) *content {
 	return &content{identity: c.identity, states: c.crash(r, l), log: slices.Clone(c.log), stable: maps.Clone(c.stable)}
 }

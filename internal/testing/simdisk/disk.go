@@ -1,9 +1,8 @@
-// Package simdisk simulates a node's disk. On request, the disk crashes and loses unsynced data, is
-// full, fails, or is slow or frozen.
+// Package simdisk simulates a node's disk in memory. A test can make the disk crash and lose
+// unsynced data, run out of space, fail, slow down or hang.
 //
-// For files and directories it guarantees only what POSIX does, see [Loss]. For the log, term and
-// vote it guarantees what bbolt and raft-wal do on such a disk: an operation that returned nil is
-// durable. The content is kept in memory.
+// For files and directories it gives only the POSIX guarantees, see [Loss]. For the Raft log, term
+// and vote it gives the guarantee of bbolt and raft-wal: an operation that returned nil is durable.
 package simdisk
 
 import (
@@ -19,23 +18,24 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 )
 
-// ErrCrashed is the error of all operations on a disk that was opened before its last crash.
+// ErrCrashed is returned by all operations on a volume that was opened before the disk's last
+// crash.
 var ErrCrashed = errors.New("the disk has crashed")
 
 // Disk implements disk.Disk. All methods may be called concurrently, at any time.
 type Disk struct {
-	mu      sync.Mutex // guards all below, and the fields of holder
+	mu      sync.Mutex // guards all fields below, and the fields of holder
 	random  *rand.Rand
 	content *content
-	holder  *volume // the user that has it open, or nil
+	holder  *volume // the open volume, or nil
 	faults  faults
 
 	onlyLogWaits bool
 }
 
-// content is the content of a disk.
+// content is all data stored on a disk.
 type content struct {
-	identity datadir.Identity // zero: none stored yet
+	identity datadir.Identity // zero until an identity is stored
 	states   *Directory[string, *inode]
 	log      []*raft.Log // contiguous; not changed in place
 	stable   map[string][]byte
@@ -44,17 +44,18 @@ type content struct {
 // inode is a file, or the directory of a state.
 type inode struct {
 	File
-	files *Directory[leveldb.FileDesc, *inode] // nil: a file
+	files *Directory[leveldb.FileDesc, *inode] // nil for a regular file
 }
 
 func newContent() *content {
 	return &content{states: NewDirectory(map[string]*inode{}), stable: map[string][]byte{}}
 }
 
-// OnlyLogWaits limits the effect of a slow or frozen disk to writes of the log. It is for a disk in
-// a bubble of testing/synctest. goleveldb reads and writes with locked mutexes, and time in a
-// bubble does not advance while a goroutine waits for a mutex, so the wait would never end. Call it
-// before the disk is used.
+// OnlyLogWaits makes Slow and Freeze delay only Raft log writes. Call it before the disk is used,
+// if the disk runs in a synctest bubble.
+//
+// goleveldb holds mutexes during I/O, and a bubble's time does not advance while a goroutine waits
+// for a mutex. Delaying goleveldb's I/O would therefore deadlock.
 func (d *Disk) OnlyLogWaits() { d.onlyLogWaits = true }
 
 // New returns an empty disk. Its random decisions depend on seed and on the order of operations.
@@ -64,7 +65,7 @@ func New(seed uint64) *Disk {
 	}
 }
 
-// place is the path that the disk reports for its files.
+// diskPath is the directory that the disk reports for its files.
 const place = "simulated disk"
 
 // Move implements disk.Disk.
@@ -107,7 +108,7 @@ func (d *Disk) Open(address, logStore string) (disk.Volume, error) {
 	return v, nil
 }
 
-// take opens the disk without a check of its identity.
+// acquire opens the disk without checking its identity.
 func (d *Disk) take(address string) (*volume, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -118,15 +119,16 @@ func (d *Disk) take(address string) (*volume, error) {
 	return d.holder, nil
 }
 
-// Crash simulates a power loss: a random part of the unsynced data is lost. The disk's current user
-// gets [ErrCrashed] from then on, and the disk can be opened again.
+// Crash simulates a power loss: a random part of the unsynced data is lost. Operations on the
+// currently open volume fail with [ErrCrashed] from then on, and the disk can be opened again.
 func (d *Disk) Crash() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.crash()
 }
 
-// CrashAfter makes the disk crash in place of the n-th operation from now on. 0 cancels that.
+// CrashAfter makes the disk crash instead of performing the n-th operation from now. n = 0 cancels
+// a pending crash.
 func (d *Disk) CrashAfter(n int) { d.set(func(f *faults) { f.crashAfter = n }) }
 
 // countDown counts an operation for CrashAfter. The caller holds mu.
@@ -145,7 +147,7 @@ func (d *Disk) crash() {
 	d.end(ErrCrashed)
 }
 
-// crash returns what a crash leaves of the states.
+// crash returns the state directories as they are after a crash with loss l.
 func (c *content) crash(r *rand.Rand, l Loss) *Directory[string, *inode] {
 	keep := func() bool { return l.KeepName(r) }
 	left := map[string]*inode{}
@@ -174,7 +176,7 @@ func crashFiles(r *rand.Rand, l Loss, names map[leveldb.FileDesc]*inode) map[lev
 
 func newFile(data []byte) *inode { return &inode{File: *NewFile(data)} }
 
-// Wipe empties the disk. Its current user gets [ErrCrashed].
+// Wipe empties the disk. Operations on the currently open volume fail with [ErrCrashed].
 func (d *Disk) Wipe() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -182,8 +184,8 @@ func (d *Disk) Wipe() {
 	d.end(ErrCrashed)
 }
 
-// end closes the disk for its current user, whose operations return why from then on. The caller
-// holds mu.
+// closeVolume closes the open volume, if any, and makes its operations return why. The caller holds
+// mu.
 func (d *Disk) end(why error) {
 	if d.holder != nil {
 		d.holder.why = why

@@ -97,7 +97,7 @@ func (o *opened) content(fd leveldb.FileDesc) ([]byte, bool) {
 	return data, true
 }
 
-// again opens the disk after a crash or Close.
+// again reopens the disk after a crash or Close.
 func (o *opened) again() *opened {
 	o.t.Helper()
 	next := &opened{t: o.t, disk: o.disk}
@@ -389,8 +389,8 @@ func TestRemovedFilesUseNoMemory(t *testing.T) {
 	}
 }
 
-// A copy of an open disk has all synced data. Later writes change neither the copy nor what PutBack
-// restores.
+// A copy of an open disk contains all synced data. Later writes affect neither the copy nor the
+// content that PutBack restores.
 func TestCopy(t *testing.T) {
 	d := New(1)
 	o := use(t, d)

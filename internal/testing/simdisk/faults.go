@@ -9,7 +9,7 @@ import (
 	leveldb "github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// Op is a set of types of operations.
+// Op is a bit set of operation types.
 type Op uint8
 
 const (
@@ -17,13 +17,13 @@ const (
 	Write    // of file contents and of names, including removals
 	Sync     // of file contents and of names; each write of log, term or vote is also a sync
 
-	grow // it needs free space
+	grow // the operation needs free space
 )
 
 // Common combinations.
 const (
 	create  = Write | grow
-	replace = Write | grow | Sync // atomic, of something small
+	replace = Write | grow | Sync // atomic replacement of a small item
 	remove  = Write
 )
 
@@ -43,16 +43,16 @@ type faults struct {
 	full    bool
 	free    int64 // the free space that the disk reports; 0: unknown
 	failing map[Op]error
-	delay   time.Duration // of a sync
+	delay   time.Duration // added to each sync
 	thawed  chan struct{} // closed by Thaw; nil while the disk is not frozen
-	// badSector is the error of each read of a table that contains badText.
+	// badSector is returned by each table read whose data contains badText.
 	badSector error
 	badText   string
-	// crashAfter is the number of operations up to the one that crashes; 0: none.
+	// crashAfter counts down the operations until a crash; 0 means that no crash is pending.
 	crashAfter int
 }
 
-// of returns the error that an operation gets, or nil.
+// of returns the injected error for an operation, or nil.
 func (f *faults) of(o Op) error {
 	if f.full && o&grow != 0 {
 		return syscall.ENOSPC
@@ -72,20 +72,21 @@ func (d *Disk) set(change func(*faults)) {
 }
 
 // Fill makes every write that needs space fail with syscall.ENOSPC, until Free. Removals succeed. A
-// failed write to a file may have written a part, at random.
+// failed write to a file may have written a random prefix.
 func (d *Disk) Fill() { d.set(func(f *faults) { f.full = true }) }
 
-// ReportFree makes the disk report so many free bytes, until Free. Writes still succeed. By default
-// the free space is unknown.
+// ReportFree makes the disk report this many free bytes, until Free. Writes still succeed. By
+// default the free space is unknown.
 func (d *Disk) ReportFree(bytes int64) { d.set(func(f *faults) { f.free = bytes }) }
 
-// Free ends the effects of Fill and ReportFree.
+// Free undoes Fill and ReportFree.
 func (d *Disk) Free() { d.set(func(f *faults) { f.full, f.free = false, 0 }) }
 
-// Fail makes all operations of these types fail with err, for example syscall.EIO. A nil error ends
-// that. What a failed operation has changed is random. Pages that a failed sync has not written are
-// not written by a later sync either, but can be read until the disk crashes. Kernels behave like
-// that.
+// Fail makes all operations of these types fail with err, for example syscall.EIO. A nil err clears
+// the fault. A failed operation has a random partial effect.
+//
+// As in real kernels, pages that a failed sync did not write are not written by a later sync
+// either, but stay readable until the disk crashes.
 func (d *Disk) Fail(ops Op, err error) {
 	d.set(func(f *faults) {
 		for _, kind := range []Op{Read, Write, Sync} {
@@ -96,8 +97,8 @@ func (d *Disk) Fail(ops Op, err error) {
 	})
 }
 
-// FailTables makes reads of the state's tables fail with err, like bad sectors, if what they read
-// contains a text. The empty text fails all of them. A nil error ends that.
+// FailTables simulates bad sectors: a read of an SSTable fails with err if the data read contains
+// text. An empty text fails all such reads. A nil err clears the fault.
 func (d *Disk) FailTables(text string, err error) {
 	d.set(func(f *faults) { f.badText, f.badSector = text, err })
 }
@@ -114,7 +115,7 @@ func (d *Disk) Freeze() {
 	})
 }
 
-// Thaw ends the effect of Freeze.
+// Thaw undoes Freeze.
 func (d *Disk) Thaw() {
 	d.set(func(f *faults) {
 		if f.thawed != nil {
@@ -124,9 +125,9 @@ func (d *Disk) Thaw() {
 	})
 }
 
-// CorruptTables flips a byte in the first block of each table, durably, and reports whether there is
-// one. Files that are open, and copies of the disk, keep their content. The disk forgets its earlier
-// repairs, so that a long test does not reach their limit.
+// CorruptTables durably corrupts the first byte of each SSTable, and reports whether it found any
+// table. Open readers and copies of the disk keep the old content. It also clears the record of
+// earlier repairs, so that a long test does not reach the repair limit.
 func (d *Disk) CorruptTables() (found bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

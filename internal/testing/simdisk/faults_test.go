@@ -13,8 +13,8 @@ import (
 
 const errIO = syscall.EIO
 
-// A fault affects exactly the operations of its type, with an error that names the operation. It
-// ends when it is switched off.
+// A fault affects exactly the operations of its type, until it is cleared. The error names the
+// operation.
 func TestFaults(t *testing.T) {
 	fail := func(ops Op) func(*Disk, bool) {
 		return func(d *Disk, on bool) {

@@ -19,7 +19,7 @@ type root struct{ *volume }
 
 const stateName = "state"
 
-// currentName stands for goleveldb's own CURRENT, which names a manifest.
+// currentName is the directory key for goleveldb's CURRENT file, which names the manifest.
 var currentName leveldb.FileDesc
 
 func sortedNames[I any](names map[string]I) []string { return slices.Sorted(maps.Keys(names)) }
@@ -225,7 +225,7 @@ func (f *files) Open(fd leveldb.FileDesc) (leveldb.Reader, error) {
 	return r, nil
 }
 
-// Create implements goleveldb's Storage. It truncates a file that is there already.
+// Create implements goleveldb's Storage. It truncates an existing file.
 func (f *files) Create(fd leveldb.FileDesc) (leveldb.Writer, error) {
 	w := &writer{files: f, fd: fd}
 	err := f.look(create, f.path(fd.String()), func(*content) error {
@@ -294,7 +294,7 @@ type writer struct {
 	file *inode
 }
 
-// Write appends to the file. A failed write appends a part, at random.
+// Write appends b to the file. A failed write appends a random prefix of b.
 func (w *writer) Write(b []byte) (n int, err error) {
 	err = w.do(create, w.path(w.fd.String()), func(_ *content, fault error) error {
 		n = len(b)

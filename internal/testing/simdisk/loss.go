@@ -69,7 +69,7 @@ func (d *Directory[K, I]) After(keep func() bool) map[K]I {
 	return names
 }
 
-// File is the content of a file, and simulates what survives a crash.
+// File holds a file's content, and tracks which part of it survives a crash.
 type File struct {
 	Data   []byte // append-only
 	synced []byte // the content at the last sync
@@ -110,7 +110,7 @@ func (f *File) FailSync(r *rand.Rand) {
 	})
 }
 
-// written returns what a sync would leave on the disk: all data, except for the holes.
+// written returns the content that a sync would make durable: Data with the holes zeroed.
 func (f *File) written() []byte {
 	if len(f.holes) == 0 {
 		return slices.Clip(f.Data)
@@ -122,7 +122,7 @@ func (f *File) written() []byte {
 	return data
 }
 
-// mustStay returns the length of the part that survives every crash.
+// mustStay returns the length of the prefix that survives every crash.
 func (f *File) mustStay() int {
 	if f.truncated {
 		return 0
@@ -140,9 +140,9 @@ func eachPage(from, to int, fn func(from, to int)) {
 	}
 }
 
-// Loss is a way in which a crash affects unsynced data. It guarantees no more than POSIX does: the
-// synced bytes of a file survive, and the names in a directory as of its last sync. Of later
-// changes, any part may survive.
+// Loss is a model of how a crash affects unsynced data. It gives only the POSIX guarantees: a
+// file's synced bytes survive, and so do a directory's entries as of its last sync. Any subset of
+// the later changes may survive.
 type Loss struct {
 	Name string
 	// File returns the remaining content of a file. newest is true for the newest file of its type.
@@ -151,21 +151,22 @@ type Loss struct {
 	KeepName func(r *rand.Rand) bool
 }
 
-// Losses are the possible effects of a crash. The first one is that of a killed process, the second
-// one the worst power loss.
+// Losses lists the crash models. The first models a killed process, and the second the worst case
+// of a power loss.
 var Losses = []Loss{
 	{"nothing is lost", keepData, keepNames},
 	{"all that was not synced is lost", loseData, loseNames},
 	{"data is lost", loseData, keepNames},
 	{"names are lost", keepData, loseNames},
-	// Files and directories are written back in any order, and so are the pages of a file, whose
-	// new size may be durable before them.
+	// The kernel writes back files, directories and a file's pages in any order. A file's new size
+	// may become durable before its pages.
 	{"only the newest files keep their data", keepNewestData, tossNames},
 	{"each file keeps a part", keepPart, tossNames},
 	{"pages are lost", losePages, tossNames},
 }
 
-// SortedFiles returns goleveldb's files with these names, without its CURRENT, in a fixed order.
+// SortedFiles returns the keys of names sorted by file number and type, without goleveldb's CURRENT
+// file.
 func SortedFiles[I any](names map[leveldb.FileDesc]I) []leveldb.FileDesc {
 	fds := slices.DeleteFunc(slices.Collect(maps.Keys(names)), leveldb.FileDesc.Zero)
 	slices.SortFunc(fds, func(a, b leveldb.FileDesc) int {

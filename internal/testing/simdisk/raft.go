@@ -15,8 +15,8 @@ const (
 	stableName = "raft/stable"
 )
 
-// raftLog implements raft.LogStore. Like raft-wal it accepts no gaps. A failed write has either
-// been done completely or not at all, at random.
+// raftLog implements raft.LogStore. Like raft-wal, it rejects gaps. A failed write is applied
+// either completely or not at all, at random.
 type raftLog struct{ *volume }
 
 // bounds returns the first and the last index, or 0 if the log is empty.

@@ -13,17 +13,18 @@ import (
 // volume is an open disk. It implements disk.Volume. The fields below ended are guarded by disk.mu.
 type volume struct {
 	disk    *Disk
-	address string        // of the node that has it open
+	address string        // address of the node that opened the volume
 	ended   chan struct{} // closed when the volume is closed, or the disk crashes
 
-	why      error // the error of all operations after that; nil while the volume is open
+	why      error // returned by all operations once ended is closed; nil before
 	identity datadir.Identity
 	states   map[string]bool // the open states
 }
 
 // do calls fn with exclusive access to the content. It blocks while the disk is frozen or slow. fn
-// receives the error that the disk has for such operations, or nil. It must apply the partial
-// effects of the failed operation, and return the error. elem is the path for that error.
+// receives the injected error for this type of operation, or nil. If there is an error, fn must
+// apply the failed operation's partial effects and return the error. elem is the path that the
+// error names.
 func (v *volume) do(o Op, elem string, fn func(c *content, fault error) error) error {
 	named := func(err error) error {
 		if err == nil {
@@ -38,7 +39,7 @@ func (v *volume) do(o Op, elem string, fn func(c *content, fault error) error) e
 	return fn(v.disk.content, named(v.disk.faults.of(o)))
 }
 
-// look is like do, for operations that have no effect when they fail.
+// doAtomic is like do, for operations that have no effect when they fail.
 func (v *volume) look(o Op, elem string, fn func(c *content) error) error {
 	return v.do(o, elem, func(c *content, fault error) error {
 		if fault != nil {
@@ -48,7 +49,8 @@ func (v *volume) look(o Op, elem string, fn func(c *content) error) error {
 	})
 }
 
-// enter returns with disk.mu locked, unless the volume is closed.
+// enter waits while the disk is slow or frozen, and returns with disk.mu locked. If the volume is
+// closed, it returns an error without the lock.
 func (v *volume) enter(o Op, elem string) error {
 	d := v.disk
 	d.mu.Lock()
@@ -110,8 +112,8 @@ func (v *volume) SetClusterID(id string) error {
 
 const identityName = "skiff.json"
 
-// change changes the identity and writes it if it differs. If the write fails, the disk has either
-// the old or the new one.
+// change modifies the identity, and writes it if it differs. After a failed write the disk holds
+// either the old or the new identity.
 func (v *volume) change(change func(*datadir.Identity) error) error {
 	next := v.Identity()
 	if err := change(&next); err != nil || next == v.Identity() {

@@ -8,8 +8,9 @@ import (
 
 var deep = os.Getenv("SKIFF_TEST_DEEP") != ""
 
-// Deep is true with SKIFF_TEST_DEEP, as in scripts/deep. Tests that try many cases then try all that they have
-// time for. Otherwise they try a sample, so that go test takes a minute or two.
+// Deep is true if SKIFF_TEST_DEEP is set, as scripts/deep does, and the race detector is off. Tests
+// with many cases then run as many as time allows. Otherwise they run a sample, so that go test
+// takes a minute or two.
 var Deep = deep && !Race
 
 // OnlyDeep skips a test that takes seconds of CPU time, unless SKIFF_TEST_DEEP is set.
@@ -20,8 +21,9 @@ func OnlyDeep(t testing.TB) {
 	}
 }
 
-// Quick makes the tests of a package cheaper, unless SKIFF_TEST_DEEP is set: their files are in memory, and property
-// tests try fewer cases. A TestMain calls it before it parses the command line, which can say otherwise.
+// Quick makes a package's tests cheaper, unless SKIFF_TEST_DEEP is set: temporary files are kept in
+// memory, and property tests try fewer cases. Call it in TestMain before flag.Parse, so that flags
+// can override it.
 func Quick() {
 	if deep {
 		return

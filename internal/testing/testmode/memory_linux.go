@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// tempInMemory puts the temporary directories of tests into memory where there is plenty. Tests with clusters spend a
-// third of their CPU time in syncs and new files.
+// tempInMemory points TMPDIR at /dev/shm, if TMPDIR is unset and 4 GiB are free there. On disk,
+// cluster tests spend a third of their CPU time syncing and creating files.
 func tempInMemory() {
 	const memory, plenty = "/dev/shm", 4 << 30
 	var fs syscall.Statfs_t

@@ -1,7 +1,7 @@
 //go:build race
 
-// Package testmode tells tests how they run: with the race detector, which makes them many times
-// slower, and with all cases or a sample.
+// Package testmode reports the mode in which tests run: whether the race detector is on, which
+// makes them many times slower, and whether to run all cases or a sample.
 package testmode
 
 // Race is true with -race.
