@@ -129,7 +129,7 @@ func TestChance(t *testing.T) {
 	}
 }
 
-// A lost packet delays later ones on the same connection, but not on others.
+// A lost packet delays later packets on the same connection, but not on other connections.
 func TestOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()

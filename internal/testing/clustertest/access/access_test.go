@@ -18,7 +18,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// Each way to a key needs the right to it, for clients and for handles in a node's process.
+// Every way to access a key requires permission for it, both for clients and for in-process
+// handles.
 func TestRights(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -125,7 +126,7 @@ func readAll(db *skiff.DB, prefix string) error {
 	return it.Error()
 }
 
-// An error names who may not do what.
+// An ErrDenied error names the role and the missing permission.
 func TestDeniedErrorNamesWhatWasMissing(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -172,8 +173,8 @@ func TestAccessTokens(t *testing.T) {
 	})
 }
 
-// The first rights need TLS everywhere, and a member or Options.Administrator. The last administrator
-// stays.
+// The first grant requires TLS on all members, and must come from a member or from
+// Options.Administrator. The last admin cannot be removed.
 func TestFirstAndLastAdministrator(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -212,7 +213,7 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 				t.Errorf("the last administrator: %v", err)
 			}
 		}
-		// A member's certificate replaces a lost administrator.
+		// A member's certificate can be used to replace a lost admin.
 		member, err := c.DialWith(a.MemberTLS(c.Addrs[1]))
 		clustertest.NoErr(t, err)
 		defer member.Close()
@@ -221,8 +222,8 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 	})
 }
 
-// The roles of all clients can be prepared before rights are in force, so that no client is refused in
-// between.
+// All client roles can be set up before access control is enabled, so that no client is refused
+// during the rollout.
 func TestPrepareRights(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -256,8 +257,8 @@ func TestPrepareRights(t *testing.T) {
 	})
 }
 
-// While there are rights, nobody becomes a member without a certificate, also if plain clients are
-// accepted.
+// With access control enabled, a node without a certificate cannot become a member, even if
+// plaintext clients are accepted.
 func TestMembersNeedTLSWithRights(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -299,7 +300,8 @@ func TestMembersNeedTLSWithRights(t *testing.T) {
 	})
 }
 
-// Close and SetReadOnly of a handle for a role would affect others.
+// A handle limited to a non-admin role cannot call Close or SetReadOnly, because they affect other
+// handles.
 func TestLimitedHandle(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -329,8 +331,9 @@ func must(db *skiff.DB, err error) *skiff.DB {
 	return db
 }
 
-// A grant or revocation holds for everything that begins after it has returned, on all nodes, through
-// elections. While a client has no right to read, it never sees what was written then.
+// A grant or revocation applies to every request that starts after it has returned, on all nodes
+// and across elections. A client never sees a value that was written while it lacked read
+// permission.
 func TestRightsHoldFromTheirPlaceInTheLog(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -357,7 +360,7 @@ func TestRightsHoldFromTheirPlaceInTheLog(t *testing.T) {
 			for i, db := range clients {
 				stale := i%2 == 1
 				all.Go(func() {
-					if stale && !allowed { // a state from before the revocation may be read by its rights
+					if stale && !allowed { // a stale read may see an older state, under that state's permissions
 						if v, err := db.WithConsistency(skiff.StaleReads).Get(key, nil); string(v) == "secret" {
 							t.Errorf("round %d: a stale read returns %q, %v", round, v, err)
 						}
@@ -380,7 +383,7 @@ func TestRightsHoldFromTheirPlaceInTheLog(t *testing.T) {
 	})
 }
 
-// A handle of a role returns an error until its node has started, as other handles do.
+// Like other handles, a handle for a role returns ErrNotRunning until its node has started.
 func TestRoleBeforeStart(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/skiffdb/skiff/outbox"
 )
 
-// A role with the right to create adds events, and can neither read, change nor delete any.
+// A role with only the Create permission can add keys, but cannot read, overwrite or delete them.
 func TestRightToCreate(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -36,7 +36,7 @@ func TestRightToCreate(t *testing.T) {
 			for _, test := range []struct {
 				what    string
 				do      func() error
-				missing string // what the error has to name; empty if there is none
+				missing string // text that the error must contain; empty: no error
 			}{
 				{"append", func() error { _, err := db.Append(ctx, []byte("event/"), nil); return err }, ""},
 				{"put if absent", func() error { _, err := db.PutIfAbsent(ctx, key("1"), nil); return err }, ""},
@@ -86,7 +86,8 @@ func TestRightToCreate(t *testing.T) {
 	})
 }
 
-// An outbox records how far it has delivered, and so it changes keys.
+// An outbox needs more than the Create permission, because it overwrites a key to record its
+// delivery position.
 func TestOutboxNeedsMoreThanTheRightToCreate(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package access tests rights of clients, and TLS.
+// Package access tests access control and TLS.
 package access_test
 
 import (

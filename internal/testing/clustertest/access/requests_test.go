@@ -24,8 +24,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// A client without a role is denied each request. A new method fails this test until it is listed, with
-// a valid request.
+// A client without a role is denied every request, except the methods in free. A new method fails
+// this test until it is listed here with a valid request.
 func TestEveryRequestNeedsRights(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestEveryRequestNeedsRights(t *testing.T) {
 			protocol.MethodTakeTurn:     key,
 			protocol.MethodRights:       nil,
 			protocol.MethodChangeRights: grant,
-			protocol.MethodCheckToken:   make([]byte, len(access.Token{})), // which no role has
+			protocol.MethodCheckToken:   make([]byte, len(access.Token{})), // a token of no role
 			protocol.MethodHash:         nil,
 			protocol.MethodMarks:        nil, // needs a watch
 			protocol.MethodBackup:       nil,
@@ -81,7 +81,7 @@ func TestEveryRequestNeedsRights(t *testing.T) {
 			config.Budget.Release(len(request))
 			err = protocol.DecodeError(err)
 			switch {
-			case err != nil && strings.HasSuffix(err.Error(), fmt.Sprint("method ", method)): // unknown
+			case err != nil && strings.HasSuffix(err.Error(), fmt.Sprint("method ", method)): // unknown method
 				if listed {
 					t.Errorf("method %d does not exist", method)
 				}
@@ -97,7 +97,7 @@ func TestEveryRequestNeedsRights(t *testing.T) {
 				if err != nil {
 					t.Errorf("method %d: %v", method, err)
 				}
-			case payload == nil && !errors.Is(err, skiff.ErrDenied) && reply == nil: // in a view that there cannot be
+			case payload == nil && !errors.Is(err, skiff.ErrDenied) && reply == nil: // fails because the client cannot have a view
 			case !errors.Is(err, skiff.ErrDenied):
 				t.Errorf("method %d is served: %v", method, err)
 			}
@@ -105,7 +105,8 @@ func TestEveryRequestNeedsRights(t *testing.T) {
 	})
 }
 
-// A node of an earlier version cannot check tokens for a client. Its callers then have the rights that it gives them.
+// A node of an earlier version cannot check a token on behalf of a client. AsToken then succeeds,
+// and the caller gets the permissions that the node gives it.
 func TestTokenAtEarlierVersion(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -15,9 +15,10 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// These tests are for holes that a review has found in the checks of rights.
+// These tests cover edge cases in which permission checks could be bypassed.
 
-// A caller whose roles do not fit into a log entry's stamp has no rights, instead of a member's.
+// A caller whose roles do not fit into a log entry's stamp gets no permissions. It must not be
+// treated as a member.
 func TestLongRoleHasNoRights(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -70,8 +71,8 @@ func TestRangeAcrossKeySpaces(t *testing.T) {
 	})
 }
 
-// Other nodes carry out what an administrator asks for, so the node that serves the administrator must
-// have the latest rights.
+// An admin request may be executed by another node, so the node that receives it must check it
+// against the latest permissions.
 func TestRevokedAdministratorAtLaggingNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -89,7 +90,7 @@ func TestRevokedAdministratorAtLaggingNode(t *testing.T) {
 			t.Errorf("it has removed a member: %v", err)
 		}
 		time.Sleep(time.Second)
-		// The reverse: a new right holds at once, on each node.
+		// Conversely, a new permission takes effect immediately on every node.
 		again := c.Node(follower).DB().As("ops")
 		clustertest.NoErr(t, c.Node(leader).DB().Cluster().Grant(ctx, "ops", skiff.Rights{Administer: true}))
 		clustertest.NoErr(t, again.Stats(&leveldb.DBStats{}))
@@ -116,7 +117,7 @@ func TestClientWithCertificateOfFormerMember(t *testing.T) {
 	})
 }
 
-// A token gives the result of its write also when the role is gone.
+// A write's token can still be resolved after the writer's role has been removed.
 func TestResolveWithoutRole(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -169,7 +170,7 @@ func TestWriteOfRoleWithoutQuorumHasAKind(t *testing.T) {
 	})
 }
 
-// A client has one connection for each role, however often As is called.
+// A client opens one connection per role, no matter how often As is called.
 func TestConnectionsOfRoles(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

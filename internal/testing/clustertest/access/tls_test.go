@@ -48,14 +48,14 @@ func TestTLS(t *testing.T) {
 	})
 }
 
-// Both sides get an error that names the problem. The node warns once, however often the client
-// tries.
+// After a failed TLS handshake, both sides get an error that names the problem. The node warns
+// once, no matter how often the client retries.
 func TestRefusedWithTLS(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name                     string
 		node, client             func(a, other *clustertest.Authority, addr string) *skiff.TLS
-		clientError, nodeWarning string // parts of these
+		clientError, nodeWarning string // expected substrings
 	}{
 		{
 			"client without TLS", member, plain,
@@ -69,7 +69,7 @@ func TestRefusedWithTLS(t *testing.T) {
 			"client of another authority", member,
 			func(a, other *clustertest.Authority, _ string) *skiff.TLS {
 				o := other.ClientTLS()
-				o.CAFile = a.CaFile // it trusts the node
+				o.CAFile = a.CaFile // the client trusts the node
 				return o
 			},
 			"does not accept this certificate", "unknown authority",
@@ -99,7 +99,7 @@ func TestRefusedWithTLS(t *testing.T) {
 			"node with a certificate for another host",
 			func(a, _ *clustertest.Authority, _ string) *skiff.TLS {
 				o := a.MemberTLS("/ip4/10.0.0.99/tcp/9490")
-				o.MemberName = "10.0.0.99" // it takes that for right
+				o.MemberName = "10.0.0.99" // the node accepts its own certificate
 				return o
 			},
 			aClient, "valid for 10.0.0.99, not 10.0.0.1", "bad certificate",
@@ -137,8 +137,8 @@ func TestRefusedWithTLS(t *testing.T) {
 	}
 }
 
-// A node does not start with a certificate that the others would refuse. Otherwise a restart of one
-// node after the other would end in a cluster without a majority.
+// A node refuses to start with a certificate that its peers would reject. Otherwise a rolling
+// restart would lose the quorum.
 func TestStartWithWrongCertificate(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -164,8 +164,7 @@ func member(a, _ *clustertest.Authority, addr string) *skiff.TLS { return a.Memb
 func aClient(a, _ *clustertest.Authority, _ string) *skiff.TLS   { return a.ClientTLS() }
 func plain(_, _ *clustertest.Authority, _ string) *skiff.TLS     { return nil }
 
-// A running cluster gets TLS in two rounds of restarts, and then new certificates of a new
-// authority, while it serves.
+// TLS can be enabled on a running cluster with two rolling restarts: first optional, then required.
 func TestIntroduceTLS(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -219,7 +218,7 @@ func TestIntroduceTLS(t *testing.T) {
 	})
 }
 
-// Nodes use new files without a restart.
+// Nodes pick up new certificates and a new CA without a restart.
 func TestReplaceCertificates(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -276,8 +275,8 @@ func TestReplaceCertificates(t *testing.T) {
 	})
 }
 
-// A client's certificate opens connections for clients only. A member's certificate does not open
-// connections in the name of another member.
+// A client certificate permits only client connections. A member's certificate does not permit
+// connections under another member's address.
 func TestMembersNeedTheirOwnCertificate(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -286,7 +285,7 @@ func TestMembersNeedTheirOwnCertificate(t *testing.T) {
 		c.StartAll()
 		for name, test := range map[string]struct {
 			certificate *skiff.TLS
-			kinds       []wire.Kind // that are accepted
+			kinds       []wire.Kind // kinds that are accepted
 		}{
 			"a client":       {a.ClientTLS(), []wire.Kind{wire.KindClient}},
 			"another member": {a.MemberTLS(c.Addrs[2]), []wire.Kind{wire.KindClient}},
@@ -317,14 +316,15 @@ func TestMembersNeedTheirOwnCertificate(t *testing.T) {
 				}
 				_ = conn.Close()
 			}
-			if !slices.Equal(accepted, test.kinds) { // a connection for raft also needs the cluster's id
+			if !slices.Equal(accepted, test.kinds) { // a Raft connection also needs the cluster ID
 				t.Errorf("%s: connections of %v are accepted, want %v", name, accepted, test.kinds)
 			}
 		}
 	})
 }
 
-// Without rights there are no tokens, so none opens a connection. A token is never sent in plain text.
+// An unknown access token is refused, whether or not access control is enabled. A token is never
+// sent in plaintext.
 func TestMadeUpToken(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -353,7 +353,8 @@ func TestMadeUpToken(t *testing.T) {
 	})
 }
 
-// Until a cluster checks rights, a connection by a token may do everything. So it ends with the token, at each node.
+// While access control is disabled, a connection authenticated by a token may do everything.
+// Revoking the token must therefore cut off such connections, on every node.
 func TestRevokedTokenWithoutRights(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -374,7 +375,7 @@ func TestRevokedTokenWithoutRights(t *testing.T) {
 		}
 		certified := c.As(a, "app")
 		clustertest.NoErr(t, cluster.RevokeTokens(ctx, "app"))
-		time.Sleep(time.Second) // until each node has applied it
+		time.Sleep(time.Second) // until each node has applied the revocation
 		for i, db := range clients {
 			if v, err := db.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
 				t.Errorf("get at %s: %q, %v", c.Addrs[i], v, err)
@@ -387,7 +388,7 @@ func TestRevokedTokenWithoutRights(t *testing.T) {
 	})
 }
 
-// A client whose token was revoked notices it when it connects again, and does not retry.
+// A client whose token was revoked gets ErrDenied when it reconnects, and does not retry.
 func TestRevokedTokenAfterRestart(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -441,8 +442,8 @@ func TestWarningBeforeCertificateEnds(t *testing.T) {
 	})
 }
 
-// Whatever strangers send to a port with TLS, before or after the handshake, the cluster goes on. Half
-// of a handshake does not hold a connection for ever.
+// The cluster keeps working when its TLS port receives garbage, before or after the handshake. A
+// connection with an incomplete handshake is eventually closed.
 func TestStrangersOnTheTLSPort(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -14,9 +14,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// BenchmarkBackup measures backups of a million keys through Dial. speed is that of a snapshot transfer without a limit in the
-// same run, over that of a backup: above 1, the backup is faster. limited-writes is the rate of eight writers during a backup of
-// 16 MiB/s, the default of "skiff backup", relative to that before it.
+// BenchmarkBackup measures backups of a million keys through Dial. It reports two ratios:
+//   - speed: the duration of an unthrottled snapshot transfer in the same run, divided by the
+//     backup's duration. Above 1, the backup is faster.
+//   - limited-writes: the throughput of eight writers during a backup limited to 16 MiB/s (the
+//     default of "skiff backup"), relative to their throughput before the backup.
 func BenchmarkBackup(b *testing.B) {
 	c := newThree(b, 1_000_000, unlimited)
 	client, err := skiff.Dial(clustertest.Context(b), c.addrs, skiff.DialOptions{})
@@ -67,7 +69,7 @@ func restore(b *testing.B, client *skiff.DB) time.Duration {
 	return time.Since(begun)
 }
 
-// slowly drops what is written, at a limited rate.
+// slowly is an io.Writer that discards data at a limited rate.
 type slowly struct {
 	b       *testing.B
 	limiter *rate.Limiter

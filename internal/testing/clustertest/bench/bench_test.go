@@ -126,7 +126,8 @@ func runClients(b *testing.B, db *skiff.DB, clients int, op func(*skiff.DB, *ran
 	b.ReportMetric(float64(b.N)/time.Since(start).Seconds(), "ops/s")
 }
 
-// BenchmarkTLS runs 64 callers of one client, without TLS, with TLS, and with TLS and rights.
+// BenchmarkTLS runs 64 goroutines on one client: without TLS, with TLS, and with TLS and access
+// control.
 func BenchmarkTLS(b *testing.B) {
 	a := clustertest.NewAuthority(b)
 	member := a.MemberTLS("/ip4/127.0.0.1/tcp/1")
@@ -144,7 +145,7 @@ func BenchmarkTLS(b *testing.B) {
 		db, err := skiff.Dial(clustertest.Context(b), []string{follower.Address()}, skiff.DialOptions{TLS: client})
 		clustertest.NoErr(b, err)
 		clustertest.NoErr(b, db.Put([]byte("k"), nil, nil))
-		time.Sleep(5 * time.Second) // until it is connected to the leader
+		time.Sleep(5 * time.Second) // until the client is connected to the leader
 		for name, op := range map[string]func(*skiff.DB, *rand.Rand) error{"put": putOne, "get": getOne} {
 			b.Run("with="+with+"/"+name, func(b *testing.B) { runClients(b, db, 64, op) })
 		}
@@ -152,8 +153,9 @@ func BenchmarkTLS(b *testing.B) {
 	}
 }
 
-// BenchmarkManyClients runs clients that write all the time, each with its own connections. Each
-// takes four file descriptors of this process. ops/s must not fall as the number of clients grows.
+// BenchmarkManyClients runs clients that write continuously, each on its own connections. Each
+// client uses four file descriptors of this process. ops/s must not fall as the number of clients
+// grows.
 func BenchmarkManyClients(b *testing.B) {
 	for _, clients := range []int{100, 1000, 3000} {
 		b.Run(fmt.Sprintf("clients=%d", clients), func(b *testing.B) {

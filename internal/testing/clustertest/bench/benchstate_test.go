@@ -20,8 +20,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// These figures must not grow with the amount of data and, where data is transferred, memory must
-// not. All sizes are filled with the same number of writes, so that the logs are alike.
+// benchSizes lists the numbers of keys. The benchmarks' results must not grow with the amount of
+// data; for a transfer, that applies to memory use. Each size is filled with the same number of
+// writes, so that the Raft logs are comparable.
 var benchSizes = []int{10_000, 1_000_000}
 
 const benchWrites = 1_000_000
@@ -78,9 +79,9 @@ func BenchmarkStart(b *testing.B) {
 }
 
 // BenchmarkSnapshotTransfer measures a transfer to a follower that has lost its disk, at the
-// default rate and without a limit, while eight writers run. All three nodes are in this process.
-// peak-heap-MB is the maximum growth of the heap, and writes is their rate relative to that before
-// the transfer.
+// default rate and unthrottled, while eight writers run. All three nodes are in this process.
+// peak-heap-MB is the maximum heap growth. writes is the writers' throughput relative to their
+// throughput before the transfer.
 func BenchmarkSnapshotTransfer(b *testing.B) {
 	for _, rate := range []int64{0, unlimited} {
 		b.Run(fmt.Sprintf("keys=2000000/rate=%d", rate), func(b *testing.B) {
@@ -100,7 +101,7 @@ func BenchmarkSnapshotTransfer(b *testing.B) {
 	}
 }
 
-// unlimited is a rate for transfers that nothing reaches.
+// unlimited is a transfer rate that is too high to have an effect.
 const unlimited = 1 << 40
 
 // three is a cluster of three nodes in this process.
@@ -133,14 +134,15 @@ func (c *three) leader() int {
 	return max(slices.IndexFunc(c.nodes, func(n *skiff.Node) bool { return n.State() == skiff.StateLeader }), 0)
 }
 
-// transferred is what was measured while a follower got the state.
+// transferred holds the measurements of one snapshot transfer.
 type transferred struct {
 	bytes        int64
 	took         time.Duration
-	peak, writes float64 // growth of the heap in MB, and the rate of writes relative to that before
+	peak, writes float64 // heap growth in MB; write throughput relative to before the transfer
 }
 
-// transfer makes a follower lose its disk, and measures until it has the state again. Only that counts for the benchmark.
+// transfer wipes a follower's disk and restarts it. The benchmark's timer runs only until the
+// follower has received the snapshot.
 func (c *three) transfer() (t transferred) {
 	b := c.b
 	b.StopTimer()
@@ -229,8 +231,8 @@ func bytesWritten(b *testing.B) (n uint64) {
 	return n
 }
 
-// watchHeap measures the heap until the returned function is called. That returns the maximum
-// growth in MB.
+// watchHeap samples the heap size until the returned function is called. That function returns the
+// maximum growth in MB.
 func watchHeap() func() float64 {
 	runtime.GC()
 	read := func() uint64 {
@@ -292,7 +294,7 @@ func newWriters(db *skiff.DB, n int) *writers {
 
 func (w *writers) reset() { w.done.Store(0); w.since = time.Now() }
 
-// rate returns the writes per second, measured during moment.
+// rate measures the writes per second over the duration moment.
 func (w *writers) rate(moment time.Duration) float64 {
 	w.reset()
 	time.Sleep(moment)

@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// BenchmarkFarMembers runs puts at the leader of three members, between which a message and its answer take 20 ms.
+// BenchmarkFarMembers runs puts on the leader of three members with a round-trip time of 20 ms.
 func BenchmarkFarMembers(b *testing.B) {
 	c := clustertest.New(b, 3, func(o *skiff.Options) { o.Timing = skiff.Timing{} })
 	c.Net.SetLinks(memnet.Link{Delay: 10 * time.Millisecond})

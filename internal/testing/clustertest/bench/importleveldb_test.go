@@ -16,10 +16,11 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/importleveldb"
 )
 
-// BenchmarkLoadLevelDB loads a goleveldb of a million keys into a cluster of one node. speed is relative to that at which goleveldb
-// takes the same pairs in synced batches of the same size, in the same run: 0.5 is half as fast.
+// BenchmarkLoadLevelDB imports a goleveldb with a million keys into a single-node cluster. speed is
+// relative to plain goleveldb, which writes the same pairs in synced batches of the same size in
+// the same run: 0.5 means half as fast.
 func BenchmarkLoadLevelDB(b *testing.B) {
-	const keys, batchSize = 1_000_000, 256 << 10 // as Load writes them
+	const keys, batchSize = 1_000_000, 256 << 10 // the batch size of Load
 	source := filepath.Join(b.TempDir(), "source")
 	var plain, loads time.Duration
 	plain += fillLevelDB(b, source, keys, batchSize)
@@ -50,7 +51,7 @@ func fillLevelDB(b *testing.B, dir string, keys, batchSize int) time.Duration {
 		b.Fatal(err)
 	}
 	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 256)
-	var took time.Duration // without the time for random bytes
+	var took time.Duration // excludes generating the random bytes
 	batch := new(leveldb.Batch)
 	for i := range keys {
 		_, _ = random.Read(value)
@@ -71,7 +72,7 @@ func fillLevelDB(b *testing.B, dir string, keys, batchSize int) time.Duration {
 	return took
 }
 
-// newOne returns a client of a new cluster of one node on disk, and a function that stops both.
+// newOne starts a single-node cluster on disk. It returns a client, and a function that stops both.
 func newOne(b *testing.B) (db *skiff.DB, stop func()) {
 	dir := b.TempDir()
 	address := "/unix" + filepath.Join(dir, "s")

@@ -1,4 +1,4 @@
-// Package bench tests benchmarks.
+// Package bench contains benchmarks of whole clusters.
 package bench_test
 
 import (

@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// BenchmarkClaim takes the first job of a queue from which many have been taken before. put-ms and
-// slowest-put-ms are the latencies of writes to other keys meanwhile.
+// BenchmarkClaim takes the first job from a queue after many earlier jobs were deleted. put-ms and
+// slowest-put-ms are the latencies of concurrent writes to other keys.
 func BenchmarkClaim(b *testing.B) {
 	for _, before := range []int{0, 120_000, 1_000_000} {
 		b.Run(fmt.Sprintf("before=%d", before), func(b *testing.B) {

@@ -16,8 +16,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A cluster of one node has nobody to ask. These benchmarks compare it with a goleveldb that has the
-// same data.
+// A single-node cluster needs no round trips to peers. These benchmarks compare it with a plain
+// goleveldb that holds the same data.
 
 // BenchmarkSingleOpen measures the time until the database can be used, in a new directory and in
 // one with data.
@@ -67,9 +67,9 @@ func BenchmarkSingleOpen(b *testing.B) {
 	}
 }
 
-// BenchmarkSingleGet measures linearizable gets of one caller: of few keys that were just written, of
-// the same from a table, and of many. Both databases take turns, so that a busy machine slows both
-// down alike.
+// BenchmarkSingleGet measures linearizable gets by one goroutine: of freshly written keys, of a few
+// keys in an SSTable, and of many keys in SSTables. It alternates between the two databases, so
+// that a busy machine slows both down equally.
 func BenchmarkSingleGet(b *testing.B) {
 	for _, bench := range []struct {
 		name      string

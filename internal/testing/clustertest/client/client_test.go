@@ -28,8 +28,8 @@ import (
 
 const nobody = "/ip4/10.0.0.99/tcp/9490"
 
-// TestDialUsesAWorkingNode passes three addresses that do not work and a good one: one is
-// down, one accepts no connection, and one is another service.
+// TestDialUsesAWorkingNode passes three bad addresses and a good address. The bad addresses have no
+// listener, are partitioned, and belong to another service.
 func TestDialUsesAWorkingNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -81,12 +81,13 @@ func TestClientFailover(t *testing.T) {
 	})
 }
 
-// A client that only writes, and so knows the new leader only, finds the other members when all are replaced within seconds.
+// A client that only writes is connected only to the leader. It still finds the other members after
+// all members are replaced within seconds.
 func TestClientSurvivesReplacementOfAllMembers(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		db, leader := clustertest.Dial(c), c.Leader()
-		for range 10 { // until it has a connection to the leader only
+		for range 10 { // until the client is connected only to the leader
 			clustertest.MustPut(t, db, "k", "v")
 			time.Sleep(time.Second)
 		}
@@ -105,8 +106,9 @@ func TestClientSurvivesReplacementOfAllMembers(t *testing.T) {
 	})
 }
 
-// All nodes lose their data, and found a new cluster. A client of the old one does not take it for its own:
-// its keys would seem deleted, and its writes would go to somebody else.
+// All nodes lose their data and bootstrap a new cluster. A client of the old cluster must refuse
+// the new cluster. Otherwise its keys would appear deleted, and its writes would go to the wrong
+// database.
 func TestClientOfFormerCluster(t *testing.T) {
 	t.Parallel()
 	for name, early := range map[string]bool{"a client": false, "a client from before the founding": true} {
@@ -121,7 +123,7 @@ func TestClientOfFormerCluster(t *testing.T) {
 					c.WaitReady()
 				}
 				db := clustertest.DialFrom(t, c, c.Addrs[0])
-				restricted := db.As("") // has connections of its own
+				restricted := db.As("") // uses separate connections
 				if early {
 					c.Start(1)
 					c.Start(2)
@@ -244,8 +246,8 @@ func wantStep(t *testing.T, moved bool, it iterator.Iterator, n int) {
 	}
 }
 
-// TestViewLost stops the node that holds a client's views. They fail, and new ones are opened on
-// another node.
+// TestViewLost kills the node that holds a client's read views. The views fail with ErrViewLost,
+// and new views open on another node.
 func TestViewLost(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -419,14 +421,14 @@ func TestLimitOfOpenViews(t *testing.T) {
 			}
 		}
 		it.Release()
-		other := clustertest.DialFrom(t, c, c.Addrs...) // has its own limit
+		other := clustertest.DialFrom(t, c, c.Addrs...) // the limit is per client
 		clustertest.WantPairs(t, other, nil, "k=v")
 		clustertest.WantValue(t, snapshots[1023], "k", "v")
 
 		for _, s := range snapshots[:512] {
 			s.Release()
 		}
-		for n := 0; n < 512; { // Release does not wait for the node, so it takes a moment
+		for n := 0; n < 512; { // Release is asynchronous, so poll
 			s, err := db.WithContext(clustertest.Context(t)).GetSnapshot()
 			if err == nil {
 				s.Release()
@@ -441,12 +443,12 @@ func TestLimitOfOpenViews(t *testing.T) {
 	})
 }
 
-// TestCloseOfAClient closes a client with open iterators and snapshots. Running calls end, and no
-// goroutine is left.
+// TestCloseOfAClient closes a client with open iterators and snapshots. Pending calls return
+// ErrClosed, and no goroutine leaks.
 func TestCloseOfAClient(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
-		synctest.Wait() // the node starts goroutines for a moment
+		synctest.Wait() // let the node's short-lived goroutines exit
 		before := goleak.IgnoreCurrent()
 		db, err := skiff.Dial(clustertest.Context(t), c.Addrs, clustertest.ClientOptions(c))
 		if err != nil {
@@ -484,7 +486,7 @@ func TestCloseOfAClient(t *testing.T) {
 	})
 }
 
-// TestDialGivesUp ends Dial by its context. No goroutine is left.
+// TestDialGivesUp cancels Dial through its context. No goroutine leaks.
 func TestDialGivesUp(t *testing.T) {
 	before := goleak.IgnoreCurrent()
 	t.Cleanup(func() { goleak.VerifyNone(t, before) })

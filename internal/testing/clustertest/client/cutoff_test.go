@@ -13,11 +13,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// aMoment is the limit for a request of a client that has already switched to another node.
+// aMoment is the latency limit for a request after the client has failed over.
 const aMoment = 50 * time.Millisecond
 
-// throughEachRole runs a test in a bubble, once with a client of the leader and once with one of a
-// follower.
+// throughEachRole runs a test in a synctest bubble, once with a client connected to the leader and
+// once with a client connected to a follower.
 func throughEachRole(t *testing.T, name string, test func(t *testing.T, c *clustertest.Cluster, node int, db *skiff.DB)) {
 	for _, role := range []string{"leader", "follower"} {
 		t.Run(name+" through the "+role, func(t *testing.T) {
@@ -50,8 +50,8 @@ func wantWithin(t *testing.T, limits []time.Duration, call func() error) {
 	}
 }
 
-// TestClientLeavesIsolatedNode cuts a client's node off from the others. After about the time of
-// one election the client switches to another node, for all kinds of requests, and stays there.
+// TestClientLeavesIsolatedNode partitions a client's node from the other nodes. For every kind of
+// request, the client fails over within about the time of an election, and stays on the new node.
 func TestClientLeavesIsolatedNode(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -95,8 +95,8 @@ func TestClientLeavesIsolatedNode(t *testing.T) {
 	}
 }
 
-// TestClientLeavesFrozenNode makes requests whose contexts end before the client can notice that
-// its node is frozen. It switches to another node all the same.
+// TestClientLeavesFrozenNode makes requests that time out before the client can detect that its
+// node is frozen. The client still fails over.
 func TestClientLeavesFrozenNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -122,8 +122,8 @@ func TestClientLeavesFrozenNode(t *testing.T) {
 	})
 }
 
-// TestClientDoesNotWaitForFrozenNode checks that a request which waits for a frozen node is
-// repeated on another one, and that later ones go there at once.
+// TestClientDoesNotWaitForFrozenNode checks that a request to a frozen node is retried on another
+// node, and that later requests go there directly.
 func TestClientDoesNotWaitForFrozenNode(t *testing.T) {
 	t.Parallel()
 	for name, call := range map[string]func(db *skiff.DB) error{
@@ -138,15 +138,15 @@ func TestClientDoesNotWaitForFrozenNode(t *testing.T) {
 		throughEachRole(t, name, func(t *testing.T, c *clustertest.Cluster, node int, db *skiff.DB) {
 			c.Net.Freeze(c.Addrs[node])
 			defer c.Net.Thaw(c.Addrs[node])
-			// The client gives up the node after 1.5 s. By then there is another leader.
+			// The client gives up on the node after 1.5 s. By then a new leader has been elected.
 			wantWithin(t, []time.Duration{2 * time.Second, aMoment, aMoment}, func() error { return call(db) })
 		})
 	}
 }
 
-// TestClientBehindAPortForward connects a client that can reach only one node, a follower. Its
-// writes do not wait for a connection to the leader's own address, and an election costs it little
-// time for dials to the other addresses.
+// TestClientBehindAPortForward connects a client that can reach only one follower. Its writes do
+// not wait for a direct connection to the leader. During an election it wastes little time dialing
+// the other addresses.
 func TestClientBehindAPortForward(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -185,8 +185,8 @@ func TestClientBehindAPortForward(t *testing.T) {
 	})
 }
 
-// TestClientErrorListsEachNode checks that the error has the reply of each node. There is no
-// leader, because no node reaches another.
+// TestClientErrorListsEachNode checks that the error includes each node's reply. There is no
+// leader, because all nodes are partitioned.
 func TestClientErrorListsEachNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -209,8 +209,8 @@ func TestClientErrorListsEachNode(t *testing.T) {
 	})
 }
 
-// TestClientWithHighLatency checks that a client does not take high latency for an unreachable node, also
-// when it connects again.
+// TestClientWithHighLatency checks that a client does not mistake high latency for an unreachable
+// node, even when it reconnects.
 func TestClientWithHighLatency(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -18,8 +18,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// TestDialDoesNotWaitForSilentNodes lists nodes that do not respond first, with a timeout longer
-// than the test. Dial uses the one that responds.
+// TestDialDoesNotWaitForSilentNodes lists unresponsive nodes first, with a timeout longer than the
+// test. Dial uses the node that responds.
 func TestDialDoesNotWaitForSilentNodes(t *testing.T) { // not in parallel: it counts goroutines
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
@@ -27,7 +27,7 @@ func TestDialDoesNotWaitForSilentNodes(t *testing.T) { // not in parallel: it co
 		serveForeign(t, c.Net, frozen, shakeHandsAndWait)
 		serveForeign(t, c.Net, cutOff, stayQuiet)
 		c.Net.Cut(cutOff, "client")
-		synctest.Wait() // the node starts goroutines for a moment
+		synctest.Wait() // let the node's short-lived goroutines exit
 		before := goleak.IgnoreCurrent()
 		for _, pin := range []bool{false, true} {
 			o := clustertest.ClientOptions(c)
@@ -46,7 +46,7 @@ func TestDialDoesNotWaitForSilentNodes(t *testing.T) { // not in parallel: it co
 	})
 }
 
-// A program is started a second before its database.
+// Dial succeeds if it is called a second before the cluster starts.
 func TestDialBeforeDatabase(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -69,8 +69,8 @@ func TestDialBeforeDatabase(t *testing.T) {
 	})
 }
 
-// The only node accepts connections and is silent for longer than RPCTimeout: its process is stopped, the machine is
-// overloaded, or a proxy holds its port while it starts.
+// Dial keeps trying if the only node is unresponsive for longer than RPCTimeout. That happens if
+// its process is suspended, its machine is overloaded, or a proxy holds its port while it starts.
 func TestDialWaitsForSilentNode(t *testing.T) {
 	t.Parallel()
 	for name, silence := range map[string]func(*testing.T, *clustertest.Cluster) (end func()){
@@ -115,8 +115,8 @@ func TestDialWaitsForSilentNode(t *testing.T) {
 	}
 }
 
-// Dial waits for nodes that may still start, but not for ever, and not if a node refuses the client. The
-// error names all addresses.
+// Dial waits for nodes that may still start, until its context or RequestTimeout expires. It does
+// not wait if a node refuses the client. The error names all addresses.
 func TestDialWaitsForNobodyForever(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
@@ -165,7 +165,7 @@ func TestDialErrorListsEachAddress(t *testing.T) {
 		cancel()
 		stayQuiet(c)
 	})
-	for _, asked := range []int{3, 1} { // the second time, the context has already ended
+	for _, asked := range []int{3, 1} { // the second time, the context is already canceled
 		_, err := skiff.Dial(ctx, addresses, skiff.DialOptions{Transport: network.Host("client"), RPCTimeout: time.Hour})
 		if !errors.Is(err, skiff.ErrUnreachable) || !errors.Is(err, context.Canceled) {
 			t.Fatalf("got %v", err)
@@ -182,8 +182,9 @@ func TestDialErrorListsEachAddress(t *testing.T) {
 	}
 }
 
-// TestDialUsesOneCluster lists two nodes of different clusters. The first one is slow after the
-// handshake. The client uses the cluster of the other one, and never the connection to the first.
+// TestDialUsesOneCluster lists two nodes of different clusters. The first node is slow after the
+// handshake. The client binds to the second node's cluster, and never uses its connection to the
+// first node.
 func TestDialUsesOneCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

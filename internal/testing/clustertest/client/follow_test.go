@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A client that was dialled with the initial members' addresses stays connected when all of them
-// leave, one after the other, even if it sends no request meanwhile.
+// A client that was given the initial members' addresses keeps working after all of them are
+// replaced in sequence, even if it is idle during the replacement.
 func TestClientFollowsTheMembers(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {

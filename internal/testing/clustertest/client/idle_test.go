@@ -16,8 +16,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// An idle client has no connection. It connects again when it is used, also to another leader. Open
-// views keep the connection.
+// An idle client closes its connection, and reconnects when it is used again. An open read view
+// keeps the connection open.
 func TestIdleClientHasNoConnection(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -78,7 +78,7 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 // A node closes a connection that sends nothing or an incomplete request, and releases its memory.
 func TestSilentClientsAreDisconnected(t *testing.T) {
 	t.Parallel()
-	frame := func(typ byte, rest ...byte) []byte { // of request 1
+	frame := func(typ byte, rest ...byte) []byte { // a frame with request ID 1
 		return slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(9+len(rest))), []byte{typ, 0, 0, 0, 0, 0, 0, 0, 1}, rest)
 	}
 	const ask, part = 5, 8

@@ -8,9 +8,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// HeartbeatTimeout can be changed node by node. An old leader that is cut off must not rely on its
-// lease for longer than the followers refuse to elect another one. Followers that restart with a
-// shorter timeout still keep to the longer one.
+// HeartbeatTimeout can be changed by a rolling restart. A partitioned leader must not rely on its
+// lease for longer than its followers refuse to elect a new leader. Followers that restart with a
+// shorter timeout therefore still honor the longer timeout.
 func TestLeaseWithDifferentTimeouts(t *testing.T) {
 	t.Parallel()
 	const long, short = 5 * time.Second, 500 * time.Millisecond

@@ -16,8 +16,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// At MaxClients, a new client replaces an idle one, which does not notice it. If none is idle, the
-// new one is refused with the reason, and the others continue.
+// At MaxClients, a new client evicts an idle connection, whose client reconnects transparently. If
+// no connection is idle, the new client is refused with the reason, and the existing clients keep
+// working.
 func TestMaxClients(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -80,7 +81,8 @@ func TestMaxClients(t *testing.T) {
 	})
 }
 
-// A connection that transfers a large value is not idle, however long that takes.
+// A connection that is transferring a large value is not idle, no matter how long the transfer
+// takes.
 func TestLargeReplyIsNotIdle(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package client tests clients, and the nodes that they use.
+// Package client tests clients, and the node code that serves them.
 package client_test
 
 import (

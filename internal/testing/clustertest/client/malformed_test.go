@@ -99,8 +99,8 @@ func malformed(r *rand.Rand) [][]byte {
 	return payloads
 }
 
-// TestMalformedRequests sends each payload to every method, known or not. The node must reply, with
-// whatever result.
+// TestMalformedRequests sends each payload to every method number, including unknown methods. The
+// node must reply and keep the connection open; the result does not matter.
 func TestMalformedRequests(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -124,9 +124,9 @@ func TestMalformedRequests(t *testing.T) {
 	})
 }
 
-// TestNestedRequest sends deeply nested requests, which would overflow the stack of a recursive
-// decoder, and recover does not catch that. It also sends many small elements, which would take far
-// more memory than their encoding.
+// TestNestedRequest sends deeply nested requests. They would overflow the stack of a recursive
+// decoder, which recover cannot catch. It also sends many small elements, which would need far more
+// memory decoded than encoded.
 func TestNestedRequest(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -151,8 +151,8 @@ func TestNestedRequest(t *testing.T) {
 	})
 }
 
-// TestMalformedCommands sends invalid commands, which must not get into the log, because every node
-// would stop there. Valid but strange ones must not stop a node either.
+// TestMalformedCommands sends invalid commands. They must not reach the Raft log, because every
+// node would stop when it applies them. Valid but unusual commands must not stop a node either.
 func TestMalformedCommands(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -180,13 +180,13 @@ func TestMalformedCommands(t *testing.T) {
 		for range 100 {
 			submit(append([]byte{command.Version}, noise(r, 60)...))
 		}
-		if err := a.Nodes[0].DB().Put([]byte("mine"), []byte("v"), nil); err != nil { // a command may have deleted it
+		if err := a.Nodes[0].DB().Put([]byte("mine"), []byte("v"), nil); err != nil { // a command may have deleted the key
 			t.Fatal(err)
 		}
 	})
 }
 
-// hostileCommands returns valid commands with strange contents.
+// hostileCommands returns commands that are well-formed but have unusual contents.
 func hostileCommands(session uint64) [][]byte {
 	write := func(seq, low uint64, ws ...command.Write) []byte {
 		encoded := make([][]byte, len(ws))
@@ -204,7 +204,7 @@ func hostileCommands(session uint64) [][]byte {
 		write(1, 0),
 		write(1, 0, command.Write{}),
 		write(2, 2, command.Write{Ops: []command.Op{{Key: clustertest.Name("")}, {Key: clustertest.Name(""), Kind: command.OpDelete}, put}}),
-		write(3, 9, command.Write{Ops: []command.Op{put}}), // seq is below low, so it releases its own result
+		write(3, 9, command.Write{Ops: []command.Op{put}}), // seq is below low, so the write discards its own result
 		write(math.MaxUint64, 0, command.Write{Ops: []command.Op{put}}),
 		write(11, 0, command.Write{Conditions: []command.Condition{backwards}, Ops: []command.Op{put}}),
 		write(12, 0, command.Write{Conditions: []command.Condition{
@@ -226,9 +226,9 @@ func hostileCommands(session uint64) [][]byte {
 	}
 }
 
-// TestBackwardRangeInATransaction sends a range whose end is before its start. goleveldb may panic
-// for one, depending on its tables. That must not happen in the state machine, and on some nodes
-// only.
+// TestBackwardRangeInATransaction reads a range whose limit is before its start. goleveldb may
+// panic on such a range, depending on its tables. That must not happen in the state machine, where
+// it would hit only some nodes.
 func TestBackwardRangeInATransaction(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -266,7 +266,8 @@ func TestBackwardRangeInATransaction(t *testing.T) {
 	})
 }
 
-// TestDisconnectedClientsLeaveNoViews opens many connections that open views, never close them and disconnect.
+// TestDisconnectedClientsLeaveNoViews has many clients open read views and disconnect without
+// closing them. The nodes release the views.
 func TestDisconnectedClientsLeaveNoViews(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -285,7 +286,7 @@ func TestDisconnectedClientsLeaveNoViews(t *testing.T) {
 		}
 		wg.Wait()
 		for i, n := range a.Nodes {
-			for open := "1"; open != "0"; { // the node notices it after a moment
+			for open := "1"; open != "0"; { // the node notices the disconnect asynchronously
 				var err error
 				if open, err = n.DB().GetProperty("leveldb.alivesnaps"); err != nil || a.Ctx.Err() != nil {
 					t.Fatalf("node %d has %s views open: %v", i, open, err)

@@ -23,7 +23,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// lateLog delays each write, however many entries it has.
+// lateLog delays each write by a fixed time, regardless of its number of entries.
 type lateLog struct {
 	raft.LogStore
 	late time.Duration
@@ -34,8 +34,8 @@ func (l lateLog) StoreLogs(logs []*raft.Log) error {
 	return l.LogStore.StoreLogs(logs)
 }
 
-// TestThousandsOfClientsOnSlowDisks uses slow disks, so that each client waits for longer than
-// RPCTimeout and an election take. None of them gets ErrNoLeader.
+// TestThousandsOfClientsOnSlowDisks uses slow disks, so that requests queue for longer than
+// RPCTimeout and an election. No client may get ErrNoLeader.
 func TestThousandsOfClientsOnSlowDisks(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -69,8 +69,8 @@ func TestThousandsOfClientsOnSlowDisks(t *testing.T) {
 	})
 }
 
-// TestGoroutinesPerIdleConnection allows one goroutine on each side. With thousands of
-// connections, more would prolong garbage collection, and delay heartbeats.
+// TestGoroutinesPerIdleConnection allows one goroutine on each side of an idle connection. With
+// thousands of connections, more goroutines would prolong garbage collection and delay heartbeats.
 func TestGoroutinesPerIdleConnection(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		const conns = 500
@@ -81,7 +81,7 @@ func TestGoroutinesPerIdleConnection(t *testing.T) {
 			_, err := a.Ask(a.Client(0, wire.KindClient), protocol.MethodCluster, nil)
 			clustertest.NoErr(t, err)
 		}
-		time.Sleep(time.Second) // what has served them waits a moment for more
+		time.Sleep(time.Second) // idle workers wait briefly for more requests
 		synctest.Wait()
 		if n := runtime.NumGoroutine() - before; n > 2*conns+50 {
 			t.Errorf("%d goroutines for %d connections", n, conns)
@@ -89,8 +89,8 @@ func TestGoroutinesPerIdleConnection(t *testing.T) {
 	})
 }
 
-// TestClientsConnectToNewLeaderOverTime checks that clients connect to a new leader over some time,
-// and those that write only once not at all.
+// TestClientsConnectToNewLeaderOverTime checks that clients spread their connections to the leader
+// over time. A client that writes only once does not connect to the leader at all.
 func TestClientsConnectToNewLeaderOverTime(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		const clients = 100

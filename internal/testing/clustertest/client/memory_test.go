@@ -43,9 +43,10 @@ func heap() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// Clients request many large values by gets, snapshots and iterators, and do not read the replies.
-// The node keeps only a few of them in memory. It sends all of them once they are read.
-func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it looks at the heap
+// Clients request many large values through gets, snapshots and iterators, and do not read the
+// replies. The node buffers only a few replies in memory, and sends all replies once the clients
+// read again.
+func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures the heap
 	testmode.OnlyDeep(t)
 	const valueSize, room, each = 1 << 20, 16 << 20, 100
 	const view = 1
@@ -114,8 +115,9 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it looks at
 	}
 }
 
-// The nodes on a Network share its ClientMemory: clients that do not read their replies fill no more, however many groups they
-// use. One group gets at most half, so clients of another one get their replies.
+// The nodes on a Network share its ClientMemory. Clients that do not read their replies cannot
+// exceed it, no matter how many groups they use. One group gets at most half, so clients of another
+// group still get their replies.
 func TestGroupsShareClientMemory(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -139,7 +141,7 @@ func TestGroupsShareClientMemory(t *testing.T) {
 			clustertest.NoErr(t, n.WaitReady(ctx))
 			clustertest.NoErr(t, n.DB().Put([]byte("large"), make([]byte, valueSize), nil))
 			if nodes = append(nodes, n); i == 0 {
-				continue // its clients are not greedy
+				continue // group 0 has no greedy clients
 			}
 			for range 3 {
 				never := make(chan struct{})
@@ -174,8 +176,8 @@ func TestGroupsShareClientMemory(t *testing.T) {
 	})
 }
 
-// A client on a slow link can read and write large values, however long that takes, and small ones
-// at the same time. Nothing is sent twice.
+// A client on a slow link can read and write large values without timing out, and small values
+// concurrently. Nothing is sent twice.
 func TestClientOnSlowLink(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -228,7 +230,7 @@ func TestClientOnSlowLink(t *testing.T) {
 	})
 }
 
-// A client cannot make a node think about a million members.
+// A node bounds both the number of members and the wait time in a commit level request.
 func TestNamedMembersAreBounded(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		n, _ := clustertest.Alone(t, t.Context(), nil)

@@ -12,8 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A node that lags behind lets a client wait for only half of its time, so that the client can ask
-// another node. A caller in this process waits until its context ends.
+// A lagging node makes a client's request wait for only half of its timeout, so that the client can
+// still try another node. An in-process caller waits until its context expires.
 func TestLaggingNodeRefusesClients(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -43,8 +43,8 @@ func TestLaggingNodeRefusesClients(t *testing.T) {
 	})
 }
 
-// A node that is cut off while it waits for committed entries returns an error, because it will not
-// get them.
+// A node that is partitioned while it waits for committed entries returns an error, because it will
+// not receive them.
 func TestIsolatedNodeDoesNotWaitForEntries(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

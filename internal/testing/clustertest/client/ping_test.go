@@ -18,8 +18,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// A ping is answered however many reads of the same client are waiting. Otherwise the client would
-// close the connection, and lose all its snapshots and iterators.
+// A node responds to a ping no matter how many of the client's reads are pending. Otherwise the
+// client would close the connection, and lose all its snapshots and iterators.
 func TestPingWhileReadsWait(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// What reads many keys goes on at another node when its own is lost. It must not take a client with too many open snapshots
-// for that, and try for ever.
+// Operations that read many keys resume on another node after ErrViewLost. They must not do so if
+// the error comes from the client's limit of open snapshots, or they would retry forever.
 func TestNoRoomForSnapshot(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

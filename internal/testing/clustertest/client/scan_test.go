@@ -17,9 +17,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// TestScanReplyOutsideOfRange checks the iterator of a client when the node returns keys outside of the
-// range. It must return an error. The client must not panic, nor return them as keys of its own key
-// space.
+// TestScanReplyOutsideOfRange makes the node return keys outside the requested range. The client's
+// iterator must return an error. It must neither panic nor return those keys as if they were in its
+// key space.
 func TestScanReplyOutsideOfRange(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -50,7 +50,8 @@ func TestScanReplyOutsideOfRange(t *testing.T) {
 	})
 }
 
-// A client's scan, in any direction, knows from the last piece that it is the last one. Such an answer is the same in all versions.
+// In both directions, a client can tell from a scan's last chunk that the scan is complete, without
+// another request. That reply has the same format in all versions.
 func TestScanEndsWithItsLastPair(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

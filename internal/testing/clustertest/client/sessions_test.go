@@ -38,8 +38,8 @@ func sessionIDs(a *clustertest.Inspected) (ids []uint64) {
 
 func sessions(a *clustertest.Inspected) int { return len(sessionIDs(a)) }
 
-// TestCloseEndsTheSession checks that Close ends the session, unless a result is still
-// unknown.
+// TestCloseEndsTheSession checks that Close removes the client's session, unless the outcome of a
+// write is still unknown.
 func TestCloseEndsTheSession(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -69,8 +69,8 @@ func TestCloseEndsTheSession(t *testing.T) {
 	})
 }
 
-// TestSessionsPerClientAreLimited registers many sessions over one connection. Their number is limited,
-// and ended ones do not count.
+// TestSessionsPerClientAreLimited registers many sessions over one connection. Their number is
+// limited, and closed sessions do not count.
 func TestSessionsPerClientAreLimited(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -125,9 +125,9 @@ func TestOneSessionPerClient(t *testing.T) {
 	})
 }
 
-// A client can guess the ids of other clients' sessions, because they are log indexes. It must not
-// be able to use the next number of such a session, so that the owner's write would seem to be
-// applied already, to cancel that write, or to end the session.
+// A client can guess other clients' session IDs, because they are log indexes. It must not be able
+// to use such a session's next sequence number, which would make the owner's write look like a
+// duplicate. Nor may it cancel that write, or close the session.
 func TestForeignSessionIsRefused(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

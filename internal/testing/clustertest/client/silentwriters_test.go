@@ -16,9 +16,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Programs that write once and end without Close leave their sessions behind, until all places are taken.
-// A minute later there is room for new writers. A writer that was silent meanwhile, and whose session was ended,
-// does not notice.
+// Programs that write once and exit without Close leak their sessions, until MaxSessions is
+// reached. A minute later, idle sessions expire and new writers are accepted. An idle writer whose
+// session has expired can still write, but can no longer resolve its old tokens.
 func TestWritersThatAreGoneMakeRoom(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -68,7 +68,7 @@ func TestWritersThatAreGoneMakeRoom(t *testing.T) {
 	})
 }
 
-// loseReply returns the token of a write whose result is lost because of cut.
+// loseReply calls cut, makes a write whose reply is lost, and returns the write's token.
 func loseReply(t *testing.T, db *skiff.DB, cut func()) skiff.Token {
 	t.Helper()
 	cut()

@@ -15,9 +15,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A follower that lacks many large entries gets them in messages that arrive within the timeout,
-// over any link that is fast enough for single entries. raft itself limits only the number of
-// entries.
+// A follower that lacks many large entries receives them in messages small enough to arrive within
+// the timeout, on any link that is fast enough for a single entry. raft itself limits only the
+// number of entries per message.
 func TestFollowerOnSlowLinkCatchesUp(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -67,9 +67,9 @@ func TestFollowerOnSlowLinkCatchesUp(t *testing.T) {
 	})
 }
 
-// A large entry takes only the time that the links need, and then delays no other writes. The
-// leader stays the same, although its heartbeats use the same links, and buffered data takes longer
-// than the leader's lease.
+// A large entry takes only as long as the links need to carry it, and causes no further delay for
+// other writes. The leader does not change, although its heartbeats share the links, and draining
+// the buffers takes longer than its lease.
 func TestLargeEntryOnSlowLinks(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -125,8 +125,8 @@ func TestLargeEntryOnSlowLinks(t *testing.T) {
 	}
 }
 
-// A leader is elected again while it has a large entry that the others lack. It can serve after the
-// time that the links need for the entry; data that was in flight before adds little.
+// A leader is re-elected while it holds a large entry that the followers lack. It can serve once
+// the links have carried the entry. Data that was in flight before the election adds little delay.
 func TestElectionWithALargeEntry(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -152,11 +152,11 @@ func TestElectionWithALargeEntry(t *testing.T) {
 			large <- c.Node(leader).DB().WithContext(ctx).Put([]byte("large"), make([]byte, 15<<20), nil)
 		}()
 		time.Sleep(time.Second)
-		cancel() // otherwise it would be retried for its result
+		cancel() // otherwise the write would be retried
 		if err := <-large; !errors.Is(err, skiff.ErrUnknownOutcome) {
 			t.Error(err)
 		}
-		c.Net.Freeze(c.Addrs[leader]) // it has sent a part of the entry, and loses its lease
+		c.Net.Freeze(c.Addrs[leader]) // the leader has sent part of the entry, and loses its lease
 		time.Sleep(time.Second)
 		c.Net.Thaw(c.Addrs[leader])
 		begun := time.Now()
@@ -170,7 +170,7 @@ func TestElectionWithALargeEntry(t *testing.T) {
 	})
 }
 
-// Heartbeats also arrive in time during large messages from followers to the leader, and during a
+// Heartbeats arrive in time even during large messages from followers to the leader, and during a
 // snapshot transfer.
 func TestHeartbeatsPassLargeMessages(t *testing.T) {
 	t.Parallel()

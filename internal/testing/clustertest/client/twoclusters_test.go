@@ -15,9 +15,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A cluster of one is to be extended to three nodes. All get each other as Peers, and the two new
-// ones, which are a majority, start first and bootstrap a cluster. The node with data must not
-// start as a second cluster.
+// An operator tries to grow a single-node cluster by giving three nodes each other as Peers. The
+// two new nodes are a majority, start first, and bootstrap a cluster. The node with the data must
+// refuse to start as a second cluster.
 func TestNodeWithDataRejoins(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -44,7 +44,7 @@ func TestNodeWithDataRejoins(t *testing.T) {
 			}
 		}
 
-		// The repair that the error describes.
+		// Follow the advice in the error.
 		for _, i := range []int{1, 2} {
 			c.Stop(i)
 			c.Wipe(i)
@@ -55,7 +55,7 @@ func TestNodeWithDataRejoins(t *testing.T) {
 	})
 }
 
-// An old list of Peers does not prevent a start, because nodes in it may have been removed since.
+// An outdated Peers list does not prevent a start, because nodes in the list may have been removed.
 func TestRestartWithOutdatedPeers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -74,8 +74,8 @@ func TestRestartWithOutdatedPeers(t *testing.T) {
 	})
 }
 
-// Two clusters have the same node in their Peers. It joins the one whose members are in its own
-// options, whichever contacts it first.
+// Two clusters list the same node in their Peers. The node joins the cluster that its own options
+// name, regardless of which cluster contacts it first.
 func TestJoinGivenCluster(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -119,8 +119,8 @@ func TestJoinGivenCluster(t *testing.T) {
 	}
 }
 
-// A node may not notice at its start that another cluster has its address as a member. It then
-// emits a Warning when that cluster connects, and both continue.
+// A node may start without noticing that another cluster lists its address as a member. It then
+// emits a Warning when that cluster connects, and both clusters keep running.
 func TestAddressInTwoClusters(t *testing.T) {
 	t.Parallel()
 	told := func(t *testing.T, n *skiff.Node, events *skiff.Subscription) {
@@ -162,8 +162,8 @@ func TestAddressInTwoClusters(t *testing.T) {
 	})
 }
 
-// A node with a cluster of its own cannot be added to another one, and does not claim to wait for
-// that.
+// A node that already belongs to a cluster cannot be added to another cluster. Starting it with
+// Join fails, instead of appearing to wait.
 func TestNodeWithDataDoesNotJoinAnotherCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -185,7 +185,7 @@ func TestNodeWithDataDoesNotJoinAnotherCluster(t *testing.T) {
 			t.Fatalf("start with data and Join: %v, want ErrPeersDisagree, and what to do", err)
 		}
 		c.Stop(0)
-		c.Start(0) // no node that answers is in another cluster
+		c.Start(0) // no reachable node is in another cluster
 		c.Wipe(1)
 		c.Start(1)
 		c.WaitReady()
@@ -220,8 +220,8 @@ func TestPeersOfTwoClusters(t *testing.T) {
 	})
 }
 
-// recoveredCluster returns a cluster of three nodes that are down, each of which was recovered. One
-// write is in all of them.
+// recoveredCluster returns three stopped nodes, on each of which Recover was run. It also returns
+// the value of a write that all three contain.
 func recoveredCluster(t *testing.T) (c *clustertest.Cluster, value string) {
 	c = clustertest.New(t, 3, nil)
 	value = c.Put(0, "k")
@@ -235,8 +235,8 @@ func recoveredCluster(t *testing.T) (c *clustertest.Cluster, value string) {
 	return c, value
 }
 
-// An operator has recovered all three directories, and starts all nodes at once. They are three
-// clusters of one, and none of them takes writes until the others are gone.
+// An operator has recovered all three directories, and starts all nodes at once. The result is
+// three single-node clusters. No node accepts writes until the other two are gone.
 func TestRecoveredNodesStartTogether(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -264,7 +264,8 @@ func TestRecoveredNodesStartTogether(t *testing.T) {
 	})
 }
 
-// The same, one after the other. The first one is the cluster, and the others take no writes.
+// Three recovered nodes start in sequence. The first node becomes the cluster, and the other two
+// accept no writes.
 func TestRecoveredNodesStartInTurn(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -286,7 +287,8 @@ func TestRecoveredNodesStartInTurn(t *testing.T) {
 	})
 }
 
-// Two recovered nodes were told to join each other, and start at once. At most one takes writes.
+// Two recovered nodes are configured to join each other, and start at once. At most one accepts
+// writes.
 func TestRecoveredNodesJoinEachOther(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -318,7 +320,8 @@ func TestRecoveredNodesJoinEachOther(t *testing.T) {
 	})
 }
 
-// Two recovered nodes start while they cannot reach each other. When they can, both warn.
+// Two recovered nodes start while they are partitioned. After the partition heals, both emit a
+// warning.
 func TestRecoveredNodesMeetLater(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -341,8 +344,8 @@ func TestRecoveredNodesMeetLater(t *testing.T) {
 	})
 }
 
-// The node that has taken writes remains the cluster: others do not take its place while it restarts,
-// also if they restart too.
+// The recovered node that has accepted writes remains the cluster. The other nodes do not take over
+// while it is down, even if they restart too.
 func TestRecoveredNodeRestarts(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -378,7 +381,8 @@ func TestRecoveredNodeRestarts(t *testing.T) {
 	})
 }
 
-// The node that has taken writes is lost for ever. An operator can continue with another one, as its error says.
+// If the recovered node that accepted writes is permanently lost, an operator can continue with
+// another node, as that node's error advises.
 func TestRecoveredNodeIsLost(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -394,7 +398,7 @@ func TestRecoveredNodeIsLost(t *testing.T) {
 			t.Errorf("it does not say how to continue: %v", err)
 		}
 		peers := c.ChangeNode
-		for _, change := range []func(int, *skiff.Options){func(_ int, o *skiff.Options) { o.Peers = nil }, peers} { // later as before
+		for _, change := range []func(int, *skiff.Options){func(_ int, o *skiff.Options) { o.Peers = nil }, peers} { // first without Peers, then with Peers again
 			c.Stop(1)
 			c.ChangeNode = change
 			c.Start(1)
@@ -405,7 +409,8 @@ func TestRecoveredNodeIsLost(t *testing.T) {
 	})
 }
 
-// A recovered node finds another one that others have joined since.
+// A recovered node refuses to serve if it finds another recovered node whose cluster has since
+// grown.
 func TestRecoveredNodeFindsGrownCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -424,7 +429,7 @@ func TestRecoveredNodeFindsGrownCluster(t *testing.T) {
 	})
 }
 
-// Recovered nodes that discover each other do not take writes beside each other either.
+// Of the recovered nodes that find each other through discovery, at most one accepts writes.
 func TestRecoveredNodesDiscoverEachOther(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

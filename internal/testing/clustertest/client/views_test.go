@@ -21,9 +21,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// TestIdleViewsTimeOut checks that idle views of a client are closed, so that they do not keep
-// overwritten data on disk, and that later reads return the reason. A slow reader is not
-// interrupted.
+// TestIdleViewsTimeOut checks that a node closes a client's idle read views, which would keep
+// overwritten data on disk. Later reads return the reason. A slow reader is not interrupted.
 func TestIdleViewsTimeOut(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -52,7 +51,7 @@ func TestIdleViewsTimeOut(t *testing.T) {
 			time.Sleep(timeout * 3 / 4)
 		}
 		wantViews(t, c, 1, keys*timeout*3/4)
-		if slow.Next() || !slow.First() { // beyond the end, it has no pairs any more, and needs a request to the node
+		if slow.Next() || !slow.First() { // past the end the buffer is empty, so First needs a request
 			t.Error(slow.Error())
 		}
 		_, getErr := snapshot.Get([]byte("00"), nil)
@@ -68,8 +67,8 @@ func TestIdleViewsTimeOut(t *testing.T) {
 	})
 }
 
-// TestMovesOfAClient compares the iterators of a client with those of its node, for moves and ranges at random. Some ranges fit in one
-// reply, and others take several.
+// TestMovesOfAClient compares a client's iterators with its node's iterators, for random moves and
+// ranges. Some ranges fit in one reply, and others need several.
 func TestMovesOfAClient(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -109,8 +108,8 @@ func TestMovesOfAClient(t *testing.T) {
 	}
 }
 
-// TestSeeksOfAClient checks that an iterator that seeks gets little more than the pairs that are asked for, also after a long scan. A
-// seek among pairs that it already has needs no request, and keeps the view open.
+// TestSeeksOfAClient checks that a seek fetches little more than it needs, even after a long scan.
+// A seek within the buffered pairs sends no request, but keeps the view open.
 func TestSeeksOfAClient(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -174,12 +173,13 @@ func TestSeeksOfAClient(t *testing.T) {
 	})
 }
 
-// TestPrefetchOfAClient checks that a node sends the next pairs of a long scan while the caller works, and nothing in advance for a short
-// one. Pairs that came in advance are not used after a move to another place, or after the end of the context.
+// TestPrefetchOfAClient checks that a long scan prefetches the next pairs while the caller works,
+// and that a short scan does not. Prefetched pairs are discarded after the iterator is
+// repositioned, or its context is canceled.
 func TestPrefetchOfAClient(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		const keys, valueSize = 400, 16 << 10 // 64 values fill the largest piece
+		const keys, valueSize = 400, 16 << 10 // 64 values fill the largest chunk
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		db := clustertest.DialFrom(t, c, c.Addrs...)
 		var batch leveldb.Batch
@@ -208,7 +208,7 @@ func TestPrefetchOfAClient(t *testing.T) {
 			synctest.Wait()
 		}
 
-		walk(it.Next, 1, 62) // the last pair of six pieces, each twice as large as the one before
+		walk(it.Next, 1, 62) // the last pair of six chunks that double in size
 		if values := received.Load() / valueSize; values != 63 {
 			t.Errorf("%d values were sent for a scan of 63", values)
 		}
@@ -233,7 +233,7 @@ func TestPrefetchOfAClient(t *testing.T) {
 	})
 }
 
-// Close does not wait for the pairs that an iterator has requested in advance from a node that stands still.
+// Close does not wait for an iterator's prefetch from a frozen node.
 func TestCloseDuringPrefetch(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -247,7 +247,7 @@ func TestCloseDuringPrefetch(t *testing.T) {
 		clustertest.NoErr(t, err)
 		it := db.NewIterator(nil, nil)
 		defer it.Release()
-		for range 127 { // the last pair of the first piece of full size
+		for range 127 { // the last pair of the first full-size chunk
 			it.Next()
 		}
 		synctest.Wait()
@@ -281,8 +281,8 @@ func wantViews(t *testing.T, c *clustertest.Cluster, open int, oldest time.Durat
 	}
 }
 
-// TestLocalViewsAreCounted checks the figures for views of this process, which do not time
-// out. An iterator stays valid after its snapshot is released.
+// TestLocalViewsAreCounted checks the statistics of in-process read views, which do not time out.
+// An iterator stays valid after its snapshot is released.
 func TestLocalViewsAreCounted(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

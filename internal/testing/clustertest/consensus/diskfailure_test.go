@@ -16,8 +16,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// sickDisk has the stores of a node's raft. A test can make the log unreadable, and the stable
-// store unwritable.
+// sickDisk wraps a node's Raft stores. A test can make the log unreadable, and the stable store
+// unwritable.
 type sickDisk struct {
 	raft.LogStore
 	raft.StableStore
@@ -71,8 +71,8 @@ func wantFailed(c *clustertest.Inspected, n *clustertest.Node, why string) {
 	}
 }
 
-// A node that cannot read its log stops itself. raft alone would panic when it cannot read an entry
-// to apply, and hang when it cannot read one to send. The program and the other nodes continue.
+// A node that cannot read its Raft log stops itself. raft alone would panic on an unreadable entry
+// to apply, and hang on an unreadable entry to send. The process and the other nodes keep running.
 func TestLogThatCannotBeRead(t *testing.T) {
 	t.Parallel()
 	for role, sick := range map[string]int{"leader": 0, "follower": 1} {
@@ -103,7 +103,8 @@ func TestLogThatCannotBeRead(t *testing.T) {
 	}
 }
 
-// The error for a watch says that the disk failed, so that a client continues it at another node.
+// A request for a watch's history fails with ErrReadFailed if the log is unreadable, so that the
+// client resumes on another node.
 func TestHistoryThatCannotBeRead(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -123,7 +124,7 @@ func TestHistoryThatCannotBeRead(t *testing.T) {
 	})
 }
 
-// A node that cannot store the later term of a request neither panics nor agrees to the request.
+// A node that cannot persist a request's higher term neither panics nor accepts the request.
 func TestTermThatCannotBeStored(t *testing.T) {
 	t.Parallel()
 	for name, ask := range map[string]func(from *raft.NetworkTransport, to string, h raft.RPCHeader, term uint64) (agreed bool){
@@ -146,10 +147,10 @@ func TestTermThatCannotBeStored(t *testing.T) {
 				sick := c.Nodes[1]
 				disks[1].unwritable.Store(true)
 				agreed := make(chan bool, 1)
-				from := c.Nodes[2].Raft.Transport.NetworkTransport // without the checks of consensus.Transport on this side
+				from := c.Nodes[2].Raft.Transport.NetworkTransport // bypasses the sender's checks in consensus.Transport
 				go func() { agreed <- ask(from, sick.Address(), c.Header(2), sick.Raft.CurrentTerm()+1) }()
 				wantFailed(c, sick, "store term or vote")
-				clustertest.NoErr(t, sick.Stop(c.Ctx)) // ends the request, which gets no reply
+				clustertest.NoErr(t, sick.Stop(c.Ctx)) // aborts the request, which gets no reply
 				if <-agreed {
 					t.Error("it has agreed")
 				}

@@ -15,7 +15,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// awaitWarning returns the first warning that has a text.
+// awaitWarning returns the next warning that contains text.
 func awaitWarning(t *testing.T, s *skiff.Subscription, text string) error {
 	t.Helper()
 	for {
@@ -25,7 +25,7 @@ func awaitWarning(t *testing.T, s *skiff.Subscription, text string) error {
 	}
 }
 
-// putLarge begins a write that exceeds an MTU of 1,000 bytes.
+// putLarge attempts a write that exceeds an MTU of 1,000 bytes, and expects ErrUnknownOutcome.
 func putLarge(t *testing.T, db *skiff.DB) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
@@ -34,7 +34,8 @@ func putLarge(t *testing.T, db *skiff.DB) {
 	}
 }
 
-// Heartbeats pass and entries do not, so nothing else would replace this leader.
+// A leader with a small MTU gives up leadership. Its heartbeats get through while its entries do
+// not, so no follower would start an election.
 func TestLeaderWithSmallMTUGivesWay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -59,7 +60,8 @@ func TestLeaderWithSmallMTUGivesWay(t *testing.T) {
 	})
 }
 
-// The heartbeats of linearizable reads are acknowledged like pieces of entries, but are no progress.
+// The heartbeats for linearizable reads are acknowledged like chunks of entries, but must not count
+// as replication progress.
 func TestLeaderWithSmallMTUGivesWayDespiteReads(t *testing.T) {
 	t.Parallel()
 	for _, pause := range []time.Duration{50 * time.Millisecond, time.Millisecond} { // with and without probe connections
@@ -83,7 +85,8 @@ func TestLeaderWithSmallMTUGivesWayDespiteReads(t *testing.T) {
 	}
 }
 
-// The others could elect nobody, and the leader still serves stale reads and reports.
+// A leader with a small MTU stays if the other nodes could not elect a successor. It can still
+// serve stale reads and status reports.
 func TestLeaderWithSmallMTUStaysIfOthersHaveNoQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -102,7 +105,8 @@ func TestLeaderWithSmallMTUStaysIfOthersHaveNoQuorum(t *testing.T) {
 	})
 }
 
-// If every MTU is too small, elections do not help. They stay rare, and there is a leader.
+// If all nodes have a small MTU, elections do not help. They stay rare, and the cluster keeps a
+// leader.
 func TestLeadersGiveWayOnceAMinute(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -128,7 +132,8 @@ func TestLeadersGiveWayOnceAMinute(t *testing.T) {
 	})
 }
 
-// One entry takes half a minute, but its pieces are acknowledged all the time.
+// A slow link counts as progress: one entry takes half a minute, but its chunks are acknowledged
+// continuously.
 func TestSlowLinkIsProgress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -143,7 +148,8 @@ func TestSlowLinkIsProgress(t *testing.T) {
 	})
 }
 
-// A rolling restart must not count on a follower whose disk hangs.
+// A follower with a hung disk reports that it is not ready, so that a rolling restart does not
+// count on it.
 func TestFollowerWithHungDiskIsNotReady(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -160,7 +166,7 @@ func TestFollowerWithHungDiskIsNotReady(t *testing.T) {
 		}
 		c.SlowDisk(hung, time.Minute)
 		clustertest.MustPut(t, c.DB(leader), "k", "v")
-		c.HealDisk(hung) // the write that has begun still takes a minute
+		c.HealDisk(hung) // the write in progress still takes a minute
 		want(9*time.Second, true, 3)
 		want(3*time.Second, false, 2)
 		want(40*time.Second, false, 2)

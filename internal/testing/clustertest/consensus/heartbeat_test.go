@@ -29,7 +29,7 @@ func TestHeartbeatOfLaterTerm(t *testing.T) {
 			t.Error("it has added a member")
 		}
 		c.Net.Heal()
-		clustertest.NoErr(t, next.DB().Put([]byte("k"), nil, nil)) // its log may be shorter so far
+		clustertest.NoErr(t, next.DB().Put([]byte("k"), nil, nil)) // the new leader's log may not reach index at yet
 		clustertest.NoErr(t, old.ReadConsensus(c.Ctx))
 		var theirs, its raft.Log
 		clustertest.NoErr(t, next.Log.GetLog(at, &theirs))
@@ -40,7 +40,7 @@ func TestHeartbeatOfLaterTerm(t *testing.T) {
 	})
 }
 
-// addNonvoter adds a member that does not run.
+// addNonvoter adds a nonvoter that is not running.
 func addNonvoter(ctx context.Context, leader *clustertest.Node, address string) error {
 	return leader.Raft.Reconfigure(ctx, func([]raft.Server) (consensus.Change, error) {
 		return consensus.Change{Kind: consensus.AddNonvoter, Server: address}, nil

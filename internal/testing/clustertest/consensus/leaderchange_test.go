@@ -12,8 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A leader that was replaced sends no more entries. raft itself would continue to send the entries
-// that a follower lacks, from a log that another leader has changed meanwhile.
+// A deposed leader sends no more entries. raft itself would keep sending the entries that a
+// follower lacks, from a log that the new leader may have overwritten.
 func TestDeposedLeaderSendsNothing(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Calm(t, 3, nil)
@@ -37,8 +37,8 @@ func TestDeposedLeaderSendsNothing(t *testing.T) {
 	})
 }
 
-// If raft refuses a command because the node does not lead, the error is ErrNoLeader, so that
-// callers ask the leader.
+// If raft refuses a command because the node is not the leader, the error is ErrNoLeader, so that
+// callers retry at the leader.
 func TestFollowerRefusesLeaderRequests(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Calm(t, 3, nil)

@@ -16,16 +16,16 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// standStill simulates a first node whose clock almost stands still: the others seem to refuse
-// other candidates for that node's own HeartbeatTimeout. It applies to replies from then on.
+// standStill simulates a clock on node 0 that has almost stopped. From now on node 0 believes that
+// each peer's reply promises to reject other candidates for node 0's own, long HeartbeatTimeout.
 func standStill(c *clustertest.Inspected, others ...string) {
 	for _, addr := range append(others, c.Addrs[1:]...) {
 		c.Nodes[0].Raft.Transport.Acks.Promise(addr, c.Nodes[0].Options.HeartbeatTimeout)
 	}
 }
 
-// holdAnswers makes the first node send heartbeats, whose replies arrive when the returned function
-// is called. After that, the node is cut off.
+// holdAnswers makes node 0 send heartbeats, delays their replies, and then partitions node 0. The
+// replies are delivered when the returned function is called.
 func holdAnswers(c *clustertest.Inspected) (arrive func()) {
 	c.EndHeartbeats()
 	late, lost := make(chan struct{}), make(chan struct{})
@@ -39,7 +39,7 @@ func holdAnswers(c *clustertest.Inspected) (arrive func()) {
 	})
 	n := c.Nodes[0]
 	n.Raft.Transport.Probe(n.Raft.OtherVoters(), n.Raft.CurrentTerm())
-	go func() { _ = n.Raft.Barrier(c.Ctx) }() // makes raft itself take the followers for alive
+	go func() { _ = n.Raft.Barrier(c.Ctx) }() // makes raft itself consider the followers alive
 	synctest.Wait()
 	c.Net.Cut(c.Addrs[0], c.Addrs[1])
 	c.Net.Cut(c.Addrs[0], c.Addrs[2])
@@ -47,8 +47,7 @@ func holdAnswers(c *clustertest.Inspected) (arrive func()) {
 	return func() { close(late) }
 }
 
-// wantNothingOld reads on a node that cannot know the latest write yet. The read must not return an
-// old value.
+// wantNothingOld checks that a read fails on a node that cannot know the latest write yet.
 func wantNothingOld(c *clustertest.Inspected, db *skiff.DB) {
 	c.T.Helper()
 	ctx, cancel := context.WithTimeout(c.Ctx, time.Second)
@@ -58,12 +57,12 @@ func wantNothingOld(c *clustertest.Inspected, db *skiff.DB) {
 	}
 }
 
-// A majority has answered the leader's heartbeats, but the replies arrive late: the leader was
-// replaced meanwhile, and a read is waiting for a proof of its leadership. The late replies are no
-// proof.
+// A majority has replied to the leader's heartbeats, but the replies are delayed until after the
+// leader has been deposed and a read has started. Those replies must not confirm leadership for
+// that read.
 func TestLateHeartbeatReplyDoesNotProveLeadership(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		// The leader's timeout is long, as if its clock stood still.
+		// The leader's timeout is long, as if its clock had stopped.
 		c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.HeartbeatTimeout, s.RPCTimeout = time.Minute, time.Minute }))
 		arrive := holdAnswers(c)
 		c.Put(1, "after")
@@ -72,14 +71,14 @@ func TestLateHeartbeatReplyDoesNotProveLeadership(t *testing.T) {
 		}
 		var read sync.WaitGroup
 		read.Go(func() { wantNothingOld(c, c.Nodes[0].DB()) })
-		synctest.Wait() // the read has begun its round of messages
+		synctest.Wait() // the read has started its heartbeat round
 		arrive()
 		read.Wait()
 	})
 }
 
-// A lease begins when the heartbeats are sent, however late the replies are, and whatever raft
-// concludes from them.
+// The leader's lease starts when the heartbeats are sent, not when the replies arrive, regardless
+// of raft's own lease check.
 func TestLateHeartbeatReplyShortensLease(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
@@ -103,7 +102,7 @@ func TestLateHeartbeatReplyShortensLease(t *testing.T) {
 }
 
 // During a leadership transfer the leader has no lease, because another node may be elected before
-// it would end.
+// the lease would expire.
 func TestNoLeaseDuringLeadershipTransfer(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
@@ -115,7 +114,7 @@ func TestNoLeaseDuringLeadershipTransfer(t *testing.T) {
 		if v, err := lease.WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "before" {
 			t.Errorf("before that it answered %q, %v", v, err)
 		}
-		synctest.Wait()                   // the followers have all entries, so the transfer goes on to its last step
+		synctest.Wait()                   // the followers are in sync, so the transfer reaches its last step
 		c.Net.Cut(c.Addrs[0], c.Addrs[1]) // the node that would be asked to start an election
 		asked, cancel := context.WithTimeout(c.Ctx, time.Second)
 		defer cancel()
@@ -129,8 +128,9 @@ func TestNoLeaseDuringLeadershipTransfer(t *testing.T) {
 	})
 }
 
-// A new leader may have an acknowledged entry in its log without knowing that it is committed. It
-// answers no read before it has committed an entry of its own term, although a majority follows it.
+// A new leader's log may contain an acknowledged entry that it does not know to be committed. The
+// leader therefore serves no read until it has committed an entry of its own term, even if a
+// majority follows it.
 func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		var disk *logtest.Slow
@@ -155,7 +155,7 @@ func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
 		cancel()
 		clustertest.NoErr(t, old.Stop(crash))
 
-		// The third node votes and answers heartbeats, but its disk is slow.
+		// The third node votes and replies to heartbeats, but its log writes are blocked.
 		synctest.Wait()
 		disk.Hold()
 		c.Net.Heal()

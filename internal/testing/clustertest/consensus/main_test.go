@@ -1,4 +1,5 @@
-// Package consensus tests elections, leases, and what the members of a cluster promise each other. It looks into nodes.
+// Package consensus tests elections, leader leases, and Raft's safety guarantees. The tests access
+// node internals.
 package consensus_test
 
 import (

@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// Replies of nonvoters do not prove leadership, because another leader can be elected without them.
-// Here the old leader, whose clock stands still, is cut off from the voters together with two
-// nonvoters. With those it would have three of five nodes.
+// Replies from nonvoters do not confirm leadership, because a new leader can be elected without
+// them. Here the old leader, whose clock has stopped, is partitioned together with two nonvoters.
+// Counting them would give it three of five nodes.
 func TestNonvotersDoNotCountForLease(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) {

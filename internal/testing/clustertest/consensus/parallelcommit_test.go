@@ -15,7 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// newHeld starts nodes. The first one leads, and the test can block writes to its log.
+// newHeld starts a cluster led by node 0, whose log writes the test can block.
 func newHeld(t *testing.T, size int) (*clustertest.Inspected, *logtest.Slow) {
 	t.Helper()
 	var log *logtest.Slow
@@ -29,7 +29,8 @@ func newHeld(t *testing.T, size int) (*clustertest.Inspected, *logtest.Slow) {
 	return c, log
 }
 
-// wantPending fails the test if there is a result already. It leaves the result in the channel.
+// wantPending fails the test if outcome already holds a result. It leaves the result in the
+// channel.
 func wantPending(t *testing.T, what string, outcome chan error) {
 	t.Helper()
 	synctest.Wait()
@@ -41,7 +42,7 @@ func wantPending(t *testing.T, what string, outcome chan error) {
 	}
 }
 
-// putHeld makes the first node propose a write, and blocks it in the node's log.
+// putHeld makes node 0 propose a write, and blocks the append to node 0's log.
 func putHeld(c *clustertest.Inspected, log *logtest.Slow) (outcome chan error) {
 	c.T.Helper()
 	clustertest.NoErr(c.T, c.Nodes[0].DB().Put([]byte("k"), []byte("before"), nil)) // opens the session
@@ -52,7 +53,7 @@ func putHeld(c *clustertest.Inspected, log *logtest.Slow) (outcome chan error) {
 	return outcome
 }
 
-// wantHeld checks that the write is applied on node i.
+// wantHeld checks that the write of putHeld is applied on node i.
 func wantHeld(c *clustertest.Inspected, i int) {
 	c.T.Helper()
 	got, err := c.Nodes[i].DB().WithContext(c.Ctx).Get([]byte("k"), nil)
@@ -61,8 +62,8 @@ func wantHeld(c *clustertest.Inspected, i int) {
 	}
 }
 
-// whileHeld calls test in a bubble with three nodes. The first one leads, and has not stored a
-// write yet that the other two have. put receives the result of the write.
+// whileHeld calls test in a synctest bubble with three nodes. Both followers have stored a write,
+// but the leader, node 0, is still blocked storing it. put receives the write's result.
 func whileHeld(t *testing.T, test func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error)) {
 	t.Helper()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -92,8 +93,8 @@ func TestCommitWaitsForLeaderDisk(t *testing.T) {
 	})
 }
 
-// The same holds for entries that raft sends one request at a time, as it does at first and after
-// an error: it gets the follower's reply only when the leader has stored the entry.
+// The commit also waits for the leader's disk when raft does not pipeline, as at first and after an
+// error. raft receives the follower's reply only after the leader has stored the entry.
 func TestReplyWaitsForLeaderDisk(t *testing.T) {
 	t.Parallel()
 	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
@@ -135,8 +136,8 @@ func TestOnlyMemberWaitsForItsDisk(t *testing.T) {
 	})
 }
 
-// A leader that is replaced while its disk writes an entry does not apply it, and does not
-// acknowledge it to the next leader, before it is stored.
+// A leader is deposed while its disk is writing an entry. Until the entry is stored, the node
+// neither applies it nor acknowledges it to the new leader.
 func TestDeposedLeaderWaitsForItsDisk(t *testing.T) {
 	t.Parallel()
 	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
@@ -159,8 +160,8 @@ func TestDeposedLeaderWaitsForItsDisk(t *testing.T) {
 	})
 }
 
-// If the leader's disk fails after the entry was sent, the leader stops itself, and the others
-// elect a new one.
+// If the leader's disk fails after the entry was sent, the leader stops itself, and the other nodes
+// elect a new leader.
 func TestLateFailureOfLeaderDisk(t *testing.T) {
 	t.Parallel()
 	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
@@ -174,7 +175,8 @@ func TestLateFailureOfLeaderDisk(t *testing.T) {
 	})
 }
 
-// The same holds if there is a new leader by then, with whose entry raft compares the failed one.
+// A deposed leader also stops itself if its pending log write fails while raft is comparing that
+// entry with the new leader's entry. It must not acknowledge the entry.
 func TestLateFailureOfDeposedLeaderDisk(t *testing.T) {
 	t.Parallel()
 	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
@@ -231,8 +233,8 @@ func TestNodeWithHangingDiskStartsNoElection(t *testing.T) {
 	})
 }
 
-// Before a node stops, it stores all entries that it has sent, also if it no longer leads and raft
-// does not wait for them.
+// Before a node stops, it stores all entries that it has sent, even if it is no longer the leader
+// and raft does not wait for them.
 func TestStopWaitsForLeaderDisk(t *testing.T) {
 	t.Parallel()
 	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
@@ -240,7 +242,7 @@ func TestStopWaitsForLeaderDisk(t *testing.T) {
 		last := n.Raft.LastIndex()
 		answer := make(chan raft.RPCResponse, 1)
 		n.Raft.Transport.Receive(raft.RPC{RespChan: answer, Command: &raft.RequestVoteRequest{
-			RPCHeader: c.Header(1), Term: n.Raft.CurrentTerm() + 1, LeadershipTransfer: true, // without a log, so it gets no vote
+			RPCHeader: c.Header(1), Term: n.Raft.CurrentTerm() + 1, LeadershipTransfer: true, // the candidate's log is empty, so it gets no vote
 		}})
 		clustertest.NoErr(t, (<-answer).Error)
 		atOnce, cancel := context.WithCancel(c.Ctx)

@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A node must not be able to propose commands that only the leader may create: an unsupported
+// A peer must not be able to propose commands that only the leader may create. An unsupported
 // feature level would stop all nodes, an admission would replace a member, and a reserved key would
 // confuse later versions.
 func TestPeerCannotProposeLeaderCommands(t *testing.T) {

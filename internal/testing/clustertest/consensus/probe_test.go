@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// readOften reads so often at the first node that it uses probe connections, and asks only one
-// follower for each read.
+// readOften reads on node 0 until it switches to probe connections, and contacts only one follower
+// per read.
 func readOften(c *clustertest.Inspected) {
 	c.T.Helper()
 	var answers atomic.Int64
@@ -37,7 +37,8 @@ func readOften(c *clustertest.Inspected) {
 	}
 }
 
-// A read asks one follower. If that is unresponsive, it asks the other one a moment later.
+// A read probes one follower. If that follower is unresponsive, the leader contacts the other
+// follower after a short delay.
 func TestManyReadsWithSilentFollower(t *testing.T) {
 	for silent := 1; silent <= 2; silent++ {
 		clustertest.Bubble(t, func(t *testing.T) {
@@ -62,8 +63,8 @@ func TestManyReadsWithSilentFollower(t *testing.T) {
 	}
 }
 
-// The answer to an earlier read's probe arrives when the leader was replaced. It proves nothing to a
-// later read.
+// The reply to an earlier read's probe arrives after the leader was deposed. It must not confirm
+// leadership for a later read.
 func TestLateAnswerToOneOfManyReads(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.HeartbeatTimeout, s.RPCTimeout = time.Minute, time.Minute }))
@@ -82,7 +83,7 @@ func TestLateAnswerToOneOfManyReads(t *testing.T) {
 				<-never
 			}
 		})
-		_, err := c.Nodes[0].DB().Get([]byte("k"), nil) // by the answers on other connections
+		_, err := c.Nodes[0].DB().Get([]byte("k"), nil) // confirmed by replies on other connections
 		clustertest.NoErr(t, err)
 		isolated.Store(true)
 		c.Net.Cut(c.Addrs[0], c.Addrs[1])
@@ -91,7 +92,7 @@ func TestLateAnswerToOneOfManyReads(t *testing.T) {
 		if c.Nodes[0].Raft.State() != raft.Leader {
 			t.Fatal("the old leader knows already")
 		}
-		time.AfterFunc(500*time.Millisecond, arrive) // while the next read waits for its proof
+		time.AfterFunc(500*time.Millisecond, arrive) // while the next read waits for confirmation
 		wantNothingOld(c, c.Nodes[0].DB())
 		wantNothingOld(c, c.Nodes[0].DB())
 	})
@@ -108,7 +109,8 @@ func reads(t *testing.T, c *skifftest.Cluster, node, n int) time.Duration {
 	return time.Since(begun)
 }
 
-// A busy leader of five needs two answers for each read. One is no proof.
+// A busy leader of five nodes needs replies from two followers for each read. One reply is not
+// enough.
 func TestProbesNeedAMajority(t *testing.T) {
 	t.Parallel()
 	for name, options := range map[string][]skifftest.Option{"plain": nil, "TLS": {skifftest.WithTLS()}} {
@@ -136,7 +138,8 @@ func TestProbesNeedAMajority(t *testing.T) {
 	}
 }
 
-// Probes of distant followers time out. That must cost few reads anything, and none a second round trip.
+// Probes to distant followers time out. That may slow down only a few reads, and must never cost a
+// second round trip.
 func TestProbesWithDistantFollowers(t *testing.T) {
 	t.Parallel()
 	const near, far = 50 * time.Microsecond, 4 * time.Millisecond
@@ -159,8 +162,8 @@ func TestProbesWithDistantFollowers(t *testing.T) {
 	}
 }
 
-// Concurrent callers read the key while they wait for the read index. On a follower that lags, what
-// they have read is stale.
+// Concurrent callers read the key speculatively while they wait for the read index. On a lagging
+// follower that value is stale, so they must read again.
 func TestReadDuringProofIsRepeatedIfTheStateWasBehind(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -15,9 +15,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// Another process is admitted at a node's address, and the old one does not notice. From then on
-// the old one neither votes nor acknowledges entries: raft's connections with it are closed, and
-// neither side can open new ones. (The next test covers that it may still ask for its status.)
+// A new process is admitted at a node's address, and the old process does not notice. From then on
+// the old process can neither vote nor acknowledge entries: its Raft connections are closed, and
+// neither side can open new connections. It may still ask for its status; see the next test.
 func TestReplacedProcessIsRefusedByRaft(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Calm(t, 3, nil)
@@ -58,8 +58,8 @@ func TestReplacedProcessIsRefusedByRaft(t *testing.T) {
 	})
 }
 
-// A process that was replaced can open no connection for raft, and gets none. It may still send
-// requests, to find out that it was replaced.
+// A replaced process can neither open nor receive Raft connections. It may still send RPCs, so that
+// it can learn that it was replaced.
 func TestReplacedProcessMayRequestItsStatus(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Calm(t, 3, nil)
@@ -95,8 +95,8 @@ func TestReplacedProcessMayRequestItsStatus(t *testing.T) {
 	})
 }
 
-// A process stops when it receives the entry that admits another one at its address. It does not
-// store the entry: with it, it could be elected.
+// A process stops when it receives the entry that admits another process at its address. It does
+// not store the entry, because with that entry it could be elected.
 func TestReplacedProcessStops(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Calm(t, 3, nil)
@@ -106,7 +106,7 @@ func TestReplacedProcessStops(t *testing.T) {
 		receive := func(address string) error {
 			answer := make(chan raft.RPCResponse, 1)
 			old.Raft.Transport.Receive(raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
-				RPCHeader: c.Header(0), Term: term, PrevLogEntry: last + 1, PrevLogTerm: term, // which it lacks
+				RPCHeader: c.Header(0), Term: term, PrevLogEntry: last + 1, PrevLogTerm: term, // an entry that the node lacks
 				Entries: []*raft.Log{{Index: last + 2, Term: term, Data: command.EncodeAdmit(address, []byte("another process."))}},
 			}})
 			return (<-answer).Error
@@ -150,7 +150,8 @@ func TestStandNowFromLeaderOnly(t *testing.T) {
 	})
 }
 
-// The reply to an admission has the log entry up to which a node must catch up before it votes.
+// The reply to an admission request contains the log position up to which the node must catch up
+// before it votes.
 func TestAdmissionReturnsLogPosition(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Calm(t, 2, nil)
@@ -170,8 +171,8 @@ func TestAdmissionReturnsLogPosition(t *testing.T) {
 	})
 }
 
-// A node that has the cluster's id only in its log, and does not know that it is committed, can
-// open connections for raft, because its vote may be needed.
+// A node can open Raft connections if the cluster ID is only in its log and not yet known to be
+// committed, because its vote may be needed.
 func TestClusterIDFromLog(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Calm(t, 2, nil)

@@ -18,8 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A follower that reconnects gets the entries that it has missed within a moment, however long it
-// was away.
+// A follower that reconnects catches up within a second, no matter how long it was unreachable.
 func TestReturningFollowerGetsEntriesAtOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -50,8 +49,8 @@ func wantSoon(c *clustertest.Inspected, node int, index uint64) {
 	}
 }
 
-// The same holds for a follower that was cut off during a snapshot transfer. Meanwhile the leader
-// keeps no snapshot open for it.
+// A follower that was partitioned during a snapshot transfer also catches up within a second of
+// reconnecting. While it is unreachable, the leader holds no snapshot open for it.
 func TestReturningFollowerGetsSnapshotAtOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -87,8 +86,8 @@ func TestReturningFollowerGetsSnapshotAtOnce(t *testing.T) {
 	})
 }
 
-// A leader stops its attempts to reach a peer that is no longer a member, and all of them when it
-// no longer leads.
+// A leader stops dialing an unreachable peer once the peer is removed, or once it is no longer the
+// leader.
 func TestNoRetryForUnreachablePeer(t *testing.T) {
 	testmode.OnlyFull(t)
 	for _, end := range []struct {
@@ -125,7 +124,7 @@ func TestNoRetryForUnreachablePeer(t *testing.T) {
 	}
 }
 
-// A leadership transfer to a peer that is away fails at once, and writes continue.
+// A leadership transfer to an unreachable peer fails immediately, and writes continue.
 func TestTransferLeadershipToUnreachablePeer(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Led(t, nil)

@@ -40,7 +40,7 @@ func (d *slowDisk) SetUint64(key []byte, value uint64) error {
 	return d.StableStore.SetUint64(key, value)
 }
 
-// slowCluster has default timeouts, and disks that are fast until a test slows them down.
+// slowCluster is a cluster with default timeouts, whose disks a test can slow down.
 type slowCluster struct {
 	*clustertest.Inspected
 	disks []*slowDisk
@@ -93,7 +93,7 @@ func (c *slowCluster) write(node int, limit time.Duration) time.Duration {
 	return time.Since(begun)
 }
 
-// keepWriting starts a write every second, whether or not earlier ones have ended.
+// keepWriting starts a write every second, whether or not earlier writes have returned.
 func (c *slowCluster) keepWriting(node int) (stop func()) {
 	ctx, cancel := context.WithCancel(c.Ctx)
 	var writers sync.WaitGroup
@@ -105,7 +105,7 @@ func (c *slowCluster) keepWriting(node int) (stop func()) {
 	return func() { cancel(); writers.Wait() }
 }
 
-// When each fsync takes seconds, the cluster elects a leader that lasts. Writes are slow, and
+// When each fsync takes seconds, the cluster still elects a stable leader. Writes are slow, but
 // reads are not.
 func TestAllDisksAreSlow(t *testing.T) {
 	t.Parallel()

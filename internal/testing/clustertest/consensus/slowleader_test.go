@@ -16,8 +16,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A leader may apply committed entries later than its followers. It must not answer a read with an
-// older state than a follower has returned already.
+// A leader may apply committed entries later than its followers. It must not serve a read from an
+// older state than a follower has already returned.
 func TestReadYourWritesOnSlowLeader(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		const leader, follower = 0, 1

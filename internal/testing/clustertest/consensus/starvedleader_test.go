@@ -19,8 +19,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A leader that cannot open files for its state, since its process has no file descriptor left, applies nothing.
-// Another node is elected before the others have waited for long. Its log and its connections work.
+// A leader that has run out of file descriptors cannot create state store files, so it applies
+// nothing, although its Raft log and its connections still work. Another node is elected before
+// clients time out.
 func TestLeaderWithoutFileDescriptors(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -48,7 +49,7 @@ func TestLeaderWithoutFileDescriptors(t *testing.T) {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		var writers sync.WaitGroup
-		for i := range 500 { // one commit each: more than raft's queue for the state has room for, so raft hangs too
+		for i := range 500 { // one commit each: overflows raft's apply queue, so raft blocks too
 			writers.Go(func() {
 				time.Sleep(time.Duration(i) * time.Millisecond)
 				_, _ = nodes[leader].Replica.Propose(ctx, command.EncodeRegister(command.Proof{}))
@@ -71,15 +72,16 @@ func TestLeaderWithoutFileDescriptors(t *testing.T) {
 	})
 }
 
-// When all members write as much as their disks allow, their compactions fall behind at the same time. Writes are slowed
-// down then. If goleveldb stopped them instead, each leader would seem to hang, and no other one could do better.
+// When all members write as fast as their disks allow, their compactions fall behind at the same
+// time, and backpressure slows the writes. If goleveldb stalled writes instead, each leader would
+// appear hung, and no successor could do better.
 func TestLeaderStaysWhileCompactionsFallBehind(t *testing.T) {
 	testmode.OnlyDeep(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		nodes := clustertest.Inspect(t, 3, func(_ int, s *clustertest.Start) {
 			_, s.Context = newStarvedDisk(s.Context, 1600*time.Microsecond)
-			s.HeartbeatTimeout = 15 * time.Millisecond // a leader hangs if it applies nothing for 60 ms
+			s.HeartbeatTimeout = 15 * time.Millisecond // a leader counts as hung if it applies nothing for 60 ms
 			s.StateOptions = &opt.Options{
 				WriteBuffer: 256 << 10, CompactionTableSize: 64 << 10, CompactionTotalSize: 64 << 10, Compression: opt.NoCompression,
 				CompactionL0Trigger: 8, WriteL0SlowdownTrigger: 12, WriteL0PauseTrigger: 20,
@@ -108,13 +110,14 @@ func TestLeaderStaysWhileCompactionsFallBehind(t *testing.T) {
 	})
 }
 
-// starvedDisk creates the files of a state only while free has an element.
+// starvedDisk blocks the creation of state store files while free is empty.
 type starvedDisk struct {
 	free chan struct{}
-	sync time.Duration // what it takes to sync a table
+	sync time.Duration // time to sync a table
 }
 
-// newStarvedDisk returns a disk that has room at first, and a context for the start of a node that uses it.
+// newStarvedDisk returns a disk that initially allows new files, and a context that starts a node
+// on it.
 func newStarvedDisk(ctx context.Context, sync time.Duration) (*starvedDisk, context.Context) {
 	d := &starvedDisk{free: make(chan struct{}, 1), sync: sync}
 	d.free <- struct{}{}

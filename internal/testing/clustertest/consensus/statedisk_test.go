@@ -7,7 +7,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 )
 
-// stateDisk is a disk on which create makes the files of the states.
+// stateDisk is a disk that calls create to create each state store file.
 type stateDisk struct {
 	disk.Disk
 	create func(files storage.Files, fd leveldb.FileDesc) (leveldb.Writer, error)

@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// When a leader is lost, the first candidate is usually elected, although the election timeout of
-// the others has not passed yet. It is not if another node has received a later heartbeat.
+// After the leader is lost, the first candidate usually wins, even though the other nodes' election
+// timeouts have not expired yet. It loses only if another node has received a later heartbeat.
 func TestFirstCandidateIsElected(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Led(t, nil)
@@ -59,8 +59,8 @@ func TestFirstCandidateIsElected(t *testing.T) {
 	})
 }
 
-// A node that was cut off and returns does not depose the leader, although its own election timeout
-// has passed. The others refuse to vote for it.
+// A partitioned node that returns does not depose the leader, even though its election timeout has
+// expired. The other nodes refuse to vote for it.
 func TestLeaderDoesNotVoteAgainstItself(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Led(t, nil)
@@ -78,8 +78,8 @@ func TestLeaderDoesNotVoteAgainstItself(t *testing.T) {
 	})
 }
 
-// A node without a cluster id votes for the other initial members only: a node of another cluster,
-// which used the same addresses before, may also request its vote.
+// A node without a cluster ID votes only for the other initial members. A node of another cluster
+// that used the same addresses earlier might request its vote too.
 func TestInitialMemberVotesForInitialMembersOnly(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.CalmWithoutLeader(t, 3, nil)
@@ -101,7 +101,7 @@ func TestInitialMemberVotesForInitialMembersOnly(t *testing.T) {
 		c.Elect(0)
 		clustertest.NoErr(t, n.ReadConsensus(c.Ctx))
 		c.Net.Partition([]string{c.Addrs[0], c.Addrs[1], n.Address()}, []string{n.Address()})
-		time.Sleep(n.Options.HeartbeatTimeout) // it has no leader any more
+		time.Sleep(n.Options.HeartbeatTimeout) // until the node has no leader
 		if !granted(stranger) {
 			t.Error("afterwards it does not vote for one who may be a member")
 		}

@@ -38,8 +38,9 @@ func stampOf(t *testing.T, n *clustertest.Node, data string) command.Stamp {
 	return command.Stamp{}
 }
 
-// Each node gets a write's caller and time from the log. The node that serves the caller sets the
-// name. The time is that of the majority, even if the leader's clock is wrong.
+// Each node reads a write's caller and time from the log entry's stamp. The node that serves the
+// caller sets the caller's name. The time follows the majority's clocks, even if the leader's clock
+// is wrong.
 func TestStampsOfWrites(t *testing.T) {
 	for _, wrong := range []time.Duration{time.Hour, -time.Hour} {
 		clustertest.Bubble(t, func(t *testing.T) {
@@ -81,8 +82,9 @@ func TestStampsOfWrites(t *testing.T) {
 	}
 }
 
-// A new leader stamps its first entries with the current time, also if it has never led before.
-// Otherwise they would seem as old as the last entries before them.
+// Every node, including a follower with a wrong clock, tracks the current cluster time, so that it
+// can stamp entries as soon as it becomes the leader. Otherwise its first entries would seem as old
+// as the entries before them.
 func TestNewLeaderKeepsClusterTime(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Calm(t, 3, func(i int, s *clustertest.Start) {
@@ -99,8 +101,8 @@ func TestNewLeaderKeepsClusterTime(t *testing.T) {
 	})
 }
 
-// While a clock that was ahead is mended, the cluster's time stands still. A new watch and TimeOf return
-// the same time for a write.
+// After a clock that was ahead is corrected, the cluster time pauses instead of going backwards. A
+// new watch and TimeOf return the same time for a write.
 func TestTimeOfWriteAfterClockWasSetBack(t *testing.T) {
 	for _, size := range []int{1, 3} {
 		clustertest.Bubble(t, func(t *testing.T) {
@@ -143,7 +145,7 @@ func TestTimeOfWriteAfterClockWasSetBack(t *testing.T) {
 	}
 }
 
-// A client cannot set its caller name: the method for that is refused from clients.
+// A client cannot set its caller name, because nodes refuse that method from clients.
 func TestClientCannotSetCallerName(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Calm(t, 1, nil)

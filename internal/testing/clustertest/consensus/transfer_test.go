@@ -18,8 +18,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// During a leadership transfer, the leader waits for replies without polling, however late they
-// are. With polling, time in the bubble would not advance.
+// During a leadership transfer, the leader waits for slow replies without busy-polling. If it
+// polled, time in the synctest bubble would not advance.
 func TestTransferLeadershipOnSlowNetwork(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -36,9 +36,9 @@ func TestTransferLeadershipOnSlowNetwork(t *testing.T) {
 	})
 }
 
-// During a leadership transfer, the leader accepts no writes. A transfer to a follower whose
-// replies are lost fails each time, and the leader accepts writes afterwards, also after another
-// node has led in between.
+// The leader accepts no writes during a leadership transfer. A transfer to a follower whose replies
+// are lost always fails. The leader then accepts writes again, also after losing and regaining
+// leadership.
 func TestTransferLeadershipToSilentVoter(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -52,7 +52,7 @@ func TestTransferLeadershipToSilentVoter(t *testing.T) {
 			transferred, put := make(chan error, 1), make(chan error, 1)
 			go func() { transferred <- transferOnce(context.Background(), n, silent.Address()) }()
 			synctest.Wait()
-			if n.Raft.Transferring() { // it does not try once it takes the follower for down
+			if n.Raft.Transferring() { // no transfer starts once the follower is considered down
 				if err := n.Raft.Transfer(c.Ctx, c.Addrs[2]); !errors.Is(err, consensus.ErrTransferring) {
 					t.Errorf("a second transfer: %v", err)
 				}
@@ -126,7 +126,8 @@ type manyErrors []error
 
 func (m manyErrors) Error() string { return fmt.Sprint([]error(m)) }
 
-// A context may have any error as its cause.
+// A leadership transfer returns when its context is canceled. The context's cause may be any error,
+// even of a type that is not comparable.
 func TestLeadershipTransferEndsWithContext(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -146,7 +147,8 @@ func TestLeadershipTransferEndsWithContext(t *testing.T) {
 	})
 }
 
-// transferOnce makes one attempt to transfer leadership, where [skiff.Node.TransferLeadership] may make more.
+// transferOnce makes a single attempt to transfer leadership, whereas
+// [skiff.Node.TransferLeadership] may retry.
 func transferOnce(ctx context.Context, leader *clustertest.Node, to string) error {
 	payload, err := membership.Change{Op: membership.OpTransfer, Address: to}.Encode()
 	if err == nil {

@@ -24,8 +24,8 @@ func slowCluster(t *testing.T) *skifftest.Cluster {
 	return c
 }
 
-// keepWriting runs some writers. Each makes one write after the other until stop is called, which returns how many
-// there were.
+// keepWriting starts goroutines that write in a loop until stop is called. stop returns the number
+// of successful writes.
 func keepWriting(t *testing.T, db *skiff.DB, writers int) (stop func() int64) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
@@ -45,8 +45,8 @@ func keepWriting(t *testing.T, db *skiff.DB, writers int) (stop func() int64) {
 	return func() int64 { cancel(); all.Wait(); return writes.Load() }
 }
 
-// Writes in the background have a tenth of the time while others write, and all of it afterwards, whichever node
-// or client makes them.
+// Background writes get a tenth of the time while normal writes are running, and full throughput
+// otherwise. That holds for the leader, a follower and a client.
 func TestWritesInBackground(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -81,8 +81,8 @@ func TestWritesInBackground(t *testing.T) {
 	}
 }
 
-// A node that does not lead writes large batches in the background. They wait at the leader, and the node's other
-// writes do not wait behind them, whatever their size.
+// A follower sends large background batches, which queue at the leader. The follower's normal
+// writes, of any size, do not queue behind them.
 func TestWritesPassThoseInBackground(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -118,8 +118,8 @@ func TestWritesPassThoseInBackground(t *testing.T) {
 	})
 }
 
-// Clients write in the background to a node with little memory for clients. What waits there leaves room for the
-// writes of others.
+// Clients send background writes to a node with a small ClientMemory. The queued background writes
+// leave enough memory for normal writes.
 func TestLittleMemoryForBackground(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -166,7 +166,8 @@ func TestLittleMemoryForBackground(t *testing.T) {
 	})
 }
 
-// A write that waits for others ends with its context, and continues at a new leader.
+// A queued background write returns when its context expires, and continues at the new leader after
+// a leadership transfer.
 func TestWaitingInBackground(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -201,7 +202,7 @@ func TestWaitingInBackground(t *testing.T) {
 	})
 }
 
-// Large writes of all kinds take turns with those of others, also of their own program.
+// Large writes of every kind alternate with small writes, even with those from the same process.
 func TestLargeWritesLeaveRoom(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

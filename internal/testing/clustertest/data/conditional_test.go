@@ -135,8 +135,8 @@ func TestConditionsKeepTheirKeys(t *testing.T) {
 	})
 }
 
-// TestAppendOrder checks that an Append which begins after another one has returned, on any node,
-// gets a greater key, and that concurrent ones get different keys.
+// TestAppendOrder checks that an Append which starts after another Append has returned, on any
+// node, gets a greater key. Concurrent Appends get distinct keys.
 func TestAppendOrder(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 	"github.com/skiffdb/skiff/lock"
 )
 
-// A context may end with the error of another write as its cause, as with errgroup. That error must
-// not determine the kind of this write's error.
+// A context may be canceled with another write's error as its cause, as errgroup does. That cause
+// must not determine the kind of this write's error.
 func TestContextCauseIsNotTheResult(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -61,7 +61,8 @@ func TestContextCauseIsNotTheResult(t *testing.T) {
 	})
 }
 
-// The same holds if the cause is the rejection of another write's token.
+// A write keeps its own token and outcome, even if its context's cause is the rejection of another
+// token.
 func TestContextCauseDoesNotSetToken(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -81,7 +82,8 @@ func TestContextCauseDoesNotSetToken(t *testing.T) {
 	})
 }
 
-// The same holds for reads: ErrNotFound of another read does not mean that this key is missing.
+// A context canceled with ErrNotFound as its cause must not make a read report that the key is
+// missing.
 func TestContextCauseIsNotAReply(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -168,8 +170,8 @@ func callsWithContext(db *skiff.DB, n *skiff.Node, peer string) map[string]func(
 	return calls
 }
 
-// The error of a call that its context ends matches the context's cause and its Err. It blames the
-// leader only if the call had time to wait for one.
+// If a call fails because its context is done, the error matches both the context's cause and its
+// Err. The error matches ErrNoLeader only if the call had time to wait for a leader.
 func TestErrorsMatchTheirContext(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -194,7 +196,7 @@ func TestErrorsMatchTheirContext(t *testing.T) {
 					}
 					for want, err := range map[error]error{context.DeadlineExceeded: errExpired, context.Canceled: call(canceled)} {
 						switch {
-						case err == nil && after == 0: // it needed no time
+						case err == nil && after == 0: // the call finished without blocking
 						case !errors.Is(err, want) || !errors.Is(err, cause) || after == 0 && errors.Is(err, skiff.ErrNoLeader):
 							t.Errorf("%s at the %s, %v after %v: %v", what, where, want, after, err)
 						}
@@ -211,7 +213,8 @@ func TestErrorsMatchTheirContext(t *testing.T) {
 	})
 }
 
-// A node that stops cancels its own contexts. The caller's context has not been canceled by that.
+// A stopping node cancels its internal contexts. Pending calls must not return context.Canceled,
+// because the caller's context was not canceled.
 func TestStoppedNodeIsNoCanceledContext(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

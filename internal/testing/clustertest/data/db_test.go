@@ -224,8 +224,8 @@ func TestCancelledContext(t *testing.T) {
 	})
 }
 
-// TestContextOfATransaction checks that the calls of a transaction end with the context of the
-// handle that opened it.
+// TestContextOfATransaction checks that a transaction's calls use the context of the handle that
+// opened it.
 func TestContextOfATransaction(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -243,9 +243,9 @@ func TestContextOfATransaction(t *testing.T) {
 	})
 }
 
-// TestKindsOfWriteErrors cuts the leader off while all nodes write with short timeouts. Each
-// error is either ErrNotApplied or ErrUnknownOutcome, and must be right when the network works
-// again.
+// TestKindsOfWriteErrors partitions the leader while all nodes write with short timeouts. Each
+// error is either ErrNotApplied or ErrUnknownOutcome, and must agree with the data after the
+// partition heals.
 func TestKindsOfWriteErrors(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -387,8 +387,8 @@ func TestIteratorsOutliveTheirSnapshot(t *testing.T) {
 	})
 }
 
-// TestLocalStatistics checks that properties, statistics, sizes and compactions are
-// those of the node that serves the handle, and use the user's keys.
+// TestLocalStatistics checks that GetProperty, Stats, SizeOf and CompactRange act on the node that
+// serves the handle, and take user keys.
 func TestLocalStatistics(t *testing.T) {
 	t.Parallel()
 	memory := clustertest.New(t, 3, clustertest.InMemory)
@@ -446,7 +446,8 @@ func fillHalves(t *testing.T, db *skiff.DB) {
 	}
 }
 
-// TestNodeStatsAndChecksum checks that all handles return those of the node that serves them.
+// TestNodeStatsAndChecksum checks that each handle returns the statistics and checksum of the node
+// that serves it.
 func TestNodeStatsAndChecksum(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -473,8 +474,8 @@ func TestNodeStatsAndChecksum(t *testing.T) {
 	})
 }
 
-// TestReleaserOfAnIterator checks SetReleaser: as in goleveldb, an iterator releases it with
-// itself.
+// TestReleaserOfAnIterator checks SetReleaser: as in goleveldb, releasing the iterator also calls
+// the releaser.
 func TestReleaserOfAnIterator(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 1, clustertest.InMemory)

@@ -36,7 +36,8 @@ func changedTogether(t *testing.T, db *skiff.DB, after skiff.Cursor) int {
 	return 0
 }
 
-// DeleteRange deletes what fits into one batch at once, and more in several, and no other keys. It is the same for clients.
+// DeleteRange deletes a range atomically if it fits into one batch, and otherwise in several
+// batches. It deletes no other keys. Clients behave the same way.
 func TestDeleteRange(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -75,7 +76,8 @@ func TestDeleteRange(t *testing.T) {
 	})
 }
 
-// A key that does not fit into a batch of DeleteRange ends it without an error, and the rest of the range stays.
+// If a key does not fit into one of DeleteRange's batches, DeleteRange must not report success
+// while part of the range remains.
 func TestDeleteRangeLargeKey(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -119,7 +121,8 @@ func fillWith(t *testing.T, db *skiff.DB, n int) {
 	}
 }
 
-// The names of an extension's keys count towards MaxBatchSize. DeleteRange does not count them, and always fails.
+// An extension's key prefix counts towards MaxBatchSize. DeleteRange must include it when it sizes
+// its batches.
 func TestDeleteRangeExtension(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -132,7 +135,8 @@ func TestDeleteRangeExtension(t *testing.T) {
 	})
 }
 
-// A client with the default options does not know the node's MaxBatchSize, and always fails.
+// DeleteRange works on a client with default options, even though the node's MaxBatchSize is
+// smaller than the client's.
 func TestDeleteRangeLimitOfNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -146,7 +150,8 @@ func TestDeleteRangeLimitOfNode(t *testing.T) {
 	})
 }
 
-// DeleteRange leaves room in its batches for what the handle adds to each write.
+// DeleteRange reserves space in its batches for the TTL, lease or conditions that the handle adds
+// to each write.
 func TestDeleteRangeThroughHandles(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A caller may end a context because of an earlier error. If that was for lack of a leader, the write which it ends may
-// have been applied nevertheless.
+// A caller may cancel a context with an earlier error as its cause. Even if that cause is
+// ErrNoLeader, the interrupted write may have been applied.
 func TestWriteEndedByEarlierErrorMayBeApplied(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Calm(t, 3, nil)

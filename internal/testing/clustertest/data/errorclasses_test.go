@@ -96,7 +96,7 @@ func TestCanceledContextIsNoFaultOfTheCluster(t *testing.T) {
 func TestContextCanceledDuringACall(t *testing.T) {
 	onBothHandles(t, func(t *testing.T, c *skifftest.Cluster, db *skiff.DB) {
 		if db != c.Client() {
-			return // a node's calls do not wait here
+			return // a node's calls do not block in this cluster
 		}
 		for name := range callsOf(t.Context(), db) {
 			for _, db := range []*skiff.DB{db, db.As("connects for " + name)} {

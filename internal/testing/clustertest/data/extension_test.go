@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// onNodeAndClient runs a test with the DB of a node, and with that of a client.
+// onNodeAndClient runs a test twice: with a node's DB and with a client's DB.
 func onNodeAndClient(t *testing.T, test func(t *testing.T, db *skiff.DB)) {
 	t.Parallel()
 	for name, open := range map[string]func(c *clustertest.Cluster) *skiff.DB{
@@ -172,7 +172,7 @@ func TestAlso(t *testing.T) {
 }
 
 // TestConflictsStayInKeySpace checks that a transaction which has iterated over a range conflicts
-// with writes in the same key space, but not with writes of the same keys in others.
+// with writes in the same key space, but not with writes to the same keys in other key spaces.
 func TestConflictsStayInKeySpace(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		views := []*skiff.DB{db, db.Extension("m"), db.Extension("mirror")}
@@ -244,8 +244,8 @@ func TestLimitsOfExtensionKeys(t *testing.T) {
 	})
 }
 
-// TestExtensionKeysAreKept checks that they survive restarts and snapshot transfers, and that
-// checksums and Check include them.
+// TestExtensionKeysAreKept checks that an extension's keys survive restarts and snapshot transfers.
+// Checksums include them, and Check does not count them as user keys.
 func TestExtensionKeysAreKept(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -291,7 +291,8 @@ func walkKeys(t *testing.T, db *skiff.DB) (keys []string) {
 	return keys
 }
 
-// TestOwners checks that only writes which name the owner of a prefix can change keys that begin with it.
+// TestOwners checks that keys under an owned prefix can be changed only by writes that name the
+// prefix's owner.
 func TestOwners(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx := clustertest.Context(t)
@@ -333,7 +334,7 @@ func TestOwners(t *testing.T) {
 		if _, err := db.WriteIf(ctx, batch("eu/a"), as("mirror 1")); !errors.Is(err, skiff.ErrConflict) {
 			t.Errorf("the owner from before: %v", err)
 		}
-		// A larger range around it needs both owners.
+		// With nested owned prefixes, a write must name both owners.
 		clustertest.MustPut(t, owners, "", "all")
 		if _, err := db.WriteIf(ctx, batch("eu/a"), as("new")); !errors.Is(err, skiff.ErrReadOnly) {
 			t.Errorf("one of two owners: %v", err)
@@ -350,7 +351,7 @@ func TestOwners(t *testing.T) {
 	})
 }
 
-// TestOwnersAreKept checks that they survive restarts and snapshot transfers.
+// TestOwnersAreKept checks that prefix owners survive restarts and snapshot transfers.
 func TestOwnersAreKept(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -365,7 +366,7 @@ func TestOwnersAreKept(t *testing.T) {
 			if err := l.Node(l.Away).DB().Put([]byte("eu/a"), nil, nil); !errors.Is(err, skiff.ErrReadOnly) {
 				t.Error(err)
 			}
-			l.WantSameState() // the node has rejected the write itself
+			l.WantSameState() // the restored node has rejected the write too
 		}
 		check()
 		l.Kill(l.Away)
@@ -375,8 +376,8 @@ func TestOwnersAreKept(t *testing.T) {
 	})
 }
 
-// TestOwnersCopyTheLargestWrites checks that an owner can copy the largest write that others can make, with
-// longer keys and a record of its own.
+// TestOwnersCopyTheLargestWrites checks that a prefix's owner can copy the largest permitted write,
+// even though it lengthens the keys and adds its own record.
 func TestOwnersCopyTheLargestWrites(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)

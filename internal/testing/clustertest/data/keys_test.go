@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// Walking over keys, and deleting a range, transfers no values to a client.
+// Key-only iterators and DeleteRange transfer no values to a client.
 func TestKeysWithoutValues(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

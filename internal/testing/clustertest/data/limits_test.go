@@ -59,8 +59,8 @@ func TestLimits(t *testing.T) {
 	})
 }
 
-// TestErrTooLargeWithoutNetwork uses a node without other members, on which every request to the
-// leader fails.
+// TestErrTooLargeWithoutNetwork checks that limits are enforced locally. The node's peers are not
+// running, so any request to a leader would fail.
 func TestErrTooLargeWithoutNetwork(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package data tests the methods of DB: reads, writes, conditions, tokens.
+// Package data tests the methods of DB: reads, writes, conditions and tokens.
 package data_test
 
 import (

@@ -20,7 +20,7 @@ import (
 	"github.com/skiffdb/skiff/lock"
 )
 
-// These tests make the ordinary mistakes of programmers.
+// These tests cover common programming mistakes by users of the API.
 
 func putKeys(t *testing.T, db *skiff.DB, n, size int) {
 	t.Helper()
@@ -38,7 +38,8 @@ func openViews(t *testing.T, db *skiff.DB) int {
 	return stats.Views.Process.Open + stats.Views.Clients.Open
 }
 
-// A scan that ends early must not pass for a complete one, unless the function has seen the error.
+// If an iterator fails during a transaction, the transaction fails too, unless the function has
+// checked the iterator's error. A partial scan must not pass for a complete scan.
 func TestUncheckedIteratorError(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -81,7 +82,8 @@ func TestUncheckedIteratorError(t *testing.T) {
 	})
 }
 
-// What callers forget to release is released after a garbage collection. What they still use is not.
+// Read views that the caller forgot to release are released after a garbage collection. Views that
+// are still reachable stay open.
 func TestForgottenRelease(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		putKeys(t, db, 10, 100)
@@ -110,7 +112,7 @@ func TestForgottenRelease(t *testing.T) {
 					t.Fatalf("%d views are open, want %d", openViews(t, db), open)
 				}
 				runtime.GC()
-				time.Sleep(3 * time.Second) // of the bubble
+				time.Sleep(3 * time.Second) // simulated time
 			}
 		}
 		collect(2)
@@ -137,7 +139,7 @@ func TestForgottenReleaseWarnsOnce(t *testing.T) {
 			node.DB().NewIterator(nil, nil)
 			for try := 0; try < 90 && openViews(t, node.DB()) > 0; try++ {
 				runtime.GC()
-				time.Sleep(3 * time.Second) // of the bubble
+				time.Sleep(3 * time.Second) // simulated time
 			}
 		}
 		if w := clustertest.NextOf[skiff.Warning](t, warnings); !strings.Contains(w.Err.Error(), "missing Release: an iterator") || len(warnings.C) > 0 {
@@ -146,7 +148,7 @@ func TestForgottenReleaseWarnsOnce(t *testing.T) {
 	})
 }
 
-// Transactions beyond a client's limit of open views wait for their turn, also for longer than
+// Transactions beyond a client's limit of open views wait for a free slot, even for longer than
 // RequestTimeout.
 func TestManyTransactionsOfOneClient(t *testing.T) {
 	testmode.OnlyFull(t)
@@ -173,7 +175,8 @@ func TestManyTransactionsOfOneClient(t *testing.T) {
 	})
 }
 
-// If no view closes, their holders may be waiting for the caller.
+// Nested transactions fail at the limit of open views instead of deadlocking. If no view closes,
+// the holders of the slots may be waiting for the caller.
 func TestNestedViewsDoNotDeadlock(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -189,7 +192,8 @@ func TestNestedViewsDoNotDeadlock(t *testing.T) {
 	})
 }
 
-// A request handler calls Node.DB each time.
+// All handles of a node share their TTL leases, because a request handler may call Node.DB for each
+// request.
 func TestHandlesOfANodeShareLeases(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -210,7 +214,7 @@ func TestHandlesOfANodeShareLeases(t *testing.T) {
 	})
 }
 
-// Close ends watches at once, and lets locks expire.
+// Close stops watches immediately, and stops renewing locks so that they expire.
 func TestCloseWithOpenWatchAndLock(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		l, err := lock.Take(t.Context(), db, "l", lock.Options{TTL: 3 * time.Second})
@@ -248,7 +252,7 @@ func TestPanicInTheLoopOfAWatch(t *testing.T) {
 					panic("in the loop")
 				}
 			}()
-			time.Sleep(time.Second) // of the bubble; a client closes views in the background
+			time.Sleep(time.Second) // simulated time; a client closes views asynchronously
 			if n := openViews(t, db); n != 0 {
 				t.Errorf("%s: %d views are open", name, n)
 			}

@@ -21,11 +21,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// TestModel runs the same random operations on goleveldb and on this package, and compares values,
-// errors (by ==) and positions of iterators.
+// TestModel runs the same random operations on goleveldb and on Skiff, and compares values, errors
+// (with ==) and iterator positions.
 //
-// goleveldb blocks writers while a transaction is open, so the test has no concurrent writes. Other
-// tests cover them.
+// goleveldb blocks writers while a transaction is open, so this test has no concurrent writes.
+// Other tests cover those.
 func TestModel(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -43,7 +43,7 @@ func TestModel(t *testing.T) {
 	})
 }
 
-// checkModel makes n runs, or the number in -rapid.checks.
+// checkModel makes n runs, unless -rapid.checks sets another number.
 func checkModel(t *testing.T, n int, open func(testing.TB) []*skiff.DB) {
 	if checks := flag.Lookup("rapid.checks"); checks.Value.String() == checks.DefValue {
 		if err := checks.Value.Set(strconv.Itoa(n)); err != nil {
@@ -66,8 +66,8 @@ func checkModel(t *testing.T, n int, open func(testing.TB) []*skiff.DB) {
 	})
 }
 
-// model has a goleveldb and a database of this package with the same content, and the open
-// snapshots, iterators and transactions of both.
+// model holds a goleveldb and a Skiff database with the same content, and the open snapshots,
+// iterators and transactions of both.
 type model struct {
 	theirs *leveldb.DB
 	ours   []*skiff.DB // handles for one database; each call uses a random one
@@ -75,15 +75,15 @@ type model struct {
 
 	iterators []*both[iterator.Iterator]
 	snapshots []*both[clustertest.LevelSnapshot]
-	tr        *both[clustertest.LevelTransaction] // the open or the latest one
+	tr        *both[clustertest.LevelTransaction] // the open transaction, or the most recent
 	trOpen    bool
 }
 
-// both is an object of goleveldb, and the corresponding one of this package.
+// both pairs a goleveldb object with the corresponding Skiff object.
 type both[T any] struct{ theirs, ours T }
 
 func newModel(t *rapid.T, ours []*skiff.DB) *model {
-	// Without it goleveldb loses keys, see TestReusedFileNumberReturnsOldBlocks.
+	// Without this option goleveldb loses keys, see TestReusedFileNumberReturnsOldBlocks.
 	theirs, err := leveldb.Open(storage.NewMemStorage(), &opt.Options{BlockCacheEvictRemoved: true})
 	if err != nil {
 		t.Fatal(err)
@@ -121,8 +121,8 @@ func (m *model) releaseAll() {
 // db returns a random handle.
 func (m *model) db(t *rapid.T) *skiff.DB { return rapid.SampledFrom(m.ours).Draw(t, "handle") }
 
-// writers returns the open transaction, or the databases. Sometimes it returns a transaction that
-// has ended.
+// writers returns the open transactions, or else the databases. Sometimes it returns transactions
+// that are already committed or discarded.
 func (m *model) writers(t *rapid.T) (theirs, ours clustertest.LevelWriter) {
 	if m.trOpen || m.tr != nil && rapid.IntRange(0, 5).Draw(t, "ended transaction") == 0 {
 		return m.tr.theirs, m.tr.ours
@@ -130,7 +130,8 @@ func (m *model) writers(t *rapid.T) (theirs, ours clustertest.LevelWriter) {
 	return m.theirs, m.db(t)
 }
 
-// Few different keys, so that operations meet; the lengths begin at nil.
+// The generators produce few distinct keys, including nil and empty keys, so that operations
+// collide.
 var (
 	modelByte  = rapid.SampledFrom([]byte{0, 1, 'a', 'b', 0xff})
 	modelKey   = rapid.OneOf(rapid.Just([]byte(nil)), rapid.SliceOfN(modelByte, 0, 3))
@@ -225,7 +226,8 @@ func openIterators(t *rapid.T, theirs, ours clustertest.LevelReader) *both[itera
 	return it
 }
 
-// sane returns a range whose end is not before its start, for which goleveldb could panic.
+// sane replaces a range whose limit is before its start with an empty range, because goleveldb
+// could panic on it.
 func sane(r *util.Range) *util.Range {
 	if r == nil || r.Limit == nil || bytes.Compare(r.Start, r.Limit) <= 0 {
 		return r
@@ -348,7 +350,7 @@ func (m *model) openTransaction(t *rapid.T) {
 	}
 }
 
-// readTransaction reads from the latest transaction, which may have ended.
+// readTransaction reads from the latest transaction, which may already be committed or discarded.
 func (m *model) readTransaction(t *rapid.T) {
 	if m.tr == nil {
 		t.Skip("none")
@@ -357,7 +359,7 @@ func (m *model) readTransaction(t *rapid.T) {
 	it := openIterators(t, m.tr.theirs, m.tr.ours)
 	defer it.theirs.Release()
 	defer it.ours.Release()
-	if it.theirs.Error() == nil { // ours may have another error text, and keeps its position
+	if it.theirs.Error() == nil { // after an error, Skiff's text and position may differ
 		moveSome(t, it)
 	}
 }
@@ -433,7 +435,7 @@ func (m *model) setReadOnly(t *rapid.T) {
 	}
 }
 
-// close closes both databases. After that, only errors follow.
+// close closes both databases. All later operations return errors.
 func (m *model) close(t *rapid.T) {
 	if rapid.IntRange(0, 4).Draw(t, "not often") > 0 {
 		t.Skip("the run would be too short")
@@ -450,8 +452,8 @@ func (m *model) close(t *rapid.T) {
 	m.trOpen = false // Close discards the transaction
 }
 
-// sameError compares errors by ==. Only goleveldb's error for an ended transaction is not exported,
-// so this package has its own.
+// sameError compares errors with ==. The exception is goleveldb's error for a closed transaction:
+// it is not exported, so Skiff returns ErrTransactionDone.
 func sameError(t *rapid.T, want, got error) {
 	t.Helper()
 	if want != nil && want.Error() == "leveldb: transaction already closed" {

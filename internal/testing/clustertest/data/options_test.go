@@ -20,7 +20,8 @@ import (
 
 const ownAddress = "/ip4/10.0.0.1/tcp/9490"
 
-// wrongOptions lists invalid changes to valid options, with the field in the error.
+// wrongOptions lists changes that make valid options invalid, each with the field that the error
+// must name.
 var wrongOptions = []struct {
 	name   string
 	field  string
@@ -139,7 +140,7 @@ func TestWrongAddress(t *testing.T) {
 		clustertest.WantOptionError(t, err, "address")
 
 		if address == "" {
-			continue // skipped between others
+			continue // Dial skips empty addresses in a list
 		}
 		_, err = skiff.Dial(clustertest.Context(t), []string{ownAddress, address}, skiff.DialOptions{Transport: untouched{t}})
 		clustertest.WantOptionError(t, err, "addresses[1]")

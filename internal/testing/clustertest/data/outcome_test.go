@@ -10,15 +10,14 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A write is applied, and its reply is lost. Whatever the result of the last attempt, the error
-// must not be ErrNotApplied. Here the client makes a second and last attempt, which certainly has
-// no effect.
+// If a write is applied and its reply is lost, the error must not be ErrNotApplied, regardless of
+// how the last attempt fails. Here the client's second and last attempt certainly has no effect.
 func TestLostReplyIsUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	key := []byte("k")
 
 	// The leader replicates the write, and then receives no more messages. It loses its leadership,
-	// and the others commit the write.
+	// and the other nodes commit the write.
 	t.Run("leadership lost", func(t *testing.T) {
 		t.Parallel()
 		clustertest.Bubble(t, func(t *testing.T) {

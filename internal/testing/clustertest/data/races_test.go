@@ -10,8 +10,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// races lists a read in a transaction, and a write by another client while the transaction is open.
-// The database has a, b and c before.
+// races lists pairs of a read in a transaction and a concurrent write by another client, and
+// whether they conflict. The database initially contains a, b and c.
 var races = []struct {
 	name     string
 	read     func(tr *skiff.Transaction) error

@@ -23,7 +23,8 @@ func loseAnswer(c *clustertest.Cluster, write func(context.Context, *skiff.DB) e
 	return wantToken(c.T, lostAnswer(c, write, nil))
 }
 
-// lostAnswer returns the error of such a write. cause is the cause of its context.
+// lostAnswer makes a write whose reply is lost, cancels its context with cause, and returns the
+// write's error.
 func lostAnswer(c *clustertest.Cluster, write func(context.Context, *skiff.DB) error, cause error) error {
 	c.T.Helper()
 	leader := c.Leader()
@@ -46,7 +47,7 @@ func lostAnswer(c *clustertest.Cluster, write func(context.Context, *skiff.DB) e
 	defer func() {
 		mu.Lock()
 		defer mu.Unlock()
-		cut = true // a cut after this has no effect
+		cut = true // prevents a later cut
 		c.Net.OnWrite(nil)
 		c.Net.Heal()
 	}()
@@ -57,7 +58,7 @@ func lostAnswer(c *clustertest.Cluster, write func(context.Context, *skiff.DB) e
 	return <-done
 }
 
-// wantToken returns the token in the error of a write with an unknown result.
+// wantToken checks that err is ErrUnknownOutcome, and returns its token.
 func wantToken(t testing.TB, err error) skiff.Token {
 	t.Helper()
 	var e *skiff.Error
@@ -67,8 +68,8 @@ func wantToken(t testing.TB, err error) skiff.Token {
 	return e.Token
 }
 
-// wantOutcome checks the result of Resolve for a token, and that a repetition with the token has no
-// effect of its own. The write is one of k.
+// wantOutcome checks the result of Resolve for the token of a write to the key "k". It also checks
+// that repeating the write with the token changes nothing.
 func wantOutcome(t testing.TB, db *skiff.DB, token skiff.Token, want error) {
 	t.Helper()
 	check := func(how string, want error, version uint64, err error) {
@@ -118,8 +119,8 @@ func TestResolveAppliedWrite(t *testing.T) {
 	}
 }
 
-// If a write is not in the log when Resolve is called, it is never applied, also if the old leader
-// still has it.
+// If a write is not committed when Resolve is called, it is never applied, even if the old leader's
+// log still contains it.
 func TestResolveCancelsWrite(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -156,7 +157,8 @@ func TestResolveCancelsWrite(t *testing.T) {
 	})
 }
 
-// A repetition with a token is applied at most once, and only if the first write was not.
+// A write repeated with a token is applied at most once, and only if the original write was not
+// applied.
 func TestWithToken(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -242,8 +244,8 @@ func TestInvalidTokens(t *testing.T) {
 	})
 }
 
-// A token is valid for its own write only. Its owner can neither use up nor cancel the writes that
-// follow.
+// A token is valid only for its own write. Its holder can neither consume nor cancel the session's
+// later writes.
 func TestTokenIsForOneWrite(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -273,7 +275,7 @@ func TestTokenIsForOneWrite(t *testing.T) {
 				t.Errorf("written by a forged token: %v", err)
 			}
 		}
-		for i := range 5 { // these get the numbers that were tried above
+		for i := range 5 { // these writes get the sequence numbers that were forged above
 			clustertest.MustPut(t, writer, "k", fmt.Sprint(i))
 			clustertest.WantValue(t, other, "k", fmt.Sprint(i))
 		}

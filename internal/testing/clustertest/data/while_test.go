@@ -12,7 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// Each way to write through a handle of While works as long as the condition holds, and none does afterwards.
+// Every kind of write through a While handle succeeds while the condition holds, and fails
+// afterwards.
 func TestWhile(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, k := clustertest.Context(t), []byte("k")
@@ -20,7 +21,7 @@ func TestWhile(t *testing.T) {
 		if err := open.Put([]byte("open"), nil, nil); err != nil {
 			t.Fatal(err)
 		}
-		// The condition is about keys of the extension, whatever the handle writes.
+		// The condition refers to the extension's key space, regardless of where the handle writes.
 		writing := db.While(open.Also(nil, skiff.IfPresent([]byte("open")))).While(skiff.IfAbsent([]byte("closed")))
 		batch := new(leveldb.Batch)
 		batch.Put(k, nil)
@@ -72,7 +73,7 @@ func TestWhile(t *testing.T) {
 			}
 		}
 		check(nil)
-		if err := db.Put(k, nil, nil); err != nil { // the last of them may have deleted it
+		if err := db.Put(k, nil, nil); err != nil { // the last write may have deleted k
 			t.Fatal(err)
 		}
 		if _, err := writing.WriteIf(ctx, batch, skiff.IfAbsent(k)); !errors.Is(err, skiff.ErrConflict) {
@@ -96,7 +97,8 @@ func TestWhile(t *testing.T) {
 	})
 }
 
-// A transaction that conflicts and has lost its condition as well ends with the latter, which no retry resolves.
+// If a transaction conflicts and its While condition fails too, it returns ErrConditionEnded,
+// because a retry cannot help.
 func TestWhileEndsBeforeConflict(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		k := []byte("k")
@@ -114,7 +116,7 @@ func TestWhileEndsBeforeConflict(t *testing.T) {
 	})
 }
 
-// A conflict on the key of the handle's condition is an ordinary one while that condition holds.
+// While the handle's condition holds, a conflict on the condition's key is an ordinary ErrConflict.
 func TestWhileAndConflictOnOneKey(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, k := clustertest.Context(t), []byte("k")

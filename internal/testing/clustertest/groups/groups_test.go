@@ -19,7 +19,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// machines are processes with a port each.
+// machines simulates several machines, each with one skiff.Network.
 type machines struct {
 	t     testing.TB
 	net   *memnet.Network
@@ -51,7 +51,7 @@ func newMachines(t testing.TB, n int, change func(i int, o *skiff.NetworkOptions
 	return m
 }
 
-// addresses returns those of a group on all machines.
+// addresses returns a group's address on each machine.
 func (m *machines) addresses(group string) (all []string) {
 	for _, port := range m.ports {
 		all = append(all, port.Address(group))
@@ -109,8 +109,8 @@ func (m *machines) mustDial(addresses ...string) *skiff.DB {
 	return db
 }
 
-// Groups on the same ports are clusters of their own, and so is the one without a name. Each has its data, and goes on
-// when another one stops, restarts or grows.
+// Groups that share ports are independent clusters, including the unnamed group. Each group has its
+// own data, and keeps working when another group stops or grows.
 func TestGroupsAreClustersOfTheirOwn(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachines(t, 3, nil)
@@ -132,7 +132,7 @@ func TestGroupsAreClustersOfTheirOwn(t *testing.T) {
 			}
 		}
 
-		// One more member, which has its port for itself, as any node without a Network has.
+		// Add a member without a Network, which has its own port.
 		const joins = "10.0.9.9:9163/orders"
 		node, err := skiff.New(joins, skiff.Options{InMemory: true, Join: m.addresses("orders"), Transport: m.net.Host("/ip4/10.0.9.9/tcp/9163")})
 		clustertest.NoErr(t, err)
@@ -150,8 +150,8 @@ func TestGroupsAreClustersOfTheirOwn(t *testing.T) {
 	})
 }
 
-// A group that is not there is refused at once, and the error names no others. Clients that were connected find the group
-// again when it is back.
+// Dialing an unknown group fails immediately, and the error reveals no other group. A connected
+// client reconnects when its group is restarted.
 func TestMissingGroup(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachines(t, 1, nil)
@@ -185,7 +185,8 @@ func TestMissingGroup(t *testing.T) {
 	})
 }
 
-// A source of addresses leads to nodes of one group only. A node or client that took another one would have the wrong database.
+// If discovery returns addresses of several groups, a node or client must never connect to the
+// wrong group, which is a different database.
 func TestSourceWithSeveralGroups(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachines(t, 2, nil)
@@ -223,7 +224,7 @@ func TestSourceWithSeveralGroups(t *testing.T) {
 	})
 }
 
-// A node that waits to join is not added to the cluster of another group.
+// A node with AwaitJoin cannot be added to the cluster of another group.
 func TestJoinOfAnotherGroup(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachines(t, 2, nil)
@@ -241,7 +242,7 @@ func TestJoinOfAnotherGroup(t *testing.T) {
 	})
 }
 
-// A cluster gets a group when its nodes move there one by one, on the same port.
+// A cluster can be moved into a named group on the same ports, one node at a time.
 func TestClusterMovesIntoGroup(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachines(t, 3, nil)
@@ -271,7 +272,8 @@ func TestClusterMovesIntoGroup(t *testing.T) {
 	})
 }
 
-// A Network is closed after its nodes. Its address belongs to one node at a time.
+// A Network cannot be closed while its nodes are running. Each address on it belongs to one node at
+// a time.
 func TestCloseNamesRunningNodes(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachines(t, 1, nil)
@@ -296,7 +298,7 @@ func TestCloseNamesRunningNodes(t *testing.T) {
 	})
 }
 
-// A node that is one of many takes little of the disk and of the memory.
+// A node on a Network has a small disk and memory footprint by default.
 func TestNodesOfNetworkAreSmall(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		dir, m := t.TempDir(), newMachines(t, 1, nil)
@@ -327,8 +329,8 @@ func TestNodesOfNetworkAreSmall(t *testing.T) {
 	})
 }
 
-// The clients of one group can use half of what a Network allows. Several such groups leave room for one client of each
-// other group.
+// One group's clients can use half of a Network's MaxClients. Even if several groups do so, every
+// other group can still accept one client.
 func TestGreedyClients(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachines(t, 1, func(_ int, o *skiff.NetworkOptions) { o.MaxClients = 4 })
@@ -351,7 +353,7 @@ func TestGreedyClients(t *testing.T) {
 	})
 }
 
-// All groups have the certificate of the Network.
+// All groups use the Network's certificate.
 func TestGroupsWithTLS(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
@@ -360,7 +362,7 @@ func TestGroupsWithTLS(t *testing.T) {
 		db, err := m.dial(skiff.DialOptions{TLS: a.ClientTLS()}, m.addresses("a")...)
 		clustertest.NoErr(t, err)
 		clustertest.MustPut(t, db, "k", "v")
-		for _, group := range []string{"a", "b"} { // strangers do not learn which groups there are
+		for _, group := range []string{"a", "b"} { // a client without TLS cannot tell which groups exist
 			if _, err := m.dial(skiff.DialOptions{}, m.addresses(group)[0]); !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), "only connections with TLS") {
 				t.Errorf("without TLS, to %s: %v", group, err)
 			}

@@ -16,8 +16,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// BenchmarkIdleGroups measures what each node of an idle group costs, with default options: three processes' worth of
-// ports, and 100 groups on them. docs/groups.md has the results.
+// BenchmarkIdleGroups measures the resources used by each node of an idle group, with default
+// options. It runs 100 groups on three Networks. docs/groups.md lists the results.
 func BenchmarkIdleGroups(b *testing.B) {
 	const groups, idle = 100, 20 * time.Second
 	addresses, err := freeport.Addresses(3)
@@ -61,7 +61,7 @@ func BenchmarkIdleGroups(b *testing.B) {
 	}
 }
 
-// used is what the process uses.
+// used is the resource usage of the process.
 type used struct {
 	cpu          time.Duration
 	memory, disk int64 // bytes

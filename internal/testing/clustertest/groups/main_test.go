@@ -1,4 +1,4 @@
-// Package groups_test tests nodes that share a port.
+// Package groups_test tests Raft groups whose nodes share a port.
 package groups_test
 
 import (

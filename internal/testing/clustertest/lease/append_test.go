@@ -19,7 +19,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// appendAndClose appends a key under a lease of its own, ends the lease, and returns how many log entries that took.
+// appendAndClose appends a key under a new lease, revokes the lease, and returns how many log
+// entries that took.
 func appendAndClose(t *testing.T, db *skiff.DB) uint64 {
 	t.Helper()
 	ctx := clustertest.Context(t)
@@ -41,14 +42,15 @@ func appendAndClose(t *testing.T, db *skiff.DB) uint64 {
 
 func TestAppendLeasedTakesOneWrite(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
-		appendAndClose(t, db) // the first lease has a leader begin to decide
+		appendAndClose(t, db) // warm-up: the first lease makes the leader start managing leases
 		if entries := appendAndClose(t, db); entries != 2 {
 			t.Errorf("a key with a lease takes %d log entries, want 2", entries)
 		}
 	})
 }
 
-// Callers that may not write all that belongs to a lease append the key themselves.
+// With access control, AppendLeased by a caller that is not an admin appends the key in a separate
+// write.
 func TestAppendLeasedWithRights(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -65,7 +67,8 @@ func TestAppendLeasedWithRights(t *testing.T) {
 	})
 }
 
-// A node of an earlier version begins the lease only.
+// A node of an earlier version only grants the lease, so the client appends the key in a separate
+// write.
 func TestAppendLeasedAtEarlierNode(t *testing.T) {
 	t.Parallel()
 	changingLeases(t, func(q *lease.Request) { q.Name, q.Value = nil, nil }, func(t *testing.T, db *skiff.DB) {
@@ -76,7 +79,7 @@ func TestAppendLeasedAtEarlierNode(t *testing.T) {
 	})
 }
 
-// A node does not rely on clients for the limits of its writes.
+// A node enforces the write limits itself, and does not rely on clients to do so.
 func TestAppendLeasedChecksWrites(t *testing.T) {
 	t.Parallel()
 	tests := map[string]struct {
@@ -108,7 +111,8 @@ func TestAppendLeasedChecksWrites(t *testing.T) {
 	}
 }
 
-// changingLeases runs a test with a client whose requests about leases arrive changed at the only node.
+// changingLeases runs a test with a client of a single node. change modifies each lease request
+// before the node serves it.
 func changingLeases(t *testing.T, change func(*lease.Request), test func(*testing.T, *skiff.DB)) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Inspect(t, 1, func(_ int, s *clustertest.Start) {
@@ -138,7 +142,8 @@ func changed(ctx context.Context, t *testing.T, payload []byte, change func(*lea
 	return protocol.WithDeadline(ctx, clustertest.Marshal(q))
 }
 
-// A request whose answer got lost is repeated, perhaps while the first one is still served. There is one key.
+// A request whose reply was lost is retried, possibly while the first attempt is still running.
+// Only one key is appended.
 func TestRepeatedAppendLeased(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -166,7 +171,8 @@ func TestRepeatedAppendLeased(t *testing.T) {
 	})
 }
 
-// Who gives up leaves no key behind that lives for as long as the lease.
+// If the caller's context expires during AppendLeased, neither the key nor the lease is left behind
+// until the TTL expires.
 func TestAbandonedAppendLeased(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package lease_test tests leases as users see them.
+// Package lease_test tests leases through the public API.
 package lease_test
 
 import (
@@ -16,7 +16,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// What a lease has written goes with it, whichever method wrote it. What others have written since stays.
+// Revoking a lease deletes all keys written through it, by any method. Keys that were overwritten
+// without the lease are kept.
 func TestEndDeletesItsKeys(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		ctx := clustertest.Context(t)
@@ -73,7 +74,7 @@ func TestEndDeletesItsKeys(t *testing.T) {
 	})
 }
 
-// A lease lives through changes of the leader while its holder is there, and ends when that is cut off.
+// A lease survives leader changes while its holder keeps it alive.
 func TestLeaseFollowsItsHolder(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
@@ -106,7 +107,8 @@ func TestLeaseFollowsItsHolder(t *testing.T) {
 	})
 }
 
-// What is written with a TTL lives for that time, and a tenth longer at most. Written again, it begins anew, or stays.
+// A key written with a TTL lives for that time, and at most a tenth longer. Rewriting it with a TTL
+// restarts the time, and rewriting it without a TTL makes it permanent.
 func TestWithTTL(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
@@ -138,7 +140,7 @@ func TestWithTTL(t *testing.T) {
 	})
 }
 
-// A TTL below a second is refused, also if another write has a lease that would end in time.
+// A TTL below a second is refused, even if an existing lease would expire at the right time.
 func TestTooShortTTL(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
@@ -152,7 +154,8 @@ func TestTooShortTTL(t *testing.T) {
 	})
 }
 
-// Keys that all end at midnight share leases, though each has another TTL: a cluster has room for a limited number of leases.
+// Keys that all expire at midnight share leases, although each has a different TTL. That matters
+// because the number of leases in a cluster is limited.
 func TestKeysUntilMidnight(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -181,7 +184,8 @@ func TestKeysUntilMidnight(t *testing.T) {
 	})
 }
 
-// A client needs no other rights than for its keys. It can use a lease that it knows, and see no others.
+// To use a lease, a client needs permissions only for its keys. It can use a lease whose ID it
+// knows, but cannot list leases.
 func TestRights(t *testing.T) {
 	c, authority := clustertest.Guarded(t, 1, map[string]skiff.Rights{
 		"root": {Administer: true}, "mail": {Write: clustertest.Prefixes("mail/")},

@@ -1,4 +1,3 @@
-// Package txn tests transactions.
 package lease_test
 
 import (

@@ -11,11 +11,14 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// Unlike durations, allocations do not depend on the machine. If a limit is exceeded, a hot path
-// has become slower, or the limit has to be raised. The limits for writes and linearizable reads
-// include all three nodes, with few concurrent operations; with more, several share one round of
-// messages. In the bubble no heartbeat comes in between, however busy the machine is. A get at the
-// leader counts the reply of one follower or, if both are slow (as with -race), of two.
+// TestAllocations limits the allocations of hot paths. Unlike durations, allocations do not depend
+// on the machine. If a limit is exceeded, either a hot path has regressed or the limit must be
+// raised.
+//
+// The limits for writes and linearizable reads cover all three nodes at low concurrency; at higher
+// concurrency, operations share rounds of messages. The synctest bubble keeps heartbeats out of the
+// measurement, even on a busy machine. A get on the leader includes the reply of one follower, or
+// of two if both are slow (as with -race).
 func TestAllocations(t *testing.T) { clustertest.Bubble(t, testAllocations) }
 
 func testAllocations(t *testing.T) {

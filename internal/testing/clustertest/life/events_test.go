@@ -19,7 +19,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// startWatched starts a cluster of one, with a subscription from the beginning. The test stops it.
+// startWatched starts a single-node cluster, with a subscription that was opened before the start.
+// The test must stop the node.
 func startWatched(t *testing.T) (*clustertest.Node, *skiff.Subscription) {
 	t.Helper()
 	n, err := skiff.New(clustertest.AloneAddr, skiff.Options{
@@ -32,8 +33,8 @@ func startWatched(t *testing.T) (*clustertest.Node, *skiff.Subscription) {
 	return &clustertest.Node{Node: n, Parts: parts.Parts}, s
 }
 
-// A node that fails emits the reason, StateChanged to failed, and NotReady; and Stopped when it is
-// stopped.
+// A failing node emits a Warning with the reason, StateChanged to failed, and NotReady. It emits
+// Stopped when it is stopped.
 func TestEventsOfFailedNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -83,7 +84,7 @@ func TestLeadingEventInEachTerm(t *testing.T) {
 	})
 }
 
-// A leader that cannot transfer its leadership emits a Warning, and stops all the same.
+// A stopping leader that cannot transfer its leadership emits a Warning, and stops anyway.
 func TestWarningWithoutVoterToTransferTo(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -104,13 +105,13 @@ func TestWarningWithoutVoterToTransferTo(t *testing.T) {
 	})
 }
 
-// A failed snapshot gives a Warning, also if raft has started it.
+// A failed snapshot causes a Warning, even if raft started the snapshot.
 func TestWarningOfFailedSnapshot(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		n, s := startWatched(t)
 		clustertest.NoErr(t, n.WaitReady(t.Context()))
-		for _, err := range n.DB().Leases().All(t.Context()) { // after that, the new leader writes nothing
+		for _, err := range n.DB().Leases().All(t.Context()) { // afterwards the new leader makes no more writes
 			clustertest.NoErr(t, err)
 		}
 		clustertest.NoErr(t, n.Machine.Store().Close())
@@ -125,7 +126,7 @@ func TestWarningOfFailedSnapshot(t *testing.T) {
 	})
 }
 
-// A follower needs no request to find out that the cluster is ready.
+// A follower detects that the cluster is ready without sending a request.
 func TestReadyWithoutRequests(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -25,8 +25,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A node that cannot write its state stops itself with an error. The others continue, and when the
-// disk works again, the node can be restarted.
+// A node that cannot write to its state store stops itself with an error. The other nodes continue,
+// and the node can be restarted once its disk works again.
 func TestFailedWriteToState(t *testing.T) {
 	t.Parallel()
 	for _, role := range []string{"leader", "follower"} {
@@ -42,8 +42,7 @@ func TestFailedWriteToState(t *testing.T) {
 				healthy := (sick + 1) % 3
 				value := c.Put(healthy, "k")
 
-				// Replace the directory of the state by a file, so that no file can be created in
-				// it.
+				// Replace the state directory with a file, so that no file can be created in it.
 				dirs, err := filepath.Glob(filepath.Join(c.Dir, fmt.Sprint(sick), "state", "state-*"))
 				if err != nil || len(dirs) != 1 {
 					t.Fatal(dirs, err)
@@ -112,8 +111,8 @@ func hostileConn(c *clustertest.Cluster, victim int, kind wire.Kind) net.Conn {
 	}
 	p := wire.Preface{Kind: kind, From: c.Addrs[imitated], To: c.Addrs[victim]}
 	copy(p.ClusterID[:], raw)
-	// The victim may know the identity of the process that was admitted at the address. That
-	// process returns it in each reply to a preface.
+	// The receiving node may know the incarnation that was admitted at the sender's address. That
+	// process includes its identity in every handshake reply.
 	conn, asked := greet(c, wire.Preface{Kind: wire.KindRPC, ClusterID: p.ClusterID, To: p.From})
 	_ = conn.Close()
 	p.Identity = asked.Identity
@@ -145,8 +144,8 @@ func greet(c *clustertest.Cluster, p wire.Preface) (net.Conn, wire.PrefaceReply)
 	return conn, reply
 }
 
-// attack sends bytes to a node and reads the replies, until the node closes the connection or, with
-// answers > 0, has sent that many bytes.
+// attack sends payload to a node and discards the replies. If answers > 0, it waits for that many
+// bytes of reply before it closes the connection.
 func attack(c *clustertest.Cluster, victim int, kind wire.Kind, payload []byte, answers int) {
 	conn := hostileConn(c, victim, kind)
 	var reader sync.WaitGroup
@@ -173,7 +172,7 @@ func TestInvalidEntryFromPeer(t *testing.T) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		c := clustertest.New(t, 3, nil)
 		value := c.Put(0, "k")
-		c.WantEverywhere("k", value) // so that all nodes have the cluster's id
+		c.WantEverywhere("k", value) // so that all nodes know the cluster ID
 		victim := c.Follower()
 		for _, kind := range []wire.Kind{wire.KindRaft, wire.KindRPC, wire.KindClient, wire.KindSnapshot} {
 			for n := range 100 {
@@ -182,12 +181,12 @@ func TestInvalidEntryFromPeer(t *testing.T) {
 					payload[i] = byte(rnd.Uint32())
 				}
 				if kind == wire.KindRaft && len(payload) > 0 {
-					payload[0] = byte(n % 7) // mostly a type that raft has
+					payload[0] = byte(n % 7) // usually a valid raft RPC type
 				}
 				attack(c, victim, kind, payload, 0)
 			}
 		}
-		// Lengths that exceed the data by far, and endless nesting.
+		// Lengths that far exceed the data, and very deep nesting.
 		huge := []byte{0xc6, 0xff, 0xff, 0xff, 0xff, 1, 2, 3}
 		for request := range byte(6) {
 			for _, body := range [][]byte{
@@ -214,13 +213,14 @@ func TestInvalidEntryFromPeer(t *testing.T) {
 	})
 }
 
-// raft panics on some requests that are well-formed but invalid. They must not reach it.
+// raft panics on some requests that are well-formed but invalid. The transport must not pass them
+// to raft.
 func TestInvalidMessageFromPeer(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		value := c.Put(0, "k")
-		c.WantEverywhere("k", value) // so that all nodes have the cluster's id
+		c.WantEverywhere("k", value) // so that all nodes know the cluster ID
 		victim := c.Follower()
 		header := raft.RPCHeader{
 			ProtocolVersion: raft.ProtocolVersionMax,
@@ -310,7 +310,7 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 		if peers := c.Node(victim).Stats().Peers; len(peers) != 3 {
 			t.Errorf("the members are now %v", peers)
 		}
-		// The log has no invalid entry, which would show only after a restart.
+		// Restart the node, because an invalid entry in its log would show only then.
 		c.Kill(victim)
 		c.Start(victim)
 		c.WantEverywhere("k", value)
@@ -319,7 +319,7 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 }
 
 // raft votes for any candidate while it has no configuration. A node that is not in a cluster yet
-// must neither vote nor follow, or it could help to form two clusters.
+// must neither vote nor follow a leader, or it could contribute to a split brain.
 func TestNoVoteBeforeMembership(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -66,9 +66,9 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 	}
 }
 
-// A leader that was replaced and has not noticed it does not answer linearizable reads. Usually it
-// steps down in time because of its lease. Here its lease is much longer than the timeout of the
-// others, as if its clock stood still.
+// A deposed leader that has not noticed yet serves no linearizable reads. Normally its lease makes
+// it step down in time. Here its lease is much longer than the other nodes' timeout, as if its
+// clock had stopped.
 func TestDeposedLeaderServesNoReads(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		const patience = 300 * time.Millisecond
@@ -83,8 +83,8 @@ func TestDeposedLeaderServesNoReads(t *testing.T) {
 			c.Start(i)
 		}
 		c.WaitReady()
-		// Make the slow node the leader: it is the only one to which the leader can transfer its
-		// leadership.
+		// Make the slow node the leader, by leaving it as the only possible target of a leadership
+		// transfer.
 		for c.Leader() != slow {
 			leader := c.Leader()
 			other := 3 - leader - slow

@@ -1,4 +1,4 @@
-// Package life tests a node's life and what it reports.
+// Package life tests a node's lifecycle, and the events, statistics and log lines that it reports.
 package life_test
 
 import (

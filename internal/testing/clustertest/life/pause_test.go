@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A leader that is paused for less than HeartbeatTimeout, like a process without CPU, stays the
+// A leader that is paused for less than HeartbeatTimeout, like a CPU-starved process, stays the
 // leader.
 func TestShortPauseCausesNoElection(t *testing.T) {
 	t.Parallel()

@@ -15,8 +15,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A peer that is down for a long time gives one log line when it disconnects, one every ten
-// minutes, and one when it reconnects. The loss of quorum, and a stop, are not logged as errors.
+// A peer that is down for a long time causes one log line when it disconnects, one every ten
+// minutes, and one when it reconnects. Neither a loss of quorum nor a stop is logged as an error.
 func TestLogLinesOfRemovedPeer(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -25,7 +25,7 @@ func TestLogLinesOfRemovedPeer(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) {
 			o.InMemory, o.HeartbeatTimeout, o.Logger = true, 500*time.Millisecond, slog.New(lines)
 		})
-		time.Sleep(time.Second) // each has said that it is ready
+		time.Sleep(time.Second) // until each node has logged that it is ready
 		leader, away := c.Leader(), c.Follower()
 		c.Stop(away)
 		lines.take()
@@ -56,7 +56,7 @@ func TestLogLinesOfRemovedPeer(t *testing.T) {
 	})
 }
 
-// A follower logs the successor of its leader, once.
+// A follower logs a new leader exactly once.
 func TestFollowerLogsNewLeader(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -14,8 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// waitReadiness waits until a node reports that it is ready, or that it is not. It consumes the
-// events of s.
+// waitReadiness waits until a node's Stats.Ready equals want. It consumes the events of s.
 func waitReadiness(t *testing.T, n *skiff.Node, s *skiff.Subscription, want bool) {
 	t.Helper()
 	for n.Stats().Ready != want {
@@ -30,7 +29,8 @@ func waitReadiness(t *testing.T, n *skiff.Node, s *skiff.Subscription, want bool
 	}
 }
 
-// A node that is cut off, also the leader, emits NotReady, and Ready when it is connected again.
+// A partitioned node, whether leader or follower, emits NotReady, and emits Ready after the
+// partition heals.
 func TestReadyWithQuorum(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -55,7 +55,8 @@ func TestReadyWithQuorum(t *testing.T) {
 	})
 }
 
-// While only the leader changes hands, all nodes stay ready, also under load: a probe would take them out of service.
+// All nodes stay ready during leadership transfers, even under load. Otherwise a readiness probe
+// would take them out of service.
 func TestReadyWhileLeaderChangesHands(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -93,8 +94,7 @@ func TestReadyWhileLeaderChangesHands(t *testing.T) {
 	})
 }
 
-// With ReadyVoters = 3, a cluster without the third of its voters serves requests, but is not
-// ready.
+// With ReadyVoters = 3, a cluster with one of three voters down serves requests, but is not ready.
 func TestReadyVoters(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -10,8 +10,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// The only member of a cluster has no leader to wait for, so it is ready before an election timeout
-// has passed. It waits if its directory may be an older copy, or if it is told of others.
+// The only member of a cluster has no other leader to wait for, so it is ready before an election
+// timeout has passed. It does wait if its directory may have been rolled back, or if its options
+// name peers.
 func TestSingleNodeStartsAtOnce(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -53,7 +54,8 @@ func TestSingleNodeStartsAtOnce(t *testing.T) {
 	}
 }
 
-// The only member of a cluster answers linearizable reads by itself, until another one has a vote.
+// The only member of a cluster serves linearizable reads without a quorum check, until a second
+// voter is added.
 func TestReadsOfAGrowingCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -73,12 +75,12 @@ func TestReadsOfAGrowingCluster(t *testing.T) {
 			value = fmt.Sprint(n)
 			clustertest.MustPut(t, db, "n", value)
 			clustertest.WantValue(t, db, "n", value)
-			time.Sleep(time.Millisecond) // or the bubble's clock would stand still
+			time.Sleep(time.Millisecond) // lets the bubble's clock advance
 		}
 		clustertest.WantValue(t, c.Node(second).DB(), "n", value)
 
 		c.Net.Partition(c.Addrs, c.Addrs[:1], c.Addrs[1:])
-		ctx, cancel := context.WithTimeout(context.Background(), c.Options.HeartbeatTimeout/3) // it is still the leader
+		ctx, cancel := context.WithTimeout(context.Background(), c.Options.HeartbeatTimeout/3) // node 0 is still the leader
 		defer cancel()
 		if value, err := db.WithContext(ctx).Get([]byte("n"), nil); err == nil {
 			t.Errorf("a leader without quorum has read %s", value)

@@ -12,7 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// A write that waits for a leader is reported with that as the reason, and the node's Stats have it from then on.
+// A write that waits for a leader causes a SlowRequest event that attributes the time to that wait.
+// The node's Stats include the request from then on.
 func TestSlowRequestWithoutLeader(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -23,7 +24,7 @@ func TestSlowRequestWithoutLeader(t *testing.T) {
 		}
 		c.Kill(1)
 		c.Kill(2)
-		time.Sleep(time.Second) // until the loss is known
+		time.Sleep(time.Second) // until node 0 notices the loss of quorum
 		time.AfterFunc(3*time.Second, func() { c.Start(1) })
 		c.Put(0, "k")
 		r := clustertest.NextOf[skiff.SlowRequest](t, reports).Times
@@ -37,7 +38,8 @@ func TestSlowRequestWithoutLeader(t *testing.T) {
 	})
 }
 
-// On links with a long delay, writes wait for the commit. Only a few of them are reported, with the number of the others.
+// On high-latency links, writes wait for the commit. Only a few are reported, each with the count
+// of unreported slow requests.
 func TestSlowRequestsAreReportedRarely(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -62,7 +64,8 @@ func TestSlowRequestsAreReportedRarely(t *testing.T) {
 	})
 }
 
-// A read that fails is reported with its error. What is not slow, and a node that does not want it, reports nothing.
+// A slow read that fails is reported with its error. Fast requests are not reported, and a negative
+// SlowRequest option disables the reports.
 func TestSlowRequestThatFails(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -93,14 +96,15 @@ func TestSlowRequestThatFails(t *testing.T) {
 	})
 }
 
-// Who may see the figures of a node need not have the right to the keys that errors name.
+// Stats omit a slow request's error, because it may name a key that the reader of the statistics
+// has no permission for.
 func TestStatsNameNoKeyOfSlowRequest(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.SlowRequest = time.Millisecond })
 		c.Net.SetLinks(memnet.Link{Delay: 5 * time.Millisecond})
 		reports := c.Node(0).Subscribe(10, skiff.KindSlowRequest)
-		time.Sleep(time.Minute) // so that the next one is reported
+		time.Sleep(time.Minute) // so that the next slow request is reported
 		_, err := c.Node(0).DB().WriteIf(t.Context(), new(leveldb.Batch), skiff.IfPresent([]byte("secret")))
 		if r := clustertest.NextOf[skiff.SlowRequest](t, reports).Times; err == nil || !strings.Contains(r.Error, "secret") {
 			t.Errorf("%v, reported as %+v", err, r)

@@ -47,7 +47,7 @@ func describe(events []skiff.Event) []string {
 	return words
 }
 
-// wantLife checks the rules for the events between Start and Stop.
+// wantLife checks the invariants of the events between Start and Stop.
 func wantLife(t *testing.T, events []skiff.Event, end skiff.State) {
 	t.Helper()
 	told := strings.Join(describe(events), ", ")
@@ -91,7 +91,8 @@ func wantLife(t *testing.T, events []skiff.Event, end skiff.State) {
 	}
 }
 
-// A node emits these events in this order to a subscriber from before its start.
+// A single node emits exactly these events, in this order, to a subscription opened before its
+// start.
 func TestEventsOfNode(t *testing.T) {
 	t.Parallel()
 	for _, way := range []struct {
@@ -170,8 +171,8 @@ func TestEventsOfNodeThatNeverRan(t *testing.T) {
 	}
 }
 
-// Each node of a cluster emits its own states and each new leader, during a leadership transfer,
-// the loss of a leader, and restarts.
+// Each node of a cluster emits its own state changes and each new leader, across a leadership
+// transfer, a leader crash, and restarts.
 func TestEventsOfCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -202,8 +203,8 @@ func TestEventsOfCluster(t *testing.T) {
 	})
 }
 
-// wantLeader checks that a node leads only after its election, that it emits NewLeader for itself,
-// and that it has reported any leader.
+// wantLeader checks that a node emits Leading only after it was elected and has emitted NewLeader
+// for itself. The node must have reported at least one leader.
 func wantLeader(t *testing.T, events []skiff.Event) {
 	t.Helper()
 	elected, leader := false, ""

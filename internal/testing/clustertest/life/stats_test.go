@@ -146,7 +146,7 @@ func TestFailureCounts(t *testing.T) {
 	})
 }
 
-// The sizes of log and state are those of the files, or in memory those of the data.
+// The reported size of the Raft log matches its files, or in memory its data.
 func TestDiskStats(t *testing.T) {
 	t.Parallel()
 	for _, mode := range clustertest.StoreModes {
@@ -217,7 +217,8 @@ func TestConnectionCount(t *testing.T) {
 	})
 }
 
-// A running snapshot transfer is in the statistics of both sides, and is removed when it has ended.
+// A running snapshot transfer appears in the statistics of both sides, and is removed when it
+// completes.
 func TestSnapshotTransfersAreInTheStats(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -267,8 +268,8 @@ func TestSnapshotTransfersAreInTheStats(t *testing.T) {
 	})
 }
 
-// Peers asks all members, from any node and any client. A member that does not answer is in the
-// list too, and the others report when they last had contact with it.
+// Peers queries all members, and works from any node or client. An unreachable member is listed
+// too, with the time of the last contact.
 func TestPeers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -324,7 +325,7 @@ func TestPeers(t *testing.T) {
 	})
 }
 
-// The list is also available without a leader.
+// Peers also works without a leader.
 func TestPeersWithoutALeader(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// gate makes the program's transport or logger hang while it is shut.
+// gate blocks a node's transport or logger while it is shut.
 type gate struct{ opened atomic.Pointer[chan struct{}] }
 
 func (g *gate) shut() (open func()) {
@@ -32,8 +32,8 @@ func (g *gate) pass() {
 	}
 }
 
-// gatedTransport is a transport that hangs while the gate is shut, also after the context has
-// ended.
+// gatedTransport is a transport whose Dial blocks while the gate is shut, even after its context is
+// canceled.
 type gatedTransport struct {
 	skiff.Transport
 	*gate
@@ -68,8 +68,8 @@ func gated(t *testing.T) (c *clustertest.Cluster, transport, log *gate) {
 	return c, transport, log
 }
 
-// Stop returns when its context ends, whatever hangs. The rest is closed in the background when
-// that continues.
+// Stop returns when its context expires, no matter which component hangs. The remaining components
+// are closed in the background once the hang clears.
 func TestStopReturnsWithItsContext(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -132,14 +132,14 @@ func TestBlockedLogger(t *testing.T) {
 			leader := c.Leader()
 			c.WantEverywhere("k", c.Put(leader, "k"))
 			c.Kill(leader)
-			time.Sleep(time.Minute) // the others log a lot in this time
+			time.Sleep(time.Minute) // the other nodes log a lot in this time
 			c.WantEverywhere("k", c.Put(c.Follower(), "k"))
 			c.Start(leader)
 		}
 	})
 }
 
-// Stop returns when its context is cancelled, also long before the deadline.
+// Stop returns when its context is canceled, even long before its deadline.
 func TestStopWithCancelledContext(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -163,7 +163,8 @@ func TestStopWithCancelledContext(t *testing.T) {
 	})
 }
 
-// endsAfter is a context that ends when its error has been asked for several times.
+// endsAfter is a context that reports context.Canceled after Err has been called a given number of
+// times.
 type endsAfter struct {
 	context.Context
 	asked *int
@@ -176,7 +177,8 @@ func (c endsAfter) Err() error {
 	return nil
 }
 
-// A Start whose context ends between any two of its steps closes everything that it has opened, so that the next one works.
+// If Start is canceled between any two of its steps, it closes everything that it has opened, so
+// that the next Start works.
 func TestStartEndsAnywhere(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

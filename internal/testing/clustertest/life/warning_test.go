@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// busyTransport has listeners whose first Accept fails because there are no file descriptors left.
+// busyTransport creates listeners whose first Accept fails with EMFILE.
 type busyTransport struct {
 	skiff.Transport
 }
@@ -62,8 +62,8 @@ func TestWarningOfFailedAccept(t *testing.T) {
 	})
 }
 
-// A list of Peers does not extend a cluster that exists. A node that is alone in spite of it emits a Warning at its
-// start, also if the others do not run.
+// Peers does not add members to an existing cluster. A single-node cluster that is restarted with
+// Peers emits a Warning, even if those peers are not running.
 func TestWarningOfPeersThatAreNoMembers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -86,7 +86,7 @@ func TestWarningOfPeersThatAreNoMembers(t *testing.T) {
 	})
 }
 
-// If an announced snapshot transfer does not arrive, the node emits a Warning with the sender.
+// If a snapshot transfer fails, the receiving node emits a Warning that names the sender.
 func TestWarningOfFailedSnapshotTransfer(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

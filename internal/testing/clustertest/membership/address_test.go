@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// The leader adds the address in the request, whatever address the node there reports.
+// The leader adds the address given to Join, regardless of the address that the node there reports.
 func TestJoinUsesGivenAddress(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

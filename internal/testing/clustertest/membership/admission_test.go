@@ -52,7 +52,7 @@ func TestLostDisk(t *testing.T) {
 					third := c.Put(lost, "third")
 					c.WantEverywhere("second", second)
 					if store != "" {
-						c.Kill(lost) // its data is kept this time
+						c.Kill(lost) // the node keeps its data this time
 						c.Start(lost)
 						c.WantEverywhere("third", third)
 					}
@@ -62,9 +62,9 @@ func TestLostDisk(t *testing.T) {
 	}
 }
 
-// An entry was acknowledged by two of three nodes. One of them loses its disk, the other one is
-// down for a moment. The third node never had the entry, and must not be elected with the vote of
-// the one that has lost it.
+// Two of three nodes have acknowledged an entry. One of them loses its disk, and the other is
+// temporarily down. The third node never had the entry, and must not be elected with the wiped
+// node's vote.
 func TestLostDiskLosesNothing(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -89,8 +89,8 @@ func TestLostDiskLosesNothing(t *testing.T) {
 	})
 }
 
-// A node may be killed again before it has received all data. It has a log then, but must not vote
-// yet.
+// A wiped node may be killed again before it has caught up. It then has a Raft log, but still must
+// not vote.
 func TestLostDiskAndKilledAgain(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -143,7 +143,8 @@ func TestReadmittedEvent(t *testing.T) {
 	})
 }
 
-// No node takes an initial member that starts after the bootstrap for one that has lost its data.
+// An initial member that starts after the bootstrap is not mistaken for a member that has lost its
+// data.
 func TestLateInitialMemberHadNoData(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -163,9 +164,9 @@ func TestLateInitialMemberHadNoData(t *testing.T) {
 	})
 }
 
-// A node that was down while another one lost its disk has only the old incarnation of that one in
-// its log. It still must follow and vote for the new one. Otherwise it would never receive the
-// entry that admits it.
+// A node that was down while a peer lost its disk knows only that peer's old incarnation. It must
+// still follow and vote for the new incarnation. Otherwise it would never receive the entry that
+// admits it.
 func TestReturningMemberFollowsReadmittedLeader(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -189,7 +190,7 @@ func TestReturningMemberFollowsReadmittedLeader(t *testing.T) {
 		}
 		c.Start(away)
 		c.WaitReady()
-		for i := range c.Nodes { // the vote of the node that was away is now needed
+		for i := range c.Nodes { // make the returned node's vote necessary
 			if i != away && i != lost && len(c.Running()) > 3 {
 				c.Kill(i)
 			}
@@ -199,8 +200,8 @@ func TestReturningMemberFollowsReadmittedLeader(t *testing.T) {
 	})
 }
 
-// A member that started with AwaitJoin and restarts with it after it has lost its disk finds its
-// cluster, because the other members contact it.
+// A member that restarts with AwaitJoin after losing its disk finds its cluster, because the other
+// members contact it.
 func TestLostDiskOnStandby(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -216,14 +217,14 @@ func TestLostDiskOnStandby(t *testing.T) {
 			c.WantEverywhere("k", value)
 			c.WantMembers([]int{0, 1, i}, nil)
 		}
-		c.Join(0, i) // it is a member already
+		c.Join(0, i) // the node is already a member
 		c.Kill(0)
 		c.WantEverywhere("k", c.Put(i, "k")) // the new node's vote is needed
 	})
 }
 
-// A member that has lost its disk, and restarts without Peers, bootstraps a cluster of its own. The
-// two clusters stay separate.
+// A member that has lost its disk and restarts without Peers bootstraps a new cluster. The two
+// clusters stay separate.
 func TestLostDiskDoesNotBootstrapSecondCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -270,8 +271,8 @@ func (s signpost) Dial(ctx context.Context, a multiaddr.Multiaddr) (net.Conn, er
 	return s.Transport.Dial(ctx, a)
 }
 
-// twins is a cluster of three, whose first member runs twice. The second process has an empty
-// directory and listens at the address to which the signpost redirects.
+// twins is a three-node cluster in which two processes claim node 0's address. The second process
+// has an empty directory, and listens at the address to which connections can be redirected.
 type twins struct {
 	*clustertest.Cluster
 	on   atomic.Bool
@@ -313,7 +314,7 @@ func (w *twins) second() *skiff.Node {
 	return n
 }
 
-// If two processes use one address, the second one is refused and the first one continues.
+// If two processes claim one address, the second process is refused and the first keeps running.
 func TestSecondProcessAtAddressIsRefused(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -329,9 +330,9 @@ func TestSecondProcessAtAddressIsRefused(t *testing.T) {
 	})
 }
 
-// If the first process is unreachable, the second one is admitted in its place. From then on the
-// first one is excluded: its acknowledgements no longer count as the member's. It gets the reason,
-// whoever leads.
+// If the first process is unreachable, the second process is admitted instead. From then on the
+// first process is fenced: its acknowledgements no longer count for the member. It learns the
+// reason regardless of which node leads.
 func TestFirstProcessAtAddressIsReplaced(t *testing.T) {
 	t.Parallel()
 	t.Run("another one leads", func(t *testing.T) {
@@ -377,7 +378,7 @@ func testReplacement(t *testing.T, leads bool) {
 	if now := second.Term(); now != term {
 		t.Errorf("the first has disturbed: the term went from %d to %d", term, now)
 	}
-	w.Kill(1) // so the second one's vote is needed
+	w.Kill(1) // makes the second process's vote necessary
 	if err := second.DB().Put([]byte("k"), []byte("last"), nil); err != nil {
 		t.Error(err)
 	}

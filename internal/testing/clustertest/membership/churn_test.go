@@ -37,8 +37,8 @@ func TestLinearizableDuringMembershipChanges(t *testing.T) {
 	ch.c.WantSameState()
 }
 
-// churn changes the membership of a cluster, one step at a time. It keeps quorum: at least three
-// voters, which are a majority, always run.
+// churn changes a cluster's membership one step at a time. It preserves quorum: at least three
+// voters are always running, and they form a majority.
 type churn struct {
 	t      *testing.T
 	c      *clustertest.Cluster
@@ -57,7 +57,7 @@ type churn struct {
 // slot is the expected state of a node.
 type slot struct {
 	member, voter bool
-	data          bool // it has a data directory
+	data          bool // the node has a data directory
 	told          bool // the data directory records that the node was removed
 }
 
@@ -68,7 +68,7 @@ const (
 
 func newChurn(t *testing.T, seed uint64) *churn {
 	c := clustertest.New(t, 3, func(o *skiff.Options) {
-		// A node that was down has missed more entries than the others keep in their logs.
+		// Keep the logs short, so that a node that was down needs a snapshot transfer.
 		o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 64, 500*time.Millisecond, 64
 		if seed%2 == 1 {
 			o.LogStore = skiff.LogStoreWAL
@@ -190,7 +190,7 @@ func (ch *churn) which(is func(i int) bool) (all []int) {
 	return all
 }
 
-// pick returns a random slot for which is returns true, or -1 if there is none.
+// pick returns a random slot for which is returns true, or -1 if no slot matches.
 func (ch *churn) pick(is func(i int) bool) int {
 	all := ch.which(is)
 	if len(all) == 0 {
@@ -204,8 +204,8 @@ func (ch *churn) runs(i int) bool   { return ch.slots[i].member && ch.c.Node(i) 
 func (ch *churn) down(i int) bool   { return ch.slots[i].member && ch.c.Node(i) == nil }
 func (ch *churn) absent(i int) bool { return !ch.slots[i].member }
 
-// spare reports whether the cluster keeps enough voters if running fewer voters run, and counted
-// fewer are members.
+// spare reports whether the cluster would still have enough voters after a change. running is the
+// number of voters that would stop, and counted the number that would leave the configuration.
 func (ch *churn) spare(running, counted int) bool {
 	alive := len(ch.which(func(i int) bool { return ch.votes(i) && ch.runs(i) })) - running
 	return alive >= churnVoters && alive > (len(ch.which(ch.votes))-counted)/2
@@ -216,8 +216,8 @@ func (ch *churn) mayLose(i int) bool {
 	return ch.runs(i) && (!ch.votes(i) || ch.spare(1, 0))
 }
 
-// change requests a change through members or a client until it succeeds. Meanwhile a leadership
-// transfer may happen.
+// change requests a membership change through a member or the client until it succeeds. A
+// leadership transfer may run concurrently.
 func (ch *churn) change(what string, do func(skiff.Cluster) error) {
 	ch.t.Helper()
 	disturbed := make(chan struct{})
@@ -245,8 +245,8 @@ func (ch *churn) through() skiff.Cluster {
 	return ch.c.Node(ch.pick(ch.runs)).DB().Cluster()
 }
 
-// disturbance returns what happens during a change of the membership: mostly nothing, or a
-// leadership transfer.
+// disturbance returns a function to run concurrently with a membership change: usually a no-op,
+// sometimes a leadership transfer.
 func (ch *churn) disturbance() func() {
 	if ch.rnd.IntN(3) > 0 {
 		return func() {}
@@ -257,9 +257,11 @@ func (ch *churn) disturbance() func() {
 	}
 }
 
-// settle waits until a new member's vote counts, that is, until it has everything from before its
-// admission. This is certain once it has received a later log entry. The first write may have come
-// with a snapshot, which is restored before raft has the log; the second one comes as an entry.
+// settle waits until a new member's vote counts, which requires all entries from before its
+// admission. That is certain once the member has received a later log entry.
+//
+// It makes two writes. The first may arrive in a snapshot, which is restored before raft has the
+// log. The second arrives as an entry.
 func (ch *churn) settle(i int) {
 	ch.t.Helper()
 	n := ch.c.Node(i)
@@ -274,8 +276,8 @@ func (ch *churn) settle(i int) {
 	ch.setAway(i, false)
 }
 
-// begin starts a node that is not a member. It deletes its data first, unless the data records that
-// the node was removed.
+// begin starts a node that is not a member. It first deletes the node's data, but may keep data
+// that records the node's removal.
 func (ch *churn) begin(i int, change func(*skiff.Options)) {
 	ch.t.Helper()
 	s := &ch.slots[i]
@@ -326,7 +328,8 @@ func (ch *churn) joinByItself() bool {
 	return true
 }
 
-// contacts returns the addresses of a few members other than self, of which at least one runs.
+// contacts returns the addresses of up to two members other than self. At least one of them is
+// running.
 func (ch *churn) contacts(self int) []string {
 	runs := ch.pick(ch.runs)
 	all := []string{ch.c.Addrs[runs]}
@@ -358,8 +361,9 @@ func (ch *churn) promote() bool {
 	return true
 }
 
-// leave removes a member: the leader, a follower, or one that is down, through itself or another
-// node. One that was down may restart, and then learns of its removal.
+// leave removes a member, which may be the leader, a follower, or down. The request goes through
+// any node, including that member. A member that was down may restart, and then learns of its
+// removal.
 func (ch *churn) leave() bool {
 	i := ch.pick(func(i int) bool {
 		return ch.down(i) && (!ch.votes(i) || ch.spare(0, 1)) || ch.runs(i) && (!ch.votes(i) || ch.spare(1, 1))

@@ -23,7 +23,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// stays checks that none of the running nodes gets a leader for a while.
+// stays checks that each running node stays not ready for 10 s, with an error that contains why.
 func stays(t *testing.T, c *clustertest.Cluster, why string) {
 	t.Helper()
 	for i := range c.Nodes {
@@ -37,8 +37,8 @@ func stays(t *testing.T, c *clustertest.Cluster, why string) {
 	}
 }
 
-// Two machines start with emptied disks while the one with the data is down. With Expect they wait for it, and then for somebody
-// who decides, since a majority has lost its data.
+// Two nodes start with wiped disks while the node with the data is down. With Expect they wait for
+// that node. Then they wait for an operator, because a majority has lost its data.
 func TestExpectKeepsData(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -70,7 +70,8 @@ func TestExpectKeepsData(t *testing.T) {
 	})
 }
 
-// All machines have the same command line: those in Peers found the cluster, and others join it.
+// All nodes use the same options. The nodes listed in Peers bootstrap the cluster, and the other
+// nodes join it.
 func TestOneConfigurationForAll(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -84,7 +85,7 @@ func TestOneConfigurationForAll(t *testing.T) {
 			c.WantMembersOf(i, 5)
 		}
 
-		// A founder that was removed, and has lost its disk, joins again.
+		// An initial member that was removed and has lost its disk joins again.
 		clustertest.NoErr(t, c.Node(0).Leave(clustertest.Context(t), c.Addrs[1]))
 		c.Stop(1)
 		same := c.ChangeNode
@@ -99,7 +100,8 @@ func TestOneConfigurationForAll(t *testing.T) {
 	})
 }
 
-// Nodes that know no address of each other found a cluster. Later ones join it, and so does one that has lost its disk.
+// Nodes that find each other only through discovery bootstrap a cluster. Later nodes join it, and
+// so does a node that has lost its disk.
 func TestDiscoveredNodesFoundCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -131,8 +133,9 @@ func TestDiscoveredNodesFoundCluster(t *testing.T) {
 	})
 }
 
-// Two of three disks are lost while the machine with the data is down. A spare machine founds a new cluster with them, of which the
-// nodes warn before. The error of the machine with the data says how its data becomes the cluster again.
+// Two of three disks are lost while the node with the data is down. The two wiped nodes warn
+// against adding a spare machine. If one is added anyway, the three bootstrap a new cluster. The
+// error on the node with the data explains how to restore the cluster from its data.
 func TestSpareMachineFoundsAnew(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -176,7 +179,8 @@ func TestSpareMachineFoundsAnew(t *testing.T) {
 	})
 }
 
-// Discover is enough to join a cluster. Answers are places to ask: nobody may be there, or another cluster.
+// Discover alone is enough to join a cluster. Its results are only hints: it may fail, or return
+// invalid or unreachable addresses.
 func TestDiscoverToJoin(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -198,7 +202,7 @@ func TestDiscoverToJoin(t *testing.T) {
 	})
 }
 
-// A member warns when another cluster answers where its source leads.
+// A member warns if discovery returns an address at which another cluster responds.
 func TestDiscoverLeadsToAnotherCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -209,7 +213,7 @@ func TestDiscoverLeadsToAnotherCluster(t *testing.T) {
 				o.Discover = discover.Func(func(context.Context) ([]string, error) { return c.Addrs, nil })
 			}
 		}
-		c.Start(1) // it would join the other cluster if that were there already
+		c.Start(1) // starts first, or it would join the other cluster
 		c.WaitReady()
 		c.Start(0)
 		warnings := c.Node(1).Subscribe(100, skiff.KindWarning)
@@ -223,7 +227,8 @@ func TestDiscoverLeadsToAnotherCluster(t *testing.T) {
 	})
 }
 
-// A client needs no address, and finds the cluster again after all members that it knew were replaced.
+// A client with Discover needs no address, and finds the cluster again after all members that it
+// knew were replaced.
 func TestDialDiscovers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -251,7 +256,8 @@ func TestDialDiscovers(t *testing.T) {
 	})
 }
 
-// While its cluster is down, a client's source leads to another one. The client waits for its own, and continues there.
+// While a client's cluster is down, discovery returns the address of another cluster. The client
+// waits for its own cluster, and continues there.
 func TestClientDiscoversAnotherCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -280,8 +286,8 @@ func TestClientDiscoversAnotherCluster(t *testing.T) {
 	})
 }
 
-// Five empty nodes that expect three, in a network that is cut at random, with a source that is late, partial, old or wrong. They
-// never found two clusters, and lose no acknowledged write.
+// Five empty nodes with Expect = 3 start under random partitions, with discovery results that are
+// late, partial or wrong. They never bootstrap two clusters, and lose no acknowledged write.
 func TestExpectInCutNetwork(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -333,7 +339,7 @@ func foundWhileCut(t *testing.T, rnd *rand.Rand) {
 			time.Sleep(time.Duration(rnd.IntN(4000)) * time.Millisecond)
 		}
 	}
-	time.Sleep(10 * time.Second) // in which those that have agreed to found a cluster do so
+	time.Sleep(10 * time.Second) // lets nodes that have agreed to bootstrap finish
 	ids := map[string]int{}
 	for i := range c.Nodes {
 		if id := c.Node(i).Stats().ClusterID; id != "" {
@@ -344,7 +350,8 @@ func foundWhileCut(t *testing.T, rnd *rand.Rand) {
 		t.Fatalf("%d clusters: %v", len(ids), ids)
 	}
 	if len(ids) == 0 {
-		// Three have never been alone for long enough. Now they are, and the others join what they found.
+		// Exactly three nodes were never connected for long enough to bootstrap. Stop two nodes so
+		// that the rest can, and then let those two join.
 		if len(written) > 0 {
 			t.Error("a write was acknowledged without a cluster")
 		}
@@ -362,7 +369,7 @@ func foundWhileCut(t *testing.T, rnd *rand.Rand) {
 	}
 }
 
-// source is a Discoverer whose answer changes.
+// source is a Discoverer whose result a test can change.
 type source struct {
 	mu  sync.Mutex
 	all []string
@@ -380,8 +387,8 @@ func (s *source) Discover(context.Context) ([]string, error) {
 	return slices.Clone(s.all), nil
 }
 
-// A source leads for a moment to a member of another cluster, which has no leader. The node that has asked then waits to join
-// that, and all say that it has to be restarted.
+// Discovery briefly returns a member of another cluster that has no leader. The node that saw this
+// result keeps waiting to join that cluster, and all nodes report that it must be restarted.
 func TestWrongAddressForAMoment(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -417,7 +424,7 @@ func TestWrongAddressForAMoment(t *testing.T) {
 	})
 }
 
-// silentTransport gets no answer from old addresses, like those of machines that are gone.
+// silentTransport blocks dials to 10.1.0.0/16, like dials to machines that no longer exist.
 type silentTransport struct{ skiff.Transport }
 
 func (s silentTransport) Dial(ctx context.Context, to multiaddr.Multiaddr) (net.Conn, error) {
@@ -428,7 +435,8 @@ func (s silentTransport) Dial(ctx context.Context, to multiaddr.Multiaddr) (net.
 	return s.Transport.Dial(ctx, to)
 }
 
-// Old addresses, at which nothing answers, come first in the list. The node never asks the living one.
+// A node finds the live address even if a hundred unresponsive addresses precede it in the
+// discovery result.
 func TestManyDeadAddresses(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -451,7 +459,7 @@ func TestManyDeadAddresses(t *testing.T) {
 	})
 }
 
-// A Discoverer that never returns gets one more goroutine at each attempt.
+// A Discoverer that never returns must not leak a goroutine at each attempt.
 func TestHangingDiscoverer(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -482,7 +490,9 @@ func TestHangingDiscoverer(t *testing.T) {
 	})
 }
 
-// withAgreed prepares four nodes that discover each other and expect three. Some have agreed to lists, and were stopped then.
+// withAgreed prepares four nodes that discover each other and have Expect = 3. For each node in
+// lists, it records that the node agreed to bootstrap with those initial members before it was
+// stopped.
 func withAgreed(t *testing.T, lists map[int][]int) *clustertest.Cluster {
 	c := clustertest.Prepare(t, 4, nil)
 	c.ChangeNode = func(_ int, o *skiff.Options) {
@@ -501,8 +511,8 @@ func withAgreed(t *testing.T, lists map[int][]int) *clustertest.Cluster {
 	return c
 }
 
-// Node 0 has agreed, and starts again at another address (MovedFrom). It founds a cluster of the old addresses, without
-// itself, and is no voter for ever.
+// Node 0 has agreed to bootstrap, and restarts at another address with MovedFrom. It must not
+// bootstrap a cluster of the old addresses without itself, in which it would never become a voter.
 func TestAgreedThenMoved(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -518,7 +528,7 @@ func TestAgreedThenMoved(t *testing.T) {
 		c.Start(2)
 		n := c.NewNode(3)
 		if n.Start(clustertest.Context(t)) != nil {
-			return // it says that it cannot do that
+			return // refusing to start is acceptable
 		}
 		defer func() { _ = n.Stop(context.Background()) }()
 		time.Sleep(time.Minute)
@@ -528,7 +538,8 @@ func TestAgreedThenMoved(t *testing.T) {
 	})
 }
 
-// A founder is gone after the agreement, and another machine has come. The only way out is to empty directories, and all say so.
+// An initial member is lost after the bootstrap agreement, and a new machine replaces it. The only
+// fix is to wipe the data directories, and all nodes report that.
 func TestAdviceAfterAgreement(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -545,7 +556,8 @@ func TestAdviceAfterAgreement(t *testing.T) {
 	})
 }
 
-// Two nodes have agreed to different lists, and one of the lists can still be founded. The node that is left joins that cluster.
+// Two nodes have agreed to different lists of initial members, and one list can still be
+// bootstrapped. The remaining node joins that cluster.
 func TestTwoAgreements(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

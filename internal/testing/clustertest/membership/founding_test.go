@@ -82,8 +82,8 @@ func TestJoinListsOnlyTheNodeItself(t *testing.T) {
 	})
 }
 
-// A majority is enough to bootstrap. The last node starts when the others have truncated their
-// logs, so it needs a snapshot transfer.
+// A majority is enough to bootstrap. The last node starts after the other nodes have truncated
+// their logs, so it needs a snapshot transfer.
 func TestFirstStartLongAfterTheOthers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -139,8 +139,8 @@ func TestRestartDuringBootstrap(t *testing.T) {
 }
 
 // Two nodes bootstrap the cluster, one of them goes down, and the third starts for the first time.
-// It could as well be a node that has lost its disk, so it must not vote until a majority without
-// it is up. This way no write is lost.
+// The third node is indistinguishable from a node that has lost its disk. It therefore must not
+// vote until a majority of the other nodes is up, or a write could be lost.
 func TestBootstrapWhileOneNodeIsDown(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -196,7 +196,8 @@ func TestPeersDisagree(t *testing.T) {
 	})
 }
 
-// A node that lists the members of a cluster in Peers does not become a member.
+// A node does not become a member of an existing cluster by listing that cluster's members in
+// Peers.
 func TestNotMember(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -230,7 +231,7 @@ func TestNotMember(t *testing.T) {
 	})
 }
 
-// After the first start the membership is in the log. Options.Peers is ignored, right or wrong.
+// After the first start the membership is in the Raft log, and Options.Peers is ignored.
 func TestStoredMembershipOverridesPeers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -243,7 +244,7 @@ func TestStoredMembershipOverridesPeers(t *testing.T) {
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			switch i {
 			case 0:
-				o.Peers = nil // would bootstrap a cluster of one on a first start
+				o.Peers = nil // would bootstrap a single-node cluster on a first start
 			case 1:
 				o.Peers = []string{"/ip4/10.9.9.9/tcp/9490"}
 			}
@@ -263,7 +264,7 @@ func TestStoredMembershipOverridesPeers(t *testing.T) {
 	})
 }
 
-// A cluster of one stays so when it is restarted with Peers.
+// A single-node cluster does not grow when it is restarted with Peers.
 func TestClusterOfOneIgnoresLaterPeers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -287,8 +288,9 @@ func TestClusterOfOneIgnoresLaterPeers(t *testing.T) {
 	})
 }
 
-// Two clusters use the same addresses on two networks. Then a node of one starts on the network of
-// the other, at the address of a member there. No node treats it as that member.
+// Two clusters use the same addresses on separate networks. A node of one cluster then starts on
+// the other cluster's network, at the address of a member there. No node mistakes it for that
+// member.
 func TestNodeOfAnotherCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -334,7 +336,7 @@ func TestNodeOfAnotherCluster(t *testing.T) {
 	})
 }
 
-// A client of one cluster does not connect to another one at the same addresses.
+// A client of one cluster does not connect to a different cluster at the same addresses.
 func TestClientStaysWithItsCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -363,11 +365,12 @@ func TestClientStaysWithItsCluster(t *testing.T) {
 	})
 }
 
-// A founder is cut off after it has written the configuration, and before it gets the cluster's ID. Meanwhile others join, and one
-// of them leads. The founder refuses its connections, since it is not in the list of founders, and waits until another one leads.
+// An initial member is partitioned after it has written the configuration, but before it learns the
+// cluster ID. During the partition a new node joins and becomes the leader. The initial member must
+// become ready after the partition heals, although that leader is not among its initial members.
 func TestLateFounder(t *testing.T) {
 	t.Parallel()
-	for round := range 3 { // not each of them hits the moment
+	for round := range 3 { // not every round hits the window
 		t.Run(fmt.Sprint(round), func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.Prepare(t, 3, nil)
@@ -384,7 +387,7 @@ func TestLateFounder(t *testing.T) {
 				clustertest.NoErr(t, c.Node(1).WaitReady(clustertest.Context(t)))
 				c.Add(func(o *skiff.Options) { o.Join = c.Addrs[1:3] })
 				clustertest.NoErr(t, c.Node(3).WaitReady(clustertest.Context(t)))
-				c.Join(1, 3) // by itself, it gets no vote before the founder is back
+				c.Join(1, 3) // it is not promoted automatically while node 0 is unreachable
 				for c.Node(1).TransferLeadership(clustertest.Context(t), c.Addrs[3]) != nil {
 					time.Sleep(time.Second)
 				}

@@ -13,8 +13,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// All members have LeaveOnStop and are stopped at once, as when a deployment ends. Not all can
-// leave, and none waits for long: container runtimes kill after 10 s.
+// All members have LeaveOnStop and are stopped at once, as when a deployment is torn down. Not all
+// of them can leave, but each must stop quickly, because container runtimes kill a process after 10
+// s.
 func TestAllNodesStopAtOnceWithLeaveOnStop(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -42,11 +43,11 @@ func TestAllNodesStopAtOnceWithLeaveOnStop(t *testing.T) {
 					}
 					stops.Wait()
 
-					// Those that have left join again, and no data is lost.
+					// The nodes that have left join again, and no data is lost.
 					for i := range size {
 						c.Start(i)
 					}
-					for i := range size { // the first start may end because the node has left
+					for i := range size { // the first start may fail with ErrNodeRemoved
 						if err := c.Node(i).WaitReady(clustertest.Context(t)); errors.Is(err, skiff.ErrNodeRemoved) {
 							c.Stop(i)
 							c.Start(i)

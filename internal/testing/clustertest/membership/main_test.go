@@ -1,4 +1,4 @@
-// Package membership tests founding a cluster, and changes of its members and leader.
+// Package membership tests bootstrapping, membership changes and leadership changes.
 package membership_test
 
 import (

@@ -61,7 +61,7 @@ func TestGrowFromOneToFive(t *testing.T) {
 	}
 }
 
-// A new node with Join adds itself, although the members in Join are down or do not lead.
+// A new node with Join adds itself, even though the listed members are down or are not the leader.
 func TestJoinOnStartup(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -76,21 +76,21 @@ func TestJoinOnStartup(t *testing.T) {
 			t.Errorf("got %q, %v", got, err)
 		}
 		events := c.Node(i).Subscribe(100, skiff.KindPromoted)
-		c.Start(down) // without it, another vote could cost the quorum
+		c.Start(down) // while it is down, a fourth voter could cost the quorum
 		if e := clustertest.NextOf[skiff.Promoted](t, events); e.Peer != c.Addrs[i] {
 			t.Errorf("told of %+v", e)
 		}
 		c.WaitReady()
 		c.WantMembers([]int{0, 1, 2, 3}, nil)
 
-		c.Kill(i) // it does not ask to join again
+		c.Kill(i) // after a restart it does not ask to join again
 		c.Start(i)
 		c.WaitReady()
 		c.WantMembers([]int{0, 1, 2, 3}, nil)
 	})
 }
 
-// A read replica serves all requests, and does not count for a majority until it gets a vote.
+// A nonvoter serves all requests, and does not count towards the quorum until it is promoted.
 func TestNonvoter(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -180,7 +180,8 @@ func TestJoinAgainAndAtOnce(t *testing.T) {
 	})
 }
 
-// If ctx ends before a new node has caught up, the node stays a nonvoter, and can be joined again.
+// If ctx is canceled before a new node has caught up, the node stays a nonvoter, and Join can be
+// called again.
 func TestInterruptedJoinContinues(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -204,8 +205,8 @@ func TestInterruptedJoinContinues(t *testing.T) {
 	})
 }
 
-// A member can be removed through any node, also through itself, and also if it leads. It notices
-// its removal and does not disturb the others.
+// A member, including the leader, can be removed through any node, including itself. It notices its
+// removal and does not disturb the other nodes.
 func TestLeave(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -373,7 +374,7 @@ func TestRemovedWhileStopped(t *testing.T) {
 		c.Joiners[gone] = func(o *skiff.Options) { o.Join = c.Addrs }
 		c.Start(gone)
 		c.WaitReady()
-		c.Join(left[0], gone) // it has joined by itself; this waits for its vote
+		c.Join(left[0], gone) // the node has joined by itself; this waits for its promotion
 		c.WantMembers([]int{0, 1, 2}, nil)
 		c.WantEverywhere("k", value)
 		c.WantSameState()
@@ -426,8 +427,7 @@ func TestLeaveOnStop(t *testing.T) {
 	})
 }
 
-// A node with LeaveOnStop whose removal would cost the quorum stops all the same, and stays a
-// member.
+// A node with LeaveOnStop whose removal would cost the quorum stops anyway, and stays a member.
 func TestLeaveOnStopRefused(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -440,8 +440,8 @@ func TestLeaveOnStopRefused(t *testing.T) {
 	})
 }
 
-// A node with LeaveOnStop that gets no reply stops all the same within a bounded time. It may have
-// been removed or not; after a restart it is a member either way.
+// A node with LeaveOnStop that gets no reply still stops within a bounded time. It may or may not
+// have been removed; either way it is a member again after a restart.
 func TestLeaveOnStopOfIsolatedNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -480,14 +480,14 @@ func TestLeaveOnStopOfIsolatedNode(t *testing.T) {
 				t.Error("it has told that it was removed, and cannot know")
 			}
 			c.Net.Heal()
-			for range 2 { // the first start may end because the node was removed
+			for range 2 { // the first start may fail with ErrNodeRemoved
 				c.Start(i)
 				err := c.Node(i).WaitReady(clustertest.Context(t))
 				if err == nil { // ready, as far as the node knows
 					err = c.Node(i).DB().Put([]byte("k"), nil, nil)
 				}
 				if err == nil {
-					time.Sleep(time.Minute) // in which it hears of a removal
+					time.Sleep(time.Minute) // time for the node to learn of a removal
 					err = c.Node(i).Err()
 				}
 				if !errors.Is(err, skiff.ErrNodeRemoved) {
@@ -545,7 +545,7 @@ func TestWaitFor(t *testing.T) {
 	})
 }
 
-// A node that waits until a member adds it cannot change the membership, and says so at once.
+// Join fails immediately on a node that is itself still waiting to be added to a cluster.
 func TestJoinOnNodeThatWaits(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

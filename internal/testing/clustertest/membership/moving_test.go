@@ -31,7 +31,7 @@ func TestMove(t *testing.T) {
 		}
 		c.Joiners[moved] = func(o *skiff.Options) { o.MovedFrom = old }
 		events := c.Node(through).Subscribe(100, skiff.KindJoined, skiff.KindLeft, skiff.KindPromoted)
-		for range 2 { // it may be killed during the move, and then continues
+		for range 2 { // the move resumes if the node is killed during it
 			c.Start(moved)
 			c.Kill(moved)
 		}
@@ -72,13 +72,13 @@ func TestMoveToAnAddressThatWasUsed(t *testing.T) {
 		c.Start(a)
 		c.WaitReady()
 		c.WantEverywhere("k", c.Put(a, "k"))
-		c.Join(0, a) // waits until the node has its vote
+		c.Join(0, a) // waits until the node is a voter
 		clustertest.Until(t, "the node's former address is removed", func() bool { return len(c.Node(0).Stats().Peers) == 3 })
 		c.WantMembers([]int{0, 1, a}, nil)
 	})
 }
 
-// A single voter can move without another one. It keeps its read replicas.
+// The only voter can move without help from another voter. It keeps its nonvoters.
 func TestMoveOnlyMember(t *testing.T) {
 	t.Parallel()
 	for _, store := range []skiff.LogStore{skiff.LogStoreBolt, skiff.LogStoreWAL} {

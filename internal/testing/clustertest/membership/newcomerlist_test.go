@@ -7,7 +7,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// An update that another one overtakes, such as a late one of an earlier leader, keeps what that has written.
+// An update of the pending voters that races with another update, such as a late update from an
+// earlier leader, preserves the other update's changes.
 func TestLateListOfNewcomers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// container starts a node that joins on startup, with a new address and an empty disk.
+// container starts a node like an ephemeral container: with a new address, an empty disk, and Join.
 func container(c *clustertest.Cluster) (i int) {
 	c.T.Helper()
 	i = c.Add(func(o *skiff.Options) { o.Join = c.Addrs[:c.Founders] })
@@ -17,8 +17,8 @@ func container(c *clustertest.Cluster) (i int) {
 	return i
 }
 
-// Containers join and die one after the other. The three members that are well keep their leader, and a
-// container that waits for its vote has it when a dead one has left.
+// Containers repeatedly join and die. Promotions stop before the dead voters would cost the three
+// healthy members their quorum. A pending voter is promoted once a dead voter has been removed.
 func TestDeadContainersDoNotTakeTheQuorum(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -47,7 +47,8 @@ func TestDeadContainersDoNotTakeTheQuorum(t *testing.T) {
 	})
 }
 
-// waitingContainer returns a cluster of three founders and a container that waits for its vote, since founder 2 is down.
+// waitingContainer returns a cluster of three initial members and one pending voter, which is not
+// promoted because node 2 is down.
 func waitingContainer(t *testing.T, change func(*skiff.Options)) (c *clustertest.Cluster, i int) {
 	c = clustertest.New(t, 3, change)
 	c.Kill(2)
@@ -69,7 +70,8 @@ func TestNewcomerGetsItsVoteWhenAllAnswerAgain(t *testing.T) {
 	})
 }
 
-// A newcomer takes the place of a member that is well, while another one is down, as it could if it had a vote.
+// While one member is down, a healthy member can still be removed: the pending voter is promoted to
+// replace it.
 func TestNewcomerReplacesAMember(t *testing.T) {
 	t.Parallel()
 	for _, leaves := range []string{"the leader", "the follower"} {
@@ -90,7 +92,8 @@ func TestNewcomerReplacesAMember(t *testing.T) {
 	}
 }
 
-// A deployment that waits for three voters becomes ready with a newcomer.
+// With ReadyVoters = 3, a pending voter counts, so the cluster becomes ready while one member is
+// down.
 func TestNewcomerCountsForReadyVoters(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// A node votes for a voter that was added while the node was away: the configuration in the
-// candidate's log counts (Ongaro's thesis, section 4.1). Otherwise four members, of which three are
-// up, could stay without a leader.
+// A node votes for a voter that was added while the node was unreachable, because the configuration
+// in the candidate's log applies (Ongaro's thesis, section 4.1). Otherwise a cluster with three of
+// four members up could stay without a leader.
 func TestReturningMemberVotesForNewVoter(t *testing.T) {
 	t.Parallel()
 	for name, before := range map[string]func(c *clustertest.Cluster, leader, added int){
@@ -36,7 +36,7 @@ func TestReturningMemberVotesForNewVoter(t *testing.T) {
 				c.Net.Partition(c.Addrs, []string{c.Addrs[leader], c.Addrs[behind], c.Addrs[added]})
 				c.Join(leader, added)
 
-				// The new voter gets more log entries than the others, so that only it can be
+				// The new voter gets more log entries than the other nodes, so that only it can be
 				// elected.
 				c.Net.Cut(c.Addrs[leader], c.Addrs[behind])
 				last := c.Node(behind).Stats().LastIndex
@@ -53,15 +53,16 @@ func TestReturningMemberVotesForNewVoter(t *testing.T) {
 	}
 }
 
-// A node joins while others write, and a moment later another one loses its disk and a line is cut. When all is
-// well again, three of four members have all their data, and elect a leader. The new one has to vote for that.
+// A node joins under write load. Immediately afterwards another node loses its disk, and a link is
+// cut. After the link heals, three of four members have their data and must elect a leader, which
+// needs the new voter's vote.
 func TestNewVoterCanVoteAtOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	for i := range 10 {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := skifftest.New(t, 3)
-			c.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond}) // so that much is on its way
+			c.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond}) // so that many entries are in flight
 			c.WaitReady()
 			ctx, cancel := context.WithCancel(t.Context())
 			var writing sync.WaitGroup

@@ -13,7 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// A member that accepts the request and never replies does not block the others' answers.
+// Peers returns the status of the other members even if one member accepts the request and never
+// replies.
 func TestPeersWithSilentMember(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -21,7 +22,7 @@ func TestPeersWithSilentMember(t *testing.T) {
 		defer cancel()
 		addrs := []string{"/ip4/10.0.0.1/tcp/9490", "/ip4/10.0.0.2/tcp/9490"}
 		network := memnet.New()
-		var isSilent atomic.Bool // a founder has to answer
+		var isSilent atomic.Bool // false at first: the node must respond to bootstrap
 		silent := clustertest.WithNodeHandler(ctx, func(serve wire.Handler) wire.Handler {
 			return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
 				if method == protocol.MethodStatus && isSilent.Load() {

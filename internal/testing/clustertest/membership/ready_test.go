@@ -12,9 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Nodes are restarted one after the other. The first one was away while much was written, and the
-// next one stops when the first one is ready. A write that begins then does not wait until the first one
-// has caught up.
+// In a rolling restart, the first node has missed many writes, and the next node stops as soon as
+// the first is ready. A write at that moment must not stall while the first node catches up.
 func TestNextNodeStopsWhenOneIsReady(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -35,7 +34,7 @@ func TestNextNodeStopsWhenOneIsReady(t *testing.T) {
 						next, stays = stays, i
 					}
 				}
-				c.Truncate(next, stays) // what the first one lacks is only in the state
+				c.Truncate(next, stays) // the first node now needs a snapshot transfer
 				c.Start(first)
 				if err := c.Node(first).WaitReady(clustertest.Context(t)); err != nil {
 					t.Fatal(err)
@@ -54,8 +53,9 @@ func TestNextNodeStopsWhenOneIsReady(t *testing.T) {
 	}
 }
 
-// A node that has to catch up says how far it is. A service that waits for less time than that can use the
-// database, and does not begin again at each start.
+// A node that is catching up reports its progress. If the context of WaitReady expires first,
+// WaitReady returns nil and the database is usable. A service with a short startup timeout
+// therefore does not restart the catch-up at every start.
 func TestNodeCatchesUp(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -88,7 +88,7 @@ func TestNodeCatchesUp(t *testing.T) {
 	})
 }
 
-// A cluster under load does not keep a node from being ready.
+// A restarted node becomes ready even while the cluster is under load.
 func TestNodeIsReadyUnderLoad(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -105,7 +105,8 @@ func TestNodeIsReadyUnderLoad(t *testing.T) {
 	})
 }
 
-// A node that joins is ready when it has its vote. The context of a node without quorum ends with an error.
+// A joining node is ready once it is a voter. Without a quorum, WaitReady returns ErrNoLeader when
+// its context expires.
 func TestJoiningNodeIsReadyWithItsVote(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -11,7 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// All members move to other addresses at once, then swap them, and then return to the first ones.
+// All members move to new addresses at once, then rotate those addresses, and then return to their
+// original addresses.
 func TestRelocate(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -21,7 +22,7 @@ func TestRelocate(t *testing.T) {
 				t.Parallel()
 				clustertest.Bubble(t, func(t *testing.T) {
 					c := clustertest.New(t, 3, func(o *skiff.Options) { o.LogStore = store; o.TrailingLogs = 4 })
-					c.WipeAndReturn(2) // so that the log has an admission with its address
+					c.WipeAndReturn(2) // so that the log contains an admission for its address
 					first := slices.Clone(c.Addrs)
 					value := c.Put(0, "k")
 					for round, next := range [][]string{
@@ -54,8 +55,8 @@ func TestRelocate(t *testing.T) {
 	}
 }
 
-// A node whose directory was not relocated cannot connect to the others, whichever addresses they
-// have.
+// A node whose directory was not relocated cannot connect to the relocated nodes, regardless of
+// their addresses.
 func TestRelocateWithoutOneMember(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

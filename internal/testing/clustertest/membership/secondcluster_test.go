@@ -29,9 +29,9 @@ func othersThan(addr string) []string {
 	return slices.DeleteFunc(slices.Clone(threeAddrs), func(a string) bool { return a == addr })
 }
 
-// A power loss may remove the cluster's id from a node's state, because it was not synced yet. The
-// node still reports that the cluster exists. Otherwise a node that has lost its disk could
-// bootstrap a new cluster with this one.
+// A power loss may remove the unsynced cluster ID from a node's state store. The node must still
+// report that the cluster exists. Otherwise it could bootstrap a new cluster together with a node
+// that has lost its disk.
 func TestPowerLossAfterJoinKeepsClusterID(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -80,8 +80,8 @@ func TestPowerLossAfterJoinKeepsClusterID(t *testing.T) {
 	})
 }
 
-// A node without a log asks its peers repeatedly. Once one has reported an existing cluster, the
-// node does not bootstrap one, although later replies know of none.
+// A node without a Raft log polls its peers. Once a peer has reported an existing cluster, the node
+// does not bootstrap, even if later replies report no cluster.
 func TestEstablishedClusterIsRemembered(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -117,7 +117,8 @@ func TestEstablishedClusterIsRemembered(t *testing.T) {
 }
 
 // A node with data asks its peers whether they are in another cluster. A peer that was about to
-// bootstrap one, because the node with data had not replied, then does not.
+// bootstrap, because the node with data had not replied, takes that request as evidence of an
+// existing cluster and does not bootstrap.
 func TestNodeDoesNotBootstrapSecondCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

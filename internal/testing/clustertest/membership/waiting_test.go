@@ -53,7 +53,8 @@ func TestWaitingForNamesNodes(t *testing.T) {
 	})
 }
 
-// A node keeps asking to join while the leader cannot connect to it, and says which side fails.
+// A node keeps asking to join while the leader cannot connect to it, and reports which direction
+// fails.
 func TestJoinRetriesUntilTheLeaderCanConnect(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

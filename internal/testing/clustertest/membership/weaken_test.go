@@ -13,7 +13,7 @@ import (
 // forever is longer than any test.
 const forever = time.Hour
 
-// A weakened node leaves the election to another one, and votes for it.
+// A weakened node does not campaign, but votes for other candidates.
 func TestWeakened(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -48,12 +48,13 @@ func TestWeakened(t *testing.T) {
 	})
 }
 
-// All followers are weakened, and the leader dies. One of them is elected, but not before four election
-// timeouts have passed, unless its weakness has ended. The weakness of the other one ends then.
+// All followers are weakened, and the leader dies. A follower is elected only after four election
+// timeouts, unless its weakening expires or is canceled first. The election clears the other
+// follower's weakening.
 func TestAllFollowersWeakened(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		d            time.Duration // of the weakness
+		d            time.Duration // duration passed to Weaken
 		ended, early bool
 	}{
 		"they stay weakened":  {d: forever},
@@ -95,7 +96,7 @@ func TestAllFollowersWeakened(t *testing.T) {
 	}
 }
 
-// slowElections makes a weakened node wait for much longer than another one needs to be elected.
+// slowElections makes a weakened node wait much longer than a normal node needs to be elected.
 func slowElections(o *skiff.Options) { o.ElectionTimeout = 8 * o.HeartbeatTimeout }
 
 // waitForState waits until a node is in a state.
@@ -115,7 +116,7 @@ func waitForState(t *testing.T, n *skiff.Node, want skiff.State) {
 	}
 }
 
-// A leader transfers its leadership first, and is not elected again.
+// Weakening the leader first transfers its leadership, and the node is not elected again.
 func TestWeakenedLeader(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -177,9 +178,9 @@ func TestWeakenedNodeIsNotElected(t *testing.T) {
 				if err := give(c, leader); err != nil {
 					t.Fatal(err)
 				}
-				// A new leader ends the weakening of all nodes.
+				// A new leader clears the weakening of all nodes.
 				got := clustertest.NextOf[skiff.NewLeader](t, leaders)
-				for got.Leader == c.Addrs[leader] { // it was elected again, on a busy machine
+				for got.Leader == c.Addrs[leader] { // the old leader was re-elected, on a busy machine
 					got = clustertest.NextOf[skiff.NewLeader](t, leaders)
 				}
 				if got.Leader != c.Addrs[strong] {

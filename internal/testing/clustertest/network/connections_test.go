@@ -43,8 +43,8 @@ func TestSilentConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-// watch subscribes to a node's connection events about a peer. The returned function returns those
-// so far.
+// watch subscribes to a node's connection events about a peer. The returned function returns the
+// events since its last call.
 func watch(c *clustertest.Inspected, node, peer int) (told func() []skiff.Event) {
 	s := c.Nodes[node].Subscribe(10000, skiff.KindConnected, skiff.KindDisconnected, skiff.KindReconnecting, skiff.KindPeerFailed)
 	c.T.Cleanup(s.Close)
@@ -78,7 +78,7 @@ func peerOf(e skiff.Event) string {
 }
 
 // The leader emits events when it loses a follower, for each attempt to reconnect, and when either
-// side has reconnected. The second loss gives the same events.
+// side has reconnected. A second outage causes the same events.
 func TestConnectionEvents(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Led(t, nil)
@@ -150,9 +150,10 @@ func TestLatencyEvent(t *testing.T) {
 	})
 }
 
-// Connections between followers that were used for an election are closed when idle, and opened again when needed. Neither is
-// reported as a failure. Those of followers to the leader, by which they forward writes, stay open: the leader asks every few seconds
-// whether others can connect to it.
+// Connections between followers, which elections use, are closed when idle and reopened on demand.
+// Neither is reported as a failure. A follower's connection to the leader, over which it forwards
+// writes, stays open, because the leader asks every few seconds whether the followers can connect
+// to it.
 func TestIdleConnectionsReconnect(t *testing.T) {
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -198,9 +199,8 @@ func TestIdleConnectionsReconnect(t *testing.T) {
 	})
 }
 
-// One of three nodes is unreachable, so that dials to it time out. The other two serve requests as
-// fast as before, also while many requests wait for that node, and the number of goroutines does
-// not grow.
+// One of three nodes is unreachable, so dials to it time out. The other two serve requests as fast
+// as before, even while many requests wait for that node. The number of goroutines does not grow.
 func TestUnreachablePeerDoesNotSlowOthers(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {

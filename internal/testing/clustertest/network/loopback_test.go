@@ -13,7 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// etcHosts is a network in which names lead where /etc/hosts says.
+// etcHosts is a transport whose listeners report a fixed IP, as if /etc/hosts mapped the host name
+// to it.
 type etcHosts struct {
 	*memnet.Host
 	ip string
@@ -31,8 +32,9 @@ func (h etcHosts) Listen(ctx context.Context, a multiaddr.Multiaddr) (net.Listen
 	return namedListener{l, &net.TCPAddr{IP: net.ParseIP(h.ip), Port: 9490}}, err
 }
 
-// Debian and Ubuntu have the machine's own name as 127.0.1.1 in /etc/hosts. A node that listens there waits for ever for the
-// others, and they for it.
+// Debian and Ubuntu map the machine's own name to 127.0.1.1 in /etc/hosts. A node that listens
+// there is unreachable for its peers, and the cluster would wait forever. The node warns about
+// that.
 func TestWarningOfNameOnLoopback(t *testing.T) {
 	t.Parallel()
 	const db1, db2 = "db-1.example:9490", "db-2.example:9490"
@@ -68,7 +70,7 @@ func TestWarningOfNameOnLoopback(t *testing.T) {
 					clustertest.NoErr(t, n.Start(t.Context()))
 					ctx, cancel := context.WithCancel(t.Context())
 					cancel()
-					_ = n.Stop(ctx) // there may be nobody to leave it to
+					_ = n.Stop(ctx) // ctx is canceled: there may be no peer to take over
 					warned := false
 					for e := range events.C {
 						w, _ := e.(skiff.Warning)

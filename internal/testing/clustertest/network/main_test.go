@@ -1,4 +1,5 @@
-// Package network tests nodes on the real network: addresses, ports, and transports of programs.
+// Package network tests connections between nodes: addresses, ports, firewalls and custom
+// transports. Some tests use the real network.
 package network_test
 
 import (

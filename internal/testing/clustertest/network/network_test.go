@@ -99,7 +99,7 @@ func TestListenOnSeveralAddresses(t *testing.T) {
 		o.Transport = nil
 		o.Listen = []string{fmt.Sprintf("0.0.0.0:%d", port), fmt.Sprintf("[::]:%d", port), "/unix" + socket}
 	}
-	for range 2 { // Stop closes all of them
+	for range 2 { // Stop closes all listeners
 		c.Start(0)
 		c.WaitReady()
 		for _, a := range []string{c.Addrs[0], fmt.Sprintf("[::1]:%d", port), "/unix" + socket} {
@@ -145,8 +145,8 @@ func TestPortInUse(t *testing.T) {
 	}
 }
 
-// A cluster works with TLS on all connections, including snapshot transfers, and refuses peers
-// without a certificate.
+// A cluster works with a custom TLS transport on all connections, including snapshot transfers, and
+// refuses clients without a trusted certificate.
 func TestClusterOverTLS(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -204,13 +204,13 @@ func TestClusterOverTLS(t *testing.T) {
 	}
 }
 
-// tlsTransport is a transport of a program, with TLS that requires certificates on both sides.
+// tlsTransport is a custom transport with mTLS.
 type tlsTransport struct {
 	sockets.Transport
 	config *tls.Config
 }
 
-// newTLSTransport returns a transport with a certificate of a new authority, which trusts no other.
+// newTLSTransport returns a transport with a certificate from a new CA. It trusts only that CA.
 func newTLSTransport(t *testing.T) tlsTransport {
 	t.Helper()
 	const name = "skiff.example"

@@ -12,7 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A firewall lets nobody in to the leader, which reaches the others. It gives way, so that the others can write.
+// A firewall blocks incoming connections to the leader, which can still dial its followers. The
+// leader gives up leadership, so that the other nodes can write.
 func TestUnreachedLeaderGivesWay(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{3, 5} {
@@ -43,7 +44,8 @@ func TestUnreachedLeaderGivesWay(t *testing.T) {
 	}
 }
 
-// Before the leader gives way, it admits a voter that has lost its disk and cannot ask for that. The next leader needs its vote.
+// Before a firewalled leader steps down, it readmits a wiped voter that cannot connect to ask for
+// admission. The next leader needs that voter's vote.
 func TestUnreachedLeaderAdmitsLostVoter(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -61,7 +63,7 @@ func TestUnreachedLeaderAdmitsLostVoter(t *testing.T) {
 	})
 }
 
-// The leader behind the firewall stays if none of the others could lead without it.
+// A firewalled leader stays if the other nodes could not elect a leader without it.
 func TestUnreachedLeaderStaysWithoutSuccessor(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -81,8 +83,9 @@ func TestUnreachedLeaderStaysWithoutSuccessor(t *testing.T) {
 	})
 }
 
-// At a first start, nobody can connect to one of the nodes. The others can soon write, whichever node was elected first, and do not
-// take it for a node of another cluster.
+// At the first start, a firewall blocks incoming connections to one node. The other nodes can soon
+// write, regardless of which node was elected first. They do not mistake the firewalled node for a
+// member of another cluster.
 func TestFirstStartWithUnreachedNode(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -122,7 +125,8 @@ func TestFirstStartWithUnreachedNode(t *testing.T) {
 	}
 }
 
-// Nobody can connect to a node that comes to its cluster for the first time. The others say that.
+// A firewall blocks incoming connections to an initial member that starts late. The other nodes
+// emit exactly one warning about it.
 func TestWarningOfMemberBehindFirewall(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

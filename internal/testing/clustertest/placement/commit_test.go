@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// WantEverywhere fails the test unless each of the members has the value in its own state.
+// wantAt fails the test unless each of the members has the value in its local state store.
 func wantAt(t *testing.T, c *skifftest.Cluster, key, value string, members ...int) {
 	t.Helper()
 	for _, i := range members {
@@ -27,7 +27,7 @@ func wantAt(t *testing.T, c *skifftest.Cluster, key, value string, members ...in
 	}
 }
 
-// missing returns the numbers of the members that an error names.
+// missing returns the numbers of the members that a CommitError lists as missing.
 func missing(t *testing.T, c *skifftest.Cluster, err error) (numbers []int) {
 	t.Helper()
 	e, named := errors.AsType[*skiff.CommitError](err)
@@ -82,10 +82,12 @@ func TestCommitLevels(t *testing.T) {
 	})
 }
 
-// patience bounds writes that cannot get everywhere. A client needs up to 2 s, its RPCTimeout, to leave a node that stands still.
+// commitTimeout is the timeout for writes that cannot reach their commit level. A client needs up
+// to 2 s, its RPCTimeout, to fail over from a paused node.
 const patience = 3 * time.Second
 
-// A write that has to be in two regions waits for the one without a majority, and is refused while that is away.
+// A write that must reach two regions waits for the minority region, and fails with
+// ErrNotEverywhere while that region is unresponsive.
 func TestCommitRegions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -123,8 +125,8 @@ func TestCommitRegions(t *testing.T) {
 	})
 }
 
-// A write that needs a member that is known to be away is refused. One that does not get everywhere in time is
-// applied, with all that this implies.
+// A write whose commit level needs a member that is known to be down is refused. A write that does
+// not reach its commit level in time fails with ErrNotEverywhere, but is applied.
 func TestNotEverywhere(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -134,7 +136,7 @@ func TestNotEverywhere(t *testing.T) {
 		away := (leader + 1) % 5
 		for name, db := range map[string]*skiff.DB{"client": c.Client(), "follower": c.DB((leader + 2) % 5), "leader": c.DB(leader)} {
 			everywhere := db.WithCommit(skiff.CommitAll)
-			for i := range 5 { // so there are connections between all
+			for i := range 5 { // opens connections between all nodes
 				if err := c.DB(i).WithCommit(skiff.CommitAll).Put([]byte(name), nil, nil); err != nil {
 					t.Fatal(err)
 				}
@@ -159,14 +161,15 @@ func TestNotEverywhere(t *testing.T) {
 			if version, err := db.Resolve(t.Context(), e.Token); err != nil || version != written {
 				t.Errorf("%s: resolved to %d, %v; want %d", name, version, err, written)
 			}
-			// Under its token the same write is not applied again, but waits until it is everywhere.
+			// Repeated with its token, the write is not applied again, but waits until it reaches
+			// the commit level.
 			c.Resume(away)
 			if version, err := everywhere.WriteIf(t.Context(), new(leveldb.Batch), skiff.WithToken(e.Token)); err != nil || version != written {
 				t.Errorf("%s: repeated: %d, %v; want %d", name, version, err, written)
 			}
 			wantAt(t, c, string(key), "v", away)
 
-			// Update does not run again.
+			// Update does not retry after ErrNotEverywhere.
 			c.Pause(away)
 			runs := 0
 			ctx, cancel = context.WithTimeout(t.Context(), patience)
@@ -196,7 +199,8 @@ func TestNotEverywhere(t *testing.T) {
 	})
 }
 
-// A write that was applied is repeated under its token while a voter is down. It may not be called "not applied".
+// An applied write is repeated with its token while a voter is down. The error must not be
+// ErrNotApplied.
 func TestRepeatedWhileAVoterIsDown(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -224,7 +228,8 @@ func TestRepeatedWhileAVoterIsDown(t *testing.T) {
 	})
 }
 
-// A write does not wait for a voter that was removed meanwhile, nor for a member that was none at its place in the log.
+// A write stops waiting for a voter that is removed, and does not wait for a node that joined after
+// the write's log index.
 func TestCommitAllWithRemovedVoter(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -253,7 +258,7 @@ func TestCommitAllWithRemovedVoter(t *testing.T) {
 	})
 }
 
-// However short the time is, the error names members.
+// ErrNotEverywhere names the missing members, no matter how short the timeout is.
 func TestNotEverywhereNamesMembers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 
 // Regression tests for the placement policy.
 
-// Two members that are left of three keep both votes, so that no acknowledged write is on one disk only. And members
-// that leave when they stop get their votes back in time for the next one to be stopped.
+// When two of three members remain, both stay voters, so that no acknowledged write is on only one
+// disk. Members with LeaveOnStop regain their votes before the next member is stopped.
 func TestFewMembersKeepTheirVotes(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -40,7 +40,7 @@ func TestFewMembersKeepTheirVotes(t *testing.T) {
 	})
 }
 
-// A standby dies in the moment in which it gets the vote of a lost member. Two of three voters are still a quorum.
+// A standby dies just as it replaces a lost voter. Two of the three voters are still a quorum.
 func TestStandbyDiesInExchange(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -64,8 +64,8 @@ func TestStandbyDiesInExchange(t *testing.T) {
 	})
 }
 
-// A voter moves to another address. That takes several changes of the membership, and the policy leaves the other
-// voters alone meanwhile.
+// A voter moves to another address, which takes several membership changes. The policy must not
+// change the other voters during the move.
 func TestPolicyIgnoresAMove(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -94,7 +94,8 @@ func TestPolicyIgnoresAMove(t *testing.T) {
 	})
 }
 
-// A voter with a slow disk is behind whenever there is load. It answers, so it is not lost.
+// A voter with a slow disk lags whenever there is load. It still responds, so the policy does not
+// replace it.
 func TestSlowVoterIsNotLost(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -121,7 +122,8 @@ func TestSlowVoterIsNotLost(t *testing.T) {
 	})
 }
 
-// Who waits until the plan is empty before he stops the next node never stops two at a time.
+// The placement plan is never empty while a voter is down. An operator who waits for an empty plan
+// before stopping the next node therefore never has two nodes down.
 func TestPlanIsNotEmptyWhileAVoterIsDown(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -139,7 +141,8 @@ func TestPlanIsNotEmptyWhileAVoterIsDown(t *testing.T) {
 	})
 }
 
-// Without a policy, a standby stays without a vote, also when it is restarted with the option with which it has joined.
+// After the policy is cleared, a standby stays a nonvoter, even if it is restarted with its
+// original Join option.
 func TestClearedPolicyKeepsVotes(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -163,7 +166,7 @@ func TestClearedPolicyKeepsVotes(t *testing.T) {
 	})
 }
 
-// A voter whose disk hangs still accepts heartbeats. A standby takes its place, while there are writes.
+// A voter with a hung disk still replies to heartbeats. Under write load, a standby replaces it.
 func TestVoterWithHungDiskIsReplaced(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -189,7 +192,8 @@ func TestVoterWithHungDiskIsReplaced(t *testing.T) {
 	})
 }
 
-// A read replica that joins and leaves all the time does not keep the policy from replacing a lost voter.
+// A read replica that repeatedly joins and leaves does not prevent the policy from replacing a lost
+// voter.
 func TestPolicyIgnoresReplicasThatComeAndGo(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -15,7 +15,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// placed waits until the leader has nothing to do by the policy, and returns the voters' zones. what is why.
+// placed waits until the placement plan has no pending change and is degraded or not, as requested.
+// It returns the voters' zones.
 func placed(t *testing.T, c *skifftest.Cluster, degraded bool) string {
 	t.Helper()
 	begun := time.Now()
@@ -53,8 +54,8 @@ func setPlacement(t *testing.T, c *skifftest.Cluster, p skiff.Placement) {
 	}
 }
 
-// A cluster of seven loses nodes and whole zones, and has five voters in three zones again each time, without
-// anybody's help.
+// A seven-node cluster loses single nodes and whole zones. Each time it returns to five voters in
+// three zones without an operator.
 func TestPlacementReplacesLostVoters(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -122,7 +123,7 @@ func TestPlacementPolicies(t *testing.T) {
 	})
 }
 
-// voters returns the numbers of the members that vote, as the leader has them.
+// voters returns the numbers of the voters, as reported by the leader.
 func voters(t *testing.T, c *skifftest.Cluster) (numbers []int) {
 	t.Helper()
 	peers, err := c.DB(c.WaitLeader()).Cluster().Peers(t.Context())
@@ -137,7 +138,7 @@ func voters(t *testing.T, c *skifftest.Cluster) (numbers []int) {
 	return numbers
 }
 
-// Neither a fast rolling restart nor a member that comes and goes changes the voters.
+// Neither a fast rolling restart nor a flapping member changes the voters.
 func TestPlacementIgnoresShortAbsences(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -165,7 +166,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 			absent(before[0], 9*time.Second)
 			time.Sleep(5 * time.Second)
 		}
-		// Neither does a standby that comes and goes get a vote.
+		// A flapping standby is not promoted either.
 		standby := slices.IndexFunc(c.Members(), func(i int) bool { return !slices.Contains(before, i) })
 		other := slices.IndexFunc(c.Members(), func(i int) bool { return !slices.Contains(before, i) && i != standby })
 		for i := range 10 {
@@ -183,7 +184,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 	})
 }
 
-// A node that joins becomes a standby, and steps in for a voter. A read replica never does.
+// A node that joins becomes a standby, and replaces a lost voter. A read replica never does.
 func TestStandbysAndReplicas(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -238,8 +239,8 @@ func mustKill(c *skifftest.Cluster, i int) int {
 	return i
 }
 
-// The leader returns to the preferred region when that has been well for a while, and the policy removes members
-// that stay away.
+// Leadership returns to the preferred region once that region has been healthy for a while. The
+// policy removes members that stay down.
 func TestPreferredRegion(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)

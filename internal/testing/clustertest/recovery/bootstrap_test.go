@@ -40,7 +40,8 @@ func TestCrashDuringBootstrap(t *testing.T) {
 	})
 }
 
-// If files of goleveldb are missing, the error is ErrCorrupt and says how to repair the node.
+// If state store files are missing, Start fails with ErrCorrupt and explains how to repair the
+// node.
 func TestMissingStateFilesAreCorruption(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

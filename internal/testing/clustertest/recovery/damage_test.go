@@ -274,15 +274,16 @@ func (s *specimen) copyOf(t *testing.T) *specimen {
 	return &specimen{t: t, change: s.change, c: c, dir: dir, content: s.content, report: s.report}
 }
 
-// clear reports whether an error names the damaged file and the repair.
+// isClearError reports whether an error is ErrCorrupt, names the damaged file, and includes the
+// repair advice.
 func clear(err error, file string) bool {
 	text := fmt.Sprint(err)
 	return errors.Is(err, skiff.ErrCorrupt) && strings.Contains(text, filepath.Base(file)) &&
 		strings.Contains(text, errs.RepairAdvice)
 }
 
-// A node with a flipped byte in its directory does not start, or it returns correct data or a clear
-// error, also after compactions.
+// A node with a flipped byte in its directory either refuses to start, or returns only correct data
+// and clear errors, even after compactions.
 func TestStartWithFlippedBytes(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -309,7 +310,8 @@ func TestStartWithFlippedBytes(t *testing.T) {
 	}
 }
 
-// The only member of a cluster serves although an entry before its snapshot is damaged: it does not need that entry.
+// The only member of a cluster serves even if a log entry before its snapshot is damaged, because
+// it does not need that entry.
 func TestOnlyMemberWithDamagedOldEntry(t *testing.T) {
 	t.Parallel()
 	s := newSpecimen(t, skiff.LogStoreBolt, true).copyOf(t)
@@ -388,8 +390,8 @@ func contentOf(it iterator.Iterator) (map[string]string, error) {
 	return content, it.Error()
 }
 
-// If a crash or damage has cut off the end of the journal, the node restores it from the log. If
-// the log does not have it, the error says so.
+// If a crash or damage has torn the tail of goleveldb's journal, the node replays the Raft log. If
+// the log no longer has those entries, Start fails with ErrCorrupt.
 func TestTruncatedJournal(t *testing.T) {
 	t.Parallel()
 	s := newSpecimen(t, skiff.LogStoreBolt, true)
@@ -448,8 +450,8 @@ func TestTruncatedJournal(t *testing.T) {
 	}, false)
 }
 
-// A table is damaged while the node runs. Readers get a clear error, in this process and in
-// clients, and the node fails when it has to write.
+// An SSTable is damaged while the node runs. Readers get a clear error, both in-process and through
+// a client, and the node fails at its next write.
 func TestDamagedTableOfRunningNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -508,7 +510,7 @@ func TestDamagedTableOfRunningNode(t *testing.T) {
 			isClear("compact", err)
 		}
 		err = nil
-		for ctx := clustertest.Context(t); err == nil && ctx.Err() == nil; { // goleveldb reports it after a moment
+		for ctx := clustertest.Context(t); err == nil && ctx.Err() == nil; { // goleveldb reports the damage asynchronously
 			err = n.DB().WithContext(ctx).Put([]byte("k"), nil, nil)
 			time.Sleep(time.Millisecond)
 		}
@@ -634,8 +636,8 @@ func TestCheckReportsAll(t *testing.T) {
 	})
 }
 
-// Check reports missing files. A directory of a node that was killed early in its first start has
-// no problem.
+// Check reports missing files. It reports no problem for a directory that looks as if the node was
+// killed early in its first start.
 func TestCheckIncomplete(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -647,8 +649,8 @@ func TestCheckIncomplete(t *testing.T) {
 			remove   string
 			problems bool
 		}{
-			{filepath.Join("raft", "stable.db"), true}, // it has the vote
-			{"raft", true}, // it has the entries after the snapshot
+			{filepath.Join("raft", "stable.db"), true}, // holds the vote
+			{"raft", true}, // holds the entries after the snapshot
 			{filepath.Join("state", "CURRENT"), true},
 			{"state", false},
 			{"LOCK", false},

@@ -21,8 +21,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// A node that cannot decode a log entry must not continue without it, because others have applied
-// it. It stops itself with an error, again after each restart, and keeps its data for a newer
+// A node that cannot decode a log entry must not skip it, because other nodes may have applied it.
+// The node stops itself with an error, also after each restart, and keeps its data for a newer
 // version.
 func TestUnknownCommandInTheLog(t *testing.T) {
 	t.Parallel()
@@ -73,7 +73,7 @@ func TestUnknownCommandInTheLog(t *testing.T) {
 					}
 					n = clustertest.StartNode(t, ctx, addr, o)
 				}
-				// The state has no later entry.
+				// The state store contains no later entry.
 				v, _, err := n.Machine.Store().Get(clustertest.Name("k"), nil)
 				if err != nil || string(v) != "v" {
 					t.Errorf("the state has %q, %v", v, err)
@@ -83,8 +83,8 @@ func TestUnknownCommandInTheLog(t *testing.T) {
 	}
 }
 
-// A node that cannot store its vote does not send it, and stops itself; raft alone would panic.
-// When the disk works again, it can be restarted.
+// A node that cannot persist its vote does not send it, and stops itself; raft alone would panic.
+// The node can be restarted once its disk works again.
 func TestVoteCannotBeStored(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -23,7 +23,7 @@ type smallDisk struct {
 	path string
 }
 
-// newSmallDisk must run as root.
+// newSmallDisk mounts a tmpfs. It skips the test unless it runs as root.
 func newSmallDisk(t *testing.T, mebibytes int) smallDisk {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -63,7 +63,7 @@ func (d smallDisk) free() {
 
 func (d smallDisk) filler() string { return filepath.Join(d.path, "filler") }
 
-// The stores for raft return ENOSPC for everything that does not fit, and still work afterwards.
+// The Raft stores return ENOSPC for everything that does not fit, and still work afterwards.
 func TestStoresOnFullDisk(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -73,7 +73,7 @@ func TestStoresOnFullDisk(t *testing.T) {
 		what string
 	}{
 		{skiff.LogStoreBolt, 8, 0, "an entry"},
-		{skiff.LogStoreWAL, 70, 0, "an entry"}, // the first segment has 64 MiB from the start
+		{skiff.LogStoreWAL, 70, 0, "an entry"}, // the first segment is preallocated with 64 MiB
 		{skiff.LogStoreWAL, 70, 3 << 19, "the next segment"},
 	} {
 		t.Run(fmt.Sprintf("%s, %s", test.kind, test.what), func(t *testing.T) {

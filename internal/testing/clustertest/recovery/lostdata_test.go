@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// If a majority has lost its disks, no node can readmit them. All report that, and a way to
-// recover, which works.
+// If a majority has lost its disks, no node can readmit them. All nodes report that and advise a
+// recovery procedure, which works.
 func TestMajorityLostItsDisks(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -49,9 +49,9 @@ func TestMajorityLostItsDisks(t *testing.T) {
 	})
 }
 
-// Two of three nodes lose their disks, and found a cluster before the third one has started. The
-// third one has missed writes that they had acknowledged. It must not become the leader with their
-// votes.
+// Two of three nodes lose their disks, and bootstrap a cluster before the third node has started.
+// The third node has missed writes that they had acknowledged. It must not become the leader with
+// their votes.
 func TestNewFoundersDoNotElectOldMember(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)

@@ -19,8 +19,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// written returns the options of a node that was stopped gracefully. Its state has a marker, and
-// needs no log entry.
+// written creates a node with some data, stops it gracefully, and returns its options. Its state
+// store has a snapshot marker, and needs no log entry.
 func written(t *testing.T, store skiff.LogStore) skiff.Options {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -51,8 +51,8 @@ func TestMissingVoteIsCorruption(t *testing.T) {
 	})
 }
 
-// bbolt maps its files into memory and does not verify them. A damaged page must be an error of
-// Start, and not a panic.
+// bbolt maps its files into memory without verifying them. A damaged page must make Start return an
+// error rather than panic.
 func TestDamagedPagesDoNotPanic(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -99,8 +99,7 @@ func TestDamagedPagesDoNotPanic(t *testing.T) {
 	}
 }
 
-// wantCorrupt checks that an error is ErrCorrupt, names the damage, and says how to repair the
-// node.
+// wantCorrupt checks that an error is ErrCorrupt, contains what, and includes the repair advice.
 func wantCorrupt(t *testing.T, err error, what string) {
 	t.Helper()
 	if !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), errs.RepairAdvice) {

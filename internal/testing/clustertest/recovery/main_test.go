@@ -1,4 +1,4 @@
-// Package recovery tests lost, damaged and older data directories.
+// Package recovery tests lost, damaged, full and rolled-back data directories.
 package recovery_test
 
 import (

@@ -19,7 +19,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// fillDisks leaves so many bytes on each disk, and lets the leader notice.
+// fillDisks makes each disk report this many free bytes, and waits until the leader has noticed.
 func fillDisks(c *skifftest.Cluster, free int64) {
 	for _, i := range c.Members() {
 		c.SetDiskFree(i, free)
@@ -36,7 +36,8 @@ func wantNoSpace(t *testing.T, err error) {
 	}
 }
 
-// On full disks everything goes on that adds no data, through each kind of handle.
+// On nearly full disks, every operation that adds no data keeps working, through each kind of
+// handle.
 func TestFullDisksMakeTheClusterReadOnly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -84,7 +85,8 @@ func TestFullDisksMakeTheClusterReadOnly(t *testing.T) {
 	})
 }
 
-// Group commit puts deletions into one command with writes that are refused.
+// Deletions succeed on nearly full disks, even when group commit batches them with puts that are
+// refused.
 func TestDeletionsPassAmongRefusedPuts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -155,7 +157,8 @@ func TestDiskReserveOption(t *testing.T) {
 	}
 }
 
-// Near zero, even a deletion could fill a disk and stop its node. Requests wait, and then say why.
+// With almost no free space, even a deletion could fill a disk and stop its node. All writes then
+// wait for space, and eventually fail with ErrNoSpace.
 func TestNearZeroEveryWriteIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -177,7 +180,8 @@ func TestNearZeroEveryWriteIsRefused(t *testing.T) {
 	})
 }
 
-// Below its reserve a node truncates its log, but keeps what a reachable member lacks.
+// Below its disk reserve a node truncates its Raft log, but keeps the entries that a reachable
+// member lacks.
 func TestFullDiskTruncatesTheLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -26,8 +26,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// Acknowledged writes survive restarts during writes, of one node after the other and of all at
-// once.
+// Acknowledged writes survive restarts under write load, both rolling and of all nodes at once.
 func TestRestartKeepsAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	for _, mode := range clustertest.StoreModes[:2] {
@@ -184,7 +183,7 @@ func startNode(t *testing.T, c *clustertest.Cluster, addr string, o skiff.Option
 	return err
 }
 
-// identityOfFormat returns the skiff.json of another version.
+// identityOfFormat returns a skiff.json with the given format version.
 func identityOfFormat(t *testing.T, format int) []byte {
 	identity := fmt.Appendf(nil, `{"format":%d,"something":"new"}`, format)
 	data, err := json.Marshal(map[string]any{
@@ -197,7 +196,7 @@ func identityOfFormat(t *testing.T, format int) []byte {
 	return data
 }
 
-// stuckTransport is a transport whose Listen blocks until the test continues it.
+// stuckTransport is a transport whose Listen blocks until the test releases it.
 type stuckTransport struct {
 	skiff.Transport
 	listening chan struct{} // closed when Listen is called
@@ -253,7 +252,7 @@ func TestFailedStartLeavesNothingOpen(t *testing.T) {
 					t.Fatal(err)
 				}
 
-				// The context ends before the start, and after the node has begun to listen.
+				// The context is canceled before Start, and then again while Start is in Listen.
 				ended, cancel := context.WithCancel(context.Background())
 				cancel()
 				if err := c.NewNode(0).Start(ended); !errors.Is(err, context.Canceled) {
@@ -371,8 +370,8 @@ func (m messages) of(text string) (n int) {
 	return n
 }
 
-// A leader transfers its leadership when it stops: the next one is elected in the next term,
-// without an election timeout. After a kill, the others need the timeout.
+// A stopping leader transfers its leadership, so the new leader is elected in the next term without
+// an election timeout. After a kill, the followers must wait for the timeout.
 func TestStopTransfersLeadership(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -418,8 +417,7 @@ func (f countingFilter) NewGenerator() filter.FilterGenerator {
 	return f.Filter.NewGenerator()
 }
 
-// StateOptions are used for the state, also after a restart and for a state from a snapshot
-// transfer.
+// StateOptions apply to the state store, also after a restart and after a snapshot transfer.
 func TestStateOptionsAreUsed(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -20,8 +20,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Two of three nodes are lost. The third one is recovered, with all acknowledged writes that it
-// had. If the others return, they stay separate.
+// Two of three nodes are lost. The third node is recovered, with all acknowledged writes that it
+// had. If the old members return, they stay a separate cluster.
 func TestRecover(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -61,7 +61,7 @@ func TestRecover(t *testing.T) {
 					t.Errorf("applied is %d, and the old cluster ended at %d", applied, report.LastIndex)
 				}
 
-				// One old member has no quorum. Two are the old cluster.
+				// One old member has no quorum. Two old members form the old cluster.
 				c.Start(1)
 				refused()
 				c.WantOnly("key19", values["key19"], []int{0}, nil)
@@ -88,7 +88,8 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// A directory that was made for the address of a member takes no writes while the cluster of that member runs.
+// A directory that was restored or recovered for a member's address accepts no writes while that
+// member's cluster is running.
 func TestRestoreBesideRunningCluster(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -106,13 +107,13 @@ func TestRestoreBesideRunningCluster(t *testing.T) {
 				c := clustertest.New(t, 3, nil)
 				value := c.Put(0, "k")
 				c.WantEverywhere("k", value)
-				c.ChangeNode = func(_ int, o *skiff.Options) { o.Peers = nil } // as 'skiff restore' prints; with them, it does not start
+				c.ChangeNode = func(_ int, o *skiff.Options) { o.Peers = nil } // as 'skiff restore' advises; with Peers, Start would fail
 				var file bytes.Buffer
 				_, err := c.Node(0).DB().Cluster().Backup(clustertest.Context(t), &file)
 				clustertest.NoErr(t, err)
 				c.Stop(2)
 				remake(c, file.Bytes())
-				time.Sleep(time.Minute) // the others still call often enough
+				time.Sleep(time.Minute) // the other nodes must still dial often enough
 
 				refused := func() {
 					t.Helper()
@@ -133,7 +134,7 @@ func TestRestoreBesideRunningCluster(t *testing.T) {
 				c.Start(2)
 				refused()
 				leader := c.LeaderAmong(0, 1)
-				c.Stop(leader) // there is no leader for a moment
+				c.Stop(leader) // the cluster is briefly without a leader
 				time.Sleep(time.Second)
 				c.Start(leader)
 				refused()
@@ -148,7 +149,8 @@ func TestRestoreBesideRunningCluster(t *testing.T) {
 	}
 }
 
-// The wait for calls of the old cluster is short, and happens once. A node that has served goes on when the old members return.
+// A recovered node waits briefly for the old cluster to contact it, and only at its first start.
+// Once it has served, it keeps serving when the old members return.
 func TestRecoveredNodeServesAlone(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -177,8 +179,8 @@ func TestRecoveredNodeServesAlone(t *testing.T) {
 	})
 }
 
-// The other nodes join the recovered cluster with empty directories, by Peers or by Join. It then
-// works like the old one.
+// The other nodes join the recovered cluster with empty directories, by Join or AwaitJoin. The
+// cluster then works like the old cluster.
 func TestJoinRecoveredCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -197,7 +199,7 @@ func TestJoinRecoveredCluster(t *testing.T) {
 		c.Joiners[2] = clustertest.Standby
 		c.Start(2)
 		c.Join(0, 2)
-		c.Join(0, 1) // waits until the node has its vote
+		c.Join(0, 1) // waits until the node is a voter
 		c.WantMembers([]int{0, 1, 2}, nil)
 		c.WantEverywhere("k", value)
 		c.Kill(0)
@@ -208,8 +210,8 @@ func TestJoinRecoveredCluster(t *testing.T) {
 	})
 }
 
-// Entries that only the old leader had in its log, without a majority, are applied and reported.
-// Entries that the others acknowledged without it are lost.
+// Recovering the old leader applies and reports the uncommitted entries that only it had. Entries
+// that the other nodes committed without it are lost.
 func TestRecoverReportsMissingData(t *testing.T) {
 	t.Parallel()
 	for _, mode := range clustertest.StoreModes[:2] {
@@ -218,7 +220,7 @@ func TestRecoverReportsMissingData(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.New(t, 3, func(o *skiff.Options) {
 					mode.Change(o)
-					o.HeartbeatTimeout = time.Second // prevents elections meanwhile
+					o.HeartbeatTimeout = time.Second // prevents unwanted elections
 				})
 				leader := c.Leader()
 				value := c.Put(leader, "k")
@@ -230,7 +232,7 @@ func TestRecoverReportsMissingData(t *testing.T) {
 					close(alone)
 				})
 				c.Net.OnWrite(func(from, _ string, size int) {
-					if from == c.Addrs[leader] && size > len(large)/2 { // the entry is in the leader's log by now
+					if from == c.Addrs[leader] && size > len(large)/2 { // the entry is already in the leader's log
 						cut()
 					}
 				})
@@ -248,7 +250,7 @@ func TestRecoverReportsMissingData(t *testing.T) {
 				}
 				c.Net.Heal()
 
-				// Check shows before the recovery which node has more of the acknowledged writes.
+				// Before the recovery, Check shows which node has more of the acknowledged writes.
 				mine, theirs := c.Check(leader), c.Check(others[0])
 				if mine.LogLastTerm >= theirs.LogLastTerm || mine.LogLastTerm == 0 {
 					t.Errorf("the log of the old leader ends with term %d, that of another with %d", mine.LogLastTerm, theirs.LogLastTerm)
@@ -269,8 +271,8 @@ func TestRecoverReportsMissingData(t *testing.T) {
 	}
 }
 
-// A node that was readmitted after the loss of its disk can be recovered like any other. The entry
-// that admitted it, which its log may not have reached, has no meaning in the new cluster.
+// A node that was readmitted after losing its disk can be recovered like any other node. Recover
+// drops the index of the admission entry, which has no meaning in the new cluster.
 func TestRecoverAReadmittedNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -378,8 +380,8 @@ func filesIn(t *testing.T, dir string) (files []string) {
 	return files
 }
 
-// A directory is recovered twice, while an old member that lists the node still runs. The node must
-// not take that for another cluster to which it belongs.
+// A directory is recovered repeatedly while an old member that lists the node is still running. The
+// node must not mistake that member for another cluster to which it belongs.
 func TestRecoverTwice(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A member finds damage in its log while it runs. It stops itself with an error that describes the
-// repair, and the others continue. After the repair it is a full member again.
+// A running member finds damage in its Raft log. It stops itself with an error that explains the
+// repair, and the other nodes continue. After the repair it is a full member again.
 func TestRepairOfDamagedLog(t *testing.T) {
 	t.Parallel()
 	for _, mode := range clustertest.StoreModes[:2] {

@@ -14,7 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// copyDir replaces a directory by a copy of another one.
+// copyDir replaces the directory to with a copy of the directory from.
 func copyDir(t *testing.T, to, from string) {
 	t.Helper()
 	if err := os.RemoveAll(to); err != nil {
@@ -25,9 +25,9 @@ func copyDir(t *testing.T, to, from string) {
 	}
 }
 
-// A majority continues without entries that a node has applied: one member restarts with an older
-// copy of its directory, and the other one was down. When the leader replaces these entries on the
-// node, the node stops.
+// A majority continues without entries that node 0 has applied, because one member was rolled back
+// and the other was down. Node 0 stops with ErrDiverged when the new leader tries to replace those
+// entries.
 func TestAppliedEntriesAreNeverDropped(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -81,7 +81,7 @@ func TestAppliedEntriesAreNeverDropped(t *testing.T) {
 					t.Errorf("after a restart, node 0 has stopped with %v", err)
 				}
 
-				// The repair that the error describes.
+				// Follow the advice in the error.
 				c.Stop(0)
 				if err := os.RemoveAll(c.DirOf(0)); err != nil {
 					t.Fatal(err)
@@ -94,9 +94,9 @@ func TestAppliedEntriesAreNeverDropped(t *testing.T) {
 	}
 }
 
-// There were two leaders in one term, because a member with an older copy had forgotten the first
-// one. They have stored different entries at the same index. A node with an entry of the first one
-// notices that even without reads and writes, and also if the two logs have different lengths.
+// One term has had two leaders, because a rolled-back member forgot the first leader. They stored
+// different entries at the same index. A node with the first leader's entry detects that even
+// without reads or writes, and even if the logs differ in length.
 func TestIdleNodeDetectsDivergence(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -123,7 +123,7 @@ func TestIdleNodeDetectsDivergence(t *testing.T) {
 				for range writes.after {
 					c.Put(1, "after")
 				}
-				c.HandOver(1, 2, 6) // so that they have the latest term
+				c.HandOver(1, 2, 6) // so that nodes 1 and 2 have the highest term
 				c.Start(0)
 				if err := c.WantStopped(0); !errors.Is(err, skiff.ErrDiverged) {
 					t.Errorf("node 0 has stopped with %v", err)
@@ -133,9 +133,9 @@ func TestIdleNodeDetectsDivergence(t *testing.T) {
 	}
 }
 
-// A member restarts with an older copy of its directory, and another member notices it. The node
-// does not vote, because it could elect a leader without the entries that it has forgotten. It
-// waits until it is readmitted.
+// A member restarts with a rolled-back directory, and another member detects that. The node does
+// not vote, because it could elect a leader that lacks the entries it has forgotten. It waits until
+// it is readmitted.
 func TestOlderCopyIsDetected(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"copied while down", "copied while it ran"} {
@@ -184,7 +184,7 @@ func TestOlderCopyIsDetected(t *testing.T) {
 					c.WantEverywhereBut(-1, fmt.Sprint("kept", i))
 				}
 				c.WantSameState()
-				// It has a vote again.
+				// The rolled-back node can vote again.
 				c.Kill(leader)
 				c.WaitReady()
 				c.Put(back, "after")
@@ -193,7 +193,7 @@ func TestOlderCopyIsDetected(t *testing.T) {
 	}
 }
 
-// If a majority restarts with older copies, no node can readmit them. They report how to recover.
+// If a majority is rolled back, no node can readmit them. They report how to recover.
 func TestMajorityIsOlderCopies(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -234,8 +234,8 @@ func TestMajorityIsOlderCopies(t *testing.T) {
 	})
 }
 
-// A removed member restarts with an older copy of its directory. It is not readmitted. It notices
-// that it was removed, as with the latest copy, and can join again.
+// A removed member restarts with a rolled-back directory. It is not readmitted. It learns of its
+// removal just as without the rollback, and can join again.
 func TestOlderCopyOfARemovedMember(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -258,7 +258,7 @@ func TestOlderCopyOfARemovedMember(t *testing.T) {
 		c.Stop(gone)
 		c.Joiners[gone] = func(o *skiff.Options) { o.Join = []string{c.Addrs[through]} }
 		c.Start(gone)
-		c.Join(through, gone) // waits until the node has its vote
+		c.Join(through, gone) // waits until the node is a voter
 		c.WaitReady()
 		c.WantMembers([]int{0, 1, 2}, nil)
 		c.WantEverywhere("k", value)
@@ -266,8 +266,8 @@ func TestOlderCopyOfARemovedMember(t *testing.T) {
 	})
 }
 
-// A member that was added with Join and has neither Peers nor Join restarts with an older copy. It
-// finds the others by the membership in its data.
+// A member whose options have neither Peers nor Join restarts with a rolled-back directory. It
+// finds its peers through the membership stored in that directory.
 func TestOlderCopyWithoutPeers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -292,8 +292,8 @@ func TestOlderCopyWithoutPeers(t *testing.T) {
 	})
 }
 
-// A member with an older copy is detected, and moves to another address before it is readmitted. It
-// is still a member, under the old address.
+// A rolled-back member is detected, and moves to another address before it is readmitted. Until the
+// move it is still a member under its old address.
 func TestOlderCopyMoves(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -319,14 +319,15 @@ func TestOlderCopyMoves(t *testing.T) {
 		c.Start(away)
 		c.Start(back)
 		c.WaitReady()
-		time.Sleep(20 * time.Second) // the new address has a vote, and the old one has none
+		time.Sleep(20 * time.Second) // until the new address has replaced the old as a voter
 		c.WantMembers([]int{0, 1, 2}, nil)
 		c.WantEverywhere("k", value)
 	})
 }
 
-// A member was down while another one was removed and joined again with an empty directory. When it
-// restarts, it has the old record about that one, until it receives the new membership.
+// A member was down while a peer was removed and rejoined with an empty directory. After its
+// restart the member has an outdated record of that peer, until it receives the new membership. The
+// cluster must still converge.
 func TestReturningMemberIsFoundAtStart(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -346,13 +347,13 @@ func TestReturningMemberIsFoundAtStart(t *testing.T) {
 		c.WaitReady()
 		c.Start(down)
 		c.WaitReady()
-		c.Join(through, gone) // it has joined by itself; this waits for its vote
+		c.Join(through, gone) // the node has joined by itself; this waits for its promotion
 		c.WantMembers([]int{0, 1, 2, 3}, nil)
 	})
 }
 
-// The first member of a cluster restarts with an older copy, in which it is still the only one, and
-// with a configuration that names no others. It does not lead, as the only member does at once.
+// A cluster's first member is rolled back to a time when it was the only member, and its options
+// name no peers. It must not make itself the leader, as a sole member normally does at once.
 func TestOlderCopyOfTheOnlyMember(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -372,7 +373,7 @@ func TestOlderCopyOfTheOnlyMember(t *testing.T) {
 		copyDir(t, c.DirOf(0), older)
 		c.Start(1)
 		c.Start(2)
-		time.Sleep(time.Minute) // they have a leader, and attempts to reach the first member are rare
+		time.Sleep(time.Minute) // nodes 1 and 2 elect a leader, and their dials to node 0 back off
 		c.Start(0)
 		c.WaitReady()
 		c.WantEverywhere("k", value)

@@ -21,10 +21,10 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// rotting is a cluster in real directories whose tables can be damaged while it runs.
+// rotting is a cluster on real directories, whose SSTables a test can corrupt while it runs.
 type rotting struct{ *clustertest.Cluster }
 
-// damagedKey is in a block without system keys, so its state still opens.
+// damagedKey is in a block without system keys, so the state store still opens.
 const rottingKeys, damagedKey = 2000, 1000
 
 func rottingKey(i int) string { return fmt.Sprintf("key-%04d", i) }
@@ -49,7 +49,8 @@ func newRotting(t *testing.T, size int, change func(*skiff.Options)) rotting {
 	return c
 }
 
-// rot overwrites a byte of a value in the table that has it, and returns a function that restores it.
+// rot corrupts one byte of a key's value in node i's SSTable, and returns a function that undoes
+// that.
 func (c rotting) rot(t *testing.T, i, key int) (undo func()) {
 	t.Helper()
 	clustertest.NoErr(t, c.Node(i).DB().CompactRange(util.Range{}))
@@ -66,7 +67,7 @@ func (c rotting) rot(t *testing.T, i, key int) (undo func()) {
 	return nil
 }
 
-// rotFound damages a running node's state, and lets a read find that.
+// rotFound corrupts a running node's state store, and makes a read that detects the damage.
 func (c rotting) rotFound(t *testing.T, i int) (undo func()) {
 	t.Helper()
 	undo = c.rot(t, i, damagedKey)
@@ -76,7 +77,7 @@ func (c rotting) rotFound(t *testing.T, i int) (undo func()) {
 	return undo
 }
 
-// restart returns the node's Repaired event, nil if there is none.
+// restart restarts node i, and returns its Repaired event, or nil if it emitted no such event.
 func (c rotting) restart(i int) *skiff.Repaired {
 	c.Stop(i)
 	n := c.NewNode(i)
@@ -122,7 +123,8 @@ func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 	}
 }
 
-// Repairable waits for quorum without the node, and two damaged nodes do not count on each other.
+// A damaged node emits Repairable only when the cluster has a quorum without it. Two damaged nodes
+// do not count on each other, so they restart in sequence.
 func TestTwoDamagedReplicasRestartInTurn(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -151,8 +153,8 @@ func TestTwoDamagedReplicasRestartInTurn(t *testing.T) {
 	})
 }
 
-// A state that does not open is fetched from a member without a leader, whether that is behind the
-// node's log or far ahead of it.
+// A node whose state store does not open fetches the state from another member, even without a
+// leader. The source may be behind the node's Raft log or far ahead of it.
 func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
 	t.Parallel()
 	for _, source := range []string{"behind", "ahead"} {
@@ -184,14 +186,14 @@ func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
 	}
 }
 
-// The new state is ahead of what the leader sends next, and the node's log is empty. The leader
-// continues after that state, and sends no snapshot.
+// After a repair, the node's state is ahead of the entries that the leader sends next, and its Raft
+// log is empty. The leader continues from that state, and sends no snapshot.
 func TestRepairedNodeNeedsNoSnapshot(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newRotting(t, 3, func(o *skiff.Options) { o.TrailingLogs = 150 })
 		leader, i := c.Leader(), c.Follower()
-		for n := range 200 { // so that the leader's log does not begin at 1
+		for n := range 200 { // so that the leader's log does not start at index 1
 			c.Put(leader, fmt.Sprint(n))
 		}
 		c.Snapshot(leader)
@@ -208,7 +210,8 @@ func TestRepairedNodeNeedsNoSnapshot(t *testing.T) {
 	})
 }
 
-// Other members send their state only to a member.
+// A node with LeaveOnStop does not leave when it restarts for a repair, because peers send their
+// state only to members.
 func TestRestartForRepairDoesNotLeave(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -224,7 +227,8 @@ func TestRestartForRepairDoesNotLeave(t *testing.T) {
 	})
 }
 
-// The node that would go first ignores Repairable.
+// Of two damaged nodes, the first in line ignores its Repairable event. The second node eventually
+// stops waiting for it.
 func TestDamagedNodeDoesNotWaitForeverForAnother(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -241,7 +245,8 @@ func TestDamagedNodeDoesNotWaitForeverForAnother(t *testing.T) {
 	})
 }
 
-// The source is so far behind that this node would lose entries which it has acknowledged.
+// A repair refuses a source that is so far behind that the node would lose entries which it has
+// acknowledged.
 func TestSourceBehindTheLogIsNotUsed(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -296,7 +301,8 @@ func TestAtMostThreeRepairsInADay(t *testing.T) {
 	})
 }
 
-// Without a source the node starts as it is. It forgets the damage if an operator has restored the file.
+// Without a source, a damaged node starts with its existing state. It clears the damage record once
+// an operator has restored the file.
 func TestDamageOfTheOnlyNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -336,7 +342,8 @@ func TestClientReadsAroundDamage(t *testing.T) {
 	})
 }
 
-// Nothing reads the damaged key. The node restarts more often than the scrub's interval.
+// The scrub finds damage in a key that is never read, even if the node restarts more often than
+// ScrubInterval.
 func TestScrubFindsDamageAcrossRestarts(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -392,7 +399,8 @@ func TestCrashAtEachStepOfARepair(t *testing.T) {
 	})
 }
 
-// A node starts once without its volume, and then with it again.
+// A node starts once without its volume mounted, and then again with it. It stops with
+// ErrNodeReplaced, and the error explains the fix.
 func TestReplacedNodeSaysWhatToDo(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -415,8 +423,8 @@ func TestReplacedNodeSaysWhatToDo(t *testing.T) {
 	})
 }
 
-// A process without a certificate answers at a member's address. With AllowPlain, a repair must
-// not install its state.
+// A process without a certificate responds at a member's address. Even with AllowPlain, a repair
+// must not install its state.
 func TestRepairNeverFallsBackToPlaintext(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -27,11 +27,11 @@ func startedOnDisks(t *testing.T, n int, seed uint64) *clustertest.Cluster {
 	return c
 }
 
-// acknowledged has the keys of the writes that returned nil.
+// acknowledged records the keys of successful writes.
 type acknowledged struct {
 	mu   sync.Mutex
 	keys []string
-	more chan struct{} // has a token when there are new keys
+	more chan struct{} // signaled when there are new keys
 }
 
 func (a *acknowledged) add(key string) {
@@ -50,7 +50,7 @@ func (a *acknowledged) all() []string {
 	return a.keys
 }
 
-// write writes one key after the other, through all nodes, until ctx ends.
+// write writes new keys in a loop, round-robin over all nodes, until ctx is canceled.
 func (a *acknowledged) write(ctx context.Context, c *clustertest.Cluster, writer int) {
 	for n := 0; ctx.Err() == nil; n++ {
 		node := c.Node((writer + n) % len(c.Disks))
@@ -64,8 +64,8 @@ func (a *acknowledged) write(ctx context.Context, c *clustertest.Cluster, writer
 	}
 }
 
-// Power losses of one, two or all nodes at once during writes lose no acknowledged write. No node
-// takes another one's disk for an older copy after them.
+// Power losses of one, two or all nodes under write load lose no acknowledged write. No node
+// mistakes a peer's power loss for a rollback.
 func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -128,7 +128,7 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 	c.WantSameState()
 }
 
-// trouble is a failure of a disk.
+// diskFault is an injectable disk failure, and the error that it causes.
 type trouble struct {
 	begin, end func(*simdisk.Disk)
 	err        error
@@ -149,8 +149,8 @@ var troubles = map[string]trouble{
 	"it is broken": failing(simdisk.Read | simdisk.Write | simdisk.Sync),
 }
 
-// A node whose disk refuses writes stops itself with an error. The others elect a new leader and
-// continue. When the disk works again, a new node can use it.
+// A node whose disk fails writes stops itself with an error. The other nodes elect a new leader and
+// continue. The node can be restarted once its disk works again.
 func TestDiskWithFailingWrites(t *testing.T) {
 	t.Parallel()
 	for name, trouble := range troubles {
@@ -176,7 +176,7 @@ func TestDiskWithFailingWrites(t *testing.T) {
 						t.Fatal("it goes on")
 					}
 					warning := clustertest.NextOf[skiff.Warning](t, events).Err
-					for !errors.Is(warning, skiff.ErrFailed) { // a note about other members may fail first
+					for !errors.Is(warning, skiff.ErrFailed) { // storing a record about the peers may fail first
 						warning = clustertest.NextOf[skiff.Warning](t, events).Err
 					}
 					for what, err := range map[string]error{"Err": n.Err(), "the warning": warning, "a put": n.DB().Put([]byte("k"), nil, nil)} {
@@ -288,7 +288,7 @@ func TestSlowDisk(t *testing.T) {
 }
 
 // A leader whose disk hangs transfers its leadership, and emits a Warning. When the disk works
-// again, the node is a follower.
+// again, the node continues as a follower.
 func TestLeaderWithHangingDisk(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -19,7 +19,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// onBadSectors returns a cluster on simulated disks whose key "k" is in a table, and never cached.
+// onBadSectors returns a cluster on simulated disks, in which the key "k" is in an SSTable and is
+// never cached.
 func onBadSectors(t *testing.T) (c rotting, value string) {
 	c = rotting{clustertest.OnDisks(t, 3, 1)}
 	c.Options.SnapshotInterval, c.Options.TrailingLogs = time.Hour, 1000
@@ -33,7 +34,7 @@ func onBadSectors(t *testing.T) (c rotting, value string) {
 	return c, value
 }
 
-// A sector that cannot be read is repaired like wrong bytes, whatever finds it.
+// An unreadable sector is repaired like a checksum error, regardless of which operation detects it.
 func TestBadSectorIsRepaired(t *testing.T) {
 	t.Parallel()
 	for name, find := range map[string]func(*testing.T, rotting, int){
@@ -79,8 +80,8 @@ func TestBadSectorIsRepaired(t *testing.T) {
 	}
 }
 
-// Shared storage is offline for a while. No replica is a healthy source, so the marks have to clear
-// by themselves, but only when the disks work again.
+// Shared storage is temporarily offline, so no replica is a healthy source. The damage records must
+// clear by themselves, but only once the disks work again.
 func TestTransientReadErrorsOnAllNodes(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -110,8 +111,8 @@ func TestTransientReadErrorsOnAllNodes(t *testing.T) {
 	})
 }
 
-// Wrong bytes stay marked while the node runs, even if a later read is right: the disk is not to be
-// trusted.
+// A checksum error stays recorded while the node runs, even if a later read succeeds, because the
+// disk cannot be trusted.
 func TestChecksumErrorDoesNotClear(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -123,8 +124,8 @@ func TestChecksumErrorDoesNotClear(t *testing.T) {
 	})
 }
 
-// Tables are deleted under a running node. It says so, a backup continues at another node, and the
-// restart repairs it.
+// SSTables are deleted while a node runs. The node reports the damage, a retried backup succeeds on
+// another node, and a restart repairs the node.
 func TestDeletedTableIsRepaired(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

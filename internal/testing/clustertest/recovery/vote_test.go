@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A node with a log does not vote for a while after its start, because it may have promised that to
-// a leader. A node without a log has promised nothing.
+// A node with a Raft log refuses votes for a while after its start, because it may have promised
+// that to a leader before the restart. A node without a log has made no such promise.
 func TestNoVoteSoonAfterRestart(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

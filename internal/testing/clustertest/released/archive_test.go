@@ -20,12 +20,12 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/golden"
 )
 
-// oldDataArchive has the data directories of a cluster of three, made by version 0.1.0. It is never written
-// again: if this test fails, a node no longer works with its users' data. See keptdata_test.go for the data of
-// later states.
+// oldDataArchive contains the data directories of a three-node cluster, written by version 0.1.0.
+// Never regenerate it: if the test fails, a node no longer works with its users' data. See
+// data_test.go for the data of later releases.
 var oldDataArchive = golden.Path("testdata/cluster-0.1.0.tar.gz")
 
-// oldDataOptions sets options that keep the archives small, and uses both log stores.
+// oldDataOptions sets the options that keep the archives small.
 func oldDataOptions(o *skiff.Options) {
 	o.HeartbeatTimeout = time.Second
 	o.StateOptions = &opt.Options{WriteBuffer: 64 << 10}

@@ -16,13 +16,14 @@ import (
 
 var keepBackup = flag.String("keep-backup", "", "make a backup for all later versions, as testdata/backups/`name`.skiff")
 
-// All backups here are of the data of 0.1.0.
+// All stored backups were made from the data of release 0.1.0.
 var (
 	backups    = golden.Path("testdata/backups")
 	backedUpOf = golden.Path("testdata/released/0.1.0")
 )
 
-// Each version restores the backups of all versions before. They are never made again: if this test fails, change the code.
+// Each version restores the backups made by all earlier versions. Never regenerate them: if this
+// test fails, change the code.
 func TestKeptBackups(t *testing.T) {
 	t.Parallel()
 	if *keepBackup != "" {
@@ -71,7 +72,7 @@ func restoreKeptBackup(t *testing.T, file string) {
 	for key := range c.records {
 		_, want, err := original.db.GetVersioned(ctx, []byte(key))
 		clustertest.NoErr(t, err)
-		if _, got, err := c.db.GetVersioned(ctx, []byte(key)); key != "owned/1" && (err != nil || got != want) { // which keptOwners writes
+		if _, got, err := c.db.GetVersioned(ctx, []byte(key)); key != "owned/1" && (err != nil || got != want) { // keptOwners overwrites that key
 			t.Errorf("%s has version %d, %v, want %d", key, got, err, want)
 		}
 	}

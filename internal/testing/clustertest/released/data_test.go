@@ -29,9 +29,9 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// testdata/released has what each released state leaves behind, made by itself: test/keepdata has the
-// program. Two clusters of one node each, which mirror and link each other, go on with this version as if
-// nothing had happened. They are never made again: if this test fails, change the code.
+// testdata/released contains data directories written by each release, using the program in
+// test/keepdata. Each release has two single-node clusters that mirror and link each other. They
+// must keep working with this version. Never regenerate them: if this test fails, change the code.
 func TestDataOfReleasedStates(t *testing.T) {
 	t.Parallel()
 	states, err := filepath.Glob(golden.Path("testdata/released/*/facts.json"))
@@ -47,7 +47,8 @@ func TestDataOfReleasedStates(t *testing.T) {
 	}
 }
 
-// keptCluster is a cluster of a released state, and what its users have stored elsewhere.
+// keptCluster is a cluster written by a released version, together with the cursors and tokens that
+// its users would have stored elsewhere.
 type keptCluster struct {
 	Name              string // the log store
 	Address           string
@@ -62,7 +63,7 @@ type keptCluster struct {
 	shop    *skiff.DB // a client with the access token
 }
 
-// keptFacts is what a released state has told about its data.
+// keptFacts is the content of facts.json, in which a release has described its data.
 type keptFacts struct {
 	Time     time.Time
 	Clusters []*keptCluster
@@ -77,7 +78,7 @@ func readFacts(t *testing.T, dir string) (facts keptFacts) {
 
 func openKeptData(t *testing.T, dir string) {
 	facts := readFacts(t, dir)
-	time.Sleep(time.Until(facts.Time.Add(time.Minute))) // results of writes are forgotten after ten minutes
+	time.Sleep(time.Until(facts.Time.Add(time.Minute))) // write results expire after ten minutes
 	authority, network := clustertest.NewAuthority(t), memnet.New()
 	for _, c := range facts.Clusters {
 		c.open(t, dir, authority, network)
@@ -112,7 +113,7 @@ func (c *keptCluster) open(t *testing.T, dir string, authority *clustertest.Auth
 	c.start(t, dir, data, authority, network)
 }
 
-// start starts a node in a data directory, and a client. dir has the dump of the cluster.
+// start starts a node on the directory data, and a client. dir contains the cluster's dump.
 func (c *keptCluster) start(t *testing.T, dir, data string, authority *clustertest.Authority, network *memnet.Network) {
 	c.records = readDump(t, filepath.Join(dir, c.Name+".jsonl.gz"))
 	host, _, err := net.SplitHostPort(c.Address)
@@ -149,14 +150,14 @@ func readDump(t *testing.T, file string) map[string]string {
 	for lines := bufio.NewScanner(z); lines.Scan(); {
 		var record struct{ Key, Value string }
 		clustertest.NoErr(t, json.Unmarshal(lines.Bytes(), &record))
-		if record.Key != "" { // the first and the last line have none
+		if record.Key != "" { // the first and the last line have no key
 			records[record.Key] = record.Value
 		}
 	}
 	return records
 }
 
-// differ returns an error that says what is wrong, unless got is want.
+// differ returns a descriptive error if got is not equal to want.
 func differ[T any](what string, got, want T) error {
 	if reflect.DeepEqual(got, want) {
 		return nil
@@ -164,7 +165,7 @@ func differ[T any](what string, got, want T) error {
 	return fmt.Errorf("%s: %+v, want %+v", what, got, want)
 }
 
-// keptPairs returns all keys that begin with a prefix, without it, and their values.
+// keptPairs returns all pairs with a key prefix. The prefix is stripped from the keys.
 func keptPairs(db *skiff.DB, prefix string) (map[string]string, error) {
 	all := map[string]string{}
 	it := db.NewIterator(util.BytesPrefix([]byte(prefix)), nil)
@@ -205,7 +206,8 @@ func keptTokens(ctx context.Context, c *keptCluster) error {
 		differ("the other one was rejected", errors.Is(rejected, skiff.ErrConflict), true))
 }
 
-// keptChanges continues a watch at its cursor: it returns what was written before the upgrade, and after it.
+// keptChanges resumes a watch from the stored cursor. The watch must return the changes from both
+// before and after the upgrade.
 func keptChanges(ctx context.Context, c *keptCluster) error {
 	if err := c.db.Put([]byte("order/3"), []byte("today"), nil); err != nil {
 		return err
@@ -260,7 +262,7 @@ func keptOwners(ctx context.Context, c *keptCluster) error {
 		differ("a write of somebody else is refused", errors.Is(c.db.Write(b, nil), skiff.ErrReadOnly), true))
 }
 
-// keptMirror continues a mirror: it copies only what was changed after its last run.
+// keptMirror resumes a mirror, which must copy only the changes since its last run.
 func keptMirror(ctx context.Context, source, target *keptCluster) error {
 	readOnly := target.db.Put([]byte("copy/other"), nil, nil)
 	var last mirror.Status
@@ -275,8 +277,8 @@ func keptMirror(ctx context.Context, source, target *keptCluster) error {
 		differ("the copy", copied, map[string]string{"changed": "after", "same": "before"}))
 }
 
-// keptLink continues a link that is stored in a. Both clusters have changed keys that the other one knows, so
-// these are no conflicts.
+// keptLink resumes a link that is stored in cluster a. Each cluster has changed keys whose previous
+// state the other cluster knew, so those changes must not count as conflicts.
 func keptLink(ctx context.Context, a, b *keptCluster) error {
 	ctx, stop := context.WithCancel(ctx)
 	served := make(chan error, 1)

@@ -31,7 +31,7 @@ import (
 var repository = golden.Path(".")
 
 var (
-	// An example has a file, perhaps a file in that archive, and then text or a table.
+	// An example names a file, optionally a member of that archive, and then shows text or a table.
 	example    = regexp.MustCompile("(?s)From `([^`]+)`(?:, `([^`]+)`)?:\n\n(?:```text\n(.*?)```|((?:\\|[^\n]*\n)+))")
 	exampleRow = regexp.MustCompile("(?m)^\\| `([0-9a-f]+)` \\| `(\\w+)` \\| (.*?) ?\\|")
 	kindRow    = regexp.MustCompile("(?m)^\\| (\\d+) \\| `([a-z ]+)` \\|")
@@ -39,8 +39,8 @@ var (
 
 func formatsPage(t *testing.T) string { return read(t, "docs/internals/formats.md") }
 
-// The examples in docs/internals/formats.md are in the files that they name, and each row of a table has the type and the value
-// that it says.
+// Each example in docs/internals/formats.md occurs in the file that it names, and each table row
+// decodes to the stated type and value.
 func TestFormats(t *testing.T) {
 	t.Parallel()
 	page := formatsPage(t)
@@ -67,7 +67,8 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-// decodeAs returns what the page says of bytes of a type. above has those of the rows above.
+// decodeAs decodes b as the type kind, and formats it as the page does. above holds the bytes of
+// the preceding rows, for checksums.
 func decodeAs(kind string, b []byte, above string) string {
 	sum := crc32.Checksum([]byte(above), crc32.MakeTable(crc32.Castagnoli))
 	switch kind {
@@ -120,7 +121,8 @@ func decodeMsgpack(kind string, b []byte) string {
 
 func quoted(b []byte) string { return strings.Trim(strconv.Quote(string(b)), `"`) }
 
-// checkEntry compares the names of the numbers in a frame with what the program reads there.
+// checkEntry checks that the table labels each number of a frame with the field that the decoder
+// reads there.
 func checkEntry(t *testing.T, table string, frame []byte) {
 	t.Helper()
 	var entry raft.Log
@@ -139,7 +141,7 @@ func checkEntry(t *testing.T, table string, frame []byte) {
 	}
 }
 
-// The page has each kind of command with its number, each system key and each golden file.
+// The page lists each kind of command with its number, each system key and each golden file.
 func TestFormatsAreComplete(t *testing.T) {
 	t.Parallel()
 	page := formatsPage(t)

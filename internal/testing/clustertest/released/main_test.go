@@ -1,4 +1,4 @@
-// Package released tests the data of released states.
+// Package released tests compatibility with data written by released versions.
 package released_test
 
 import (

@@ -18,8 +18,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// olderData has what commit 12eff52 leaves behind; keep.sh there describes the archives. Its data directories have
-// an older format. Nodes upgrade them at their start.
+// olderData contains data written by commit 12eff52; keep.sh in that directory describes the
+// archives. The data directories have an older format, which a node upgrades when it starts.
 var olderData = golden.Path("testdata/released/12eff52")
 
 func olderDir(dir string, node int) string { return filepath.Join(dir, fmt.Sprint(node)) }
@@ -40,8 +40,8 @@ func startOlder(t *testing.T, network *memnet.Network, dir string, node int) (*s
 	return n, nil
 }
 
-// Clusters of commit 12eff52 go on with all records and their versions, also if only a majority of the members is
-// there, and one of them has missed the last writes.
+// Clusters written by commit 12eff52 keep all records and their versions. That holds even if only a
+// majority of the members starts, and one of them has missed the last writes.
 func TestOlderData(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -85,7 +85,7 @@ type versioned struct {
 	Version uint64
 }
 
-// readVersions returns the records of a cluster as commit 12eff52 has printed them.
+// readVersions returns a cluster's records as commit 12eff52 printed them.
 func readVersions(t *testing.T, archive string) map[string]versioned {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(olderData, archive+".jsonl"))
@@ -115,7 +115,8 @@ func versionsOf(t *testing.T, db *skiff.DB) map[string]versioned {
 	return records
 }
 
-// wantOneHistory writes, and fails the test unless versions go on where they were and all nodes have the same state.
+// wantOneHistory makes a write, and checks that its version is greater than all earlier versions
+// and that all nodes have the same state.
 func wantOneHistory(t *testing.T, nodes []*skiff.Node, before map[string]versioned) {
 	t.Helper()
 	ctx := clustertest.Context(t)
@@ -130,7 +131,7 @@ func wantOneHistory(t *testing.T, nodes []*skiff.Node, before map[string]version
 	}
 	for _, n := range nodes[1:] {
 		var first, other skiff.Checksum
-		for first.Index == 0 || first.Index != other.Index { // another entry can come in between
+		for first.Index == 0 || first.Index != other.Index { // retry if a new entry is applied in between
 			first, err = nodes[0].Checksum(ctx)
 			clustertest.NoErr(t, err)
 			other, err = n.DB().ChecksumAt(ctx, first.Index)
@@ -142,9 +143,10 @@ func wantOneHistory(t *testing.T, nodes []*skiff.Node, before map[string]version
 	}
 }
 
-// The nodes of a crashed cluster have log entries that this version cannot apply. One of them, which had
-// acknowledged a write as the leader, has all. The others are refused, and can be taken over after they have
-// started with commit 12eff52 again. Without that, recovering the whole one loses nothing.
+// The nodes of a crashed cluster have unapplied log entries in a format that this version cannot
+// apply. Only the former leader, which had acknowledged a write, has applied all of them. The other
+// nodes refuse to start until they have been run with commit 12eff52 once more. Alternatively,
+// recovering the former leader loses nothing.
 func TestOlderDataOfACrashedCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// All nodes are restarted gracefully, one after the other and twice, as for an upgrade. No caller
-// gets an error, neither in a client nor on a node that keeps running. Calls only take longer.
+// All nodes go through two graceful rolling restarts, as for an upgrade. No caller gets an error,
+// either on a client or on a node that keeps running. Calls only take longer.
 func TestRollingRestart(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -66,7 +66,7 @@ type rolling struct {
 	c     *clustertest.Cluster
 	pause [3]sync.RWMutex // locked for writing while a node restarts
 	calls atomic.Int64
-	grown chan struct{} // has a token when calls has increased
+	grown chan struct{} // signaled when calls increases
 }
 
 // await waits until n more calls have succeeded.
@@ -96,14 +96,15 @@ func (r *rolling) restart(i int) {
 	r.pause[i].Lock()
 	defer r.pause[i].Unlock()
 	r.c.Stop(i)
-	r.await(30) // the other nodes serve requests meanwhile
+	r.await(30) // the other nodes keep serving
 	r.c.Start(i)
 	if err := r.c.Node(i).WaitReady(clustertest.Context(r.c.T)); err != nil {
 		r.c.T.Fatalf("node %d: %v", i, err)
 	}
 }
 
-// onNode is for callers in the process of a node: they pause only while that node restarts.
+// onNode returns a runner for in-process callers of node i, which pause only while that node
+// restarts.
 func (r *rolling) onNode(i int) func(work func(db *skiff.DB, remote bool)) {
 	return func(work func(db *skiff.DB, remote bool)) {
 		r.pause[i].RLock()
@@ -112,7 +113,8 @@ func (r *rolling) onNode(i int) func(work func(db *skiff.DB, remote bool)) {
 	}
 }
 
-// call reads and writes in all ways until ctx ends, and checks that it reads its own writes.
+// call runs all kinds of reads and writes until ctx is canceled, and checks that it reads its own
+// writes.
 func (r *rolling) call(ctx context.Context, name string, on func(func(*skiff.DB, bool))) {
 	for n := 1; ctx.Err() == nil; n++ {
 		for what, call := range map[string]func(db *skiff.DB, name, value string) error{

@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Nodes take snapshots by themselves when the log has grown, and restart without the log before
-// these.
+// Nodes take snapshots automatically when the Raft log has grown, and can restart without the
+// truncated entries.
 func TestLogIsTruncated(t *testing.T) {
 	t.Parallel()
 	for _, mode := range clustertest.StoreModes {
@@ -26,8 +26,8 @@ func TestLogIsTruncated(t *testing.T) {
 					mode.Change(o)
 				})
 				value := c.Put(0, "k")
-				// Writes until each node has taken two snapshots. The second one certainly covers
-				// the first writes.
+				// Write until each node has taken two snapshots. The second snapshot certainly
+				// covers the first writes.
 				for i := range c.Nodes {
 					for c.Node(i).Stats().SnapshotIndex < 20 {
 						c.Put(i, "other")
@@ -99,8 +99,8 @@ func TestSnapshotOnDemand(t *testing.T) {
 	})
 }
 
-// A follower that was away for too long gets a snapshot transfer during writes. Iterators and
-// snapshots that are open on it still return the old state.
+// A follower that was partitioned for too long gets a snapshot transfer under write load. Its open
+// iterators and snapshots still return the old state.
 func TestSnapshotTransfer(t *testing.T) {
 	t.Parallel()
 	for _, mode := range clustertest.StoreModes {
@@ -159,8 +159,8 @@ func TestSnapshotTransfer(t *testing.T) {
 				if mode.Name == "memory" {
 					return
 				}
-				// The new state survives a restart. The old one was removed with its last iterator
-				// and snapshot.
+				// The new state survives a restart. The old state was removed when its last
+				// iterator and snapshot were released.
 				it.Release()
 				snap.Release()
 				c.Kill(away)
@@ -173,7 +173,7 @@ func TestSnapshotTransfer(t *testing.T) {
 	}
 }
 
-// The same for a follower that was restarted, twice in a row.
+// A follower that was down for too long gets a snapshot transfer after its restart, twice in a row.
 func TestSnapshotTransferAfterRestart(t *testing.T) {
 	t.Parallel()
 	for _, mode := range clustertest.StoreModes[:2] {
@@ -266,10 +266,10 @@ func TestLeaderLostDuringSnapshotTransfer(t *testing.T) {
 	}
 }
 
-// A leader that was cut off has entries that were never committed, at indexes where the others have
-// committed different ones. A snapshot transfer must replace them. In hashicorp/raft issue 697,
-// raft keeps the stale entry at the last index of the snapshot, refuses all entries that follow,
-// and receives snapshots in a loop.
+// A partitioned leader has uncommitted entries at indexes where the other nodes have committed
+// different entries. A snapshot transfer must replace them. In hashicorp/raft issue 697, raft keeps
+// the stale entry at the snapshot's last index, rejects all later entries, and receives snapshots
+// in a loop.
 func TestSnapshotTransferOverConflictingLog(t *testing.T) {
 	t.Parallel()
 	for _, mode := range clustertest.StoreModes {
@@ -300,7 +300,7 @@ func TestSnapshotTransferOverConflictingLog(t *testing.T) {
 				for i, db := range clients {
 					for j := range 3 {
 						writers.Go(func() {
-							// It is lost here, and retried with the new leader.
+							// The write is lost on the old leader, and retried on the new leader.
 							if err := db.Put(fmt.Appendf(nil, "lost-%d-%d", i, j), []byte("v"), nil); err != nil {
 								t.Errorf("put: %v", err)
 							}
@@ -316,8 +316,8 @@ func TestSnapshotTransferOverConflictingLog(t *testing.T) {
 				c.Truncate(others...)
 				stale, reached := c.Node(old).Stats().LastIndex, c.Node(others[0]).Stats().AppliedIndex
 				t.Logf("up to %d all agree; the old leader goes on to %d alone, the others have reached %d", agreed, stale, reached)
-				// The nodes are connected again, the clients are not. Their writes would soon
-				// replace the stale entries.
+				// Reconnect the nodes but not the clients, whose writes would soon replace the
+				// stale entries.
 				c.Net.Partition(append(slices.Clone(c.Addrs), "client"), c.Addrs)
 				c.WaitInstalled(old)
 				at := c.Node(old).Stats().SnapshotIndex

@@ -13,9 +13,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// During a snapshot transfer, the leader serves requests, and the follower answers stale reads and
-// heartbeats. Both sides emit its progress. The leader keeps the entries that the follower needs
-// afterwards, however often it truncates its log, so that one transfer is enough.
+// During a snapshot transfer, the leader serves requests, and the follower serves stale reads and
+// replies to heartbeats. Both sides emit progress events. The leader keeps the entries that the
+// follower needs afterwards, even across log truncations, so that one transfer is enough.
 func TestServiceDuringSnapshotTransfer(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -51,7 +51,7 @@ func TestServiceDuringSnapshotTransfer(t *testing.T) {
 					}
 					_, err := stale.Get([]byte("meanwhile"), nil)
 					if err == nil && i > 0 {
-						break // a busy machine: the transfer has ended already, which the event below confirms
+						break // on a busy machine the transfer may be done; checked below
 					}
 					if err != leveldb.ErrNotFound {
 						t.Errorf("stale read of what is not installed yet: %v", err)
@@ -100,8 +100,8 @@ func TestLogTruncationByBytes(t *testing.T) {
 	}
 }
 
-// A subscriber gets the events of its kinds in order. If it does not receive, events that exceed
-// its buffer are dropped, and the node does not wait.
+// A subscriber gets the events of the requested kinds in order. If it does not receive them, events
+// beyond its buffer are dropped, and the node does not block.
 func TestSubscribe(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 1, clustertest.MarkersOnDemand)
@@ -128,7 +128,7 @@ func TestSubscribe(t *testing.T) {
 	}
 	c.Stop(0)
 	var last skiff.Event
-	for last = range all.C { // ends, because the node has stopped
+	for last = range all.C { // the channel is closed because the node has stopped
 	}
 	if last.Kind() != skiff.KindStopped || all.Missed() > 0 {
 		t.Errorf("the last event was %+v, and %d were missed", last, all.Missed())

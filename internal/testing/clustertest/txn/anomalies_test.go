@@ -10,10 +10,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// anomalies are outcomes that weaker isolation levels allow: two transactions read the same state,
-// and then write as if each were alone. before is written first. act runs twice, with i = 0 and 1,
-// and calls looked between its reads and its writes. after is the number of keys in every serial
-// outcome.
+// anomalies lists outcomes that weaker isolation levels allow: two transactions read the same
+// state, and then each writes as if it were alone.
+//
+// The keys in before are written first. act runs twice, with i = 0 and 1, and calls looked between
+// its reads and its writes. after is the number of keys in every serializable outcome.
 var anomalies = []struct {
 	name   string
 	before []string
@@ -21,7 +22,7 @@ var anomalies = []struct {
 	after  int // keys left
 }{
 	{
-		// One of two doctors on call may leave if the other one stays.
+		// Either of two doctors on call may leave, as long as the other doctor stays.
 		"write skew", []string{"doctor/0", "doctor/1"},
 		func(tx *skiff.Tx, i int, looked func()) error {
 			other, err := tx.Has(fmt.Appendf(nil, "doctor/%d", 1-i))
@@ -43,7 +44,7 @@ var anomalies = []struct {
 		}, 1,
 	},
 	{
-		// A guard may leave if another one stays.
+		// A guard may leave as long as two guards stay.
 		"phantom delete", []string{"guard/0", "guard/1", "guard/2"},
 		func(tx *skiff.Tx, i int, looked func()) error {
 			n, err := countKeys(tx, "guard/")

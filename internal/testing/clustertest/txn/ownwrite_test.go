@@ -13,7 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A function of Update that writes through the DB what it has read conflicts with itself for ever. The warning and the error say so.
+// An Update function that reads a key and then writes it through the DB, instead of the Tx,
+// conflicts with itself forever. Both a warning and the error explain that.
 func TestFunctionConflictsWithItself(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -45,7 +46,7 @@ func TestFunctionConflictsWithItself(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())
 				attempts := 0
 				err := db.Update(ctx, func(tx *skiff.Tx) error {
-					if attempts++; attempts == 20 { // the clock of the bubble may stand still
+					if attempts++; attempts == 20 { // count attempts, because the bubble's clock may not advance
 						cancel()
 					}
 					if _, err := counter(tx); err != nil {
@@ -71,7 +72,7 @@ func TestFunctionConflictsWithItself(t *testing.T) {
 	})
 }
 
-// Transactions that conflict with others of the same DB cause no warning.
+// Ordinary contention between transactions of the same DB causes no such warning.
 func TestContentionIsNoSlip(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

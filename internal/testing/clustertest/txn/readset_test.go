@@ -96,8 +96,8 @@ func TestReadSetLimit(t *testing.T) {
 	})
 }
 
-// TestNodeChecksReadSetLimit checks the node's limit for a client with a greater one: at the
-// commit, and for writes with conditions.
+// TestNodeChecksReadSetLimit checks that the node enforces its own limit on a client with a higher
+// limit, both for transactions and for conditional writes.
 func TestNodeChecksReadSetLimit(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

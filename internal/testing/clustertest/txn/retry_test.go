@@ -22,14 +22,14 @@ func loseEachTime(t *testing.T, somebodyElse *skiff.DB) func(*skiff.Tx) error {
 	}
 }
 
-// TestUpdateEndsWithItsContext checks that the error has the cause of the context, and whether
-// there was a conflict before.
+// TestUpdateEndsWithItsContext checks that the error of a canceled Update wraps the context's
+// cause, and also ErrConflict if an earlier attempt conflicted.
 func TestUpdateEndsWithItsContext(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		lose := loseEachTime(t, c.Node(0).DB())
 		for _, test := range []struct {
 			name string
-			run  int // the run during which the context ends
+			run  int // the run during which the context is canceled
 			kind error
 		}{
 			{"the first time", 1, skiff.ErrNotApplied},
@@ -66,8 +66,8 @@ func wantOneKind(t *testing.T, err error) {
 	}
 }
 
-// TestUpdateRetriesAfterNodeLoss checks that the function of a client is retried when the node with
-// its view is lost, whatever the function returns.
+// TestUpdateRetriesAfterNodeLoss checks that a client retries the function when the node that holds
+// its read view is lost, regardless of what the function returns.
 func TestUpdateRetriesAfterNodeLoss(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestUpdateRetriesAfterNodeLoss(t *testing.T) {
 	})
 }
 
-// TestUpdateWithoutNodes checks that the error is ErrViewLost, and has the cause of the context.
+// TestUpdateWithoutNodes checks that the error wraps ErrViewLost and the context's cause.
 func TestUpdateWithoutNodes(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -133,8 +133,8 @@ func TestUpdateWithoutNodes(t *testing.T) {
 	})
 }
 
-// TestStaleUpdateIsSerializable reads from a node that is cut off and behind. Writes that are based
-// on these reads must not be committed.
+// TestStaleUpdateIsSerializable reads from a partitioned node with stale data. Writes that are
+// based on those reads must not be committed.
 func TestStaleUpdateIsSerializable(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

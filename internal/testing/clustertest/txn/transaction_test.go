@@ -66,7 +66,7 @@ func TestCommitIsAtomic(t *testing.T) {
 		if err := tr.Delete([]byte("gone"), nil); err != nil {
 			t.Fatal(err)
 		}
-		it := tr.NewIterator(nil, nil) // stays valid after the end, as in goleveldb
+		it := tr.NewIterator(nil, nil) // stays valid after Commit, as in goleveldb
 		defer it.Release()
 		for _, node := range clustertest.Handles(c) {
 			clustertest.WantPairs(t, node, nil, "gone=v")
@@ -81,8 +81,8 @@ func TestCommitIsAtomic(t *testing.T) {
 	})
 }
 
-// TestReadOnlyTransaction checks that a transaction without writes commits whatever was written
-// meanwhile, because all its reads are from one snapshot.
+// TestReadOnlyTransaction checks that a transaction without writes commits despite concurrent
+// writes, because all its reads are from one snapshot.
 func TestReadOnlyTransaction(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		clustertest.MustPut(t, db, "a", "old")
@@ -93,8 +93,8 @@ func TestReadOnlyTransaction(t *testing.T) {
 	})
 }
 
-// TestNoWriteSkew has two doctors on call. Each may leave if the other one stays. Both
-// transactions check that, and then both try to commit.
+// TestNoWriteSkew models two doctors on call. Either may leave as long as the other doctor stays.
+// Both transactions check that, and then both try to commit.
 func TestNoWriteSkew(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		for _, look := range []func(*skiff.Transaction) error{
@@ -126,8 +126,8 @@ func TestNoWriteSkew(t *testing.T) {
 	})
 }
 
-// TestTransactionAfterItsEnd checks that all methods fail after the end of a transaction, however it has
-// ended.
+// TestTransactionAfterItsEnd checks that all methods return ErrTransactionDone after Commit, a
+// failed Commit, or Discard.
 func TestTransactionAfterItsEnd(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		for name, end := range map[string]func(*skiff.Transaction) error{
@@ -214,8 +214,8 @@ func increment(db *skiff.DB) error {
 	return tr.Commit()
 }
 
-// TestLongTransaction keeps a transaction open during more writes than
-// the cluster remembers. It must conflict only with changes to data that it has read.
+// TestLongTransaction keeps transactions open while more than conflict.MaxKeys keys are written. A
+// transaction must still conflict only with changes to data that it has read.
 func TestLongTransaction(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		for _, key := range []string{"a/1", "a/2", "b/1", "b/2", "c/1"} {

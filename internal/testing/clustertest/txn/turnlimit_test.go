@@ -12,7 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// One client of a node that requests many turns does not delay the turns of others.
+// A client that floods the per-key queue with requests does not delay other clients' requests for
+// other keys.
 func TestTurnsPerClientAreLimited(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

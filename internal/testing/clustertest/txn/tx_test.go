@@ -112,8 +112,8 @@ func wantTxPairs(t testing.TB, tx *skiff.Tx, slice *util.Range, want ...string) 
 	}
 }
 
-// TestReadOnlyUpdateRunsOnce checks that a function which only reads runs once, whatever is written
-// meanwhile, in Update and in View, and that all its reads are from one snapshot.
+// TestReadOnlyUpdateRunsOnce checks that a read-only function runs once in Update and in View,
+// despite concurrent writes, and that all its reads are from one snapshot.
 func TestReadOnlyUpdateRunsOnce(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		for name, run := range map[string]func(*skiff.DB, context.Context, func(*skiff.Tx) error) error{
@@ -174,8 +174,8 @@ var endings = map[string]struct {
 
 var errOwn = errors.New("own")
 
-// TestUpdateWithErrorOrPanic checks that errors are returned unchanged and panics continue, that nothing
-// is applied, and that the transaction has ended.
+// TestUpdateWithErrorOrPanic checks that Update returns the function's error unchanged and
+// propagates its panic. Nothing is applied, and the transaction is closed.
 func TestUpdateWithErrorOrPanic(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		clustertest.MustPut(t, db, "a", "v")
@@ -213,7 +213,7 @@ func outcomeOf(fn func() error) (outcome any) {
 	return fn()
 }
 
-// wantOver checks that a transaction and its iterator have ended.
+// wantOver checks that a transaction and its iterator are closed.
 func wantOver(t *testing.T, after string, tx *skiff.Tx, it iterator.Iterator) {
 	t.Helper()
 	_, getErr := tx.Get(nil)
@@ -290,8 +290,8 @@ func TestTxFromManyGoroutines(t *testing.T) {
 	})
 }
 
-// TestTxUsedAfterUpdate checks that goroutines which still use a transaction after its end
-// get an error.
+// TestTxUsedAfterUpdate checks that goroutines which still use a transaction after Update or View
+// has returned get ErrTransactionDone.
 func TestTxUsedAfterUpdate(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		clustertest.MustPut(t, db, "a", "v")
@@ -328,8 +328,8 @@ func TestTxUsedAfterUpdate(t *testing.T) {
 	})
 }
 
-// TestNestedUpdate nests two transactions. They are independent: the outer one does not see the
-// writes of the inner one, and conflicts with them if it has read the same keys.
+// TestNestedUpdate nests two transactions. They are independent: the outer transaction does not see
+// the inner transaction's writes, and conflicts with them if it has read the same keys.
 func TestNestedUpdate(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		runs := 0
@@ -348,7 +348,7 @@ func TestNestedUpdate(t *testing.T) {
 	})
 }
 
-// writer is a *skiff.Tx, or a *skiff.Transaction with the signatures of one.
+// writer is a *skiff.Tx, or a *skiff.Transaction adapted to the same signatures.
 type writer interface {
 	Put(key, value []byte) error
 	Delete(key []byte) error
@@ -363,8 +363,8 @@ func (w transactionWriter) NewIterator(r *util.Range) iterator.Iterator {
 	return w.Transaction.NewIterator(r, nil)
 }
 
-// TestWriteWhileIterating checks that an iterator shows what the transaction saw when it was opened,
-// so that a loop which writes ends.
+// TestWriteWhileIterating checks that an iterator shows the transaction's content at the time the
+// iterator was opened, so that a loop which writes terminates.
 func TestWriteWhileIterating(t *testing.T) {
 	testmode.OnlyFull(t)
 	for _, test := range []struct {

@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A follower with watches has a change as soon as it is committed, also after a time without changes.
+// A watch on a follower receives a change as soon as it is committed, even after an idle period.
 func TestWatchAtFollowerAfterSilence(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -38,7 +38,7 @@ func TestWatchAtFollowerAfterSilence(t *testing.T) {
 			}
 		}()
 		time.Sleep(time.Second)
-		// The follower asks the leader again after 30 s.
+		// The follower renews its request to the leader after 30 s.
 		for silence := 29900 * time.Millisecond; silence < 30100*time.Millisecond; silence += 5 * time.Millisecond {
 			clustertest.NoErr(t, c.Node(leader).DB().Put([]byte("k"), nil, nil))
 			written := time.Now()
@@ -69,7 +69,8 @@ func TestStaleReadsSeeRecentWrites(t *testing.T) {
 	})
 }
 
-// Many read replicas together ask for commits no more often than a few, and each is behind by at most 3 ms for each member.
+// Many read replicas together poll for commits no more often than a few replicas do. Each replica
+// lags by at most 3 ms times the number of members.
 func TestManyReadReplicas(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -114,7 +115,7 @@ func TestManyReadReplicas(t *testing.T) {
 	})
 }
 
-// A watch at a node that is cut off says that it may be stale, and continues by itself.
+// A watch on a partitioned node reports Stale, and resumes by itself after the partition heals.
 func TestWatchOnNodeThatIsCutOff(t *testing.T) {
 	t.Parallel()
 	for name, begin := range map[string]skiff.WatchOption{"from now on": skiff.After(""), "with a copy": skiff.WithState()} {
@@ -148,21 +149,22 @@ func TestWatchOnNodeThatIsCutOff(t *testing.T) {
 	}
 }
 
-// An election at the moment when a client's watch needs a proof delays the proof. The client has waited for long, as it wanted, and
-// would otherwise look for another node, with thousands of others.
+// An election delays the read index that a watch's progress notification needs. The node must wait
+// for it, although the client's request has already been pending for a long time. Otherwise the
+// client would fail over, together with thousands of other clients.
 func TestProofDuringElection(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const progress = time.Minute
 		c := clustertest.New(t, 3, func(o *skiff.Options) {
-			o.HeartbeatTimeout, o.ElectionTimeout = 200*time.Millisecond, time.Second // so that a client waits for each election
+			o.HeartbeatTimeout, o.ElectionTimeout = 200*time.Millisecond, time.Second // makes the election long enough to delay the client
 		})
 		leader, follower := c.Leader(), c.Follower()
 		clustertest.NoErr(t, c.Node(follower).Weaken(t.Context(), time.Hour)) // the only other candidate wins at once
 		marks, marked := 0, time.Now()
 		for commit, err := range clustertest.DialOnce(c, follower).Watch(t.Context(), nil, skiff.ProgressEvery(progress)) {
 			if commit.Stale && time.Since(marked) > progress+time.Second {
-				break // the node has waited for long enough: the candidate needed another round
+				break // the node gave up waiting: the election needed a second round
 			}
 			if err != nil || commit.Stale {
 				t.Fatalf("after %d marks: %+v, %v", marks, commit, err)

@@ -10,7 +10,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// After a snapshot transfer a node has an empty log. It must not say that nothing has changed.
+// After a snapshot transfer a node's Raft log is empty. It must report its history as truncated,
+// not as free of changes.
 func TestHistoryOfEmptyLog(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -30,7 +31,7 @@ func TestHistoryOfEmptyLog(t *testing.T) {
 	})
 }
 
-// A member that is behind has not lost the history.
+// A member that has not reached the requested index yet must not report the history as truncated.
 func TestHistoryOfMemberThatIsBehind(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -42,7 +43,7 @@ func TestHistoryOfMemberThatIsBehind(t *testing.T) {
 	})
 }
 
-// askHistory sends a node the request of another member.
+// askHistory sends a node a history request, as another member would.
 func askHistory(t *testing.T, n *clustertest.Node, r protocol.HistoryRequest) (reply protocol.HistoryReply, err error) {
 	t.Helper()
 	encoded, err := n.Services.Node(t.Context(), protocol.MethodHistory, clustertest.Marshal(r))

@@ -18,10 +18,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// These tests are about watches with invalid requests, and callers who change slices.
+// These tests cover invalid watch requests, callers that modify returned slices, and other edge
+// cases.
 
-// A caller may change what a watch returns, as it may change the result of Get: the log and other watches
-// have copies of their own.
+// A caller may modify the slices that a watch returns, as with Get. The Raft log and other watches
+// have their own copies.
 func TestCallerMayChangeCommit(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -45,7 +46,8 @@ func TestCallerMayChangeCommit(t *testing.T) {
 	})
 }
 
-// A client that claims to have got more than there is does not disturb other watches.
+// A client that resumes after a version that does not exist yet is refused, and does not disturb
+// other watches.
 func TestWatchAfterFutureVersion(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -82,7 +84,8 @@ func TestWatchAfterFutureVersion(t *testing.T) {
 	})
 }
 
-// If a copy begins again, and the keys were deleted meanwhile, the caller learns that there are none.
+// If the initial snapshot restarts on another node after all keys were deleted, the caller learns
+// that the range is empty.
 func TestCopyBeginsAgainWithoutKeys(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -120,8 +123,8 @@ func TestCopyBeginsAgainWithoutKeys(t *testing.T) {
 	})
 }
 
-// While a range is quiet, the cursor advances, and does not go back when the node is cut off. So the client
-// continues at another node, whatever was compacted.
+// While a range is idle, the cursor advances, and it does not go back when the node is partitioned.
+// The client can therefore resume on another node, even after log truncation.
 func TestMarksNeverGoBack(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -175,8 +178,8 @@ func TestLargestCommitWithPrevious(t *testing.T) {
 	})
 }
 
-// A node that gets old changes from another member returns none that it has not applied: its rights may be
-// older than they are.
+// A node that fetches history from another member returns no change that it has not applied itself,
+// because its permissions may be older than that change.
 func TestFetchedHistoryAfterRevocation(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -199,7 +202,7 @@ func TestFetchedHistoryAfterRevocation(t *testing.T) {
 		c.Net.Cut(c.Addrs[leader], c.Addrs[far])
 		clustertest.NoErr(t, db.Cluster().Revoke(clustertest.Context(t), "app", skiff.Rights{Read: clustertest.Prefixes("a/")}))
 		clustertest.MustPut(t, db, "a/secret", "secret")
-		time.Sleep(300 * time.Millisecond) // for the third member
+		time.Sleep(300 * time.Millisecond) // lets the third member apply the write
 		for commit, err := range c.Node(far).DB().As("app").Watch(clustertest.Context(t), util.BytesPrefix([]byte("a/")), skiff.After(begin), skiff.ProgressEvery(time.Second)) {
 			if err != nil || commit.Stale {
 				break
@@ -213,7 +216,8 @@ func TestFetchedHistoryAfterRevocation(t *testing.T) {
 	})
 }
 
-// A watch that is slower than the writes returns each commit once and in order, with progress marks in between.
+// A watch that is slower than the writes returns each commit exactly once and in order, with
+// progress notifications in between.
 func TestSlowWatchWithMarks(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -281,7 +285,8 @@ func testSlowWatch(t *testing.T, db *skiff.DB) {
 	}
 }
 
-// A node that has no data yet does not know which cluster a cursor is of, and does not say that it is wrong.
+// A node without data cannot tell which cluster a cursor belongs to. It waits, instead of rejecting
+// the cursor.
 func TestCursorAtNodeWithoutData(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

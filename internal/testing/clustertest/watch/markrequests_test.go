@@ -20,8 +20,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// A client with many idle watches sends one request for all their progress marks. A node of an earlier version does not know it,
-// and replies to each watch.
+// A client with many idle watches polls for all their progress notifications with one request. A
+// node of an earlier version does not support that request, and notifies each watch separately.
 func TestRequestsForMarks(t *testing.T) {
 	t.Parallel()
 	for name, earlier := range map[string]bool{"this version": false, "an earlier version": true} {
@@ -79,7 +79,8 @@ func testRequestsForMarks(t *testing.T, earlier bool) {
 	}
 }
 
-// A node that does not answer requests for marks delays only those of its own watches.
+// A node that does not respond to progress requests delays only the notifications of the watches
+// that it serves.
 func TestMarksBesideSilentNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -93,7 +94,7 @@ func TestMarksBesideSilentNode(t *testing.T) {
 					asked.Add(1)
 					<-ctx.Done()
 					return nil, ctx.Err()
-				case protocol.MethodGet: // the client goes on at another node
+				case protocol.MethodGet: // makes the client fail over
 					return nil, protocol.EncodeError(errs.ErrNotRunning)
 				}
 				return serve(ctx, method, payload)
@@ -133,7 +134,7 @@ func TestMarksBesideSilentNode(t *testing.T) {
 	})
 }
 
-// withoutMarks returns the request for a watch as a client of an earlier version sends it.
+// withoutMarks rewrites a watch request as a client of an earlier version would send it.
 func withoutMarks(ctx context.Context, t *testing.T, payload []byte) []byte {
 	_, cancel, payload, err := protocol.CutDeadline(ctx, payload)
 	clustertest.NoErr(t, err)

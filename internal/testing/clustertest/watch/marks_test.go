@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A watch returns progress marks also while its keys change all the time.
+// A watch returns progress notifications even while its keys change continuously.
 func TestMarksBetweenChanges(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -51,7 +51,7 @@ func TestMarksBetweenChanges(t *testing.T) {
 	})
 }
 
-// An idle watch ends soon after its caller has lost the right to read.
+// An idle watch fails with ErrDenied soon after its caller loses read permission.
 func TestIdleWatchLosesRight(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -75,7 +75,7 @@ func TestIdleWatchLosesRight(t *testing.T) {
 	})
 }
 
-// A client's idle watch notices that its node is cut off from the others, and goes on at another one.
+// A client's idle watch detects that its node is partitioned, and resumes on another node.
 func TestIdleWatchAtNodeThatIsCutOff(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -97,7 +97,7 @@ func TestIdleWatchAtNodeThatIsCutOff(t *testing.T) {
 	})
 }
 
-// With many watches, a node gives marks less often, also to clients.
+// A node with many watches sends progress notifications less often, also to clients.
 func TestMarksInACrowd(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -127,7 +127,8 @@ func TestMarksInACrowd(t *testing.T) {
 	})
 }
 
-// A node does not count a mark that a client far away cannot use, since a change came first.
+// A distant client may discard a progress notification because a change arrived first. The node
+// must not count such a notification as delivered.
 func TestMarksFarAway(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

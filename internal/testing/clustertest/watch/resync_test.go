@@ -21,19 +21,19 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// These tests are about watches that go on over gaps in the history.
+// These tests cover watches that resync after a gap in the history.
 
-// forget makes nodes keep little history.
+// forget makes nodes retain little history.
 func forget(o *skiff.Options) {
 	o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs, o.ViewTimeout = 20, 100*time.Millisecond, 10, 30*time.Second
 }
 
-// resynced is what a program makes of a watch, as in the example of WithResync.
+// resynced is the local copy that a program builds from a watch, as in the example of WithResync.
 type resynced struct {
 	values  map[string]string
 	cursor  skiff.Cursor
-	version uint64 // of the last commit
-	changed uint64 // of the last one that was no part of a copy, and had changes
+	version uint64 // version of the last commit
+	changed uint64 // version of the last commit with changes, excluding initial snapshots
 }
 
 func (r *resynced) apply(t *testing.T, c skiff.Commit) {
@@ -58,7 +58,7 @@ func has(r *util.Range, key string) bool {
 	return key >= string(r.Start) && (r.Limit == nil || key < string(r.Limit))
 }
 
-// history writes to keys of some prefixes, and remembers what.
+// history writes keys under several prefixes, and records all writes.
 type history struct {
 	*rand.Rand
 	db     *skiff.DB
@@ -78,7 +78,7 @@ func (h *history) write(ctx context.Context, fill func(b *leveldb.Batch)) error 
 	return err
 }
 
-// run puts and deletes keys, now and then many of them at once, until stop is closed.
+// run puts and deletes keys, sometimes in bursts, until stop is closed.
 func (h *history) run(ctx context.Context, stop <-chan struct{}) (err error) {
 	for err == nil {
 		select {
@@ -98,18 +98,18 @@ func (h *history) run(ctx context.Context, stop <-chan struct{}) (err error) {
 	return err
 }
 
-// state makes a map of what batches write.
+// state is a map that batches can be replayed into.
 type state map[string]string
 
 func (s state) Put(key, value []byte) { s[string(key)] = string(value) }
 func (s state) Delete(key []byte)     { delete(s, string(key)) }
 
-// at returns what some ranges had at a version.
+// at returns the content of the ranges at a version.
 func (h *history) at(version uint64, ranges []*util.Range) state {
 	s := state{}
 	for _, w := range h.writes {
 		if w.version <= version {
-			_ = w.batch.Replay(s) // which cannot fail
+			_ = w.batch.Replay(s) // cannot fail
 		}
 	}
 	maps.DeleteFunc(s, func(key, _ string) bool {
@@ -118,8 +118,9 @@ func (h *history) at(version uint64, ranges []*util.Range) state {
 	return s
 }
 
-// Whatever happens, a program has what the cluster had, at the version of each commit that is not within a copy: while
-// it is slow, or stopped and goes on at its cursor, while the log forgets what it lacks, and while nodes are lost.
+// At each commit outside an initial snapshot, the program's copy equals the cluster's content at
+// that version. That holds while the program is slow or restarts from its cursor, while the log is
+// truncated, and while nodes are killed.
 func TestResyncThroughMishaps(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -141,7 +142,7 @@ func testResync(t *testing.T, seed uint64) {
 	c := clustertest.New(t, 3, forget)
 	h := &history{Rand: rand.New(rand.NewPCG(seed, 0)), db: clustertest.DialFrom(t, c, c.Addrs...)}
 	clustertest.NoErr(t, h.write(ctx, func(b *leveldb.Batch) {
-		for i := range 1100 { // more than a part has
+		for i := range 1100 { // more than one chunk
 			b.Put(fmt.Appendf(nil, "m/%04d", i), []byte("old"))
 		}
 	}))
@@ -153,7 +154,7 @@ func testResync(t *testing.T, seed uint64) {
 		values  map[string]string
 	}
 	var all []seen
-	var ranges []*util.Range // of every other letter
+	var ranges []*util.Range // every other letter
 	for c := byte('a'); c <= 'z'; c += 2 {
 		ranges = append(ranges, util.BytesPrefix([]byte{c}))
 	}
@@ -195,18 +196,19 @@ func testResync(t *testing.T, seed uint64) {
 	}
 }
 
-// mishaps are what happens between two commits of a watch.
+// mishaps injects random disturbances between two commits of a watch.
 type mishaps struct {
 	*rand.Rand
 	c    *clustertest.Cluster
-	down int // a node that was killed, -1 if there is none
+	down int // the killed node, or -1
 }
 
-// next lets something happen. It returns whether the program stops.
+// next injects a random disturbance, or none. It reports whether the program should restart its
+// watch.
 func (m *mishaps) next() (stop bool) {
 	switch m.IntN(20) {
 	case 0, 1:
-		time.Sleep(time.Duration(m.IntN(20)) * time.Second) // longer than a copy uses a view
+		time.Sleep(time.Duration(m.IntN(20)) * time.Second) // can exceed the time that an initial snapshot keeps one view
 	case 2:
 		if m.down >= 0 {
 			m.c.Start(m.down)
@@ -238,8 +240,8 @@ func difference(got, want map[string]string) string {
 	return strings.Join(keys[:min(len(keys), 5)], ", ")
 }
 
-// A copy has its keys in order, and says of each range that it has all of it, also where nothing is. The cursor of a
-// part continues with the next one.
+// An initial snapshot returns keys in order, and its chunks cover each watched range completely,
+// even an empty range. A chunk's cursor resumes at the next chunk.
 func TestResyncCoversRanges(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -285,7 +287,7 @@ func TestResyncCoversRanges(t *testing.T) {
 		for range 100 {
 			clustertest.NoErr(t, db.Put([]byte("other"), bytes.Repeat([]byte("x"), 10), nil))
 		}
-		time.Sleep(time.Second) // for a snapshot
+		time.Sleep(time.Second) // lets the node take a snapshot
 		for i, cursor := range append(cursors[:len(want)-1], "x", "00:1") {
 			if got := parts(cursor); !slices.Equal(got, want) {
 				t.Errorf("after a gap, cursor %d gets %s, want %s", i, got, want)

@@ -30,7 +30,7 @@ func describeCommit(c skiff.Commit) string {
 	return strings.Join(parts, " ")
 }
 
-// watchUntil returns the commits with changes, up to a progress mark at a version.
+// watchUntil returns the commits that have changes, until the watch is in sync up to a version.
 func watchUntil(t testing.TB, db *skiff.DB, version uint64, keys *util.Range, options ...skiff.WatchOption) (commits []string) {
 	t.Helper()
 	options = append(options, skiff.ProgressEvery(time.Second))
@@ -48,8 +48,8 @@ func watchUntil(t testing.TB, db *skiff.DB, version uint64, keys *util.Range, op
 	return commits
 }
 
-// A watch returns what writes have changed, and nothing of those that had no effect, on each node and
-// through a client.
+// A watch returns the changes of applied writes, and nothing for writes without an effect. It
+// behaves the same on each node and through a client.
 func TestWatch(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -99,8 +99,8 @@ func TestWatch(t *testing.T) {
 	})
 }
 
-// No commit is lost, doubled or divided while nodes are killed and cut off, for watchers on nodes that
-// begin again at their cursor, and for clients.
+// No commit is lost, duplicated or split while nodes are killed and partitioned. That holds for
+// in-process watchers that resume from their cursor, and for clients.
 func TestWatchThroughFailures(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -206,8 +206,9 @@ func TestWatchThroughFailures(t *testing.T) {
 	})
 }
 
-// A node that has got its state by a snapshot transfer has no older log. It gets the history from another
-// member. When none has it any more, the error names what is left.
+// A node that received its state by a snapshot transfer has no older log entries, so it fetches the
+// history from another member. If no member has the history, the error names the oldest available
+// version.
 func TestWatchFromBeforeTheLog(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -217,7 +218,7 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 		})
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			if i == 1 {
-				o.TrailingLogs = 10_000 // it has all
+				o.TrailingLogs = 10_000 // node 1 retains the whole history
 			}
 		}
 		c.StartAll()
@@ -232,7 +233,7 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 		for i := range writes {
 			clustertest.NoErr(t, c.Node(0).DB().Put(fmt.Appendf(nil, "%04d", i), nil, nil))
 			if i%100 == 0 {
-				time.Sleep(time.Second) // for a snapshot
+				time.Sleep(time.Second) // lets the nodes take a snapshot
 			}
 		}
 		joined := c.Add(func(o *skiff.Options) { o.Join = c.Addrs[:3] })
@@ -262,7 +263,7 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 	})
 }
 
-// A copy of the state and the changes after it are together what the state is later.
+// The initial snapshot and the changes after it add up to the current state.
 func TestWatchWithState(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -320,8 +321,8 @@ func newForgetfulCluster(t *testing.T) (*clustertest.Cluster, *skiff.DB) {
 	return c, clustertest.DialFrom(t, c, c.Addrs...)
 }
 
-// A loop that takes its time gets one copy, and then all that has changed meanwhile, although the log does not
-// have it any more.
+// A slow consumer gets one initial snapshot, and then all changes made while it was reading, even
+// though the log has been truncated.
 func TestSlowLoopOverCopy(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -359,8 +360,8 @@ func TestSlowLoopOverCopy(t *testing.T) {
 	})
 }
 
-// What a slow loop over a copy can make others hold has bounds. Past them the watch ends with an error that names
-// the bound, and that no caller takes for a reason to begin again.
+// The resources that a slow consumer of an initial snapshot can hold are bounded. Beyond a bound,
+// the watch fails with an error that names the bound, and that does not invite a retry.
 func TestTooSlowLoopOverCopy(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -368,7 +369,7 @@ func TestTooSlowLoopOverCopy(t *testing.T) {
 		for range 65 {
 			clustertest.NoErr(t, db.Put([]byte("k/0000"), make([]byte, 1<<20), nil))
 		}
-		for range 100 { // until the log has forgotten what was not gathered
+		for range 100 { // until the log has dropped the changes that were not buffered
 			clustertest.NoErr(t, db.Put([]byte("k/0000"), nil, nil))
 		}
 		time.Sleep(time.Minute)
@@ -406,7 +407,8 @@ func TestTooSlowLoopOverCopy(t *testing.T) {
 	}
 }
 
-// Idle watches take no room from writes, neither from those of their own client nor from others.
+// Idle watches do not use up the ClientMemory that writes need, whether from the same client or
+// another.
 func TestIdleWatchesLeaveRoom(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -433,7 +435,7 @@ func TestIdleWatchesLeaveRoom(t *testing.T) {
 	})
 }
 
-// A cursor is valid in its own cluster, and for what that has committed.
+// A cursor is valid only in its own cluster, and only for a version that the cluster has committed.
 func TestWrongCursor(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -473,7 +475,8 @@ func TestWrongCursor(t *testing.T) {
 	})
 }
 
-// Changes come with the value before, for the keys that the cluster keeps it for, from then on.
+// Changes include the previous value only for keys covered by KeepPrevious, and only from the time
+// of that call.
 func TestWatchWithPrevious(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -532,7 +535,7 @@ func TestWatchWithPrevious(t *testing.T) {
 	})
 }
 
-// A watch needs the right to read its whole range, and ends when that is lost.
+// A watch needs read permission for its whole range, and fails when that permission is revoked.
 func TestWatchNeedsRights(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -564,7 +567,8 @@ func TestWatchNeedsRights(t *testing.T) {
 	})
 }
 
-// A client can leave a watch alone for longer than the node keeps it, and has a bounded number of them.
+// A client may leave a watch unread for longer than the node keeps it open. The number of watches
+// per client is limited.
 func TestSlowAndManyWatches(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -583,7 +587,7 @@ func TestSlowAndManyWatches(t *testing.T) {
 					break
 				}
 			}
-			if written == seen { // the commit is no mark from before the last write
+			if written == seen { // skip notifications from before the last write
 				clustertest.NoErr(t, client.Put(fmt.Append(nil, written), nil, nil))
 				written++
 			}
@@ -620,7 +624,7 @@ func TestSlowAndManyWatches(t *testing.T) {
 	})
 }
 
-// Watches do not delay the end of a node.
+// Open watches do not delay Stop.
 func TestStopWithWatches(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
