@@ -78,8 +78,8 @@ func FreeAddresses(tb testing.TB, n int) []string {
 
 // WithoutHash returns the cursor in the format of version 0.1, which has no hash.
 func WithoutHash(c skiff.Cursor) skiff.Cursor {
-	cluster, place, _ := strings.Cut(string(c), ":")
-	version, _, _ := strings.Cut(place, ":")
+	cluster, position, _ := strings.Cut(string(c), ":")
+	version, _, _ := strings.Cut(position, ":")
 	return skiff.Cursor(cluster + ":" + version)
 }
 
@@ -94,7 +94,7 @@ func (c *Cluster) Isolate(i int) {
 }
 
 // AddrsOf returns the addresses of the nodes with these numbers.
-func (c *Cluster) Among(numbers ...int) (all []string) {
+func (c *Cluster) AddrsOf(numbers ...int) (all []string) {
 	for _, i := range numbers {
 		all = append(all, c.Addrs[i])
 	}
@@ -109,7 +109,7 @@ func (c *Cluster) KeepOnly(keep int) {
 		if i != keep {
 			c.Stop(i)
 			c.Wipe(i)
-			c.Joiners[i] = func(o *skiff.Options) { o.Join = c.Among(keep) }
+			c.Joiners[i] = func(o *skiff.Options) { o.Join = c.AddrsOf(keep) }
 		}
 	}
 	if c.Node(keep) == nil {

@@ -96,7 +96,7 @@ func WantKinds(t testing.TB, err error, node string, kinds ...error) {
 }
 
 // ShortContext returns a context that expires after 100 ms, for calls that cannot succeed.
-func EndsSoon(t testing.TB) context.Context {
+func ShortContext(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	t.Cleanup(cancel)
 	return ctx

@@ -32,17 +32,17 @@ func StartNode(t testing.TB, ctx context.Context, addr string, o skiff.Options) 
 	t.Helper()
 	n, err := skiff.New(addr, o)
 	NoErr(t, err)
-	looksInto := new(testhook.Test)
+	hook := new(testhook.Test)
 	if given := testhook.From(ctx); given != nil {
-		looksInto.Change = given.Change
+		hook.Change = given.Change
 	}
-	NoErr(t, n.Start(testhook.With(ctx, looksInto)))
+	NoErr(t, n.Start(testhook.With(ctx, hook)))
 	t.Cleanup(func() {
 		if err := n.Stop(context.Background()); err != nil {
 			t.Errorf("stop: %v", err)
 		}
 	})
-	return &Node{n, looksInto.Parts, o}
+	return &Node{n, hook.Parts, o}
 }
 
 // WithClientHandler returns a context for [StartNode] that wraps the handler for client requests.
@@ -65,7 +65,7 @@ func WithNodeHandler(ctx context.Context, change func(serve wire.Handler) wire.H
 
 // WithStores returns a context that starts a node on disk d, and lets change wrap or replace the
 // node's Raft stores.
-func OverStores(ctx context.Context, d disk.Disk, change func(*raftlog.Stores)) context.Context {
+func WithStores(ctx context.Context, d disk.Disk, change func(*raftlog.Stores)) context.Context {
 	return disk.With(ctx, changedDisk{d, change})
 }
 
@@ -115,7 +115,7 @@ type Start struct {
 // stores.
 func Stores(change func(i int, s *raftlog.Stores)) func(int, *Start) {
 	return func(i int, s *Start) {
-		s.Context = OverStores(s.Context, disk.Memory{}, func(stores *raftlog.Stores) { change(i, stores) })
+		s.Context = WithStores(s.Context, disk.Memory{}, func(stores *raftlog.Stores) { change(i, stores) })
 	}
 }
 
@@ -159,7 +159,7 @@ func (c *Inspected) Put(node int, value string) {
 // and makes node 0 the leader. The leader changes only when the test calls Elect.
 func Calm(t testing.TB, size int, change func(i int, s *Start)) *Inspected {
 	t.Helper()
-	c := CalmWithoutLeader(t, size, change)
+	c := StartWithoutLeader(t, size, change)
 	c.Elect(0)
 	for _, n := range c.Nodes {
 		NoErr(t, n.WaitReady(c.Ctx))
@@ -169,7 +169,7 @@ func Calm(t testing.TB, size int, change func(i int, s *Start)) *Inspected {
 }
 
 // StartWithoutLeader is like [StartWithManualElections], but returns before the first election.
-func CalmWithoutLeader(t testing.TB, size int, change func(i int, s *Start)) *Inspected {
+func StartWithoutLeader(t testing.TB, size int, change func(i int, s *Start)) *Inspected {
 	t.Helper()
 	c := Inspect(t, size, func(i int, s *Start) {
 		s.Timing = skiff.Timing{HeartbeatTimeout: time.Minute, RPCTimeout: time.Minute}
@@ -210,7 +210,7 @@ func (c *Inspected) Header(from int) raft.RPCHeader {
 
 // StartWithFixedLeader starts three nodes and makes node 0 the leader. A goroutine sends extra
 // heartbeats from node 0 every 20 ms, so node 0 may have much longer timeouts than its followers.
-func Led(t testing.TB, change func(i int, s *Start)) *Inspected {
+func StartWithFixedLeader(t testing.TB, change func(i int, s *Start)) *Inspected {
 	t.Helper()
 	c := Inspect(t, 3, change)
 	c.Ctx = t.Context() // some tests take hours of simulated time
@@ -246,18 +246,18 @@ func (c *Inspected) sendHeartbeats() {
 }
 
 // SingleNodeAddr is the address of the node that [StartSingleNode] starts.
-const AloneAddr = "/ip4/10.0.0.1/tcp/9490"
+const SingleNodeAddr = "/ip4/10.0.0.1/tcp/9490"
 
 // StartSingleNode starts a single-node cluster, and waits until it is ready. change, if not nil,
 // sets its options.
 func Alone(t testing.TB, ctx context.Context, change func(*skiff.Options)) (*Node, *memnet.Network) {
 	t.Helper()
 	network := memnet.New()
-	o := skiff.Options{InMemory: true, Transport: network.Host(AloneAddr)}
+	o := skiff.Options{InMemory: true, Transport: network.Host(SingleNodeAddr)}
 	if change != nil {
 		change(&o)
 	}
-	n := StartNode(t, ctx, AloneAddr, o)
+	n := StartNode(t, ctx, SingleNodeAddr, o)
 	NoErr(t, n.WaitReady(ctx))
 	return n, network
 }

@@ -5,17 +5,17 @@ import (
 )
 
 // LifecycleKinds lists the events that a healthy, idle node emits.
-var LifeKinds = []skiff.EventKind{
+var LifecycleKinds = []skiff.EventKind{
 	skiff.KindStarted, skiff.KindStopped, skiff.KindStateChanged, skiff.KindLeading,
 	skiff.KindNewLeader, skiff.KindReady, skiff.KindNotReady,
 }
 
 // StartSubscribed starts node i, and returns a subscription to all its lifecycle events, including
 // those of the start.
-func (c *Cluster) StartWatched(i int) *skiff.Subscription {
+func (c *Cluster) StartSubscribed(i int) *skiff.Subscription {
 	c.T.Helper()
 	n := c.NewNode(i)
-	s := n.Subscribe(1000, LifeKinds...)
+	s := n.Subscribe(1000, LifecycleKinds...)
 	if err := n.Start(Context(c.T)); err != nil {
 		c.T.Fatalf("start node %d: %v", i, err)
 	}

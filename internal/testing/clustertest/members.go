@@ -143,7 +143,7 @@ func (c *Cluster) WantWaiting(i int, want string) {
 
 // WaitPeerFailed waits until the leader has emitted three PeerFailed events for node gone. By then
 // it has failed to reach that node for two heartbeats.
-func (c *Cluster) WaitAway(leader, gone int) {
+func (c *Cluster) WaitPeerFailed(leader, gone int) {
 	c.T.Helper()
 	failures := c.Node(leader).Subscribe(100, skiff.KindPeerFailed)
 	defer failures.Close()

@@ -24,7 +24,7 @@ import (
 
 // StartForRawConns starts three nodes for tests that send malformed input over raw connections. At
 // the end of the test it checks that the cluster still works.
-func Attacked(t testing.TB) *Inspected {
+func StartForRawConns(t testing.TB) *Inspected {
 	t.Helper()
 	c := Inspect(t, 3, func(_ int, s *Start) {
 		s.RPCTimeout = time.Second
@@ -65,7 +65,7 @@ func DialRaw(t testing.TB, ctx context.Context, network *memnet.Network, to stri
 }
 
 // Handshake connects to the node at p.To, sends the preface p, and returns the reply.
-func Knock(t testing.TB, host *memnet.Host, p wire.Preface) (net.Conn, wire.PrefaceReply) {
+func Handshake(t testing.TB, host *memnet.Host, p wire.Preface) (net.Conn, wire.PrefaceReply) {
 	t.Helper()
 	c, err := host.Dial(t.Context(), multiaddr.StringCast(p.To))
 	NoErr(t, err)
@@ -77,9 +77,9 @@ func Knock(t testing.TB, host *memnet.Host, p wire.Preface) (net.Conn, wire.Pref
 
 // RawConn opens a raw connection to node i from an address that is not a member, and fails the test
 // unless the handshake is accepted.
-func (c *Inspected) Enter(i int, kind wire.Kind) net.Conn {
+func (c *Inspected) RawConn(i int, kind wire.Kind) net.Conn {
 	c.T.Helper()
-	conn, reply := Knock(c.T, c.Net.Host("stranger"), wire.Preface{
+	conn, reply := Handshake(c.T, c.Net.Host("stranger"), wire.Preface{
 		Kind: kind, ClusterID: c.Nodes[i].Cluster.Known(), From: "/ip4/10.0.0.66/tcp/9490", To: c.Addrs[i],
 	})
 	if reply.Refused != wire.Accepted {
@@ -91,20 +91,20 @@ func (c *Inspected) Enter(i int, kind wire.Kind) net.Conn {
 // Client opens an RPC connection to node i.
 func (c *Inspected) Client(i int, kind wire.Kind) *wire.Conn {
 	c.T.Helper()
-	conn := wire.NewConn(c.Enter(i, kind), wire.Config{})
+	conn := wire.NewConn(c.RawConn(i, kind), wire.Config{})
 	c.T.Cleanup(func() { _ = conn.Close() }) // always nil
 	return conn
 }
 
 // Call sends a request in the client format, which includes a deadline, and returns the response.
-func (c *Inspected) Ask(conn *wire.Conn, method byte, payload []byte) ([]byte, error) {
+func (c *Inspected) Call(conn *wire.Conn, method byte, payload []byte) ([]byte, error) {
 	return conn.Call(c.Ctx, method, protocol.WithDeadline(c.Ctx, payload))
 }
 
 // OpenSession opens a write session, and returns its ID.
 func (c *Inspected) OpenSession(conn *wire.Conn) uint64 {
 	c.T.Helper()
-	reply, err := c.Ask(conn, protocol.MethodSubmit, command.EncodeRegister(command.Proof{}))
+	reply, err := c.Call(conn, protocol.MethodSubmit, command.EncodeRegister(command.Proof{}))
 	NoErr(c.T, err)
 	result, err := command.DecodeResult(reply[1+reply[0]:])
 	NoErr(c.T, err)
@@ -133,7 +133,7 @@ func Marshal(message any) []byte {
 
 // FakeNode listens at addr as a node that belongs to no cluster, and serves requests from other
 // nodes with answer until the end of the test.
-func Play(t testing.TB, network *memnet.Network, addr string, answer wire.Handler) {
+func FakeNode(t testing.TB, network *memnet.Network, addr string, answer wire.Handler) {
 	t.Helper()
 	host := network.Host(addr)
 	l, err := host.Listen(t.Context(), multiaddr.StringCast(addr))

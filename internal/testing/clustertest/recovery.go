@@ -153,7 +153,7 @@ func (c *Cluster) WantStopped(i int) error {
 
 // TransferBetween transfers leadership back and forth between nodes a and b, the given number of
 // times.
-func (c *Cluster) HandOver(a, b, times int) {
+func (c *Cluster) TransferBetween(a, b, times int) {
 	c.T.Helper()
 	for range times {
 		next := a
@@ -181,7 +181,7 @@ func (c *Cluster) WantEverywhereBut(not int, key string) {
 
 // WantNoLeaderAmong sleeps for 20 heartbeat timeouts, and then checks that none of the nodes knows
 // a leader.
-func (c *Cluster) WantNobodyLeads(nodes ...int) {
+func (c *Cluster) WantNoLeaderAmong(nodes ...int) {
 	c.T.Helper()
 	time.Sleep(20 * c.Options.HeartbeatTimeout)
 	for _, i := range nodes {

@@ -39,7 +39,7 @@ var StoreModes = []struct {
 }
 
 // NewWithManualSnapshots starts a three-node cluster without automatic snapshots.
-func NewMarkedCluster(t *testing.T, mode func(*skiff.Options)) *Cluster {
+func NewWithManualSnapshots(t *testing.T, mode func(*skiff.Options)) *Cluster {
 	return New(t, 3, func(o *skiff.Options) { MarkersOnDemand(o); mode(o) })
 }
 
@@ -134,7 +134,7 @@ type Laggard struct {
 }
 
 func NewLaggard(t *testing.T, size int, change func(*skiff.Options)) Laggard {
-	c := NewMarkedCluster(t, change)
+	c := NewWithManualSnapshots(t, change)
 	l := Laggard{Cluster: c, Leader: c.Leader(), Away: c.Follower()}
 	l.Other = 3 - l.Leader - l.Away
 	c.WantEverywhere("before", c.Put(l.Away, "before"))

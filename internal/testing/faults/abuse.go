@@ -28,7 +28,7 @@ type abuse struct {
 	name string
 	link nemesis.Link // quality of all links during the abuse; zero: unchanged
 	// run generates the load. It must return when ctx is canceled. Its operations may fail.
-	take func(ctx context.Context, g *guest)
+	run func(ctx context.Context, g *greedyHost)
 }
 
 // Greedy returns one fault for each kind of greedy client. The faults need a cluster that
@@ -36,11 +36,11 @@ type abuse struct {
 func Greedy() (faults []nemesis.Fault) {
 	for _, g := range abuses {
 		f := nemesis.Fault{
-			Name: "greedy clients: " + g.name, Kind: nemesis.OnClients, Spares: nemesis.Everybody, Possible: isOpen,
+			Name: "greedy clients: " + g.name, Kind: nemesis.OnClients, Spares: nemesis.AllClients, Possible: isOpen,
 			Begin: func(s *nemesis.Scene) func() { return g.begin(s) },
 		}
 		if g.link != (nemesis.Link{}) {
-			f.Kind, f.Possible = nemesis.OnNetwork, canBeNarrow
+			f.Kind, f.Possible = nemesis.OnNetwork, canLimitBandwidth
 		}
 		faults = append(faults, f)
 	}
@@ -52,31 +52,31 @@ func isOpen(s nemesis.System) bool {
 	return ok
 }
 
-func canBeNarrow(s nemesis.System) bool {
+func canLimitBandwidth(s nemesis.System) bool {
 	_, ok := s.(nemesis.Degrader)
 	return ok && isOpen(s)
 }
 
 func (k abuse) begin(s *nemesis.Scene) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
-	g := &guest{name: k.name, scene: s, open: s.System.(Open), members: s.Members(), seed: s.Rand.Uint64()}
+	g := &greedyHost{name: k.name, scene: s, open: s.System.(Open), members: s.Members(), seed: s.Rand.Uint64()}
 	if k.link != (nemesis.Link{}) {
 		s.System.(nemesis.Degrader).Degrade(k.link)
 	}
 	var all sync.WaitGroup
-	all.Go(func() { k.take(ctx, g) })
+	all.Go(func() { k.run(ctx, g) })
 	return func() {
 		cancel()
 		all.Wait()
 		if k.link != (nemesis.Link{}) {
 			s.Heal()
 		}
-		g.leave()
+		g.cleanup()
 	}
 }
 
 // greedyHost is the host on which greedy clients run. Its methods may be called concurrently.
-type guest struct {
+type greedyHost struct {
 	name    string
 	scene   *nemesis.Scene
 	open    Open
@@ -89,13 +89,15 @@ type guest struct {
 }
 
 // rand returns the random source of one client.
-func (g *guest) rand(client int) *rand.Rand { return rand.New(rand.NewPCG(g.seed, uint64(client))) }
+func (g *greedyHost) rand(client int) *rand.Rand {
+	return rand.New(rand.NewPCG(g.seed, uint64(client)))
+}
 
 // transport returns the network as seen from this host.
-func (g *guest) transport() skiff.Transport { return g.open.Transport("greedy") }
+func (g *greedyHost) transport() skiff.Transport { return g.open.Transport("greedy") }
 
 // dial returns a new client that is bound to ctx, or nil if it cannot connect.
-func (g *guest) dial(ctx context.Context, transport skiff.Transport) *skiff.DB {
+func (g *greedyHost) dial(ctx context.Context, transport skiff.Transport) *skiff.DB {
 	var addresses []string
 	for _, i := range g.members {
 		addresses = append(addresses, g.open.Address(i))
@@ -115,7 +117,7 @@ func (g *guest) dial(ctx context.Context, transport skiff.Transport) *skiff.DB {
 }
 
 // all runs do in n goroutines, and waits for them.
-func (g *guest) all(n int, do func(client int)) {
+func (g *greedyHost) all(n int, do func(client int)) {
 	var clients sync.WaitGroup
 	for i := range n {
 		clients.Go(func() { do(i) })
@@ -124,6 +126,6 @@ func (g *guest) all(n int, do func(client int)) {
 }
 
 // key returns a key that only greedy clients use.
-func (g *guest) key(format string, args ...any) []byte {
+func (g *greedyHost) key(format string, args ...any) []byte {
 	return fmt.Appendf([]byte("greedy/"+g.name+"/"), format, args...)
 }

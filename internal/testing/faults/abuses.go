@@ -18,30 +18,30 @@ import (
 // abuses lists all kinds of greedy clients. Each does a limited amount of work, to keep tests
 // short, but holds its resources until the fault is healed.
 var abuses = []abuse{
-	{name: "a large value is read by many at once", take: readLarge},
-	{name: "large batches", take: writeLarge},
-	{name: "large batches over narrow links", take: writeLarge, link: nemesis.Link{Bandwidth: 6 * megabyte}},
-	{name: "requests that never end", take: neverEnd},
-	{name: "answers that nobody reads", take: neverRead},
-	{name: "silent connections", take: staySilent},
-	{name: "views that nobody reads", take: forgetViews},
-	{name: "watches of everything, read slowly", take: watchAll},
-	{name: "copies of keys that change, read slowly", take: copySlowly},
-	{name: "hundreds of sessions", take: openSessions},
-	{name: "processes that write once and end", take: writeAndEnd},
-	{name: "a queue", take: takeJobs},
-	{name: "one counter", take: countTogether},
-	{name: "a flood of small writes", take: flood},
-	{name: "conditions on large values", take: checkLarge},
-	{name: "thousands of conditions", take: checkMany},
-	{name: "thousands of keys at once", take: writeMany},
-	{name: "an import in the background", take: importMuch},
-	{name: "costly questions", take: askMuch},
+	{name: "a large value is read by many at once", run: readLarge},
+	{name: "large batches", run: writeLarge},
+	{name: "large batches over narrow links", run: writeLarge, link: nemesis.Link{Bandwidth: 6 * megabyte}},
+	{name: "requests that never end", run: sendPartialRequests},
+	{name: "answers that nobody reads", run: neverRead},
+	{name: "silent connections", run: holdIdleConns},
+	{name: "views that nobody reads", run: forgetViews},
+	{name: "watches of everything, read slowly", run: watchAll},
+	{name: "copies of keys that change, read slowly", run: readInitialSnapshotSlowly},
+	{name: "hundreds of sessions", run: openSessions},
+	{name: "processes that write once and end", run: writeAndExit},
+	{name: "a queue", run: takeJobs},
+	{name: "one counter", run: countTogether},
+	{name: "a flood of small writes", run: flood},
+	{name: "conditions on large values", run: checkLarge},
+	{name: "thousands of conditions", run: checkMany},
+	{name: "thousands of keys at once", run: writeMany},
+	{name: "an import in the background", run: importInBackground},
+	{name: "costly questions", run: scanState},
 }
 
 const megabyte = 1 << 20
 
-func readLarge(ctx context.Context, g *guest) {
+func readLarge(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
 	if db == nil || db.Put(g.key("large"), make([]byte, 2*megabyte), nil) != nil {
 		return
@@ -53,7 +53,7 @@ func readLarge(ctx context.Context, g *guest) {
 	})
 }
 
-func writeLarge(ctx context.Context, g *guest) {
+func writeLarge(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
 	if db == nil {
 		return
@@ -69,7 +69,7 @@ func writeLarge(ctx context.Context, g *guest) {
 	})
 }
 
-func neverEnd(ctx context.Context, g *guest) {
+func sendPartialRequests(ctx context.Context, g *greedyHost) {
 	g.all(20, func(client int) {
 		if db := g.dial(ctx, halfOpen{g.transport(), g, 10_000 + g.rand(client).IntN(megabyte), unlimited}); db != nil {
 			_ = db.Put(g.key("%d", client), make([]byte, 2*megabyte), nil)
@@ -77,7 +77,7 @@ func neverEnd(ctx context.Context, g *guest) {
 	})
 }
 
-func neverRead(ctx context.Context, g *guest) {
+func neverRead(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
 	if db == nil || db.Put(g.key("large"), make([]byte, megabyte), nil) != nil {
 		return
@@ -91,7 +91,7 @@ func neverRead(ctx context.Context, g *guest) {
 	})
 }
 
-func staySilent(ctx context.Context, g *guest) {
+func holdIdleConns(ctx context.Context, g *greedyHost) {
 	g.all(100, func(client int) {
 		if client%4 == 0 { // completes the handshake, and sends nothing more
 			_ = g.dial(ctx, halfOpen{g.transport(), g, 1000, unlimited})
@@ -104,7 +104,7 @@ func staySilent(ctx context.Context, g *guest) {
 }
 
 // connect returns a connection on which nothing is sent, or nil if it cannot connect.
-func (g *guest) connect(ctx context.Context, node int) net.Conn {
+func (g *greedyHost) connect(ctx context.Context, node int) net.Conn {
 	port, _ := address.SplitGroup(g.open.Address(node))
 	to, err := multiaddr.NewMultiaddr(port)
 	if err != nil {
@@ -117,7 +117,7 @@ func (g *guest) connect(ctx context.Context, node int) net.Conn {
 	return c
 }
 
-func forgetViews(ctx context.Context, g *guest) {
+func forgetViews(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
 	if db == nil {
 		return
@@ -131,7 +131,7 @@ func forgetViews(ctx context.Context, g *guest) {
 	}
 }
 
-func watchAll(ctx context.Context, g *guest) {
+func watchAll(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
 	if db == nil {
 		return
@@ -153,7 +153,7 @@ func watchAll(ctx context.Context, g *guest) {
 
 // readInitialSnapshotSlowly runs watchers that take 30 s for each chunk of their initial snapshot,
 // while another client overwrites the keys.
-func copySlowly(ctx context.Context, g *guest) {
+func readInitialSnapshotSlowly(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
 	if db == nil {
 		return
@@ -184,7 +184,7 @@ func copySlowly(ctx context.Context, g *guest) {
 	})
 }
 
-func openSessions(ctx context.Context, g *guest) {
+func openSessions(ctx context.Context, g *greedyHost) {
 	g.all(300, func(client int) {
 		time.Sleep(time.Duration(client) * time.Millisecond)
 		if db := g.dial(ctx, g.transport()); db != nil {
@@ -195,20 +195,20 @@ func openSessions(ctx context.Context, g *guest) {
 
 // writeAndExit leaks sessions: each client process exits without calling Close, and the OS closes
 // its connections.
-func writeAndEnd(ctx context.Context, g *guest) {
+func writeAndExit(ctx context.Context, g *greedyHost) {
 	g.all(10, func(client int) {
 		for i := range 30 {
 			process := &crashedClient{Transport: g.transport()}
 			if db := g.dial(ctx, process); db != nil {
 				_ = db.Put(g.key("%d/%d", client, i%10), nil, nil)
 			}
-			process.end()
+			process.exit()
 		}
 	})
 }
 
 // takeJobs repeatedly fills and empties one range, and reads it, as a job queue does.
-func takeJobs(ctx context.Context, g *guest) {
+func takeJobs(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
 	if db == nil {
 		return
@@ -234,7 +234,7 @@ func takeJobs(ctx context.Context, g *guest) {
 	}
 }
 
-func (g *guest) takeJob(tx *skiff.Tx) error {
+func (g *greedyHost) takeJob(tx *skiff.Tx) error {
 	jobs := tx.NewIterator(util.BytesPrefix(g.key("")))
 	defer jobs.Release()
 	if !jobs.Next() {
@@ -243,7 +243,7 @@ func (g *guest) takeJob(tx *skiff.Tx) error {
 	return tx.Delete(jobs.Key())
 }
 
-func countTogether(ctx context.Context, g *guest) {
+func countTogether(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
 	if db == nil {
 		return
@@ -263,7 +263,7 @@ func countTogether(ctx context.Context, g *guest) {
 	})
 }
 
-func flood(ctx context.Context, g *guest) {
+func flood(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
 	if db == nil {
 		return
@@ -276,7 +276,7 @@ func flood(ctx context.Context, g *guest) {
 }
 
 // checkLarge makes small writes with conditions on keys that have large values.
-func checkLarge(ctx context.Context, g *guest) {
+func checkLarge(ctx context.Context, g *greedyHost) {
 	const keys = 50
 	db := g.dial(ctx, g.transport())
 	if db == nil {
@@ -288,7 +288,7 @@ func checkLarge(ctx context.Context, g *guest) {
 	g.writeIf(ctx, db, keys)
 }
 
-func checkMany(ctx context.Context, g *guest) {
+func checkMany(ctx context.Context, g *greedyHost) {
 	const keys = 10_000
 	db := g.dial(ctx, g.transport())
 	if db == nil {
@@ -303,7 +303,7 @@ func checkMany(ctx context.Context, g *guest) {
 }
 
 // writeMany writes and deletes thousands of keys with each batch.
-func writeMany(ctx context.Context, g *guest) {
+func writeMany(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
 	if db == nil {
 		return
@@ -323,7 +323,7 @@ func writeMany(ctx context.Context, g *guest) {
 }
 
 // writeIf makes writes that are each conditional on the existence of many keys.
-func (g *guest) writeIf(ctx context.Context, db *skiff.DB, keys int) {
+func (g *greedyHost) writeIf(ctx context.Context, db *skiff.DB, keys int) {
 	var conditions []skiff.Condition
 	for i := range keys {
 		conditions = append(conditions, skiff.IfPresent(g.key("%d", i)))
@@ -337,7 +337,7 @@ func (g *guest) writeIf(ctx context.Context, db *skiff.DB, keys int) {
 	})
 }
 
-func importMuch(ctx context.Context, g *guest) {
+func importInBackground(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
 	if db == nil {
 		return
@@ -355,7 +355,7 @@ func importMuch(ctx context.Context, g *guest) {
 }
 
 // scanState sends requests that scan a node's whole state store.
-func askMuch(ctx context.Context, g *guest) {
+func scanState(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
 	if db == nil {
 		return

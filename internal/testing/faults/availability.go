@@ -10,11 +10,11 @@ import (
 // availability measures how long clients go without a response. It is safe for concurrent use.
 type availability struct {
 	mu    sync.Mutex
-	waits map[*waiting]bool // one entry per running client
+	waits map[*clientWait]bool // one entry per running client
 }
 
 // clientWait tracks how long one client goes without a response.
-type waiting struct {
+type clientWait struct {
 	name    string
 	roams   bool
 	since   time.Time     // time of the last response
@@ -22,26 +22,26 @@ type waiting struct {
 }
 
 // enter adds a client.
-func (s *availability) enter(name string, roams bool) *waiting {
+func (s *availability) enter(name string, roams bool) *clientWait {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w := &waiting{name: name, roams: roams, since: time.Now()}
+	w := &clientWait{name: name, roams: roams, since: time.Now()}
 	if s.waits == nil {
-		s.waits = map[*waiting]bool{}
+		s.waits = map[*clientWait]bool{}
 	}
 	s.waits[w] = true
 	return w
 }
 
 // leave removes a client that has stopped.
-func (s *availability) leave(w *waiting) {
+func (s *availability) leave(w *clientWait) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.waits, w)
 }
 
 // served records that a client got a response.
-func (s *availability) served(w *waiting) {
+func (s *availability) served(w *clientWait) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w.longest = max(w.longest, time.Since(w.since))
@@ -63,7 +63,7 @@ func (s *availability) worst(of nemesis.Clients) (longest time.Duration, who str
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for w := range s.waits {
-		if d := max(w.longest, time.Since(w.since)); d > longest && (w.roams || of == nemesis.Everybody) {
+		if d := max(w.longest, time.Since(w.since)); d > longest && (w.roams || of == nemesis.AllClients) {
 			longest, who = d, w.name
 		}
 	}

@@ -37,7 +37,7 @@ func TestBackupsUnderFaults(t *testing.T) {
 		begun := make(chan struct{})
 		watcher.Go(func() { b.watch(watching, begun) })
 		<-begun
-		writers.Go(func() { (&mirrored{t: t, source: b.db}).write(ctx) })
+		writers.Go(func() { (&mirrorTest{t: t, source: b.db}).write(ctx) })
 		writers.Go(func() { b.take(ctx) })
 		for end := time.Now().Add(duration); time.Now().Before(end) && !t.Failed(); {
 			c.Shake(min(20*time.Second, time.Until(end)))

@@ -58,7 +58,7 @@ func (b *bank) client(cl *client) (step func()) {
 
 // transfer tries to move money, and records the outcome.
 func (b *bank) transfer(cl *client) {
-	ctx, cancel := cl.patience()
+	ctx, cancel := cl.opContext()
 	defer cancel()
 	b.mu.Lock()
 	b.transfers++
@@ -74,7 +74,7 @@ func (b *bank) transfer(cl *client) {
 	case 1:
 		err = db.Update(ctx, func(tx *skiff.Tx) error { return tr.level(tx) })
 	default:
-		err = db.Update(ctx, func(tx *skiff.Tx) error { return tr.make(tx) })
+		err = db.Update(ctx, func(tx *skiff.Tx) error { return tr.move(tx) })
 	}
 	o := notApplied
 	switch {
@@ -103,7 +103,7 @@ type transfer struct {
 }
 
 // move performs the transfer. It reads only the two accounts involved.
-func (tr *transfer) make(tx keyTx) error {
+func (tr *transfer) move(tx keyTx) error {
 	from, err := balance(tx.Get(tr.b.account(tr.from)))
 	if err != nil {
 		return refused(err)
@@ -118,7 +118,7 @@ func (tr *transfer) make(tx keyTx) error {
 // level moves money from the richest account to the poorest. It finds both by a range scan, without
 // point reads.
 func (tr *transfer) level(tx keyTx) error {
-	read, err := tr.b.look(tx, false)
+	read, err := tr.b.scan(tx, false)
 	if err != nil {
 		return refused(err)
 	}
@@ -155,7 +155,7 @@ func (tr *transfer) inTransaction(db *skiff.DB) error {
 		return refused(err)
 	}
 	defer tx.Discard()
-	if err := tr.make(plainTx{plainReader{tx}, tx}); err != nil {
+	if err := tr.move(plainTx{plainReader{tx}, tx}); err != nil {
 		return err
 	}
 	return tx.Commit()

@@ -37,7 +37,7 @@ func (b *bank) readBooks(it iterator.Iterator) (read books, err error) {
 		}
 		var tr transfer
 		if _, err := fmt.Sscan(string(it.Value()), &tr.from, &tr.to, &tr.amount); err != nil {
-			b.wrong("receipt %s: %q: %v", it.Key(), it.Value(), err)
+			b.failf("receipt %s: %q: %v", it.Key(), it.Value(), err)
 			continue
 		}
 		read.receipts++
@@ -49,7 +49,7 @@ func (b *bank) readBooks(it iterator.Iterator) (read books, err error) {
 
 // validate returns an error if the total differs from the initial total. If complete is set, all
 // receipts were read and undone, so each account must also have its initial balance.
-func (b books) wrong(complete bool) error {
+func (b books) validate(complete bool) error {
 	sum := 0
 	for i, n := range b.balances {
 		sum += n
@@ -90,8 +90,8 @@ func (b *bank) audit(cl *client) {
 		if stale && read.keys == 0 {
 			continue // the state is older than the accounts
 		}
-		if wrong := read.wrong(complete); wrong != nil {
-			b.wrong("%s, stale: %t: %v", a.name, stale, wrong)
+		if wrong := read.validate(complete); wrong != nil {
+			b.failf("%s, stale: %t: %v", a.name, stale, wrong)
 		}
 	}
 }
@@ -122,12 +122,12 @@ var audits = []struct {
 		return b.compare(plainReader{tr}, complete)
 	}},
 	{"iterator", func(b *bank, _ context.Context, db *skiff.DB, complete bool) (books, error) {
-		return b.look(plainReader{db}, complete)
+		return b.scan(plainReader{db}, complete)
 	}},
 }
 
 // scan reads all accounts with one iterator, and also all receipts if complete is set.
-func (b *bank) look(r keyReader, complete bool) (books, error) {
+func (b *bank) scan(r keyReader, complete bool) (books, error) {
 	if complete {
 		return b.readBooks(r.NewIterator(b.books()))
 	}
@@ -137,7 +137,7 @@ func (b *bank) look(r keyReader, complete bool) (books, error) {
 // compare reads the accounts of one snapshot both with an iterator and with Get, and compares the
 // values.
 func (b *bank) compare(r keyReader, complete bool) (books, error) {
-	read, err := b.look(r, false)
+	read, err := b.scan(r, false)
 	if err != nil {
 		return books{}, err
 	}
@@ -147,11 +147,11 @@ func (b *bank) compare(r keyReader, complete bool) (books, error) {
 			return books{}, err
 		}
 		if n != read.balances[i] {
-			b.wrong("account %d has %d, and in an iterator of the same snapshot %d", i, n, read.balances[i])
+			b.failf("account %d has %d, and in an iterator of the same snapshot %d", i, n, read.balances[i])
 		}
 	}
 	if complete {
-		return b.look(r, true)
+		return b.scan(r, true)
 	}
 	return read, nil
 }
@@ -169,19 +169,19 @@ func (b *bank) check(ctx context.Context) {
 			there[string(it.Key())] = true
 		}
 		if err := it.Error(); err != nil {
-			b.wrong("node %d: receipts: %v", node, err)
+			b.failf("node %d: receipts: %v", node, err)
 			return
 		}
 		for _, wrong := range checkKept(b.receipts, there) {
-			b.wrong("node %d: %s", node, wrong)
+			b.failf("node %d: %s", node, wrong)
 		}
 		for _, a := range audits {
 			read, err := a.look(b, ctx, db, true)
 			if err == nil {
-				err = read.wrong(true)
+				err = read.validate(true)
 			}
 			if err != nil {
-				b.wrong("node %d, %s: %v", node, a.name, err)
+				b.failf("node %d, %s: %v", node, a.name, err)
 			}
 		}
 	})

@@ -23,15 +23,15 @@ import (
 
 // operatorError is an operator's mistake that affects a whole cluster, and may leave it unable to
 // continue. If acknowledged writes are lost, the nodes must report that.
-type blunder struct {
+type operatorError struct {
 	name string
 	do   func(t *testing.T, c *skifftest.Cluster)
 	// undetectable means that no node can detect the loss, so the cluster continues without the
 	// lost writes.
-	back bool
+	undetectable bool
 }
 
-var blunders = []blunder{
+var operatorErrors = []operatorError{
 	{name: "older copies of two disks are put back", do: func(t *testing.T, c *skifftest.Cluster) {
 		replaceDisks(c, c.PutBackDisk, 0, 1)
 	}},
@@ -59,7 +59,7 @@ var blunders = []blunder{
 		time.Sleep(time.Second)
 		c.Restart(2)
 	}},
-	{name: "older copies of all disks are put back", back: true, do: func(t *testing.T, c *skifftest.Cluster) {
+	{name: "older copies of all disks are put back", undetectable: true, do: func(t *testing.T, c *skifftest.Cluster) {
 		replaceDisks(c, c.PutBackDisk, 0, 1, 2)
 	}},
 	{name: "two disks are emptied", do: func(t *testing.T, c *skifftest.Cluster) {
@@ -69,9 +69,9 @@ var blunders = []blunder{
 		replaceDisks(c, c.PutBackDisk, 0)
 		replaceDisks(c, c.Wipe, 1)
 	}},
-	{name: "all disks are emptied, and a client goes on", back: true, do: func(t *testing.T, c *skifftest.Cluster) {
+	{name: "all disks are emptied, and a client goes on", undetectable: true, do: func(t *testing.T, c *skifftest.Cluster) {
 		time.Sleep(time.Second) // lets the client learn the ID of the new cluster
-		replaceDisks(c, func(i int) { foundAnew(c, i) }, 0, 1, 2)
+		replaceDisks(c, func(i int) { wipeAndBootstrap(c, i) }, 0, 1, 2)
 		if _, err := c.Client().Get([]byte("old0"), nil); !errors.Is(err, skiff.ErrPeerRefused) {
 			t.Errorf("a client takes another cluster for its own: %v", err)
 		}
@@ -127,7 +127,7 @@ var blunders = []blunder{
 		}
 	}},
 	{name: "two nodes without data found a cluster with the third", do: func(t *testing.T, c *skifftest.Cluster) {
-		replaceDisks(c, func(i int) { foundAnew(c, i) }, 0, 1)
+		replaceDisks(c, func(i int) { wipeAndBootstrap(c, i) }, 0, 1)
 	}},
 }
 
@@ -146,7 +146,7 @@ func replaceDisks(c *skifftest.Cluster, how func(i int), nodes ...int) {
 
 // wipeAndBootstrap wipes a node's disk, and starts the node with options to bootstrap a cluster
 // with the other nodes.
-func foundAnew(c *skifftest.Cluster, i int) {
+func wipeAndBootstrap(c *skifftest.Cluster, i int) {
 	c.Wipe(i)
 	// The start may fail.
 	_ = c.RestartWith(i, func(o *skiff.Options) { o.Peers, o.Join = others(c, i), nil })
@@ -179,11 +179,11 @@ func others(c *skifftest.Cluster, i int) (addresses []string) {
 func TestOperatorMistakes(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	for _, b := range blunders {
+	for _, b := range operatorErrors {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				said := &complaints{}
+				said := &divergenceLog{}
 				c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.Logger = slog.New(said) }))
 				put(t, c, "old")
 				for _, i := range c.Members() {
@@ -192,7 +192,7 @@ func TestOperatorMistakes(t *testing.T) {
 				put(t, c, "new")
 				b.do(t, c)
 				lost := wantOneState(t, c)
-				if lost && !b.back && !said.any() {
+				if lost && !b.undetectable && !said.any() {
 					t.Error("what was acknowledged is lost, and nobody says so")
 				}
 			})
@@ -202,17 +202,17 @@ func TestOperatorMistakes(t *testing.T) {
 
 // divergenceLog is a log handler that records whether any node has logged ErrDiverged or
 // ErrPeersDisagree.
-type complaints struct {
+type divergenceLog struct {
 	slog.Handler
 	found atomic.Bool
 }
 
-func (c *complaints) any() bool                                    { return c.found.Load() }
-func (c *complaints) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }
-func (c *complaints) WithAttrs([]slog.Attr) slog.Handler           { return c }
-func (c *complaints) WithGroup(string) slog.Handler                { return c }
+func (c *divergenceLog) any() bool                                    { return c.found.Load() }
+func (c *divergenceLog) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }
+func (c *divergenceLog) WithAttrs([]slog.Attr) slog.Handler           { return c }
+func (c *divergenceLog) WithGroup(string) slog.Handler                { return c }
 
-func (c *complaints) Handle(_ context.Context, r slog.Record) error {
+func (c *divergenceLog) Handle(_ context.Context, r slog.Record) error {
 	r.Attrs(func(a slog.Attr) bool {
 		err, _ := a.Value.Any().(error)
 		if errors.Is(err, skiff.ErrDiverged) || errors.Is(err, skiff.ErrPeersDisagree) {

@@ -169,7 +169,7 @@ func TestCountersAreChecked(t *testing.T) {
 }
 
 func TestTokensAreChecked(t *testing.T) {
-	yes, no, conflict := writeAnswer{told: applied, version: 5}, writeAnswer{told: notApplied}, writeAnswer{told: notApplied, rejected: true}
+	yes, no, conflict := writeAnswer{outcome: applied, version: 5}, writeAnswer{outcome: notApplied}, writeAnswer{outcome: notApplied, rejected: true}
 	for _, test := range []struct {
 		name     string
 		want     string
@@ -177,7 +177,7 @@ func TestTokensAreChecked(t *testing.T) {
 		answers  []writeAnswer
 		versions []uint64
 	}{
-		{"applied", "", false, []writeAnswer{yes, yes, {told: applied}}, []uint64{5}},
+		{"applied", "", false, []writeAnswer{yes, yes, {outcome: applied}}, []uint64{5}},
 		{"not applied", "", false, []writeAnswer{no, no}, nil},
 		{"rejected", "", true, []writeAnswer{conflict}, nil},
 		{"forgotten, and there", "", false, nil, []uint64{5}},
@@ -192,8 +192,8 @@ func TestTokensAreChecked(t *testing.T) {
 		{"applied against its condition", "cannot hold", true, []writeAnswer{yes}, []uint64{5}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			w := &soleWrite{kind: &writeKind{never: test.never}, answers: test.answers}
-			wantFound(t, test.want, w.wrong(test.versions))
+			w := &trackedWrite{kind: &writeKind{never: test.never}, answers: test.answers}
+			wantFound(t, test.want, w.validate(test.versions))
 		})
 	}
 }
@@ -230,7 +230,7 @@ func TestSumsAreChecked(t *testing.T) {
 		{"gone", "there is 79", gone, false},
 	} {
 		found := ""
-		if err := test.books.wrong(test.complete); err != nil {
+		if err := test.books.validate(test.complete); err != nil {
 			found = err.Error()
 		}
 		t.Run(test.name, func(t *testing.T) { wantFound(t, test.want, found) })

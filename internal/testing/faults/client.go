@@ -20,7 +20,7 @@ type client struct {
 	rnd   *rand.Rand
 
 	leases bool // may use lease reads
-	sticks bool // is pinned to one node for some operations
+	pinned bool // is pinned to one node for some operations
 
 	// served records that the client got a response, for the availability check. Load calls it
 	// after each step with a response. A long operation, such as a watch, calls it whenever it
@@ -40,7 +40,7 @@ func (cl *client) db() *skiff.DB {
 }
 
 // maybeLease randomly switches db to lease reads, if enabled. Lease reads are linearizable too.
-func (cl *client) fresh(db *skiff.DB) *skiff.DB {
+func (cl *client) maybeLease(db *skiff.DB) *skiff.DB {
 	if cl.leases && cl.rnd.IntN(2) == 0 {
 		return db.WithConsistency(skiff.LeaseReads)
 	}
@@ -70,7 +70,7 @@ func handle(nodes Nodes, home int) *skiff.DB {
 
 // opContext returns the context for one operation. Some operations get a short random timeout, so
 // that cancellation is tested at every stage.
-func (cl *client) patience() (context.Context, context.CancelFunc) {
+func (cl *client) opContext() (context.Context, context.CancelFunc) {
 	d := 10 * time.Second
 	switch cl.rnd.IntN(30) {
 	case 0:

@@ -120,7 +120,7 @@ func (c *counters) counter(kind int) []byte { return c.key(counterKinds[kind].na
 
 // increment retries on conflicts, until the increment is applied or fails with another error.
 func (c *counters) increment(cl *client, kind int) {
-	ctx, cancel := cl.patience()
+	ctx, cancel := cl.opContext()
 	defer cancel()
 	db := cl.db()
 	if cl.rnd.IntN(8) == 0 {
@@ -150,7 +150,7 @@ func (c *counters) incrementInGroup(cl *client, kind int) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	for range 1 + cl.rnd.IntN(4) {
-		ctx, cancel := cl.patience()
+		ctx, cancel := cl.opContext()
 		declines := cl.rnd.IntN(8) == 0
 		calls.Go(func() {
 			defer cancel()
@@ -163,7 +163,7 @@ func (c *counters) incrementInGroup(cl *client, kind int) {
 				return step, nil
 			})
 			if err == nil && n != step {
-				c.wrong("%s: the step to %d has returned %d", tableCounter, step, n)
+				c.failf("%s: the step to %d has returned %d", tableCounter, step, n)
 			}
 			if err != errDeclined {
 				c.record(kind, step, 0, c.committed(err))
@@ -202,15 +202,15 @@ func (c *counters) check(ctx context.Context) {
 		for kind, steps := range c.steps {
 			n, version, err := c.read(ctx, db, kind)
 			if err != nil {
-				c.wrong("node %d: %v", node, err)
+				c.failf("node %d: %v", node, err)
 				continue
 			}
 			for _, wrong := range checkCounter(steps, n, version) {
-				c.wrong("node %d: %s: %s", node, counterKinds[kind].name, wrong)
+				c.failf("node %d: %s: %s", node, counterKinds[kind].name, wrong)
 			}
 		}
 		if err := c.compareCursor(ctx, db); err != nil {
-			c.wrong("node %d: %v", node, err)
+			c.failf("node %d: %v", node, err)
 		}
 	})
 }

@@ -15,9 +15,9 @@ import (
 type crashedClient struct {
 	skiff.Transport
 
-	mu    sync.Mutex
-	ended bool
-	conns []net.Conn
+	mu     sync.Mutex
+	exited bool
+	conns  []net.Conn
 }
 
 // Dial implements skiff.Transport.
@@ -28,7 +28,7 @@ func (m *crashedClient) Dial(ctx context.Context, address multiaddr.Multiaddr) (
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.ended {
+	if m.exited {
 		_ = c.Close()
 		return nil, net.ErrClosed
 	}
@@ -37,10 +37,10 @@ func (m *crashedClient) Dial(ctx context.Context, address multiaddr.Multiaddr) (
 }
 
 // exit simulates the exit of the process: the OS closes its connections.
-func (m *crashedClient) end() {
+func (m *crashedClient) exit() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.ended = true
+	m.exited = true
 	for _, c := range m.conns {
 		_ = c.Close()
 	}

@@ -71,7 +71,7 @@ func (g *dependencies) cycles(describe func(int) string) []string {
 					continue
 				}
 				if back := g.path(to, from, kind.other); back != nil {
-					return []string{kind.name + ": " + g.tell(append([]int{from}, back...), describe)}
+					return []string{kind.name + ": " + g.format(append([]int{from}, back...), describe)}
 				}
 			}
 		}
@@ -80,7 +80,7 @@ func (g *dependencies) cycles(describe func(int) string) []string {
 }
 
 // format formats a path for a failure message.
-func (g *dependencies) tell(path []int, describe func(int) string) string {
+func (g *dependencies) format(path []int, describe func(int) string) string {
 	var b strings.Builder
 	for i, node := range path {
 		if i > 0 {

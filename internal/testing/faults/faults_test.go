@@ -53,7 +53,7 @@ func newBubbleCluster(t testing.TB, seed uint64, more ...skifftest.Option) clust
 }
 
 // RestartBootstrapping implements nemesis.Misconfigurer.
-func (c cluster) RestartFounding(i int, others []int) {
+func (c cluster) RestartBootstrapping(i int, others []int) {
 	err := c.RestartWith(i, func(o *skiff.Options) {
 		o.Peers, o.Join, o.AwaitJoin = nil, nil, false
 		for _, j := range others {

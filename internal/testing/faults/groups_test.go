@@ -139,7 +139,7 @@ func faultsOf(c *skifftest.Cluster) (all []nemesis.Fault) {
 				}
 			}
 		}
-		all = append(all, nemesis.Fault{Name: f.name, Kind: nemesis.OnNodes, Spares: nemesis.Everybody, Begin: begin})
+		all = append(all, nemesis.Fault{Name: f.name, Kind: nemesis.OnNodes, Spares: nemesis.AllClients, Begin: begin})
 	}
 	return all
 }

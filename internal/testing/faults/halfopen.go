@@ -19,7 +19,7 @@ import (
 // node must close it.
 type halfOpen struct {
 	skiff.Transport
-	g            *guest
+	g            *greedyHost
 	sends, reads int
 }
 
@@ -78,7 +78,7 @@ func (c *halfOpenConn) Close() error {
 const maxHold = 30 * time.Second
 
 // leaveOpen records a connection that its node must close.
-func (g *guest) leaveOpen(c net.Conn) {
+func (g *greedyHost) leaveOpen(c net.Conn) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.conns = append(g.conns, c)
@@ -86,7 +86,7 @@ func (g *guest) leaveOpen(c net.Conn) {
 
 // cleanup closes all clients, and checks that the nodes close the abandoned connections within
 // maxHold.
-func (g *guest) leave() {
+func (g *greedyHost) cleanup() {
 	for _, db := range g.handles {
 		_ = db.Close() // the cluster may have closed it
 	}

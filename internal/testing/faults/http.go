@@ -38,7 +38,7 @@ func (h *overHTTP) client(c *client) (step func()) {
 	w := &eventReader{httpClient: cl, seen: map[string]bool{}, page: map[string]string{}}
 	h.watchers = append(h.watchers, w)
 	return func() {
-		ctx, cancel := c.patience()
+		ctx, cancel := c.opContext()
 		defer cancel()
 		if c.rnd.IntN(8) == 0 {
 			_ = w.follow(ctx, c.anyDB(), 0) // follow records the result
@@ -53,7 +53,7 @@ type httpClient struct{ *registerClient }
 
 // request serves one HTTP request from db, and returns the response's status, body and version
 // (ETag).
-func (cl *httpClient) answerOf(ctx context.Context, db *skiff.DB, method, path, body, condition string) (status int, content string, version uint64) {
+func (cl *httpClient) request(ctx context.Context, db *skiff.DB, method, path, body, condition string) (status int, content string, version uint64) {
 	r := httptest.NewRequestWithContext(ctx, method, "http://localhost"+path, strings.NewReader(body))
 	switch condition {
 	case "":
@@ -93,31 +93,31 @@ func (cl *httpClient) step(ctx context.Context) {
 
 func (cl *httpClient) read(ctx context.Context, key int, path string) {
 	call := cl.r.now()
-	status, value, version := cl.answerOf(ctx, cl.db(), http.MethodGet, path, "", "")
+	status, value, version := cl.request(ctx, cl.db(), http.MethodGet, path, "", "")
 	switch status {
 	case http.StatusOK:
-		cl.r.gotten(cl.as, key, call, value, nil)
+		cl.r.recordRead(cl.as, key, call, value, nil)
 	case http.StatusNotFound:
 		value = ""
-		cl.r.gotten(cl.as, key, call, "", leveldb.ErrNotFound)
+		cl.r.recordRead(cl.as, key, call, "", leveldb.ErrNotFound)
 	default:
-		time.Sleep(respite)
-		cl.r.gotten(cl.as, key, call, "", fmt.Errorf("%w: status %d, %s", skiff.ErrNoLeader, status, value))
+		time.Sleep(retryPause)
+		cl.r.recordRead(cl.as, key, call, "", fmt.Errorf("%w: status %d, %s", skiff.ErrNoLeader, status, value))
 		return
 	}
 	cl.seen[key] = versioned{value, version}
-	cl.r.learn(value, version)
+	cl.r.checkVersion(value, version)
 }
 
 // send sends a write. If the outcome is unknown, it tries to resolve it through /outcome.
 func (cl *httpClient) send(ctx context.Context, method, path, value, condition string) error {
-	status, body, version := cl.answerOf(ctx, cl.db(), method, path, value, condition)
+	status, body, version := cl.request(ctx, cl.db(), method, path, value, condition)
 	if status == http.StatusGatewayTimeout {
 		var unknown struct{ Token string }
 		_ = json.Unmarshal([]byte(body), &unknown) // without a token, the next request fails
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer cancel()
-		result, text, _ := cl.answerOf(ctx, cl.anyDB(), http.MethodGet, "/outcome/"+unknown.Token, "", "")
+		result, text, _ := cl.request(ctx, cl.anyDB(), http.MethodGet, "/outcome/"+unknown.Token, "", "")
 		var known struct {
 			Applied bool
 			Version uint64
@@ -134,7 +134,7 @@ func (cl *httpClient) send(ctx context.Context, method, path, value, condition s
 	}
 	if status == http.StatusNoContent {
 		if value != "" {
-			cl.r.learn(value, version)
+			cl.r.checkVersion(value, version)
 		}
 		return nil
 	}
@@ -147,7 +147,7 @@ func (cl *httpClient) failure(status int, body string) error {
 	case http.StatusPreconditionFailed:
 		return skiff.ErrConflict
 	case http.StatusServiceUnavailable:
-		time.Sleep(respite)
+		time.Sleep(retryPause)
 		return fmt.Errorf("%w: %w", skiff.ErrNoLeader, skiff.ErrNotApplied)
 	case http.StatusInsufficientStorage:
 		return fmt.Errorf("%w: %w", skiff.ErrNoSpace, skiff.ErrNotApplied)
@@ -178,7 +178,7 @@ func (w *eventReader) follow(ctx context.Context, db *skiff.DB, until uint64) er
 	in, out := io.Pipe()
 	r := httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/watch?state&prefix="+url.QueryEscape(string(w.r.key(""))), nil)
 	r.Header.Set("Last-Event-ID", w.last)
-	answer := &streamed{header: http.Header{}, status: http.StatusOK, body: out}
+	answer := &streamWriter{header: http.Header{}, status: http.StatusOK, body: out}
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -258,7 +258,7 @@ func (w *eventReader) see(e sentEvent) {
 		return
 	}
 	if len(e.data.Changes) > 0 && e.data.Version <= w.at {
-		w.r.wrong("version %d comes after version %d", e.data.Version, w.at)
+		w.r.failf("version %d comes after version %d", e.data.Version, w.at)
 	}
 	if e.id != "" {
 		w.last = e.id
@@ -271,7 +271,7 @@ func (w *eventReader) see(e sentEvent) {
 	}
 	for _, c := range e.data.Changes {
 		if c.Value != "" && w.seen[c.Value] {
-			w.r.wrong("version %d: %s comes again", e.data.Version, c.Value)
+			w.r.failf("version %d: %s comes again", e.data.Version, c.Value)
 		}
 		w.seen[c.Value] = true
 	}
@@ -283,7 +283,7 @@ func (h *overHTTP) check(ctx context.Context) {
 	h.registers.check(ctx)
 	stats, err := h.nodes.Client().NodeStats(ctx)
 	if err != nil {
-		h.wrong("statistics: %v", err)
+		h.failf("statistics: %v", err)
 		return
 	}
 	state := map[string]string{}
@@ -293,38 +293,38 @@ func (h *overHTTP) check(ctx context.Context) {
 		state[string(it.Key())] = string(it.Value())
 	}
 	if err := it.Error(); err != nil {
-		h.wrong("keys: %v", err)
+		h.failf("keys: %v", err)
 		return
 	}
 	for i, w := range h.watchers {
 		for ctx.Err() == nil && w.at < stats.AppliedIndex {
 			if w.follow(ctx, w.anyDB(), stats.AppliedIndex) != nil {
-				time.Sleep(respite)
+				time.Sleep(retryPause)
 			}
 		}
 		if w.at < stats.AppliedIndex {
-			h.wrong("watcher %d is at version %d, and the cluster at %d", i, w.at, stats.AppliedIndex)
+			h.failf("watcher %d is at version %d, and the cluster at %d", i, w.at, stats.AppliedIndex)
 			continue
 		}
 		if !maps.Equal(w.page, state) {
-			h.wrong("watcher %d shows %d keys, and there are %d", i, len(w.page), len(state))
+			h.failf("watcher %d shows %d keys, and there are %d", i, len(w.page), len(state))
 		}
 		for value, version := range h.versions {
 			if version > w.since && version <= w.at && !w.seen[value] {
-				h.wrong("watcher %d has everything from version %d to %d, but not %s of version %d", i, w.since, w.at, value, version)
+				h.failf("watcher %d has everything from version %d to %d, but not %s of version %d", i, w.since, w.at, value, version)
 			}
 		}
 	}
 }
 
 // streamWriter is an http.ResponseWriter whose body is read while it is written.
-type streamed struct {
+type streamWriter struct {
 	header http.Header
 	status int
 	body   io.Writer
 }
 
-func (s *streamed) Header() http.Header         { return s.header }
-func (s *streamed) WriteHeader(status int)      { s.status = status }
-func (s *streamed) Write(b []byte) (int, error) { return s.body.Write(b) }
-func (s *streamed) Flush()                      {}
+func (s *streamWriter) Header() http.Header         { return s.header }
+func (s *streamWriter) WriteHeader(status int)      { s.status = status }
+func (s *streamWriter) Write(b []byte) (int, error) { return s.body.Write(b) }
+func (s *streamWriter) Flush()                      {}

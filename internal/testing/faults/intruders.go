@@ -100,7 +100,7 @@ var attempts = []struct {
 
 func (s *intruders) client(cl *client) (step func()) {
 	return func() {
-		ctx, cancel := cl.patience()
+		ctx, cancel := cl.opContext()
 		defer cancel()
 		db := s.outside.WithContext(ctx)
 		if cl.rnd.IntN(2) == 0 {
@@ -108,7 +108,7 @@ func (s *intruders) client(cl *client) (step func()) {
 		}
 		if cl.rnd.IntN(3) == 0 {
 			if err := db.Put(s.key("own/k"), nil, nil); errors.Is(err, skiff.ErrDenied) {
-				s.wrong("its own key: %v", err)
+				s.failf("its own key: %v", err)
 			} else {
 				s.wrote(err)
 			}
@@ -117,7 +117,7 @@ func (s *intruders) client(cl *client) (step func()) {
 		a := attempts[cl.rnd.IntN(len(attempts))]
 		err := a.do(ctx, db, s.secret(cl.rnd.IntN(secrets)))
 		if err == nil || errors.Is(err, leveldb.ErrNotFound) || errors.Is(err, skiff.ErrConflict) {
-			s.wrong("%s is answered: %v", a.name, err)
+			s.failf("%s is answered: %v", a.name, err)
 		}
 	}
 }
@@ -128,7 +128,7 @@ func (s *intruders) check(context.Context) {
 	s.everywhere(func(node int, db *skiff.DB) {
 		for n := range secrets {
 			if v, err := db.Get(s.secret(n), nil); err != nil || !bytes.Equal(v, []byte("secret")) {
-				s.wrong("node %d: secret %d is %q, %v", node, n, v, err)
+				s.failf("node %d: secret %d is %q, %v", node, n, v, err)
 			}
 		}
 	})

@@ -74,10 +74,10 @@ func classify(class class, err error) (o outcome, kind string, known bool) {
 // Tally counts operations by their results. It is safe for concurrent use.
 type Tally struct {
 	mu     sync.Mutex
-	counts map[ending]int
+	counts map[tallyKey]int
 }
 
-type ending struct {
+type tallyKey struct {
 	class class
 	kind  string
 }
@@ -86,9 +86,9 @@ func (t *Tally) count(class class, kind string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.counts == nil {
-		t.counts = map[ending]int{}
+		t.counts = map[tallyKey]int{}
 	}
-	t.counts[ending{class, kind}]++
+	t.counts[tallyKey{class, kind}]++
 }
 
 // String returns a table of the counts.
@@ -96,12 +96,12 @@ func (t *Tally) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var b strings.Builder
-	for _, e := range slices.SortedFunc(maps.Keys(t.counts), compareEndings) {
+	for _, e := range slices.SortedFunc(maps.Keys(t.counts), compareTallyKeys) {
 		fmt.Fprintf(&b, "%-12s %8d  %s\n", e.class, t.counts[e], e.kind)
 	}
 	return b.String()
 }
 
-func compareEndings(a, b ending) int {
+func compareTallyKeys(a, b tallyKey) int {
 	return cmp.Or(cmp.Compare(a.class, b.class), cmp.Compare(a.kind, b.kind))
 }

@@ -33,7 +33,7 @@ func TestLinksUnderFaults(t *testing.T) {
 		little := skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 200, time.Second, 200
 		})
-		l := &linked{t: t, shared: map[string][]write{}}
+		l := &linkTest{t: t, shared: map[string][]write{}}
 		for range 3 {
 			l.clusters = append(l.clusters, skifftest.New(t, 3, little))
 			l.own = append(l.own, map[string]string{})
@@ -50,7 +50,7 @@ func TestLinksUnderFaults(t *testing.T) {
 			all.Go(func() { l.write(ctx, i) })
 			all.Go(func() { l.link(ctx, i) })
 		}
-		all.Go(func() { l.installAnew(ctx, fresh) })
+		all.Go(func() { l.reinstallPartner(ctx, fresh) })
 		for end := time.Now().Add(duration); time.Now().Before(end) && !t.Failed(); {
 			var shaken sync.WaitGroup
 			for _, c := range l.clusters {
@@ -64,14 +64,14 @@ func TestLinksUnderFaults(t *testing.T) {
 			t.Fatal(err)
 		}
 		l.sync(t.Context())
-		l.disagree(t.Context())
+		l.createConflicts(t.Context())
 		l.sync(t.Context())
 		l.check(t.Context())
 		l.checkConflicts(t.Context())
 	})
 }
 
-type linked struct {
+type linkTest struct {
 	t        *testing.T
 	clusters []*skifftest.Cluster
 	own      []map[string]string // by cluster: keys that only it writes; "?" after an unknown outcome
@@ -79,7 +79,7 @@ type linked struct {
 	shared   map[string][]write // writes to the keys that all clusters write, by key
 	writes   [3]int
 
-	disagreed []string // keys with a conflict that was made on purpose
+	conflicts []string // keys with a conflict that was made on purpose
 	runs      [3]int
 }
 
@@ -98,7 +98,7 @@ const (
 // reinstallPartner syncs once with a partner, and then repeatedly tries to sync with a fresh
 // cluster under the same name. The fresh cluster has default values for all keys, and each such
 // sync must fail.
-func (l *linked) installAnew(ctx context.Context, fresh *skiff.DB) {
+func (l *linkTest) reinstallPartner(ctx context.Context, fresh *skiff.DB) {
 	db := l.clusters[0].Client()
 	p := link.Partner{Name: "paris", Nodes: []string{"/ip4/10.9.0.1/tcp/9490"}, Accept: true}
 	for link.SetPartner(ctx, db, p) != nil && ctx.Err() == nil {
@@ -127,7 +127,7 @@ func (l *linked) installAnew(ctx context.Context, fresh *skiff.DB) {
 
 // checkConflicts checks that link.Conflicts lists each key of the conflicts that createConflicts
 // made, regardless of earlier conflicts.
-func (l *linked) checkConflicts(ctx context.Context) {
+func (l *linkTest) checkConflicts(ctx context.Context) {
 	listed := map[string]bool{}
 	for _, c := range l.clusters {
 		for lost, err := range link.Conflicts(ctx, c.Client(), false) {
@@ -137,7 +137,7 @@ func (l *linked) checkConflicts(ctx context.Context) {
 			listed[string(lost.Key)] = true
 		}
 	}
-	for _, key := range l.disagreed {
+	for _, key := range l.conflicts {
 		if !listed[key] {
 			l.t.Errorf("no conflict of %s is listed", key)
 		}
@@ -146,7 +146,7 @@ func (l *linked) checkConflicts(ctx context.Context) {
 
 // createConflicts writes each shared key in two clusters while no link is running. The writes are
 // far enough apart for their order to be clear.
-func (l *linked) disagree(ctx context.Context) {
+func (l *linkTest) createConflicts(ctx context.Context) {
 	r := rand.New(rand.NewPCG(l.clusters[0].Seed(), 3))
 	for i := range sharedKeys {
 		key, written := fmt.Sprint("shared-", i), map[string]bool{}
@@ -157,13 +157,13 @@ func (l *linked) disagree(ctx context.Context) {
 			}
 		}
 		if len(written) == 2 {
-			l.disagreed = append(l.disagreed, key)
+			l.conflicts = append(l.conflicts, key)
 		}
 	}
 }
 
 // write writes both keys that only cluster i writes and keys that all clusters write.
-func (l *linked) write(ctx context.Context, i int) {
+func (l *linkTest) write(ctx context.Context, i int) {
 	r := rand.New(rand.NewPCG(l.clusters[i].Seed(), 1))
 	for n := 0; ctx.Err() == nil; n++ {
 		value := fmt.Sprint(i, "-", n)
@@ -183,7 +183,7 @@ func (l *linked) write(ctx context.Context, i int) {
 	}
 }
 
-func (l *linked) writeShared(ctx context.Context, r *rand.Rand, i int, key, value string) write {
+func (l *linkTest) writeShared(ctx context.Context, r *rand.Rand, i int, key, value string) write {
 	w := l.writeOne(ctx, r, i, key, value)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -194,7 +194,7 @@ func (l *linked) writeShared(ctx context.Context, r *rand.Rand, i int, key, valu
 }
 
 // writeOne writes the value in a cluster, or deletes the key.
-func (l *linked) writeOne(ctx context.Context, r *rand.Rand, i int, key, value string) write {
+func (l *linkTest) writeOne(ctx context.Context, r *rand.Rand, i int, key, value string) write {
 	b := new(leveldb.Batch)
 	var conditions []skiff.Condition
 	if r.IntN(4) == 0 {
@@ -217,7 +217,7 @@ func (l *linked) writeOne(ctx context.Context, r *rand.Rand, i int, key, value s
 
 // link runs the link between cluster i and the next cluster, and kills and restarts it at random
 // times.
-func (l *linked) link(ctx context.Context, i int) {
+func (l *linkTest) link(ctx context.Context, i int) {
 	r := rand.New(rand.NewPCG(l.clusters[i].Seed(), 2))
 	for ctx.Err() == nil {
 		run, cancel := context.WithTimeout(ctx, time.Duration(r.IntN(8000))*time.Millisecond)
@@ -236,7 +236,7 @@ func (l *linked) link(ctx context.Context, i int) {
 }
 
 // checkShared checks that the last write won. The clusters' clocks agree within a second.
-func (l *linked) checkShared(key, got string, writes []write) {
+func (l *linkTest) checkShared(key, got string, writes []write) {
 	var latest time.Time // latest possible time of the write that won
 	for _, w := range writes {
 		if w.value == got && (w.end.After(latest) || !w.known) {
@@ -255,7 +255,7 @@ func (l *linked) checkShared(key, got string, writes []write) {
 }
 
 // sync makes all clusters equal. A change can need two rounds.
-func (l *linked) sync(ctx context.Context) {
+func (l *linkTest) sync(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
 	for i := range 6 {
@@ -265,7 +265,7 @@ func (l *linked) sync(ctx context.Context) {
 	}
 }
 
-func (l *linked) check(ctx context.Context) {
+func (l *linkTest) check(ctx context.Context) {
 	var contents []map[string]string
 	for _, c := range l.clusters {
 		pairs := map[string]string{}

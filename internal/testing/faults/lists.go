@@ -73,7 +73,7 @@ func (l *lists) step(cl *client) {
 	if a.stale = cl.rnd.IntN(8) == 0; a.stale {
 		db = db.WithConsistency(skiff.StaleReads)
 	}
-	ctx, cancel := cl.patience()
+	ctx, cancel := cl.opContext()
 	defer cancel()
 	switch {
 	case lone >= 0:
@@ -115,7 +115,7 @@ func (a *listAttempt) run(tx keyTx) (err error) {
 		if op.number == 0 {
 			op.read = numbers
 		} else if err := a.l.append(tx, op.list, append(numbers, op.number)); err != nil {
-			a.l.wrong("append: %v", err)
+			a.l.failf("append: %v", err)
 			return err
 		}
 		a.done = append(a.done, op)
@@ -149,7 +149,7 @@ func (a *listAttempt) end(what class, err error) {
 	if err != nil && err == a.err { // it failed before the commit
 		what = reading
 	}
-	a.record(a.l.ended(what, err))
+	a.record(a.l.recordResult(what, err))
 }
 
 func (a *listAttempt) writes() bool { return len(listTxn{ops: a.plan}.appends()) > 0 }
@@ -238,11 +238,11 @@ func (l *lists) check(ctx context.Context) {
 		a := l.attempt(all...)
 		err := db.View(ctx, func(tx *skiff.Tx) error { return a.run(tx) })
 		if err != nil {
-			l.wrong("node %d: lists cannot be read: %v", node, err)
+			l.failf("node %d: lists cannot be read: %v", node, err)
 		}
 		a.end(reading, err)
 	})
 	for _, anomaly := range checkSerializable(l.txns) {
-		l.wrong("%s", anomaly)
+		l.failf("%s", anomaly)
 	}
 }

@@ -41,10 +41,10 @@ type Load struct {
 	stop    context.CancelFunc
 	clients sync.WaitGroup
 
-	mu     sync.Mutex
-	done   int           // number of successful operations
-	grown  chan struct{} // closed when done grows
-	wrongs int
+	mu       sync.Mutex
+	done     int           // number of successful operations
+	grown    chan struct{} // closed when done grows
+	failures int
 
 	availability availability
 }
@@ -58,11 +58,11 @@ type part struct {
 const (
 	// maxSteps limits the history of one workload.
 	maxSteps = 20_000
-	// maxWrongs limits the number of reported failures.
-	maxWrongs = 20
+	// maxFailures limits the number of reported failures.
+	maxFailures = 20
 	// opTimeout is the timeout for operations that are normally fast. It is long to tolerate a busy
 	// machine.
-	patience = time.Minute
+	opTimeout = time.Minute
 )
 
 // Begin starts the clients. The cluster must be healthy. The caller must call End or Stop.
@@ -79,7 +79,7 @@ func Begin(t testing.TB, nodes Nodes, o LoadOptions) *Load {
 		o.Clients = 3
 	}
 	l.working, l.stop = context.WithCancel(context.Background())
-	ctx, cancel := context.WithTimeout(l.working, patience)
+	ctx, cancel := context.WithTimeout(l.working, opTimeout)
 	defer cancel()
 	for _, w := range o.Workloads {
 		s := &scope{Load: l, name: w.Name, prefix: fmt.Sprintf("%s%s/", o.Prefix, w.Name)}
@@ -100,13 +100,13 @@ func (l *Load) run(o LoadOptions) {
 			cl := &client{nodes: l.nodes, id: id, home: id, leases: o.Leases, rnd: rand.New(rand.NewPCG(o.Seed, uint64(i<<32|id)))}
 			step := p.work.client(cl)
 			l.clients.Go(func() {
-				waits := l.availability.enter(fmt.Sprintf("client %d of %s", id, p.scope.name), cl.roams() && !cl.sticks)
+				waits := l.availability.enter(fmt.Sprintf("client %d of %s", id, p.scope.name), cl.roams() && !cl.pinned)
 				defer l.availability.leave(waits)
 				cl.served = func() { l.availability.served(waits) }
-				for l.working.Err() == nil && l.mayGoOn(p.scope) {
-					before := l.answersTo(p.scope)
+				for l.working.Err() == nil && l.takeStep(p.scope) {
+					before := l.responses(p.scope)
 					step()
-					if l.answersTo(p.scope) > before {
+					if l.responses(p.scope) > before {
 						cl.served()
 					}
 					cl.rest(o.Rest)
@@ -117,7 +117,7 @@ func (l *Load) run(o LoadOptions) {
 }
 
 // takeStep counts a step, and returns false once the workload has made maxSteps.
-func (l *Load) mayGoOn(s *scope) bool {
+func (l *Load) takeStep(s *scope) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s.steps++
@@ -125,7 +125,7 @@ func (l *Load) mayGoOn(s *scope) bool {
 }
 
 // responses returns how many of a workload's operations succeeded or were rejected.
-func (l *Load) answersTo(s *scope) int {
+func (l *Load) responses(s *scope) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return s.good + s.refused
@@ -170,7 +170,7 @@ func (l *Load) Await(n int) {
 // locked.
 func (l *Load) until(enough func() bool) {
 	l.t.Helper()
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(opTimeout)
 	defer timer.Stop()
 	for {
 		l.mu.Lock()
@@ -195,16 +195,16 @@ func (l *Load) idle() bool {
 }
 
 // failf fails the test, and stops the clients.
-func (l *Load) wrong(format string, args ...any) {
+func (l *Load) failf(format string, args ...any) {
 	l.t.Helper()
 	l.mu.Lock()
-	l.wrongs++
-	n := l.wrongs
+	l.failures++
+	n := l.failures
 	l.mu.Unlock()
 	switch {
-	case n < maxWrongs:
+	case n < maxFailures:
 		l.t.Errorf(format, args...)
-	case n == maxWrongs:
+	case n == maxFailures:
 		l.t.Error("… and more")
 	}
 	l.stop()
@@ -223,14 +223,14 @@ func (l *Load) End() {
 	l.t.Helper()
 	l.until(func() bool { return !l.idle() })
 	l.Stop()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*opTimeout)
 	defer cancel()
 	for _, p := range l.parts {
 		p.work.check(ctx)
 	}
 	l.compareReplicas(ctx)
 	if err := l.clear(ctx); err != nil {
-		l.wrong("clear: %v", err)
+		l.failf("clear: %v", err)
 	}
 }
 
@@ -277,19 +277,19 @@ func (l *Load) compareReplicas(ctx context.Context) {
 			sum, err := db.Checksum(ctx)
 			switch {
 			case err != nil:
-				l.wrong("checksum of node %d: %v", node, err)
+				l.failf("checksum of node %d: %v", node, err)
 			case first.Index == 0:
 				first = sum
 			case sum.Index > first.Index: // an abandoned write was applied late
 				first, again = sum, true
 			case sum.Index == first.Index && sum.Sum != first.Sum:
-				l.wrong("states differ at index %d: %s has %s, %s has %s", sum.Index, first.Address, first, sum.Address, sum)
+				l.failf("states differ at index %d: %s has %s, %s has %s", sum.Index, first.Address, first, sum.Address, sum)
 			case sum.Index < first.Index:
 				again = true
 			}
 		})
 	}
 	if again {
-		l.wrong("nodes do not come to one index")
+		l.failf("nodes do not come to one index")
 	}
 }

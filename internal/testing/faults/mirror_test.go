@@ -33,7 +33,7 @@ func TestMirrorUnderFaults(t *testing.T) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 100, time.Second, 50
 		})
 		from, to := skifftest.New(t, 3, little), skifftest.New(t, 3, little)
-		m := &mirrored{
+		m := &mirrorTest{
 			t: t, from: from, to: to, reinstalled: skifftest.New(t, 1),
 			source: from.Client(), target: to.Client(), staging: skifftest.New(t, 1).Client(), compared: make(chan struct{}),
 		}
@@ -75,7 +75,7 @@ func TestMirrorUnderFaults(t *testing.T) {
 
 // mirrorTest holds the clusters of the test. The source's whole content is a function of the number
 // of transactions so far.
-type mirrored struct {
+type mirrorTest struct {
 	t              *testing.T
 	from, to       *skifftest.Cluster
 	source, target *skiff.DB
@@ -111,7 +111,7 @@ func transact(number int, do func(key, value string)) {
 }
 
 // write runs transactions until ctx is canceled.
-func (m *mirrored) write(ctx context.Context) {
+func (m *mirrorTest) write(ctx context.Context) {
 	for ctx.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, 5*time.Second)
 		_ = m.source.Update(limited, func(tx *skiff.Tx) error { // the count reveals an unknown outcome
@@ -139,7 +139,7 @@ func (m *mirrored) write(ctx context.Context) {
 
 // mirror runs the mirror alternately in a standalone process, which is killed after a random time,
 // and on the target's nodes.
-func (m *mirrored) mirror(ctx context.Context, r *rand.Rand) {
+func (m *mirrorTest) mirror(ctx context.Context, r *rand.Rand) {
 	o := mirror.Options{Into: []byte(mirrorInto)}
 	for begun, first := time.Now(), r.IntN(4); ctx.Err() == nil; {
 		second := r.IntN(4) == 0 && m.clone(ctx)
@@ -174,7 +174,7 @@ func (m *mirrored) mirror(ctx context.Context, r *rand.Rand) {
 
 // clone copies the source to the staging cluster, provided that the target has a complete copy. It
 // reports whether it succeeded.
-func (m *mirrored) clone(ctx context.Context) bool {
+func (m *mirrorTest) clone(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	_, copying, err := m.copied(ctx)
@@ -182,7 +182,7 @@ func (m *mirrored) clone(ctx context.Context) bool {
 }
 
 // mirrorSecondSource mirrors the staging cluster into the same range by mistake, while the mirror of the source runs.
-func (m *mirrored) mirrorSecondSource(ctx context.Context) {
+func (m *mirrorTest) mirrorSecondSource(ctx context.Context) {
 	m.mistakes++
 	for ctx.Err() == nil {
 		if err := mirror.Run(ctx, m.staging, mirror.Cluster(m.target), mirror.Options{Into: []byte(mirrorInto)}); err == nil {
@@ -194,7 +194,7 @@ func (m *mirrored) mirrorSecondSource(ctx context.Context) {
 
 // mirrorEmptySource runs the mirror against a reinstalled, empty source. The mirror must refuse to
 // empty the copy.
-func (m *mirrored) mirrorEmptySource(ctx context.Context) {
+func (m *mirrorTest) mirrorEmptySource(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	if _, copying, err := m.copied(ctx); err != nil || copying {
@@ -208,7 +208,7 @@ func (m *mirrored) mirrorEmptySource(ctx context.Context) {
 
 // watch repeatedly compares the copy with the source's content after the same number of
 // transactions.
-func (m *mirrored) watch(ctx context.Context) {
+func (m *mirrorTest) watch(ctx context.Context) {
 	count, want := 0, map[string]string{}
 	for ctx.Err() == nil {
 		time.Sleep(20 * time.Millisecond)
@@ -240,7 +240,7 @@ func (m *mirrored) watch(ctx context.Context) {
 }
 
 // copied returns a snapshot of the copy, and whether the copy is incomplete.
-func (m *mirrored) copied(ctx context.Context) (pairs map[string]string, copying bool, err error) {
+func (m *mirrorTest) copied(ctx context.Context) (pairs map[string]string, copying bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	for range 2 { // a repair may start while the pairs are read
@@ -265,7 +265,7 @@ func (m *mirrored) copied(ctx context.Context) (pairs map[string]string, copying
 }
 
 // check lets the mirror catch up, and compares everything.
-func (m *mirrored) check(ctx context.Context) {
+func (m *mirrorTest) check(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	o := mirror.Options{Into: []byte(mirrorInto), Once: true}

@@ -31,7 +31,7 @@ func TestPlacementUnderFaults(t *testing.T) {
 		if err := c.Client().Cluster().SetPlacement(t.Context(), policy); err != nil {
 			t.Fatal(err)
 		}
-		p := &placed{Cluster: c, t: t, last: time.Now()}
+		p := &placementTest{Cluster: c, t: t, last: time.Now()}
 		ctx, cancel := context.WithCancel(t.Context())
 		var writers sync.WaitGroup
 		for i := range 3 {
@@ -54,7 +54,7 @@ func TestPlacementUnderFaults(t *testing.T) {
 	})
 }
 
-type placed struct {
+type placementTest struct {
 	*skifftest.Cluster
 	t *testing.T
 
@@ -67,7 +67,7 @@ type placed struct {
 
 // triedBoth reports whether some CommitAll writes have succeeded and some have failed with
 // ErrNotEverywhere. That depends on which nodes were lost.
-func (p *placed) triedBoth() bool {
+func (p *placementTest) triedBoth() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.everywhere > 0 && p.notEverywhere > 0
@@ -75,7 +75,7 @@ func (p *placed) triedBoth() bool {
 
 // lose takes down a node or a zone, waits until the leader has no more placement changes to make,
 // and restores the nodes.
-func (p *placed) lose(r *rand.Rand) {
+func (p *placementTest) lose(r *rand.Rand) {
 	lost := []int{r.IntN(7)}
 	if r.IntN(2) == 0 {
 		lost = p.InZone([]string{"eu/a", "eu/b", "us/a"}[r.IntN(3)])
@@ -105,7 +105,7 @@ func (p *placed) lose(r *rand.Rand) {
 
 // settle waits until the leader has no placement change pending. It then checks that lost voters
 // were replaced, as far as standby nodes were available.
-func (p *placed) settle(lost []int) {
+func (p *placementTest) settle(lost []int) {
 	latest := ""
 	for begun := time.Now(); ; {
 		if time.Since(begun) > time.Minute {
@@ -128,7 +128,7 @@ func (p *placed) settle(lost []int) {
 }
 
 // voters returns the numbers of the voters.
-func (p *placed) voters() (voters []int) {
+func (p *placementTest) voters() (voters []int) {
 	ctx, cancel := context.WithTimeout(p.t.Context(), 5*time.Second)
 	defer cancel()
 	peers, err := p.Client().Cluster().Peers(ctx)
@@ -141,7 +141,7 @@ func (p *placed) voters() (voters []int) {
 }
 
 // write writes continuously, and fails the test if the cluster accepts no write for 5 s.
-func (p *placed) write(ctx context.Context, i int) {
+func (p *placementTest) write(ctx context.Context, i int) {
 	for n := 0; ctx.Err() == nil; n++ {
 		if p.Client().WithContext(ctx).Put(fmt.Append(nil, "key-", i), fmt.Append(nil, n), nil) == nil {
 			p.mu.Lock()
@@ -160,7 +160,7 @@ func (p *placed) write(ctx context.Context, i int) {
 
 // count checks that the number of voters is below the target only briefly, while a voter is being
 // replaced.
-func (p *placed) count() {
+func (p *placementTest) count() {
 	n := p.Node(p.Leader())
 	if n == nil {
 		return
@@ -180,7 +180,7 @@ func (p *placed) count() {
 }
 
 // writeEverywhere writes with CommitAll, and checks that each successful write is on all voters.
-func (p *placed) writeEverywhere(ctx context.Context, i int) {
+func (p *placementTest) writeEverywhere(ctx context.Context, i int) {
 	key := fmt.Append(nil, "everywhere-", i)
 	for n := 0; ctx.Err() == nil; n++ {
 		value, before := fmt.Sprint(n), p.voters()

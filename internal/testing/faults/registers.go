@@ -64,12 +64,12 @@ func (r *registers) record(op porcupine.Operation) {
 }
 
 // checkVersion checks that a value always has the same version.
-func (r *registers) learn(value string, version uint64) {
+func (r *registers) checkVersion(value string, version uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	known := r.versions[value]
 	if known != 0 && known != version || (value == "") != (version == 0) {
-		r.wrong("%q has version %d, and had %d", value, version, known)
+		r.failf("%q has version %d, and had %d", value, version, known)
 	}
 	if value != "" {
 		r.versions[value] = version
@@ -93,14 +93,14 @@ type versioned struct {
 
 func (cl *registerClient) step() {
 	key := cl.r.draw(cl.client)
-	ctx, cancel := cl.patience()
+	ctx, cancel := cl.opContext()
 	defer cancel()
 	db := cl.db().WithContext(ctx)
 	switch p := cl.rnd.IntN(100); {
 	case p < 25:
-		cl.get(cl.fresh(db), key)
+		cl.get(cl.maybeLease(db), key)
 	case p < 45:
-		cl.look(ctx, cl.fresh(db), key)
+		cl.getVersioned(ctx, cl.maybeLease(db), key)
 	case p < 65:
 		value := cl.next()
 		cl.write(registerInput{key: key, value: value}, func() error {
@@ -122,11 +122,11 @@ func (cl *registerClient) next() string {
 func (cl *registerClient) get(db *skiff.DB, key int) {
 	call := cl.r.now()
 	value, err := db.Get(cl.r.register(key), nil)
-	cl.r.gotten(cl.as, key, call, string(value), err)
+	cl.r.recordRead(cl.as, key, call, string(value), err)
 }
 
 // recordRead records the result of a read. Failed reads are not part of the history.
-func (r *registers) gotten(client, key int, call int64, value string, err error) {
+func (r *registers) recordRead(client, key int, call int64, value string, err error) {
 	if !r.answered(err) {
 		return
 	}
@@ -137,13 +137,13 @@ func (r *registers) gotten(client, key int, call int64, value string, err error)
 }
 
 // getVersioned is like get, and also checks the version.
-func (cl *registerClient) look(ctx context.Context, db *skiff.DB, key int) {
+func (cl *registerClient) getVersioned(ctx context.Context, db *skiff.DB, key int) {
 	call := cl.r.now()
 	value, version, err := db.GetVersioned(ctx, cl.r.register(key))
-	cl.r.gotten(cl.as, key, call, string(value), err)
+	cl.r.recordRead(cl.as, key, call, string(value), err)
 	if err == nil || err == leveldb.ErrNotFound {
 		cl.seen[key] = versioned{string(value), version}
-		cl.r.learn(string(value), version)
+		cl.r.checkVersion(string(value), version)
 	}
 }
 
@@ -166,7 +166,7 @@ func (cl *registerClient) swap(ctx context.Context, db *skiff.DB, key int) {
 		return err
 	})
 	if swapped {
-		cl.r.learn(value, version)
+		cl.r.checkVersion(value, version)
 		cl.seen[key] = versioned{value, version}
 	} else {
 		delete(cl.seen, key) // the same condition would fail again
@@ -202,9 +202,9 @@ func (r *registers) check(ctx context.Context) {
 		for key := range (r.taken/registerSteps + 1) * registersInUse {
 			call := r.now()
 			value, err := db.WithContext(ctx).Get(r.register(key), nil)
-			r.gotten(finalReader+node, key, call, string(value), err)
+			r.recordRead(finalReader+node, key, call, string(value), err)
 			if err != nil && err != leveldb.ErrNotFound {
-				r.wrong("node %d: %s cannot be read: %v", node, r.register(key), err)
+				r.failf("node %d: %s cannot be read: %v", node, r.register(key), err)
 			}
 		}
 	})
@@ -212,7 +212,7 @@ func (r *registers) check(ctx context.Context) {
 	if result == porcupine.Ok {
 		return
 	}
-	r.wrong("not linearizable (%s), see %s", result, r.visualize(info))
+	r.failf("not linearizable (%s), see %s", result, r.visualize(info))
 }
 
 // visualize writes a history to an HTML file, and returns its path.

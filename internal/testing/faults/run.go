@@ -45,7 +45,7 @@ func Run(t testing.TB, c Cluster, o RunOptions) {
 	if o.Unit == 0 {
 		o.Unit = 150 * time.Millisecond
 	}
-	r := &run{t: t, cluster: c, options: o, begun: time.Now(), told: time.Now(), operations: map[string]int{}}
+	r := &run{t: t, cluster: c, options: o, start: time.Now(), lastProgress: time.Now(), operations: map[string]int{}}
 	possible := nemesis.Possible(c, o.Faults)
 	if len(possible) == 0 {
 		t.Fatal("the cluster can have none of these faults")
@@ -60,36 +60,36 @@ func Run(t testing.TB, c Cluster, o RunOptions) {
 
 // run is the state of a Run.
 type run struct {
-	t        testing.TB
-	cluster  Cluster
-	options  RunOptions
-	schedule *nemesis.Schedule
-	nemesis  *nemesis.Nemesis
-	begun    time.Time
-	told     time.Time // when progress was last logged
+	t            testing.TB
+	cluster      Cluster
+	options      RunOptions
+	schedule     *nemesis.Schedule
+	nemesis      *nemesis.Nemesis
+	start        time.Time
+	lastProgress time.Time // when progress was last logged
 
 	rounds, steps int
 	operations    map[string]int // successful operations, by workload
 	tally         Tally
 	heap          uint64        // largest heap size after a round
 	wait          time.Duration // longest wait of a client during a fault that spares it
-	story         []string      // log of the current round
+	roundLog      []string      // log of the current round
 }
 
 func (r *run) log(format string, args ...any) {
-	r.story = append(r.story, fmt.Sprintf("%8v ", time.Since(r.begun).Round(time.Millisecond))+fmt.Sprintf(format, args...))
+	r.roundLog = append(r.roundLog, fmt.Sprintf("%8v ", time.Since(r.start).Round(time.Millisecond))+fmt.Sprintf(format, args...))
 }
 
 // more reports whether to inject another fault.
 func (r *run) more() bool {
 	o := r.options
-	return !r.t.Failed() && time.Since(r.begun) < o.Duration && (o.Steps == 0 || r.steps < o.Steps)
+	return !r.t.Failed() && time.Since(r.start) < o.Duration && (o.Steps == 0 || r.steps < o.Steps)
 }
 
 // round runs one round. The cluster is healthy before and after it.
 func (r *run) round() {
 	r.rounds++
-	r.story = nil
+	r.roundLog = nil
 	r.log("round %d", r.rounds)
 	load := Begin(r.t, r.cluster, LoadOptions{
 		Seed: r.options.Seed + uint64(r.rounds), Workloads: r.options.Workloads, Clients: r.options.Clients,
@@ -97,7 +97,7 @@ func (r *run) round() {
 	})
 	defer load.Stop()
 	load.Await(5 * len(load.parts))
-	ctx, cancel := context.WithTimeout(load.working, min(r.options.Round, r.options.Duration-time.Since(r.begun)))
+	ctx, cancel := context.WithTimeout(load.working, min(r.options.Round, r.options.Duration-time.Since(r.start)))
 	defer cancel()
 	for ctx.Err() == nil && r.more() {
 		r.step(ctx, load, r.schedule.Next())
@@ -107,7 +107,7 @@ func (r *run) round() {
 		r.operations[workload] += n
 	}
 	r.measureHeap()
-	r.tellProgress()
+	r.logProgress()
 }
 
 // step injects the faults of one step and heals them. If the faults spare some clients, it holds
@@ -115,7 +115,7 @@ func (r *run) round() {
 func (r *run) step(ctx context.Context, load *Load, s nemesis.Step) {
 	r.steps++
 	limit := r.options.MaxWait
-	if limit == 0 || s.Spares() == nemesis.Nobody {
+	if limit == 0 || s.Spares() == nemesis.NoClients {
 		r.nemesis.Do(ctx, s)
 		return
 	}
@@ -125,7 +125,7 @@ func (r *run) step(ctx context.Context, load *Load, s nemesis.Step) {
 	longest, who := load.availability.worst(s.Spares())
 	r.wait = max(r.wait, longest)
 	if longest > limit {
-		load.wrong("%s: %s had no answer for %v", s, who, longest)
+		load.failf("%s: %s had no answer for %v", s, who, longest)
 	}
 }
 
@@ -141,12 +141,12 @@ func (r *run) measureHeap() {
 }
 
 // logProgress logs a summary, at most once a minute.
-func (r *run) tellProgress() {
-	if time.Since(r.told) < time.Minute {
+func (r *run) logProgress() {
+	if time.Since(r.lastProgress) < time.Minute {
 		return
 	}
-	r.told = time.Now()
-	r.t.Logf("%v: %s", time.Since(r.begun).Round(time.Second), r.summary())
+	r.lastProgress = time.Now()
+	r.t.Logf("%v: %s", time.Since(r.start).Round(time.Second), r.summary())
 }
 
 func (r *run) summary() string {
@@ -159,7 +159,7 @@ func (r *run) report() {
 	r.t.Helper()
 	r.t.Logf("%s\n%s%s", r.summary(), r.tally.String(), r.nemesis.Report())
 	if r.t.Failed() {
-		r.t.Logf("the last round:\n%s", strings.Join(r.story, "\n"))
+		r.t.Logf("the last round:\n%s", strings.Join(r.roundLog, "\n"))
 	}
 	TellRepeat(r.t, r.options.Seed, r.options.Duration)
 }

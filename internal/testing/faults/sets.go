@@ -75,7 +75,7 @@ const appends = 3
 
 // add adds an element, and sometimes removes it again.
 func (s *sets) add(cl *client) {
-	ctx, cancel := cl.patience()
+	ctx, cancel := cl.opContext()
 	defer cancel()
 	s.mu.Lock()
 	e := &setElement{id: len(s.elements)}
@@ -103,16 +103,16 @@ func (s *sets) do(w *setWrite, write func() error) outcome {
 
 // read reads the latest set or the one before it.
 func (s *sets) read(cl *client) {
-	ctx, cancel := cl.patience()
+	ctx, cancel := cl.opContext()
 	defer cancel()
 	s.mu.Lock()
 	n := max(0, (len(s.elements)-1)/setSize-cl.rnd.IntN(2))
 	s.mu.Unlock()
-	_ = s.look(ctx, cl.db(), n) // scan records the result
+	_ = s.scan(ctx, cl.db(), n) // scan records the result
 }
 
 // scan reads set n, and records the elements that it found.
-func (s *sets) look(ctx context.Context, db *skiff.DB, n int) error {
+func (s *sets) scan(ctx context.Context, db *skiff.DB, n int) error {
 	r := setRead{set: n, call: s.now()}
 	it := db.WithContext(ctx).NewIterator(util.BytesPrefix(s.set(n)), nil)
 	defer it.Release()
@@ -134,12 +134,12 @@ func (s *sets) check(ctx context.Context) {
 	s.t.Helper()
 	s.everywhere(func(node int, db *skiff.DB) {
 		for n := range len(s.elements)/setSize + 1 {
-			if err := s.look(ctx, db, n); err != nil {
-				s.wrong("node %d: set %d: %v", node, n, err)
+			if err := s.scan(ctx, db, n); err != nil {
+				s.failf("node %d: set %d: %v", node, n, err)
 			}
 		}
 	})
 	for _, wrong := range checkSets(s.elements, s.reads) {
-		s.wrong("%s", wrong)
+		s.failf("%s", wrong)
 	}
 }

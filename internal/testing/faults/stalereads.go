@@ -29,7 +29,7 @@ func (s *staleReads) begin(context.Context) error { return nil }
 
 func (s *staleReads) client(cl *client) (step func()) {
 	session := &staleSession{}
-	cl.sticks = true
+	cl.pinned = true
 	return func() {
 		db := s.sticky(cl, session.db)
 		if db == nil || cl.rnd.IntN(4) == 0 {
@@ -71,7 +71,7 @@ func (s *staleReads) register(key int) []byte { return s.key(strconv.Itoa(key)) 
 
 // write writes the same number to two keys in one batch.
 func (s *staleReads) write(cl *client) {
-	ctx, cancel := cl.patience()
+	ctx, cancel := cl.opContext()
 	defer cancel()
 	s.mu.Lock()
 	s.numbers++
@@ -94,7 +94,7 @@ func (s *staleReads) write(cl *client) {
 
 // read reads a key, mostly with a stale read.
 func (s *staleReads) read(cl *client, session *staleSession) {
-	ctx, cancel := cl.patience()
+	ctx, cancel := cl.opContext()
 	defer cancel()
 	db := session.db
 	if cl.rnd.IntN(10) > 0 {
@@ -114,6 +114,6 @@ func (s *staleReads) read(cl *client, session *staleSession) {
 func (s *staleReads) check(context.Context) {
 	s.t.Helper()
 	for _, wrong := range checkStale(s.writes, s.sessions) {
-		s.wrong("%s", wrong)
+		s.failf("%s", wrong)
 	}
 }

@@ -13,7 +13,7 @@ import (
 // runStored stores the mirror's configuration in the target, whose nodes run it for the duration d.
 // If second is set, a second source is mirrored into the same range at the same time. Afterwards
 // the nodes may run the mirror against a reinstalled, empty source.
-func (m *mirrored) runStored(ctx context.Context, d time.Duration, second bool) {
+func (m *mirrorTest) runStored(ctx context.Context, d time.Duration, second bool) {
 	run, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	stored := mirror.Stored{Name: "copy", Nodes: []string{m.from.Address(0)}, Into: []byte(mirrorInto)}
@@ -30,7 +30,7 @@ func (m *mirrored) runStored(ctx context.Context, d time.Duration, second bool) 
 	}
 	m.serve(run, m.from)
 	mistake.Wait()
-	if m.decided(ctx) {
+	if m.isProtected(ctx) {
 		m.mistakes++
 		run, cancel := context.WithTimeout(ctx, 20*time.Second)
 		defer cancel()
@@ -40,7 +40,7 @@ func (m *mirrored) runStored(ctx context.Context, d time.Duration, second bool) 
 
 // isProtected reports whether the copy is complete and the stored mirror is configured to stop
 // rather than replace it.
-func (m *mirrored) decided(ctx context.Context) bool {
+func (m *mirrorTest) isProtected(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	_, copying, err := m.copied(ctx)
@@ -53,7 +53,7 @@ func (m *mirrored) decided(ctx context.Context) bool {
 
 // serve runs the stored mirror on all nodes of the target, including restarted nodes, until ctx is
 // canceled. The source's address is routed to the cluster source.
-func (m *mirrored) serve(ctx context.Context, source *skifftest.Cluster) {
+func (m *mirrorTest) serve(ctx context.Context, source *skifftest.Cluster) {
 	dial := func(ctx context.Context, nodes []string) (*skiff.DB, error) {
 		return skiff.Dial(ctx, nodes, skiff.DialOptions{Transport: source.Transport("mirror")})
 	}

@@ -25,16 +25,16 @@ import (
 // All results for a write must agree and be true: an applied write is present with the returned
 // version, and a write reported as not applied never appears. A token that was altered to name
 // another write of the session must not affect that write.
-var Tokens = Workload{"tokens", func(s *scope) work { return &truths{scope: s} }}
+var Tokens = Workload{"tokens", func(s *scope) work { return &tokenHistory{scope: s} }}
 
 // tokenHistory records all writes and their reported results. Each write has its own key.
-type truths struct {
+type tokenHistory struct {
 	*scope
-	writes []*soleWrite
+	writes []*trackedWrite
 }
 
 // trackedWrite is a write and all results reported for it.
-type soleWrite struct {
+type trackedWrite struct {
 	kind    *writeKind
 	key     []byte // no other key has this prefix
 	token   skiff.Token
@@ -44,7 +44,7 @@ type soleWrite struct {
 // writeAnswer is one definite result reported for a write. The version is 0 if the API does not
 // return it.
 type writeAnswer struct {
-	told     outcome
+	outcome  outcome
 	rejected bool // not applied because of a conflict
 	version  uint64
 }
@@ -53,7 +53,7 @@ func (a writeAnswer) String() string {
 	if a.rejected {
 		return "rejected"
 	}
-	return fmt.Sprintf("%s at %d", a.told, a.version)
+	return fmt.Sprintf("%s at %d", a.outcome, a.version)
 }
 
 // writeKinds are the ways to write a key. The repeatable kinds return the version.
@@ -73,7 +73,7 @@ type writeKind struct {
 }
 
 // write writes the key, under the given token if there is one.
-func (w *soleWrite) write(ctx context.Context, db *skiff.DB, token skiff.Token) (version uint64, err error) {
+func (w *trackedWrite) write(ctx context.Context, db *skiff.DB, token skiff.Token) (version uint64, err error) {
 	switch w.kind.name {
 	case "append":
 		_, err = db.Append(ctx, w.key, nil)
@@ -93,41 +93,41 @@ func (w *soleWrite) write(ctx context.Context, db *skiff.DB, token skiff.Token) 
 	return db.WriteIf(ctx, &b, conditions...)
 }
 
-func (tr *truths) begin(context.Context) error { return nil }
+func (tr *tokenHistory) begin(context.Context) error { return nil }
 
-func (tr *truths) client(cl *client) (step func()) { return func() { tr.step(cl) } }
+func (tr *tokenHistory) client(cl *client) (step func()) { return func() { tr.step(cl) } }
 
-func (tr *truths) step(cl *client) {
-	w := &soleWrite{kind: &writeKinds[cl.rnd.IntN(len(writeKinds))]}
+func (tr *tokenHistory) step(cl *client) {
+	w := &trackedWrite{kind: &writeKinds[cl.rnd.IntN(len(writeKinds))]}
 	tr.mu.Lock()
 	tr.writes = append(tr.writes, w)
 	w.key = tr.key(fmt.Sprintf("%d.", len(tr.writes)))
 	tr.mu.Unlock()
-	ctx, cancel := cl.patience()
+	ctx, cancel := cl.opContext()
 	defer cancel()
 	if cl.rnd.IntN(2) == 0 {
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(cl.rnd.IntN(5000))*time.Microsecond)
 		defer cancel()
 	}
 	version, err := w.write(ctx, cl.db(), "")
-	tr.hear(w, "write", version, err)
+	tr.record(w, "write", version, err)
 	if w.token != "" {
 		tr.ask(cl, w)
 	}
 }
 
 // record records a result, or the write's token if the outcome is unknown.
-func (tr *truths) hear(w *soleWrite, question string, version uint64, err error) {
+func (tr *tokenHistory) record(w *trackedWrite, question string, version uint64, err error) {
 	a := writeAnswer{tr.wrote(err), errors.Is(err, skiff.ErrConflict), version}
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	if a.told != unknown {
+	if a.outcome != unknown {
 		w.answers = append(w.answers, a)
 		return
 	}
 	var e *skiff.Error
 	if !errors.As(err, &e) || e.Token == "" || w.token != "" && w.token != e.Token {
-		tr.wrong("%s: no token for what had %q: %v", question, w.token, err)
+		tr.failf("%s: no token for what had %q: %v", question, w.token, err)
 		return
 	}
 	if w.token == "" {
@@ -137,12 +137,12 @@ func (tr *truths) hear(w *soleWrite, question string, version uint64, err error)
 
 // ask starts two concurrent lookups of a write's outcome, in half of the calls. Sometimes it also
 // tries a forged token.
-func (tr *truths) ask(cl *client, w *soleWrite) {
+func (tr *tokenHistory) ask(cl *client, w *trackedWrite) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	if cl.rnd.IntN(4) == 0 {
 		db := cl.anyDB()
-		ctx, cancel := cl.patience()
+		ctx, cancel := cl.opContext()
 		asking.Go(func() {
 			defer cancel()
 			tr.forge(ctx, db, w.token)
@@ -150,50 +150,50 @@ func (tr *truths) ask(cl *client, w *soleWrite) {
 	}
 	for range 2 * cl.rnd.IntN(2) {
 		db, repeat := cl.anyDB(), w.kind.repeatable && cl.rnd.IntN(2) == 0
-		ctx, cancel := cl.patience()
+		ctx, cancel := cl.opContext()
 		asking.Go(func() {
 			defer cancel()
-			tr.find(ctx, db, w, repeat)
+			tr.resolve(ctx, db, w, repeat)
 		})
 	}
 }
 
 // resolve resolves a write's token, or repeats the write with the token if repeat is set.
-func (tr *truths) find(ctx context.Context, db *skiff.DB, w *soleWrite, repeat bool) {
+func (tr *tokenHistory) resolve(ctx context.Context, db *skiff.DB, w *trackedWrite, repeat bool) {
 	if repeat {
 		version, err := w.write(ctx, db, w.token)
-		tr.hear(w, "repeat", version, err)
+		tr.record(w, "repeat", version, err)
 		return
 	}
 	version, err := db.Resolve(ctx, w.token)
-	tr.hear(w, "resolve", version, err)
+	tr.record(w, "resolve", version, err)
 }
 
 // forge alters token to name the session's next write, and tries to resolve it. If the cluster
 // accepted the forged token, it would cancel that write.
-func (tr *truths) forge(ctx context.Context, db *skiff.DB, token skiff.Token) {
+func (tr *tokenHistory) forge(ctx context.Context, db *skiff.DB, token skiff.Token) {
 	parts := strings.Split(string(token), "-") // cluster, session, number, proof
 	number, err := strconv.ParseUint(parts[2], 10, 64)
 	if err != nil {
-		tr.wrong("the token %q has no number: %v", token, err)
+		tr.failf("the token %q has no number: %v", token, err)
 		return
 	}
 	parts[2] = strconv.FormatUint(number+1, 10)
 	if _, err := db.Resolve(ctx, skiff.Token(strings.Join(parts, "-"))); tr.wrote(err) != unknown {
-		tr.wrong("the token %q, changed to name the next write, tells the outcome of that: %v", token, err)
+		tr.failf("the token %q, changed to name the next write, tells the outcome of that: %v", token, err)
 	}
 }
 
 // check resolves each token once more through each member. It compares the results with each other
 // and with the stored keys.
-func (tr *truths) check(ctx context.Context) {
+func (tr *tokenHistory) check(ctx context.Context) {
 	tr.t.Helper()
 	tr.everywhere(func(_ int, db *skiff.DB) {
 		for some := range slices.Chunk(tr.writes, 50) {
 			var asking sync.WaitGroup
 			for _, w := range some {
 				if w.token != "" {
-					asking.Go(func() { tr.find(ctx, db, w, false) })
+					asking.Go(func() { tr.resolve(ctx, db, w, false) })
 				}
 			}
 			asking.Wait()
@@ -202,12 +202,12 @@ func (tr *truths) check(ctx context.Context) {
 	tr.everywhere(func(node int, db *skiff.DB) {
 		there, err := tr.read(ctx, db)
 		if err != nil {
-			tr.wrong("node %d: %v", node, err)
+			tr.failf("node %d: %v", node, err)
 			return
 		}
 		for _, w := range tr.writes {
-			if wrong := w.wrong(there[string(w.key)]); wrong != "" {
-				tr.wrong("node %d: %s of %s, token %q: %s", node, w.kind.name, w.key, w.token, wrong)
+			if wrong := w.validate(there[string(w.key)]); wrong != "" {
+				tr.failf("node %d: %s of %s, token %q: %s", node, w.kind.name, w.key, w.token, wrong)
 			}
 		}
 	})
@@ -215,7 +215,7 @@ func (tr *truths) check(ctx context.Context) {
 
 // read returns the versions of all keys, by the write that they belong to. The clients must have
 // stopped.
-func (tr *truths) read(ctx context.Context, db *skiff.DB) (there map[string][]uint64, err error) {
+func (tr *tokenHistory) read(ctx context.Context, db *skiff.DB) (there map[string][]uint64, err error) {
 	there = map[string][]uint64{}
 	stale := db.WithConsistency(skiff.StaleReads)
 	it := db.WithContext(ctx).NewIterator(util.BytesPrefix(tr.key("")), nil)
@@ -233,18 +233,18 @@ func (tr *truths) read(ctx context.Context, db *skiff.DB) (there map[string][]ui
 
 // validate compares a write's results with each other and with the versions of its stored keys. It
 // returns the anomaly, or "".
-func (w *soleWrite) wrong(versions []uint64) string {
+func (w *trackedWrite) validate(versions []uint64) string {
 	for _, a := range w.answers {
 		switch first := w.answers[0]; {
-		case a.told != first.told || a.rejected != first.rejected:
+		case a.outcome != first.outcome || a.rejected != first.rejected:
 			return fmt.Sprintf("not all answers are the same: %v", w.answers)
-		case a.told == applied && w.kind.never:
+		case a.outcome == applied && w.kind.never:
 			return "it was applied, as somebody was told, and its condition cannot hold"
-		case a.told == notApplied && len(versions) > 0:
+		case a.outcome == notApplied && len(versions) > 0:
 			return fmt.Sprintf("it was not applied, as somebody was told, and is there, of versions %d", versions)
-		case a.told == applied && len(versions) != 1:
+		case a.outcome == applied && len(versions) != 1:
 			return fmt.Sprintf("it was applied, as somebody was told, and is there with versions %d", versions)
-		case a.told == applied && a.version != 0 && a.version != versions[0]:
+		case a.outcome == applied && a.version != 0 && a.version != versions[0]:
 			return fmt.Sprintf("it has version %d, and somebody was told %d", versions[0], a.version)
 		}
 	}

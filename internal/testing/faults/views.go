@@ -52,9 +52,9 @@ func (h *holder) step() {
 	case n < viewsHeld && p < 20:
 		h.open()
 	case n > 0 && p < 40:
-		h.look(h.rnd.IntN(n), h.rnd.IntN(30) == 0)
+		h.reread(h.rnd.IntN(n), h.rnd.IntN(30) == 0)
 	default:
-		ctx, cancel := h.patience()
+		ctx, cancel := h.opContext()
 		defer cancel()
 		h.v.wrote(h.v.write(h.db().WithContext(ctx)))
 	}
@@ -93,19 +93,19 @@ func (h *holder) open() {
 		return
 	}
 	if wrong := checkView(view.want, h.v.prefix, stale); wrong != "" {
-		h.v.wrong("%s, stale: %t: %s", view.kind, stale, wrong)
+		h.v.failf("%s, stale: %t: %s", view.kind, stale, wrong)
 	}
 	h.held = append(h.held, view)
 }
 
 // reread reads view i again and compares the content. It closes the view if last is set, or after
 // an error.
-func (h *holder) look(i int, last bool) {
+func (h *holder) reread(i int, last bool) {
 	view := h.held[i]
 	got, err := view.read()
 	if h.v.answered(err) {
 		if wrong := compareViews(view.want, got); wrong != "" {
-			h.v.wrong("%s: %s", view.kind, wrong)
+			h.v.failf("%s: %s", view.kind, wrong)
 		}
 	}
 	if err != nil || last {
@@ -119,7 +119,7 @@ func (v *views) check(context.Context) {
 	v.t.Helper()
 	for _, h := range v.holders {
 		for len(h.held) > 0 {
-			h.look(0, true)
+			h.reread(0, true)
 		}
 	}
 }

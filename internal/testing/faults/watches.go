@@ -52,7 +52,7 @@ func (w *watches) client(cl *client) (step func()) {
 	f := &watcher{client: cl, w: w, numbers: map[string]int{}}
 	w.watchers = append(w.watchers, f)
 	return func() {
-		ctx, cancel := cl.patience()
+		ctx, cancel := cl.opContext()
 		defer cancel()
 		switch cl.rnd.IntN(8) {
 		case 0, 1, 2:
@@ -97,7 +97,7 @@ func (f *watcher) failToWrite(ctx context.Context) {
 	b.Put(f.w.key("a-0"), []byte("never"))
 	_, err := f.db().WriteIf(ctx, &b, skiff.IfPresent(f.w.key("nosuch")))
 	if f.w.wrote(err) == applied {
-		f.w.wrong("a write is applied although its condition does not hold")
+		f.w.failf("a write is applied although its condition does not hold")
 	}
 }
 
@@ -135,7 +135,7 @@ func (f *watcher) follow(ctx context.Context, db *skiff.DB, until uint64) error 
 			marks++
 		}
 		if err == nil && len(c.Changes) == 0 {
-			f.seeMark(c, since)
+			f.checkProgress(c, since)
 			since = f.w.latest()
 		}
 		time.Sleep(pause)
@@ -163,13 +163,13 @@ func (f *watcher) see(c skiff.Commit) {
 	for _, ch := range c.Changes {
 		key, n := strings.TrimPrefix(string(ch.Key), f.w.prefix), atoi(string(ch.Value))
 		if n != f.numbers[key]+1 {
-			f.w.wrong("version %d: %s is %s after %d", c.Version, key, ch.Value, f.numbers[key])
+			f.w.failf("version %d: %s is %s after %d", c.Version, key, ch.Value, f.numbers[key])
 		}
 		f.numbers[key] = n
 	}
 	for i := range countedPairs {
 		if a, b := f.numbers[fmt.Sprint("a-", i)], f.numbers[fmt.Sprint("b-", i)]; a != b {
-			f.w.wrong("version %d divides pair %d: %d and %d", c.Version, i, a, b)
+			f.w.failf("version %d divides pair %d: %d and %d", c.Version, i, a, b)
 		}
 	}
 }
@@ -177,10 +177,10 @@ func (f *watcher) see(c skiff.Commit) {
 // checkProgress checks that the watcher has received all values in since when a progress
 // notification arrives. Those values were acknowledged before the node confirmed that the watch is
 // current.
-func (f *watcher) seeMark(c skiff.Commit, since [countedPairs]int64) {
+func (f *watcher) checkProgress(c skiff.Commit, since [countedPairs]int64) {
 	for i, n := range since {
 		if got := f.numbers[fmt.Sprint("a-", i)]; !c.Stale && f.cursor != "" && int64(got) < n {
-			f.w.wrong("a mark at version %d calls a-%d current at %d, after %d was acknowledged", c.Version, i, got, n)
+			f.w.failf("a mark at version %d calls a-%d current at %d, after %d was acknowledged", c.Version, i, got, n)
 		}
 	}
 }
@@ -191,13 +191,13 @@ func (w *watches) check(ctx context.Context) {
 	db := w.nodes.Client().WithContext(ctx)
 	view, err := db.GetSnapshot()
 	if err != nil {
-		w.wrong("snapshot: %v", err)
+		w.failf("snapshot: %v", err)
 		return
 	}
 	defer view.Release()
 	stats, err := db.NodeStats(ctx)
 	if err != nil {
-		w.wrong("statistics: %v", err)
+		w.failf("statistics: %v", err)
 		return
 	}
 	for i, f := range w.watchers {
@@ -207,11 +207,11 @@ func (w *watches) check(ctx context.Context) {
 			key := fmt.Sprint("a-", pair)
 			value, err := view.Get(w.key(key), nil)
 			if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
-				w.wrong("get %s: %v", key, err)
+				w.failf("get %s: %v", key, err)
 				return
 			}
 			if want, _ := strconv.Atoi(string(value)); f.numbers[key] != want {
-				w.wrong("watcher %d: %s is at %d, want %d", i, key, f.numbers[key], want)
+				w.failf("watcher %d: %s is at %d, want %d", i, key, f.numbers[key], want)
 			}
 		}
 	}

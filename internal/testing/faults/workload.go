@@ -57,9 +57,9 @@ func (s *scope) key(name string) []byte { return []byte(s.prefix + name) }
 func (s *scope) now() int64 { return s.clock.Add(1) }
 
 // failf fails the test, with the workload's name as a prefix.
-func (s *scope) wrong(format string, args ...any) {
+func (s *scope) failf(format string, args ...any) {
 	s.t.Helper()
-	s.Load.wrong(s.name+": "+format, args...)
+	s.Load.failf(s.name+": "+format, args...)
 }
 
 // outcome is the result of a write.
@@ -74,20 +74,20 @@ const (
 func (o outcome) String() string { return [...]string{"applied", "not applied", "unknown"}[o] }
 
 // wrote counts a write, and returns its outcome.
-func (s *scope) wrote(err error) outcome { return s.ended(writing, err) }
+func (s *scope) wrote(err error) outcome { return s.recordResult(writing, err) }
 
 // committed counts a transaction, and returns its outcome.
-func (s *scope) committed(err error) outcome { return s.ended(transacting, err) }
+func (s *scope) committed(err error) outcome { return s.recordResult(transacting, err) }
 
 // answered counts a read, and reports whether it succeeded.
-func (s *scope) answered(err error) bool { return s.ended(reading, err) == applied }
+func (s *scope) answered(err error) bool { return s.recordResult(reading, err) == applied }
 
 // recordResult counts an operation and returns its outcome. It fails the test if the error is not
 // documented.
-func (s *scope) ended(class class, err error) outcome {
+func (s *scope) recordResult(class class, err error) outcome {
 	o, kind, known := classify(class, err)
 	if !known {
-		s.wrong("the %s has an error of no known kind: %v", class, err)
+		s.failf("the %s has an error of no known kind: %v", class, err)
 	}
 	s.tally.count(class, kind)
 	switch {
@@ -97,18 +97,18 @@ func (s *scope) ended(class class, err error) outcome {
 		s.Load.mu.Lock()
 		s.refused++
 		s.Load.mu.Unlock()
-	case hasGone(err):
-		time.Sleep(respite)
+	case isNodeDown(err):
+		time.Sleep(retryPause)
 	}
 	return o
 }
 
 // retryPause is how long a client sleeps after an error which means that its node cannot serve.
 // Without the pause the client would busy-loop.
-const respite = 5 * time.Millisecond
+const retryPause = 5 * time.Millisecond
 
 // isNodeDown reports whether an error means that the node cannot serve.
-func hasGone(err error) bool {
+func isNodeDown(err error) bool {
 	return slices.ContainsFunc([]error{skiff.ErrNotRunning, skiff.ErrFailed, skiff.ErrNodeRemoved, skiff.ErrNodeReplaced, skiff.ErrNotMember},
 		func(kind error) bool { return errors.Is(err, kind) })
 }

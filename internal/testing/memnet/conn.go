@@ -18,7 +18,7 @@ type conn struct {
 	accepted bool // true at the listener's end, false at the dialer's
 	out, in  *stream
 
-	reading, writing side
+	reading, writing deadlineCond
 
 	writer     bool  // a Write is in progress; other Writes wait
 	stuck      bool  // a packet exceeded the MTU, so nothing more arrives
@@ -95,8 +95,8 @@ func (c *conn) waitToRead(b []byte) (n int) {
 func (c *conn) Write(b []byte) (written int, err error) {
 	c.network.mu.Lock()
 	defer c.network.mu.Unlock()
-	c.network.tellWrite(c.out.path, len(b))
-	if err := c.await(func() bool { return !c.writer && c.mayPass() }); err != nil {
+	c.network.callOnWrite(c.out.path, len(b))
+	if err := c.await(func() bool { return !c.writer && c.canWrite() }); err != nil {
 		return 0, c.failure("write", err)
 	}
 	c.writer = true
@@ -111,10 +111,10 @@ func (c *conn) Write(b []byte) (written int, err error) {
 		c.abort()
 	}
 	for {
-		if err := c.await(c.mayPass); err != nil {
+		if err := c.await(c.canWrite); err != nil {
 			return written, c.failure("write", err)
 		}
-		n := min(len(b)-written, c.out.room())
+		n := min(len(b)-written, c.out.freeSpace())
 		c.out.send(b[written:][:n])
 		if written += n; written == len(b) {
 			return written, nil
@@ -123,7 +123,7 @@ func (c *conn) Write(b []byte) (written int, err error) {
 }
 
 // canWrite reports whether bytes can be written now.
-func (c *conn) mayPass() bool { return !c.host.frozen && !c.out.path.cut && c.out.room() > 0 }
+func (c *conn) canWrite() bool { return !c.host.frozen && !c.out.path.cut && c.out.freeSpace() > 0 }
 
 // await waits until may returns true. It returns an error when a write can no longer succeed.
 func (c *conn) await(may func() bool) error {
@@ -153,7 +153,7 @@ func (c *conn) Close() error {
 	if !c.closed {
 		c.closed = true
 		c.finish()
-		c.end()
+		c.cleanup()
 	}
 	return nil
 }
@@ -179,20 +179,20 @@ func (c *conn) fail(err error) {
 	if c.err == nil {
 		c.err = err
 	}
-	c.out.lose()
-	c.end()
+	c.out.dropInFlight()
+	c.cleanup()
 }
 
 // cleanup wakes all waiters after Close or a failure. Once both ends are closed or have failed, it
 // removes the closed ends from the network.
-func (c *conn) end() {
+func (c *conn) cleanup() {
 	c.reading.close()
 	c.writing.close()
 	if !c.ended() || !c.peer.ended() {
 		return
 	}
 	for _, e := range []*conn{c, c.peer} {
-		e.out.lose()
+		e.out.dropInFlight()
 		if e.closed { // the owner of an unclosed end may still wait for data
 			delete(c.network.conns, e)
 		}

@@ -19,7 +19,7 @@ func (n *Network) Partition(hosts []string, groups ...[]string) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.mend(cut)
+	n.healExcept(cut)
 	for d := range cut {
 		n.path(d.from, d.to).sever()
 	}
@@ -74,7 +74,7 @@ func (n *Network) Heal() {
 			c.abort()
 		}
 	}
-	n.mend(nil)
+	n.healExcept(nil)
 	n.link = Link{}
 	for _, p := range n.paths {
 		p.link = nil
@@ -84,21 +84,21 @@ func (n *Network) Heal() {
 
 func (p *path) sever() {
 	p.cut = true
-	for _, s := range p.network.over(p) {
-		s.lose()
+	for _, s := range p.network.streamsOver(p) {
+		s.dropInFlight()
 	}
 }
 
 // healExcept restores all cut links that are not in but, and resets their connections.
-func (n *Network) mend(but map[direction]bool) {
+func (n *Network) healExcept(but map[direction]bool) {
 	for d, p := range n.paths {
 		if !p.cut || but[d] {
 			continue
 		}
 		p.cut = false
-		for _, s := range n.over(p) {
+		for _, s := range n.streamsOver(p) {
 			s.source.abort()
 		}
 	}
-	n.announce()
+	n.wakeDials()
 }

@@ -16,7 +16,7 @@ const (
 func (n *Network) dial(ctx context.Context, from, address string) (*conn, error) {
 	timeout := dialTimeout
 	for range dialAttempts {
-		to, err := n.reach(ctx, from, address)
+		to, err := n.awaitRoute(ctx, from, address)
 		if err != nil {
 			return nil, err
 		}
@@ -40,11 +40,11 @@ func (n *Network) dial(ctx context.Context, from, address string) (*conn, error)
 
 // awaitRoute waits until no cut link, firewall or frozen dialer blocks the route to an address, and
 // returns the name of the host at that address. It is called without the lock.
-func (n *Network) reach(ctx context.Context, from, address string) (host string, err error) {
+func (n *Network) awaitRoute(ctx context.Context, from, address string) (host string, err error) {
 	for {
 		n.mu.Lock()
 		near, far, changed := n.host(from), n.addresses[address], n.changed
-		down, blocked := near.down, near.frozen || far != nil && n.bars(from, far)
+		down, blocked := near.down, near.frozen || far != nil && n.isBlocked(from, far)
 		n.mu.Unlock()
 		switch {
 		case ctx.Err() != nil:
@@ -66,7 +66,7 @@ func (n *Network) reach(ctx context.Context, from, address string) (host string,
 
 // isBlocked reports whether a firewall, or a cut in either direction, prevents from from connecting
 // to to.
-func (n *Network) bars(from string, to *host) bool {
+func (n *Network) isBlocked(from string, to *host) bool {
 	return n.path(from, to.name).cut || n.path(to.name, from).cut || to.shielded && to.name != from
 }
 
@@ -95,7 +95,7 @@ func (n *Network) establish(from, address string) (*conn, error) {
 	switch {
 	case near.down:
 		return nil, syscall.ENETDOWN
-	case near.frozen || n.bars(from, n.addresses[address]):
+	case near.frozen || n.isBlocked(from, n.addresses[address]):
 		return nil, nil
 	case l == nil:
 		return nil, syscall.ECONNREFUSED

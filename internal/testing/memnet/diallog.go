@@ -19,10 +19,10 @@ type Transport interface {
 // DialLog records the dials through a Transport. Its zero value is ready for use. It is safe for
 // concurrent use.
 type DialLog struct {
-	mu      sync.Mutex
-	began   map[string][]time.Time // start times, by the dialled address
-	pending map[string]int
-	most    map[string]int // maximum of pending, by address
+	mu         sync.Mutex
+	starts     map[string][]time.Time // start times, by the dialled address
+	pending    map[string]int
+	maxPending map[string]int // maximum of pending, by address
 }
 
 // Around wraps t so that d records its dials.
@@ -32,27 +32,27 @@ func (d *DialLog) Around(t Transport) Transport { return loggingTransport{t, d} 
 func (d *DialLog) Dials(to string) []time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Clone(d.began[to])
+	return slices.Clone(d.starts[to])
 }
 
 // AtOnce returns the maximum number of concurrent dials of an address.
 func (d *DialLog) AtOnce(to string) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.most[to]
+	return d.maxPending[to]
 }
 
 func (d *DialLog) add(to string, n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.began == nil {
-		d.began, d.pending, d.most = map[string][]time.Time{}, map[string]int{}, map[string]int{}
+	if d.starts == nil {
+		d.starts, d.pending, d.maxPending = map[string][]time.Time{}, map[string]int{}, map[string]int{}
 	}
 	if n > 0 {
-		d.began[to] = append(d.began[to], time.Now())
+		d.starts[to] = append(d.starts[to], time.Now())
 	}
 	d.pending[to] += n
-	d.most[to] = max(d.most[to], d.pending[to])
+	d.maxPending[to] = max(d.maxPending[to], d.pending[to])
 }
 
 type loggingTransport struct {

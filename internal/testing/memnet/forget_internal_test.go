@@ -51,8 +51,8 @@ func TestConnectionsAreForgotten(t *testing.T) {
 			a.Close()
 			b.Close()
 			for _, s := range []*stream{a.out, b.out} {
-				if len(s.flying) > 0 || s.event != nil && s.event.Stop() {
-					t.Errorf("%d packets are on their way to nobody", len(s.flying))
+				if len(s.inFlight) > 0 || s.timer != nil && s.timer.Stop() {
+					t.Errorf("%d packets are on their way to nobody", len(s.inFlight))
 				}
 			}
 		})

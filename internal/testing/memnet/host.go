@@ -70,7 +70,7 @@ func (n *Network) Down(name string) {
 			c.abort()
 		}
 	}
-	n.announce()
+	n.wakeDials()
 }
 
 // Up restarts a host after Down.
@@ -107,5 +107,5 @@ func (n *Network) Thaw(name string) {
 			l.accepting.Broadcast()
 		}
 	}
-	n.announce()
+	n.wakeDials()
 }

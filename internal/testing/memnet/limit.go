@@ -9,7 +9,7 @@ func (n *Network) OnWrite(fn func(from, to string, bytes int)) {
 }
 
 // callOnWrite calls the OnWrite hook. It releases the lock during the call.
-func (n *Network) tellWrite(p *path, bytes int) {
+func (n *Network) callOnWrite(p *path, bytes int) {
 	if fn := n.onWrite; fn != nil {
 		n.mu.Unlock()
 		defer n.mu.Lock()

@@ -66,23 +66,23 @@ func (p *path) transmit(bytes int, at time.Time) time.Time {
 // relink applies a change of the link's quality to packets that were not sent yet.
 func (p *path) relink() {
 	now := time.Now()
-	streams := p.network.over(p)
+	streams := p.network.streamsOver(p)
 	type waiting struct {
 		stream *stream
 		packet *packet
 	}
 	var queue []waiting // packets that wait for bandwidth
 	for _, s := range streams {
-		for i := range s.flying {
-			if s.flying[i].sent.After(now) {
-				queue = append(queue, waiting{s, &s.flying[i]})
+		for i := range s.inFlight {
+			if s.inFlight[i].sent.After(now) {
+				queue = append(queue, waiting{s, &s.inFlight[i]})
 			}
 		}
 	}
 	slices.SortStableFunc(queue, func(a, b waiting) int { return a.packet.sent.Compare(b.packet.sent) })
 	p.busy = now
 	for _, w := range queue {
-		w.stream.leave(w.packet, now)
+		w.stream.schedule(w.packet, now)
 	}
 	for _, s := range streams {
 		s.replan(now)

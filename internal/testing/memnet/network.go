@@ -54,7 +54,7 @@ func NewSeeded(seed uint64) *Network {
 }
 
 // wakeDials makes pending dials check their route again.
-func (n *Network) announce() {
+func (n *Network) wakeDials() {
 	close(n.changed)
 	n.changed = make(chan struct{})
 }
@@ -88,7 +88,7 @@ func (n *Network) path(from, to string) *path {
 }
 
 // streamsOver returns the streams that use a path.
-func (n *Network) over(p *path) (streams []*stream) {
+func (n *Network) streamsOver(p *path) (streams []*stream) {
 	for c := range n.conns {
 		if c.out.path == p {
 			streams = append(streams, c.out)

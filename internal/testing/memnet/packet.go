@@ -13,8 +13,8 @@ const (
 	resendTimeout = 200 * time.Millisecond // initial timeout, plus the round-trip time
 	attempts      = 9
 
-	// lateness is the minimum additional delay of a reordered packet.
-	lateness = time.Millisecond
+	// minReorderDelay is the minimum additional delay of a reordered packet.
+	minReorderDelay = time.Millisecond
 )
 
 // packet is a part of a stream in transit.
@@ -48,7 +48,7 @@ func (p *packet) plan(l Link, now time.Time, random *rand.Rand) {
 func (l Link) travel(random *rand.Rand) time.Duration {
 	took := l.delay(random)
 	if random.Float64() < l.Reorder {
-		took += max(l.delay(random), lateness)
+		took += max(l.delay(random), minReorderDelay)
 	}
 	return took
 }

@@ -7,40 +7,40 @@ import (
 
 // deadlineCond is a condition variable with a deadline. Each connection has one for its readers and
 // one for its writers. Its lock is Network.mu.
-type side struct {
+type deadlineCond struct {
 	sync.Cond
 	deadline time.Time
 	alarm    *time.Timer // wakes all waiters; nil before the first wait with a deadline
-	set      time.Time   // when alarm fires; zero after it has fired
+	alarmAt  time.Time   // when alarm fires; zero after it has fired
 }
 
 // wait returns when something may have changed, or when the deadline expires.
-func (s *side) wait() {
+func (s *deadlineCond) wait() {
 	switch {
-	case s.deadline.IsZero() || s.deadline.Equal(s.set):
+	case s.deadline.IsZero() || s.deadline.Equal(s.alarmAt):
 	case s.alarm == nil:
-		s.alarm = time.AfterFunc(time.Until(s.deadline), s.ring)
+		s.alarm = time.AfterFunc(time.Until(s.deadline), s.onDeadline)
 	default:
 		s.alarm.Reset(time.Until(s.deadline))
 	}
-	s.set = s.deadline
+	s.alarmAt = s.deadline
 	s.Wait()
 }
 
 // onDeadline wakes all waiters. It is called without the lock.
-func (s *side) ring() {
+func (s *deadlineCond) onDeadline() {
 	s.L.Lock()
 	defer s.L.Unlock()
-	s.set = time.Time{}
+	s.alarmAt = time.Time{}
 	s.Broadcast()
 }
 
-func (s *side) expired() bool {
+func (s *deadlineCond) expired() bool {
 	return !s.deadline.IsZero() && !time.Now().Before(s.deadline)
 }
 
 // setDeadline is called without the lock.
-func (s *side) setDeadline(t time.Time) {
+func (s *deadlineCond) setDeadline(t time.Time) {
 	s.L.Lock()
 	defer s.L.Unlock()
 	s.deadline = t
@@ -48,7 +48,7 @@ func (s *side) setDeadline(t time.Time) {
 }
 
 // close wakes all waiters and stops the alarm. There must be no waits afterwards.
-func (s *side) close() {
+func (s *deadlineCond) close() {
 	s.Broadcast()
 	if s.alarm != nil {
 		s.alarm.Stop()

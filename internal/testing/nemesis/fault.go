@@ -27,9 +27,9 @@ const (
 type Clients int
 
 const (
-	Nobody    Clients = iota
-	Roaming           // clients that may use any node
-	Everybody         // also clients that are pinned to one node
+	NoClients      Clients = iota
+	RoamingClients         // clients that may use any node
+	AllClients             // also clients that are pinned to one node
 )
 
 // Fault is a fault that can be injected into a cluster.
@@ -67,7 +67,7 @@ type Scene struct {
 }
 
 // anyNode returns the leader or a random other node, each with probability 1/2.
-func (s *Scene) someone() int {
+func (s *Scene) anyNode() int {
 	leader, other := s.leader(), s.other()
 	if s.Rand.IntN(2) == 0 {
 		return leader
@@ -132,7 +132,7 @@ func All() []Fault {
 }
 
 // implements reports whether a system implements T.
-func offers[T any](s System) bool {
+func implements[T any](s System) bool {
 	_, ok := s.(T)
 	return ok
 }

@@ -5,12 +5,12 @@ import "time"
 // GrayFaults returns the gray failures: faults in which nodes are impaired, but keep responding to
 // heartbeats.
 func GrayFaults() []Fault {
-	repairable := func(s System) bool { return offers[Gray](s) && len(s.Members()) >= 3 }
+	repairable := func(s System) bool { return implements[Gray](s) && len(s.Members()) >= 3 }
 	return []Fault{
-		{Name: "all disks are nearly full", Kind: OnNodes, Possible: offers[Gray], Begin: nearlyFull},
-		{Name: "a follower's disk hangs", Kind: OnNodes, Possible: offers[Gray], Begin: hangingDisk},
-		{Name: "the leader's MTU is too small", Kind: OnNetwork, Possible: offers[Gray], Begin: smallMTU},
-		{Name: "a replica is corrupt", Kind: OnNodes, Possible: repairable, Begin: func(s *Scene) func() { return s.corrupt(s.someone()) }},
+		{Name: "all disks are nearly full", Kind: OnNodes, Possible: implements[Gray], Begin: nearlyFull},
+		{Name: "a follower's disk hangs", Kind: OnNodes, Possible: implements[Gray], Begin: hangingDisk},
+		{Name: "the leader's MTU is too small", Kind: OnNetwork, Possible: implements[Gray], Begin: smallMTU},
+		{Name: "a replica is corrupt", Kind: OnNodes, Possible: repairable, Begin: func(s *Scene) func() { return s.corrupt(s.anyNode()) }},
 		{Name: "two replicas are corrupt", Kind: OnNodes, Alone: true, Possible: repairable, Begin: func(s *Scene) func() {
 			return s.corrupt(s.all()[:2]...)
 		}},

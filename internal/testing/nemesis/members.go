@@ -10,7 +10,7 @@ func MemberFaults() []Fault {
 
 // canSpare reports whether a member can be replaced. With fewer than three nodes, clients that are
 // pinned to one node might lose service.
-func canSpare(s System) bool { return offers[Crowd](s) && len(s.Members()) >= 3 }
+func canSpare(s System) bool { return implements[Crowd](s) && len(s.Members()) >= 3 }
 
 func comeAndGo(s *Scene) func() {
 	crowd := s.System.(Crowd)
@@ -22,7 +22,7 @@ func comeAndGo(s *Scene) func() {
 // replace adds a new member, and then removes an old one.
 func replace(s *Scene) func() {
 	crowd := s.System.(Crowd)
-	old := s.someone()
+	old := s.anyNode()
 	s.Log("node %d by %d", old, crowd.Add())
 	return func() { crowd.Remove(old) }
 }

@@ -62,7 +62,7 @@ type Degrader interface {
 }
 
 // Firewaller is a [System] that can put nodes behind firewalls.
-type Walled interface {
+type Firewaller interface {
 	// Shield blocks incoming connections to a node, until Heal. The node can still dial other
 	// nodes.
 	Shield(i int)
@@ -84,10 +84,10 @@ type Copier interface {
 
 // Misconfigurer is a [System] that can start a node with wrong options, or with options that differ
 // from the other nodes'. The options apply until the next restart.
-type Misled interface {
+type Misconfigurer interface {
 	// RestartBootstrapping starts a node that is down with options to bootstrap a cluster with
 	// others. The node may refuse to start.
-	RestartFounding(i int, others []int)
+	RestartBootstrapping(i int, others []int)
 
 	// RestartSlower starts a node that is down with all timeouts multiplied by times.
 	RestartSlower(i int, times int)

@@ -13,102 +13,102 @@ import (
 )
 
 // fakeSystem is a System that only records the injected faults.
-type patient struct {
-	t       *testing.T
-	members []int
-	next    int
-	leads   int
-	ails    map[string]bool // current faults
-	had     map[string]bool // all faults so far
-	events  int
+type fakeSystem struct {
+	t        *testing.T
+	members  []int
+	next     int
+	leads    int
+	active   map[string]bool // current faults
+	injected map[string]bool // all faults so far
+	events   int
 }
 
-func newPatient(t *testing.T, n int) *patient {
-	p := &patient{t: t, next: n, leads: n - 1, ails: map[string]bool{}, had: map[string]bool{}}
+func newPatient(t *testing.T, n int) *fakeSystem {
+	p := &fakeSystem{t: t, next: n, leads: n - 1, active: map[string]bool{}, injected: map[string]bool{}}
 	for i := range n {
 		p.members = append(p.members, i)
 	}
 	return p
 }
 
-func (p *patient) begins(what string, args ...any) {
+func (p *fakeSystem) begins(what string, args ...any) {
 	p.events++
-	p.ails[fmt.Sprintf(what, args...)] = true
-	p.had[what] = true
+	p.active[fmt.Sprintf(what, args...)] = true
+	p.injected[what] = true
 }
 
-func (p *patient) ends(what string, args ...any) { delete(p.ails, fmt.Sprintf(what, args...)) }
+func (p *fakeSystem) ends(what string, args ...any) { delete(p.active, fmt.Sprintf(what, args...)) }
 
-func (p *patient) isDown(i int) bool { return p.ails[fmt.Sprintf("%d is down", i)] }
+func (p *fakeSystem) isDown(i int) bool { return p.active[fmt.Sprintf("%d is down", i)] }
 
-func (p *patient) Members() []int   { return slices.Clone(p.members) }
-func (p *patient) Leader() int      { return p.leads }
-func (p *patient) Stop(i int)       { p.begins("%d is down", i) }
-func (p *patient) Kill(i int)       { p.begins("%d is down", i) }
-func (p *patient) Restart(i int)    { p.ends("%d is down", i); p.ends("%d is misled", i) }
-func (p *patient) Pause(i int)      { p.begins("%d stands still", i) }
-func (p *patient) Resume(i int)     { p.ends("%d stands still", i) }
-func (p *patient) Cut(from, to int) { p.begins("%d does not reach %d", from, to) }
-func (p *patient) Degrade(Link)     { p.begins("the network is bad") }
-func (p *patient) Shield(i int)     { p.begins("nobody reaches %d", i) }
+func (p *fakeSystem) Members() []int   { return slices.Clone(p.members) }
+func (p *fakeSystem) Leader() int      { return p.leads }
+func (p *fakeSystem) Stop(i int)       { p.begins("%d is down", i) }
+func (p *fakeSystem) Kill(i int)       { p.begins("%d is down", i) }
+func (p *fakeSystem) Restart(i int)    { p.ends("%d is down", i); p.ends("%d is misled", i) }
+func (p *fakeSystem) Pause(i int)      { p.begins("%d stands still", i) }
+func (p *fakeSystem) Resume(i int)     { p.ends("%d stands still", i) }
+func (p *fakeSystem) Cut(from, to int) { p.begins("%d does not reach %d", from, to) }
+func (p *fakeSystem) Degrade(Link)     { p.begins("the network is bad") }
+func (p *fakeSystem) Shield(i int)     { p.begins("nobody reaches %d", i) }
 
-func (p *patient) Heal() {
-	maps.DeleteFunc(p.ails, func(what string, _ bool) bool {
+func (p *fakeSystem) Heal() {
+	maps.DeleteFunc(p.active, func(what string, _ bool) bool {
 		var i, j int
 		n, _ := fmt.Sscanf(what, "%d does not reach %d", &i, &j)
 		return n == 2 || what == "the network is bad" || strings.HasPrefix(what, "nobody reaches")
 	})
 }
 
-func (p *patient) Settle(i int) {
+func (p *fakeSystem) Settle(i int) {
 	for _, what := range []string{"%d is down", "%d stands still", "the disk of %d has trouble"} {
-		if p.ails[fmt.Sprintf(what, i)] {
+		if p.active[fmt.Sprintf(what, i)] {
 			p.t.Errorf("node %d is to settle: "+what, i, i)
 		}
 	}
 }
 
-func (p *patient) Wipe(i int) {
+func (p *fakeSystem) Wipe(i int) {
 	if !p.isDown(i) {
 		p.t.Errorf("node %d loses its disk while it runs", i)
 	}
 }
 
-func (p *patient) FillDisk(i int)                  { p.begins("the disk of %d has trouble", i) }
-func (p *patient) FailDisk(i int)                  { p.begins("the disk of %d has trouble", i) }
-func (p *patient) SlowDisk(i int, _ time.Duration) { p.begins("the disk of %d has trouble", i) }
-func (p *patient) HealDisk(i int)                  { p.ends("the disk of %d has trouble", i) }
-func (p *patient) Transfer(to int)                 { p.leads = to }
-func (p *patient) Weaken(_ int, _ time.Duration)   { p.events++ }
+func (p *fakeSystem) FillDisk(i int)                  { p.begins("the disk of %d has trouble", i) }
+func (p *fakeSystem) FailDisk(i int)                  { p.begins("the disk of %d has trouble", i) }
+func (p *fakeSystem) SlowDisk(i int, _ time.Duration) { p.begins("the disk of %d has trouble", i) }
+func (p *fakeSystem) HealDisk(i int)                  { p.ends("the disk of %d has trouble", i) }
+func (p *fakeSystem) Transfer(to int)                 { p.leads = to }
+func (p *fakeSystem) Weaken(_ int, _ time.Duration)   { p.events++ }
 
-func (p *patient) LimitDisk(i int, _ int64)        { p.FillDisk(i) }
-func (p *patient) HangDisk(i int, d time.Duration) { p.SlowDisk(i, d) }
-func (p *patient) LimitMTU(int, int)               { p.Degrade(Link{}) }
-func (p *patient) Corrupt(i int)                   { p.Kill(i) }
-func (p *patient) StartRepairing(i int) bool       { p.Restart(i); return true }
+func (p *fakeSystem) LimitDisk(i int, _ int64)        { p.FillDisk(i) }
+func (p *fakeSystem) HangDisk(i int, d time.Duration) { p.SlowDisk(i, d) }
+func (p *fakeSystem) LimitMTU(int, int)               { p.Degrade(Link{}) }
+func (p *fakeSystem) Corrupt(i int)                   { p.Kill(i) }
+func (p *fakeSystem) StartRepairing(i int) bool       { p.Restart(i); return true }
 
-func (p *patient) BlockLog(i int)   { p.begins("the log of %d is full", i) }
-func (p *patient) UnblockLog(i int) { p.ends("the log of %d is full", i) }
-func (p *patient) CopyDisk(i int)   { p.begins("a copy of %d", i); p.ends("a copy of %d", i) }
+func (p *fakeSystem) BlockLog(i int)   { p.begins("the log of %d is full", i) }
+func (p *fakeSystem) UnblockLog(i int) { p.ends("the log of %d is full", i) }
+func (p *fakeSystem) CopyDisk(i int)   { p.begins("a copy of %d", i); p.ends("a copy of %d", i) }
 
-func (p *patient) PutBackDisk(i int) {
+func (p *fakeSystem) PutBackDisk(i int) {
 	p.Wipe(i)
-	if !p.had["a copy of %d"] {
+	if !p.injected["a copy of %d"] {
 		p.t.Errorf("node %d gets a copy that was never made", i)
 	}
 }
 
-func (p *patient) RestartFounding(i int, others []int) {
+func (p *fakeSystem) RestartBootstrapping(i int, others []int) {
 	if slices.Contains(others, i) || len(others) == 0 {
 		p.t.Errorf("node %d founds a cluster with %v", i, others)
 	}
 	p.restartWrongly(i)
 }
 
-func (p *patient) RestartSlower(i, _ int) { p.restartWrongly(i) }
+func (p *fakeSystem) RestartSlower(i, _ int) { p.restartWrongly(i) }
 
 // restartWrongly records a start with wrong options, which a normal restart must follow.
-func (p *patient) restartWrongly(i int) {
+func (p *fakeSystem) restartWrongly(i int) {
 	if !p.isDown(i) {
 		p.t.Errorf("node %d is started twice", i)
 	}
@@ -116,18 +116,18 @@ func (p *patient) restartWrongly(i int) {
 	p.begins("%d is misled", i)
 }
 
-func (p *patient) Add() int {
-	if len(p.ails) > 0 {
-		p.t.Errorf("a node is taken in while %v", p.ails)
+func (p *fakeSystem) Add() int {
+	if len(p.active) > 0 {
+		p.t.Errorf("a node is taken in while %v", p.active)
 	}
 	p.next++
 	p.members = append(p.members, p.next-1)
 	return p.next - 1
 }
 
-func (p *patient) Remove(i int) {
-	if len(p.ails) > 0 {
-		p.t.Errorf("a node is taken out while %v", p.ails)
+func (p *fakeSystem) Remove(i int) {
+	if len(p.active) > 0 {
+		p.t.Errorf("a node is taken out while %v", p.active)
 	}
 	p.members = slices.DeleteFunc(p.members, func(j int) bool { return j == i })
 	if p.leads == i {
@@ -148,8 +148,8 @@ func TestEachFaultEnds(t *testing.T) {
 					n := Nemesis{System: p, Unit: time.Second, Log: t.Logf, Wrong: t.Errorf}
 					for seed := range uint64(20) {
 						n.Do(t.Context(), Step{Faults: []Fault{f}, Hold: 1, seeds: []uint64{seed}})
-						if len(p.ails) > 0 || len(p.members) != size {
-							t.Fatalf("afterwards %v, members %v", p.ails, p.members)
+						if len(p.active) > 0 || len(p.members) != size {
+							t.Fatalf("afterwards %v, members %v", p.active, p.members)
 						}
 					}
 					if p.events == 0 && p.next == size && p.leads == size-1 && size > 1 {
@@ -181,8 +181,8 @@ func TestStepsEnd(t *testing.T) {
 				combined++
 			}
 			n.Do(t.Context(), step)
-			if len(p.ails) > 0 || len(p.members) != 5 {
-				t.Fatalf("after %s: %v, members %v", step, p.ails, p.members)
+			if len(p.active) > 0 || len(p.members) != 5 {
+				t.Fatalf("after %s: %v, members %v", step, p.active, p.members)
 			}
 		}
 		if combined < 50 {
@@ -252,7 +252,7 @@ func TestRing(t *testing.T) {
 		for i := range size {
 			var reached []int
 			for j := range size {
-				if !p.ails[fmt.Sprintf("%d does not reach %d", i, j)] {
+				if !p.active[fmt.Sprintf("%d does not reach %d", i, j)] {
 					reached = append(reached, j)
 				}
 			}
@@ -264,7 +264,7 @@ func TestRing(t *testing.T) {
 		if size >= 5 && len(seen) < size {
 			t.Errorf("of %d nodes, some reach the same others: %v", size, seen)
 		}
-		if len(p.had) == 0 {
+		if len(p.injected) == 0 {
 			t.Errorf("of %d nodes, all reach each other", size)
 		}
 	}
@@ -279,8 +279,8 @@ func TestRunEnds(t *testing.T) {
 		defer cancel()
 		begun := time.Now()
 		steps := n.Run(ctx, NewSchedule(1, All()))
-		if steps != 1 || time.Since(begun) != time.Minute || len(p.ails) > 0 {
-			t.Errorf("%d steps in %v, then %v", steps, time.Since(begun), p.ails)
+		if steps != 1 || time.Since(begun) != time.Minute || len(p.active) > 0 {
+			t.Errorf("%d steps in %v, then %v", steps, time.Since(begun), p.active)
 		}
 	})
 }

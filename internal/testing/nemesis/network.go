@@ -24,9 +24,9 @@ func NetworkFaults() []Fault {
 				s.Cut(i, s.leader())
 			}
 		}),
-		{Name: "nobody can connect to the leader", Kind: OnNetwork, Possible: offers[Walled], Begin: func(s *Scene) func() {
+		{Name: "nobody can connect to the leader", Kind: OnNetwork, Possible: implements[Firewaller], Begin: func(s *Scene) func() {
 			s.Log("leader %d", s.Leader())
-			s.System.(Walled).Shield(s.leader())
+			s.System.(Firewaller).Shield(s.leader())
 			return s.Heal
 		}},
 		degraded("packets are lost", func(s *Scene) Link { return Link{Drop: 0.02 + 0.2*s.Rand.Float64()} }),
@@ -43,7 +43,7 @@ func NetworkFaults() []Fault {
 // networkFault returns a fault that cuts links. If the number of nodes is odd, a majority must
 // remain connected.
 func networkFault(name string, begin func(*Scene)) Fault {
-	return Fault{Name: name, Kind: OnNetwork, Spares: Roaming, Begin: func(s *Scene) func() {
+	return Fault{Name: name, Kind: OnNetwork, Spares: RoamingClients, Begin: func(s *Scene) func() {
 		s.Log("leader %d", s.Leader())
 		begin(s)
 		return s.Heal
@@ -56,7 +56,7 @@ func degraded(name string, link func(*Scene) Link) Fault {
 		s.Log("%+v", l)
 		s.System.(Degrader).Degrade(l)
 	})
-	f.Possible, f.Spares = offers[Degrader], Nobody
+	f.Possible, f.Spares = implements[Degrader], NoClients
 	return f
 }
 

@@ -3,20 +3,20 @@ package nemesis
 // NodeFaults returns the faults of nodes and their disks.
 func NodeFaults() []Fault {
 	return []Fault{
-		{Name: "kill the leader", Kind: OnNodes, Spares: Roaming, Begin: func(s *Scene) func() { return s.kill(s.leader()) }},
-		{Name: "kill a follower", Kind: OnNodes, Spares: Roaming, Begin: func(s *Scene) func() { return s.kill(s.other()) }},
+		{Name: "kill the leader", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() { return s.kill(s.leader()) }},
+		{Name: "kill a follower", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() { return s.kill(s.other()) }},
 		{Name: "kill all", Kind: OnNodes, Begin: killAll},
 		{Name: "kill a node that catches up", Kind: OnNodes, Begin: killHalfWay},
 		{Name: "restart one after the other", Kind: OnNodes, Begin: rollingRestart},
-		{Name: "pause the leader", Kind: OnNodes, Spares: Roaming, Begin: func(s *Scene) func() { return s.pause(s.leader()) }},
-		{Name: "pause a follower", Kind: OnNodes, Spares: Roaming, Begin: func(s *Scene) func() { return s.pause(s.other()) }},
+		{Name: "pause the leader", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() { return s.pause(s.leader()) }},
+		{Name: "pause a follower", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() { return s.pause(s.other()) }},
 		{Name: "wipe a node", Kind: OnNodes, Possible: survivesWiping, Begin: wipe},
 		{Name: "a wiped node meets one that lags", Kind: OnNodes, Possible: survivesWiping, Begin: func(s *Scene) func() {
-			return s.meetLagging(func(i int) { s.System.(Wiper).Wipe(i) })
+			return s.runWithLaggingNode(func(i int) { s.System.(Wiper).Wipe(i) })
 		}},
-		{Name: "a full disk", Kind: OnNodes, Possible: offers[Disks], Begin: func(s *Scene) func() { return s.breakDisk(Disks.FillDisk) }},
-		{Name: "a failing disk", Kind: OnNodes, Possible: offers[Disks], Begin: func(s *Scene) func() { return s.breakDisk(Disks.FailDisk) }},
-		{Name: "a slow disk", Kind: OnNodes, Possible: offers[Disks], Begin: slowDisk},
+		{Name: "a full disk", Kind: OnNodes, Possible: implements[Disks], Begin: func(s *Scene) func() { return s.breakDisk(Disks.FillDisk) }},
+		{Name: "a failing disk", Kind: OnNodes, Possible: implements[Disks], Begin: func(s *Scene) func() { return s.breakDisk(Disks.FailDisk) }},
+		{Name: "a slow disk", Kind: OnNodes, Possible: implements[Disks], Begin: slowDisk},
 		{Name: "a slow leader and who follows it lose power", Kind: OnNodes, Possible: survivesPowerLoss, Begin: slowLeaderLosesPower},
 	}
 }
@@ -72,7 +72,7 @@ func (s *Scene) pause(i int) func() {
 // wipe empties a node's disk. Healing the fault waits until the node has caught up. No other disk
 // may be lost before that, because an acknowledged write may exist on only one other node.
 func wipe(s *Scene) func() {
-	i := s.someone()
+	i := s.anyNode()
 	s.Log("node %d", i)
 	s.Kill(i)
 	s.System.(Wiper).Wipe(i)
@@ -84,12 +84,12 @@ func wipe(s *Scene) func() {
 
 // survivesWiping reports whether the cluster tolerates the loss of one disk. An acknowledged write
 // is on a majority, and must still exist after one of those nodes is wiped.
-func survivesWiping(s System) bool { return offers[Wiper](s) && len(s.Members()) >= 3 }
+func survivesWiping(s System) bool { return implements[Wiper](s) && len(s.Members()) >= 3 }
 
 // runWithLaggingNode leaves a majority running that lacks acknowledged writes. One of its two nodes
 // was partitioned and never received the writes. The other node loses them when lose is called.
 // These two nodes must not elect a leader.
-func (s *Scene) meetLagging(lose func(i int)) func() {
+func (s *Scene) runWithLaggingNode(lose func(i int)) func() {
 	leader, others := s.leader(), s.others()
 	s.Rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	lagging, loser := others[0], others[1]
@@ -109,7 +109,7 @@ func (s *Scene) meetLagging(lose func(i int)) func() {
 
 // breakDisk makes a disk fail, and restarts its node afterwards.
 func (s *Scene) breakDisk(how func(Disks, int)) func() {
-	i, disks := s.someone(), s.System.(Disks)
+	i, disks := s.anyNode(), s.System.(Disks)
 	s.Log("node %d", i)
 	how(disks, i)
 	return func() {
@@ -124,13 +124,13 @@ func (s *Scene) breakDisk(how func(Disks, int)) func() {
 }
 
 func slowDisk(s *Scene) func() {
-	i, disks := s.someone(), s.System.(Disks)
+	i, disks := s.anyNode(), s.System.(Disks)
 	s.Log("node %d", i)
 	disks.SlowDisk(i, s.upTo(s.Unit))
 	return func() { disks.HealDisk(i) }
 }
 
-func survivesPowerLoss(s System) bool { return offers[Disks](s) && len(s.Members()) >= 3 }
+func survivesPowerLoss(s System) bool { return implements[Disks](s) && len(s.Members()) >= 3 }
 
 // slowLeaderLosesPower checks that a leader acknowledges only writes that are on its own disk. It
 // partitions one follower, slows the leader's disk, and cuts the power of the leader and the other

@@ -3,23 +3,23 @@ package nemesis
 // OperatorFaults returns faults that simulate operator errors.
 func OperatorFaults() []Fault {
 	return []Fault{
-		{Name: "an older copy of a disk is put back", Kind: OnNodes, Alone: true, Possible: survivesPuttingBack, Begin: putBack},
-		{Name: "an older copy of a disk meets a node that lags", Kind: OnNodes, Alone: true, Possible: survivesPuttingBack, Begin: oldCopyMeetsLagging},
+		{Name: "an older copy of a disk is put back", Kind: OnNodes, Alone: true, Possible: survivesRollback, Begin: rollBackDisk},
+		{Name: "an older copy of a disk meets a node that lags", Kind: OnNodes, Alone: true, Possible: survivesRollback, Begin: rollBackWithLaggingNode},
 		{Name: "disks are replaced one after the other", Kind: OnNodes, Possible: survivesWiping, Begin: wipeInARow},
 		{Name: "all are stopped at once", Kind: OnNodes, Begin: stopAll},
-		{Name: "a node without data has a wrong list", Kind: OnNodes, Possible: canBeMisled, Begin: foundWithWrongList},
-		{Name: "times are changed node by node", Kind: OnNodes, Possible: canBeMisled, Begin: changeTimes},
-		{Name: "nobody reads a log", Kind: OnNodes, Spares: Everybody, Possible: offers[Logs], Begin: blockLog},
+		{Name: "a node without data has a wrong list", Kind: OnNodes, Possible: canMisconfigure, Begin: bootstrapWithWrongPeers},
+		{Name: "times are changed node by node", Kind: OnNodes, Possible: canMisconfigure, Begin: mixTimeouts},
+		{Name: "nobody reads a log", Kind: OnNodes, Spares: AllClients, Possible: implements[Logs], Begin: blockLog},
 	}
 }
 
-func survivesPuttingBack(s System) bool { return offers[Copier](s) && len(s.Members()) >= 3 }
+func survivesRollback(s System) bool { return implements[Copier](s) && len(s.Members()) >= 3 }
 
 // rollBackDisk restores a node's disk from an earlier copy. The node loses its vote and the log
 // entries written since the copy. The other nodes have those entries, unless one of them is
 // partitioned too.
-func putBack(s *Scene) func() {
-	i, copier := s.someone(), s.System.(Copier)
+func rollBackDisk(s *Scene) func() {
+	i, copier := s.anyNode(), s.System.(Copier)
 	s.Log("node %d", i)
 	if s.Rand.IntN(2) == 0 {
 		s.Stop(i)
@@ -38,7 +38,7 @@ func putBack(s *Scene) func() {
 // rollBackWithLaggingNode runs runWithLaggingNode with a rolled-back disk. Each node is restarted
 // after its disk is copied, and the nodes remember each other's restarts. Without that evidence no
 // node could detect the rollback.
-func oldCopyMeetsLagging(s *Scene) func() {
+func rollBackWithLaggingNode(s *Scene) func() {
 	copier := s.System.(Copier)
 	for _, i := range s.all() {
 		copier.CopyDisk(i)
@@ -46,7 +46,7 @@ func oldCopyMeetsLagging(s *Scene) func() {
 		s.Restart(i)
 		s.Wait(2)
 	}
-	return s.meetLagging(copier.PutBackDisk)
+	return s.runWithLaggingNode(copier.PutBackDisk)
 }
 
 // wipeInARow wipes all disks in sequence, each after the previous node has caught up.
@@ -79,19 +79,19 @@ func stopAll(s *Scene) func() {
 	}
 }
 
-func canBeMisled(s System) bool {
-	return offers[Misled](s) && offers[Wiper](s) && len(s.Members()) >= 3
+func canMisconfigure(s System) bool {
+	return implements[Misconfigurer](s) && implements[Wiper](s) && len(s.Members()) >= 3
 }
 
 // bootstrapWithWrongPeers wipes a node, and starts it with options to bootstrap a cluster with some
 // of the other nodes, which already belong to a cluster.
-func foundWithWrongList(s *Scene) func() {
+func bootstrapWithWrongPeers(s *Scene) func() {
 	nodes := s.all()
 	i, others := nodes[0], nodes[1:2+s.Rand.IntN(len(nodes)-1)]
 	s.Log("node %d, with %v", i, others)
 	s.Kill(i)
 	s.System.(Wiper).Wipe(i)
-	s.System.(Misled).RestartFounding(i, others)
+	s.System.(Misconfigurer).RestartBootstrapping(i, others)
 	return func() {
 		s.Kill(i)
 		s.System.(Wiper).Wipe(i)
@@ -102,11 +102,11 @@ func foundWithWrongList(s *Scene) func() {
 
 // mixTimeouts gives one node longer timeouts, makes it the leader and partitions it. The other
 // nodes have shorter timeouts, so they elect a new leader before the old leader steps down.
-func changeTimes(s *Scene) func() {
-	i := s.someone()
+func mixTimeouts(s *Scene) func() {
+	i := s.anyNode()
 	s.Log("node %d", i)
 	s.Stop(i)
-	s.System.(Misled).RestartSlower(i, 2+s.Rand.IntN(9))
+	s.System.(Misconfigurer).RestartSlower(i, 2+s.Rand.IntN(9))
 	s.Wait(2)
 	if e, ok := s.System.(Electorate); ok {
 		e.Transfer(i)
@@ -123,7 +123,7 @@ func changeTimes(s *Scene) func() {
 // blockLog makes a node's log destination block, like a full pipe. Then it causes a change of
 // leader, so that the node logs something.
 func blockLog(s *Scene) func() {
-	i, logs := s.someone(), s.System.(Logs)
+	i, logs := s.anyNode(), s.System.(Logs)
 	s.Log("node %d", i)
 	logs.BlockLog(i)
 	if e, ok := s.System.(Electorate); ok {

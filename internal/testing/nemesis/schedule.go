@@ -83,15 +83,15 @@ func (s *Step) membersFirst() {
 // Spares returns the clients that the cluster must serve during the whole step. Two faults that
 // each affect a node can leave the cluster without quorum.
 func (s Step) Spares() Clients {
-	spared, taken := Everybody, 0
+	spared, taken := AllClients, 0
 	for _, f := range s.Faults {
 		spared = min(spared, f.Spares)
-		if f.Spares == Roaming {
+		if f.Spares == RoamingClients {
 			taken++
 		}
 	}
 	if taken > 1 {
-		return Nobody
+		return NoClients
 	}
 	return spared
 }

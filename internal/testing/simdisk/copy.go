@@ -23,7 +23,7 @@ func (d *Disk) PutBack(c Copy) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.content = c.content.copy(d.random, Losses[0])
-	d.end(ErrCrashed)
+	d.closeVolume(ErrCrashed)
 }
 
 // copy returns an independent copy of the content that would survive a crash with loss l.

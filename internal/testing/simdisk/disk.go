@@ -66,11 +66,11 @@ func New(seed uint64) *Disk {
 }
 
 // diskPath is the directory that the disk reports for its files.
-const place = "simulated disk"
+const diskPath = "simulated disk"
 
 // Move implements disk.Disk.
 func (d *Disk) Move(from, to string) error {
-	v, err := d.take(to)
+	v, err := d.acquire(to)
 	if err != nil {
 		return err
 	}
@@ -80,14 +80,14 @@ func (d *Disk) Move(from, to string) error {
 	case err != nil:
 		return err
 	case !known:
-		return &fs.PathError{Op: "move", Path: place, Err: fs.ErrNotExist}
+		return &fs.PathError{Op: "move", Path: diskPath, Err: fs.ErrNotExist}
 	}
-	return v.change(func(next *datadir.Identity) error { return next.Move(place, from, to) })
+	return v.change(func(next *datadir.Identity) error { return next.Move(diskPath, from, to) })
 }
 
 // Open implements disk.Disk. A disk is open until it is closed, crashes or is wiped.
 func (d *Disk) Open(address, logStore string) (disk.Volume, error) {
-	v, err := d.take(address)
+	v, err := d.acquire(address)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (d *Disk) Open(address, logStore string) (disk.Volume, error) {
 	switch {
 	case err != nil:
 	case known:
-		err = v.Identity().Check(place, address, logStore)
+		err = v.Identity().Check(diskPath, address, logStore)
 	default:
 		err = v.change(func(next *datadir.Identity) error {
 			*next = datadir.NewIdentity(address, logStore)
@@ -109,11 +109,11 @@ func (d *Disk) Open(address, logStore string) (disk.Volume, error) {
 }
 
 // acquire opens the disk without checking its identity.
-func (d *Disk) take(address string) (*volume, error) {
+func (d *Disk) acquire(address string) (*volume, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.holder != nil {
-		return nil, &datadir.InUseError{Dir: place, Holder: d.holder.address}
+		return nil, &datadir.InUseError{Dir: diskPath, Holder: d.holder.address}
 	}
 	d.holder = &volume{disk: d, address: address, ended: make(chan struct{}), states: map[string]bool{}}
 	return d.holder, nil
@@ -144,7 +144,7 @@ func (d *Disk) countDown() {
 // crash is Crash for callers that hold mu.
 func (d *Disk) crash() {
 	d.content.states = d.content.crash(d.random, Losses[d.random.IntN(len(Losses))])
-	d.end(ErrCrashed)
+	d.closeVolume(ErrCrashed)
 }
 
 // crash returns the state directories as they are after a crash with loss l.
@@ -181,14 +181,14 @@ func (d *Disk) Wipe() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.content = newContent()
-	d.end(ErrCrashed)
+	d.closeVolume(ErrCrashed)
 }
 
 // closeVolume closes the open volume, if any, and makes its operations return why. The caller holds
 // mu.
-func (d *Disk) end(why error) {
+func (d *Disk) closeVolume(why error) {
 	if d.holder != nil {
-		d.holder.why = why
+		d.holder.closeErr = why
 		close(d.holder.ended)
 		d.holder = nil
 	}

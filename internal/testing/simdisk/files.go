@@ -25,7 +25,7 @@ var currentName leveldb.FileDesc
 func sortedNames[I any](names map[string]I) []string { return slices.Sorted(maps.Keys(names)) }
 
 // Place implements storage.Root.
-func (r root) Place(name string) string { return path.Join(place, stateName, name) }
+func (r root) Place(name string) string { return path.Join(diskPath, stateName, name) }
 
 // Free implements storage.Root. It does not wait for a frozen disk, like statfs.
 func (r root) Free() (int64, bool) {
@@ -36,7 +36,7 @@ func (r root) Free() (int64, bool) {
 
 // List implements storage.Root.
 func (r root) List() (states []string, err error) {
-	err = r.look(Read, stateName, func(c *content) error {
+	err = r.doAtomic(Read, stateName, func(c *content) error {
 		states = slices.DeleteFunc(sortedNames(c.states.Now), func(name string) bool { return !storage.IsStateName(name) })
 		return nil
 	})
@@ -45,7 +45,7 @@ func (r root) List() (states []string, err error) {
 
 // Current implements storage.Root.
 func (r root) Current() (name string, err error) {
-	err = r.look(Read, path.Join(stateName, storage.CurrentFile), func(c *content) error {
+	err = r.doAtomic(Read, path.Join(stateName, storage.CurrentFile), func(c *content) error {
 		current := c.states.Now[storage.CurrentFile]
 		if current == nil {
 			return fs.ErrNotExist
@@ -62,7 +62,7 @@ func (r root) SetCurrent(name string) error {
 	if err := r.syncNames(); err != nil {
 		return err
 	}
-	err := r.look(replace, path.Join(stateName, storage.CurrentFile), func(c *content) error {
+	err := r.doAtomic(replace, path.Join(stateName, storage.CurrentFile), func(c *content) error {
 		c.states.Change(storage.CurrentFile, newFile([]byte(name)))
 		return nil
 	})
@@ -73,13 +73,13 @@ func (r root) SetCurrent(name string) error {
 }
 
 func (r root) syncNames() error {
-	return r.look(Sync, stateName, func(c *content) error { c.states.Sync(); return nil })
+	return r.doAtomic(Sync, stateName, func(c *content) error { c.states.Sync(); return nil })
 }
 
 // Open implements storage.Root.
 func (r root) Open(name string) (storage.Files, error) {
 	f := &files{volume: r.volume, name: name}
-	err := r.look(Read, f.path(), func(c *content) error {
+	err := r.doAtomic(Read, f.path(), func(c *content) error {
 		if r.states[name] {
 			return fmt.Errorf("state %s is open already", name)
 		}
@@ -91,7 +91,7 @@ func (r root) Open(name string) (storage.Files, error) {
 	if err != nil || f.state != nil {
 		return f, err
 	}
-	return f, r.look(create, f.path(), func(c *content) error {
+	return f, r.doAtomic(create, f.path(), func(c *content) error {
 		f.state = &inode{files: NewDirectory(map[leveldb.FileDesc]*inode{})}
 		c.states.Change(name, f.state)
 		r.states[name] = true
@@ -105,7 +105,7 @@ func (r root) Remove(name string) error {
 	var state *inode
 	var fds []leveldb.FileDesc
 	elem := path.Join(stateName, name)
-	err := r.look(Read, elem, func(c *content) error {
+	err := r.doAtomic(Read, elem, func(c *content) error {
 		if state = c.states.Now[name]; state != nil {
 			fds = slices.Collect(maps.Keys(state.files.Now))
 		}
@@ -115,7 +115,7 @@ func (r root) Remove(name string) error {
 		return err
 	}
 	for _, fd := range fds {
-		err := r.look(remove, path.Join(elem, fd.String()), func(*content) error {
+		err := r.doAtomic(remove, path.Join(elem, fd.String()), func(*content) error {
 			state.files.Change(fd, nil)
 			return nil
 		})
@@ -123,7 +123,7 @@ func (r root) Remove(name string) error {
 			return err
 		}
 	}
-	return r.look(remove, elem, func(c *content) error {
+	return r.doAtomic(remove, elem, func(c *content) error {
 		c.states.Change(name, nil)
 		return nil
 	})
@@ -142,7 +142,7 @@ func (f *files) path(elem ...string) string {
 
 // SyncNames implements storage.Files.
 func (f *files) SyncNames() error {
-	return f.look(Sync, f.path(), func(*content) error { f.state.files.Sync(); return nil })
+	return f.doAtomic(Sync, f.path(), func(*content) error { f.state.files.Sync(); return nil })
 }
 
 // The rest implements goleveldb's Storage.
@@ -171,7 +171,7 @@ func (f *files) Close() error {
 // SetMeta implements goleveldb's Storage. It renames a file that was written and synced, and syncs
 // the directory.
 func (f *files) SetMeta(fd leveldb.FileDesc) error {
-	err := f.look(replace, f.path(storage.CurrentFile), func(*content) error {
+	err := f.doAtomic(replace, f.path(storage.CurrentFile), func(*content) error {
 		f.state.files.Change(currentName, newFile([]byte(fd.String())))
 		return nil
 	})
@@ -183,7 +183,7 @@ func (f *files) SetMeta(fd leveldb.FileDesc) error {
 
 // GetMeta implements goleveldb's Storage.
 func (f *files) GetMeta() (fd leveldb.FileDesc, err error) {
-	err = f.look(Read, f.path(storage.CurrentFile), func(*content) error {
+	err = f.doAtomic(Read, f.path(storage.CurrentFile), func(*content) error {
 		current := f.state.files.Now[currentName]
 		if current == nil {
 			return fs.ErrNotExist
@@ -201,7 +201,7 @@ func (f *files) GetMeta() (fd leveldb.FileDesc, err error) {
 
 // List implements goleveldb's Storage.
 func (f *files) List(types leveldb.FileType) (fds []leveldb.FileDesc, err error) {
-	err = f.look(Read, f.path(), func(*content) error {
+	err = f.doAtomic(Read, f.path(), func(*content) error {
 		fds = slices.DeleteFunc(SortedFiles(f.state.files.Now), func(fd leveldb.FileDesc) bool { return fd.Type&types == 0 })
 		return nil
 	})
@@ -211,7 +211,7 @@ func (f *files) List(types leveldb.FileType) (fds []leveldb.FileDesc, err error)
 // Open implements goleveldb's Storage.
 func (f *files) Open(fd leveldb.FileDesc) (leveldb.Reader, error) {
 	r := &reader{files: f, fd: fd}
-	err := f.look(Read, f.path(fd.String()), func(*content) error {
+	err := f.doAtomic(Read, f.path(fd.String()), func(*content) error {
 		file := f.state.files.Now[fd]
 		if file == nil {
 			return fs.ErrNotExist
@@ -228,7 +228,7 @@ func (f *files) Open(fd leveldb.FileDesc) (leveldb.Reader, error) {
 // Create implements goleveldb's Storage. It truncates an existing file.
 func (f *files) Create(fd leveldb.FileDesc) (leveldb.Writer, error) {
 	w := &writer{files: f, fd: fd}
-	err := f.look(create, f.path(fd.String()), func(*content) error {
+	err := f.doAtomic(create, f.path(fd.String()), func(*content) error {
 		if w.file = f.state.files.Now[fd]; w.file != nil {
 			w.file.Truncate()
 			return nil
@@ -245,7 +245,7 @@ func (f *files) Create(fd leveldb.FileDesc) (leveldb.Writer, error) {
 
 // Remove implements goleveldb's Storage.
 func (f *files) Remove(fd leveldb.FileDesc) error {
-	return f.look(remove, f.path(fd.String()), func(*content) error {
+	return f.doAtomic(remove, f.path(fd.String()), func(*content) error {
 		if f.state.files.Now[fd] == nil {
 			return fs.ErrNotExist
 		}
@@ -265,7 +265,7 @@ type reader struct {
 }
 
 func (r *reader) Read(b []byte) (n int, err error) {
-	err = r.look(Read, r.path(r.fd.String()), func(*content) error {
+	err = r.doAtomic(Read, r.path(r.fd.String()), func(*content) error {
 		n, err = r.data.Read(b)
 		return err
 	})
@@ -273,10 +273,10 @@ func (r *reader) Read(b []byte) (n int, err error) {
 }
 
 func (r *reader) ReadAt(b []byte, at int64) (n int, err error) {
-	err = r.look(Read, r.path(r.fd.String()), func(*content) error {
+	err = r.doAtomic(Read, r.path(r.fd.String()), func(*content) error {
 		n, err = r.data.ReadAt(b, at)
 		if f := &r.disk.faults; f.badSector != nil && r.fd.Type == leveldb.TypeTable && bytes.Contains(b[:n], []byte(f.badText)) {
-			n, err = 0, &fs.PathError{Op: "read", Path: path.Join(place, r.path(r.fd.String())), Err: f.badSector}
+			n, err = 0, &fs.PathError{Op: "read", Path: path.Join(diskPath, r.path(r.fd.String())), Err: f.badSector}
 		}
 		return err
 	})

@@ -42,19 +42,19 @@ func (c *content) logSize() (bytes int64) {
 
 // FirstIndex implements raft.LogStore.
 func (l raftLog) FirstIndex() (first uint64, err error) {
-	err = l.look(Read, logName, func(c *content) error { first, _ = c.bounds(); return nil })
+	err = l.doAtomic(Read, logName, func(c *content) error { first, _ = c.bounds(); return nil })
 	return first, err
 }
 
 // LastIndex implements raft.LogStore.
 func (l raftLog) LastIndex() (last uint64, err error) {
-	err = l.look(Read, logName, func(c *content) error { _, last = c.bounds(); return nil })
+	err = l.doAtomic(Read, logName, func(c *content) error { _, last = c.bounds(); return nil })
 	return last, err
 }
 
 // GetLog implements raft.LogStore.
 func (l raftLog) GetLog(index uint64, out *raft.Log) error {
-	return l.look(Read, logName, func(c *content) error {
+	return l.doAtomic(Read, logName, func(c *content) error {
 		first, last := c.bounds()
 		if first == 0 || index < first || index > last {
 			return raft.ErrLogNotFound
@@ -73,7 +73,7 @@ func (l raftLog) StoreLogs(logs []*raft.Log) error {
 		after := c.log
 		for _, entry := range logs {
 			if n := len(after); n > 0 && entry.Index != after[n-1].Index+1 {
-				return nil, fmt.Errorf("%s: entry %d follows entry %d", place, entry.Index, after[n-1].Index)
+				return nil, fmt.Errorf("%s: entry %d follows entry %d", diskPath, entry.Index, after[n-1].Index)
 			}
 			stored := *entry
 			after = append(after, &stored)
@@ -96,7 +96,7 @@ func (l raftLog) DeleteRange(from, to uint64) error {
 		case to >= last:
 			return slices.Clone(c.log[:from-first]), nil
 		}
-		return nil, fmt.Errorf("%s: a removal from %d to %d leaves a gap", place, from, to)
+		return nil, fmt.Errorf("%s: a removal from %d to %d leaves a gap", diskPath, from, to)
 	})
 }
 
@@ -132,7 +132,7 @@ func (s stableStore) Set(key, value []byte) error {
 
 // Get implements raft.StableStore.
 func (s stableStore) Get(key []byte) (value []byte, err error) {
-	err = s.look(Read, stableName, func(c *content) error {
+	err = s.doAtomic(Read, stableName, func(c *content) error {
 		stored, known := c.stable[string(key)]
 		if !known {
 			return errNotFound
@@ -155,7 +155,7 @@ func (s stableStore) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(value) != 8 {
-		return 0, fmt.Errorf("%s: %q has %d bytes", place, key, len(value))
+		return 0, fmt.Errorf("%s: %q has %d bytes", diskPath, key, len(value))
 	}
 	return binary.BigEndian.Uint64(value), nil
 }

@@ -16,7 +16,7 @@ type volume struct {
 	address string        // address of the node that opened the volume
 	ended   chan struct{} // closed when the volume is closed, or the disk crashes
 
-	why      error // returned by all operations once ended is closed; nil before
+	closeErr error // returned by all operations once ended is closed; nil before
 	identity datadir.Identity
 	states   map[string]bool // the open states
 }
@@ -30,7 +30,7 @@ func (v *volume) do(o Op, elem string, fn func(c *content, fault error) error) e
 		if err == nil {
 			return nil
 		}
-		return &fs.PathError{Op: o.String(), Path: path.Join(place, elem), Err: err}
+		return &fs.PathError{Op: o.String(), Path: path.Join(diskPath, elem), Err: err}
 	}
 	if err := v.enter(o, elem); err != nil {
 		return named(err)
@@ -40,7 +40,7 @@ func (v *volume) do(o Op, elem string, fn func(c *content, fault error) error) e
 }
 
 // doAtomic is like do, for operations that have no effect when they fail.
-func (v *volume) look(o Op, elem string, fn func(c *content) error) error {
+func (v *volume) doAtomic(o Op, elem string, fn func(c *content) error) error {
 	return v.do(o, elem, func(c *content, fault error) error {
 		if fault != nil {
 			return fault
@@ -65,7 +65,7 @@ func (v *volume) enter(o Op, elem string) error {
 		}
 		d.mu.Lock()
 	}
-	for waits && d.faults.thawed != nil && v.why == nil {
+	for waits && d.faults.thawed != nil && v.closeErr == nil {
 		thawed := d.faults.thawed
 		d.mu.Unlock()
 		select {
@@ -74,19 +74,19 @@ func (v *volume) enter(o Op, elem string) error {
 		}
 		d.mu.Lock()
 	}
-	if v.why == nil {
+	if v.closeErr == nil {
 		d.countDown()
 	}
-	if v.why != nil {
+	if v.closeErr != nil {
 		d.mu.Unlock()
-		return v.why
+		return v.closeErr
 	}
 	return nil
 }
 
 // load reads the identity, and reports whether the disk has one.
 func (v *volume) load() (known bool, err error) {
-	err = v.look(Read, identityName, func(c *content) error {
+	err = v.doAtomic(Read, identityName, func(c *content) error {
 		v.identity, known = c.identity, c.identity != datadir.Identity{}
 		return nil
 	})
@@ -107,7 +107,7 @@ func (v *volume) Update(change func(*datadir.Identity)) error {
 
 // SetClusterID implements disk.Volume.
 func (v *volume) SetClusterID(id string) error {
-	return v.change(func(next *datadir.Identity) error { return next.SetClusterID(place, id) })
+	return v.change(func(next *datadir.Identity) error { return next.SetClusterID(diskPath, id) })
 }
 
 const identityName = "skiff.json"
@@ -136,8 +136,8 @@ func (v *volume) State() (storage.Root, error) { return root{v}, nil }
 // Raft implements disk.Volume.
 func (v *volume) Raft() (*raftlog.Stores, error) {
 	return &raftlog.Stores{
-		Log: raftLog{v}, LogPlace: path.Join(place, logName),
-		Stable: stableStore{v}, StablePlace: path.Join(place, stableName),
+		Log: raftLog{v}, LogPlace: path.Join(diskPath, logName),
+		Stable: stableStore{v}, StablePlace: path.Join(diskPath, stableName),
 		Size:  v.disk.logSize,
 		Close: func() error { return nil },
 	}, nil
@@ -151,7 +151,7 @@ func (v *volume) Close() error {
 	v.disk.mu.Lock()
 	defer v.disk.mu.Unlock()
 	if v.disk.holder == v {
-		v.disk.end(fs.ErrClosed)
+		v.disk.closeVolume(fs.ErrClosed)
 	}
 	return nil
 }

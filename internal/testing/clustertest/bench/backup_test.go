@@ -20,7 +20,7 @@ import (
 //   - limited-writes: the throughput of eight writers during a backup limited to 16 MiB/s (the
 //     default of "skiff backup"), relative to their throughput before the backup.
 func BenchmarkBackup(b *testing.B) {
-	c := newThree(b, 1_000_000, unlimited)
+	c := newBenchCluster(b, 1_000_000, unlimited)
 	client, err := skiff.Dial(clustertest.Context(b), c.addrs, skiff.DialOptions{})
 	if err != nil {
 		b.Fatal(err)
@@ -45,7 +45,7 @@ func BenchmarkBackup(b *testing.B) {
 		b.StopTimer()
 		before := w.rate(3 * time.Second)
 		w.reset()
-		take(&slowly{b: b, limiter: rate.NewLimiter(16<<20, 1<<20)})
+		take(&throttledWriter{b: b, limiter: rate.NewLimiter(16<<20, 1<<20)})
 		writes += w.stop() / before
 		restores += restore(b, client)
 		b.StartTimer()
@@ -69,13 +69,13 @@ func restore(b *testing.B, client *skiff.DB) time.Duration {
 	return time.Since(begun)
 }
 
-// slowly is an io.Writer that discards data at a limited rate.
-type slowly struct {
+// throttledWriter is an io.Writer that discards data at a limited rate.
+type throttledWriter struct {
 	b       *testing.B
 	limiter *rate.Limiter
 }
 
-func (s *slowly) Write(b []byte) (written int, err error) {
+func (s *throttledWriter) Write(b []byte) (written int, err error) {
 	for written < len(b) {
 		n := min(len(b)-written, s.limiter.Burst())
 		if err := s.limiter.WaitN(s.b.Context(), n); err != nil {

@@ -85,7 +85,7 @@ func BenchmarkStart(b *testing.B) {
 func BenchmarkSnapshotTransfer(b *testing.B) {
 	for _, rate := range []int64{0, unlimited} {
 		b.Run(fmt.Sprintf("keys=2000000/rate=%d", rate), func(b *testing.B) {
-			c := newThree(b, 2_000_000, rate)
+			c := newBenchCluster(b, 2_000_000, rate)
 			var bytes int64
 			var took time.Duration
 			var peak, writes float64
@@ -104,16 +104,16 @@ func BenchmarkSnapshotTransfer(b *testing.B) {
 // unlimited is a transfer rate that is too high to have an effect.
 const unlimited = 1 << 40
 
-// three is a cluster of three nodes in this process.
-type three struct {
+// benchCluster is a cluster of three nodes in this process.
+type benchCluster struct {
 	b           *testing.B
 	rate        int64
 	addrs, dirs []string
 	nodes       []*skiff.Node
 }
 
-func newThree(b *testing.B, keys int, rate int64) *three {
-	c := &three{b, rate, clustertest.FreeAddresses(b, 3), []string{b.TempDir(), b.TempDir(), b.TempDir()}, make([]*skiff.Node, 3)}
+func newBenchCluster(b *testing.B, keys int, rate int64) *benchCluster {
+	c := &benchCluster{b, rate, clustertest.FreeAddresses(b, 3), []string{b.TempDir(), b.TempDir(), b.TempDir()}, make([]*skiff.Node, 3)}
 	for i := range c.nodes {
 		c.start(i)
 	}
@@ -124,18 +124,18 @@ func newThree(b *testing.B, keys int, rate int64) *three {
 	return c
 }
 
-func (c *three) start(i int) {
+func (c *benchCluster) start(i int) {
 	o := skiff.Options{Dir: c.dirs[i], Storage: skiff.Storage{TrailingLogs: 1, TransferRate: c.rate}, Logger: clustertest.Logger()}
 	o.Peers = append(append(o.Peers, c.addrs[:i]...), c.addrs[i+1:]...)
 	c.nodes[i] = startBenchNode(c.b, c.addrs[i], o)
 }
 
-func (c *three) leader() int {
+func (c *benchCluster) leader() int {
 	return max(slices.IndexFunc(c.nodes, func(n *skiff.Node) bool { return n.State() == skiff.StateLeader }), 0)
 }
 
-// transferred holds the measurements of one snapshot transfer.
-type transferred struct {
+// transferResult holds the measurements of one snapshot transfer.
+type transferResult struct {
 	bytes        int64
 	took         time.Duration
 	peak, writes float64 // heap growth in MB; write throughput relative to before the transfer
@@ -143,7 +143,7 @@ type transferred struct {
 
 // transfer wipes a follower's disk and restarts it. The benchmark's timer runs only until the
 // follower has received the snapshot.
-func (c *three) transfer() (t transferred) {
+func (c *benchCluster) transfer() (t transferResult) {
 	b := c.b
 	b.StopTimer()
 	leader := c.leader()

@@ -26,7 +26,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-const nobody = "/ip4/10.0.0.99/tcp/9490"
+const deadAddr = "/ip4/10.0.0.99/tcp/9490"
 
 // TestDialUsesAWorkingNode passes three bad addresses and a good address. The bad addresses have no
 // listener, are partitioned, and belong to another service.
@@ -39,7 +39,7 @@ func TestDialUsesAWorkingNode(t *testing.T) {
 		c.Net.Cut("client", c.Addrs[0])
 		o := clustertest.ClientOptions(c)
 		o.RPCTimeout = 100 * time.Millisecond
-		db, err := skiff.Dial(clustertest.Context(t), []string{nobody, c.Addrs[0], foreign, c.Addrs[1]}, o)
+		db, err := skiff.Dial(clustertest.Context(t), []string{deadAddr, c.Addrs[0], foreign, c.Addrs[1]}, o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -163,7 +163,7 @@ func TestClientOfFormerCluster(t *testing.T) {
 					"Update": func(db *skiff.DB) error {
 						return db.Update(clustertest.Context(t), func(tx *skiff.Tx) error { return tx.Put([]byte("k"), nil) })
 					},
-					"Cluster.Join": func(db *skiff.DB) error { return db.Cluster().Join(clustertest.Context(t), nobody) },
+					"Cluster.Join": func(db *skiff.DB) error { return db.Cluster().Join(clustertest.Context(t), deadAddr) },
 				} {
 					for _, db := range []*skiff.DB{db, restricted} {
 						if err := do(db); !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), "open a new client") {
@@ -492,11 +492,11 @@ func TestDialGivesUp(t *testing.T) {
 	t.Cleanup(func() { goleak.VerifyNone(t, before) })
 	network := memnet.New()
 	ctx, cancel := context.WithCancel(context.Background())
-	serveForeign(t, network, nobody, func(c net.Conn) {
+	serveForeign(t, network, deadAddr, func(c net.Conn) {
 		cancel()
 		stayQuiet(c)
 	})
-	_, err := skiff.Dial(ctx, []string{nobody}, skiff.DialOptions{Transport: network.Host("client"), RPCTimeout: time.Hour})
+	_, err := skiff.Dial(ctx, []string{deadAddr}, skiff.DialOptions{Transport: network.Host("client"), RPCTimeout: time.Hour})
 	if !errors.Is(err, context.Canceled) || !errors.Is(err, skiff.ErrUnreachable) {
 		t.Errorf("got %v", err)
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// aMoment is the latency limit for a request after the client has failed over.
-const aMoment = 50 * time.Millisecond
+// maxLatency is the latency limit for a request after the client has failed over.
+const maxLatency = 50 * time.Millisecond
 
 // throughEachRole runs a test in a synctest bubble, once with a client connected to the leader and
 // once with a client connected to a follower.
@@ -85,7 +85,7 @@ func TestClientLeavesIsolatedNode(t *testing.T) {
 		throughEachRole(t, name, func(t *testing.T, c *clustertest.Cluster, node int, db *skiff.DB) {
 			c.Isolate(node)
 			// Elections take one to three times HeartbeatTimeout, 150 ms.
-			wantWithin(t, []time.Duration{time.Second, aMoment, aMoment}, func() error {
+			wantWithin(t, []time.Duration{time.Second, maxLatency, maxLatency}, func() error {
 				ctx, cancel := context.WithCancel(context.Background()) // without a deadline
 				defer cancel()
 				defer time.AfterFunc(time.Minute, cancel).Stop()
@@ -139,7 +139,7 @@ func TestClientDoesNotWaitForFrozenNode(t *testing.T) {
 			c.Net.Freeze(c.Addrs[node])
 			defer c.Net.Thaw(c.Addrs[node])
 			// The client gives up on the node after 1.5 s. By then a new leader has been elected.
-			wantWithin(t, []time.Duration{2 * time.Second, aMoment, aMoment}, func() error { return call(db) })
+			wantWithin(t, []time.Duration{2 * time.Second, maxLatency, maxLatency}, func() error { return call(db) })
 		})
 	}
 }

@@ -133,7 +133,7 @@ func TestDialWaitsForNobodyForever(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
 				network := memnet.New()
-				addresses := []string{nobody, "/ip4/10.0.0.98/tcp/9490"}
+				addresses := []string{deadAddr, "/ip4/10.0.0.98/tcp/9490"}
 				if test.refused {
 					serveForeign(t, network, addresses[1], refuse)
 				}

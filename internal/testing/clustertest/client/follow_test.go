@@ -16,7 +16,7 @@ import (
 func TestClientFollowsTheMembers(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		db, err := skiff.Dial(c.Ctx, c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client")})
 		clustertest.NoErr(t, err)
 		defer db.Close()

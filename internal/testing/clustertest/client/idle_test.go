@@ -25,7 +25,7 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 		defer cancel()
 		n, network := clustertest.Alone(t, ctx, nil)
 		const idle = time.Minute
-		db, err := skiff.Dial(ctx, []string{clustertest.AloneAddr}, skiff.DialOptions{Transport: network.Host("client"), InactivityTimeout: idle})
+		db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client"), InactivityTimeout: idle})
 		clustertest.NoErr(t, err)
 		defer db.Close()
 		want := func(conns int, when string) {
@@ -95,7 +95,7 @@ func TestSilentClientsAreDisconnected(t *testing.T) {
 				defer cancel()
 				n, network := clustertest.Alone(t, ctx, nil)
 				for range 20 {
-					c := clustertest.DialRaw(t, ctx, network, clustertest.AloneAddr)
+					c := clustertest.DialRaw(t, ctx, network, clustertest.SingleNodeAddr)
 					go func() { _, _ = io.Copy(io.Discard, c) }()
 					go func() {
 						_, _ = c.Write(say)

@@ -57,7 +57,7 @@ func TestLeaseWithDifferentTimeouts(t *testing.T) {
 				}
 				next := c.Put(1, "k")
 				for range 15 {
-					got, err := lease.WithContext(clustertest.EndsSoon(t)).Get([]byte("k"), nil)
+					got, err := lease.WithContext(clustertest.ShortContext(t)).Get([]byte("k"), nil)
 					if err == nil && string(got) != next {
 						t.Errorf("a lease read gives %q, and %q was written since", got, next)
 					}

@@ -30,7 +30,7 @@ func TestMaxClients(t *testing.T) {
 		clustertest.NoErr(t, n.DB().Put([]byte("k"), []byte("v"), nil))
 		var clients []*skiff.DB
 		dial := func() error {
-			db, err := skiff.Dial(ctx, []string{clustertest.AloneAddr}, skiff.DialOptions{Transport: network.Host("client"), InactivityTimeout: time.Hour})
+			db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client"), InactivityTimeout: time.Hour})
 			if err == nil {
 				clients = append(clients, db)
 			}
@@ -91,7 +91,7 @@ func TestLargeReplyIsNotIdle(t *testing.T) {
 		n, network := clustertest.Alone(t, ctx, func(o *skiff.Options) { o.MaxClients = 1 })
 		clustertest.NoErr(t, n.DB().Put([]byte("large"), make([]byte, 2<<20), nil))
 		network.SetLinks(memnet.Link{Bandwidth: 200e3})
-		conn := rpc.NewConn(clustertest.DialRaw(t, ctx, network, clustertest.AloneAddr), rpc.MaxRequests, errs.ContextError)
+		conn := rpc.NewConn(clustertest.DialRaw(t, ctx, network, clustertest.SingleNodeAddr), rpc.MaxRequests, errs.ContextError)
 		defer conn.Close()
 		got := make(chan error)
 		go func() {
@@ -99,7 +99,7 @@ func TestLargeReplyIsNotIdle(t *testing.T) {
 			got <- err
 		}()
 		time.Sleep(5 * time.Second)
-		_ = clustertest.DialRaw(t, ctx, network, clustertest.AloneAddr).Close() // all connections are in use
+		_ = clustertest.DialRaw(t, ctx, network, clustertest.SingleNodeAddr).Close() // all connections are in use
 		clustertest.NoErr(t, <-got)
 	})
 }

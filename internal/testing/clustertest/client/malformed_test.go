@@ -35,8 +35,8 @@ func dialStranger(c *clustertest.Inspected, i int) net.Conn {
 	return conn
 }
 
-// shout writes b to a connection, ignores all replies, and closes it.
-func shout(c net.Conn, b []byte) {
+// writeAndClose writes b to a connection, ignores all replies, and closes it.
+func writeAndClose(c net.Conn, b []byte) {
 	var wg sync.WaitGroup
 	wg.Go(func() { _, _ = io.Copy(io.Discard, c) })
 	_, _ = c.Write(b) // the other side may close it first
@@ -56,21 +56,21 @@ func noise(r *rand.Rand, max int) []byte {
 func TestRandomBytesOnThePort(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		r := rand.New(rand.NewPCG(1, 2))
 		for range 50 {
 			c := dialStranger(a, r.IntN(3))
-			shout(c, append([]byte("skiff\x03")[:r.IntN(7)], noise(r, 500)...))
+			writeAndClose(c, append([]byte("skiff\x03")[:r.IntN(7)], noise(r, 500)...))
 		}
 		for kind := range wire.Kind(4) {
 			for range 15 {
-				c := a.Enter(r.IntN(3), kind+1)
+				c := a.RawConn(r.IntN(3), kind+1)
 				b := noise(r, 500)
 				if r.IntN(2) == 0 && len(b) > 5 { // a frame with a plausible length
 					binary.BigEndian.PutUint32(b, uint32(r.IntN(600)))
 					b[4] = byte(r.IntN(6))
 				}
-				shout(c, b)
+				writeAndClose(c, b)
 			}
 		}
 	})
@@ -105,7 +105,7 @@ func TestMalformedRequests(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		payloads := malformed(rand.New(rand.NewPCG(3, 4)))
 		for _, kind := range []wire.Kind{wire.KindClient, wire.KindRPC} {
 			for i := range a.Nodes {
@@ -113,7 +113,7 @@ func TestMalformedRequests(t *testing.T) {
 				for method := range byte(255) {
 					for _, payload := range payloads {
 						_, err := conn.Call(a.Ctx, method, payload)
-						_, err2 := a.Ask(conn, method, payload)
+						_, err2 := a.Call(conn, method, payload)
 						if conn.Err() != nil {
 							t.Fatalf("method %d with %.40q on node %d: %v, %v", method, payload, i, err, err2)
 						}
@@ -131,7 +131,7 @@ func TestNestedRequest(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		conn := a.Client(0, wire.KindClient)
 		const size = 20 << 20
 		nested := bytes.Repeat([]byte{0x91}, size)
@@ -142,7 +142,7 @@ func TestNestedRequest(t *testing.T) {
 			"millions of ranges":     append(binary.BigEndian.AppendUint32([]byte{0xdd}, size), bytes.Repeat([]byte{0xc0}, size)...),
 		} {
 			for _, method := range []byte{protocol.MethodScan, protocol.MethodSizeOf, protocol.MethodCompact} {
-				_, err := a.Ask(conn, method, payload)
+				_, err := a.Call(conn, method, payload)
 				if err == nil || !strings.Contains(err.Error(), protocol.ErrMalformed.Error()) {
 					t.Errorf("%s, method %d: %v", name, method, err)
 				}
@@ -156,11 +156,11 @@ func TestNestedRequest(t *testing.T) {
 func TestMalformedCommands(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		r := rand.New(rand.NewPCG(5, 6))
 		conn := a.Client(0, wire.KindClient)
 		submit := func(cmd []byte) {
-			if _, err := a.Ask(conn, protocol.MethodSubmit, cmd); conn.Err() != nil {
+			if _, err := a.Call(conn, protocol.MethodSubmit, cmd); conn.Err() != nil {
 				t.Fatalf("command %.40q: %v", cmd, err)
 			}
 		}
@@ -232,7 +232,7 @@ func hostileCommands(session uint64) [][]byte {
 func TestBackwardRangeInATransaction(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		var b leveldb.Batch
 		for i := range 100 {
 			b.Put(fmt.Appendf(nil, "b%02d", i), make([]byte, 200))
@@ -271,13 +271,13 @@ func TestBackwardRangeInATransaction(t *testing.T) {
 func TestDisconnectedClientsLeaveNoViews(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		var wg sync.WaitGroup
 		for i := range 20 {
 			conn := a.Client(i%3, wire.KindClient)
 			wg.Go(func() {
 				for id := range uint64(30) {
-					if _, err := a.Ask(conn, protocol.MethodOpenView, append(binary.BigEndian.AppendUint64(nil, id), byte(skiff.StaleReads))); err != nil {
+					if _, err := a.Call(conn, protocol.MethodOpenView, append(binary.BigEndian.AppendUint64(nil, id), byte(skiff.StaleReads))); err != nil {
 						t.Error(err)
 					}
 				}

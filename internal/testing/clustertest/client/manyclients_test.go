@@ -41,7 +41,7 @@ func TestThousandsOfClientsOnSlowDisks(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		const clients = 5000
 		c := clustertest.Inspect(t, 3, func(_ int, s *clustertest.Start) {
-			s.Context = clustertest.OverStores(s.Context, disk.Memory{}, func(s *raftlog.Stores) { s.Log = lateLog{s.Log, 20 * time.Millisecond} })
+			s.Context = clustertest.WithStores(s.Context, disk.Memory{}, func(s *raftlog.Stores) { s.Log = lateLog{s.Log, 20 * time.Millisecond} })
 			s.Timing = skiff.Timing{HeartbeatTimeout: 200 * time.Millisecond, RPCTimeout: 500 * time.Millisecond}
 		})
 		for _, n := range c.Nodes {
@@ -74,11 +74,11 @@ func TestThousandsOfClientsOnSlowDisks(t *testing.T) {
 func TestGoroutinesPerIdleConnection(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		const conns = 500
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		synctest.Wait()
 		before := runtime.NumGoroutine()
 		for range conns {
-			_, err := a.Ask(a.Client(0, wire.KindClient), protocol.MethodCluster, nil)
+			_, err := a.Call(a.Client(0, wire.KindClient), protocol.MethodCluster, nil)
 			clustertest.NoErr(t, err)
 		}
 		time.Sleep(time.Second) // idle workers wait briefly for more requests

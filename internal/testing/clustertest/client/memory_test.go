@@ -74,7 +74,7 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 				var conns []*rpc.Conn
 				for range 4 {
 					mayRead := make(chan struct{})
-					conn := rpc.NewConn(pausedConn{clustertest.DialRaw(t, ctx, network, clustertest.AloneAddr), mayRead}, rpc.MaxRequests, errs.ContextError)
+					conn := rpc.NewConn(pausedConn{clustertest.DialRaw(t, ctx, network, clustertest.SingleNodeAddr), mayRead}, rpc.MaxRequests, errs.ContextError)
 					open := make(chan error)
 					go func() {
 						_, err := conn.Call(ctx, protocol.MethodOpenView, protocol.WithDeadline(ctx, append(binary.BigEndian.AppendUint64(nil, view), byte(skiff.StaleReads))))
@@ -184,7 +184,7 @@ func TestClientOnSlowLink(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
 		n, network := clustertest.Alone(t, ctx, nil)
-		db, err := skiff.Dial(ctx, []string{clustertest.AloneAddr}, skiff.DialOptions{Transport: network.Host("client")})
+		db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client")})
 		clustertest.NoErr(t, err)
 		defer db.Close()
 		db = db.WithContext(ctx)

@@ -48,7 +48,7 @@ func TestLaggingNodeRefusesClients(t *testing.T) {
 func TestIsolatedNodeDoesNotWaitForEntries(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		node := a.Nodes[0]
 		if node.Raft.IsLeader() {
 			node = a.Nodes[1]

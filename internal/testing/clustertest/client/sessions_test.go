@@ -43,7 +43,7 @@ func sessions(a *clustertest.Inspected) int { return len(sessionIDs(a)) }
 func TestCloseEndsTheSession(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		before := sessions(a)
 		for i := range 20 {
 			db := newClient(a)
@@ -74,17 +74,17 @@ func TestCloseEndsTheSession(t *testing.T) {
 func TestSessionsPerClientAreLimited(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		greedy, other := a.Client(0, wire.KindClient), a.Client(0, wire.KindClient)
 		var last uint64
 		for range session.MaxOpened {
 			last = a.OpenSession(greedy)
 		}
-		if _, err := a.Ask(greedy, protocol.MethodSubmit, command.EncodeRegister(command.Proof{})); !errors.Is(protocol.DecodeError(err), skiff.ErrTooManyWriters) {
+		if _, err := a.Call(greedy, protocol.MethodSubmit, command.EncodeRegister(command.Proof{})); !errors.Is(protocol.DecodeError(err), skiff.ErrTooManyWriters) {
 			t.Errorf("one more: %v", err)
 		}
 		a.OpenSession(other)
-		_, err := a.Ask(greedy, protocol.MethodSubmit, command.EncodeEnd(last, command.Proof{}))
+		_, err := a.Call(greedy, protocol.MethodSubmit, command.EncodeEnd(last, command.Proof{}))
 		clustertest.NoErr(t, err)
 		clustertest.NoErr(t, a.Nodes[0].ReadConsensus(a.Ctx))
 		a.OpenSession(greedy)
@@ -97,7 +97,7 @@ func TestOneSessionPerClient(t *testing.T) {
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		const clients, writes = 1100, 3
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		before, known := a.Nodes[0].Raft.LastIndex(), sessions(a)
 		dbs := make([]*skiff.DB, clients)
 		for i := range dbs {
@@ -131,7 +131,7 @@ func TestOneSessionPerClient(t *testing.T) {
 func TestForeignSessionIsRefused(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		before := sessionIDs(a)
 		victim := newClient(a)
 		defer victim.Close()
@@ -152,7 +152,7 @@ func TestForeignSessionIsRefused(t *testing.T) {
 			"forget":                      func(seq uint64) []byte { return command.EncodeWrites(session, secret, seq, seq+100, nil, nil) },
 			"end":                         func(uint64) []byte { return command.EncodeEnd(session, secret) },
 		} {
-			reply, err := a.Ask(attacker, protocol.MethodSubmit, attack(next))
+			reply, err := a.Call(attacker, protocol.MethodSubmit, attack(next))
 			clustertest.NoErr(t, err)
 			if r, err := command.DecodeResult(reply[1+reply[0]:]); err != nil || r.Status != command.StatusNoSession {
 				t.Errorf("%s: the attacker gets %+v, %v", name, r, err)

@@ -26,14 +26,14 @@ func TestWritersThatAreGoneMakeRoom(t *testing.T) {
 		ctx := context.Background()
 		n, network := clustertest.Alone(t, ctx, nil)
 		dial := func() *skiff.DB {
-			db, err := skiff.Dial(ctx, []string{clustertest.AloneAddr}, skiff.DialOptions{Transport: network.Host("client")})
+			db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client")})
 			clustertest.NoErr(t, err)
 			t.Cleanup(func() { clustertest.NoErr(t, db.Close()) })
 			return db
 		}
 		silent := dial()
 		clustertest.NoErr(t, silent.Put([]byte("silent"), []byte("before"), nil))
-		lost := loseReply(t, silent, func() { network.Cut(clustertest.AloneAddr, "client") })
+		lost := loseReply(t, silent, func() { network.Cut(clustertest.SingleNodeAddr, "client") })
 		network.Heal()
 
 		var gone sync.WaitGroup

@@ -48,7 +48,7 @@ func TestNodeWithDataRejoins(t *testing.T) {
 		for _, i := range []int{1, 2} {
 			c.Stop(i)
 			c.Wipe(i)
-			c.Joiners[i] = func(o *skiff.Options) { o.Join = c.Among(0) }
+			c.Joiners[i] = func(o *skiff.Options) { o.Join = c.AddrsOf(0) }
 		}
 		c.StartAll()
 		c.WantEverywhere("k", value)
@@ -88,13 +88,13 @@ func TestJoinGivenCluster(t *testing.T) {
 				c.ChangeNode = func(i int, o *skiff.Options) {
 					switch {
 					case i < 2:
-						o.Peers = c.Among(1-i, 4)
+						o.Peers = c.AddrsOf(1-i, 4)
 					case i < 4:
-						o.Peers = c.Among(5-i, 4)
+						o.Peers = c.AddrsOf(5-i, 4)
 					case how == "join":
-						o.Peers, o.Join = nil, c.Among(mine...)
+						o.Peers, o.Join = nil, c.AddrsOf(mine...)
 					default:
-						o.Peers = c.Among(mine...)
+						o.Peers = c.AddrsOf(mine...)
 					}
 				}
 				for i := range 4 {
@@ -179,7 +179,7 @@ func TestNodeWithDataDoesNotJoinAnotherCluster(t *testing.T) {
 		}
 		c.Stop(1)
 
-		c.ChangeNode = func(i int, o *skiff.Options) { o.Peers, o.Join = nil, c.Among(1-i) }
+		c.ChangeNode = func(i int, o *skiff.Options) { o.Peers, o.Join = nil, c.AddrsOf(1-i) }
 		n := c.NewNode(1)
 		if err := n.Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrPeersDisagree) || !strings.Contains(err.Error(), "move this directory away") {
 			t.Fatalf("start with data and Join: %v, want ErrPeersDisagree, and what to do", err)
@@ -201,7 +201,7 @@ func TestPeersOfTwoClusters(t *testing.T) {
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			o.Peers = nil
 			if i == 2 {
-				o.Join = c.Among(0, 1)
+				o.Join = c.AddrsOf(0, 1)
 			}
 		}
 		for i := range 2 {
@@ -293,7 +293,7 @@ func TestRecoveredNodesJoinEachOther(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := recoveredCluster(t)
-		c.ChangeNode = func(i int, o *skiff.Options) { o.Peers, o.Join = nil, c.Among(1-i) }
+		c.ChangeNode = func(i int, o *skiff.Options) { o.Peers, o.Join = nil, c.AddrsOf(1-i) }
 		nodes, errs := []*skiff.Node{c.NewNode(0), c.NewNode(1)}, make([]error, 2)
 		var starts sync.WaitGroup
 		for i, n := range nodes {
@@ -417,7 +417,7 @@ func TestRecoveredNodeFindsGrownCluster(t *testing.T) {
 		c, _ := recoveredCluster(t)
 		c.Start(1)
 		c.Wipe(2)
-		c.Joiners[2] = func(o *skiff.Options) { o.Join = c.Among(1) }
+		c.Joiners[2] = func(o *skiff.Options) { o.Join = c.AddrsOf(1) }
 		c.Start(2)
 		if err := c.Node(2).WaitReady(clustertest.Context(t)); err != nil {
 			t.Fatal(err)

@@ -16,41 +16,41 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// sickDisk wraps a node's Raft stores. A test can make the log unreadable, and the stable store
+// faultyDisk wraps a node's Raft stores. A test can make the log unreadable, and the stable store
 // unwritable.
-type sickDisk struct {
+type faultyDisk struct {
 	raft.LogStore
 	raft.StableStore
 	unreadable, unwritable atomic.Bool
 }
 
-func (d *sickDisk) GetLog(index uint64, out *raft.Log) error {
+func (d *faultyDisk) GetLog(index uint64, out *raft.Log) error {
 	if d.unreadable.Load() {
 		return &fs.PathError{Op: "read", Path: "log.db", Err: logtest.ErrBadDisk}
 	}
 	return d.LogStore.GetLog(index, out)
 }
 
-func (d *sickDisk) Set(key, value []byte) error {
+func (d *faultyDisk) Set(key, value []byte) error {
 	if d.unwritable.Load() {
 		return logtest.ErrBadDisk
 	}
 	return d.StableStore.Set(key, value)
 }
 
-func (d *sickDisk) SetUint64(key []byte, value uint64) error {
+func (d *faultyDisk) SetUint64(key []byte, value uint64) error {
 	if d.unwritable.Load() {
 		return logtest.ErrBadDisk
 	}
 	return d.StableStore.SetUint64(key, value)
 }
 
-// newSick starts three nodes on disks that a test can break.
-func newSick(t *testing.T) (*clustertest.Inspected, []*sickDisk) {
+// newFaultyCluster starts three nodes on disks that a test can break.
+func newFaultyCluster(t *testing.T) (*clustertest.Inspected, []*faultyDisk) {
 	t.Helper()
-	var disks []*sickDisk
+	var disks []*faultyDisk
 	c := clustertest.Calm(t, 3, clustertest.Stores(func(_ int, s *raftlog.Stores) {
-		d := &sickDisk{LogStore: s.Log, StableStore: s.Stable}
+		d := &faultyDisk{LogStore: s.Log, StableStore: s.Stable}
 		s.Log, s.Stable = d, d
 		disks = append(disks, d)
 	}))
@@ -78,7 +78,7 @@ func TestLogThatCannotBeRead(t *testing.T) {
 	for role, sick := range map[string]int{"leader": 0, "follower": 1} {
 		t.Run(role, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c, disks := newSick(t)
+				c, disks := newFaultyCluster(t)
 				clustertest.NoErr(t, c.Nodes[0].DB().Put([]byte("k"), []byte("before"), nil))
 				for _, n := range c.Nodes { // so that each of them can be elected
 					_, err := n.DB().Get([]byte("k"), nil)
@@ -108,7 +108,7 @@ func TestLogThatCannotBeRead(t *testing.T) {
 func TestHistoryThatCannotBeRead(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, disks := newSick(t)
+		c, disks := newFaultyCluster(t)
 		clustertest.NoErr(t, c.Nodes[0].DB().Put([]byte("k"), nil, nil))
 		disks[1].unreadable.Store(true)
 		ask := func(r protocol.HistoryRequest) error {
@@ -143,7 +143,7 @@ func TestTermThatCannotBeStored(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
-				c, disks := newSick(t)
+				c, disks := newFaultyCluster(t)
 				sick := c.Nodes[1]
 				disks[1].unwritable.Store(true)
 				agreed := make(chan bool, 1)

@@ -16,17 +16,17 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// standStill simulates a clock on node 0 that has almost stopped. From now on node 0 believes that
+// simulateStoppedClock simulates a clock on node 0 that has almost stopped. From now on node 0 believes that
 // each peer's reply promises to reject other candidates for node 0's own, long HeartbeatTimeout.
-func standStill(c *clustertest.Inspected, others ...string) {
+func simulateStoppedClock(c *clustertest.Inspected, others ...string) {
 	for _, addr := range append(others, c.Addrs[1:]...) {
 		c.Nodes[0].Raft.Transport.Acks.Promise(addr, c.Nodes[0].Options.HeartbeatTimeout)
 	}
 }
 
-// holdAnswers makes node 0 send heartbeats, delays their replies, and then partitions node 0. The
+// holdReplies makes node 0 send heartbeats, delays their replies, and then partitions node 0. The
 // replies are delivered when the returned function is called.
-func holdAnswers(c *clustertest.Inspected) (arrive func()) {
+func holdReplies(c *clustertest.Inspected) (arrive func()) {
 	c.EndHeartbeats()
 	late, lost := make(chan struct{}), make(chan struct{})
 	c.T.Cleanup(func() { close(lost) })
@@ -47,8 +47,8 @@ func holdAnswers(c *clustertest.Inspected) (arrive func()) {
 	return func() { close(late) }
 }
 
-// wantNothingOld checks that a read fails on a node that cannot know the latest write yet.
-func wantNothingOld(c *clustertest.Inspected, db *skiff.DB) {
+// wantNoStaleRead checks that a read fails on a node that cannot know the latest write yet.
+func wantNoStaleRead(c *clustertest.Inspected, db *skiff.DB) {
 	c.T.Helper()
 	ctx, cancel := context.WithTimeout(c.Ctx, time.Second)
 	defer cancel()
@@ -63,14 +63,14 @@ func wantNothingOld(c *clustertest.Inspected, db *skiff.DB) {
 func TestLateHeartbeatReplyDoesNotProveLeadership(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		// The leader's timeout is long, as if its clock had stopped.
-		c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.HeartbeatTimeout, s.RPCTimeout = time.Minute, time.Minute }))
-		arrive := holdAnswers(c)
+		c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.HeartbeatTimeout, s.RPCTimeout = time.Minute, time.Minute }))
+		arrive := holdReplies(c)
 		c.Put(1, "after")
 		if c.Nodes[0].Raft.State() != raft.Leader {
 			t.Fatal("the old leader knows already")
 		}
 		var read sync.WaitGroup
-		read.Go(func() { wantNothingOld(c, c.Nodes[0].DB()) })
+		read.Go(func() { wantNoStaleRead(c, c.Nodes[0].DB()) })
 		synctest.Wait() // the read has started its heartbeat round
 		arrive()
 		read.Wait()
@@ -81,12 +81,12 @@ func TestLateHeartbeatReplyDoesNotProveLeadership(t *testing.T) {
 // of raft's own lease check.
 func TestLateHeartbeatReplyShortensLease(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
+		c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
 			s.HeartbeatTimeout, s.LeaderLease, s.RPCTimeout = 10*time.Second, 8*time.Second, time.Minute
 		}))
 		lease := c.Nodes[0].DB().WithConsistency(skiff.LeaseReads)
-		arrive := holdAnswers(c)
-		standStill(c)
+		arrive := holdReplies(c)
+		simulateStoppedClock(c)
 		time.Sleep(6 * time.Second)
 		arrive()
 		synctest.Wait()
@@ -97,7 +97,7 @@ func TestLateHeartbeatReplyShortensLease(t *testing.T) {
 		if c.Nodes[0].Raft.State() != raft.Leader {
 			t.Fatal("raft goes by when the answers were sent")
 		}
-		wantNothingOld(c, lease)
+		wantNoStaleRead(c, lease)
 	})
 }
 
@@ -105,10 +105,10 @@ func TestLateHeartbeatReplyShortensLease(t *testing.T) {
 // the lease would expire.
 func TestNoLeaseDuringLeadershipTransfer(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
+		c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
 			s.HeartbeatTimeout, s.LeaderLease, s.RPCTimeout = 10*time.Second, 8*time.Second, time.Minute
 		}))
-		standStill(c)
+		simulateStoppedClock(c)
 		clustertest.NoErr(t, c.Nodes[0].ReadConsensus(c.Ctx))
 		lease := c.Nodes[0].DB().WithConsistency(skiff.LeaseReads)
 		if v, err := lease.WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "before" {
@@ -122,8 +122,8 @@ func TestNoLeaseDuringLeadershipTransfer(t *testing.T) {
 			t.Error("it has handed over")
 		}
 		c.Net.Heal()
-		arrive := holdAnswers(c)
-		wantNothingOld(c, lease)
+		arrive := holdReplies(c)
+		wantNoStaleRead(c, lease)
 		arrive()
 	})
 }
@@ -134,7 +134,7 @@ func TestNoLeaseDuringLeadershipTransfer(t *testing.T) {
 func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		var disk *logtest.Slow
-		c := clustertest.Led(t, clustertest.Stores(func(i int, s *raftlog.Stores) {
+		c := clustertest.StartWithFixedLeader(t, clustertest.Stores(func(i int, s *raftlog.Stores) {
 			if i == 2 {
 				disk = &logtest.Slow{LogStore: s.Log}
 				s.Log = disk
@@ -162,7 +162,7 @@ func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
 		for next.Raft.State() != raft.Leader {
 			time.Sleep(time.Millisecond)
 		}
-		wantNothingOld(c, next.DB())
+		wantNoStaleRead(c, next.DB())
 		disk.LetGo(nil)
 		if v, err := next.DB().WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "after" {
 			t.Errorf("in the end it answered %q, %v", v, err)

@@ -16,7 +16,7 @@ import (
 // Counting them would give it three of five nodes.
 func TestNonvotersDoNotCountForLease(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
+		c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
 			s.HeartbeatTimeout, s.LeaderLease, s.RPCTimeout = time.Minute, time.Second, time.Minute
 		}))
 		old := c.Nodes[0]
@@ -27,7 +27,7 @@ func TestNonvotersDoNotCountForLease(t *testing.T) {
 			})
 			clustertest.NoErr(t, old.Join(c.Ctx, addr, skiff.AsNonvoter))
 		}
-		standStill(c, replicas...)
+		simulateStoppedClock(c, replicas...)
 		time.Sleep(20 * time.Second) // raft sends heartbeats to all members
 
 		c.Net.Partition(append(c.Addrs, replicas...), append(replicas, c.Addrs[0]), c.Addrs[1:])
@@ -35,7 +35,7 @@ func TestNonvotersDoNotCountForLease(t *testing.T) {
 		if old.Raft.State() != raft.Leader {
 			t.Fatal("the old leader knows already")
 		}
-		wantNothingOld(c, old.DB())
-		wantNothingOld(c, old.DB().WithConsistency(skiff.LeaseReads))
+		wantNoStaleRead(c, old.DB())
+		wantNoStaleRead(c, old.DB().WithConsistency(skiff.LeaseReads))
 	})
 }

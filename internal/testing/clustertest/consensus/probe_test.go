@@ -42,7 +42,7 @@ func readOften(c *clustertest.Inspected) {
 func TestManyReadsWithSilentFollower(t *testing.T) {
 	for silent := 1; silent <= 2; silent++ {
 		clustertest.Bubble(t, func(t *testing.T) {
-			c := clustertest.Led(t, nil)
+			c := clustertest.StartWithFixedLeader(t, nil)
 			readOften(c)
 			end := make(chan struct{})
 			defer close(end)
@@ -67,7 +67,7 @@ func TestManyReadsWithSilentFollower(t *testing.T) {
 // leadership for a later read.
 func TestLateAnswerToOneOfManyReads(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.HeartbeatTimeout, s.RPCTimeout = time.Minute, time.Minute }))
+		c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.HeartbeatTimeout, s.RPCTimeout = time.Minute, time.Minute }))
 		readOften(c)
 		late, never := make(chan struct{}), make(chan struct{})
 		defer close(never)
@@ -93,8 +93,8 @@ func TestLateAnswerToOneOfManyReads(t *testing.T) {
 			t.Fatal("the old leader knows already")
 		}
 		time.AfterFunc(500*time.Millisecond, arrive) // while the next read waits for confirmation
-		wantNothingOld(c, c.Nodes[0].DB())
-		wantNothingOld(c, c.Nodes[0].DB())
+		wantNoStaleRead(c, c.Nodes[0].DB())
+		wantNoStaleRead(c, c.Nodes[0].DB())
 	})
 }
 

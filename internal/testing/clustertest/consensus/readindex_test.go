@@ -11,7 +11,7 @@ import (
 // commit index.
 func TestReadIndexUpdatesCommitIndex(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		c.EndHeartbeats()
 		for range 20 {
 			c.Put(0, "again")

@@ -78,7 +78,7 @@ func TestReplacedProcessMayRequestItsStatus(t *testing.T) {
 					reply = wire.Accepted
 				}
 				p := wire.Preface{Kind: kind, ClusterID: n.Cluster.Known(), From: peer, To: n.Address(), Identity: wire.Identity{Term: term}}
-				conn, got := clustertest.Knock(t, c.Net.Host(peer), p)
+				conn, got := clustertest.Handshake(t, c.Net.Host(peer), p)
 				clustertest.NoErr(t, conn.Close())
 				if got.Refused != reply {
 					t.Errorf("%s from one admitted in term %d: %s, want %s", kind, term, got.Refused, reply)

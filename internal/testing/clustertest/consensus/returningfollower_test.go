@@ -22,7 +22,7 @@ import (
 func TestReturningFollowerGetsEntriesAtOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		for outage := 31; outage < 35; outage++ {
 			c.Net.Partition(c.Addrs, c.Addrs[:2])
 			for second := range outage {
@@ -54,7 +54,7 @@ func wantSoon(c *clustertest.Inspected, node int, index uint64) {
 func TestReturningFollowerGetsSnapshotAtOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, func(_ int, s *clustertest.Start) { s.TrailingLogs, s.TrailingBytes = 1, 1 })
+		c := clustertest.StartWithFixedLeader(t, func(_ int, s *clustertest.Start) { s.TrailingLogs, s.TrailingBytes = 1, 1 })
 		leader := c.Nodes[0]
 		for outage := range 3 {
 			c.Net.Partition(c.Addrs, c.Addrs[:2])
@@ -106,7 +106,7 @@ func TestNoRetryForUnreachablePeer(t *testing.T) {
 		t.Run(end.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				var seen memnet.DialLog
-				c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.Transport = seen.Around(s.Transport) }))
+				c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.Transport = seen.Around(s.Transport) }))
 				c.Net.Partition(c.Addrs, c.Addrs[:2])
 				for range 30 {
 					c.Put(0, "meanwhile")
@@ -127,7 +127,7 @@ func TestNoRetryForUnreachablePeer(t *testing.T) {
 // A leadership transfer to an unreachable peer fails immediately, and writes continue.
 func TestTransferLeadershipToUnreachablePeer(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		c.Net.Partition(c.Addrs, c.Addrs[:2])
 		for range 30 {
 			c.Put(0, "meanwhile")

@@ -15,7 +15,7 @@ import (
 // timeouts have not expired yet. It loses only if another node has received a later heartbeat.
 func TestFirstCandidateIsElected(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		c.EndHeartbeats()
 		const rounds = 20
 		elected := 0
@@ -63,7 +63,7 @@ func TestFirstCandidateIsElected(t *testing.T) {
 // expired. The other nodes refuse to vote for it.
 func TestLeaderDoesNotVoteAgainstItself(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		c.EndHeartbeats()
 		term := c.Nodes[0].Raft.CurrentTerm()
 		for i := range 20 {
@@ -82,7 +82,7 @@ func TestLeaderDoesNotVoteAgainstItself(t *testing.T) {
 // that used the same addresses earlier might request its vote too.
 func TestInitialMemberVotesForInitialMembersOnly(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.CalmWithoutLeader(t, 3, nil)
+		c := clustertest.StartWithoutLeader(t, 3, nil)
 		n := c.Nodes[2]
 		granted := func(candidate string) bool {
 			answers := make(chan raft.RPCResponse, 1)

@@ -116,7 +116,7 @@ func TestConsistencyOnIsolatedNode(t *testing.T) {
 		}
 		for _, consistency := range []skiff.Consistency{skiff.LinearizableReads, skiff.LeaseReads} {
 			for _, read := range readCalls {
-				err := read(db.WithConsistency(consistency).WithContext(clustertest.EndsSoon(t)))
+				err := read(db.WithConsistency(consistency).WithContext(clustertest.ShortContext(t)))
 				clustertest.WantKinds(t, err, node, skiff.ErrNoLeader, context.DeadlineExceeded)
 			}
 		}
@@ -178,7 +178,7 @@ func TestReadConsensus(t *testing.T) {
 
 		i := c.Follower()
 		c.Net.Partition(c.Addrs, c.Others(i))
-		clustertest.WantKinds(t, c.Node(i).ReadConsensus(clustertest.EndsSoon(t)), c.Addrs[i], skiff.ErrNoLeader)
+		clustertest.WantKinds(t, c.Node(i).ReadConsensus(clustertest.ShortContext(t)), c.Addrs[i], skiff.ErrNoLeader)
 		c.Net.Heal()
 	})
 }
@@ -277,7 +277,7 @@ func TestKindsOfWriteErrors(t *testing.T) {
 		}
 		wg.Wait()
 		for c.Node(leader).Leader() != "" { // until it has stepped down
-			_ = c.Node(leader).DB().WithContext(clustertest.EndsSoon(t)).Delete([]byte("begin"), nil) // may fail
+			_ = c.Node(leader).DB().WithContext(clustertest.ShortContext(t)).Delete([]byte("begin"), nil) // may fail
 		}
 		clustertest.WantKinds(t, write(leader, 101*time.Millisecond), c.Addrs[leader], skiff.ErrNotApplied, skiff.ErrNoLeader)
 
@@ -305,14 +305,14 @@ func TestErrorsNameOperationAndNode(t *testing.T) {
 			}
 		}
 		for call, read := range readCalls {
-			check(call, ops[call], read(db.WithContext(clustertest.EndsSoon(t))), skiff.ErrNoLeader)
+			check(call, ops[call], read(db.WithContext(clustertest.ShortContext(t))), skiff.ErrNoLeader)
 		}
 		var b leveldb.Batch
 		b.Delete(nil)
-		check("Put", "put", db.WithContext(clustertest.EndsSoon(t)).Put(nil, nil, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
-		check("Delete", "delete", db.WithContext(clustertest.EndsSoon(t)).Delete(nil, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
-		check("Write", "write", db.WithContext(clustertest.EndsSoon(t)).Write(&b, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
-		tr, err := db.WithConsistency(skiff.StaleReads).WithContext(clustertest.EndsSoon(t)).OpenTransaction()
+		check("Put", "put", db.WithContext(clustertest.ShortContext(t)).Put(nil, nil, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
+		check("Delete", "delete", db.WithContext(clustertest.ShortContext(t)).Delete(nil, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
+		check("Write", "write", db.WithContext(clustertest.ShortContext(t)).Write(&b, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
+		tr, err := db.WithConsistency(skiff.StaleReads).WithContext(clustertest.ShortContext(t)).OpenTransaction()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -23,7 +23,7 @@ func TestKeysWithoutValues(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
 		n, network := clustertest.Alone(t, ctx, nil)
-		remote, err := skiff.Dial(ctx, []string{clustertest.AloneAddr}, skiff.DialOptions{Transport: network.Host("client")})
+		remote, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client")})
 		clustertest.NoErr(t, err)
 		defer remote.Close()
 		remote = remote.WithContext(ctx)

@@ -143,7 +143,7 @@ func TestResolveCancelsWrite(t *testing.T) {
 		cancel()
 		token := wantToken(t, <-done)
 
-		if _, err := c.Node(leader).DB().Resolve(clustertest.EndsSoon(t), token); wantToken(t, err) != token {
+		if _, err := c.Node(leader).DB().Resolve(clustertest.ShortContext(t), token); wantToken(t, err) != token {
 			t.Errorf("while nobody can be asked: %v", err)
 		}
 		other := c.LeaderAmong((leader+1)%3, (leader+2)%3)
@@ -166,7 +166,7 @@ func TestWithToken(t *testing.T) {
 		leader := c.Leader()
 		clustertest.MustPut(t, c.Node(leader).DB(), "session", "is open")
 		c.Net.Partition(c.Addrs, c.Others(leader))
-		token := wantToken(t, c.Node(leader).DB().WithContext(clustertest.EndsSoon(t)).Put([]byte("k"), []byte("first"), nil))
+		token := wantToken(t, c.Node(leader).DB().WithContext(clustertest.ShortContext(t)).Put([]byte("k"), []byte("first"), nil))
 		c.LeaderAmong((leader+1)%3, (leader+2)%3)
 		c.Net.Heal()
 
@@ -254,7 +254,7 @@ func TestTokenIsForOneWrite(t *testing.T) {
 		writer, other := c.Node(leader).DB(), c.Node((leader+1)%3).DB()
 		clustertest.MustPut(t, writer, "session", "is open")
 		c.Net.Partition(c.Addrs, c.Others(leader))
-		token := wantToken(t, writer.WithContext(clustertest.EndsSoon(t)).Put([]byte("k"), []byte("v"), nil))
+		token := wantToken(t, writer.WithContext(clustertest.ShortContext(t)).Put([]byte("k"), []byte("v"), nil))
 		c.LeaderAmong((leader+1)%3, (leader+2)%3)
 		c.Net.Heal()
 
@@ -331,16 +331,16 @@ func TestWriteErrorHasOneOfThreeKinds(t *testing.T) {
 		}())
 
 		c.Net.Partition(c.Addrs, c.Others(leader))
-		err := db.WithContext(clustertest.EndsSoon(t)).Put(k, []byte("lost"), nil)
+		err := db.WithContext(clustertest.ShortContext(t)).Put(k, []byte("lost"), nil)
 		check("a write on its way", skiff.ErrUnknownOutcome, err)
-		check("a question nobody answers", skiff.ErrUnknownOutcome, second(db.Resolve(clustertest.EndsSoon(t), wantToken(t, err))))
-		check("a repetition nobody answers", skiff.ErrUnknownOutcome, second(db.WriteIf(clustertest.EndsSoon(t), nil, skiff.WithToken(wantToken(t, err)))))
+		check("a question nobody answers", skiff.ErrUnknownOutcome, second(db.Resolve(clustertest.ShortContext(t), wantToken(t, err))))
+		check("a repetition nobody answers", skiff.ErrUnknownOutcome, second(db.WriteIf(clustertest.ShortContext(t), nil, skiff.WithToken(wantToken(t, err)))))
 		for c.Node(leader).Leader() != "" { // until it has stepped down
-			_ = db.WithContext(clustertest.EndsSoon(t)).Delete([]byte("x"), nil) // may fail
+			_ = db.WithContext(clustertest.ShortContext(t)).Delete([]byte("x"), nil) // may fail
 		}
-		check("no leader", skiff.ErrNotApplied, db.WithContext(clustertest.EndsSoon(t)).Put(k, nil, nil))
+		check("no leader", skiff.ErrNotApplied, db.WithContext(clustertest.ShortContext(t)).Put(k, nil, nil))
 		check("a transaction without a leader", skiff.ErrNotApplied, func() error {
-			tr := clustertest.MustOpen(t, db.WithConsistency(skiff.StaleReads).WithContext(clustertest.EndsSoon(t)))
+			tr := clustertest.MustOpen(t, db.WithConsistency(skiff.StaleReads).WithContext(clustertest.ShortContext(t)))
 			clustertest.MustPut(t, tr, "k", "v")
 			return tr.Commit()
 		}())

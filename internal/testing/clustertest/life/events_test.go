@@ -23,8 +23,8 @@ import (
 // The test must stop the node.
 func startWatched(t *testing.T) (*clustertest.Node, *skiff.Subscription) {
 	t.Helper()
-	n, err := skiff.New(clustertest.AloneAddr, skiff.Options{
-		Dir: filepath.Join(t.TempDir(), "node"), Transport: memnet.New().Host(clustertest.AloneAddr),
+	n, err := skiff.New(clustertest.SingleNodeAddr, skiff.Options{
+		Dir: filepath.Join(t.TempDir(), "node"), Transport: memnet.New().Host(clustertest.SingleNodeAddr),
 		Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
 	})
 	clustertest.NoErr(t, err)

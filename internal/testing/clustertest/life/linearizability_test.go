@@ -71,12 +71,12 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 // clock had stopped.
 func TestDeposedLeaderServesNoReads(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		const patience = 300 * time.Millisecond
-		c := clustertest.Prepare(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = patience })
+		const timeout = 300 * time.Millisecond
+		c := clustertest.Prepare(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = timeout })
 		const slow = 0
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			if i == slow {
-				o.HeartbeatTimeout = 4 * patience // heartbeats are still frequent enough for the others
+				o.HeartbeatTimeout = 4 * timeout // heartbeats are still frequent enough for the others
 			}
 		}
 		for i := range c.Nodes {

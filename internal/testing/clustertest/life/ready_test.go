@@ -101,7 +101,7 @@ func TestReadyVoters(t *testing.T) {
 		c := clustertest.Prepare(t, 3, func(o *skiff.Options) { o.ReadyVoters = 3 })
 		var lives []*skiff.Subscription
 		for i := range c.Nodes {
-			lives = append(lives, c.StartWatched(i))
+			lives = append(lives, c.StartSubscribed(i))
 		}
 		c.WaitReady()
 		var turns []*skiff.Subscription
@@ -116,7 +116,7 @@ func TestReadyVoters(t *testing.T) {
 				c.Put(i, "k")
 			}
 		}
-		lives = append(lives, c.StartWatched(away))
+		lives = append(lives, c.StartSubscribed(away))
 		for i := range c.Nodes {
 			if i != away {
 				waitReadiness(t, c.Node(i), turns[i], true)
@@ -127,7 +127,7 @@ func TestReadyVoters(t *testing.T) {
 			c.Stop(i)
 		}
 		for _, s := range lives {
-			wantLife(t, lifeOf(t, s), skiff.StateStopped)
+			wantValidLifecycle(t, allEvents(t, s), skiff.StateStopped)
 		}
 	})
 }
@@ -139,7 +139,7 @@ func TestReadyVotersAboveNumberOfVoters(t *testing.T) {
 		c := clustertest.Prepare(t, 3, func(o *skiff.Options) { o.ReadyVoters, o.InMemory = 4, true })
 		var subs []*skiff.Subscription
 		for i := range c.Nodes {
-			subs = append(subs, c.StartWatched(i))
+			subs = append(subs, c.StartSubscribed(i))
 		}
 		for i, n := range c.Nodes {
 			c.Put(i, "k")
@@ -155,7 +155,7 @@ func TestReadyVotersAboveNumberOfVoters(t *testing.T) {
 		}
 		for i := range c.Nodes {
 			c.Stop(i)
-			for _, e := range lifeOf(t, subs[i]) {
+			for _, e := range allEvents(t, subs[i]) {
 				if e.Kind() == skiff.KindReady {
 					t.Errorf("node %d was ready", i)
 				}

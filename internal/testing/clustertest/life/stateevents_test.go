@@ -12,8 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// lifeOf returns all events of a subscription until its node has stopped.
-func lifeOf(t *testing.T, s *skiff.Subscription) []skiff.Event {
+// allEvents returns all events of a subscription until its node has stopped.
+func allEvents(t *testing.T, s *skiff.Subscription) []skiff.Event {
 	t.Helper()
 	var events []skiff.Event
 	for {
@@ -47,8 +47,8 @@ func describe(events []skiff.Event) []string {
 	return words
 }
 
-// wantLife checks the invariants of the events between Start and Stop.
-func wantLife(t *testing.T, events []skiff.Event, end skiff.State) {
+// wantValidLifecycle checks the invariants of the events between Start and Stop.
+func wantValidLifecycle(t *testing.T, events []skiff.Event, end skiff.State) {
 	t.Helper()
 	told := strings.Join(describe(events), ", ")
 	wrong := func(format string, args ...any) {
@@ -106,14 +106,14 @@ func TestEventsOfNode(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.Prepare(t, 1, nil)
-				s := c.StartWatched(0)
+				s := c.StartSubscribed(0)
 				c.WaitReady()
 				if !c.Node(0).Stats().Ready {
 					t.Error("WaitReady has returned, and Stats does not say ready")
 				}
 				way.end(c)
-				events := lifeOf(t, s)
-				wantLife(t, events, skiff.StateStopped)
+				events := allEvents(t, s)
+				wantValidLifecycle(t, events, skiff.StateStopped)
 				want := []string{
 					"started", "stopped→follower", "follower→candidate", "candidate→leader", "new leader " + c.Addrs[0],
 					"leading", "ready", "not ready", "leader→stopped", "stopped",
@@ -164,7 +164,7 @@ func TestEventsOfNodeThatNeverRan(t *testing.T) {
 			if err := way.end(c, n); err != nil {
 				t.Fatal(err)
 			}
-			if got := describe(lifeOf(t, s)); !slices.Equal(got, []string{"stopped"}) {
+			if got := describe(allEvents(t, s)); !slices.Equal(got, []string{"stopped"}) {
 				t.Errorf("got %v", got)
 			}
 		})
@@ -179,7 +179,7 @@ func TestEventsOfCluster(t *testing.T) {
 		c := clustertest.Prepare(t, 3, nil)
 		var subs []*skiff.Subscription
 		for i := range c.Nodes {
-			subs = append(subs, c.StartWatched(i))
+			subs = append(subs, c.StartSubscribed(i))
 		}
 		for round, end := range []func(int){c.Stop, c.Kill} {
 			leader := c.Leader()
@@ -188,16 +188,16 @@ func TestEventsOfCluster(t *testing.T) {
 			if next := c.Leader(); next == leader {
 				t.Errorf("round %d: a stopped node leads", round)
 			}
-			subs = append(subs, c.StartWatched(leader))
+			subs = append(subs, c.StartSubscribed(leader))
 		}
 		c.WaitReady()
 		for i := range c.Nodes {
 			c.Stop(i)
 		}
 		for _, s := range subs {
-			events := lifeOf(t, s)
+			events := allEvents(t, s)
 			t.Log(describe(events))
-			wantLife(t, events, skiff.StateStopped)
+			wantValidLifecycle(t, events, skiff.StateStopped)
 			wantLeader(t, events)
 		}
 	})

@@ -163,14 +163,14 @@ func TestStopWithCancelledContext(t *testing.T) {
 	})
 }
 
-// endsAfter is a context that reports context.Canceled after Err has been called a given number of
+// cancelAfter is a context that reports context.Canceled after Err has been called a given number of
 // times.
-type endsAfter struct {
+type cancelAfter struct {
 	context.Context
 	asked *int
 }
 
-func (c endsAfter) Err() error {
+func (c cancelAfter) Err() error {
 	if *c.asked--; *c.asked < 0 {
 		return context.Canceled
 	}
@@ -186,7 +186,7 @@ func TestStartEndsAnywhere(t *testing.T) {
 		for steps, failed := 0, true; failed; steps++ {
 			asked := steps
 			n := c.NewNode(0)
-			err := n.Start(endsAfter{t.Context(), &asked})
+			err := n.Start(cancelAfter{t.Context(), &asked})
 			if failed = err != nil; failed && !errors.Is(err, context.Canceled) {
 				t.Fatalf("after %d steps: %v", steps, err)
 			}

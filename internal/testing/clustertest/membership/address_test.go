@@ -23,7 +23,7 @@ func TestJoinUsesGivenAddress(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		net := memnet.New()
 		self, peer, other := "/ip4/10.0.0.1/tcp/9490", "/ip4/10.0.0.2/tcp/9490", "/ip4/10.0.0.3/tcp/9490"
-		clustertest.Play(t, net, peer, func(_ context.Context, method byte, _ []byte) ([]byte, error) {
+		clustertest.FakeNode(t, net, peer, func(_ context.Context, method byte, _ []byte) ([]byte, error) {
 			if method != protocol.MethodHello {
 				return nil, errors.New("not this time")
 			}

@@ -257,14 +257,14 @@ func TestLostDiskDoesNotBootstrapSecondCluster(t *testing.T) {
 	})
 }
 
-// signpost redirects connections to another address, like a DNS name that changes.
-type signpost struct {
+// redirectTransport redirects connections to another address, like a DNS name that changes.
+type redirectTransport struct {
 	skiff.Transport
 	from, to string
 	on       *atomic.Bool
 }
 
-func (s signpost) Dial(ctx context.Context, a multiaddr.Multiaddr) (net.Conn, error) {
+func (s redirectTransport) Dial(ctx context.Context, a multiaddr.Multiaddr) (net.Conn, error) {
 	if s.on.Load() && a.String() == s.from {
 		a = multiaddr.StringCast(s.to)
 	}
@@ -285,7 +285,7 @@ func newTwins(t *testing.T) *twins {
 		o.HeartbeatTimeout = 2 * time.Second // prevents elections on a busy machine
 	})}
 	w.ChangeNode = func(_ int, o *skiff.Options) {
-		o.Transport = signpost{o.Transport, w.Addrs[0], elsewhere, &w.on}
+		o.Transport = redirectTransport{o.Transport, w.Addrs[0], elsewhere, &w.on}
 	}
 	for i := range 3 {
 		w.Start(i)

@@ -25,7 +25,7 @@ func TestLinearizableDuringMembershipChanges(t *testing.T) {
 	seed, d := faults.Seed(), faults.Duration(time.Second)
 	defer faults.TellRepeat(t, seed, d)
 	ch := newChurn(t, seed)
-	defer ch.tell()
+	defer ch.logSteps()
 	for end := time.Now().Add(d); time.Now().Before(end) && !t.Failed(); {
 		ch.work(25)
 	}
@@ -173,8 +173,8 @@ func (ch *churn) note(format string, args ...any) {
 	ch.steps = append(ch.steps, fmt.Sprintf("%v: ", time.Since(ch.begun).Round(time.Millisecond))+fmt.Sprintf(format, args...))
 }
 
-// tell prints the steps of a failed test.
-func (ch *churn) tell() {
+// logSteps prints the steps of a failed test.
+func (ch *churn) logSteps() {
 	if ch.t.Failed() {
 		ch.t.Log(strings.Join(ch.steps, "\n"))
 	}

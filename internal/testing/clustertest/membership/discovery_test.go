@@ -23,8 +23,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// stays checks that each running node stays not ready for 10 s, with an error that contains why.
-func stays(t *testing.T, c *clustertest.Cluster, why string) {
+// wantNotReady checks that each running node stays not ready for 10 s, with an error that contains why.
+func wantNotReady(t *testing.T, c *clustertest.Cluster, why string) {
 	t.Helper()
 	for i := range c.Nodes {
 		if n := c.Node(i); n != nil {
@@ -46,7 +46,7 @@ func TestExpectKeepsData(t *testing.T) {
 		c := clustertest.Prepare(t, 3, func(o *skiff.Options) { o.Expect = 3 })
 		c.Start(0)
 		c.Start(1)
-		stays(t, c, "10.0.0.3:9490")
+		wantNotReady(t, c, "10.0.0.3:9490")
 		c.Start(2)
 		id, value := c.WantOneCluster(), c.Put(0, "k")
 		c.WantEverywhere("k", value)
@@ -60,9 +60,9 @@ func TestExpectKeepsData(t *testing.T) {
 		}
 		c.Start(0)
 		c.Start(1)
-		stays(t, c, "skiff recover")
+		wantNotReady(t, c, "skiff recover")
 		c.Start(2)
-		stays(t, c, "skiff recover")
+		wantNotReady(t, c, "skiff recover")
 		kept, err := c.Node(2).DB().WithConsistency(skiff.StaleReads).Get([]byte("k"), nil)
 		if err != nil || string(kept) != value || c.Node(2).Stats().ClusterID != id {
 			t.Errorf("%q, %v", kept, err)
@@ -110,7 +110,7 @@ func TestDiscoveredNodesFoundCluster(t *testing.T) {
 		c.ChangeNode = func(_ int, o *skiff.Options) { o.Peers, o.Discover, o.Expect = nil, registry, 3 }
 		c.Start(0)
 		c.Start(1)
-		stays(t, c, "waiting until 3 nodes without data find each other")
+		wantNotReady(t, c, "waiting until 3 nodes without data find each other")
 		c.Start(2)
 		id := c.WantOneCluster()
 		c.Start(3)
@@ -155,7 +155,7 @@ func TestSpareMachineFoundsAnew(t *testing.T) {
 			c.Wipe(i)
 			c.Start(i)
 		}
-		stays(t, c, "add no spare machine: any 3 nodes without data found a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there")
+		wantNotReady(t, c, "add no spare machine: any 3 nodes without data found a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there")
 		c.Start(3)
 		c.WantOneCluster()
 		c.Start(2)
@@ -297,11 +297,11 @@ func TestExpectInCutNetwork(t *testing.T) {
 	}
 	seed := clustertest.Seed(t)
 	for round := range rounds {
-		clustertest.Bubble(t, func(t *testing.T) { foundWhileCut(t, rand.New(rand.NewPCG(seed, uint64(round)))) })
+		clustertest.Bubble(t, func(t *testing.T) { bootstrapWhilePartitioned(t, rand.New(rand.NewPCG(seed, uint64(round)))) })
 	}
 }
 
-func foundWhileCut(t *testing.T, rnd *rand.Rand) {
+func bootstrapWhilePartitioned(t *testing.T, rnd *rand.Rand) {
 	c := clustertest.Prepare(t, 5, clustertest.InMemory)
 	c.ChangeNode = func(i int, o *skiff.Options) {
 		own := rand.New(rand.NewPCG(rnd.Uint64(), uint64(i)))
@@ -505,7 +505,7 @@ func withAgreed(t *testing.T, lists map[int][]int) *clustertest.Cluster {
 		clustertest.NoErr(t, n.Stop(clustertest.Context(t)))
 		d, err := datadir.Open(c.DirOf(i), c.Addrs[i], "")
 		clustertest.NoErr(t, err)
-		clustertest.NoErr(t, d.Update(func(id *datadir.Identity) { id.Founders = strings.Join(c.Among(list...), "\n") }))
+		clustertest.NoErr(t, d.Update(func(id *datadir.Identity) { id.Founders = strings.Join(c.AddrsOf(list...), "\n") }))
 		clustertest.NoErr(t, d.Close())
 	}
 	return c

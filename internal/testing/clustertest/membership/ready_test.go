@@ -111,7 +111,7 @@ func TestJoiningNodeIsReadyWithItsVote(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		added := c.Reserve(func(o *skiff.Options) { o.Join = c.Among(0) })
+		added := c.Reserve(func(o *skiff.Options) { o.Join = c.AddrsOf(0) })
 		c.Start(added)
 		if err := c.Node(added).WaitReady(clustertest.Context(t)); err != nil {
 			t.Fatal(err)

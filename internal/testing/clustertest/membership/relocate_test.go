@@ -69,7 +69,7 @@ func TestRelocateWithoutOneMember(t *testing.T) {
 		c.Relocate(moves, 0)
 		c.Start(0)
 		c.Start(2)
-		c.WantNobodyLeads(0, 2)
+		c.WantNoLeaderAmong(0, 2)
 		c.Stop(0)
 		c.Stop(2)
 		c.Relocate(moves, 1, 2)
@@ -118,7 +118,7 @@ func TestMoveAndMoveBack(t *testing.T) {
 				c.Start(i)
 			}
 			if next[0] != first[0] {
-				c.WantNobodyLeads(0, 1, 2)
+				c.WantNoLeaderAmong(0, 1, 2)
 			}
 		}
 		c.WaitReady()
@@ -143,7 +143,7 @@ func TestRelocateAfterMoves(t *testing.T) {
 			c.Joiners[i] = func(o *skiff.Options) { o.MovedFrom = from } // MovedFrom may stay set
 			c.Start(i)
 		}
-		c.WantNobodyLeads(0, 1, 2)
+		c.WantNoLeaderAmong(0, 1, 2)
 		for i := range 3 {
 			c.Stop(i)
 		}

@@ -104,7 +104,7 @@ func TestEstablishedClusterIsRemembered(t *testing.T) {
 			}
 			return msgpack.Marshal(&h)
 		}
-		clustertest.Play(t, net, peer, answer)
+		clustertest.FakeNode(t, net, peer, answer)
 
 		n := clustertest.StartNode(t, ctx, self, skiff.Options{
 			InMemory: true, Peers: othersThan(self), Transport: net.Host(self), Timing: skiff.Timing{HeartbeatTimeout: time.Hour, RetryWait: time.Millisecond},
@@ -144,7 +144,7 @@ func TestNodeDoesNotBootstrapSecondCluster(t *testing.T) {
 			}
 			return msgpack.Marshal(&membership.Hello{Address: peer, Initial: threeAddrs})
 		}
-		clustertest.Play(t, net, peer, answer)
+		clustertest.FakeNode(t, net, peer, answer)
 		n := clustertest.StartNode(t, ctx, self, skiff.Options{
 			InMemory: true, Peers: othersThan(self), Transport: net.Host(self), Timing: skiff.Timing{HeartbeatTimeout: time.Hour, RetryWait: time.Millisecond},
 		})

@@ -48,7 +48,7 @@ func TestWaitingForNamesNodes(t *testing.T) {
 
 		standing := c.Add(clustertest.Standby)
 		c.WantWaiting(standing, "waiting until a member adds this node (skiff join 10.0.0.4:9490)")
-		joining := c.Add(func(o *skiff.Options) { o.Join = c.Among(1, standing) })
+		joining := c.Add(func(o *skiff.Options) { o.Join = c.AddrsOf(1, standing) })
 		c.WantWaiting(joining, "waiting to be added by 2 of 2 members: 10.0.0.2:9490 connection refused, 10.0.0.4:9490 is in no cluster itself")
 	})
 }
@@ -59,7 +59,7 @@ func TestJoinRetriesUntilTheLeaderCanConnect(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		joining := c.Reserve(func(o *skiff.Options) { o.Join = c.Among(0) })
+		joining := c.Reserve(func(o *skiff.Options) { o.Join = c.AddrsOf(0) })
 		c.Net.Shield(c.Addrs[joining])
 		node := c.Start(joining)
 		ready := make(chan error, 1)

@@ -306,7 +306,7 @@ func TestTransferLeadershipWithUnreachableVoter(t *testing.T) {
 			c.Kill(dead)
 			leader := c.Leader()
 			c.Put(leader, "k")
-			c.WaitAway(leader, dead)
+			c.WaitPeerFailed(leader, dead)
 			if err := c.Node(leader).TransferLeadership(clustertest.Context(t), c.Addrs[dead]); !errors.Is(err, skiff.ErrUnreachable) {
 				t.Errorf("to the dead one: %v", err)
 			}

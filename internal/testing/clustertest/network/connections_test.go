@@ -24,9 +24,9 @@ import (
 func TestSilentConnectionsAreClosed(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		for _, kind := range []wire.Kind{wire.KindRaft, wire.KindRPC, wire.KindClient} {
-			conn, reply := clustertest.Knock(t, c.Net.Host("gone"), wire.Preface{
+			conn, reply := clustertest.Handshake(t, c.Net.Host("gone"), wire.Preface{
 				Kind: kind, ClusterID: c.Nodes[0].Cluster.Known(), From: "/ip4/10.0.0.9/tcp/9490", To: c.Addrs[0],
 			})
 			if reply.Refused != wire.Accepted {
@@ -81,7 +81,7 @@ func peerOf(e skiff.Event) string {
 // side has reconnected. A second outage causes the same events.
 func TestConnectionEvents(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		told := watch(c, 0, 2)
 		connected := c.Nodes[0].Network.Connected
 		for range 2 {
@@ -125,7 +125,7 @@ func TestConnectionEvents(t *testing.T) {
 // Pings measure the latency of a peer.
 func TestLatencyEvent(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		const delay = 7 * time.Millisecond
 		c.Net.OnWrite(func(from, to string, _ int) {
 			if from == c.Addrs[0] && to == c.Addrs[1] {
@@ -158,7 +158,7 @@ func TestIdleConnectionsReconnect(t *testing.T) {
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		var seen memnet.DialLog
-		c := clustertest.Led(t, func(i int, s *clustertest.Start) {
+		c := clustertest.StartWithFixedLeader(t, func(i int, s *clustertest.Start) {
 			if i == 1 {
 				s.Transport = seen.Around(s.Transport)
 			}
@@ -205,7 +205,7 @@ func TestUnreachablePeerDoesNotSlowOthers(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		var seen memnet.DialLog
-		c := clustertest.Led(t, func(i int, s *clustertest.Start) {
+		c := clustertest.StartWithFixedLeader(t, func(i int, s *clustertest.Start) {
 			if i != 2 {
 				s.Transport = seen.Around(s.Transport)
 			}

@@ -84,7 +84,7 @@ func TestCommitLevels(t *testing.T) {
 
 // commitTimeout is the timeout for writes that cannot reach their commit level. A client needs up
 // to 2 s, its RPCTimeout, to fail over from a paused node.
-const patience = 3 * time.Second
+const commitTimeout = 3 * time.Second
 
 // A write that must reach two regions waits for the minority region, and fails with
 // ErrNotEverywhere while that region is unresponsive.
@@ -96,7 +96,7 @@ func TestCommitRegions(t *testing.T) {
 		c.Transfer(0)
 		for name, db := range map[string]*skiff.DB{"client": c.Client(), "follower": c.DB(1), "leader": c.DB(0)} {
 			put := func(regions int, value string) error {
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				ctx, cancel := context.WithTimeout(t.Context(), commitTimeout)
 				defer cancel()
 				return db.WithContext(ctx).WithCommit(skiff.CommitRegions(regions)).Put([]byte(name), []byte(value), nil)
 			}
@@ -142,7 +142,7 @@ func TestNotEverywhere(t *testing.T) {
 				}
 			}
 			c.Pause(away)
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), commitTimeout)
 			key, err := everywhere.Append(ctx, []byte(name), []byte("v"))
 			cancel()
 			if !errors.Is(err, skiff.ErrNotEverywhere) || !errors.Is(err, context.DeadlineExceeded) || !slices.Equal(missing(t, c, err), []int{away}) {
@@ -172,7 +172,7 @@ func TestNotEverywhere(t *testing.T) {
 			// Update does not retry after ErrNotEverywhere.
 			c.Pause(away)
 			runs := 0
-			ctx, cancel = context.WithTimeout(t.Context(), patience)
+			ctx, cancel = context.WithTimeout(t.Context(), commitTimeout)
 			err = everywhere.Update(ctx, func(tx *skiff.Tx) error {
 				runs++
 				return tx.Put([]byte("runs"), fmt.Append(nil, runs))
@@ -211,7 +211,7 @@ func TestRepeatedWhileAVoterIsDown(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Pause(away)
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), commitTimeout)
 		defer cancel()
 		batch := new(leveldb.Batch)
 		batch.Put([]byte("k"), []byte("v"))

@@ -24,7 +24,7 @@ func TestFewMembersKeepTheirVotes(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.LeaveOnStop = true }))
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 10 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		for _, i := range c.Members() {
 			c.Stop(i)
 			time.Sleep(time.Minute)
@@ -46,7 +46,7 @@ func TestStandbyDiesInExchange(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 4)
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 2 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		before := voters(t, c)
 		standby := 6 - before[0] - before[1] - before[2]
 		lost := before[0]
@@ -102,7 +102,7 @@ func TestSlowVoterIsNotLost(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 4, skifftest.WithZones("a", "b", "c", "a"), skifftest.WithOptions(func(_ int, o *skiff.Options) { o.HeartbeatTimeout = 500 * time.Millisecond }))
 		setPlacement(t, c, skiff.Placement{Voters: 3, Survive: skiff.SurviveZone, ReplaceAfter: 5 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		before, slow := voters(t, c), c.InZone("c")[0]
 		if c.WaitLeader() == slow {
 			c.Transfer(c.InZone("b")[0])
@@ -129,7 +129,7 @@ func TestPlanIsNotEmptyWhileAVoterIsDown(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 3 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		c.Kill((c.WaitLeader() + 1) % 3)
 		for range 500 {
 			plan, err := c.Client().Cluster().PlacementPlan(t.Context())
@@ -172,7 +172,7 @@ func TestVoterWithHungDiskIsReplaced(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 4)
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 5 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		hung := voters(t, c)[0]
 		if hung == c.WaitLeader() {
 			hung = voters(t, c)[1]
@@ -201,7 +201,7 @@ func TestPolicyIgnoresReplicasThatComeAndGo(t *testing.T) {
 		const replica = 4
 		c := skifftest.New(t, 4, skifftest.WithOptions(func(i int, o *skiff.Options) { o.Nonvoter, o.LeaveOnStop = i == replica, i == replica }))
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 10 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		lost := voters(t, c)[0]
 		c.Add()
 		c.Kill(lost)

@@ -15,9 +15,9 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// placed waits until the placement plan has no pending change and is degraded or not, as requested.
+// awaitPlacement waits until the placement plan has no pending change and is degraded or not, as requested.
 // It returns the voters' zones.
-func placed(t *testing.T, c *skifftest.Cluster, degraded bool) string {
+func awaitPlacement(t *testing.T, c *skifftest.Cluster, degraded bool) string {
 	t.Helper()
 	begun := time.Now()
 	for {
@@ -62,7 +62,7 @@ func TestPlacementReplacesLostVoters(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 7, skifftest.WithZones("eu/a", "eu/b", "eu/c"))
 		setPlacement(t, c, skiff.Placement{Voters: 5, Survive: skiff.SurviveZone, ReplaceAfter: 2 * time.Second})
-		if zones := placed(t, c, false); zones != "eu/a eu/a eu/b eu/b eu/c" && zones != "eu/a eu/a eu/b eu/c eu/c" && zones != "eu/a eu/b eu/b eu/c eu/c" {
+		if zones := awaitPlacement(t, c, false); zones != "eu/a eu/a eu/b eu/b eu/c" && zones != "eu/a eu/a eu/b eu/c eu/c" && zones != "eu/a eu/b eu/b eu/c eu/c" {
 			t.Fatalf("the voters are in %s", zones)
 		}
 		lose := func(nodes ...int) {
@@ -75,12 +75,12 @@ func TestPlacementReplacesLostVoters(t *testing.T) {
 				t.Fatalf("without %v: %v", nodes, err)
 			}
 			took := time.Since(begun)
-			zones := placed(t, c, len(nodes) > 1)
+			zones := awaitPlacement(t, c, len(nodes) > 1)
 			t.Logf("without %v: writes after %v, voters in %s", nodes, took, zones)
 			for _, i := range nodes {
 				c.Restart(i)
 			}
-			placed(t, c, false)
+			awaitPlacement(t, c, false)
 		}
 		for i := range 7 {
 			lose(i)
@@ -148,7 +148,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 5)
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 10 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		before := voters(t, c)
 		absent := func(i int, d time.Duration) {
 			c.Kill(i)
@@ -194,14 +194,14 @@ func TestStandbysAndReplicas(t *testing.T) {
 		}))
 		setPlacement(t, c, skiff.Placement{Voters: 3, Survive: skiff.SurviveZone, ReplaceAfter: 2 * time.Second})
 		c.Add()
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		c.Kill(0)
-		placed(t, c, true)
+		awaitPlacement(t, c, true)
 		if now := voters(t, c); !slices.Equal(now, []int{0, 1, 2}) {
 			t.Fatalf("the voters are %v: a read replica is no standby", now)
 		}
 		c.Add()
-		placed(t, c, true)
+		awaitPlacement(t, c, true)
 		if now := voters(t, c); !slices.Equal(now, []int{1, 2, standby}) {
 			t.Fatalf("the voters are %v, and %d could step in", now, standby)
 		}
@@ -227,7 +227,7 @@ func TestStandbysAndReplicas(t *testing.T) {
 		c.Restart(0)
 		c.Wipe(mustKill(c, 2))
 		c.Restart(2)
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		if now := voters(t, c); !slices.Contains(now, 0) || len(now) != 3 {
 			t.Errorf("the voters are %v, and without 0 zone a has none", now)
 		}
@@ -252,7 +252,7 @@ func TestPreferredRegion(t *testing.T) {
 		setPlacement(t, c, skiff.Placement{Voters: 5, Survive: skiff.SurviveRegion, Prefer: []string{"eu", "us"}, ReplaceAfter: 5 * time.Second, RemoveAfter: time.Minute})
 		want := func(region string, degraded bool) {
 			t.Helper()
-			placed(t, c, degraded)
+			awaitPlacement(t, c, degraded)
 			if leader := c.WaitLeader(); !slices.Contains(c.InZone(region+"/"), leader) {
 				t.Fatalf("%d leads, and not one of region %s", leader, region)
 			}

@@ -276,7 +276,7 @@ func (s *specimen) copyOf(t *testing.T) *specimen {
 
 // isClearError reports whether an error is ErrCorrupt, names the damaged file, and includes the
 // repair advice.
-func clear(err error, file string) bool {
+func isClearError(err error, file string) bool {
 	text := fmt.Sprint(err)
 	return errors.Is(err, skiff.ErrCorrupt) && strings.Contains(text, filepath.Base(file)) &&
 		strings.Contains(text, errs.RepairAdvice)
@@ -335,7 +335,7 @@ func (s *specimen) use(file string) {
 	t := s.t
 	n := s.c.NewNode(0)
 	if err := n.Start(clustertest.Context(t)); err != nil {
-		if !clear(err, file) {
+		if !isClearError(err, file) {
 			t.Errorf("start: %v", err)
 		}
 		return
@@ -346,18 +346,18 @@ func (s *specimen) use(file string) {
 		}
 	}()
 	if err := n.WaitReady(clustertest.Context(t)); err != nil {
-		if !errors.Is(err, skiff.ErrFailed) || !clear(err, file) {
+		if !errors.Is(err, skiff.ErrFailed) || !isClearError(err, file) {
 			t.Errorf("wait until ready: %v", err)
 		}
 		return
 	}
 	for range 2 {
 		s.readAll(n.DB(), file)
-		if err := n.DB().CompactRange(util.Range{}); err != nil && !clear(err, file) {
+		if err := n.DB().CompactRange(util.Range{}); err != nil && !isClearError(err, file) {
 			t.Errorf("compact: %v", err)
 		}
 	}
-	if err := n.DB().Put([]byte("new"), nil, nil); err != nil && (!errors.Is(err, skiff.ErrFailed) || !clear(err, file)) {
+	if err := n.DB().Put([]byte("new"), nil, nil); err != nil && (!errors.Is(err, skiff.ErrFailed) || !isClearError(err, file)) {
 		t.Errorf("put: %v", err)
 	}
 }
@@ -366,7 +366,7 @@ func (s *specimen) use(file string) {
 func (s *specimen) readAll(db *skiff.DB, file string) {
 	got, err := contentOf(db.NewIterator(nil, nil))
 	switch {
-	case err != nil && !clear(err, file):
+	case err != nil && !isClearError(err, file):
 		s.t.Errorf("iterate: %v", err)
 	case err == nil && !maps.Equal(got, s.content):
 		s.t.Errorf("iterate: %d keys, want %d, or other values", len(got), len(s.content))
@@ -374,7 +374,7 @@ func (s *specimen) readAll(db *skiff.DB, file string) {
 	db = db.WithConsistency(skiff.StaleReads)
 	for key, value := range s.content {
 		v, err := db.Get([]byte(key), nil)
-		if err != nil && !clear(err, file) || err == nil && string(v) != value {
+		if err != nil && !isClearError(err, file) || err == nil && string(v) != value {
 			s.t.Errorf("get %s: %q, %v, want %q", key, v, err, value)
 			return
 		}
@@ -663,7 +663,7 @@ func TestCheckIncomplete(t *testing.T) {
 				t.Errorf("without %s: %+v, %v", step.remove, report, err)
 			}
 			if step.remove == filepath.Join("raft", "stable.db") {
-				if err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir}); !clear(err, step.remove) {
+				if err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir}); !isClearError(err, step.remove) {
 					t.Errorf("start without %s: %v", step.remove, err)
 				}
 			}

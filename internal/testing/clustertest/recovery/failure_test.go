@@ -103,7 +103,7 @@ func TestVoteCannotBeStored(t *testing.T) {
 		var votes []io.Closer
 		for i, addr := range addrs {
 			stores := func(s *raftlog.Stores) { votes = append(votes, s.Stable.(io.Closer)) }
-			nodes = append(nodes, clustertest.StartNode(t, clustertest.OverStores(ctx, disk.Directory(options(i).Dir), stores), addr, options(i)))
+			nodes = append(nodes, clustertest.StartNode(t, clustertest.WithStores(ctx, disk.Directory(options(i).Dir), stores), addr, options(i)))
 		}
 		for _, n := range nodes {
 			if err := n.WaitReady(ctx); err != nil {

@@ -39,7 +39,7 @@ func TestMajorityLostItsDisks(t *testing.T) {
 		c.Recover(0)
 		for _, i := range []int{1, 2} {
 			c.Wipe(i)
-			c.Joiners[i] = func(o *skiff.Options) { o.Join = c.Among(0) }
+			c.Joiners[i] = func(o *skiff.Options) { o.Join = c.AddrsOf(0) }
 		}
 		for i := range 3 {
 			c.Start(i)

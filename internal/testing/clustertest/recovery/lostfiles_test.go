@@ -19,14 +19,14 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// written creates a node with some data, stops it gracefully, and returns its options. Its state
+// newStoppedNode creates a node with some data, stops it gracefully, and returns its options. Its state
 // store has a snapshot marker, and needs no log entry.
-func written(t *testing.T, store skiff.LogStore) skiff.Options {
+func newStoppedNode(t *testing.T, store skiff.LogStore) skiff.Options {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	o := skiff.Options{Dir: filepath.Join(t.TempDir(), "node"), Storage: skiff.Storage{LogStore: store}, Transport: memnet.New().Host(clustertest.AloneAddr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
-	n := clustertest.StartNode(t, ctx, clustertest.AloneAddr, o)
+	o := skiff.Options{Dir: filepath.Join(t.TempDir(), "node"), Storage: skiff.Storage{LogStore: store}, Transport: memnet.New().Host(clustertest.SingleNodeAddr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
+	n := clustertest.StartNode(t, ctx, clustertest.SingleNodeAddr, o)
 	clustertest.NoErr(t, n.WaitReady(ctx))
 	for i := range 20 {
 		clustertest.NoErr(t, n.DB().Put([]byte(fmt.Sprint(i)), make([]byte, 500), nil))
@@ -41,9 +41,9 @@ func TestMissingVoteIsCorruption(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		for _, lost := range []string{"raft", "raft/stable.db"} {
-			o := written(t, skiff.LogStoreWAL)
+			o := newStoppedNode(t, skiff.LogStoreWAL)
 			clustertest.NoErr(t, os.RemoveAll(filepath.Join(o.Dir, lost)))
-			n, err := skiff.New(clustertest.AloneAddr, o)
+			n, err := skiff.New(clustertest.SingleNodeAddr, o)
 			clustertest.NoErr(t, err)
 			wantCorrupt(t, n.Start(t.Context()), "stable.db")
 			clustertest.NoErr(t, n.Stop(t.Context()))
@@ -60,7 +60,7 @@ func TestDamagedPagesDoNotPanic(t *testing.T) {
 		t.Run(file, func(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
-				o := written(t, skiff.LogStoreBolt)
+				o := newStoppedNode(t, skiff.LogStoreBolt)
 				size := os.Getpagesize()
 				sound, err := os.ReadFile(filepath.Join(o.Dir, "raft", file))
 				clustertest.NoErr(t, err)
@@ -79,7 +79,7 @@ func TestDamagedPagesDoNotPanic(t *testing.T) {
 						content := bytes.Clone(sound)
 						damage(content[at : at+size])
 						clustertest.NoErr(t, os.WriteFile(filepath.Join(other.Dir, "raft", file), content, 0o600))
-						n, err := skiff.New(clustertest.AloneAddr, other)
+						n, err := skiff.New(clustertest.SingleNodeAddr, other)
 						clustertest.NoErr(t, err)
 						if err := n.Start(t.Context()); err != nil { // no error: the page is free
 							damaged++

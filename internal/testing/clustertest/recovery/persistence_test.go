@@ -200,12 +200,12 @@ func identityOfFormat(t *testing.T, format int) []byte {
 type stuckTransport struct {
 	skiff.Transport
 	listening chan struct{} // closed when Listen is called
-	goOn      chan struct{}
+	release   chan struct{}
 }
 
 func (s stuckTransport) Listen(ctx context.Context, a multiaddr.Multiaddr) (net.Listener, error) {
 	close(s.listening)
-	<-s.goOn
+	<-s.release
 	return s.Transport.Listen(context.WithoutCancel(ctx), a)
 }
 
@@ -277,7 +277,7 @@ func TestFailedStartLeavesNothingOpen(t *testing.T) {
 					t.Errorf("Put during Start: %v", err)
 				}
 				cancel()
-				close(stuck.goOn)
+				close(stuck.release)
 				if err := <-started; !errors.Is(err, context.Canceled) {
 					t.Errorf("%v, want the context's error", err)
 				}

@@ -114,7 +114,7 @@ func TestIdleNodeDetectsDivergence(t *testing.T) {
 				for range writes.lost {
 					c.Put(0, "lost")
 				}
-				c.HandOver(0, 1, 2)
+				c.TransferBetween(0, 1, 2)
 				c.Stop(0)
 				c.Stop(1)
 				copyDir(t, c.DirOf(1), older)
@@ -123,7 +123,7 @@ func TestIdleNodeDetectsDivergence(t *testing.T) {
 				for range writes.after {
 					c.Put(1, "after")
 				}
-				c.HandOver(1, 2, 6) // so that nodes 1 and 2 have the highest term
+				c.TransferBetween(1, 2, 6) // so that nodes 1 and 2 have the highest term
 				c.Start(0)
 				if err := c.WantStopped(0); !errors.Is(err, skiff.ErrDiverged) {
 					t.Errorf("node 0 has stopped with %v", err)
@@ -173,7 +173,7 @@ func TestOlderCopyIsDetected(t *testing.T) {
 				c.Start(back)
 				c.Start(away)
 				if how == "copied while down" {
-					c.WantNobodyLeads(back, away)
+					c.WantNoLeaderAmong(back, away)
 					c.Start(leader)
 				}
 				c.WaitReady()
@@ -217,7 +217,7 @@ func TestMajorityIsOlderCopies(t *testing.T) {
 		for i := range 3 {
 			c.Start(i)
 		}
-		c.WantNobodyLeads(0, 1, 2)
+		c.WantNoLeaderAmong(0, 1, 2)
 		for i := 1; i < 3; i++ {
 			err := c.Node(i).WaitReady(clustertest.Context(t))
 			if !errors.Is(err, skiff.ErrRolledBack) || !strings.Contains(err.Error(), "skiff recover") {
@@ -309,7 +309,7 @@ func TestOlderCopyMoves(t *testing.T) {
 		c.Kill(back)
 		copyDir(t, c.DirOf(back), older)
 		c.Start(back)
-		c.WantNobodyLeads(back)
+		c.WantNoLeaderAmong(back)
 		c.Stop(back)
 		before := c.Addrs[back]
 		c.Addrs[back] = "/ip4/10.0.1.1/tcp/9490"

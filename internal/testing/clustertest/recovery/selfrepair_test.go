@@ -21,16 +21,16 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// rotting is a cluster on real directories, whose SSTables a test can corrupt while it runs.
-type rotting struct{ *clustertest.Cluster }
+// corruptibleCluster is a cluster on real directories, whose SSTables a test can corrupt while it runs.
+type corruptibleCluster struct{ *clustertest.Cluster }
 
 // damagedKey is in a block without system keys, so the state store still opens.
 const rottingKeys, damagedKey = 2000, 1000
 
 func rottingKey(i int) string { return fmt.Sprintf("key-%04d", i) }
 
-func newRotting(t *testing.T, size int, change func(*skiff.Options)) rotting {
-	c := rotting{clustertest.New(t, size, func(o *skiff.Options) {
+func newCorruptibleCluster(t *testing.T, size int, change func(*skiff.Options)) corruptibleCluster {
+	c := corruptibleCluster{clustertest.New(t, size, func(o *skiff.Options) {
 		o.TrailingLogs = 5
 		o.StateOptions = &opt.Options{BlockCacher: opt.NoCacher, Compression: opt.NoCompression, CompactionTableSize: 32 << 10}
 		if change != nil {
@@ -49,9 +49,9 @@ func newRotting(t *testing.T, size int, change func(*skiff.Options)) rotting {
 	return c
 }
 
-// rot corrupts one byte of a key's value in node i's SSTable, and returns a function that undoes
+// corrupt corrupts one byte of a key's value in node i's SSTable, and returns a function that undoes
 // that.
-func (c rotting) rot(t *testing.T, i, key int) (undo func()) {
+func (c corruptibleCluster) corrupt(t *testing.T, i, key int) (undo func()) {
 	t.Helper()
 	clustertest.NoErr(t, c.Node(i).DB().CompactRange(util.Range{}))
 	synctest.Wait() // until replaced tables are removed
@@ -67,10 +67,10 @@ func (c rotting) rot(t *testing.T, i, key int) (undo func()) {
 	return nil
 }
 
-// rotFound corrupts a running node's state store, and makes a read that detects the damage.
-func (c rotting) rotFound(t *testing.T, i int) (undo func()) {
+// corruptAndDetect corrupts a running node's state store, and makes a read that detects the damage.
+func (c corruptibleCluster) corruptAndDetect(t *testing.T, i int) (undo func()) {
 	t.Helper()
-	undo = c.rot(t, i, damagedKey)
+	undo = c.corrupt(t, i, damagedKey)
 	if _, err := c.Node(i).DB().Get([]byte(rottingKey(damagedKey)), nil); !errors.Is(err, skiff.ErrCorrupt) {
 		t.Fatalf("the read of the damaged key: %v", err)
 	}
@@ -78,7 +78,7 @@ func (c rotting) rotFound(t *testing.T, i int) (undo func()) {
 }
 
 // restart restarts node i, and returns its Repaired event, or nil if it emitted no such event.
-func (c rotting) restart(i int) *skiff.Repaired {
+func (c corruptibleCluster) restart(i int) *skiff.Repaired {
 	c.Stop(i)
 	n := c.NewNode(i)
 	events := n.Subscribe(1, skiff.KindRepaired)
@@ -95,10 +95,10 @@ func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 	for name, choose := range map[string]func(*clustertest.Cluster) int{"follower": (*clustertest.Cluster).Follower, "leader": (*clustertest.Cluster).Leader} {
 		t.Run(name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := newRotting(t, 3, nil)
+				c := newCorruptibleCluster(t, 3, nil)
 				i := choose(c.Cluster)
 				events, others := c.Node(i).Subscribe(100, skiff.KindDamaged, skiff.KindRepairable), c.Node((i+1)%3).Subscribe(10, skiff.KindReadmitted)
-				c.rotFound(t, i)
+				c.corruptAndDetect(t, i)
 				if e := clustertest.NextOf[skiff.Damaged](t, events); !errors.Is(e.Err, skiff.ErrCorrupt) || !strings.Contains(e.Err.Error(), ".ldb") {
 					t.Errorf("the event has %v", e.Err)
 				}
@@ -128,11 +128,11 @@ func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 func TestTwoDamagedReplicasRestartInTurn(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, nil)
+		c := newCorruptibleCluster(t, 3, nil)
 		first, second := c.Node(0).Subscribe(10, skiff.KindRepairable), c.Node(1).Subscribe(10, skiff.KindRepairable)
 		c.Stop(2)
-		c.rotFound(t, 0)
-		c.rotFound(t, 1)
+		c.corruptAndDetect(t, 0)
+		c.corruptAndDetect(t, 1)
 		time.Sleep(10 * time.Second)
 		if len(first.C)+len(second.C) > 0 {
 			t.Fatal("repairable without a healthy member")
@@ -160,7 +160,7 @@ func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
 	for _, source := range []string{"behind", "ahead"} {
 		t.Run(source, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := newRotting(t, 3, clustertest.MarkersOnDemand)
+				c := newCorruptibleCluster(t, 3, clustertest.MarkersOnDemand)
 				damaged, from, third := 0, 1, 2
 				stopped := map[string]int{"behind": from, "ahead": damaged}[source]
 				c.Kill(stopped)
@@ -191,13 +191,13 @@ func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
 func TestRepairedNodeNeedsNoSnapshot(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, func(o *skiff.Options) { o.TrailingLogs = 150 })
+		c := newCorruptibleCluster(t, 3, func(o *skiff.Options) { o.TrailingLogs = 150 })
 		leader, i := c.Leader(), c.Follower()
 		for n := range 200 { // so that the leader's log does not start at index 1
 			c.Put(leader, fmt.Sprint(n))
 		}
 		c.Snapshot(leader)
-		c.rotFound(t, i)
+		c.corruptAndDetect(t, i)
 		c.Stop(i)
 		for n := range 100 {
 			c.Put(leader, fmt.Sprint(n))
@@ -215,10 +215,10 @@ func TestRepairedNodeNeedsNoSnapshot(t *testing.T) {
 func TestRestartForRepairDoesNotLeave(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, func(o *skiff.Options) { o.LeaveOnStop = true })
+		c := newCorruptibleCluster(t, 3, func(o *skiff.Options) { o.LeaveOnStop = true })
 		i := c.Follower()
 		events := c.Node(i).Subscribe(10, skiff.KindRepairable)
-		c.rotFound(t, i)
+		c.corruptAndDetect(t, i)
 		clustertest.NextOf[skiff.Repairable](t, events)
 		c.restart(i)
 		if s := c.Node(i).Stats(); s.Damage != "" || len(s.Peers) != 3 {
@@ -232,10 +232,10 @@ func TestRestartForRepairDoesNotLeave(t *testing.T) {
 func TestDamagedNodeDoesNotWaitForeverForAnother(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = 2 * time.Second })
+		c := newCorruptibleCluster(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = 2 * time.Second })
 		events := c.Node(1).Subscribe(10, skiff.KindRepairable)
-		c.rotFound(t, 0)
-		c.rotFound(t, 1)
+		c.corruptAndDetect(t, 0)
+		c.corruptAndDetect(t, 1)
 		if time.Sleep(time.Minute); len(events.C) > 0 {
 			t.Error("both nodes would restart together")
 		}
@@ -250,13 +250,13 @@ func TestDamagedNodeDoesNotWaitForeverForAnother(t *testing.T) {
 func TestSourceBehindTheLogIsNotUsed(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, nil)
+		c := newCorruptibleCluster(t, 3, nil)
 		c.Stop(1)
 		for i := range 20 {
 			c.Put(0, fmt.Sprint(i))
 		}
 		c.Truncate(0)
-		c.rotFound(t, 0)
+		c.corruptAndDetect(t, 0)
 		c.Kill(2)
 		c.Stop(0)
 		c.Start(1)
@@ -282,10 +282,10 @@ func awaitText(t *testing.T, events *skiff.Subscription, text string) error {
 func TestAtMostThreeRepairsInADay(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, nil)
+		c := newCorruptibleCluster(t, 3, nil)
 		for round := range 4 {
 			c.WaitReady()
-			c.rotFound(t, 0)
+			c.corruptAndDetect(t, 0)
 			if repaired := c.restart(0) != nil; repaired != (round < 3) {
 				t.Fatalf("round %d: repaired: %v", round, repaired)
 			}
@@ -306,8 +306,8 @@ func TestAtMostThreeRepairsInADay(t *testing.T) {
 func TestDamageOfTheOnlyNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 1, nil)
-		undo := c.rotFound(t, 0)
+		c := newCorruptibleCluster(t, 1, nil)
+		undo := c.corruptAndDetect(t, 0)
 		for _, damaged := range []bool{true, false} {
 			c.restart(0)
 			time.Sleep(5 * time.Second)
@@ -322,7 +322,7 @@ func TestDamageOfTheOnlyNode(t *testing.T) {
 func TestClientReadsAroundDamage(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, nil)
+		c := newCorruptibleCluster(t, 3, nil)
 		key := []byte(rottingKey(damagedKey))
 		reads := map[string]func(*skiff.DB) error{
 			"get": func(db *skiff.DB) error { _, err := db.Get(key, nil); return err },
@@ -331,7 +331,7 @@ func TestClientReadsAroundDamage(t *testing.T) {
 			},
 		}
 		for i := range 3 {
-			c.rot(t, i, damagedKey)
+			c.corrupt(t, i, damagedKey)
 			for name, read := range reads {
 				db := clustertest.DialFrom(t, c.Cluster, c.Addrs[0])
 				if err := read(db); errors.Is(err, skiff.ErrCorrupt) != (i == 2) || err != nil && i < 2 {
@@ -349,8 +349,8 @@ func TestScrubFindsDamageAcrossRestarts(t *testing.T) {
 	t.Parallel()
 	for interval, found := range map[time.Duration]bool{20 * time.Minute: true, -1: false} {
 		clustertest.Bubble(t, func(t *testing.T) {
-			c := newRotting(t, 1, func(o *skiff.Options) { o.ScrubInterval, o.HeartbeatTimeout = interval, 10*time.Second })
-			c.rot(t, 0, rottingKeys-1)
+			c := newCorruptibleCluster(t, 1, func(o *skiff.Options) { o.ScrubInterval, o.HeartbeatTimeout = interval, 10*time.Second })
+			c.corrupt(t, 0, rottingKeys-1)
 			for range 10 {
 				c.restart(0)
 				time.Sleep(3 * time.Minute)
@@ -429,14 +429,14 @@ func TestRepairNeverFallsBackToPlaintext(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const damaged, plain, trusted = 0, 1, 2
-		c, ca := newRotting(t, 3, nil), clustertest.NewAuthority(t)
+		c, ca := newCorruptibleCluster(t, 3, nil), clustertest.NewAuthority(t)
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			if i != plain {
 				o.TLS = ca.MemberTLS(c.Addrs[i])
 				o.TLS.AllowPlain = true
 			}
 		}
-		c.rotFound(t, damaged)
+		c.corruptAndDetect(t, damaged)
 		c.Stop(trusted)
 		if e := c.restart(damaged); e != nil {
 			t.Fatalf("repaired from %s, which has no certificate", e.Source)
@@ -457,11 +457,11 @@ func TestRepairPrefersTheMostRecentSource(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const damaged, lagging, recent = 0, 1, 2
-		c := newRotting(t, 3, clustertest.MarkersOnDemand)
+		c := newCorruptibleCluster(t, 3, clustertest.MarkersOnDemand)
 		c.Stop(lagging)
 		value := c.Put(damaged, "late")
 		clustertest.WantValue(t, c.Node(recent).DB(), "late", value)
-		c.rotFound(t, damaged)
+		c.corruptAndDetect(t, damaged)
 		c.Kill(damaged)
 		c.Net.Partition([]string{c.Addrs[lagging]}, []string{c.Addrs[recent]})
 		warnings := c.Start(lagging).Subscribe(100, skiff.KindWarning)

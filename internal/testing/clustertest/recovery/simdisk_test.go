@@ -129,20 +129,20 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 }
 
 // diskFault is an injectable disk failure, and the error that it causes.
-type trouble struct {
+type diskFault struct {
 	begin, end func(*simdisk.Disk)
 	err        error
 }
 
-func failing(ops simdisk.Op) trouble {
-	return trouble{
+func failing(ops simdisk.Op) diskFault {
+	return diskFault{
 		begin: func(d *simdisk.Disk) { d.Fail(ops, syscall.EIO) },
 		end:   func(d *simdisk.Disk) { d.Fail(ops, nil) },
 		err:   syscall.EIO,
 	}
 }
 
-var troubles = map[string]trouble{
+var diskFaults = map[string]diskFault{
 	"full":         {begin: (*simdisk.Disk).Fill, end: (*simdisk.Disk).Free, err: syscall.ENOSPC},
 	"syncs fail":   failing(simdisk.Sync),
 	"writes fail":  failing(simdisk.Write),
@@ -153,7 +153,7 @@ var troubles = map[string]trouble{
 // continue. The node can be restarted once its disk works again.
 func TestDiskWithFailingWrites(t *testing.T) {
 	t.Parallel()
-	for name, trouble := range troubles {
+	for name, fault := range diskFaults {
 		for _, role := range []string{"leader", "follower"} {
 			t.Run(name+", "+role, func(t *testing.T) {
 				t.Parallel()
@@ -168,7 +168,7 @@ func TestDiskWithFailingWrites(t *testing.T) {
 					n := c.Node(sick)
 					events := n.Subscribe(100, skiff.KindWarning)
 
-					trouble.begin(c.Disks[sick])
+					fault.begin(c.Disks[sick])
 					c.Put(other, "meanwhile")
 					select {
 					case <-n.Done():
@@ -180,8 +180,8 @@ func TestDiskWithFailingWrites(t *testing.T) {
 						warning = clustertest.NextOf[skiff.Warning](t, events).Err
 					}
 					for what, err := range map[string]error{"Err": n.Err(), "the warning": warning, "a put": n.DB().Put([]byte("k"), nil, nil)} {
-						if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, trouble.err) {
-							t.Errorf("%s: %v, want ErrFailed and %v", what, err, trouble.err)
+						if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, fault.err) {
+							t.Errorf("%s: %v, want ErrFailed and %v", what, err, fault.err)
 						}
 					}
 					if s := n.State(); s != skiff.StateFailed {
@@ -194,10 +194,10 @@ func TestDiskWithFailingWrites(t *testing.T) {
 					again := c.NewNode(sick)
 					if err := again.Start(c.OnDisk(sick, clustertest.Context(t))); err == nil {
 						_ = again.Stop(clustertest.Context(t))
-					} else if !errors.Is(err, trouble.err) {
-						t.Errorf("a start on this disk: %v, want %v", err, trouble.err)
+					} else if !errors.Is(err, fault.err) {
+						t.Errorf("a start on this disk: %v, want %v", err, fault.err)
 					}
-					trouble.end(c.Disks[sick])
+					fault.end(c.Disks[sick])
 					c.Start(sick)
 					c.WantEverywhere("before", before)
 					c.WantEverywhere("during", during)

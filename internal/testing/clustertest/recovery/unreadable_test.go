@@ -21,8 +21,8 @@ import (
 
 // onBadSectors returns a cluster on simulated disks, in which the key "k" is in an SSTable and is
 // never cached.
-func onBadSectors(t *testing.T) (c rotting, value string) {
-	c = rotting{clustertest.OnDisks(t, 3, 1)}
+func onBadSectors(t *testing.T) (c corruptibleCluster, value string) {
+	c = corruptibleCluster{clustertest.OnDisks(t, 3, 1)}
 	c.Options.SnapshotInterval, c.Options.TrailingLogs = time.Hour, 1000
 	c.Options.StateOptions = &opt.Options{BlockCacher: opt.NoCacher}
 	c.StartAll()
@@ -37,14 +37,14 @@ func onBadSectors(t *testing.T) (c rotting, value string) {
 // An unreadable sector is repaired like a checksum error, regardless of which operation detects it.
 func TestBadSectorIsRepaired(t *testing.T) {
 	t.Parallel()
-	for name, find := range map[string]func(*testing.T, rotting, int){
-		"a read": func(t *testing.T, c rotting, i int) {
+	for name, find := range map[string]func(*testing.T, corruptibleCluster, int){
+		"a read": func(t *testing.T, c corruptibleCluster, i int) {
 			_, err := c.Node(i).DB().Get([]byte("k"), nil)
 			if !errors.Is(err, skiff.ErrCorrupt) || !errors.Is(err, skiff.ErrReadFailed) || !errors.Is(err, syscall.EIO) {
 				t.Errorf("%v, want ErrCorrupt, ErrReadFailed and EIO", err)
 			}
 		},
-		"a conditional write": func(t *testing.T, c rotting, i int) {
+		"a conditional write": func(t *testing.T, c corruptibleCluster, i int) {
 			if _, err := c.Node(c.Leader()).DB().WriteIf(t.Context(), nil, skiff.IfValue([]byte("k"), nil)); !errors.Is(err, skiff.ErrConflict) {
 				t.Error(err)
 			}
@@ -52,7 +52,7 @@ func TestBadSectorIsRepaired(t *testing.T) {
 				t.Errorf("the node has stopped with %v", err)
 			}
 		},
-		"a compaction": func(t *testing.T, c rotting, i int) {
+		"a compaction": func(t *testing.T, c corruptibleCluster, i int) {
 			c.Put(i, "a")
 			c.Put(i, "z")
 			_ = c.Node(i).DB().CompactRange(util.Range{})
@@ -116,8 +116,8 @@ func TestTransientReadErrorsOnAllNodes(t *testing.T) {
 func TestChecksumErrorDoesNotClear(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 1, nil)
-		c.rotFound(t, 0)()
+		c := newCorruptibleCluster(t, 1, nil)
+		c.corruptAndDetect(t, 0)()
 		if time.Sleep(time.Minute); c.Node(0).Stats().Damage == "" {
 			t.Error("the mark has cleared")
 		}
@@ -129,7 +129,7 @@ func TestChecksumErrorDoesNotClear(t *testing.T) {
 func TestDeletedTableIsRepaired(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, func(o *skiff.Options) { o.StateOptions.OpenFilesCacheCapacity = 1 })
+		c := newCorruptibleCluster(t, 3, func(o *skiff.Options) { o.StateOptions.OpenFilesCacheCapacity = 1 })
 		events := c.Node(0).Subscribe(10, skiff.KindDamaged, skiff.KindRepairable)
 		synctest.Wait()
 		tables, _ := filepath.Glob(filepath.Join(c.DirOf(0), "state", "*", "*.ldb"))

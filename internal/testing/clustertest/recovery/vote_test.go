@@ -16,11 +16,11 @@ import (
 func TestNoVoteSoonAfterRestart(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		again := written(t, skiff.LogStoreWAL)
+		again := newStoppedNode(t, skiff.LogStoreWAL)
 		fresh := again
 		fresh.Dir = filepath.Join(t.TempDir(), "node")
 		for _, o := range []skiff.Options{again, fresh} {
-			n := clustertest.StartNode(t, t.Context(), clustertest.AloneAddr, o)
+			n := clustertest.StartNode(t, t.Context(), clustertest.SingleNodeAddr, o)
 			for !n.Member.Admitted() {
 				time.Sleep(time.Millisecond) // until it has bootstrapped its cluster
 			}

@@ -106,7 +106,7 @@ func TestSnapshotTransfer(t *testing.T) {
 	for _, mode := range clustertest.StoreModes {
 		t.Run(mode.Name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := clustertest.NewMarkedCluster(t, mode.Change)
+				c := clustertest.NewWithManualSnapshots(t, mode.Change)
 				for i := range 20 {
 					c.Put(0, fmt.Sprintf("old-%02d", i))
 				}
@@ -179,7 +179,7 @@ func TestSnapshotTransferAfterRestart(t *testing.T) {
 	for _, mode := range clustertest.StoreModes[:2] {
 		t.Run(mode.Name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := clustertest.NewMarkedCluster(t, mode.Change)
+				c := clustertest.NewWithManualSnapshots(t, mode.Change)
 				away := c.Follower()
 				var last uint64
 				for round := range 2 {
@@ -213,7 +213,7 @@ func TestLeaderLostDuringSnapshotTransfer(t *testing.T) {
 	for _, mode := range clustertest.StoreModes {
 		t.Run(mode.Name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := clustertest.NewMarkedCluster(t, func(o *skiff.Options) {
+				c := clustertest.NewWithManualSnapshots(t, func(o *skiff.Options) {
 					o.TransferChunkSize = 64 << 10
 					mode.Change(o)
 				})
@@ -275,7 +275,7 @@ func TestSnapshotTransferOverConflictingLog(t *testing.T) {
 	for _, mode := range clustertest.StoreModes {
 		t.Run(mode.Name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := clustertest.NewMarkedCluster(t, mode.Change)
+				c := clustertest.NewWithManualSnapshots(t, mode.Change)
 				for i := range c.Nodes {
 					c.Put(i, "k") // opens the session of each node
 				}
@@ -354,7 +354,7 @@ func TestFollowerLostDuringSnapshotTransfer(t *testing.T) {
 	for _, mode := range clustertest.StoreModes[:2] {
 		t.Run(mode.Name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := clustertest.NewMarkedCluster(t, func(o *skiff.Options) {
+				c := clustertest.NewWithManualSnapshots(t, func(o *skiff.Options) {
 					o.TransferChunkSize = 64 << 10
 					mode.Change(o)
 				})

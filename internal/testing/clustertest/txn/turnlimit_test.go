@@ -17,7 +17,7 @@ import (
 func TestTurnsPerClientAreLimited(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		greedy := rpc.NewConn(clustertest.DialRaw(t, c.Ctx, c.Net, c.Addrs[1]), rpc.MaxRequests, errs.ContextError)
 		defer greedy.Close()
 		other := rpc.NewConn(clustertest.DialRaw(t, c.Ctx, c.Net, c.Addrs[1]), rpc.MaxRequests, errs.ContextError)

@@ -92,7 +92,7 @@ func TestManyReadReplicas(t *testing.T) {
 		}
 		leader := c.Leader()
 		for range members - voters {
-			c.Add(func(o *skiff.Options) { o.Join, o.Nonvoter = c.Among(leader), true })
+			c.Add(func(o *skiff.Options) { o.Join, o.Nonvoter = c.AddrsOf(leader), true })
 		}
 		c.WaitReady()
 		c.Net.SetLinks(memnet.Link{Delay: time.Microsecond}) // so that no entry is committed before it is sent

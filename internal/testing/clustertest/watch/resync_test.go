@@ -23,20 +23,20 @@ import (
 
 // These tests cover watches that resync after a gap in the history.
 
-// forget makes nodes retain little history.
-func forget(o *skiff.Options) {
+// shortHistory makes nodes retain little history.
+func shortHistory(o *skiff.Options) {
 	o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs, o.ViewTimeout = 20, 100*time.Millisecond, 10, 30*time.Second
 }
 
-// resynced is the local copy that a program builds from a watch, as in the example of WithResync.
-type resynced struct {
+// localCopy is the local copy that a program builds from a watch, as in the example of WithResync.
+type localCopy struct {
 	values  map[string]string
 	cursor  skiff.Cursor
 	version uint64 // version of the last commit
 	changed uint64 // version of the last commit with changes, excluding initial snapshots
 }
 
-func (r *resynced) apply(t *testing.T, c skiff.Commit) {
+func (r *localCopy) apply(t *testing.T, c skiff.Commit) {
 	if c.Version < r.version || c.Covers == nil && len(c.Changes) > 0 && c.Version <= r.changed {
 		t.Errorf("version %d comes after %d, and after changes at %d", c.Version, r.version, r.changed)
 	}
@@ -139,7 +139,7 @@ func TestResyncThroughMishaps(t *testing.T) {
 func testResync(t *testing.T, seed uint64) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
-	c := clustertest.New(t, 3, forget)
+	c := clustertest.New(t, 3, shortHistory)
 	h := &history{Rand: rand.New(rand.NewPCG(seed, 0)), db: clustertest.DialFrom(t, c, c.Addrs...)}
 	clustertest.NoErr(t, h.write(ctx, func(b *leveldb.Batch) {
 		for i := range 1100 { // more than one chunk
@@ -158,8 +158,8 @@ func testResync(t *testing.T, seed uint64) {
 	for c := byte('a'); c <= 'z'; c += 2 {
 		ranges = append(ranges, util.BytesPrefix([]byte{c}))
 	}
-	program := &resynced{values: map[string]string{"a/gone": "", "y/gone": ""}}
-	mishaps := &mishaps{rand.New(rand.NewPCG(seed, 1)), c, -1}
+	program := &localCopy{values: map[string]string{"a/gone": "", "y/gone": ""}}
+	mishaps := &disturbances{rand.New(rand.NewPCG(seed, 1)), c, -1}
 	client, last := clustertest.DialFrom(t, c, c.Addrs...), uint64(math.MaxUint64)
 	for commits, done := 0, false; !done; {
 		db := client
@@ -196,8 +196,8 @@ func testResync(t *testing.T, seed uint64) {
 	}
 }
 
-// mishaps injects random disturbances between two commits of a watch.
-type mishaps struct {
+// disturbances injects random disturbances between two commits of a watch.
+type disturbances struct {
 	*rand.Rand
 	c    *clustertest.Cluster
 	down int // the killed node, or -1
@@ -205,7 +205,7 @@ type mishaps struct {
 
 // next injects a random disturbance, or none. It reports whether the program should restart its
 // watch.
-func (m *mishaps) next() (stop bool) {
+func (m *disturbances) next() (stop bool) {
 	switch m.IntN(20) {
 	case 0, 1:
 		time.Sleep(time.Duration(m.IntN(20)) * time.Second) // can exceed the time that an initial snapshot keeps one view
@@ -245,7 +245,7 @@ func difference(got, want map[string]string) string {
 func TestResyncCoversRanges(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.New(t, 1, forget)
+		c := clustertest.New(t, 1, shortHistory)
 		db := c.Node(0).DB()
 		batch := new(leveldb.Batch)
 		for i := range 1500 {

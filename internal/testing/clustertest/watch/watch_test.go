@@ -308,8 +308,8 @@ func TestWatchWithState(t *testing.T) {
 	})
 }
 
-// newForgetfulCluster returns a cluster with little history, which closes idle views soon, and a client.
-func newForgetfulCluster(t *testing.T) (*clustertest.Cluster, *skiff.DB) {
+// newShortHistoryCluster returns a cluster with little history, which closes idle views soon, and a client.
+func newShortHistoryCluster(t *testing.T) (*clustertest.Cluster, *skiff.DB) {
 	c := clustertest.New(t, 1, func(o *skiff.Options) {
 		o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs, o.ViewTimeout = 20, 100*time.Millisecond, 10, 30*time.Second
 	})
@@ -326,7 +326,7 @@ func newForgetfulCluster(t *testing.T) (*clustertest.Cluster, *skiff.DB) {
 func TestSlowLoopOverCopy(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, client := newForgetfulCluster(t)
+		c, client := newShortHistoryCluster(t)
 		for name, db := range map[string]*skiff.DB{"node": c.Node(0).DB(), "client": client} {
 			copied, written, version := 0, 0, uint64(0)
 			var changes []string
@@ -386,7 +386,7 @@ func TestTooSlowLoopOverCopy(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				_, client := newForgetfulCluster(t)
+				_, client := newShortHistoryCluster(t)
 				var end error
 				copies := 0
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
