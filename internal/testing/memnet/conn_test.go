@@ -98,7 +98,7 @@ func TestClose(t *testing.T) {
 }
 
 // Pending reads and writes return when either end closes or the connection fails.
-func TestCloseEndsWaitingCalls(t *testing.T) {
+func TestCloseUnblocksPendingCalls(t *testing.T) {
 	for _, test := range []struct {
 		name        string
 		end         func(n *memnet.Network, a, b net.Conn)

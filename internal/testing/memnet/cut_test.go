@@ -63,7 +63,7 @@ func TestCutInOneDirection(t *testing.T) {
 }
 
 // A cut link hides that the other end has closed the connection or crashed.
-func TestCutHidesTheEnd(t *testing.T) {
+func TestCutHidesPeerClose(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		end  func(n *memnet.Network, a net.Conn)
@@ -134,7 +134,7 @@ func TestOnWriteCuts(t *testing.T) {
 }
 
 // Exceeded returns the number of connections that Limit has reset.
-func TestExceeded(t *testing.T) {
+func TestLimitResetsConnections(t *testing.T) {
 	n := memnet.New()
 	n.Limit("a", "b", 3)
 	for range 2 {

@@ -8,7 +8,7 @@ import (
 )
 
 // A network drops a connection when neither end can be used any more.
-func TestConnectionsAreForgotten(t *testing.T) {
+func TestConnectionsAreReleased(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		do   func(n *Network, a, b *conn)

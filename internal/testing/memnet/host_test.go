@@ -68,7 +68,7 @@ func TestDialToNowhere(t *testing.T) {
 }
 
 // Dial reacts to changes while it waits, and during the round trip.
-func TestDialUnderWay(t *testing.T) {
+func TestDialInProgress(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		before func(n *memnet.Network)

@@ -77,7 +77,7 @@ func TestTimesOfArrival(t *testing.T) {
 }
 
 // The distribution of transit times, for many messages one after the other.
-func TestChance(t *testing.T) {
+func TestTransitTimeDistribution(t *testing.T) {
 	const messages = 4000
 	resent := func(times int) time.Duration { return 200 * ms * (1<<times - 1) }
 	for _, test := range []struct {
@@ -251,7 +251,7 @@ func TestHealMakesLinksPerfect(t *testing.T) {
 }
 
 // SetLinks applies to all links that were not set by SetLink.
-func TestSetLinksIsForTheRest(t *testing.T) {
+func TestSetLinksIsTheDefault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
 		a, b := connect(t, n)
@@ -338,7 +338,7 @@ func TestSeed(t *testing.T) {
 
 // All written bytes arrive once and in order, whatever the quality of the link, and however it
 // changes.
-func TestStreamsAreWhole(t *testing.T) {
+func TestStreamsArriveIntact(t *testing.T) {
 	testmode.OnlyFull(t)
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {

@@ -136,7 +136,7 @@ func (p *fakeSystem) Remove(i int) {
 }
 
 // Each fault has an effect, and is healed completely.
-func TestEachFaultEnds(t *testing.T) {
+func TestEachFaultHeals(t *testing.T) {
 	for _, f := range All() {
 		for _, size := range []int{1, 3, 5} {
 			t.Run(fmt.Sprintf("%s/%d", f.Name, size), func(t *testing.T) {
@@ -162,7 +162,7 @@ func TestEachFaultEnds(t *testing.T) {
 }
 
 // Combined faults are healed completely, in an order that allows members to be removed.
-func TestStepsEnd(t *testing.T) {
+func TestStepsHeal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPatient(t, 5)
 		n := Nemesis{System: p, Unit: time.Second, Log: func(string, ...any) {}, Wrong: t.Errorf}
@@ -271,7 +271,7 @@ func TestRing(t *testing.T) {
 }
 
 // When ctx is canceled, Run heals all faults of the current step.
-func TestRunEnds(t *testing.T) {
+func TestRunIsCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPatient(t, 3)
 		n := Nemesis{System: p, Unit: time.Hour, Log: t.Logf, Wrong: t.Errorf}

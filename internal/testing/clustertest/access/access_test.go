@@ -20,7 +20,7 @@ import (
 
 // Every way to access a key requires permission for it, both for clients and for in-process
 // handles.
-func TestRights(t *testing.T) {
+func TestPermissions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.Guarded(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/", "b/"), Write: clustertest.Prefixes("a/")}})
@@ -224,7 +224,7 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 
 // All client roles can be set up before access control is enabled, so that no client is refused
 // during the rollout.
-func TestPrepareRights(t *testing.T) {
+func TestPrepareRoles(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
@@ -259,7 +259,7 @@ func TestPrepareRights(t *testing.T) {
 
 // With access control enabled, a node without a certificate cannot become a member, even if
 // plaintext clients are accepted.
-func TestMembersNeedTLSWithRights(t *testing.T) {
+func TestMembersNeedTLSWithAccessControl(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := clustertest.Guarded(t, 3, nil)
@@ -334,7 +334,7 @@ func must(db *skiff.DB, err error) *skiff.DB {
 // A grant or revocation applies to every request that starts after it has returned, on all nodes
 // and across elections. A client never sees a value that was written while it lacked read
 // permission.
-func TestRightsHoldFromTheirPlaceInTheLog(t *testing.T) {
+func TestPermissionChangesAreLinearizable(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.Guarded(t, 3, nil)

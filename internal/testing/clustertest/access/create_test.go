@@ -88,7 +88,7 @@ func TestRightToCreate(t *testing.T) {
 
 // An outbox needs more than the Create permission, because it overwrites a key to record its
 // delivery position.
-func TestOutboxNeedsMoreThanTheRightToCreate(t *testing.T) {
+func TestOutboxNeedsMoreThanCreatePermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.Guarded(t, 1, map[string]skiff.Rights{"till": {Create: clustertest.Prefixes("event/")}})

@@ -26,7 +26,7 @@ import (
 
 // A client without a role is denied every request, except the methods in free. A new method fails
 // this test until it is listed here with a valid request.
-func TestEveryRequestNeedsRights(t *testing.T) {
+func TestEveryRequestNeedsPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx := t.Context()

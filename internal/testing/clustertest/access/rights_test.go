@@ -19,7 +19,7 @@ import (
 
 // A caller whose roles do not fit into a log entry's stamp gets no permissions. It must not be
 // treated as a member.
-func TestLongRoleHasNoRights(t *testing.T) {
+func TestLongRoleHasNoPermissions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := clustertest.Guarded(t, 1, map[string]skiff.Rights{"a": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}})
@@ -38,7 +38,7 @@ func TestLongRoleHasNoRights(t *testing.T) {
 	})
 }
 
-func TestEmptyRoleHasNoRights(t *testing.T) {
+func TestEmptyRoleHasNoPermissions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.Guarded(t, 1, nil)
@@ -151,7 +151,7 @@ func TestResolveWithoutRole(t *testing.T) {
 	})
 }
 
-func TestWriteOfRoleWithoutQuorumHasAKind(t *testing.T) {
+func TestRoleWriteWithoutQuorumIsNotApplied(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := clustertest.Guarded(t, 3, nil)
@@ -188,7 +188,7 @@ func TestConnectionsOfRoles(t *testing.T) {
 }
 
 // A client cannot delay transactions on a key that it may not read.
-func TestTurnNeedsRightToKey(t *testing.T) {
+func TestKeyQueueNeedsPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.Guarded(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/")}})

@@ -325,7 +325,7 @@ func TestMembersNeedTheirOwnCertificate(t *testing.T) {
 
 // An unknown access token is refused, whether or not access control is enabled. A token is never
 // sent in plaintext.
-func TestMadeUpToken(t *testing.T) {
+func TestUnknownToken(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
@@ -355,7 +355,7 @@ func TestMadeUpToken(t *testing.T) {
 
 // While access control is disabled, a connection authenticated by a token may do everything.
 // Revoking the token must therefore cut off such connections, on every node.
-func TestRevokedTokenWithoutRights(t *testing.T) {
+func TestRevokedTokenWithoutAccessControl(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
@@ -419,7 +419,7 @@ func TestRevokedTokenAfterRestart(t *testing.T) {
 	})
 }
 
-func TestWarningBeforeCertificateEnds(t *testing.T) {
+func TestWarningBeforeCertificateExpires(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -444,7 +444,7 @@ func TestWarningBeforeCertificateEnds(t *testing.T) {
 
 // The cluster keeps working when its TLS port receives garbage, before or after the handshake. A
 // connection with an incomplete handshake is eventually closed.
-func TestStrangersOnTheTLSPort(t *testing.T) {
+func TestGarbageOnTLSPort(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)

@@ -443,9 +443,9 @@ func TestLimitOfOpenViews(t *testing.T) {
 	})
 }
 
-// TestCloseOfAClient closes a client with open iterators and snapshots. Pending calls return
+// TestClientClose closes a client with open iterators and snapshots. Pending calls return
 // ErrClosed, and no goroutine leaks.
-func TestCloseOfAClient(t *testing.T) {
+func TestClientClose(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		synctest.Wait() // let the node's short-lived goroutines exit
@@ -486,8 +486,8 @@ func TestCloseOfAClient(t *testing.T) {
 	})
 }
 
-// TestDialGivesUp cancels Dial through its context. No goroutine leaks.
-func TestDialGivesUp(t *testing.T) {
+// TestDialIsCanceled cancels Dial through its context. No goroutine leaks.
+func TestDialIsCanceled(t *testing.T) {
 	before := goleak.IgnoreCurrent()
 	t.Cleanup(func() { goleak.VerifyNone(t, before) })
 	network := memnet.New()

@@ -50,9 +50,9 @@ func wantWithin(t *testing.T, limits []time.Duration, call func() error) {
 	}
 }
 
-// TestClientLeavesIsolatedNode partitions a client's node from the other nodes. For every kind of
+// TestClientFailsOverFromPartitionedNode partitions a client's node from the other nodes. For every kind of
 // request, the client fails over within about the time of an election, and stays on the new node.
-func TestClientLeavesIsolatedNode(t *testing.T) {
+func TestClientFailsOverFromPartitionedNode(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, call := range map[string]func(context.Context, *skiff.DB) error{
@@ -95,9 +95,9 @@ func TestClientLeavesIsolatedNode(t *testing.T) {
 	}
 }
 
-// TestClientLeavesFrozenNode makes requests that time out before the client can detect that its
+// TestClientFailsOverFromFrozenNode makes requests that time out before the client can detect that its
 // node is frozen. The client still fails over.
-func TestClientLeavesFrozenNode(t *testing.T) {
+func TestClientFailsOverFromFrozenNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)

@@ -18,9 +18,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// TestDialDoesNotWaitForSilentNodes lists unresponsive nodes first, with a timeout longer than the
+// TestDialSkipsUnresponsiveNodes lists unresponsive nodes first, with a timeout longer than the
 // test. Dial uses the node that responds.
-func TestDialDoesNotWaitForSilentNodes(t *testing.T) { // not in parallel: it counts goroutines
+func TestDialSkipsUnresponsiveNodes(t *testing.T) { // not in parallel: it counts goroutines
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		const frozen, cutOff = "/ip4/10.0.1.1/tcp/9490", "/ip4/10.0.1.2/tcp/9490"
@@ -117,7 +117,7 @@ func TestDialWaitsForSilentNode(t *testing.T) {
 
 // Dial waits for nodes that may still start, until its context or RequestTimeout expires. It does
 // not wait if a node refuses the client. The error names all addresses.
-func TestDialWaitsForNobodyForever(t *testing.T) {
+func TestDialWaitIsBounded(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		context, request time.Duration

@@ -76,7 +76,7 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 }
 
 // A node closes a connection that sends nothing or an incomplete request, and releases its memory.
-func TestSilentClientsAreDisconnected(t *testing.T) {
+func TestStalledClientsAreDisconnected(t *testing.T) {
 	t.Parallel()
 	frame := func(typ byte, rest ...byte) []byte { // a frame with request ID 1
 		return slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(9+len(rest))), []byte{typ, 0, 0, 0, 0, 0, 0, 0, 1}, rest)

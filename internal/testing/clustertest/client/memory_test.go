@@ -231,7 +231,7 @@ func TestClientOnSlowLink(t *testing.T) {
 }
 
 // A node bounds both the number of members and the wait time in a commit level request.
-func TestNamedMembersAreBounded(t *testing.T) {
+func TestCommitLevelRequestIsBounded(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		n, _ := clustertest.Alone(t, t.Context(), nil)
 		_, err := n.Replica.Reached(t.Context(), reach.Request{Goal: reach.Goal{Members: make([]string, reach.MaxMembers+1)}, Version: 1 << 60, Wait: time.Hour})

@@ -13,7 +13,7 @@ import (
 
 // Operations that read many keys resume on another node after ErrViewLost. They must not do so if
 // the error comes from the client's limit of open snapshots, or they would retry forever.
-func TestNoRoomForSnapshot(t *testing.T) {
+func TestViewLimitIsNotRetried(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)

@@ -38,9 +38,9 @@ func sessionIDs(a *clustertest.Inspected) (ids []uint64) {
 
 func sessions(a *clustertest.Inspected) int { return len(sessionIDs(a)) }
 
-// TestCloseEndsTheSession checks that Close removes the client's session, unless the outcome of a
+// TestCloseRemovesSession checks that Close removes the client's session, unless the outcome of a
 // write is still unknown.
-func TestCloseEndsTheSession(t *testing.T) {
+func TestCloseRemovesSession(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.StartForRawConns(t)

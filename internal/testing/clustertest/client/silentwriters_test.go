@@ -19,7 +19,7 @@ import (
 // Programs that write once and exit without Close leak their sessions, until MaxSessions is
 // reached. A minute later, idle sessions expire and new writers are accepted. An idle writer whose
 // session has expired can still write, but can no longer resolve its old tokens.
-func TestWritersThatAreGoneMakeRoom(t *testing.T) {
+func TestAbandonedSessionsExpire(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {

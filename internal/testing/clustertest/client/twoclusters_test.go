@@ -18,7 +18,7 @@ import (
 // An operator tries to grow a single-node cluster by giving three nodes each other as Peers. The
 // two new nodes are a majority, start first, and bootstrap a cluster. The node with the data must
 // refuse to start as a second cluster.
-func TestNodeWithDataRejoins(t *testing.T) {
+func TestNodeWithDataRefusesSecondCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, nil)
@@ -266,7 +266,7 @@ func TestRecoveredNodesStartTogether(t *testing.T) {
 
 // Three recovered nodes start in sequence. The first node becomes the cluster, and the other two
 // accept no writes.
-func TestRecoveredNodesStartInTurn(t *testing.T) {
+func TestRecoveredNodesStartInSequence(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, value := recoveredCluster(t)

@@ -67,9 +67,9 @@ func TestIdleViewsTimeOut(t *testing.T) {
 	})
 }
 
-// TestMovesOfAClient compares a client's iterators with its node's iterators, for random moves and
+// TestClientIteratorMoves compares a client's iterators with its node's iterators, for random moves and
 // ranges. Some ranges fit in one reply, and others need several.
-func TestMovesOfAClient(t *testing.T) {
+func TestClientIteratorMoves(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clustertest.New(t, 1, clustertest.InMemory)
@@ -108,9 +108,9 @@ func TestMovesOfAClient(t *testing.T) {
 	}
 }
 
-// TestSeeksOfAClient checks that a seek fetches little more than it needs, even after a long scan.
+// TestClientIteratorSeeks checks that a seek fetches little more than it needs, even after a long scan.
 // A seek within the buffered pairs sends no request, but keeps the view open.
-func TestSeeksOfAClient(t *testing.T) {
+func TestClientIteratorSeeks(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const timeout, keys = time.Minute, 4000
@@ -173,10 +173,10 @@ func TestSeeksOfAClient(t *testing.T) {
 	})
 }
 
-// TestPrefetchOfAClient checks that a long scan prefetches the next pairs while the caller works,
+// TestClientIteratorPrefetch checks that a long scan prefetches the next pairs while the caller works,
 // and that a short scan does not. Prefetched pairs are discarded after the iterator is
 // repositioned, or its context is canceled.
-func TestPrefetchOfAClient(t *testing.T) {
+func TestClientIteratorPrefetch(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const keys, valueSize = 400, 16 << 10 // 64 values fill the largest chunk

@@ -36,7 +36,7 @@ func putLarge(t *testing.T, db *skiff.DB) {
 
 // A leader with a small MTU gives up leadership. Its heartbeats get through while its entries do
 // not, so no follower would start an election.
-func TestLeaderWithSmallMTUGivesWay(t *testing.T) {
+func TestLeaderWithSmallMTUStepsDown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
@@ -62,7 +62,7 @@ func TestLeaderWithSmallMTUGivesWay(t *testing.T) {
 
 // The heartbeats for linearizable reads are acknowledged like chunks of entries, but must not count
 // as replication progress.
-func TestLeaderWithSmallMTUGivesWayDespiteReads(t *testing.T) {
+func TestLeaderWithSmallMTUStepsDownDespiteReads(t *testing.T) {
 	t.Parallel()
 	for _, pause := range []time.Duration{50 * time.Millisecond, time.Millisecond} { // with and without probe connections
 		synctest.Test(t, func(t *testing.T) {
@@ -107,7 +107,7 @@ func TestLeaderWithSmallMTUStaysIfOthersHaveNoQuorum(t *testing.T) {
 
 // If all nodes have a small MTU, elections do not help. They stay rare, and the cluster keeps a
 // leader.
-func TestLeadersGiveWayOnceAMinute(t *testing.T) {
+func TestLeadersStepDownOnceAMinute(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -174,7 +174,7 @@ func TestFollowerWithHungDiskIsNotReady(t *testing.T) {
 	})
 }
 
-func TestNodeBehindClosedPortSaysSo(t *testing.T) {
+func TestNodeBehindFirewallReportsIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

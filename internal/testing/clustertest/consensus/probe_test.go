@@ -39,7 +39,7 @@ func readOften(c *clustertest.Inspected) {
 
 // A read probes one follower. If that follower is unresponsive, the leader contacts the other
 // follower after a short delay.
-func TestManyReadsWithSilentFollower(t *testing.T) {
+func TestManyReadsWithUnresponsiveFollower(t *testing.T) {
 	for silent := 1; silent <= 2; silent++ {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := clustertest.StartWithFixedLeader(t, nil)

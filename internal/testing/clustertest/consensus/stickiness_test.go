@@ -61,7 +61,7 @@ func TestFirstCandidateIsElected(t *testing.T) {
 
 // A partitioned node that returns does not depose the leader, even though its election timeout has
 // expired. The other nodes refuse to vote for it.
-func TestLeaderDoesNotVoteAgainstItself(t *testing.T) {
+func TestReturningNodeDoesNotDeposeLeader(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithFixedLeader(t, nil)
 		c.EndHeartbeats()

@@ -128,7 +128,7 @@ func (m manyErrors) Error() string { return fmt.Sprint([]error(m)) }
 
 // A leadership transfer returns when its context is canceled. The context's cause may be any error,
 // even of a type that is not comparable.
-func TestLeadershipTransferEndsWithContext(t *testing.T) {
+func TestLeadershipTransferIsCanceled(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Calm(t, 3, nil)

@@ -83,7 +83,7 @@ func TestWritesInBackground(t *testing.T) {
 
 // A follower sends large background batches, which queue at the leader. The follower's normal
 // writes, of any size, do not queue behind them.
-func TestWritesPassThoseInBackground(t *testing.T) {
+func TestNormalWritesOvertakeBackgroundWrites(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -120,7 +120,7 @@ func TestWritesPassThoseInBackground(t *testing.T) {
 
 // Clients send background writes to a node with a small ClientMemory. The queued background writes
 // leave enough memory for normal writes.
-func TestLittleMemoryForBackground(t *testing.T) {
+func TestBackgroundWritesWithSmallClientMemory(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -168,7 +168,7 @@ func TestLittleMemoryForBackground(t *testing.T) {
 
 // A queued background write returns when its context expires, and continues at the new leader after
 // a leadership transfer.
-func TestWaitingInBackground(t *testing.T) {
+func TestQueuedBackgroundWrite(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := slowCluster(t)
@@ -203,7 +203,7 @@ func TestWaitingInBackground(t *testing.T) {
 }
 
 // Large writes of every kind alternate with small writes, even with those from the same process.
-func TestLargeWritesLeaveRoom(t *testing.T) {
+func TestLargeWritesDoNotStarveSmallWrites(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	const many = 2000 // with long keys, so that each batch is a command of its own

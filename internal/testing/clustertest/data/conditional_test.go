@@ -115,8 +115,8 @@ func TestCompareAndSwap(t *testing.T) {
 	})
 }
 
-// TestConditionsKeepTheirKeys changes the caller's slices after the call.
-func TestConditionsKeepTheirKeys(t *testing.T) {
+// TestConditionsCopyTheirKeys changes the caller's slices after the call.
+func TestConditionsCopyTheirKeys(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)

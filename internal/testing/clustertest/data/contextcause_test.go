@@ -215,7 +215,7 @@ func TestErrorsMatchTheirContext(t *testing.T) {
 
 // A stopping node cancels its internal contexts. Pending calls must not return context.Canceled,
 // because the caller's context was not canceled.
-func TestStoppedNodeIsNoCanceledContext(t *testing.T) {
+func TestStoppedNodeDoesNotReturnCanceled(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)

@@ -360,9 +360,9 @@ func TestReadOnly(t *testing.T) {
 	})
 }
 
-// TestIteratorsOutliveTheirSnapshot checks that Close closes all handles that share a connection, and no
+// TestCloseClosesDerivedHandles checks that Close closes all handles that share a connection, and no
 // others.
-func TestIteratorsOutliveTheirSnapshot(t *testing.T) {
+func TestCloseClosesDerivedHandles(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)

@@ -15,7 +15,7 @@ import (
 
 // A caller may cancel a context with an earlier error as its cause. Even if that cause is
 // ErrNoLeader, the interrupted write may have been applied.
-func TestWriteEndedByEarlierErrorMayBeApplied(t *testing.T) {
+func TestWriteCanceledByEarlierErrorMayBeApplied(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Calm(t, 3, nil)
 		c.Net.Freeze(c.Addrs[1])

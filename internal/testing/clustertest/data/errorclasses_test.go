@@ -75,7 +75,7 @@ func wantCanceled(t *testing.T, call string, err error) {
 	}
 }
 
-func TestCanceledContextIsNoFaultOfTheCluster(t *testing.T) {
+func TestCanceledContextIsNotAClusterError(t *testing.T) {
 	onBothHandles(t, func(t *testing.T, _ *skifftest.Cluster, db *skiff.DB) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(shutdownError{})

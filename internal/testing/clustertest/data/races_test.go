@@ -56,7 +56,7 @@ var races = []struct {
 	{"own write", readOwnWrite, clustertest.PutKey("own", "new"), false},
 }
 
-func TestConcurrentUse(t *testing.T) {
+func TestTransactionConflicts(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		for _, race := range races {
 			func() {

@@ -99,7 +99,7 @@ func TestWhile(t *testing.T) {
 
 // If a transaction conflicts and its While condition fails too, it returns ErrConditionEnded,
 // because a retry cannot help.
-func TestWhileEndsBeforeConflict(t *testing.T) {
+func TestWhileErrorPrecedesConflict(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		k := []byte("k")
 		tr, err := db.While(skiff.IfAbsent([]byte("closed"))).OpenTransaction()

@@ -111,7 +111,7 @@ func (m *machines) mustDial(addresses ...string) *skiff.DB {
 
 // Groups that share ports are independent clusters, including the unnamed group. Each group has its
 // own data, and keeps working when another group stops or grows.
-func TestGroupsAreClustersOfTheirOwn(t *testing.T) {
+func TestGroupsAreIndependentClusters(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachines(t, 3, nil)
 		groups := []string{"customers", "orders", ""}
@@ -187,7 +187,7 @@ func TestMissingGroup(t *testing.T) {
 
 // If discovery returns addresses of several groups, a node or client must never connect to the
 // wrong group, which is a different database.
-func TestSourceWithSeveralGroups(t *testing.T) {
+func TestDiscoveryWithSeveralGroups(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachines(t, 2, nil)
 		for _, group := range []string{"customers", "orders"} {

@@ -51,7 +51,7 @@ func TestAppendLeasedTakesOneWrite(t *testing.T) {
 
 // With access control, AppendLeased by a caller that is not an admin appends the key in a separate
 // write.
-func TestAppendLeasedWithRights(t *testing.T) {
+func TestAppendLeasedWithAccessControl(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		mine := clustertest.Prefixes("app/")

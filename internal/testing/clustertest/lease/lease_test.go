@@ -18,7 +18,7 @@ import (
 
 // Revoking a lease deletes all keys written through it, by any method. Keys that were overwritten
 // without the lease are kept.
-func TestEndDeletesItsKeys(t *testing.T) {
+func TestRevokeDeletesLeasedKeys(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		ctx := clustertest.Context(t)
 		l, err := db.NewLease(ctx, time.Minute)
@@ -75,7 +75,7 @@ func TestEndDeletesItsKeys(t *testing.T) {
 }
 
 // A lease survives leader changes while its holder keeps it alive.
-func TestLeaseFollowsItsHolder(t *testing.T) {
+func TestLeaseSurvivesLeaderChanges(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.WaitReady()
@@ -186,7 +186,7 @@ func TestKeysUntilMidnight(t *testing.T) {
 
 // To use a lease, a client needs permissions only for its keys. It can use a lease whose ID it
 // knows, but cannot list leases.
-func TestRights(t *testing.T) {
+func TestPermissions(t *testing.T) {
 	c, authority := clustertest.Guarded(t, 1, map[string]skiff.Rights{
 		"root": {Administer: true}, "mail": {Write: clustertest.Prefixes("mail/")},
 	})

@@ -165,7 +165,7 @@ func attack(c *clustertest.Cluster, victim int, kind wire.Kind, payload []byte, 
 }
 
 // Random bytes after a valid preface do no harm.
-func TestInvalidEntryFromPeer(t *testing.T) {
+func TestRandomBytesFromPeer(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		seed := clustertest.Seed(t)

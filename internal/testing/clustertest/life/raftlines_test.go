@@ -17,7 +17,7 @@ import (
 
 // A peer that is down for a long time causes one log line when it disconnects, one every ten
 // minutes, and one when it reconnects. Neither a loss of quorum nor a stop is logged as an error.
-func TestLogLinesOfRemovedPeer(t *testing.T) {
+func TestLogLinesOfDownPeer(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

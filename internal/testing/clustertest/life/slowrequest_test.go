@@ -98,7 +98,7 @@ func TestSlowRequestThatFails(t *testing.T) {
 
 // Stats omit a slow request's error, because it may name a key that the reader of the statistics
 // has no permission for.
-func TestStatsNameNoKeyOfSlowRequest(t *testing.T) {
+func TestStatsOmitSlowRequestError(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.SlowRequest = time.Millisecond })

@@ -179,7 +179,7 @@ func (c cancelAfter) Err() error {
 
 // If Start is canceled between any two of its steps, it closes everything that it has opened, so
 // that the next Start works.
-func TestStartEndsAnywhere(t *testing.T) {
+func TestStartCanceledAtEachStep(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 1, nil)

@@ -64,7 +64,7 @@ func TestWarningOfFailedAccept(t *testing.T) {
 
 // Peers does not add members to an existing cluster. A single-node cluster that is restarted with
 // Peers emits a Warning, even if those peers are not running.
-func TestWarningOfPeersThatAreNoMembers(t *testing.T) {
+func TestWarningOfNonMemberPeers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, nil)

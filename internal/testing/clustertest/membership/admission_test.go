@@ -225,7 +225,7 @@ func TestLostDiskOnStandby(t *testing.T) {
 
 // A member that has lost its disk and restarts without Peers bootstraps a new cluster. The two
 // clusters stay separate.
-func TestLostDiskDoesNotBootstrapSecondCluster(t *testing.T) {
+func TestWipedMemberWithoutPeersStaysSeparate(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)

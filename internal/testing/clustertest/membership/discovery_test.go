@@ -102,7 +102,7 @@ func TestOneConfigurationForAll(t *testing.T) {
 
 // Nodes that find each other only through discovery bootstrap a cluster. Later nodes join it, and
 // so does a node that has lost its disk.
-func TestDiscoveredNodesFoundCluster(t *testing.T) {
+func TestDiscoveredNodesBootstrap(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 5, nil)
@@ -136,7 +136,7 @@ func TestDiscoveredNodesFoundCluster(t *testing.T) {
 // Two of three disks are lost while the node with the data is down. The two wiped nodes warn
 // against adding a spare machine. If one is added anyway, the three bootstrap a new cluster. The
 // error on the node with the data explains how to restore the cluster from its data.
-func TestSpareMachineFoundsAnew(t *testing.T) {
+func TestSpareMachineBootstrapsNewCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 4, nil)
@@ -288,7 +288,7 @@ func TestClientDiscoversAnotherCluster(t *testing.T) {
 
 // Five empty nodes with Expect = 3 start under random partitions, with discovery results that are
 // late, partial or wrong. They never bootstrap two clusters, and lose no acknowledged write.
-func TestExpectInCutNetwork(t *testing.T) {
+func TestExpectUnderPartitions(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	rounds := 1
@@ -389,7 +389,7 @@ func (s *source) Discover(context.Context) ([]string, error) {
 
 // Discovery briefly returns a member of another cluster that has no leader. The node that saw this
 // result keeps waiting to join that cluster, and all nodes report that it must be restarted.
-func TestWrongAddressForAMoment(t *testing.T) {
+func TestDiscoveryBrieflyReturnsWrongAddress(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 5, nil)
@@ -513,7 +513,7 @@ func withAgreed(t *testing.T, lists map[int][]int) *clustertest.Cluster {
 
 // Node 0 has agreed to bootstrap, and restarts at another address with MovedFrom. It must not
 // bootstrap a cluster of the old addresses without itself, in which it would never become a voter.
-func TestAgreedThenMoved(t *testing.T) {
+func TestMoveAfterBootstrapAgreement(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		list := []int{0, 1, 2}
@@ -540,7 +540,7 @@ func TestAgreedThenMoved(t *testing.T) {
 
 // An initial member is lost after the bootstrap agreement, and a new machine replaces it. The only
 // fix is to wipe the data directories, and all nodes report that.
-func TestAdviceAfterAgreement(t *testing.T) {
+func TestAdviceAfterBootstrapAgreement(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := withAgreed(t, map[int][]int{1: {0, 1, 2}, 2: {0, 1, 2}})
@@ -558,7 +558,7 @@ func TestAdviceAfterAgreement(t *testing.T) {
 
 // Two nodes have agreed to different lists of initial members, and one list can still be
 // bootstrapped. The remaining node joins that cluster.
-func TestTwoAgreements(t *testing.T) {
+func TestConflictingBootstrapAgreements(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := withAgreed(t, map[int][]int{0: {0, 1, 2}, 1: {1, 2, 3}})

@@ -368,7 +368,7 @@ func TestClientStaysWithItsCluster(t *testing.T) {
 // An initial member is partitioned after it has written the configuration, but before it learns the
 // cluster ID. During the partition a new node joins and becomes the leader. The initial member must
 // become ready after the partition heals, although that leader is not among its initial members.
-func TestLateFounder(t *testing.T) {
+func TestLateInitialMember(t *testing.T) {
 	t.Parallel()
 	for round := range 3 { // not every round hits the window
 		t.Run(fmt.Sprint(round), func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 // An update of the pending voters that races with another update, such as a late update from an
 // earlier leader, preserves the other update's changes.
-func TestLateListOfNewcomers(t *testing.T) {
+func TestConcurrentUpdateOfPendingVoters(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		n, _ := clustertest.Alone(t, t.Context(), nil)

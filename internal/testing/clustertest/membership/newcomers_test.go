@@ -57,7 +57,7 @@ func waitingContainer(t *testing.T, change func(*skiff.Options)) (c *clustertest
 	return c, i
 }
 
-func TestNewcomerGetsItsVoteWhenAllAnswerAgain(t *testing.T) {
+func TestPendingVoterIsPromotedWhenAllRespond(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, i := waitingContainer(t, nil)
@@ -72,7 +72,7 @@ func TestNewcomerGetsItsVoteWhenAllAnswerAgain(t *testing.T) {
 
 // While one member is down, a healthy member can still be removed: the pending voter is promoted to
 // replace it.
-func TestNewcomerReplacesAMember(t *testing.T) {
+func TestPendingVoterReplacesAMember(t *testing.T) {
 	t.Parallel()
 	for _, leaves := range []string{"the leader", "the follower"} {
 		t.Run(leaves, func(t *testing.T) {
@@ -94,7 +94,7 @@ func TestNewcomerReplacesAMember(t *testing.T) {
 
 // With ReadyVoters = 3, a pending voter counts, so the cluster becomes ready while one member is
 // down.
-func TestNewcomerCountsForReadyVoters(t *testing.T) {
+func TestPendingVoterCountsForReadyVoters(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, i := waitingContainer(t, func(o *skiff.Options) { o.ReadyVoters = 3 })

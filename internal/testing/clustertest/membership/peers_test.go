@@ -15,7 +15,7 @@ import (
 
 // Peers returns the status of the other members even if one member accepts the request and never
 // replies.
-func TestPeersWithSilentMember(t *testing.T) {
+func TestPeersWithUnresponsiveMember(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

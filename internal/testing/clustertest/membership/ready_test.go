@@ -14,7 +14,7 @@ import (
 
 // In a rolling restart, the first node has missed many writes, and the next node stops as soon as
 // the first is ready. A write at that moment must not stall while the first node catches up.
-func TestNextNodeStopsWhenOneIsReady(t *testing.T) {
+func TestRollingRestartWaitsForCatchUp(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, wipe := range map[string]bool{"a node was away": false, "a disk was replaced": true} {

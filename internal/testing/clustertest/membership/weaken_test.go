@@ -217,7 +217,7 @@ func TestWeakenedWhileACandidate(t *testing.T) {
 }
 
 // Weaken(0) on a leader has no effect on its leadership.
-func TestWeaknessEnds(t *testing.T) {
+func TestWeakenWithZeroDuration(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)

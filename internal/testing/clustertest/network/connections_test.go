@@ -21,7 +21,7 @@ import (
 
 // A connection without incoming data is closed: a live peer would have sent pings, or closed it
 // earlier.
-func TestSilentConnectionsAreClosed(t *testing.T) {
+func TestIdleConnectionsAreClosed(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithFixedLeader(t, nil)

@@ -41,7 +41,7 @@ func TestFewMembersKeepTheirVotes(t *testing.T) {
 }
 
 // A standby dies just as it replaces a lost voter. Two of the three voters are still a quorum.
-func TestStandbyDiesInExchange(t *testing.T) {
+func TestStandbyDiesDuringReplacement(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 4)
@@ -194,7 +194,7 @@ func TestVoterWithHungDiskIsReplaced(t *testing.T) {
 
 // A read replica that repeatedly joins and leaves does not prevent the policy from replacing a lost
 // voter.
-func TestPolicyIgnoresReplicasThatComeAndGo(t *testing.T) {
+func TestPolicyIgnoresFlappingReplicas(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -52,7 +52,7 @@ func TestMajorityLostItsDisks(t *testing.T) {
 // Two of three nodes lose their disks, and bootstrap a cluster before the third node has started.
 // The third node has missed writes that they had acknowledged. It must not become the leader with
 // their votes.
-func TestNewFoundersDoNotElectOldMember(t *testing.T) {
+func TestRebootstrappedNodesDoNotElectOldMember(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	random := rand.New(rand.NewPCG(clustertest.Seed(t), 0))

@@ -136,7 +136,7 @@ func TestIdleNodeDetectsDivergence(t *testing.T) {
 // A member restarts with a rolled-back directory, and another member detects that. The node does
 // not vote, because it could elect a leader that lacks the entries it has forgotten. It waits until
 // it is readmitted.
-func TestOlderCopyIsDetected(t *testing.T) {
+func TestRollbackIsDetected(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"copied while down", "copied while it ran"} {
 		t.Run(how, func(t *testing.T) {
@@ -194,7 +194,7 @@ func TestOlderCopyIsDetected(t *testing.T) {
 }
 
 // If a majority is rolled back, no node can readmit them. They report how to recover.
-func TestMajorityIsOlderCopies(t *testing.T) {
+func TestMajorityIsRolledBack(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.LogStore = skiff.LogStoreBolt })
@@ -236,7 +236,7 @@ func TestMajorityIsOlderCopies(t *testing.T) {
 
 // A removed member restarts with a rolled-back directory. It is not readmitted. It learns of its
 // removal just as without the rollback, and can join again.
-func TestOlderCopyOfARemovedMember(t *testing.T) {
+func TestRollbackOfRemovedMember(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.LogStore = skiff.LogStoreBolt })
@@ -268,7 +268,7 @@ func TestOlderCopyOfARemovedMember(t *testing.T) {
 
 // A member whose options have neither Peers nor Join restarts with a rolled-back directory. It
 // finds its peers through the membership stored in that directory.
-func TestOlderCopyWithoutPeers(t *testing.T) {
+func TestRollbackWithoutPeers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.LogStore = skiff.LogStoreBolt })
@@ -294,7 +294,7 @@ func TestOlderCopyWithoutPeers(t *testing.T) {
 
 // A rolled-back member is detected, and moves to another address before it is readmitted. Until the
 // move it is still a member under its old address.
-func TestOlderCopyMoves(t *testing.T) {
+func TestRolledBackMemberMoves(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.LogStore = skiff.LogStoreBolt })
@@ -328,7 +328,7 @@ func TestOlderCopyMoves(t *testing.T) {
 // A member was down while a peer was removed and rejoined with an empty directory. After its
 // restart the member has an outdated record of that peer, until it receives the new membership. The
 // cluster must still converge.
-func TestReturningMemberIsFoundAtStart(t *testing.T) {
+func TestReturningMemberWithOutdatedPeerRecord(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 4, nil)
@@ -354,7 +354,7 @@ func TestReturningMemberIsFoundAtStart(t *testing.T) {
 
 // A cluster's first member is rolled back to a time when it was the only member, and its options
 // name no peers. It must not make itself the leader, as a sole member normally does at once.
-func TestOlderCopyOfTheOnlyMember(t *testing.T) {
+func TestRollbackToSingleMember(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, func(o *skiff.Options) { o.LogStore = skiff.LogStoreBolt })

@@ -125,7 +125,7 @@ func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 
 // A damaged node emits Repairable only when the cluster has a quorum without it. Two damaged nodes
 // do not count on each other, so they restart in sequence.
-func TestTwoDamagedReplicasRestartInTurn(t *testing.T) {
+func TestTwoDamagedReplicasRestartInSequence(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newCorruptibleCluster(t, 3, nil)
@@ -401,7 +401,7 @@ func TestCrashAtEachStepOfARepair(t *testing.T) {
 
 // A node starts once without its volume mounted, and then again with it. It stops with
 // ErrNodeReplaced, and the error explains the fix.
-func TestReplacedNodeSaysWhatToDo(t *testing.T) {
+func TestReplacedNodeErrorHasAdvice(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)

@@ -32,7 +32,7 @@ import (
 // testdata/released contains data directories written by each release, using the program in
 // test/keepdata. Each release has two single-node clusters that mirror and link each other. They
 // must keep working with this version. Never regenerate them: if this test fails, change the code.
-func TestDataOfReleasedStates(t *testing.T) {
+func TestDataOfReleases(t *testing.T) {
 	t.Parallel()
 	states, err := filepath.Glob(golden.Path("testdata/released/*/facts.json"))
 	if err != nil || len(states) == 0 {

@@ -73,7 +73,7 @@ func TestFunctionConflictsWithItself(t *testing.T) {
 }
 
 // Ordinary contention between transactions of the same DB causes no such warning.
-func TestContentionIsNoSlip(t *testing.T) {
+func TestContentionCausesNoSelfConflictWarning(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)

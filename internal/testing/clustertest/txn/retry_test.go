@@ -22,9 +22,9 @@ func loseEachTime(t *testing.T, somebodyElse *skiff.DB) func(*skiff.Tx) error {
 	}
 }
 
-// TestUpdateEndsWithItsContext checks that the error of a canceled Update wraps the context's
+// TestUpdateIsCanceled checks that the error of a canceled Update wraps the context's
 // cause, and also ErrConflict if an earlier attempt conflicted.
-func TestUpdateEndsWithItsContext(t *testing.T) {
+func TestUpdateIsCanceled(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		lose := loseEachTime(t, c.Node(0).DB())
 		for _, test := range []struct {

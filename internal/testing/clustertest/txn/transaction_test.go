@@ -126,9 +126,9 @@ func TestNoWriteSkew(t *testing.T) {
 	})
 }
 
-// TestTransactionAfterItsEnd checks that all methods return ErrTransactionDone after Commit, a
+// TestTransactionUseAfterDone checks that all methods return ErrTransactionDone after Commit, a
 // failed Commit, or Discard.
-func TestTransactionAfterItsEnd(t *testing.T) {
+func TestTransactionUseAfterDone(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		for name, end := range map[string]func(*skiff.Transaction) error{
 			"Commit":         (*skiff.Transaction).Commit,

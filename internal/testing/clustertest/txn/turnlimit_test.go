@@ -14,7 +14,7 @@ import (
 
 // A client that floods the per-key queue with requests does not delay other clients' requests for
 // other keys.
-func TestTurnsPerClientAreLimited(t *testing.T) {
+func TestKeyQueueRequestsPerClientAreLimited(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithFixedLeader(t, nil)

@@ -18,7 +18,7 @@ import (
 )
 
 // A watch on a follower receives a change as soon as it is committed, even after an idle period.
-func TestWatchAtFollowerAfterSilence(t *testing.T) {
+func TestWatchOnFollowerAfterIdlePeriod(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestWatchOnNodeThatIsCutOff(t *testing.T) {
 // An election delays the read index that a watch's progress notification needs. The node must wait
 // for it, although the client's request has already been pending for a long time. Otherwise the
 // client would fail over, together with thousands of other clients.
-func TestProofDuringElection(t *testing.T) {
+func TestProgressDuringElection(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const progress = time.Minute

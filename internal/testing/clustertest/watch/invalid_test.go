@@ -86,7 +86,7 @@ func TestWatchAfterFutureVersion(t *testing.T) {
 
 // If the initial snapshot restarts on another node after all keys were deleted, the caller learns
 // that the range is empty.
-func TestCopyBeginsAgainWithoutKeys(t *testing.T) {
+func TestInitialSnapshotRestartsEmpty(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestCopyBeginsAgainWithoutKeys(t *testing.T) {
 
 // While a range is idle, the cursor advances, and it does not go back when the node is partitioned.
 // The client can therefore resume on another node, even after log truncation.
-func TestMarksNeverGoBack(t *testing.T) {
+func TestProgressIsMonotonic(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) {
@@ -218,7 +218,7 @@ func TestFetchedHistoryAfterRevocation(t *testing.T) {
 
 // A watch that is slower than the writes returns each commit exactly once and in order, with
 // progress notifications in between.
-func TestSlowWatchWithMarks(t *testing.T) {
+func TestSlowWatchWithProgress(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	for name, open := range map[string]func(t *testing.T, c *clustertest.Cluster) *skiff.DB{

@@ -22,7 +22,7 @@ import (
 
 // A client with many idle watches polls for all their progress notifications with one request. A
 // node of an earlier version does not support that request, and notifies each watch separately.
-func TestRequestsForMarks(t *testing.T) {
+func TestProgressRequestsAreBatched(t *testing.T) {
 	t.Parallel()
 	for name, earlier := range map[string]bool{"this version": false, "an earlier version": true} {
 		t.Run(name, func(t *testing.T) {
@@ -81,7 +81,7 @@ func testRequestsForMarks(t *testing.T, earlier bool) {
 
 // A node that does not respond to progress requests delays only the notifications of the watches
 // that it serves.
-func TestMarksBesideSilentNode(t *testing.T) {
+func TestProgressWithUnresponsiveNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		addrs := []string{"/ip4/10.0.0.1/tcp/9490", "/ip4/10.0.0.2/tcp/9490", "/ip4/10.0.0.3/tcp/9490"}

@@ -17,7 +17,7 @@ import (
 )
 
 // A watch returns progress notifications even while its keys change continuously.
-func TestMarksBetweenChanges(t *testing.T) {
+func TestProgressBetweenChanges(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -52,7 +52,7 @@ func TestMarksBetweenChanges(t *testing.T) {
 }
 
 // An idle watch fails with ErrDenied soon after its caller loses read permission.
-func TestIdleWatchLosesRight(t *testing.T) {
+func TestIdleWatchLosesPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		mine := skiff.Rights{Read: clustertest.Prefixes("a/")}
@@ -98,7 +98,7 @@ func TestIdleWatchAtNodeThatIsCutOff(t *testing.T) {
 }
 
 // A node with many watches sends progress notifications less often, also to clients.
-func TestMarksInACrowd(t *testing.T) {
+func TestProgressWithManyWatches(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const addr, crowd = "/ip4/10.0.0.1/tcp/9490", 20_000
@@ -129,7 +129,7 @@ func TestMarksInACrowd(t *testing.T) {
 
 // A distant client may discard a progress notification because a change arrived first. The node
 // must not count such a notification as delivered.
-func TestMarksFarAway(t *testing.T) {
+func TestProgressForDistantClient(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -121,7 +121,7 @@ func (h *history) at(version uint64, ranges []*util.Range) state {
 // At each commit outside an initial snapshot, the program's copy equals the cluster's content at
 // that version. That holds while the program is slow or restarts from its cursor, while the log is
 // truncated, and while nodes are killed.
-func TestResyncThroughMishaps(t *testing.T) {
+func TestResyncUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	cases := 1

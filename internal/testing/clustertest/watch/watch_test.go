@@ -323,7 +323,7 @@ func newShortHistoryCluster(t *testing.T) (*clustertest.Cluster, *skiff.DB) {
 
 // A slow consumer gets one initial snapshot, and then all changes made while it was reading, even
 // though the log has been truncated.
-func TestSlowLoopOverCopy(t *testing.T) {
+func TestSlowInitialSnapshotConsumer(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, client := newShortHistoryCluster(t)
@@ -362,7 +362,7 @@ func TestSlowLoopOverCopy(t *testing.T) {
 
 // The resources that a slow consumer of an initial snapshot can hold are bounded. Beyond a bound,
 // the watch fails with an error that names the bound, and that does not invite a retry.
-func TestTooSlowLoopOverCopy(t *testing.T) {
+func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	tooMuch := func(t *testing.T, db *skiff.DB) {
@@ -409,7 +409,7 @@ func TestTooSlowLoopOverCopy(t *testing.T) {
 
 // Idle watches do not use up the ClientMemory that writes need, whether from the same client or
 // another.
-func TestIdleWatchesLeaveRoom(t *testing.T) {
+func TestIdleWatchesDoNotExhaustClientMemory(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, func(o *skiff.Options) { o.ClientMemory = 64 << 20 })
@@ -536,7 +536,7 @@ func TestWatchWithPrevious(t *testing.T) {
 }
 
 // A watch needs read permission for its whole range, and fails when that permission is revoked.
-func TestWatchNeedsRights(t *testing.T) {
+func TestWatchNeedsPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.Guarded(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}})
