@@ -123,7 +123,7 @@ func Until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for ctx := Context(t); !ok(); time.Sleep(time.Millisecond) {
 		if ctx.Err() != nil {
-			t.Fatalf("never: %s", what)
+			t.Fatalf("timed out waiting until: %s", what)
 		}
 	}
 }
@@ -135,7 +135,7 @@ func NextOf[E skiff.Event](t testing.TB, s *skiff.Subscription) E {
 		select {
 		case e, ok := <-s.C:
 			if !ok {
-				t.Fatal("the subscription has ended")
+				t.Fatal("the subscription was closed")
 			}
 			if e, ok := e.(E); ok {
 				return e

@@ -86,7 +86,7 @@ func WantKinds(t testing.TB, err error, node string, kinds ...error) {
 	t.Helper()
 	var e *skiff.Error
 	if !errors.As(err, &e) || e.Op == "" || e.Node != node || !strings.Contains(err.Error(), node) {
-		t.Errorf("got %v, which does not tell what was tried on %s", err, node)
+		t.Errorf("got %v, which does not name an operation and the node %s", err, node)
 	}
 	for _, kind := range kinds {
 		if !errors.Is(err, kind) {
@@ -125,7 +125,7 @@ func (c *Cluster) CheckOutcomes(outcomes map[string]error) {
 				case err == nil && !has:
 					t.Fatalf("%s was acknowledged and is absent", key)
 				case errors.Is(err, skiff.ErrNotApplied) && has:
-					t.Fatalf("%s is there, although: %v", key, err)
+					t.Fatalf("%s exists, although its write returned: %v", key, err)
 				}
 			}
 		}

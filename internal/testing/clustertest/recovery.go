@@ -146,7 +146,7 @@ func (c *Cluster) WantStopped(i int) error {
 	select {
 	case <-c.Node(i).Done():
 	case <-Context(c.T).Done():
-		c.T.Fatalf("node %d goes on", i)
+		c.T.Fatalf("node %d is still running", i)
 	}
 	return c.Node(i).Err()
 }

@@ -60,7 +60,7 @@ func (c cluster) RestartBootstrapping(i int, others []int) {
 			o.Peers = append(o.Peers, c.Address(j))
 		}
 	})
-	c.t.Logf("node %d founds a cluster with %v: %v", i, others, err)
+	c.t.Logf("node %d bootstraps a cluster with %v: %v", i, others, err)
 }
 
 // RestartSlower implements nemesis.Misconfigurer.
@@ -188,7 +188,7 @@ func TestStaleNodesAreFound(t *testing.T) {
 		Faults: nemesis.NetworkFaults(), Workloads: []faults.Workload{faults.Lists, faults.Sets},
 	})
 	if !r.Failed() {
-		t.Error("nobody has noticed")
+		t.Error("no check detected the stale reads")
 	}
 }
 

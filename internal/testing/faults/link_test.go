@@ -119,7 +119,7 @@ func (l *linkTest) reinstallPartner(ctx context.Context, fresh *skiff.DB) {
 			err := link.SyncPartner(run, db, l.clusters[2].Client(), p)
 			met = err == nil || errors.Is(err, link.ErrRefused)
 		} else if err := link.SyncPartner(run, db, fresh, p); err == nil {
-			l.t.Error("a partner that was installed anew is linked at once")
+			l.t.Error("a reinstalled partner was linked without an error")
 		}
 		cancel()
 	}

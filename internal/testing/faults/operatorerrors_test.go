@@ -193,7 +193,7 @@ func TestOperatorMistakes(t *testing.T) {
 				b.do(t, c)
 				lost := wantOneState(t, c)
 				if lost && !b.undetectable && !said.any() {
-					t.Error("what was acknowledged is lost, and nobody says so")
+					t.Error("acknowledged writes are lost, and no node reports that")
 				}
 			})
 		})

@@ -130,7 +130,7 @@ func plant(t *testing.T, edits []edit) (overlay string) {
 			t.Fatal(err)
 		}
 		if n := strings.Count(string(source), e.old); n != 1 {
-			t.Errorf("%s has %d times %q; the bug has to be planted anew", e.file, n, e.old)
+			t.Errorf("%s has %d occurrences of %q, want 1; adapt the planted bug", e.file, n, e.old)
 		}
 		if replaced[file] == "" {
 			replaced[file] = filepath.Join(dir, strconv.Itoa(len(replaced))+".go")

@@ -52,7 +52,7 @@ func TestConnectionsAreReleased(t *testing.T) {
 			b.Close()
 			for _, s := range []*stream{a.out, b.out} {
 				if len(s.inFlight) > 0 || s.timer != nil && s.timer.Stop() {
-					t.Errorf("%d packets are on their way to nobody", len(s.inFlight))
+					t.Errorf("%d packets are still in transit on closed connections", len(s.inFlight))
 				}
 			}
 		})

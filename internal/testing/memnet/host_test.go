@@ -131,7 +131,7 @@ func TestBacklog(t *testing.T) {
 	read(t, accept(t, l), "hello")
 	noError(t, l.Close())
 	if _, err := second.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("the one that nobody has accepted: %v", err)
+		t.Errorf("the connection that was never accepted: %v", err)
 	}
 	write(t, first, "and on")
 }

@@ -100,7 +100,7 @@ func (p *fakeSystem) PutBackDisk(i int) {
 
 func (p *fakeSystem) RestartBootstrapping(i int, others []int) {
 	if slices.Contains(others, i) || len(others) == 0 {
-		p.t.Errorf("node %d founds a cluster with %v", i, others)
+		p.t.Errorf("node %d bootstraps a cluster with %v", i, others)
 	}
 	p.restartWrongly(i)
 }

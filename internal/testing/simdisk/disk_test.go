@@ -288,13 +288,13 @@ func TestFailedSyncLosesWrites(t *testing.T) {
 		o.write(after)
 		must(t, errors.Join(o.w.Sync(), o.files.SyncNames()))
 		if got, _ := o.content(journal); !bytes.Equal(got, append(before, after...)) {
-			t.Fatal("what was written cannot be read")
+			t.Fatal("the written data cannot be read")
 		}
 		o.disk.Crash()
 		got, _ := o.again().content(journal)
 		switch {
 		case !bytes.HasSuffix(got, after) || len(got) != len(before)+len(after):
-			t.Fatal("what was synced afterwards is lost")
+			t.Fatal("data that was synced afterwards is lost")
 		case !bytes.HasPrefix(got, before):
 			lost++
 		}
@@ -357,7 +357,7 @@ func TestOnlyLogWaits(t *testing.T) {
 		o.write([]byte("state"))
 		must(t, errors.Join(o.w.Sync(), o.raft.Stable.SetUint64([]byte("term"), 2), o.raft.Log.GetLog(1, new(raft.Log))))
 		if took := time.Since(start); took > 0 {
-			t.Errorf("what is not for the log took %v", took)
+			t.Errorf("operations other than log writes took %v", took)
 		}
 		time.AfterFunc(time.Minute, d.Thaw)
 		must(t, o.raft.Log.StoreLog(&raft.Log{Index: o.next, Term: 1}))
@@ -404,7 +404,7 @@ func TestCopy(t *testing.T) {
 		must(t, o.raft.Stable.Set([]byte("term"), []byte("2")))
 		d.PutBack(c)
 		if err := o.w.Sync(); !errors.Is(err, ErrCrashed) {
-			t.Errorf("who had the disk open gets %v", err)
+			t.Errorf("the previously open volume returns %v", err)
 		}
 		o = o.again()
 		if got, _ := o.content(journal); string(got) != "early" {

@@ -144,6 +144,6 @@ func TestLog(t *testing.T) {
 	}
 	stable := fill().raft.Stable
 	if _, err := stable.Get([]byte("none")); err == nil || err.Error() != "not found" {
-		t.Errorf("of what was not stored: %v, and raft wants another text", err)
+		t.Errorf("for a missing key: %v, but raft compares the error with another text", err)
 	}
 }

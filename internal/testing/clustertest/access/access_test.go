@@ -194,7 +194,7 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 		before := c.As(a, "app")
 		clustertest.NoErr(t, before.Put([]byte("k"), nil, nil))
 		if err := before.Cluster().Grant(ctx, "app", skiff.Rights{Administer: true}); err == nil {
-			t.Error("a client has given itself the first rights")
+			t.Error("a client made the first grant to itself")
 		}
 		c.Start(2) // only now all members are known to require TLS
 		root := c.As(a, "root").Cluster()
@@ -242,7 +242,7 @@ func TestPrepareRoles(t *testing.T) {
 		for _, db := range []*skiff.DB{app, other, withToken} {
 			clustertest.NoErr(t, db.Put([]byte("b"), nil, nil))
 			if err := db.Cluster().Grant(ctx, "other", skiff.Rights{Administer: true}); !errors.Is(err, skiff.ErrDenied) {
-				t.Errorf("a client prepares rights: %v", err)
+				t.Errorf("grant by a client: %v, want ErrDenied", err)
 			}
 		}
 		clustertest.NoErr(t, cluster.Grant(ctx, "root", skiff.Rights{Administer: true}))
@@ -251,7 +251,7 @@ func TestPrepareRoles(t *testing.T) {
 		}
 		for _, err := range []error{app.Put([]byte("b"), nil, nil), other.Put([]byte("a/1"), nil, nil)} {
 			if !errors.Is(err, skiff.ErrDenied) {
-				t.Errorf("without the right: %v", err)
+				t.Errorf("without permission: %v, want ErrDenied", err)
 			}
 		}
 	})
@@ -284,7 +284,7 @@ func TestMembersNeedTLSWithAccessControl(t *testing.T) {
 			t.Error("a node without a certificate is a member")
 		}
 		if v, err := n.DB().WithConsistency(skiff.StaleReads).Get([]byte("k"), nil); string(v) == "secret" {
-			t.Errorf("it has the data: %v", err)
+			t.Errorf("the node without a certificate has the data: %v", err)
 		}
 		clustertest.NoErr(t, n.Stop(clustertest.Context(t)))
 		if err := c.Node(0).Join(clustertest.Context(t), c.Addrs[stranger]); err == nil {

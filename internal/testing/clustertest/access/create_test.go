@@ -77,7 +77,7 @@ func TestRightToCreate(t *testing.T) {
 		root := member.Cluster()
 		clustertest.NoErr(t, root.Revoke(ctx, "till", skiff.Rights{Create: clustertest.Prefixes("event/")}))
 		if _, err := c.As(a, "till").PutIfAbsent(ctx, []byte("event/late"), nil); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("without the right: %v", err)
+			t.Errorf("without permission: %v, want ErrDenied", err)
 		}
 		roles, err := root.Roles(ctx)
 		if err != nil || len(roles) != 2 || len(roles[1].Create) != 0 {

@@ -87,7 +87,7 @@ func TestRevokedAdministratorAtLaggingNode(t *testing.T) {
 		time.Sleep(time.Second)
 		clustertest.NoErr(t, c.Node(leader).DB().Cluster().RemoveRole(ctx, "ops"))
 		if err := db.Cluster().Leave(ctx, c.Addrs[third]); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("it has removed a member: %v", err)
+			t.Errorf("Leave by a revoked admin: %v, want ErrDenied", err)
 		}
 		time.Sleep(time.Second)
 		// Conversely, a new permission takes effect immediately on every node.
@@ -112,7 +112,7 @@ func TestClientWithCertificateOfFormerMember(t *testing.T) {
 		clustertest.NoErr(t, c.Node(leader).DB().Cluster().Leave(ctx, c.Addrs[gone]))
 		time.Sleep(time.Second)
 		if err := db.Cluster().Grant(ctx, "mallory", skiff.Rights{Administer: true}); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("it still has all rights: %v", err)
+			t.Errorf("Grant with a former member's certificate: %v, want ErrDenied", err)
 		}
 	})
 }

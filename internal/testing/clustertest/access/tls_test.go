@@ -341,14 +341,14 @@ func TestUnknownToken(t *testing.T) {
 			return err
 		}
 		if err := dial(skiff.TLS{}); !errors.Is(err, skiff.ErrPeerRefused) || !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("a token without rights: %v", err)
+			t.Errorf("an unknown token without access control: %v", err)
 		}
 		clustertest.NoErr(t, c.Node(0).DB().Cluster().Grant(clustertest.Context(t), "root", skiff.Rights{Administer: true}))
 		if err := dial(skiff.TLS{}); !errors.Is(err, skiff.ErrPeerRefused) {
 			t.Errorf("a made-up token: %v", err)
 		}
 		if _, wrong := errors.AsType[*skiff.OptionError](dial(skiff.TLS{AllowPlain: true})); !wrong {
-			t.Error("it could be sent in plain text")
+			t.Error("a token with AllowPlain was accepted, and could be sent in plaintext")
 		}
 	})
 }

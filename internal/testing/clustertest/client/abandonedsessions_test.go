@@ -55,7 +55,7 @@ func TestAbandonedSessionsExpire(t *testing.T) {
 
 		clustertest.NoErr(t, silent.Put([]byte("silent"), []byte("after"), nil))
 		if _, err := silent.Resolve(ctx, lost); !errors.Is(err, skiff.ErrSessionExpired) || !errors.Is(err, skiff.ErrUnknownOutcome) {
-			t.Errorf("the token of an ended session: %v", err)
+			t.Errorf("the token of an expired session: %v", err)
 		}
 		var b leveldb.Batch
 		b.Put([]byte("silent"), []byte("lost"))

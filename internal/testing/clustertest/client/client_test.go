@@ -275,7 +275,7 @@ func TestViewLost(t *testing.T) {
 		}
 		clustertest.WantKinds(t, it.Error(), c.Addrs[node], skiff.ErrViewLost)
 		if it.Valid() || it.Key() != nil || it.Value() != nil || it.First() {
-			t.Errorf("the iterator goes on, on %q", it.Key())
+			t.Errorf("the iterator is still valid, at %q", it.Key())
 		}
 		_, getErr := snapshot.Get([]byte("0"), nil)
 		_, hasErr := snapshot.Has([]byte("0"), nil)
@@ -417,7 +417,7 @@ func TestLimitOfOpenViews(t *testing.T) {
 		it := db.NewIterator(nil, nil)
 		for _, err := range []error{err, it.Error()} {
 			if err == nil || !strings.Contains(err.Error(), "1024 snapshots and iterators") {
-				t.Errorf("got %v, which does not tell the limit", err)
+				t.Errorf("got %v, which does not name the limit", err)
 			}
 		}
 		it.Release()

@@ -176,7 +176,7 @@ func TestDialErrorListsEachAddress(t *testing.T) {
 		}
 		for i, line := range lines {
 			if !strings.Contains(line, addresses[i]) {
-				t.Errorf("line %d does not tell of %s: %s", i, addresses[i], line)
+				t.Errorf("line %d does not mention %s: %s", i, addresses[i], line)
 			}
 		}
 	}

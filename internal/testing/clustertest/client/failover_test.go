@@ -202,7 +202,7 @@ func TestClientErrorListsEachNode(t *testing.T) {
 			}
 			for _, a := range c.Addrs {
 				if !strings.Contains(err.Error(), a+": ") {
-					t.Errorf("%s does not tell what %s said: %v", call, a, err)
+					t.Errorf("%s: the error lacks the reply of %s: %v", call, a, err)
 				}
 			}
 		}

@@ -29,7 +29,7 @@ func TestLaggingNodeRefusesClients(t *testing.T) {
 			begun := time.Now()
 			err := protocol.EncodeError(n.Replica.AwaitApplied(replica.ForClient(ctx), never))
 			if took := time.Since(begun); took != want {
-				t.Errorf("of %v it took %v, want %v", limit, took, want)
+				t.Errorf("with a timeout of %v the wait took %v, want %v", limit, took, want)
 			}
 			if err = protocol.TooSlow(ctx, err); !protocol.RetryElsewhere(err) {
 				t.Errorf("the client stays after %v", err)

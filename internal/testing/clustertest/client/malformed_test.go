@@ -254,7 +254,7 @@ func TestBackwardRangeInATransaction(t *testing.T) {
 		}
 		it := tr.NewIterator(&util.Range{Start: []byte("z"), Limit: []byte("a")}, nil)
 		if it.Next() || it.Error() != nil {
-			t.Errorf("stands on %q, %v", it.Key(), it.Error())
+			t.Errorf("the iterator is at %q, %v", it.Key(), it.Error())
 		}
 		it.Release()
 		if err := tr.Put([]byte("k"), nil, nil); err != nil {

@@ -96,7 +96,7 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 				}
 				synctest.Wait()
 				if held := heap() - before; held > 3*room {
-					t.Errorf("%d MiB are held, for a room of %d MiB", held>>20, room>>20)
+					t.Errorf("%d MiB are held, with a ClientMemory of %d MiB", held>>20, room>>20)
 				}
 				if held := n.Clients.MemoryHeld(); held < valueSize || held > room {
 					t.Errorf("%d bytes are counted", held)
@@ -236,7 +236,7 @@ func TestCommitLevelRequestIsBounded(t *testing.T) {
 		n, _ := clustertest.Alone(t, t.Context(), nil)
 		_, err := n.Replica.Reached(t.Context(), reach.Request{Goal: reach.Goal{Members: make([]string, reach.MaxMembers+1)}, Version: 1 << 60, Wait: time.Hour})
 		if !errors.Is(err, protocol.ErrMalformed) {
-			t.Errorf("it takes them: %v", err)
+			t.Errorf("too many members: %v, want ErrMalformed", err)
 		}
 		begun := time.Now()
 		if _, err := n.Replica.Reached(t.Context(), reach.Request{Version: 1 << 60, Wait: time.Hour}); err != nil || time.Since(begun) > 2*reach.MaxWait {

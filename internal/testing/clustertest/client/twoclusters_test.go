@@ -129,7 +129,7 @@ func TestAddressInTwoClusters(t *testing.T) {
 			t.Errorf("warning: %v", e.Err)
 		}
 		if n.Err() != nil {
-			t.Errorf("it has ended: %v", n.Err())
+			t.Errorf("the node has stopped: %v", n.Err())
 		}
 	}
 	t.Run("without peers by mistake", func(t *testing.T) {
@@ -395,7 +395,7 @@ func TestRecoveredNodeIsLost(t *testing.T) {
 		_ = c.WaitProblem(1)
 		c.Kill(0)
 		if err := c.WaitProblem(1); !strings.Contains(err.Error(), "lost for ever, or separate clusters on purpose, start this node without Peers") {
-			t.Errorf("it does not say how to continue: %v", err)
+			t.Errorf("the error lacks the advice: %v", err)
 		}
 		peers := c.ChangeNode
 		for _, change := range []func(int, *skiff.Options){func(_ int, o *skiff.Options) { o.Peers = nil }, peers} { // first without Peers, then with Peers again

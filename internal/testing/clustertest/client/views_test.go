@@ -228,7 +228,7 @@ func TestClientIteratorPrefetch(t *testing.T) {
 			at++
 		}
 		if at >= 100+64 || !errors.Is(it.Error(), context.Canceled) {
-			t.Errorf("after the end of its context at pair 100, the iterator went on to %d: %v", at, it.Error())
+			t.Errorf("after its context was canceled at pair 100, the iterator continued to %d: %v", at, it.Error())
 		}
 	})
 }

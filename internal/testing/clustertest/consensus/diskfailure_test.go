@@ -93,7 +93,7 @@ func TestLogThatCannotBeRead(t *testing.T) {
 					id, addr := raft.ServerID(c.Addrs[2]), raft.ServerAddress(c.Addrs[2])
 					heartbeat := &raft.AppendEntriesRequest{RPCHeader: c.Header(sick), Term: c.Nodes[sick].Raft.CurrentTerm()}
 					if err := c.Nodes[sick].Raft.Transport.AppendEntries(id, addr, heartbeat, &raft.AppendEntriesResponse{}); err == nil {
-						t.Error("it keeps others from being elected")
+						t.Error("the failed leader still sends heartbeats")
 					}
 					c.Elect(1)
 				}
@@ -152,7 +152,7 @@ func TestTermThatCannotBeStored(t *testing.T) {
 				wantFailed(c, sick, "store term or vote")
 				clustertest.NoErr(t, sick.Stop(c.Ctx)) // aborts the request, which gets no reply
 				if <-agreed {
-					t.Error("it has agreed")
+					t.Error("the node accepted the request")
 				}
 				clustertest.NoErr(t, c.Nodes[0].DB().WithContext(c.Ctx).Put([]byte("k"), nil, nil))
 			})

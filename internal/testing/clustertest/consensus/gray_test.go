@@ -52,7 +52,7 @@ func TestLeaderWithSmallMTUStepsDown(t *testing.T) {
 		}
 		clustertest.MustPut(t, c.DB((old+1)%3), "large", strings.Repeat("v", 2000))
 		if c.Leader() == old {
-			t.Error("it still leads")
+			t.Error("the node is still the leader")
 		}
 		c.Heal()
 		c.Settle(old)

@@ -26,7 +26,7 @@ func TestHeartbeatOfLaterTerm(t *testing.T) {
 		heartbeat := &raft.AppendEntriesRequest{RPCHeader: c.Header(1), Term: next.Raft.CurrentTerm()}
 		clustertest.NoErr(t, c.Nodes[2].Raft.Transport.NetworkTransport.AppendEntries(raft.ServerID(old.Address()), raft.ServerAddress(old.Address()), heartbeat, &raft.AppendEntriesResponse{}))
 		if err := addNonvoter(c.Ctx, old, "/ip4/10.0.0.9/tcp/9490"); err == nil {
-			t.Error("it has added a member")
+			t.Error("the deposed leader added a member")
 		}
 		c.Net.Heal()
 		clustertest.NoErr(t, next.DB().Put([]byte("k"), nil, nil)) // the new leader's log may not reach index at yet

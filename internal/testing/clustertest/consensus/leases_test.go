@@ -67,7 +67,7 @@ func TestLateHeartbeatReplyDoesNotProveLeadership(t *testing.T) {
 		arrive := holdReplies(c)
 		c.Put(1, "after")
 		if c.Nodes[0].Raft.State() != raft.Leader {
-			t.Fatal("the old leader knows already")
+			t.Fatal("the old leader has already stepped down")
 		}
 		var read sync.WaitGroup
 		read.Go(func() { wantNoStaleRead(c, c.Nodes[0].DB()) })
@@ -91,11 +91,11 @@ func TestLateHeartbeatReplyShortensLease(t *testing.T) {
 		arrive()
 		synctest.Wait()
 		if v, err := lease.WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "before" {
-			t.Errorf("during the lease it answered %q, %v", v, err)
+			t.Errorf("a read during the lease returned %q, %v", v, err)
 		}
 		time.Sleep(3 * time.Second)
 		if c.Nodes[0].Raft.State() != raft.Leader {
-			t.Fatal("raft goes by when the answers were sent")
+			t.Fatal("raft has stepped down, so the test proves nothing")
 		}
 		wantNoStaleRead(c, lease)
 	})
@@ -112,14 +112,14 @@ func TestNoLeaseDuringLeadershipTransfer(t *testing.T) {
 		clustertest.NoErr(t, c.Nodes[0].ReadConsensus(c.Ctx))
 		lease := c.Nodes[0].DB().WithConsistency(skiff.LeaseReads)
 		if v, err := lease.WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "before" {
-			t.Errorf("before that it answered %q, %v", v, err)
+			t.Errorf("a read before the transfer returned %q, %v", v, err)
 		}
 		synctest.Wait()                   // the followers are in sync, so the transfer reaches its last step
 		c.Net.Cut(c.Addrs[0], c.Addrs[1]) // the node that would be asked to start an election
 		asked, cancel := context.WithTimeout(c.Ctx, time.Second)
 		defer cancel()
 		if err := c.Nodes[0].Raft.Transfer(asked, c.Addrs[1]); err == nil {
-			t.Error("it has handed over")
+			t.Error("the leadership transfer succeeded")
 		}
 		c.Net.Heal()
 		arrive := holdReplies(c)
@@ -165,7 +165,7 @@ func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
 		wantNoStaleRead(c, next.DB())
 		disk.LetGo(nil)
 		if v, err := next.DB().WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "after" {
-			t.Errorf("in the end it answered %q, %v", v, err)
+			t.Errorf("the final read returned %q, %v", v, err)
 		}
 	})
 }

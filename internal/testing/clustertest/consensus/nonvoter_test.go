@@ -33,7 +33,7 @@ func TestNonvotersDoNotCountForLease(t *testing.T) {
 		c.Net.Partition(append(c.Addrs, replicas...), append(replicas, c.Addrs[0]), c.Addrs[1:])
 		c.Put(1, "after")
 		if old.Raft.State() != raft.Leader {
-			t.Fatal("the old leader knows already")
+			t.Fatal("the old leader has already stepped down")
 		}
 		wantNoStaleRead(c, old.DB())
 		wantNoStaleRead(c, old.DB().WithConsistency(skiff.LeaseReads))

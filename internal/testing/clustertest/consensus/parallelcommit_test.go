@@ -36,7 +36,7 @@ func wantPending(t *testing.T, what string, outcome chan error) {
 	synctest.Wait()
 	select {
 	case err := <-outcome:
-		t.Errorf("%s has ended: %v", what, err)
+		t.Errorf("%s has already returned: %v", what, err)
 		outcome <- err
 	default:
 	}
@@ -85,7 +85,7 @@ func TestCommitWaitsForLeaderDisk(t *testing.T) {
 	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
 		leader := c.Nodes[0].Raft
 		if leader.CommitIndex() == leader.LastIndex() {
-			t.Error("it is committed")
+			t.Error("the entry is committed before the leader has stored it")
 		}
 		wantPending(t, "the write", put)
 		log.LetGo(nil)
@@ -194,7 +194,7 @@ func TestLateFailureOfDeposedLeaderDisk(t *testing.T) {
 		<-put
 		wantFailed(c, old, "write to the log")
 		if resp := (<-answer).Response; resp.(*raft.AppendEntriesResponse).Success {
-			t.Error("it says that it has the entry")
+			t.Error("the node acknowledged an entry that it failed to store")
 		}
 	})
 }
@@ -224,7 +224,7 @@ func TestNodeWithHangingDiskStartsNoElection(t *testing.T) {
 		clustertest.NoErr(t, stand())
 		time.Sleep(4*n.Options.HeartbeatTimeout + time.Second)
 		if stand() == nil {
-			t.Error("it may stand")
+			t.Error("a node with a hung disk can request pre-votes")
 		}
 		log.LetGo(nil)
 		<-put // whatever the result

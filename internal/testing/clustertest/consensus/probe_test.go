@@ -90,7 +90,7 @@ func TestLateAnswerToOneOfManyReads(t *testing.T) {
 		c.Net.Cut(c.Addrs[0], c.Addrs[2])
 		c.Put(1, "after")
 		if c.Nodes[0].Raft.State() != raft.Leader {
-			t.Fatal("the old leader knows already")
+			t.Fatal("the old leader has already stepped down")
 		}
 		time.AfterFunc(500*time.Millisecond, arrive) // while the next read waits for confirmation
 		wantNoStaleRead(c, c.Nodes[0].DB())

@@ -53,7 +53,7 @@ func TestReplacedProcessIsRefusedByRaft(t *testing.T) {
 			}, &raft.AppendEntriesResponse{}), skiff.ErrPeerRefused)
 		})
 		if err := old.Err(); err != nil {
-			t.Errorf("it knows: %v", err)
+			t.Errorf("the old process has already stopped: %v", err)
 		}
 	})
 }
@@ -119,10 +119,10 @@ func TestReplacedProcessStops(t *testing.T) {
 		}
 		c.Wait("it has ended", old.Done())
 		if err := old.Err(); !errors.Is(err, skiff.ErrNodeReplaced) {
-			t.Errorf("it has ended with %v", err)
+			t.Errorf("the node stopped with %v", err)
 		}
 		if _, told := <-events.C; !told {
-			t.Error("it has not told of it")
+			t.Error("no Removed event was emitted")
 		}
 	})
 }

@@ -74,10 +74,10 @@ func TestReturningFollowerGetsSnapshotAtOnce(t *testing.T) {
 			c.Net.Heal()
 			time.Sleep(70 * time.Second)
 			if behind := c.Nodes[2].Machine.Applied(); behind >= leader.Machine.Applied() {
-				t.Fatal("it has got the state")
+				t.Fatal("the follower received the snapshot despite the partition")
 			}
 			if _, held := leader.Log.Held(); held {
-				t.Error("something is held for a follower that is away")
+				t.Error("the leader holds log entries for an unreachable follower")
 			}
 			c.Net.OnWrite(nil)
 			c.Net.Heal()
@@ -136,7 +136,7 @@ func TestTransferLeadershipToUnreachablePeer(t *testing.T) {
 		leader := c.Nodes[0]
 		for range 3 {
 			if err := transferOnce(c.Ctx, leader, c.Addrs[2]); !errors.Is(err, skiff.ErrUnreachable) {
-				t.Errorf("to a node that is away: %v", err)
+				t.Errorf("transfer to an unreachable node: %v", err)
 			}
 			time.Sleep(time.Second)
 		}

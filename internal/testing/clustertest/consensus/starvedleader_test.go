@@ -67,7 +67,7 @@ func TestLeaderWithoutFileDescriptors(t *testing.T) {
 		}
 		writers.Wait()
 		if now := other.Leader(); now == addrs[leader] {
-			t.Error("it leads still, and has applied everything")
+			t.Error("the starved node is still the leader")
 		}
 	})
 }

@@ -53,7 +53,7 @@ func TestFirstCandidateIsElected(t *testing.T) {
 			c.Net.Heal()
 		}
 		if elected < rounds/2 {
-			t.Errorf("who was the first to stand was elected in %d of %d rounds", elected, rounds)
+			t.Errorf("the first candidate was elected in %d of %d rounds", elected, rounds)
 		}
 		t.Logf("%d of %d", elected, rounds)
 	})
@@ -103,7 +103,7 @@ func TestInitialMemberVotesForInitialMembersOnly(t *testing.T) {
 		c.Net.Partition([]string{c.Addrs[0], c.Addrs[1], n.Address()}, []string{n.Address()})
 		time.Sleep(n.Options.HeartbeatTimeout) // until the node has no leader
 		if !granted(stranger) {
-			t.Error("afterwards it does not vote for one who may be a member")
+			t.Error("with a cluster ID, the node refuses its vote to a possible member")
 		}
 	})
 }

@@ -59,7 +59,7 @@ func TestStampsOfWrites(t *testing.T) {
 					clustertest.NoErr(t, err)
 					when, err := db.TimeOf(c.Ctx, version)
 					if ago := time.Since(when); err != nil || ago < 0 || ago > 2*time.Second {
-						t.Errorf("what %q has just written by node %d is of %v, %v", caller, node, when, err)
+						t.Errorf("a fresh write by %q through node %d has the time %v, %v", caller, node, when, err)
 					}
 					for _, unknown := range []uint64{0, version + 1000} {
 						if when, err := db.TimeOf(c.Ctx, unknown); err != leveldb.ErrNotFound {

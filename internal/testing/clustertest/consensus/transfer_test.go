@@ -68,7 +68,7 @@ func TestTransferLeadershipToSilentVoter(t *testing.T) {
 				put <- nil
 			}
 			if err := <-transferred; !errors.Is(err, skiff.ErrPeerRefused) && !errors.Is(err, skiff.ErrUnreachable) {
-				t.Errorf("handed over: %v", err)
+				t.Errorf("leadership transfer: %v", err)
 			}
 			clustertest.NoErr(t, <-put)
 		}

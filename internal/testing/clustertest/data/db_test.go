@@ -458,7 +458,7 @@ func TestNodeStatsAndChecksum(t *testing.T) {
 		for i, db := range dbs {
 			s, err := db.NodeStats(clustertest.Context(t))
 			if want := c.Addrs[min(i, 2)]; err != nil || s.Address != want || len(s.Peers) != 3 {
-				t.Errorf("figures of %s: %+v, %v", want, s, err)
+				t.Errorf("stats of %s: %+v, %v", want, s, err)
 			}
 			sum, err := db.Checksum(clustertest.Context(t))
 			if err != nil {

@@ -71,7 +71,7 @@ func TestDeleteRange(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := client.DeleteRange(ctx, nil); err == nil {
-			t.Error("no error after the context has ended")
+			t.Error("no error after the context was canceled")
 		}
 	})
 }

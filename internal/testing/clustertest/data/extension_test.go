@@ -258,7 +258,7 @@ func TestExtensionKeysAreKept(t *testing.T) {
 		clustertest.MustPut(t, mirror(l.Leader), "cursor", "42")
 		after, err := l.Node(l.Leader).Checksum(clustertest.Context(t))
 		if err != nil || after.Sum == before.Sum {
-			t.Errorf("the checksum does not tell of an extension's key, %v", err)
+			t.Errorf("the checksum does not cover an extension's key, %v", err)
 		}
 		l.Truncate(l.Leader, l.Other)
 		receiving := l.Node(l.Away).Subscribe(10, skiff.KindSnapshotReceived)

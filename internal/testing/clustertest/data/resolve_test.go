@@ -144,7 +144,7 @@ func TestResolveCancelsWrite(t *testing.T) {
 		token := wantToken(t, <-done)
 
 		if _, err := c.Node(leader).DB().Resolve(clustertest.ShortContext(t), token); wantToken(t, err) != token {
-			t.Errorf("while nobody can be asked: %v", err)
+			t.Errorf("Resolve without a quorum: %v", err)
 		}
 		other := c.LeaderAmong((leader+1)%3, (leader+2)%3)
 		wantOutcome(t, c.Node(other).DB(), token, skiff.ErrNotApplied)

@@ -63,13 +63,13 @@ func TestRevokeDeletesLeasedKeys(t *testing.T) {
 			t.Errorf("the extension's key is still there, %v", err)
 		}
 		if err := leased.Put([]byte("late"), nil, nil); !errors.Is(err, skiff.ErrLeaseEnded) || !errors.Is(err, skiff.ErrRejected) {
-			t.Errorf("a write through an ended lease: %v", err)
+			t.Errorf("a write through a revoked lease: %v", err)
 		}
 		if err := l.Close(ctx); err != nil {
 			t.Errorf("closed again: %v", err)
 		}
 		if l.Context().Err() == nil {
-			t.Error("the context of a closed lease has not ended")
+			t.Error("the context of a closed lease is not canceled")
 		}
 	})
 }
@@ -96,7 +96,7 @@ func TestLeaseSurvivesLeaderChanges(t *testing.T) {
 			c.WaitReady()
 		}
 		if l.Context().Err() != nil {
-			t.Fatalf("the lease has ended: %v", l.Context().Err())
+			t.Fatalf("the lease has expired: %v", l.Context().Err())
 		}
 		if has, err := db.Has([]byte("here"), nil); !has || err != nil {
 			t.Fatalf("the key is gone, %v", err)
@@ -218,7 +218,7 @@ func TestPermissions(t *testing.T) {
 		return n, nil
 	}
 	if _, err := count(mail); !errors.Is(err, skiff.ErrDenied) {
-		t.Errorf("a list for everybody: %v", err)
+		t.Errorf("listing leases without being an admin: %v", err)
 	}
 	if n, err := count(root); n != 1 || err != nil {
 		t.Errorf("%d leases, %v", n, err)

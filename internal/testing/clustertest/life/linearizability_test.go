@@ -57,7 +57,7 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 					}
 					c.Net.Heal()
 					if err := <-done; err != nil {
-						t.Errorf("the write had taken effect, and its caller is told %v", err)
+						t.Errorf("the write was applied, but returned %v", err)
 					}
 					c.WantEverywhere("k", "after")
 				})
@@ -103,7 +103,7 @@ func TestDeposedLeaderServesNoReads(t *testing.T) {
 		if v, err := old.DB().WithContext(ctx).Get([]byte("k"), nil); err == nil && string(v) != value {
 			t.Errorf("it answered %q, and %q had been acknowledged", v, value)
 		}
-		t.Logf("it took itself for the leader: %v", old.Leader() == c.Addrs[slow])
+		t.Logf("the old leader still considered itself the leader: %v", old.Leader() == c.Addrs[slow])
 		c.Net.Heal()
 		c.WantEverywhere("k", value)
 	})

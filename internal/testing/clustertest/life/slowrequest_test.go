@@ -110,7 +110,7 @@ func TestStatsOmitSlowRequestError(t *testing.T) {
 			t.Errorf("%v, reported as %+v", err, r)
 		}
 		if s := c.Node(0).Stats().SlowRequest; s == nil || s.Error != "" {
-			t.Errorf("the node's figures have %+v", s)
+			t.Errorf("the node's stats have %+v", s)
 		}
 	})
 }

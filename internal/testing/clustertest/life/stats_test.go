@@ -64,7 +64,7 @@ func TestOperationCounts(t *testing.T) {
 				}
 				now := c.Node(other).Stats()
 				if now.Writes != elsewhere.Writes || now.Reads != elsewhere.Reads {
-					t.Errorf("counted at a node that nobody asked: %+v %+v", now.Writes, now.Reads)
+					t.Errorf("counted on a node that served no request: %+v %+v", now.Writes, now.Reads)
 				}
 			})
 		})
@@ -123,7 +123,7 @@ func TestFailureCounts(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := db.Get([]byte("k"), nil); err == nil {
-			t.Fatal("a read whose context had ended")
+			t.Fatal("a read with a canceled context succeeded")
 		}
 		c.Stop(0)
 		if err := n.DB().Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrNotApplied) {
@@ -335,7 +335,7 @@ func TestPeersWithoutALeader(t *testing.T) {
 		ctx, cancel := context.WithCancel(clustertest.Context(t))
 		cancel()
 		if peers, err := c.Node(0).Peers(ctx); !errors.Is(err, context.Canceled) {
-			t.Errorf("in a context that has ended: %v, %v", peers, err)
+			t.Errorf("with a canceled context: %v, %v", peers, err)
 		}
 		peers, err := c.Node(0).Peers(clustertest.Context(t))
 		if err != nil || len(peers) != 3 {

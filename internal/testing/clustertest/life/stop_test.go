@@ -114,7 +114,7 @@ func TestStopReturnsWithItsContext(t *testing.T) {
 				}
 				release()
 				if err := node.Stop(clustertest.Context(t)); err != nil {
-					t.Errorf("when it goes on: %v", err)
+					t.Errorf("Stop after the hang has cleared: %v", err)
 				}
 			})
 		})
@@ -158,7 +158,7 @@ func TestStopWithCancelledContext(t *testing.T) {
 		}
 		c.Disks[leader].Thaw()
 		if err := node.Stop(clustertest.Context(t)); err != nil {
-			t.Errorf("when it goes on: %v", err)
+			t.Errorf("Stop after the hang has cleared: %v", err)
 		}
 	})
 }

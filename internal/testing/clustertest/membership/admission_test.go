@@ -133,11 +133,11 @@ func TestReadmittedEvent(t *testing.T) {
 		c.Start(lost)
 		c.WaitReady()
 		if e := clustertest.NextOf[skiff.Readmitted](t, events); e.Peer != c.Addrs[lost] || !e.HadData {
-			t.Errorf("told of %+v", e)
+			t.Errorf("unexpected event %+v", e)
 		}
 		select {
 		case e := <-events.C:
-			t.Errorf("told of %#v", e)
+			t.Errorf("unexpected event %#v", e)
 		default:
 		}
 	})
@@ -325,7 +325,7 @@ func TestSecondProcessAtAddressIsRefused(t *testing.T) {
 		}
 		w.WantEverywhere("k", w.Put(0, "k"))
 		if err := w.Node(0).Err(); err != nil {
-			t.Errorf("the first has ended: %v", err)
+			t.Errorf("the first process has stopped: %v", err)
 		}
 	})
 }
@@ -369,14 +369,14 @@ func testReplacement(t *testing.T, leads bool) {
 	clustertest.NextOf[skiff.Removed](t, events)
 	<-w.Node(0).Done()
 	if err := w.Node(0).Err(); !errors.Is(err, skiff.ErrNodeReplaced) {
-		t.Errorf("the first has ended with %v", err)
+		t.Errorf("the first process stopped with %v", err)
 	}
 	w.Stop(0)
 	if err := w.NewNode(0).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrNodeRemoved) {
 		t.Errorf("the first started again: %v", err)
 	}
 	if now := second.Term(); now != term {
-		t.Errorf("the first has disturbed: the term went from %d to %d", term, now)
+		t.Errorf("the first process caused an election: the term went from %d to %d", term, now)
 	}
 	w.Kill(1) // makes the second process's vote necessary
 	if err := second.DB().Put([]byte("k"), []byte("last"), nil); err != nil {

@@ -533,7 +533,7 @@ func TestMoveAfterBootstrapAgreement(t *testing.T) {
 		defer func() { _ = n.Stop(context.Background()) }()
 		time.Sleep(time.Minute)
 		if why := n.Stats().WaitingFor; strings.Contains(why, "not a voter") {
-			t.Errorf("%s has founded a cluster without itself: %s", c.Addrs[3], why)
+			t.Errorf("%s has bootstrapped a cluster without itself: %s", c.Addrs[3], why)
 		}
 	})
 }

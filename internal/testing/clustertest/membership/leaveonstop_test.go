@@ -56,7 +56,7 @@ func TestAllNodesStopAtOnceWithLeaveOnStop(t *testing.T) {
 					c.WantOneCluster()
 					c.WantEverywhere("k", value)
 					if term := c.Node(0).Term(); term > 20 {
-						t.Errorf("the term is %d: they have handed leadership to and fro", term)
+						t.Errorf("the term is %d: too many leadership transfers", term)
 					}
 				})
 			})

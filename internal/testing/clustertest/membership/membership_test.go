@@ -32,10 +32,10 @@ func TestGrowFromOneToFive(t *testing.T) {
 					c.Join(i-1, i)
 					voters = append(voters, i)
 					if e := clustertest.NextOf[skiff.Joined](t, events); e.Peer != c.Addrs[i] || e.Voter {
-						t.Errorf("told of %+v", e)
+						t.Errorf("unexpected event %+v", e)
 					}
 					if e := clustertest.NextOf[skiff.Promoted](t, events); e.Peer != c.Addrs[i] {
-						t.Errorf("told of %+v", e)
+						t.Errorf("unexpected event %+v", e)
 					}
 					events.Close()
 				}
@@ -78,7 +78,7 @@ func TestJoinOnStartup(t *testing.T) {
 		events := c.Node(i).Subscribe(100, skiff.KindPromoted)
 		c.Start(down) // while it is down, a fourth voter could cost the quorum
 		if e := clustertest.NextOf[skiff.Promoted](t, events); e.Peer != c.Addrs[i] {
-			t.Errorf("told of %+v", e)
+			t.Errorf("unexpected event %+v", e)
 		}
 		c.WaitReady()
 		c.WantMembers([]int{0, 1, 2, 3}, nil)
@@ -234,7 +234,7 @@ func TestLeave(t *testing.T) {
 				c.WantRemoved(gone)
 				clustertest.NextOf[skiff.Removed](t, onGone)
 				if e := clustertest.NextOf[skiff.Left](t, onLeft); e.Peer != c.Addrs[gone] {
-					t.Errorf("told of %+v", e)
+					t.Errorf("unexpected event %+v", e)
 				}
 				removed := c.Node(gone)
 				c.Mu.Lock()
@@ -344,7 +344,7 @@ func TestRemovedWhileStopped(t *testing.T) {
 		c.Start(gone)
 		c.WantRemoved(gone)
 		if now := c.Node(through).Term(); now != term {
-			t.Errorf("it has disturbed: the term went from %d to %d", term, now)
+			t.Errorf("the removed node caused an election: the term went from %d to %d", term, now)
 		}
 		c.Stop(gone)
 		if err := c.NewNode(gone).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrNodeRemoved) {
@@ -412,10 +412,10 @@ func TestLeaveOnStop(t *testing.T) {
 			told := c.Node(i).Subscribe(100, skiff.KindRemoved, skiff.KindWarning)
 			c.Stop(i)
 			if e := clustertest.NextOf[skiff.Removed](t, told); e.Node != c.Addrs[i] {
-				t.Errorf("told of %+v", e)
+				t.Errorf("unexpected event %+v", e)
 			}
 			for e := range told.C {
-				t.Errorf("told of %#v, too", e)
+				t.Errorf("unexpected additional event %#v", e)
 			}
 			c.WantMembers([]int{0, 1}, nil)
 			c.Start(i)
@@ -477,7 +477,7 @@ func TestLeaveOnStopOfIsolatedNode(t *testing.T) {
 				clustertest.NextOf[skiff.Left](t, removed)
 			}
 			for range own.C {
-				t.Error("it has told that it was removed, and cannot know")
+				t.Error("the node emitted Removed without having received a reply")
 			}
 			c.Net.Heal()
 			for range 2 { // the first start may fail with ErrNodeRemoved
@@ -528,7 +528,7 @@ func TestWaitFor(t *testing.T) {
 		go func() { result <- c.Node(leader).WaitFor(clustertest.Context(t), c.Addrs[f]) }()
 		stale := c.Node(f).DB().WithConsistency(skiff.StaleReads)
 		if _, err := stale.Get([]byte("late"), nil); !errors.Is(err, leveldb.ErrNotFound) {
-			t.Errorf("cut off, it has it: %v", err)
+			t.Errorf("the partitioned follower has the write: %v", err)
 		}
 		select {
 		case err := <-result:

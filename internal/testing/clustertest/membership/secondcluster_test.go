@@ -111,7 +111,7 @@ func TestEstablishedClusterIsRemembered(t *testing.T) {
 		})
 		wantNoCluster(t, ctx, n, again)
 		if !n.Member.Hello().Established {
-			t.Error("it does not tell others")
+			t.Error("the node does not report the existing cluster to its peers")
 		}
 	})
 }
@@ -162,6 +162,6 @@ func wantNoCluster(t *testing.T, ctx context.Context, n *clustertest.Node, again
 		t.Error("it does not ask again")
 	}
 	if members := n.Raft.Servers(); len(members) > 0 {
-		t.Errorf("it has founded a cluster of %v", members)
+		t.Errorf("the node has bootstrapped a cluster of %v", members)
 	}
 }

@@ -29,7 +29,7 @@ func TestWaitingForNamesNodes(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		select {
 		case e := <-warnings.C:
-			t.Errorf("it says so again: %v", e)
+			t.Errorf("the warning is repeated: %v", e)
 		default:
 		}
 

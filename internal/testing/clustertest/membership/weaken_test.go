@@ -26,7 +26,7 @@ func TestWeakened(t *testing.T) {
 			t.Fatal(err)
 		}
 		if e := clustertest.NextOf[skiff.Weakened](t, events); time.Until(e.Until) <= 0 {
-			t.Errorf("told of %+v", e)
+			t.Errorf("unexpected event %+v", e)
 		}
 		if s := n.State(); s != skiff.StateWeakened {
 			t.Errorf("the node is %s", s)

@@ -90,7 +90,7 @@ func TestConnectionEvents(t *testing.T) {
 			clustertest.NoErr(t, c.Nodes[2].Stop(crash))
 			time.Sleep(10 * time.Second)
 			if connected(c.Addrs[2]) || !connected(c.Addrs[1]) {
-				t.Error("who is connected is not known")
+				t.Error("Connected reports the wrong peers")
 			}
 			c.Nodes[2] = clustertest.StartNode(t, context.Background(), c.Addrs[2], skiff.Options{
 				InMemory: true, Peers: c.Addrs[:2], Transport: c.Net.Host(c.Addrs[2]), Timing: skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
@@ -145,7 +145,7 @@ func TestLatencyEvent(t *testing.T) {
 			}
 		}
 		if !told {
-			t.Error("told nothing of the leader")
+			t.Error("no RPCLatency event for the leader")
 		}
 	})
 }
@@ -185,7 +185,7 @@ func TestIdleConnectionsReconnect(t *testing.T) {
 		}
 		for _, e := range told() {
 			if e.Kind() == skiff.KindReconnecting || e.Kind() == skiff.KindPeerFailed {
-				t.Errorf("told of %#v", e)
+				t.Errorf("unexpected event %#v", e)
 			}
 		}
 		before := len(seen.Dials(c.Addrs[0]))
@@ -219,7 +219,7 @@ func TestUnreachablePeerDoesNotSlowOthers(t *testing.T) {
 			for range 20 {
 				inVain.Go(func() {
 					if _, err := c.Nodes[1].Pool.Call(c.Ctx, dead, protocol.MethodPing, nil); err == nil {
-						t.Error("the dead one answered")
+						t.Error("the unreachable node responded")
 					}
 				})
 			}

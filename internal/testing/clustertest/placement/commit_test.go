@@ -32,7 +32,7 @@ func missing(t *testing.T, c *skifftest.Cluster, err error) (numbers []int) {
 	t.Helper()
 	e, named := errors.AsType[*skiff.CommitError](err)
 	if !named {
-		t.Fatalf("%v names nobody", err)
+		t.Fatalf("%v is not a CommitError", err)
 	}
 	for _, i := range c.Members() {
 		if slices.Contains(e.Missing, c.Address(i)) {
@@ -277,7 +277,7 @@ func TestNotEverywhereNamesMembers(t *testing.T) {
 				if errors.Is(err, skiff.ErrNotEverywhere) {
 					seen++
 					if len(missing(t, c, err)) == 0 {
-						t.Errorf("after %v it names nobody: %v", d, err)
+						t.Errorf("with a timeout of %v the error names no member: %v", d, err)
 					}
 				}
 			}

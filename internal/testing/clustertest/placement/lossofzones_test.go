@@ -115,7 +115,7 @@ func TestSlowVoterIsNotLost(t *testing.T) {
 				}
 			}
 			if now := voters(t, c); !slices.Equal(now, before) {
-				t.Fatalf("nobody was ever down; the voters were %v, and are %v", before, now)
+				t.Fatalf("no node was down, but the voters changed from %v to %v", before, now)
 			}
 			time.Sleep(10 * time.Second)
 		}

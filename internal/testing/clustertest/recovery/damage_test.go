@@ -477,7 +477,7 @@ func TestDamagedTableOfRunningNode(t *testing.T) {
 		isClear := func(what string, err error) {
 			t.Helper()
 			if !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), ".ldb") || !strings.Contains(err.Error(), errs.RepairAdvice) {
-				t.Errorf("%s: %v, want ErrCorrupt, the file and the way out", what, err)
+				t.Errorf("%s: %v, want ErrCorrupt, the file and the repair advice", what, err)
 			}
 		}
 		n := s.c.Node(0)
@@ -594,7 +594,7 @@ func TestCheckRefuses(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
 		if _, err := skiff.Check(ctx, dir); !errors.Is(err, context.Canceled) {
-			t.Errorf("with a context that has ended: %v", err)
+			t.Errorf("with a canceled context: %v", err)
 		}
 		check(filepath.Join(dir, "missing"), fs.ErrNotExist)
 		check(t.TempDir(), skiff.ErrMismatch)

@@ -51,7 +51,7 @@ func TestUnknownCommandInTheLog(t *testing.T) {
 					select {
 					case <-n.Done():
 					case <-ctx.Done():
-						t.Fatal("the node goes on")
+						t.Fatal("the node is still running")
 					}
 					err := n.DB().Put([]byte("k"), nil, nil)
 					if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrNotApplied) {
@@ -126,7 +126,7 @@ func TestVoteCannotBeStored(t *testing.T) {
 		select {
 		case <-n.Done():
 		case <-ctx.Done():
-			t.Fatal("the node goes on")
+			t.Fatal("the node is still running")
 		}
 		if err := n.DB().Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "vote") {
 			t.Errorf("%v, want ErrFailed, ErrNotApplied and why", err)

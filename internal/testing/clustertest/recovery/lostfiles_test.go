@@ -103,6 +103,6 @@ func TestDamagedPagesDoNotPanic(t *testing.T) {
 func wantCorrupt(t *testing.T, err error, what string) {
 	t.Helper()
 	if !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), errs.RepairAdvice) {
-		t.Errorf("got %v, want ErrCorrupt about %s, and the way out", err, what)
+		t.Errorf("got %v, want ErrCorrupt about %s, and the repair advice", err, what)
 	}
 }

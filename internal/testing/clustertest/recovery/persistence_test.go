@@ -391,7 +391,7 @@ func TestStopTransfersLeadership(t *testing.T) {
 			t.Errorf("the term was %d, and after the hand-over it is %d", term, now)
 		}
 		if log.of(timeout) != timeouts {
-			t.Error("a follower had to find out that the leader has gone")
+			t.Error("a follower timed out although leadership was transferred")
 		}
 
 		c.Start(leader)
@@ -401,7 +401,7 @@ func TestStopTransfersLeadership(t *testing.T) {
 		c.Kill(leader)
 		c.Put((leader+1)%3, "k")
 		if log.of(timeout) == timeouts {
-			t.Error("after a kill no follower had to find out: this test proves nothing")
+			t.Error("no follower timed out after a kill, so this test proves nothing")
 		}
 	})
 }

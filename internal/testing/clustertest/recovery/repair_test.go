@@ -39,11 +39,11 @@ func TestRepairOfDamagedLog(t *testing.T) {
 				select {
 				case <-n.Done():
 				case <-clustertest.Context(t).Done():
-					t.Fatal("the node goes on")
+					t.Fatal("the node is still running")
 				}
 				err := n.Err()
 				if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "move the data directory away") {
-					t.Errorf("%v, want ErrFailed, ErrCorrupt, the file and the way out", err)
+					t.Errorf("%v, want ErrFailed, ErrCorrupt, the file and the repair advice", err)
 				}
 				value := c.Put(away, "k")
 				c.Stop(sick)

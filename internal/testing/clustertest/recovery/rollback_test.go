@@ -379,7 +379,7 @@ func TestRollbackToSingleMember(t *testing.T) {
 		c.WantEverywhere("k", value)
 		c.WantSameState()
 		if leader := c.Leader(); leader == 0 {
-			t.Error("the older copy leads")
+			t.Error("the rolled-back node is the leader")
 		}
 	})
 }

@@ -77,7 +77,7 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 	defer func() {
 		select {
 		case <-older.Seen:
-			t.Error("a power loss is taken for an older copy")
+			t.Error("a power loss was mistaken for a rollback")
 		default:
 		}
 	}()
@@ -173,7 +173,7 @@ func TestDiskWithFailingWrites(t *testing.T) {
 					select {
 					case <-n.Done():
 					case <-clustertest.Context(t).Done():
-						t.Fatal("it goes on")
+						t.Fatal("the node is still running")
 					}
 					warning := clustertest.NextOf[skiff.Warning](t, events).Err
 					for !errors.Is(warning, skiff.ErrFailed) { // storing a record about the peers may fail first
@@ -305,7 +305,7 @@ func TestLeaderWithHangingDisk(t *testing.T) {
 			t.Fatalf("while the disk hangs: %v", err)
 		}
 		if leader := c.Node(other).Leader(); leader == c.Addrs[sick] {
-			t.Error("it leads still")
+			t.Error("the node is still the leader")
 		}
 		clustertest.NextOf[skiff.Warning](t, events)
 		thaw()

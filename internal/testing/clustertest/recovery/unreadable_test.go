@@ -105,7 +105,7 @@ func TestTransientReadErrorsOnAllNodes(t *testing.T) {
 		}
 		wantDamage(false)
 		if c.restart(0) != nil {
-			t.Error("the mark is still in the data directory")
+			t.Error("the damage is still recorded in the data directory")
 		}
 		clustertest.WantValue(t, c.Node(0).DB(), "k", value)
 	})
@@ -119,7 +119,7 @@ func TestChecksumErrorDoesNotClear(t *testing.T) {
 		c := newCorruptibleCluster(t, 1, nil)
 		c.corruptAndDetect(t, 0)()
 		if time.Sleep(time.Minute); c.Node(0).Stats().Damage == "" {
-			t.Error("the mark has cleared")
+			t.Error("the damage record was cleared")
 		}
 	})
 }

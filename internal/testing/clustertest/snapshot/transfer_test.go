@@ -66,7 +66,7 @@ func TestServiceDuringSnapshotTransfer(t *testing.T) {
 					t.Errorf("progress where it is sent: %+v", sent)
 				}
 				if now := l.Node(l.Leader).Term(); now != term {
-					t.Errorf("the term was %d and is %d: somebody missed the leader's heartbeats", term, now)
+					t.Errorf("the term was %d and is %d: a follower missed the leader's heartbeats", term, now)
 				}
 				l.WantEverywhere("meanwhile", value)
 				l.WantSameState()

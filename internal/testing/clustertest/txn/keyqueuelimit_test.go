@@ -36,7 +36,7 @@ func TestKeyQueueRequestsPerClientAreLimited(t *testing.T) {
 		_, err := other.Call(ctx, protocol.MethodTakeTurn, protocol.WithDeadline(ctx, clustertest.Name("other")))
 		clustertest.NoErr(t, err)
 		if took := time.Since(begun); took > time.Second {
-			t.Errorf("a turn that nobody else wants took %v", took)
+			t.Errorf("a request for an uncontended key took %v", took)
 		}
 	})
 }

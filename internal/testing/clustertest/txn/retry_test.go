@@ -192,7 +192,7 @@ func TestUpdateOfClosedDB(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		db := c.Node(0).DB()
-		never := func(*skiff.Tx) error { t.Error("it runs"); return nil }
+		never := func(*skiff.Tx) error { t.Error("the function was called"); return nil }
 		if err := db.SetReadOnly(); err != nil {
 			t.Fatal(err)
 		}

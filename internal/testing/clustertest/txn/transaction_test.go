@@ -76,7 +76,7 @@ func TestCommitIsAtomic(t *testing.T) {
 			clustertest.WantPairs(t, node, nil, "a=v", "b=v")
 		}
 		if !it.First() || string(it.Key()) != "a" || !it.Last() || string(it.Key()) != "b" {
-			t.Errorf("the iterator stands on %q, %v", it.Key(), it.Error())
+			t.Errorf("the iterator is at %q, %v", it.Key(), it.Error())
 		}
 	})
 }

@@ -221,7 +221,7 @@ func wantOver(t *testing.T, after string, tx *skiff.Tx, it iterator.Iterator) {
 	late := tx.NewIterator(nil)
 	defer late.Release()
 	if it.Next() {
-		t.Errorf("after %s the iterator goes on to %q", after, it.Key())
+		t.Errorf("after %s the iterator continues to %q", after, it.Key())
 	}
 	for call, err := range map[string]error{
 		"Get": getErr, "Has": hasErr, "NewIterator": late.Error(), "Next": it.Error(),

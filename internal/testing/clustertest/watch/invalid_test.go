@@ -118,7 +118,7 @@ func TestInitialSnapshotRestartsEmpty(t *testing.T) {
 			version = commit.Version
 		}
 		if len(state) != 0 {
-			t.Errorf("the cluster has no keys, and the copy %d", len(state))
+			t.Errorf("the cluster has no keys, but the initial snapshot has %d", len(state))
 		}
 	})
 }
@@ -209,7 +209,7 @@ func TestFetchedHistoryAfterRevocation(t *testing.T) {
 			}
 			for _, ch := range commit.Changes {
 				if string(ch.Key) == "a/secret" {
-					t.Fatal("a role reads what was written after it had lost the right")
+					t.Fatal("a role read a value that was written after its permission was revoked")
 				}
 			}
 		}
@@ -281,7 +281,7 @@ func testSlowWatch(t *testing.T, db *skiff.DB) {
 		clustertest.NoErr(t, <-written)
 	}
 	if marks < 2 {
-		t.Errorf("%d marks", marks)
+		t.Errorf("%d progress notifications", marks)
 	}
 }
 

@@ -45,7 +45,7 @@ func TestProgressBetweenChanges(t *testing.T) {
 			}
 			writing.Wait()
 			if marks < 15 || changes < 1000 {
-				t.Errorf("at %s: %d marks between %d changes in 30 s", name, marks, changes)
+				t.Errorf("at %s: %d progress notifications between %d changes in 30 s", name, marks, changes)
 			}
 		}
 	})
@@ -66,11 +66,11 @@ func TestIdleWatchLosesPermission(t *testing.T) {
 				begun = true
 				clustertest.NoErr(t, c.Node(0).DB().Cluster().Revoke(ctx, "app", mine))
 			} else if err != nil && !errors.Is(err, skiff.ErrDenied) {
-				t.Errorf("after the right was revoked: %v", err)
+				t.Errorf("after the permission was revoked: %v", err)
 			}
 		}
 		if ctx.Err() != nil {
-			t.Error("the watch goes on")
+			t.Error("the watch is still running")
 		}
 	})
 }
@@ -116,7 +116,7 @@ func TestProgressWithManyWatches(t *testing.T) {
 				clustertest.NoErr(t, err)
 				took := time.Since(last).Round(time.Second)
 				if marks > 0 && took != want || commit.Stale {
-					t.Errorf("mark %d of a watch that wants one every %v comes after %v, want %v", marks, progress, took, want)
+					t.Errorf("progress notification %d with an interval of %v arrived after %v, want %v", marks, progress, took, want)
 				}
 				last = time.Now()
 				if marks++; marks == 5 {
@@ -157,7 +157,7 @@ func TestProgressForDistantClient(t *testing.T) {
 		}
 		writing.Wait()
 		if marks < 40 {
-			t.Errorf("%d marks in a minute", marks)
+			t.Errorf("%d progress notifications in a minute", marks)
 		}
 	})
 }

@@ -72,7 +72,7 @@ func testRequestsForMarks(t *testing.T, earlier bool) {
 	cancel()
 	watching.Wait()
 	if got := marks.Load(); got < watches*minutes {
-		t.Errorf("%d marks for %d watches in %d minutes", got, watches, minutes)
+		t.Errorf("%d progress notifications for %d watches in %d minutes", got, watches, minutes)
 	}
 	if got := requests.Load(); !earlier && got > 2*watches+2*minutes {
 		t.Errorf("%d requests of %d watches in %d minutes", got, watches, minutes)
@@ -129,7 +129,7 @@ func TestProgressWithUnresponsiveNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := marks(); got < 50 || asked.Load() == 0 {
-			t.Errorf("%d marks in 55 s, each second, beside a silent node that was asked %d times", got, asked.Load())
+			t.Errorf("%d progress notifications in 55 s, want one per second; the unresponsive node got %d requests", got, asked.Load())
 		}
 	})
 }

@@ -287,7 +287,7 @@ func TestWatchWithState(t *testing.T) {
 					}
 				}
 				if commit.Copy != (commit.Cursor == "") {
-					t.Errorf("%s: a commit of a copy has a cursor, or another one has none: %+v", name, commit)
+					t.Errorf("%s: a commit must have a cursor exactly if it is outside the initial snapshot: %+v", name, commit)
 				}
 				if commit.Copy {
 					continue
@@ -296,7 +296,7 @@ func TestWatchWithState(t *testing.T) {
 					break
 				}
 				if len(state) != 2500-len(name) && len(state) != 2500 {
-					t.Errorf("%s: the copy has %d keys", name, len(state))
+					t.Errorf("%s: the initial snapshot has %d keys", name, len(state))
 				}
 				clustertest.NoErr(t, client.Put([]byte("k/"+name), []byte("new"), nil))
 			}
@@ -342,7 +342,7 @@ func TestSlowInitialSnapshotConsumer(t *testing.T) {
 					continue
 				}
 				if version != 0 && commit.Version != version {
-					t.Fatalf("%s: the copy begins again after %d keys", name, copied)
+					t.Fatalf("%s: the initial snapshot restarted after %d keys", name, copied)
 				}
 				version = commit.Version
 				copied += len(commit.Changes)
@@ -400,7 +400,7 @@ func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 					}
 				}
 				if !errors.Is(end, skiff.ErrRejected) || errors.Is(end, skiff.ErrCompacted) || errors.Is(end, skiff.ErrViewLost) || !strings.Contains(end.Error(), c.bound) {
-					t.Errorf("it ends with %v after %d copies", end, copies)
+					t.Errorf("the watch failed with %v after %d initial snapshots", end, copies)
 				}
 			})
 		})
@@ -558,7 +558,7 @@ func TestWatchNeedsPermission(t *testing.T) {
 					continue
 				}
 				if !errors.Is(err, skiff.ErrDenied) {
-					t.Errorf("%s: after the right was revoked: %v", name, err)
+					t.Errorf("%s: after the permission was revoked: %v", name, err)
 				}
 				break
 			}
