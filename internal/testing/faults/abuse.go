@@ -19,27 +19,28 @@ type Open interface {
 	Transport(host string) skiff.Transport
 }
 
-// greedyRole is the role of greedy clients in a cluster with rights.
+// greedyRole is the role of greedy clients in a cluster with access control.
 const greedyRole = "greedy"
 
-// abuse is a way for clients to use more than a fair share of a cluster. The cluster must serve all
-// other clients meanwhile. To add one, write a function and list it in abuses.
+// abuse is a way for clients to use more than a fair share of a cluster. The cluster must keep
+// serving all other clients. To add an abuse, write a function and list it in abuses.
 type abuse struct {
 	name string
-	link nemesis.Link // the quality of all links meanwhile; zero: unchanged
-	// take runs until ctx ends. Its operations may fail.
-	take func(ctx context.Context, g *guest)
+	link nemesis.Link // quality of all links during the abuse; zero: unchanged
+	// run generates the load. It must return when ctx is canceled. Its operations may fail.
+	run func(ctx context.Context, g *greedyHost)
 }
 
-// Greedy returns the greedy clients, as faults of a cluster that is [Open].
+// Greedy returns one fault for each kind of greedy client. The faults need a cluster that
+// implements [Open].
 func Greedy() (faults []nemesis.Fault) {
 	for _, g := range abuses {
 		f := nemesis.Fault{
-			Name: "greedy clients: " + g.name, Kind: nemesis.OnClients, Spares: nemesis.Everybody, Possible: isOpen,
+			Name: "greedy clients: " + g.name, Kind: nemesis.OnClients, Spares: nemesis.AllClients, Possible: isOpen,
 			Begin: func(s *nemesis.Scene) func() { return g.begin(s) },
 		}
 		if g.link != (nemesis.Link{}) {
-			f.Kind, f.Possible = nemesis.OnNetwork, canBeNarrow
+			f.Kind, f.Possible = nemesis.OnNetwork, canLimitBandwidth
 		}
 		faults = append(faults, f)
 	}
@@ -51,50 +52,52 @@ func isOpen(s nemesis.System) bool {
 	return ok
 }
 
-func canBeNarrow(s nemesis.System) bool {
+func canLimitBandwidth(s nemesis.System) bool {
 	_, ok := s.(nemesis.Degrader)
 	return ok && isOpen(s)
 }
 
 func (k abuse) begin(s *nemesis.Scene) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
-	g := &guest{name: k.name, scene: s, open: s.System.(Open), members: s.Members(), seed: s.Rand.Uint64()}
+	g := &greedyHost{name: k.name, scene: s, open: s.System.(Open), members: s.Members(), seed: s.Rand.Uint64()}
 	if k.link != (nemesis.Link{}) {
 		s.System.(nemesis.Degrader).Degrade(k.link)
 	}
 	var all sync.WaitGroup
-	all.Go(func() { k.take(ctx, g) })
+	all.Go(func() { k.run(ctx, g) })
 	return func() {
 		cancel()
 		all.Wait()
 		if k.link != (nemesis.Link{}) {
 			s.Heal()
 		}
-		g.leave()
+		g.cleanup()
 	}
 }
 
-// guest is the host on which greedy clients run. Its methods may be called concurrently.
-type guest struct {
+// greedyHost is the host on which greedy clients run. Its methods may be called concurrently.
+type greedyHost struct {
 	name    string
 	scene   *nemesis.Scene
 	open    Open
-	members []int // at the beginning
+	members []int // when the fault was injected
 	seed    uint64
 
 	mu      sync.Mutex
 	handles []*skiff.DB
-	conns   []net.Conn // that the nodes must close
+	conns   []net.Conn // abandoned connections, which the nodes must close
 }
 
 // rand returns the random source of one client.
-func (g *guest) rand(client int) *rand.Rand { return rand.New(rand.NewPCG(g.seed, uint64(client))) }
+func (g *greedyHost) rand(client int) *rand.Rand {
+	return rand.New(rand.NewPCG(g.seed, uint64(client)))
+}
 
-// transport returns the guest's network.
-func (g *guest) transport() skiff.Transport { return g.open.Transport("greedy") }
+// transport returns the network as seen from this host.
+func (g *greedyHost) transport() skiff.Transport { return g.open.Transport("greedy") }
 
-// dial returns a new handle that works until ctx ends, or nil if it cannot connect.
-func (g *guest) dial(ctx context.Context, transport skiff.Transport) *skiff.DB {
+// dial returns a new client that is bound to ctx, or nil if it cannot connect.
+func (g *greedyHost) dial(ctx context.Context, transport skiff.Transport) *skiff.DB {
 	var addresses []string
 	for _, i := range g.members {
 		addresses = append(addresses, g.open.Address(i))
@@ -114,7 +117,7 @@ func (g *guest) dial(ctx context.Context, transport skiff.Transport) *skiff.DB {
 }
 
 // all runs do in n goroutines, and waits for them.
-func (g *guest) all(n int, do func(client int)) {
+func (g *greedyHost) all(n int, do func(client int)) {
 	var clients sync.WaitGroup
 	for i := range n {
 		clients.Go(func() { do(i) })
@@ -123,6 +126,6 @@ func (g *guest) all(n int, do func(client int)) {
 }
 
 // key returns a key that only greedy clients use.
-func (g *guest) key(format string, args ...any) []byte {
+func (g *greedyHost) key(format string, args ...any) []byte {
 	return fmt.Appendf([]byte("greedy/"+g.name+"/"), format, args...)
 }

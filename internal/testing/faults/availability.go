@@ -7,41 +7,41 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
 )
 
-// availability measures how long clients wait for answers. It is safe for concurrent use.
+// availability measures how long clients go without a response. It is safe for concurrent use.
 type availability struct {
 	mu    sync.Mutex
-	waits map[*waiting]bool // of the running clients
+	waits map[*clientWait]bool // one entry per running client
 }
 
-// waiting measures how long one client waits.
-type waiting struct {
+// clientWait tracks how long one client goes without a response.
+type clientWait struct {
 	name    string
 	roams   bool
-	since   time.Time     // time of the last answer
-	longest time.Duration // since reset
+	since   time.Time     // time of the last response
+	longest time.Duration // longest wait since the last reset
 }
 
 // enter adds a client.
-func (s *availability) enter(name string, roams bool) *waiting {
+func (s *availability) enter(name string, roams bool) *clientWait {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w := &waiting{name: name, roams: roams, since: time.Now()}
+	w := &clientWait{name: name, roams: roams, since: time.Now()}
 	if s.waits == nil {
-		s.waits = map[*waiting]bool{}
+		s.waits = map[*clientWait]bool{}
 	}
 	s.waits[w] = true
 	return w
 }
 
 // leave removes a client that has stopped.
-func (s *availability) leave(w *waiting) {
+func (s *availability) leave(w *clientWait) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.waits, w)
 }
 
-// served records an answer to a client.
-func (s *availability) served(w *waiting) {
+// served records that a client got a response.
+func (s *availability) served(w *clientWait) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w.longest = max(w.longest, time.Since(w.since))
@@ -57,13 +57,13 @@ func (s *availability) reset() {
 	}
 }
 
-// worst returns the longest wait among some clients, including waits that have not ended, and the
+// worst returns the longest wait among the selected clients, including ongoing waits, and that
 // client's name.
 func (s *availability) worst(of nemesis.Clients) (longest time.Duration, who string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for w := range s.waits {
-		if d := max(w.longest, time.Since(w.since)); d > longest && (w.roams || of == nemesis.Everybody) {
+		if d := max(w.longest, time.Since(w.since)); d > longest && (w.roams || of == nemesis.AllClients) {
 			longest, who = d, w.name
 		}
 	}

@@ -14,9 +14,11 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// The checkers accept correct histories, and find the errors in all others.
+// These tests verify that the checkers accept correct histories and report the anomalies in
+// incorrect histories.
 
-// wantFound fails the test unless there are errors that all contain want, or none if want is empty.
+// wantFound checks that found is not empty and that each entry contains want. If want is "", found
+// must be empty. Empty entries are ignored.
 func wantFound(t *testing.T, want string, found ...string) {
 	t.Helper()
 	found = slices.DeleteFunc(found, func(s string) bool { return s == "" })
@@ -167,7 +169,7 @@ func TestCountersAreChecked(t *testing.T) {
 }
 
 func TestTokensAreChecked(t *testing.T) {
-	yes, no, conflict := writeAnswer{told: applied, version: 5}, writeAnswer{told: notApplied}, writeAnswer{told: notApplied, rejected: true}
+	yes, no, conflict := writeAnswer{outcome: applied, version: 5}, writeAnswer{outcome: notApplied}, writeAnswer{outcome: notApplied, rejected: true}
 	for _, test := range []struct {
 		name     string
 		want     string
@@ -175,7 +177,7 @@ func TestTokensAreChecked(t *testing.T) {
 		answers  []writeAnswer
 		versions []uint64
 	}{
-		{"applied", "", false, []writeAnswer{yes, yes, {told: applied}}, []uint64{5}},
+		{"applied", "", false, []writeAnswer{yes, yes, {outcome: applied}}, []uint64{5}},
 		{"not applied", "", false, []writeAnswer{no, no}, nil},
 		{"rejected", "", true, []writeAnswer{conflict}, nil},
 		{"forgotten, and there", "", false, nil, []uint64{5}},
@@ -190,8 +192,8 @@ func TestTokensAreChecked(t *testing.T) {
 		{"applied against its condition", "cannot hold", true, []writeAnswer{yes}, []uint64{5}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			w := &soleWrite{kind: &writeKind{never: test.never}, answers: test.answers}
-			wantFound(t, test.want, w.wrong(test.versions))
+			w := &trackedWrite{kind: &writeKind{never: test.never}, answers: test.answers}
+			wantFound(t, test.want, w.validate(test.versions))
 		})
 	}
 }
@@ -228,7 +230,7 @@ func TestSumsAreChecked(t *testing.T) {
 		{"gone", "there is 79", gone, false},
 	} {
 		found := ""
-		if err := test.books.wrong(test.complete); err != nil {
+		if err := test.books.validate(test.complete); err != nil {
 			found = err.Error()
 		}
 		t.Run(test.name, func(t *testing.T) { wantFound(t, test.want, found) })

@@ -10,14 +10,14 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// crashedClient is the transport of a process that ends without closing its handle. From then on nothing
-// that the handle sends leaves the process.
+// crashedClient is the transport of a client process that exits without closing its DB. After exit,
+// nothing that the DB sends reaches the network.
 type crashedClient struct {
 	skiff.Transport
 
-	mu    sync.Mutex
-	ended bool
-	conns []net.Conn
+	mu     sync.Mutex
+	exited bool
+	conns  []net.Conn
 }
 
 // Dial implements skiff.Transport.
@@ -28,7 +28,7 @@ func (m *crashedClient) Dial(ctx context.Context, address multiaddr.Multiaddr) (
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.ended {
+	if m.exited {
 		_ = c.Close()
 		return nil, net.ErrClosed
 	}
@@ -36,11 +36,11 @@ func (m *crashedClient) Dial(ctx context.Context, address multiaddr.Multiaddr) (
 	return c, nil
 }
 
-// end ends the process. The system closes its connections.
-func (m *crashedClient) end() {
+// exit simulates the exit of the process: the OS closes its connections.
+func (m *crashedClient) exit() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.ended = true
+	m.exited = true
 	for _, c := range m.conns {
 		_ = c.Close()
 	}

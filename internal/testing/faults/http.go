@@ -21,15 +21,16 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
-// HTTP has clients that speak only HTTP, see package web. What they read and write is linearizable. Each watcher gets each change once, in
-// order, and goes on by the id of its last event, at any node.
+// HTTP is a workload whose clients use only the HTTP API of package web. Their reads and writes
+// must be linearizable. Each watcher resumes on any node with the ID of its last event, and must
+// receive each change exactly once, in order.
 var HTTP = Workload{"http", func(s *scope) work {
 	return &overHTTP{registers: &registers{scope: s, versions: map[string]uint64{}}}
 }}
 
 type overHTTP struct {
 	*registers
-	watchers []*eventReader // each is used by its client only, until that has stopped
+	watchers []*eventReader // each is used only by its client, until the clients stop
 }
 
 func (h *overHTTP) client(c *client) (step func()) {
@@ -37,21 +38,22 @@ func (h *overHTTP) client(c *client) (step func()) {
 	w := &eventReader{httpClient: cl, seen: map[string]bool{}, page: map[string]string{}}
 	h.watchers = append(h.watchers, w)
 	return func() {
-		ctx, cancel := c.patience()
+		ctx, cancel := c.opContext()
 		defer cancel()
 		if c.rnd.IntN(8) == 0 {
-			_ = w.follow(ctx, c.anyDB(), 0) // it records the result
+			_ = w.follow(ctx, c.anyDB(), 0) // follow records the result
 			return
 		}
 		cl.step(ctx)
 	}
 }
 
-// httpClient is a client of registers.
+// httpClient runs the operations of the Registers workload over HTTP.
 type httpClient struct{ *registerClient }
 
-// answerOf returns the status, the body and the version of an answer.
-func (cl *httpClient) answerOf(ctx context.Context, db *skiff.DB, method, path, body, condition string) (status int, content string, version uint64) {
+// request serves one HTTP request from db, and returns the response's status, body and version
+// (ETag).
+func (cl *httpClient) request(ctx context.Context, db *skiff.DB, method, path, body, condition string) (status int, content string, version uint64) {
 	r := httptest.NewRequestWithContext(ctx, method, "http://localhost"+path, strings.NewReader(body))
 	switch condition {
 	case "":
@@ -91,31 +93,31 @@ func (cl *httpClient) step(ctx context.Context) {
 
 func (cl *httpClient) read(ctx context.Context, key int, path string) {
 	call := cl.r.now()
-	status, value, version := cl.answerOf(ctx, cl.db(), http.MethodGet, path, "", "")
+	status, value, version := cl.request(ctx, cl.db(), http.MethodGet, path, "", "")
 	switch status {
 	case http.StatusOK:
-		cl.r.gotten(cl.as, key, call, value, nil)
+		cl.r.recordRead(cl.as, key, call, value, nil)
 	case http.StatusNotFound:
 		value = ""
-		cl.r.gotten(cl.as, key, call, "", leveldb.ErrNotFound)
+		cl.r.recordRead(cl.as, key, call, "", leveldb.ErrNotFound)
 	default:
-		time.Sleep(respite)
-		cl.r.gotten(cl.as, key, call, "", fmt.Errorf("%w: status %d, %s", skiff.ErrNoLeader, status, value))
+		time.Sleep(retryPause)
+		cl.r.recordRead(cl.as, key, call, "", fmt.Errorf("%w: status %d, %s", skiff.ErrNoLeader, status, value))
 		return
 	}
 	cl.seen[key] = versioned{value, version}
-	cl.r.learn(value, version)
+	cl.r.checkVersion(value, version)
 }
 
-// send sends a write, and asks for its result if that is not known.
+// send sends a write. If the outcome is unknown, it tries to resolve it through /outcome.
 func (cl *httpClient) send(ctx context.Context, method, path, value, condition string) error {
-	status, body, version := cl.answerOf(ctx, cl.db(), method, path, value, condition)
+	status, body, version := cl.request(ctx, cl.db(), method, path, value, condition)
 	if status == http.StatusGatewayTimeout {
 		var unknown struct{ Token string }
-		_ = json.Unmarshal([]byte(body), &unknown) // without a token, the next answer says so
+		_ = json.Unmarshal([]byte(body), &unknown) // without a token, the next request fails
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer cancel()
-		result, text, _ := cl.answerOf(ctx, cl.anyDB(), http.MethodGet, "/outcome/"+unknown.Token, "", "")
+		result, text, _ := cl.request(ctx, cl.anyDB(), http.MethodGet, "/outcome/"+unknown.Token, "", "")
 		var known struct {
 			Applied bool
 			Version uint64
@@ -132,20 +134,20 @@ func (cl *httpClient) send(ctx context.Context, method, path, value, condition s
 	}
 	if status == http.StatusNoContent {
 		if value != "" {
-			cl.r.learn(value, version)
+			cl.r.checkVersion(value, version)
 		}
 		return nil
 	}
 	return cl.failure(status, body)
 }
 
-// failure returns the error that a Go client would have got.
+// failure maps an HTTP status to the error that a Go client would have received.
 func (cl *httpClient) failure(status int, body string) error {
 	switch status {
 	case http.StatusPreconditionFailed:
 		return skiff.ErrConflict
 	case http.StatusServiceUnavailable:
-		time.Sleep(respite)
+		time.Sleep(retryPause)
 		return fmt.Errorf("%w: %w", skiff.ErrNoLeader, skiff.ErrNotApplied)
 	case http.StatusInsufficientStorage:
 		return fmt.Errorf("%w: %w", skiff.ErrNoSpace, skiff.ErrNotApplied)
@@ -158,24 +160,25 @@ func (cl *httpClient) failure(status int, body string) error {
 // eventReader reads server-sent events.
 type eventReader struct {
 	*httpClient
-	last  string          // id of an event
-	since uint64          // it has seen all changes after this version
-	at    uint64          // and has everything up to here
-	seen  map[string]bool // values
+	last  string          // ID of the last event
+	since uint64          // the reader has seen every change in (since, at]
+	at    uint64          // version up to which the reader is in sync
+	seen  map[string]bool // values received so far
 
-	page map[string]string // what a page shows that follows docs/http.md: values by key
+	page map[string]string // values by key, as in a web page written per docs/http.md
 }
 
-// follow reads events for a while, or until it has everything up to a version.
+// follow reads events until the reader is in sync up to version until. If until is 0, it reads for
+// a short time.
 func (w *eventReader) follow(ctx context.Context, db *skiff.DB, until uint64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	if until == 0 {
-		ctx, cancel = context.WithTimeout(ctx, time.Second) // where nothing changes, the next event can take ten
+		ctx, cancel = context.WithTimeout(ctx, time.Second) // if idle, the next event can take 10 s
 	}
 	in, out := io.Pipe()
 	r := httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/watch?state&prefix="+url.QueryEscape(string(w.r.key(""))), nil)
 	r.Header.Set("Last-Event-ID", w.last)
-	answer := &streamed{header: http.Header{}, status: http.StatusOK, body: out}
+	answer := &streamWriter{header: http.Header{}, status: http.StatusOK, body: out}
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -227,7 +230,7 @@ func eventsIn(in io.Reader) func(yield func(sentEvent) bool) {
 			case "event":
 				e.name = value
 			case "data":
-				_ = json.Unmarshal([]byte(value), &e.data) // an event without a version is noticed
+				_ = json.Unmarshal([]byte(value), &e.data) // a missing version is detected later
 			case "":
 				if !yield(e) {
 					return
@@ -239,7 +242,7 @@ func eventsIn(in io.Reader) func(yield func(sentEvent) bool) {
 }
 
 func (w *eventReader) see(e sentEvent) {
-	if e.name == "reset" { // what was between is not shown
+	if e.name == "reset" { // changes were skipped
 		clear(w.page)
 		clear(w.seen)
 		w.since, w.at, w.last = 0, 0, e.id
@@ -255,7 +258,7 @@ func (w *eventReader) see(e sentEvent) {
 		return
 	}
 	if len(e.data.Changes) > 0 && e.data.Version <= w.at {
-		w.r.wrong("version %d comes after version %d", e.data.Version, w.at)
+		w.r.failf("version %d comes after version %d", e.data.Version, w.at)
 	}
 	if e.id != "" {
 		w.last = e.id
@@ -268,7 +271,7 @@ func (w *eventReader) see(e sentEvent) {
 	}
 	for _, c := range e.data.Changes {
 		if c.Value != "" && w.seen[c.Value] {
-			w.r.wrong("version %d: %s comes again", e.data.Version, c.Value)
+			w.r.failf("version %d: %s comes again", e.data.Version, c.Value)
 		}
 		w.seen[c.Value] = true
 	}
@@ -280,7 +283,7 @@ func (h *overHTTP) check(ctx context.Context) {
 	h.registers.check(ctx)
 	stats, err := h.nodes.Client().NodeStats(ctx)
 	if err != nil {
-		h.wrong("statistics: %v", err)
+		h.failf("statistics: %v", err)
 		return
 	}
 	state := map[string]string{}
@@ -290,38 +293,38 @@ func (h *overHTTP) check(ctx context.Context) {
 		state[string(it.Key())] = string(it.Value())
 	}
 	if err := it.Error(); err != nil {
-		h.wrong("keys: %v", err)
+		h.failf("keys: %v", err)
 		return
 	}
 	for i, w := range h.watchers {
 		for ctx.Err() == nil && w.at < stats.AppliedIndex {
 			if w.follow(ctx, w.anyDB(), stats.AppliedIndex) != nil {
-				time.Sleep(respite)
+				time.Sleep(retryPause)
 			}
 		}
 		if w.at < stats.AppliedIndex {
-			h.wrong("watcher %d is at version %d, and the cluster at %d", i, w.at, stats.AppliedIndex)
+			h.failf("watcher %d is at version %d, and the cluster at %d", i, w.at, stats.AppliedIndex)
 			continue
 		}
 		if !maps.Equal(w.page, state) {
-			h.wrong("watcher %d shows %d keys, and there are %d", i, len(w.page), len(state))
+			h.failf("watcher %d shows %d keys, and there are %d", i, len(w.page), len(state))
 		}
 		for value, version := range h.versions {
 			if version > w.since && version <= w.at && !w.seen[value] {
-				h.wrong("watcher %d has everything from version %d to %d, but not %s of version %d", i, w.since, w.at, value, version)
+				h.failf("watcher %d has everything from version %d to %d, but not %s of version %d", i, w.since, w.at, value, version)
 			}
 		}
 	}
 }
 
-// streamed is an answer that is read while it is written.
-type streamed struct {
+// streamWriter is an http.ResponseWriter whose body is read while it is written.
+type streamWriter struct {
 	header http.Header
 	status int
 	body   io.Writer
 }
 
-func (s *streamed) Header() http.Header         { return s.header }
-func (s *streamed) WriteHeader(status int)      { s.status = status }
-func (s *streamed) Write(b []byte) (int, error) { return s.body.Write(b) }
-func (s *streamed) Flush()                      {}
+func (s *streamWriter) Header() http.Header         { return s.header }
+func (s *streamWriter) WriteHeader(status int)      { s.status = status }
+func (s *streamWriter) Write(b []byte) (int, error) { return s.body.Write(b) }
+func (s *streamWriter) Flush()                      {}

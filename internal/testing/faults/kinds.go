@@ -41,9 +41,9 @@ var causes = []error{
 	context.DeadlineExceeded,
 }
 
-// classify returns the outcome of an operation, the name under which to count it, and whether its
-// error is documented. A read's error must be one of the causes. A write's must have exactly one
-// outcome, with or without a cause.
+// classify returns an operation's outcome, the label under which Tally counts it, and whether its
+// error is documented. A read error must match one of causes. A write error must match exactly one
+// key of outcomes, and need not match a cause.
 func classify(class class, err error) (o outcome, kind string, known bool) {
 	if err == nil || class == reading && err == leveldb.ErrNotFound {
 		return applied, "ok", true
@@ -74,10 +74,10 @@ func classify(class class, err error) (o outcome, kind string, known bool) {
 // Tally counts operations by their results. It is safe for concurrent use.
 type Tally struct {
 	mu     sync.Mutex
-	counts map[ending]int
+	counts map[tallyKey]int
 }
 
-type ending struct {
+type tallyKey struct {
 	class class
 	kind  string
 }
@@ -86,9 +86,9 @@ func (t *Tally) count(class class, kind string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.counts == nil {
-		t.counts = map[ending]int{}
+		t.counts = map[tallyKey]int{}
 	}
-	t.counts[ending{class, kind}]++
+	t.counts[tallyKey{class, kind}]++
 }
 
 // String returns a table of the counts.
@@ -96,12 +96,12 @@ func (t *Tally) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var b strings.Builder
-	for _, e := range slices.SortedFunc(maps.Keys(t.counts), compareEndings) {
+	for _, e := range slices.SortedFunc(maps.Keys(t.counts), compareTallyKeys) {
 		fmt.Fprintf(&b, "%-12s %8d  %s\n", e.class, t.counts[e], e.kind)
 	}
 	return b.String()
 }
 
-func compareEndings(a, b ending) int {
+func compareTallyKeys(a, b tallyKey) int {
 	return cmp.Or(cmp.Compare(a.class, b.class), cmp.Compare(a.kind, b.kind))
 }

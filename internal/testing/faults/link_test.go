@@ -19,11 +19,12 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Three linked clusters, of which each has faults, take writes at any time. In the end all have the same: for keys
-// that one cluster writes, its last write.
+// Three linked clusters accept writes while each suffers faults. At the end all have the same
+// content, and a key that only one cluster writes has the value last written there.
 //
-// Operators make mistakes, too: one cluster has a mirror's copy where the others write, a partner is installed anew, with
-// settings that nobody wants, and a program writes one key in all clusters all the time.
+// The test also simulates operator errors. One cluster has a mirror target in a range that the
+// others write. A partner is reinstalled and writes unwanted defaults. A program continuously
+// writes the same key in all clusters.
 func TestLinksUnderFaults(t *testing.T) {
 	t.Parallel()
 	faults.OnlyForLong(t)
@@ -32,7 +33,7 @@ func TestLinksUnderFaults(t *testing.T) {
 		little := skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 200, time.Second, 200
 		})
-		l := &linked{t: t, shared: map[string][]write{}}
+		l := &linkTest{t: t, shared: map[string][]write{}}
 		for range 3 {
 			l.clusters = append(l.clusters, skifftest.New(t, 3, little))
 			l.own = append(l.own, map[string]string{})
@@ -49,7 +50,7 @@ func TestLinksUnderFaults(t *testing.T) {
 			all.Go(func() { l.write(ctx, i) })
 			all.Go(func() { l.link(ctx, i) })
 		}
-		all.Go(func() { l.installAnew(ctx, fresh) })
+		all.Go(func() { l.reinstallPartner(ctx, fresh) })
 		for end := time.Now().Add(duration); time.Now().Before(end) && !t.Failed(); {
 			var shaken sync.WaitGroup
 			for _, c := range l.clusters {
@@ -63,29 +64,29 @@ func TestLinksUnderFaults(t *testing.T) {
 			t.Fatal(err)
 		}
 		l.sync(t.Context())
-		l.disagree(t.Context())
+		l.createConflicts(t.Context())
 		l.sync(t.Context())
 		l.check(t.Context())
 		l.checkConflicts(t.Context())
 	})
 }
 
-type linked struct {
+type linkTest struct {
 	t        *testing.T
 	clusters []*skifftest.Cluster
-	own      []map[string]string // by cluster: the keys that only it writes; "?" if the result of a write is unknown
+	own      []map[string]string // by cluster: keys that only it writes; "?" after an unknown outcome
 	mu       sync.Mutex
-	shared   map[string][]write // by key: to those that all clusters write
+	shared   map[string][]write // writes to the keys that all clusters write, by key
 	writes   [3]int
 
-	disagreed []string // keys with a conflict that was made on purpose
+	conflicts []string // keys with a conflict that was made on purpose
 	runs      [3]int
 }
 
 type write struct {
 	value      string // "" for a deletion
 	begun, end time.Time
-	known      bool // it was applied
+	known      bool // the outcome is known
 	none       bool // there was nothing to delete
 }
 
@@ -94,8 +95,10 @@ const (
 	refusing   = 1 // the cluster that refuses some keys
 )
 
-// installAnew replaces a partner by an empty cluster again and again, whose installation has written all keys.
-func (l *linked) installAnew(ctx context.Context, fresh *skiff.DB) {
+// reinstallPartner syncs once with a partner, and then repeatedly tries to sync with a fresh
+// cluster under the same name. The fresh cluster has default values for all keys, and each such
+// sync must fail.
+func (l *linkTest) reinstallPartner(ctx context.Context, fresh *skiff.DB) {
 	db := l.clusters[0].Client()
 	p := link.Partner{Name: "paris", Nodes: []string{"/ip4/10.9.0.1/tcp/9490"}, Accept: true}
 	for link.SetPartner(ctx, db, p) != nil && ctx.Err() == nil {
@@ -116,14 +119,15 @@ func (l *linked) installAnew(ctx context.Context, fresh *skiff.DB) {
 			err := link.SyncPartner(run, db, l.clusters[2].Client(), p)
 			met = err == nil || errors.Is(err, link.ErrRefused)
 		} else if err := link.SyncPartner(run, db, fresh, p); err == nil {
-			l.t.Error("a partner that was installed anew is linked at once")
+			l.t.Error("a reinstalled partner was linked without an error")
 		}
 		cancel()
 	}
 }
 
-// checkConflicts checks that what has lost the latest disagreements is listed, whatever else was.
-func (l *linked) checkConflicts(ctx context.Context) {
+// checkConflicts checks that link.Conflicts lists each key of the conflicts that createConflicts
+// made, regardless of earlier conflicts.
+func (l *linkTest) checkConflicts(ctx context.Context) {
 	listed := map[string]bool{}
 	for _, c := range l.clusters {
 		for lost, err := range link.Conflicts(ctx, c.Client(), false) {
@@ -133,15 +137,16 @@ func (l *linked) checkConflicts(ctx context.Context) {
 			listed[string(lost.Key)] = true
 		}
 	}
-	for _, key := range l.disagreed {
+	for _, key := range l.conflicts {
 		if !listed[key] {
 			l.t.Errorf("no conflict of %s is listed", key)
 		}
 	}
 }
 
-// disagree writes all shared keys in two clusters, without a link, and far enough apart to tell which is the later one.
-func (l *linked) disagree(ctx context.Context) {
+// createConflicts writes each shared key in two clusters while no link is running. The writes are
+// far enough apart for their order to be clear.
+func (l *linkTest) createConflicts(ctx context.Context) {
 	r := rand.New(rand.NewPCG(l.clusters[0].Seed(), 3))
 	for i := range sharedKeys {
 		key, written := fmt.Sprint("shared-", i), map[string]bool{}
@@ -152,18 +157,18 @@ func (l *linked) disagree(ctx context.Context) {
 			}
 		}
 		if len(written) == 2 {
-			l.disagreed = append(l.disagreed, key)
+			l.conflicts = append(l.conflicts, key)
 		}
 	}
 }
 
-// write writes keys of a cluster's own, and others that all write.
-func (l *linked) write(ctx context.Context, i int) {
+// write writes both keys that only cluster i writes and keys that all clusters write.
+func (l *linkTest) write(ctx context.Context, i int) {
 	r := rand.New(rand.NewPCG(l.clusters[i].Seed(), 1))
 	for n := 0; ctx.Err() == nil; n++ {
 		value := fmt.Sprint(i, "-", n)
 		if r.IntN(3) == 0 {
-			l.writeShared(ctx, r, i, fmt.Sprint("shared-", r.IntN(sharedKeys)*r.IntN(2)), value) // half of them to one key
+			l.writeShared(ctx, r, i, fmt.Sprint("shared-", r.IntN(sharedKeys)*r.IntN(2)), value) // half go to one hot key
 		} else {
 			key := fmt.Sprint("own-", i, "-", r.IntN(500))
 			if r.IntN(10) == 0 && i != refusing {
@@ -178,7 +183,7 @@ func (l *linked) write(ctx context.Context, i int) {
 	}
 }
 
-func (l *linked) writeShared(ctx context.Context, r *rand.Rand, i int, key, value string) write {
+func (l *linkTest) writeShared(ctx context.Context, r *rand.Rand, i int, key, value string) write {
 	w := l.writeOne(ctx, r, i, key, value)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -189,7 +194,7 @@ func (l *linked) writeShared(ctx context.Context, r *rand.Rand, i int, key, valu
 }
 
 // writeOne writes the value in a cluster, or deletes the key.
-func (l *linked) writeOne(ctx context.Context, r *rand.Rand, i int, key, value string) write {
+func (l *linkTest) writeOne(ctx context.Context, r *rand.Rand, i int, key, value string) write {
 	b := new(leveldb.Batch)
 	var conditions []skiff.Condition
 	if r.IntN(4) == 0 {
@@ -210,8 +215,9 @@ func (l *linked) writeOne(ctx context.Context, r *rand.Rand, i int, key, value s
 	return w
 }
 
-// link links a cluster with the next one, and is killed now and then.
-func (l *linked) link(ctx context.Context, i int) {
+// link runs the link between cluster i and the next cluster, and kills and restarts it at random
+// times.
+func (l *linkTest) link(ctx context.Context, i int) {
 	r := rand.New(rand.NewPCG(l.clusters[i].Seed(), 2))
 	for ctx.Err() == nil {
 		run, cancel := context.WithTimeout(ctx, time.Duration(r.IntN(8000))*time.Millisecond)
@@ -229,9 +235,9 @@ func (l *linked) link(ctx context.Context, i int) {
 	}
 }
 
-// checkShared checks that no later write has lost. The clusters' clocks agree within a second.
-func (l *linked) checkShared(key, got string, writes []write) {
-	var latest time.Time // when the write of the value that was kept may have been made
+// checkShared checks that the last write won. The clusters' clocks agree within a second.
+func (l *linkTest) checkShared(key, got string, writes []write) {
+	var latest time.Time // latest possible time of the write that won
 	for _, w := range writes {
 		if w.value == got && (w.end.After(latest) || !w.known) {
 			latest = w.end
@@ -249,7 +255,7 @@ func (l *linked) checkShared(key, got string, writes []write) {
 }
 
 // sync makes all clusters equal. A change can need two rounds.
-func (l *linked) sync(ctx context.Context) {
+func (l *linkTest) sync(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
 	for i := range 6 {
@@ -259,7 +265,7 @@ func (l *linked) sync(ctx context.Context) {
 	}
 }
 
-func (l *linked) check(ctx context.Context) {
+func (l *linkTest) check(ctx context.Context) {
 	var contents []map[string]string
 	for _, c := range l.clusters {
 		pairs := map[string]string{}

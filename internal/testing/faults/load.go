@@ -19,16 +19,16 @@ import (
 
 // LoadOptions configure the clients.
 type LoadOptions struct {
-	Seed      uint64        // of the clients' random choices
-	Workloads []Workload    // nil: all of them
+	Seed      uint64        // seeds the clients' random choices
+	Workloads []Workload    // nil: all workloads
 	Clients   int           // per workload, 3 if 0; every third uses all nodes
-	Prefix    string        // of all keys
+	Prefix    string        // prefix of all keys
 	Tally     *Tally        // counts operations; may be nil
-	Rest      time.Duration // longest pause after a step, most are shorter; 0: none
-	Leases    bool          // use lease reads too: the clocks of all nodes run at the same rate
+	Rest      time.Duration // longest pause after a step; most are shorter; 0: no pause
+	Leases    bool          // also use lease reads; all clocks must run at the same rate
 }
 
-// Load runs clients on a cluster, and records what they observe. It is safe for concurrent use.
+// Load runs clients against a cluster, and records their history. It is safe for concurrent use.
 type Load struct {
 	t     testing.TB
 	nodes Nodes
@@ -37,14 +37,14 @@ type Load struct {
 	tally *Tally
 	parts []part
 
-	working context.Context // ends when the clients must stop, or after a failure
+	working context.Context // canceled to stop the clients, also after a failure
 	stop    context.CancelFunc
 	clients sync.WaitGroup
 
-	mu     sync.Mutex
-	done   int           // operations
-	grown  chan struct{} // closed when done grows
-	wrongs int
+	mu       sync.Mutex
+	done     int           // number of successful operations
+	grown    chan struct{} // closed when done grows
+	failures int
 
 	availability availability
 }
@@ -58,13 +58,14 @@ type part struct {
 const (
 	// maxSteps limits the history of one workload.
 	maxSteps = 20_000
-	// maxWrongs limits the number of reported failures.
-	maxWrongs = 20
-	// patience is the timeout of what normally takes a moment, for a busy machine.
-	patience = time.Minute
+	// maxFailures limits the number of reported failures.
+	maxFailures = 20
+	// opTimeout is the timeout for operations that are normally fast. It is long to tolerate a busy
+	// machine.
+	opTimeout = time.Minute
 )
 
-// Begin starts the clients. The caller must call End or Stop. The cluster must work.
+// Begin starts the clients. The cluster must be healthy. The caller must call End or Stop.
 func Begin(t testing.TB, nodes Nodes, o LoadOptions) *Load {
 	t.Helper()
 	l := &Load{t: t, nodes: nodes, keys: o.Prefix, tally: o.Tally, grown: make(chan struct{})}
@@ -78,7 +79,7 @@ func Begin(t testing.TB, nodes Nodes, o LoadOptions) *Load {
 		o.Clients = 3
 	}
 	l.working, l.stop = context.WithCancel(context.Background())
-	ctx, cancel := context.WithTimeout(l.working, patience)
+	ctx, cancel := context.WithTimeout(l.working, opTimeout)
 	defer cancel()
 	for _, w := range o.Workloads {
 		s := &scope{Load: l, name: w.Name, prefix: fmt.Sprintf("%s%s/", o.Prefix, w.Name)}
@@ -99,13 +100,13 @@ func (l *Load) run(o LoadOptions) {
 			cl := &client{nodes: l.nodes, id: id, home: id, leases: o.Leases, rnd: rand.New(rand.NewPCG(o.Seed, uint64(i<<32|id)))}
 			step := p.work.client(cl)
 			l.clients.Go(func() {
-				waits := l.availability.enter(fmt.Sprintf("client %d of %s", id, p.scope.name), cl.roams() && !cl.sticks)
+				waits := l.availability.enter(fmt.Sprintf("client %d of %s", id, p.scope.name), cl.roams() && !cl.pinned)
 				defer l.availability.leave(waits)
 				cl.served = func() { l.availability.served(waits) }
-				for l.working.Err() == nil && l.mayGoOn(p.scope) {
-					before := l.answersTo(p.scope)
+				for l.working.Err() == nil && l.takeStep(p.scope) {
+					before := l.responses(p.scope)
 					step()
-					if l.answersTo(p.scope) > before {
+					if l.responses(p.scope) > before {
 						cl.served()
 					}
 					cl.rest(o.Rest)
@@ -115,16 +116,16 @@ func (l *Load) run(o LoadOptions) {
 	}
 }
 
-// mayGoOn counts a step, and returns false once the workload has made maxSteps.
-func (l *Load) mayGoOn(s *scope) bool {
+// takeStep counts a step, and returns false once the workload has made maxSteps.
+func (l *Load) takeStep(s *scope) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s.steps++
 	return s.steps <= maxSteps
 }
 
-// answersTo returns how many operations of a workload were answered, including rejected writes.
-func (l *Load) answersTo(s *scope) int {
+// responses returns how many of a workload's operations succeeded or were rejected.
+func (l *Load) responses(s *scope) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return s.good + s.refused
@@ -169,7 +170,7 @@ func (l *Load) Await(n int) {
 // locked.
 func (l *Load) until(enough func() bool) {
 	l.t.Helper()
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(opTimeout)
 	defer timer.Stop()
 	for {
 		l.mu.Lock()
@@ -193,17 +194,17 @@ func (l *Load) idle() bool {
 	return slices.ContainsFunc(l.parts, func(p part) bool { return p.scope.good == 0 })
 }
 
-// wrong fails the test, and stops the clients.
-func (l *Load) wrong(format string, args ...any) {
+// failf fails the test, and stops the clients.
+func (l *Load) failf(format string, args ...any) {
 	l.t.Helper()
 	l.mu.Lock()
-	l.wrongs++
-	n := l.wrongs
+	l.failures++
+	n := l.failures
 	l.mu.Unlock()
 	switch {
-	case n < maxWrongs:
+	case n < maxFailures:
 		l.t.Errorf(format, args...)
-	case n == maxWrongs:
+	case n == maxFailures:
 		l.t.Error("… and more")
 	}
 	l.stop()
@@ -215,25 +216,25 @@ func (l *Load) Stop() {
 	l.clients.Wait()
 }
 
-// End waits until each workload has had a successful operation, and stops the clients. It checks
-// their histories, compares the state of all members, and deletes the keys that the clients have
-// written. The cluster must work.
+// End waits until each workload has had a successful operation, and stops the clients. It then
+// checks their histories, compares the state of all members, and deletes the clients' keys. The
+// cluster must be healthy.
 func (l *Load) End() {
 	l.t.Helper()
 	l.until(func() bool { return !l.idle() })
 	l.Stop()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*opTimeout)
 	defer cancel()
 	for _, p := range l.parts {
 		p.work.check(ctx)
 	}
 	l.compareReplicas(ctx)
 	if err := l.clear(ctx); err != nil {
-		l.wrong("clear: %v", err)
+		l.failf("clear: %v", err)
 	}
 }
 
-// clear deletes all keys, and those of the extension that the counters use.
+// clear deletes the load's keys, including the keys in the extension that Counters uses.
 func (l *Load) clear(ctx context.Context) error {
 	db := l.nodes.Client().WithContext(ctx)
 	return errors.Join(l.clearIn(db), l.clearIn(db.Extension(cursorCounter)))
@@ -276,19 +277,19 @@ func (l *Load) compareReplicas(ctx context.Context) {
 			sum, err := db.Checksum(ctx)
 			switch {
 			case err != nil:
-				l.wrong("checksum of node %d: %v", node, err)
+				l.failf("checksum of node %d: %v", node, err)
 			case first.Index == 0:
 				first = sum
-			case sum.Index > first.Index: // a write that its client had given up was applied late
+			case sum.Index > first.Index: // an abandoned write was applied late
 				first, again = sum, true
 			case sum.Index == first.Index && sum.Sum != first.Sum:
-				l.wrong("states differ at index %d: %s has %s, %s has %s", sum.Index, first.Address, first, sum.Address, sum)
+				l.failf("states differ at index %d: %s has %s, %s has %s", sum.Index, first.Address, first, sum.Address, sum)
 			case sum.Index < first.Index:
 				again = true
 			}
 		})
 	}
 	if again {
-		l.wrong("nodes do not come to one index")
+		l.failf("nodes do not come to one index")
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Views has snapshots, iterators and transactions that stay open while other clients write and
-// faults occur. Each must show the state at one log index, the same at each read. If its node is
-// gone, it must return an error and no other content.
+// Views is a workload that keeps read views (snapshots, iterators and transactions) open while
+// other clients write and faults occur. A view must show the state at one log index on every read.
+// If its node is gone, it must return an error rather than different content.
 var Views = Workload{"views", func(s *scope) work { return &views{scope: s} }}
 
 const (
@@ -21,7 +21,7 @@ const (
 	viewsHeld = 3
 	// viewKeys is the number of keys that are written in one batch, with the same number.
 	viewKeys = 8
-	// viewPadding makes the content of a view larger than what a client fetches at once.
+	// viewPadding makes a view's content too large for a client to fetch in one request.
 	viewPadding = 4 << 10
 )
 
@@ -29,7 +29,7 @@ const (
 type views struct {
 	*scope
 	number  int
-	holders []*holder // each is used by its client only, until that has stopped
+	holders []*holder // each is used only by its client, until the clients stop
 }
 
 // holder is a client and its open views.
@@ -52,9 +52,9 @@ func (h *holder) step() {
 	case n < viewsHeld && p < 20:
 		h.open()
 	case n > 0 && p < 40:
-		h.look(h.rnd.IntN(n), h.rnd.IntN(30) == 0)
+		h.reread(h.rnd.IntN(n), h.rnd.IntN(30) == 0)
 	default:
-		ctx, cancel := h.patience()
+		ctx, cancel := h.opContext()
 		defer cancel()
 		h.v.wrote(h.v.write(h.db().WithContext(ctx)))
 	}
@@ -93,19 +93,19 @@ func (h *holder) open() {
 		return
 	}
 	if wrong := checkView(view.want, h.v.prefix, stale); wrong != "" {
-		h.v.wrong("%s, stale: %t: %s", view.kind, stale, wrong)
+		h.v.failf("%s, stale: %t: %s", view.kind, stale, wrong)
 	}
 	h.held = append(h.held, view)
 }
 
-// look reads a view again and compares the content. It closes the view if last is set, or after an
-// error.
-func (h *holder) look(i int, last bool) {
+// reread reads view i again and compares the content. It closes the view if last is set, or after
+// an error.
+func (h *holder) reread(i int, last bool) {
 	view := h.held[i]
 	got, err := view.read()
 	if h.v.answered(err) {
 		if wrong := compareViews(view.want, got); wrong != "" {
-			h.v.wrong("%s: %s", view.kind, wrong)
+			h.v.failf("%s: %s", view.kind, wrong)
 		}
 	}
 	if err != nil || last {
@@ -119,7 +119,7 @@ func (v *views) check(context.Context) {
 	v.t.Helper()
 	for _, h := range v.holders {
 		for len(h.held) > 0 {
-			h.look(0, true)
+			h.reread(0, true)
 		}
 	}
 }

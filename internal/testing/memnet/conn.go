@@ -15,17 +15,17 @@ type conn struct {
 	host    *host
 	peer    *conn // the other end
 
-	accepted bool // by a listener; the other end has dialled
+	accepted bool // true at the listener's end, false at the dialer's
 	out, in  *stream
 
-	reading, writing side
+	reading, writing deadlineCond
 
-	writer     bool  // a Write is running; others wait for it
+	writer     bool  // a Write is in progress; other Writes wait
 	stuck      bool  // a packet exceeded the MTU, so nothing more arrives
-	closed     bool  // by its owner
+	closed     bool  // Close was called on this end
 	err        error // why the connection has failed, or nil
-	unanswered int   // bytes written since the last write of the other end; see Network.Limit
-	buffer     int   // maximum number of unread bytes; 0: see Network.SetBuffers
+	unanswered int   // bytes written since the peer's last write; see Network.Limit
+	buffer     int   // maximum unread bytes; 0: the value of Network.SetBuffers
 }
 
 // connect creates a connection between two hosts.
@@ -76,8 +76,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 }
 
-// waitToRead waits until the state of the connection may have changed. The first reader that waits
-// may receive the bytes directly, see stream.hand.
+// waitToRead blocks until the connection's state may have changed. The first waiting reader may
+// receive bytes directly in b (see stream.handOff); n is their count.
 func (c *conn) waitToRead(b []byte) (n int) {
 	if c.in.reader != nil || len(b) == 0 {
 		c.reading.wait()
@@ -95,8 +95,8 @@ func (c *conn) waitToRead(b []byte) (n int) {
 func (c *conn) Write(b []byte) (written int, err error) {
 	c.network.mu.Lock()
 	defer c.network.mu.Unlock()
-	c.network.tellWrite(c.out.path, len(b))
-	if err := c.await(func() bool { return !c.writer && c.mayPass() }); err != nil {
+	c.network.callOnWrite(c.out.path, len(b))
+	if err := c.await(func() bool { return !c.writer && c.canWrite() }); err != nil {
 		return 0, c.failure("write", err)
 	}
 	c.writer = true
@@ -111,10 +111,10 @@ func (c *conn) Write(b []byte) (written int, err error) {
 		c.abort()
 	}
 	for {
-		if err := c.await(c.mayPass); err != nil {
+		if err := c.await(c.canWrite); err != nil {
 			return written, c.failure("write", err)
 		}
-		n := min(len(b)-written, c.out.room())
+		n := min(len(b)-written, c.out.freeSpace())
 		c.out.send(b[written:][:n])
 		if written += n; written == len(b) {
 			return written, nil
@@ -122,8 +122,8 @@ func (c *conn) Write(b []byte) (written int, err error) {
 	}
 }
 
-// mayPass reports whether bytes can be written now.
-func (c *conn) mayPass() bool { return !c.host.frozen && !c.out.path.cut && c.out.room() > 0 }
+// canWrite reports whether bytes can be written now.
+func (c *conn) canWrite() bool { return !c.host.frozen && !c.out.path.cut && c.out.freeSpace() > 0 }
 
 // await waits until may returns true. It returns an error when a write can no longer succeed.
 func (c *conn) await(may func() bool) error {
@@ -153,13 +153,13 @@ func (c *conn) Close() error {
 	if !c.closed {
 		c.closed = true
 		c.finish()
-		c.end()
+		c.cleanup()
 	}
 	return nil
 }
 
-// finish notifies the other end that this one was closed. A frozen host does so when it is thawed.
-// It may be called twice.
+// finish sends EOF to the peer if this end is closed. A frozen host sends it when it is thawed.
+// finish may be called twice.
 func (c *conn) finish() {
 	if c.closed && c.err == nil && !c.host.frozen {
 		c.out.finish()
@@ -174,25 +174,26 @@ func (c *conn) abort() {
 	}
 }
 
-// fail fails a connection at this end.
+// fail makes this end return err, and drops the data that it has in transit.
 func (c *conn) fail(err error) {
 	if c.err == nil {
 		c.err = err
 	}
-	c.out.lose()
-	c.end()
+	c.out.dropInFlight()
+	c.cleanup()
 }
 
-// end cleans up after Close or a failure of the connection.
-func (c *conn) end() {
+// cleanup wakes all waiters after Close or a failure. Once both ends are closed or have failed, it
+// removes the closed ends from the network.
+func (c *conn) cleanup() {
 	c.reading.close()
 	c.writing.close()
 	if !c.ended() || !c.peer.ended() {
 		return
 	}
 	for _, e := range []*conn{c, c.peer} {
-		e.out.lose()
-		if e.closed { // its owner may still wait for data
+		e.out.dropInFlight()
+		if e.closed { // the owner of an unclosed end may still wait for data
 			delete(c.network.conns, e)
 		}
 	}
@@ -201,7 +202,7 @@ func (c *conn) end() {
 // ended reports whether this end was closed or has failed.
 func (c *conn) ended() bool { return c.closed || c.err != nil }
 
-// failure returns an error like those of package net.
+// failure wraps err in a *net.OpError, as package net does.
 func (c *conn) failure(op string, err error) error {
 	return &net.OpError{Op: op, Net: network, Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: err}
 }

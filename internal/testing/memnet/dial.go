@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Connection attempts are repeated like those of Linux.
+// Connection attempts are retried with exponential backoff, as on Linux.
 const (
-	dialTimeout  = time.Second // of the first attempt; doubled after each
+	dialTimeout  = time.Second // for the first attempt; doubles after each
 	dialAttempts = 7
 )
 
@@ -16,7 +16,7 @@ const (
 func (n *Network) dial(ctx context.Context, from, address string) (*conn, error) {
 	timeout := dialTimeout
 	for range dialAttempts {
-		to, err := n.reach(ctx, from, address)
+		to, err := n.awaitRoute(ctx, from, address)
 		if err != nil {
 			return nil, err
 		}
@@ -38,13 +38,13 @@ func (n *Network) dial(ctx context.Context, from, address string) (*conn, error)
 	return nil, syscall.ETIMEDOUT
 }
 
-// reach waits until no cut, firewall or frozen host blocks the way to an address, and returns the
-// host there. It is called without the lock.
-func (n *Network) reach(ctx context.Context, from, address string) (host string, err error) {
+// awaitRoute waits until no cut link, firewall or frozen dialer blocks the route to an address, and
+// returns the name of the host at that address. It is called without the lock.
+func (n *Network) awaitRoute(ctx context.Context, from, address string) (host string, err error) {
 	for {
 		n.mu.Lock()
 		near, far, changed := n.host(from), n.addresses[address], n.changed
-		down, blocked := near.down, near.frozen || far != nil && n.bars(from, far)
+		down, blocked := near.down, near.frozen || far != nil && n.isBlocked(from, far)
 		n.mu.Unlock()
 		switch {
 		case ctx.Err() != nil:
@@ -64,8 +64,9 @@ func (n *Network) reach(ctx context.Context, from, address string) (host string,
 	}
 }
 
-// bars reports whether a cut in either direction, or a firewall, keeps a host from connecting to another one.
-func (n *Network) bars(from string, to *host) bool {
+// isBlocked reports whether a firewall, or a cut in either direction, prevents from from connecting
+// to to.
+func (n *Network) isBlocked(from string, to *host) bool {
 	return n.path(from, to.name).cut || n.path(to.name, from).cut || to.shielded && to.name != from
 }
 
@@ -85,8 +86,8 @@ func (n *Network) roundTrip(from, to string) (took time.Duration, lost bool) {
 	return took, lost
 }
 
-// establish connects to the listener at an address. It returns nil if the way has been blocked
-// since reach. It is called without the lock.
+// establish connects to the listener at an address. It returns nil, nil if the route was blocked
+// after awaitRoute returned. It is called without the lock.
 func (n *Network) establish(from, address string) (*conn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -94,7 +95,7 @@ func (n *Network) establish(from, address string) (*conn, error) {
 	switch {
 	case near.down:
 		return nil, syscall.ENETDOWN
-	case near.frozen || n.bars(from, n.addresses[address]):
+	case near.frozen || n.isBlocked(from, n.addresses[address]):
 		return nil, nil
 	case l == nil:
 		return nil, syscall.ECONNREFUSED

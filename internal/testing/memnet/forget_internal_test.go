@@ -8,7 +8,7 @@ import (
 )
 
 // A network drops a connection when neither end can be used any more.
-func TestConnectionsAreForgotten(t *testing.T) {
+func TestConnectionsAreReleased(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		do   func(n *Network, a, b *conn)
@@ -51,8 +51,8 @@ func TestConnectionsAreForgotten(t *testing.T) {
 			a.Close()
 			b.Close()
 			for _, s := range []*stream{a.out, b.out} {
-				if len(s.flying) > 0 || s.event != nil && s.event.Stop() {
-					t.Errorf("%d packets are on their way to nobody", len(s.flying))
+				if len(s.inFlight) > 0 || s.timer != nil && s.timer.Stop() {
+					t.Errorf("%d packets are still in transit on closed connections", len(s.inFlight))
 				}
 			}
 		})

@@ -68,7 +68,7 @@ func TestDialToNowhere(t *testing.T) {
 }
 
 // Dial reacts to changes while it waits, and during the round trip.
-func TestDialUnderWay(t *testing.T) {
+func TestDialInProgress(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		before func(n *memnet.Network)
@@ -131,7 +131,7 @@ func TestBacklog(t *testing.T) {
 	read(t, accept(t, l), "hello")
 	noError(t, l.Close())
 	if _, err := second.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("the one that nobody has accepted: %v", err)
+		t.Errorf("the connection that was never accepted: %v", err)
 	}
 	write(t, first, "and on")
 }
@@ -283,7 +283,7 @@ func TestFreezeHidesWhatHappens(t *testing.T) {
 	}
 }
 
-// A frozen host accepts no connections until Thaw. A crash ends a pending Accept.
+// A frozen host accepts no connections until Thaw. A crash unblocks a pending Accept.
 func TestFreezeStopsAccept(t *testing.T) {
 	for _, test := range []struct {
 		name string

@@ -8,8 +8,8 @@ func (n *Network) OnWrite(fn func(from, to string, bytes int)) {
 	n.onWrite = fn
 }
 
-// tellWrite calls the function that was set by OnWrite, without the lock.
-func (n *Network) tellWrite(p *path, bytes int) {
+// callOnWrite calls the OnWrite hook. It releases the lock during the call.
+func (n *Network) callOnWrite(p *path, bytes int) {
 	if fn := n.onWrite; fn != nil {
 		n.mu.Unlock()
 		defer n.mu.Lock()
@@ -45,8 +45,9 @@ func (c *conn) exceeds(bytes int) bool {
 	return true
 }
 
-// SetBuffers limits the number of unread bytes per connection. Linux lets buffers grow to some MiB.
-// On a narrow link all of that is sent before later data on other connections.
+// SetBuffers limits the number of unread bytes per connection. Linux lets socket buffers grow to
+// several MiB. On a low-bandwidth link, all buffered data is sent before later data on other
+// connections.
 func (n *Network) SetBuffers(bytes int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

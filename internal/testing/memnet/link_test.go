@@ -20,8 +20,8 @@ import (
 
 const ms = time.Millisecond
 
-// arrivals writes messages of some sizes at the same time, and returns after which time each has
-// arrived completely.
+// arrivals writes messages of the given sizes at the same time, and returns how long each took to
+// arrive completely.
 func arrivals(t *testing.T, a, b net.Conn, sizes ...int) (times []time.Duration) {
 	t.Helper()
 	begun := time.Now()
@@ -77,14 +77,14 @@ func TestTimesOfArrival(t *testing.T) {
 }
 
 // The distribution of transit times, for many messages one after the other.
-func TestChance(t *testing.T) {
+func TestTransitTimeDistribution(t *testing.T) {
 	const messages = 4000
 	resent := func(times int) time.Duration { return 200 * ms * (1<<times - 1) }
 	for _, test := range []struct {
 		name string
 		link memnet.Link
 		may  func(took time.Duration) bool
-		kind func(took time.Duration) bool // an outcome that must occur in a certain fraction
+		kind func(took time.Duration) bool // selects the outcomes whose share is checked
 		part float64
 	}{
 		{"jitter", memnet.Link{Delay: 10 * ms, Jitter: 20 * ms},
@@ -129,7 +129,7 @@ func TestChance(t *testing.T) {
 	}
 }
 
-// A lost packet delays later ones on the same connection, but not on others.
+// A lost packet delays later packets on the same connection, but not on other connections.
 func TestOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
@@ -251,7 +251,7 @@ func TestHealMakesLinksPerfect(t *testing.T) {
 }
 
 // SetLinks applies to all links that were not set by SetLink.
-func TestSetLinksIsForTheRest(t *testing.T) {
+func TestSetLinksIsTheDefault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
 		a, b := connect(t, n)
@@ -338,7 +338,7 @@ func TestSeed(t *testing.T) {
 
 // All written bytes arrive once and in order, whatever the quality of the link, and however it
 // changes.
-func TestStreamsAreWhole(t *testing.T) {
+func TestStreamsArriveIntact(t *testing.T) {
 	testmode.OnlyFull(t)
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {

@@ -17,17 +17,17 @@ type stream struct {
 	random         *rand.Rand
 	source, target *conn
 
-	data    bytes.Buffer // written but not read yet
-	arrived int          // bytes of data that can be read
-	ended   bool         // the source's Close has arrived too
-	flying  []packet     // the rest of data, in transit and in order
-	event   *time.Timer  // fires when the first packet is due; nil before the first packet
+	data     bytes.Buffer // written but not read yet
+	arrived  int          // length of the prefix of data that can be read
+	ended    bool         // the source's EOF has arrived
+	inFlight []packet     // the rest of data, in transit and in order
+	timer    *time.Timer  // fires when the first packet is due; nil before the first packet
 
 	reader []byte // the buffer of a waiting Read, or nil
 	handed int    // number of bytes copied to reader
 }
 
-func (s *stream) room() int {
+func (s *stream) freeSpace() int {
 	buffer := s.path.network.buffers
 	if s.source.buffer > 0 {
 		buffer = min(buffer, s.source.buffer)
@@ -35,11 +35,11 @@ func (s *stream) room() int {
 	return max(buffer-s.data.Len(), 0)
 }
 
-// send sends b, which must fit into room.
+// send sends b, which must not be longer than freeSpace.
 func (s *stream) send(b []byte) {
-	b = b[s.hand(b):]
+	b = b[s.handOff(b):]
 	s.data.Write(b)
-	if s.atOnce() {
+	if s.immediate() {
 		s.deliver(packet{size: len(b)})
 		return
 	}
@@ -49,13 +49,13 @@ func (s *stream) send(b []byte) {
 		s.launch(packet{size: size, load: size}, now)
 		b = b[size:]
 	}
-	s.settle(now)
+	s.deliverDue(now)
 }
 
-// hand copies the data directly to a waiting Read if it arrives at once. That saves a copy, which
-// is most of the work on a perfect link.
-func (s *stream) hand(b []byte) int {
-	if s.reader == nil || s.handed > 0 || s.data.Len() > 0 || s.target.host.frozen || !s.atOnce() {
+// handOff copies b directly into the buffer of a waiting Read if delivery is immediate, and returns
+// the number of bytes copied. That saves a copy, which is most of the work on a perfect link.
+func (s *stream) handOff(b []byte) int {
+	if s.reader == nil || s.handed > 0 || s.data.Len() > 0 || s.target.host.frozen || !s.immediate() {
 		return 0
 	}
 	s.handed = copy(s.reader, b)
@@ -63,77 +63,77 @@ func (s *stream) hand(b []byte) int {
 	return s.handed
 }
 
-// finish sends the end of the stream.
+// finish sends EOF.
 func (s *stream) finish() {
 	switch {
 	case s.path.cut:
-	case s.atOnce():
+	case s.immediate():
 		s.deliver(packet{last: true})
 	default:
 		now := time.Now()
 		s.launch(packet{last: true}, now)
-		s.settle(now)
+		s.deliverDue(now)
 	}
 }
 
-// atOnce reports whether data arrives as soon as it is sent.
-func (s *stream) atOnce() bool { return len(s.flying) == 0 && s.path.perfect() }
+// immediate reports whether data arrives as soon as it is sent.
+func (s *stream) immediate() bool { return len(s.inFlight) == 0 && s.path.perfect() }
 
 func (s *stream) launch(p packet, now time.Time) {
 	if s.random.Float64() < s.path.behaviour().Duplicate {
 		p.load *= 2
 	}
-	s.leave(&p, now)
-	s.flying = append(s.flying, p)
+	s.schedule(&p, now)
+	s.inFlight = append(s.inFlight, p)
 }
 
-// leave schedules a packet for when there is bandwidth.
-func (s *stream) leave(p *packet, now time.Time) {
+// schedule reserves bandwidth for a packet, and plans its arrival.
+func (s *stream) schedule(p *packet, now time.Time) {
 	p.sent = s.path.transmit(p.load, now)
 	p.plan(s.path.behaviour(), now, s.random)
 }
 
-// replan schedules packets again that were not sent yet, after a change of the path.
+// replan reschedules the packets that have not left yet, after the link quality has changed.
 func (s *stream) replan(now time.Time) {
-	for i := range s.flying {
-		if p := &s.flying[i]; p.left.After(now) {
-			p.plan(s.path.behaviour(), now.Add(1), s.random) // what leaves now counts as sent
+	for i := range s.inFlight {
+		if p := &s.inFlight[i]; p.left.After(now) {
+			p.plan(s.path.behaviour(), now.Add(1), s.random) // a packet that leaves now counts as sent
 		}
 	}
-	s.settle(now)
+	s.deliverDue(now)
 }
 
-// settle delivers all packets that are due, in order, and sets the timer for the next one.
-func (s *stream) settle(now time.Time) {
-	for len(s.flying) > 0 && !s.flying[0].due.After(now) {
-		p := s.flying[0]
+// deliverDue delivers all packets that are due, in order, and sets the timer for the next packet.
+func (s *stream) deliverDue(now time.Time) {
+	for len(s.inFlight) > 0 && !s.inFlight[0].due.After(now) {
+		p := s.inFlight[0]
 		if p.lost {
 			s.source.fail(syscall.ETIMEDOUT)
 			return
 		}
-		s.flying = s.flying[1:]
+		s.inFlight = s.inFlight[1:]
 		s.deliver(p)
 	}
 	switch {
-	case len(s.flying) == 0:
-	case s.event == nil:
-		s.event = time.AfterFunc(time.Until(s.flying[0].due), s.happen)
+	case len(s.inFlight) == 0:
+	case s.timer == nil:
+		s.timer = time.AfterFunc(time.Until(s.inFlight[0].due), s.onTimer)
 	default:
-		s.event.Reset(time.Until(s.flying[0].due))
+		s.timer.Reset(time.Until(s.inFlight[0].due))
 	}
 }
 
-// happen is called by the timer, without the lock.
-func (s *stream) happen() {
+// onTimer is the timer's callback. It is called without the lock.
+func (s *stream) onTimer() {
 	n := s.path.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	s.settle(time.Now())
+	s.deliverDue(time.Now())
 }
 
 func (s *stream) deliver(p packet) {
 	if s.target.err != nil && !s.source.in.path.dead() {
-		s.source.fail(syscall.ECONNRESET) // like the RST of a host without such a connection
+		s.source.fail(syscall.ECONNRESET) // like a TCP RST for an unknown connection
 		return
 	}
 	s.arrived += p.size
@@ -144,7 +144,7 @@ func (s *stream) deliver(p packet) {
 	}
 }
 
-// read removes bytes that have arrived.
+// read moves bytes that have arrived into b, and wakes blocked writers.
 func (s *stream) read(b []byte) int {
 	n, _ := s.data.Read(b[:min(len(b), s.arrived)]) // fails only if nothing has arrived
 	s.arrived -= n
@@ -152,10 +152,10 @@ func (s *stream) read(b []byte) int {
 	return n
 }
 
-// lose drops everything in transit.
-func (s *stream) lose() {
-	s.flying = nil
-	if s.event != nil {
-		s.event.Stop()
+// dropInFlight drops all packets in transit.
+func (s *stream) dropInFlight() {
+	s.inFlight = nil
+	if s.timer != nil {
+		s.timer.Stop()
 	}
 }

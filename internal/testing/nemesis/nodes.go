@@ -3,20 +3,20 @@ package nemesis
 // NodeFaults returns the faults of nodes and their disks.
 func NodeFaults() []Fault {
 	return []Fault{
-		{Name: "kill the leader", Kind: OnNodes, Spares: Roaming, Begin: func(s *Scene) func() { return s.kill(s.leader()) }},
-		{Name: "kill a follower", Kind: OnNodes, Spares: Roaming, Begin: func(s *Scene) func() { return s.kill(s.other()) }},
+		{Name: "kill the leader", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() { return s.kill(s.leader()) }},
+		{Name: "kill a follower", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() { return s.kill(s.other()) }},
 		{Name: "kill all", Kind: OnNodes, Begin: killAll},
 		{Name: "kill a node that catches up", Kind: OnNodes, Begin: killHalfWay},
 		{Name: "restart one after the other", Kind: OnNodes, Begin: rollingRestart},
-		{Name: "pause the leader", Kind: OnNodes, Spares: Roaming, Begin: func(s *Scene) func() { return s.pause(s.leader()) }},
-		{Name: "pause a follower", Kind: OnNodes, Spares: Roaming, Begin: func(s *Scene) func() { return s.pause(s.other()) }},
+		{Name: "pause the leader", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() { return s.pause(s.leader()) }},
+		{Name: "pause a follower", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() { return s.pause(s.other()) }},
 		{Name: "wipe a node", Kind: OnNodes, Possible: survivesWiping, Begin: wipe},
 		{Name: "a wiped node meets one that lags", Kind: OnNodes, Possible: survivesWiping, Begin: func(s *Scene) func() {
-			return s.meetLagging(func(i int) { s.System.(Wiper).Wipe(i) })
+			return s.runWithLaggingNode(func(i int) { s.System.(Wiper).Wipe(i) })
 		}},
-		{Name: "a full disk", Kind: OnNodes, Possible: offers[Disks], Begin: func(s *Scene) func() { return s.breakDisk(Disks.FillDisk) }},
-		{Name: "a failing disk", Kind: OnNodes, Possible: offers[Disks], Begin: func(s *Scene) func() { return s.breakDisk(Disks.FailDisk) }},
-		{Name: "a slow disk", Kind: OnNodes, Possible: offers[Disks], Begin: slowDisk},
+		{Name: "a full disk", Kind: OnNodes, Possible: implements[Disks], Begin: func(s *Scene) func() { return s.breakDisk(Disks.FillDisk) }},
+		{Name: "a failing disk", Kind: OnNodes, Possible: implements[Disks], Begin: func(s *Scene) func() { return s.breakDisk(Disks.FailDisk) }},
+		{Name: "a slow disk", Kind: OnNodes, Possible: implements[Disks], Begin: slowDisk},
 		{Name: "a slow leader and who follows it lose power", Kind: OnNodes, Possible: survivesPowerLoss, Begin: slowLeaderLosesPower},
 	}
 }
@@ -69,10 +69,10 @@ func (s *Scene) pause(i int) func() {
 	return func() { s.Resume(i) }
 }
 
-// wipe empties a node's disk. It waits until the node has all data again before another disk may be
-// lost: until then, an acknowledged write may exist on only one other node.
+// wipe empties a node's disk. Healing the fault waits until the node has caught up. No other disk
+// may be lost before that, because an acknowledged write may exist on only one other node.
 func wipe(s *Scene) func() {
-	i := s.someone()
+	i := s.anyNode()
 	s.Log("node %d", i)
 	s.Kill(i)
 	s.System.(Wiper).Wipe(i)
@@ -83,13 +83,13 @@ func wipe(s *Scene) func() {
 }
 
 // survivesWiping reports whether the cluster tolerates the loss of one disk. An acknowledged write
-// is on a majority, and one node less must be enough.
-func survivesWiping(s System) bool { return offers[Wiper](s) && len(s.Members()) >= 3 }
+// is on a majority, and must still exist after one of those nodes is wiped.
+func survivesWiping(s System) bool { return implements[Wiper](s) && len(s.Members()) >= 3 }
 
-// meetLagging leaves two of three nodes running, a majority that lacks acknowledged writes: one
-// node never received them, and the other has lost them with its disk. These two must not elect a
-// leader.
-func (s *Scene) meetLagging(lose func(i int)) func() {
+// runWithLaggingNode leaves a majority running that lacks acknowledged writes. One of its two nodes
+// was partitioned and never received the writes. The other node loses them when lose is called.
+// These two nodes must not elect a leader.
+func (s *Scene) runWithLaggingNode(lose func(i int)) func() {
 	leader, others := s.leader(), s.others()
 	s.Rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	lagging, loser := others[0], others[1]
@@ -109,7 +109,7 @@ func (s *Scene) meetLagging(lose func(i int)) func() {
 
 // breakDisk makes a disk fail, and restarts its node afterwards.
 func (s *Scene) breakDisk(how func(Disks, int)) func() {
-	i, disks := s.someone(), s.System.(Disks)
+	i, disks := s.anyNode(), s.System.(Disks)
 	s.Log("node %d", i)
 	how(disks, i)
 	return func() {
@@ -124,17 +124,17 @@ func (s *Scene) breakDisk(how func(Disks, int)) func() {
 }
 
 func slowDisk(s *Scene) func() {
-	i, disks := s.someone(), s.System.(Disks)
+	i, disks := s.anyNode(), s.System.(Disks)
 	s.Log("node %d", i)
 	disks.SlowDisk(i, s.upTo(s.Unit))
 	return func() { disks.HealDisk(i) }
 }
 
-func survivesPowerLoss(s System) bool { return offers[Disks](s) && len(s.Members()) >= 3 }
+func survivesPowerLoss(s System) bool { return implements[Disks](s) && len(s.Members()) >= 3 }
 
-// slowLeaderLosesPower cuts the power of a leader whose disk is slow, and of the only follower that
-// has the acknowledged writes too. Then the leader restarts without that follower, and forms a
-// majority with a node that lacks these writes. So the leader must have them on its disk.
+// slowLeaderLosesPower checks that a leader acknowledges only writes that are on its own disk. It
+// partitions one follower, slows the leader's disk, and cuts the power of the leader and the other
+// follower. Only the leader restarts, and forms a majority with the follower that lacks the writes.
 func slowLeaderLosesPower(s *Scene) func() {
 	leader, others, disks := s.leader(), s.others(), s.System.(Disks)
 	s.Rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })

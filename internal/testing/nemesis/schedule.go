@@ -8,9 +8,9 @@ import (
 
 // Step is one fault, or several of different kinds at the same time.
 type Step struct {
-	Number int // from 1
+	Number int // starts at 1
 	Faults []Fault
-	Hold   int // duration in units of time
+	Hold   int // duration, in multiples of Nemesis.Unit
 
 	seeds []uint64
 }
@@ -31,7 +31,7 @@ const maxHold = 8
 type Schedule struct {
 	rnd    *rand.Rand
 	faults []Fault
-	left   []Fault // not yet drawn in this round; a round has each fault once
+	left   []Fault // not yet drawn in this round; each round draws each fault once
 	number int
 }
 
@@ -83,15 +83,15 @@ func (s *Step) membersFirst() {
 // Spares returns the clients that the cluster must serve during the whole step. Two faults that
 // each affect a node can leave the cluster without quorum.
 func (s Step) Spares() Clients {
-	spared, taken := Everybody, 0
+	spared, taken := AllClients, 0
 	for _, f := range s.Faults {
 		spared = min(spared, f.Spares)
-		if f.Spares == Roaming {
+		if f.Spares == RoamingClients {
 			taken++
 		}
 	}
 	if taken > 1 {
-		return Nobody
+		return NoClients
 	}
 	return spared
 }

@@ -97,7 +97,7 @@ func (o *opened) content(fd leveldb.FileDesc) ([]byte, bool) {
 	return data, true
 }
 
-// again opens the disk after a crash or Close.
+// again reopens the disk after a crash or Close.
 func (o *opened) again() *opened {
 	o.t.Helper()
 	next := &opened{t: o.t, disk: o.disk}
@@ -288,13 +288,13 @@ func TestFailedSyncLosesWrites(t *testing.T) {
 		o.write(after)
 		must(t, errors.Join(o.w.Sync(), o.files.SyncNames()))
 		if got, _ := o.content(journal); !bytes.Equal(got, append(before, after...)) {
-			t.Fatal("what was written cannot be read")
+			t.Fatal("the written data cannot be read")
 		}
 		o.disk.Crash()
 		got, _ := o.again().content(journal)
 		switch {
 		case !bytes.HasSuffix(got, after) || len(got) != len(before)+len(after):
-			t.Fatal("what was synced afterwards is lost")
+			t.Fatal("data that was synced afterwards is lost")
 		case !bytes.HasPrefix(got, before):
 			lost++
 		}
@@ -357,7 +357,7 @@ func TestOnlyLogWaits(t *testing.T) {
 		o.write([]byte("state"))
 		must(t, errors.Join(o.w.Sync(), o.raft.Stable.SetUint64([]byte("term"), 2), o.raft.Log.GetLog(1, new(raft.Log))))
 		if took := time.Since(start); took > 0 {
-			t.Errorf("what is not for the log took %v", took)
+			t.Errorf("operations other than log writes took %v", took)
 		}
 		time.AfterFunc(time.Minute, d.Thaw)
 		must(t, o.raft.Log.StoreLog(&raft.Log{Index: o.next, Term: 1}))
@@ -389,8 +389,8 @@ func TestRemovedFilesUseNoMemory(t *testing.T) {
 	}
 }
 
-// A copy of an open disk has all synced data. Later writes change neither the copy nor what PutBack
-// restores.
+// A copy of an open disk contains all synced data. Later writes affect neither the copy nor the
+// content that PutBack restores.
 func TestCopy(t *testing.T) {
 	d := New(1)
 	o := use(t, d)
@@ -404,7 +404,7 @@ func TestCopy(t *testing.T) {
 		must(t, o.raft.Stable.Set([]byte("term"), []byte("2")))
 		d.PutBack(c)
 		if err := o.w.Sync(); !errors.Is(err, ErrCrashed) {
-			t.Errorf("who had the disk open gets %v", err)
+			t.Errorf("the previously open volume returns %v", err)
 		}
 		o = o.again()
 		if got, _ := o.content(journal); string(got) != "early" {

@@ -13,8 +13,8 @@ import (
 
 const errIO = syscall.EIO
 
-// A fault affects exactly the operations of its type, with an error that names the operation. It
-// ends when it is switched off.
+// A fault affects exactly the operations of its type, until it is cleared. The error names the
+// operation.
 func TestFaults(t *testing.T) {
 	fail := func(ops Op) func(*Disk, bool) {
 		return func(d *Disk, on bool) {
@@ -144,6 +144,6 @@ func TestLog(t *testing.T) {
 	}
 	stable := fill().raft.Stable
 	if _, err := stable.Get([]byte("none")); err == nil || err.Error() != "not found" {
-		t.Errorf("of what was not stored: %v, and raft wants another text", err)
+		t.Errorf("for a missing key: %v, but raft compares the error with another text", err)
 	}
 }

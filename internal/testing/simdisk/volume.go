@@ -13,23 +13,24 @@ import (
 // volume is an open disk. It implements disk.Volume. The fields below ended are guarded by disk.mu.
 type volume struct {
 	disk    *Disk
-	address string        // of the node that has it open
+	address string        // address of the node that opened the volume
 	ended   chan struct{} // closed when the volume is closed, or the disk crashes
 
-	why      error // the error of all operations after that; nil while the volume is open
+	closeErr error // returned by all operations once ended is closed; nil before
 	identity datadir.Identity
 	states   map[string]bool // the open states
 }
 
 // do calls fn with exclusive access to the content. It blocks while the disk is frozen or slow. fn
-// receives the error that the disk has for such operations, or nil. It must apply the partial
-// effects of the failed operation, and return the error. elem is the path for that error.
+// receives the injected error for this type of operation, or nil. If there is an error, fn must
+// apply the failed operation's partial effects and return the error. elem is the path that the
+// error names.
 func (v *volume) do(o Op, elem string, fn func(c *content, fault error) error) error {
 	named := func(err error) error {
 		if err == nil {
 			return nil
 		}
-		return &fs.PathError{Op: o.String(), Path: path.Join(place, elem), Err: err}
+		return &fs.PathError{Op: o.String(), Path: path.Join(diskPath, elem), Err: err}
 	}
 	if err := v.enter(o, elem); err != nil {
 		return named(err)
@@ -38,8 +39,8 @@ func (v *volume) do(o Op, elem string, fn func(c *content, fault error) error) e
 	return fn(v.disk.content, named(v.disk.faults.of(o)))
 }
 
-// look is like do, for operations that have no effect when they fail.
-func (v *volume) look(o Op, elem string, fn func(c *content) error) error {
+// doAtomic is like do, for operations that have no effect when they fail.
+func (v *volume) doAtomic(o Op, elem string, fn func(c *content) error) error {
 	return v.do(o, elem, func(c *content, fault error) error {
 		if fault != nil {
 			return fault
@@ -48,7 +49,8 @@ func (v *volume) look(o Op, elem string, fn func(c *content) error) error {
 	})
 }
 
-// enter returns with disk.mu locked, unless the volume is closed.
+// enter waits while the disk is slow or frozen, and returns with disk.mu locked. If the volume is
+// closed, it returns an error without the lock.
 func (v *volume) enter(o Op, elem string) error {
 	d := v.disk
 	d.mu.Lock()
@@ -63,7 +65,7 @@ func (v *volume) enter(o Op, elem string) error {
 		}
 		d.mu.Lock()
 	}
-	for waits && d.faults.thawed != nil && v.why == nil {
+	for waits && d.faults.thawed != nil && v.closeErr == nil {
 		thawed := d.faults.thawed
 		d.mu.Unlock()
 		select {
@@ -72,19 +74,19 @@ func (v *volume) enter(o Op, elem string) error {
 		}
 		d.mu.Lock()
 	}
-	if v.why == nil {
+	if v.closeErr == nil {
 		d.countDown()
 	}
-	if v.why != nil {
+	if v.closeErr != nil {
 		d.mu.Unlock()
-		return v.why
+		return v.closeErr
 	}
 	return nil
 }
 
 // load reads the identity, and reports whether the disk has one.
 func (v *volume) load() (known bool, err error) {
-	err = v.look(Read, identityName, func(c *content) error {
+	err = v.doAtomic(Read, identityName, func(c *content) error {
 		v.identity, known = c.identity, c.identity != datadir.Identity{}
 		return nil
 	})
@@ -105,13 +107,13 @@ func (v *volume) Update(change func(*datadir.Identity)) error {
 
 // SetClusterID implements disk.Volume.
 func (v *volume) SetClusterID(id string) error {
-	return v.change(func(next *datadir.Identity) error { return next.SetClusterID(place, id) })
+	return v.change(func(next *datadir.Identity) error { return next.SetClusterID(diskPath, id) })
 }
 
 const identityName = "skiff.json"
 
-// change changes the identity and writes it if it differs. If the write fails, the disk has either
-// the old or the new one.
+// change modifies the identity, and writes it if it differs. After a failed write the disk holds
+// either the old or the new identity.
 func (v *volume) change(change func(*datadir.Identity) error) error {
 	next := v.Identity()
 	if err := change(&next); err != nil || next == v.Identity() {
@@ -134,8 +136,8 @@ func (v *volume) State() (storage.Root, error) { return root{v}, nil }
 // Raft implements disk.Volume.
 func (v *volume) Raft() (*raftlog.Stores, error) {
 	return &raftlog.Stores{
-		Log: raftLog{v}, LogPlace: path.Join(place, logName),
-		Stable: stableStore{v}, StablePlace: path.Join(place, stableName),
+		Log: raftLog{v}, LogPlace: path.Join(diskPath, logName),
+		Stable: stableStore{v}, StablePlace: path.Join(diskPath, stableName),
 		Size:  v.disk.logSize,
 		Close: func() error { return nil },
 	}, nil
@@ -149,7 +151,7 @@ func (v *volume) Close() error {
 	v.disk.mu.Lock()
 	defer v.disk.mu.Unlock()
 	if v.disk.holder == v {
-		v.disk.end(fs.ErrClosed)
+		v.disk.closeVolume(fs.ErrClosed)
 	}
 	return nil
 }

@@ -18,8 +18,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// Each way to a key needs the right to it, for clients and for handles in a node's process.
-func TestRights(t *testing.T) {
+// Every way to access a key requires permission for it, both for clients and for in-process
+// handles.
+func TestPermissions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.Guarded(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/", "b/"), Write: clustertest.Prefixes("a/")}})
@@ -125,7 +126,7 @@ func readAll(db *skiff.DB, prefix string) error {
 	return it.Error()
 }
 
-// An error names who may not do what.
+// An ErrDenied error names the role and the missing permission.
 func TestDeniedErrorNamesWhatWasMissing(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -172,8 +173,8 @@ func TestAccessTokens(t *testing.T) {
 	})
 }
 
-// The first rights need TLS everywhere, and a member or Options.Administrator. The last administrator
-// stays.
+// The first grant requires TLS on all members, and must come from a member or from
+// Options.Administrator. The last admin cannot be removed.
 func TestFirstAndLastAdministrator(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -193,7 +194,7 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 		before := c.As(a, "app")
 		clustertest.NoErr(t, before.Put([]byte("k"), nil, nil))
 		if err := before.Cluster().Grant(ctx, "app", skiff.Rights{Administer: true}); err == nil {
-			t.Error("a client has given itself the first rights")
+			t.Error("a client made the first grant to itself")
 		}
 		c.Start(2) // only now all members are known to require TLS
 		root := c.As(a, "root").Cluster()
@@ -212,7 +213,7 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 				t.Errorf("the last administrator: %v", err)
 			}
 		}
-		// A member's certificate replaces a lost administrator.
+		// A member's certificate can be used to replace a lost admin.
 		member, err := c.DialWith(a.MemberTLS(c.Addrs[1]))
 		clustertest.NoErr(t, err)
 		defer member.Close()
@@ -221,9 +222,9 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 	})
 }
 
-// The roles of all clients can be prepared before rights are in force, so that no client is refused in
-// between.
-func TestPrepareRights(t *testing.T) {
+// All client roles can be set up before access control is enabled, so that no client is refused
+// during the rollout.
+func TestPrepareRoles(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
@@ -241,7 +242,7 @@ func TestPrepareRights(t *testing.T) {
 		for _, db := range []*skiff.DB{app, other, withToken} {
 			clustertest.NoErr(t, db.Put([]byte("b"), nil, nil))
 			if err := db.Cluster().Grant(ctx, "other", skiff.Rights{Administer: true}); !errors.Is(err, skiff.ErrDenied) {
-				t.Errorf("a client prepares rights: %v", err)
+				t.Errorf("grant by a client: %v, want ErrDenied", err)
 			}
 		}
 		clustertest.NoErr(t, cluster.Grant(ctx, "root", skiff.Rights{Administer: true}))
@@ -250,15 +251,15 @@ func TestPrepareRights(t *testing.T) {
 		}
 		for _, err := range []error{app.Put([]byte("b"), nil, nil), other.Put([]byte("a/1"), nil, nil)} {
 			if !errors.Is(err, skiff.ErrDenied) {
-				t.Errorf("without the right: %v", err)
+				t.Errorf("without permission: %v, want ErrDenied", err)
 			}
 		}
 	})
 }
 
-// While there are rights, nobody becomes a member without a certificate, also if plain clients are
-// accepted.
-func TestMembersNeedTLSWithRights(t *testing.T) {
+// With access control enabled, a node without a certificate cannot become a member, even if
+// plaintext clients are accepted.
+func TestMembersNeedTLSWithAccessControl(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := clustertest.Guarded(t, 3, nil)
@@ -283,7 +284,7 @@ func TestMembersNeedTLSWithRights(t *testing.T) {
 			t.Error("a node without a certificate is a member")
 		}
 		if v, err := n.DB().WithConsistency(skiff.StaleReads).Get([]byte("k"), nil); string(v) == "secret" {
-			t.Errorf("it has the data: %v", err)
+			t.Errorf("the node without a certificate has the data: %v", err)
 		}
 		clustertest.NoErr(t, n.Stop(clustertest.Context(t)))
 		if err := c.Node(0).Join(clustertest.Context(t), c.Addrs[stranger]); err == nil {
@@ -299,7 +300,8 @@ func TestMembersNeedTLSWithRights(t *testing.T) {
 	})
 }
 
-// Close and SetReadOnly of a handle for a role would affect others.
+// A handle limited to a non-admin role cannot call Close or SetReadOnly, because they affect other
+// handles.
 func TestLimitedHandle(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -329,9 +331,10 @@ func must(db *skiff.DB, err error) *skiff.DB {
 	return db
 }
 
-// A grant or revocation holds for everything that begins after it has returned, on all nodes, through
-// elections. While a client has no right to read, it never sees what was written then.
-func TestRightsHoldFromTheirPlaceInTheLog(t *testing.T) {
+// A grant or revocation applies to every request that starts after it has returned, on all nodes
+// and across elections. A client never sees a value that was written while it lacked read
+// permission.
+func TestPermissionChangesAreLinearizable(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.Guarded(t, 3, nil)
@@ -357,7 +360,7 @@ func TestRightsHoldFromTheirPlaceInTheLog(t *testing.T) {
 			for i, db := range clients {
 				stale := i%2 == 1
 				all.Go(func() {
-					if stale && !allowed { // a state from before the revocation may be read by its rights
+					if stale && !allowed { // a stale read may see an older state, under that state's permissions
 						if v, err := db.WithConsistency(skiff.StaleReads).Get(key, nil); string(v) == "secret" {
 							t.Errorf("round %d: a stale read returns %q, %v", round, v, err)
 						}
@@ -380,7 +383,7 @@ func TestRightsHoldFromTheirPlaceInTheLog(t *testing.T) {
 	})
 }
 
-// A handle of a role returns an error until its node has started, as other handles do.
+// Like other handles, a handle for a role returns ErrNotRunning until its node has started.
 func TestRoleBeforeStart(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

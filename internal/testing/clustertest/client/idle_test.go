@@ -16,8 +16,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// An idle client has no connection. It connects again when it is used, also to another leader. Open
-// views keep the connection.
+// An idle client closes its connection, and reconnects when it is used again. An open read view
+// keeps the connection open.
 func TestIdleClientHasNoConnection(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -25,7 +25,7 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 		defer cancel()
 		n, network := clustertest.Alone(t, ctx, nil)
 		const idle = time.Minute
-		db, err := skiff.Dial(ctx, []string{clustertest.AloneAddr}, skiff.DialOptions{Transport: network.Host("client"), InactivityTimeout: idle})
+		db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client"), InactivityTimeout: idle})
 		clustertest.NoErr(t, err)
 		defer db.Close()
 		want := func(conns int, when string) {
@@ -76,9 +76,9 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 }
 
 // A node closes a connection that sends nothing or an incomplete request, and releases its memory.
-func TestSilentClientsAreDisconnected(t *testing.T) {
+func TestStalledClientsAreDisconnected(t *testing.T) {
 	t.Parallel()
-	frame := func(typ byte, rest ...byte) []byte { // of request 1
+	frame := func(typ byte, rest ...byte) []byte { // a frame with request ID 1
 		return slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(9+len(rest))), []byte{typ, 0, 0, 0, 0, 0, 0, 0, 1}, rest)
 	}
 	const ask, part = 5, 8
@@ -95,7 +95,7 @@ func TestSilentClientsAreDisconnected(t *testing.T) {
 				defer cancel()
 				n, network := clustertest.Alone(t, ctx, nil)
 				for range 20 {
-					c := clustertest.DialRaw(t, ctx, network, clustertest.AloneAddr)
+					c := clustertest.DialRaw(t, ctx, network, clustertest.SingleNodeAddr)
 					go func() { _, _ = io.Copy(io.Discard, c) }()
 					go func() {
 						_, _ = c.Write(say)

@@ -35,8 +35,8 @@ func dialStranger(c *clustertest.Inspected, i int) net.Conn {
 	return conn
 }
 
-// shout writes b to a connection, ignores all replies, and closes it.
-func shout(c net.Conn, b []byte) {
+// writeAndClose writes b to a connection, ignores all replies, and closes it.
+func writeAndClose(c net.Conn, b []byte) {
 	var wg sync.WaitGroup
 	wg.Go(func() { _, _ = io.Copy(io.Discard, c) })
 	_, _ = c.Write(b) // the other side may close it first
@@ -56,21 +56,21 @@ func noise(r *rand.Rand, max int) []byte {
 func TestRandomBytesOnThePort(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		r := rand.New(rand.NewPCG(1, 2))
 		for range 50 {
 			c := dialStranger(a, r.IntN(3))
-			shout(c, append([]byte("skiff\x03")[:r.IntN(7)], noise(r, 500)...))
+			writeAndClose(c, append([]byte("skiff\x03")[:r.IntN(7)], noise(r, 500)...))
 		}
 		for kind := range wire.Kind(4) {
 			for range 15 {
-				c := a.Enter(r.IntN(3), kind+1)
+				c := a.RawConn(r.IntN(3), kind+1)
 				b := noise(r, 500)
 				if r.IntN(2) == 0 && len(b) > 5 { // a frame with a plausible length
 					binary.BigEndian.PutUint32(b, uint32(r.IntN(600)))
 					b[4] = byte(r.IntN(6))
 				}
-				shout(c, b)
+				writeAndClose(c, b)
 			}
 		}
 	})
@@ -99,13 +99,13 @@ func malformed(r *rand.Rand) [][]byte {
 	return payloads
 }
 
-// TestMalformedRequests sends each payload to every method, known or not. The node must reply, with
-// whatever result.
+// TestMalformedRequests sends each payload to every method number, including unknown methods. The
+// node must reply and keep the connection open; the result does not matter.
 func TestMalformedRequests(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		payloads := malformed(rand.New(rand.NewPCG(3, 4)))
 		for _, kind := range []wire.Kind{wire.KindClient, wire.KindRPC} {
 			for i := range a.Nodes {
@@ -113,7 +113,7 @@ func TestMalformedRequests(t *testing.T) {
 				for method := range byte(255) {
 					for _, payload := range payloads {
 						_, err := conn.Call(a.Ctx, method, payload)
-						_, err2 := a.Ask(conn, method, payload)
+						_, err2 := a.Call(conn, method, payload)
 						if conn.Err() != nil {
 							t.Fatalf("method %d with %.40q on node %d: %v, %v", method, payload, i, err, err2)
 						}
@@ -124,14 +124,14 @@ func TestMalformedRequests(t *testing.T) {
 	})
 }
 
-// TestNestedRequest sends deeply nested requests, which would overflow the stack of a recursive
-// decoder, and recover does not catch that. It also sends many small elements, which would take far
-// more memory than their encoding.
+// TestNestedRequest sends deeply nested requests. They would overflow the stack of a recursive
+// decoder, which recover cannot catch. It also sends many small elements, which would need far more
+// memory decoded than encoded.
 func TestNestedRequest(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		conn := a.Client(0, wire.KindClient)
 		const size = 20 << 20
 		nested := bytes.Repeat([]byte{0x91}, size)
@@ -142,7 +142,7 @@ func TestNestedRequest(t *testing.T) {
 			"millions of ranges":     append(binary.BigEndian.AppendUint32([]byte{0xdd}, size), bytes.Repeat([]byte{0xc0}, size)...),
 		} {
 			for _, method := range []byte{protocol.MethodScan, protocol.MethodSizeOf, protocol.MethodCompact} {
-				_, err := a.Ask(conn, method, payload)
+				_, err := a.Call(conn, method, payload)
 				if err == nil || !strings.Contains(err.Error(), protocol.ErrMalformed.Error()) {
 					t.Errorf("%s, method %d: %v", name, method, err)
 				}
@@ -151,16 +151,16 @@ func TestNestedRequest(t *testing.T) {
 	})
 }
 
-// TestMalformedCommands sends invalid commands, which must not get into the log, because every node
-// would stop there. Valid but strange ones must not stop a node either.
+// TestMalformedCommands sends invalid commands. They must not reach the Raft log, because every
+// node would stop when it applies them. Valid but unusual commands must not stop a node either.
 func TestMalformedCommands(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		r := rand.New(rand.NewPCG(5, 6))
 		conn := a.Client(0, wire.KindClient)
 		submit := func(cmd []byte) {
-			if _, err := a.Ask(conn, protocol.MethodSubmit, cmd); conn.Err() != nil {
+			if _, err := a.Call(conn, protocol.MethodSubmit, cmd); conn.Err() != nil {
 				t.Fatalf("command %.40q: %v", cmd, err)
 			}
 		}
@@ -180,13 +180,13 @@ func TestMalformedCommands(t *testing.T) {
 		for range 100 {
 			submit(append([]byte{command.Version}, noise(r, 60)...))
 		}
-		if err := a.Nodes[0].DB().Put([]byte("mine"), []byte("v"), nil); err != nil { // a command may have deleted it
+		if err := a.Nodes[0].DB().Put([]byte("mine"), []byte("v"), nil); err != nil { // a command may have deleted the key
 			t.Fatal(err)
 		}
 	})
 }
 
-// hostileCommands returns valid commands with strange contents.
+// hostileCommands returns commands that are well-formed but have unusual contents.
 func hostileCommands(session uint64) [][]byte {
 	write := func(seq, low uint64, ws ...command.Write) []byte {
 		encoded := make([][]byte, len(ws))
@@ -204,7 +204,7 @@ func hostileCommands(session uint64) [][]byte {
 		write(1, 0),
 		write(1, 0, command.Write{}),
 		write(2, 2, command.Write{Ops: []command.Op{{Key: clustertest.Name("")}, {Key: clustertest.Name(""), Kind: command.OpDelete}, put}}),
-		write(3, 9, command.Write{Ops: []command.Op{put}}), // seq is below low, so it releases its own result
+		write(3, 9, command.Write{Ops: []command.Op{put}}), // seq is below low, so the write discards its own result
 		write(math.MaxUint64, 0, command.Write{Ops: []command.Op{put}}),
 		write(11, 0, command.Write{Conditions: []command.Condition{backwards}, Ops: []command.Op{put}}),
 		write(12, 0, command.Write{Conditions: []command.Condition{
@@ -226,13 +226,13 @@ func hostileCommands(session uint64) [][]byte {
 	}
 }
 
-// TestBackwardRangeInATransaction sends a range whose end is before its start. goleveldb may panic
-// for one, depending on its tables. That must not happen in the state machine, and on some nodes
-// only.
+// TestBackwardRangeInATransaction reads a range whose limit is before its start. goleveldb may
+// panic on such a range, depending on its tables. That must not happen in the state machine, where
+// it would hit only some nodes.
 func TestBackwardRangeInATransaction(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		var b leveldb.Batch
 		for i := range 100 {
 			b.Put(fmt.Appendf(nil, "b%02d", i), make([]byte, 200))
@@ -254,7 +254,7 @@ func TestBackwardRangeInATransaction(t *testing.T) {
 		}
 		it := tr.NewIterator(&util.Range{Start: []byte("z"), Limit: []byte("a")}, nil)
 		if it.Next() || it.Error() != nil {
-			t.Errorf("stands on %q, %v", it.Key(), it.Error())
+			t.Errorf("the iterator is at %q, %v", it.Key(), it.Error())
 		}
 		it.Release()
 		if err := tr.Put([]byte("k"), nil, nil); err != nil {
@@ -266,17 +266,18 @@ func TestBackwardRangeInATransaction(t *testing.T) {
 	})
 }
 
-// TestDisconnectedClientsLeaveNoViews opens many connections that open views, never close them and disconnect.
+// TestDisconnectedClientsLeaveNoViews has many clients open read views and disconnect without
+// closing them. The nodes release the views.
 func TestDisconnectedClientsLeaveNoViews(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		var wg sync.WaitGroup
 		for i := range 20 {
 			conn := a.Client(i%3, wire.KindClient)
 			wg.Go(func() {
 				for id := range uint64(30) {
-					if _, err := a.Ask(conn, protocol.MethodOpenView, append(binary.BigEndian.AppendUint64(nil, id), byte(skiff.StaleReads))); err != nil {
+					if _, err := a.Call(conn, protocol.MethodOpenView, append(binary.BigEndian.AppendUint64(nil, id), byte(skiff.StaleReads))); err != nil {
 						t.Error(err)
 					}
 				}
@@ -285,7 +286,7 @@ func TestDisconnectedClientsLeaveNoViews(t *testing.T) {
 		}
 		wg.Wait()
 		for i, n := range a.Nodes {
-			for open := "1"; open != "0"; { // the node notices it after a moment
+			for open := "1"; open != "0"; { // the node notices the disconnect asynchronously
 				var err error
 				if open, err = n.DB().GetProperty("leveldb.alivesnaps"); err != nil || a.Ctx.Err() != nil {
 					t.Fatalf("node %d has %s views open: %v", i, open, err)

@@ -15,10 +15,10 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A cluster of one is to be extended to three nodes. All get each other as Peers, and the two new
-// ones, which are a majority, start first and bootstrap a cluster. The node with data must not
-// start as a second cluster.
-func TestNodeWithDataRejoins(t *testing.T) {
+// An operator tries to grow a single-node cluster by giving three nodes each other as Peers. The
+// two new nodes are a majority, start first, and bootstrap a cluster. The node with the data must
+// refuse to start as a second cluster.
+func TestNodeWithDataRefusesSecondCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, nil)
@@ -44,18 +44,18 @@ func TestNodeWithDataRejoins(t *testing.T) {
 			}
 		}
 
-		// The repair that the error describes.
+		// Follow the advice in the error.
 		for _, i := range []int{1, 2} {
 			c.Stop(i)
 			c.Wipe(i)
-			c.Joiners[i] = func(o *skiff.Options) { o.Join = c.Among(0) }
+			c.Joiners[i] = func(o *skiff.Options) { o.Join = c.AddrsOf(0) }
 		}
 		c.StartAll()
 		c.WantEverywhere("k", value)
 	})
 }
 
-// An old list of Peers does not prevent a start, because nodes in it may have been removed since.
+// An outdated Peers list does not prevent a start, because nodes in the list may have been removed.
 func TestRestartWithOutdatedPeers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -74,8 +74,8 @@ func TestRestartWithOutdatedPeers(t *testing.T) {
 	})
 }
 
-// Two clusters have the same node in their Peers. It joins the one whose members are in its own
-// options, whichever contacts it first.
+// Two clusters list the same node in their Peers. The node joins the cluster that its own options
+// name, regardless of which cluster contacts it first.
 func TestJoinGivenCluster(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -88,13 +88,13 @@ func TestJoinGivenCluster(t *testing.T) {
 				c.ChangeNode = func(i int, o *skiff.Options) {
 					switch {
 					case i < 2:
-						o.Peers = c.Among(1-i, 4)
+						o.Peers = c.AddrsOf(1-i, 4)
 					case i < 4:
-						o.Peers = c.Among(5-i, 4)
+						o.Peers = c.AddrsOf(5-i, 4)
 					case how == "join":
-						o.Peers, o.Join = nil, c.Among(mine...)
+						o.Peers, o.Join = nil, c.AddrsOf(mine...)
 					default:
-						o.Peers = c.Among(mine...)
+						o.Peers = c.AddrsOf(mine...)
 					}
 				}
 				for i := range 4 {
@@ -119,8 +119,8 @@ func TestJoinGivenCluster(t *testing.T) {
 	}
 }
 
-// A node may not notice at its start that another cluster has its address as a member. It then
-// emits a Warning when that cluster connects, and both continue.
+// A node may start without noticing that another cluster lists its address as a member. It then
+// emits a Warning when that cluster connects, and both clusters keep running.
 func TestAddressInTwoClusters(t *testing.T) {
 	t.Parallel()
 	told := func(t *testing.T, n *skiff.Node, events *skiff.Subscription) {
@@ -129,7 +129,7 @@ func TestAddressInTwoClusters(t *testing.T) {
 			t.Errorf("warning: %v", e.Err)
 		}
 		if n.Err() != nil {
-			t.Errorf("it has ended: %v", n.Err())
+			t.Errorf("the node has stopped: %v", n.Err())
 		}
 	}
 	t.Run("without peers by mistake", func(t *testing.T) {
@@ -162,8 +162,8 @@ func TestAddressInTwoClusters(t *testing.T) {
 	})
 }
 
-// A node with a cluster of its own cannot be added to another one, and does not claim to wait for
-// that.
+// A node that already belongs to a cluster cannot be added to another cluster. Starting it with
+// Join fails, instead of appearing to wait.
 func TestNodeWithDataDoesNotJoinAnotherCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -179,13 +179,13 @@ func TestNodeWithDataDoesNotJoinAnotherCluster(t *testing.T) {
 		}
 		c.Stop(1)
 
-		c.ChangeNode = func(i int, o *skiff.Options) { o.Peers, o.Join = nil, c.Among(1-i) }
+		c.ChangeNode = func(i int, o *skiff.Options) { o.Peers, o.Join = nil, c.AddrsOf(1-i) }
 		n := c.NewNode(1)
 		if err := n.Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrPeersDisagree) || !strings.Contains(err.Error(), "move this directory away") {
 			t.Fatalf("start with data and Join: %v, want ErrPeersDisagree, and what to do", err)
 		}
 		c.Stop(0)
-		c.Start(0) // no node that answers is in another cluster
+		c.Start(0) // no reachable node is in another cluster
 		c.Wipe(1)
 		c.Start(1)
 		c.WaitReady()
@@ -201,7 +201,7 @@ func TestPeersOfTwoClusters(t *testing.T) {
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			o.Peers = nil
 			if i == 2 {
-				o.Join = c.Among(0, 1)
+				o.Join = c.AddrsOf(0, 1)
 			}
 		}
 		for i := range 2 {
@@ -220,8 +220,8 @@ func TestPeersOfTwoClusters(t *testing.T) {
 	})
 }
 
-// recoveredCluster returns a cluster of three nodes that are down, each of which was recovered. One
-// write is in all of them.
+// recoveredCluster returns three stopped nodes, on each of which Recover was run. It also returns
+// the value of a write that all three contain.
 func recoveredCluster(t *testing.T) (c *clustertest.Cluster, value string) {
 	c = clustertest.New(t, 3, nil)
 	value = c.Put(0, "k")
@@ -235,8 +235,8 @@ func recoveredCluster(t *testing.T) (c *clustertest.Cluster, value string) {
 	return c, value
 }
 
-// An operator has recovered all three directories, and starts all nodes at once. They are three
-// clusters of one, and none of them takes writes until the others are gone.
+// An operator has recovered all three directories, and starts all nodes at once. The result is
+// three single-node clusters. No node accepts writes until the other two are gone.
 func TestRecoveredNodesStartTogether(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -264,8 +264,9 @@ func TestRecoveredNodesStartTogether(t *testing.T) {
 	})
 }
 
-// The same, one after the other. The first one is the cluster, and the others take no writes.
-func TestRecoveredNodesStartInTurn(t *testing.T) {
+// Three recovered nodes start in sequence. The first node becomes the cluster, and the other two
+// accept no writes.
+func TestRecoveredNodesStartInSequence(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, value := recoveredCluster(t)
@@ -286,12 +287,13 @@ func TestRecoveredNodesStartInTurn(t *testing.T) {
 	})
 }
 
-// Two recovered nodes were told to join each other, and start at once. At most one takes writes.
+// Two recovered nodes are configured to join each other, and start at once. At most one accepts
+// writes.
 func TestRecoveredNodesJoinEachOther(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := recoveredCluster(t)
-		c.ChangeNode = func(i int, o *skiff.Options) { o.Peers, o.Join = nil, c.Among(1-i) }
+		c.ChangeNode = func(i int, o *skiff.Options) { o.Peers, o.Join = nil, c.AddrsOf(1-i) }
 		nodes, errs := []*skiff.Node{c.NewNode(0), c.NewNode(1)}, make([]error, 2)
 		var starts sync.WaitGroup
 		for i, n := range nodes {
@@ -318,7 +320,8 @@ func TestRecoveredNodesJoinEachOther(t *testing.T) {
 	})
 }
 
-// Two recovered nodes start while they cannot reach each other. When they can, both warn.
+// Two recovered nodes start while they are partitioned. After the partition heals, both emit a
+// warning.
 func TestRecoveredNodesMeetLater(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -341,8 +344,8 @@ func TestRecoveredNodesMeetLater(t *testing.T) {
 	})
 }
 
-// The node that has taken writes remains the cluster: others do not take its place while it restarts,
-// also if they restart too.
+// The recovered node that has accepted writes remains the cluster. The other nodes do not take over
+// while it is down, even if they restart too.
 func TestRecoveredNodeRestarts(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -378,7 +381,8 @@ func TestRecoveredNodeRestarts(t *testing.T) {
 	})
 }
 
-// The node that has taken writes is lost for ever. An operator can continue with another one, as its error says.
+// If the recovered node that accepted writes is permanently lost, an operator can continue with
+// another node, as that node's error advises.
 func TestRecoveredNodeIsLost(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -391,10 +395,10 @@ func TestRecoveredNodeIsLost(t *testing.T) {
 		_ = c.WaitProblem(1)
 		c.Kill(0)
 		if err := c.WaitProblem(1); !strings.Contains(err.Error(), "lost for ever, or separate clusters on purpose, start this node without Peers") {
-			t.Errorf("it does not say how to continue: %v", err)
+			t.Errorf("the error lacks the advice: %v", err)
 		}
 		peers := c.ChangeNode
-		for _, change := range []func(int, *skiff.Options){func(_ int, o *skiff.Options) { o.Peers = nil }, peers} { // later as before
+		for _, change := range []func(int, *skiff.Options){func(_ int, o *skiff.Options) { o.Peers = nil }, peers} { // first without Peers, then with Peers again
 			c.Stop(1)
 			c.ChangeNode = change
 			c.Start(1)
@@ -405,14 +409,15 @@ func TestRecoveredNodeIsLost(t *testing.T) {
 	})
 }
 
-// A recovered node finds another one that others have joined since.
+// A recovered node refuses to serve if it finds another recovered node whose cluster has since
+// grown.
 func TestRecoveredNodeFindsGrownCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := recoveredCluster(t)
 		c.Start(1)
 		c.Wipe(2)
-		c.Joiners[2] = func(o *skiff.Options) { o.Join = c.Among(1) }
+		c.Joiners[2] = func(o *skiff.Options) { o.Join = c.AddrsOf(1) }
 		c.Start(2)
 		if err := c.Node(2).WaitReady(clustertest.Context(t)); err != nil {
 			t.Fatal(err)
@@ -424,7 +429,7 @@ func TestRecoveredNodeFindsGrownCluster(t *testing.T) {
 	})
 }
 
-// Recovered nodes that discover each other do not take writes beside each other either.
+// Of the recovered nodes that find each other through discovery, at most one accepts writes.
 func TestRecoveredNodesDiscoverEachOther(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -16,41 +16,41 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// sickDisk has the stores of a node's raft. A test can make the log unreadable, and the stable
-// store unwritable.
-type sickDisk struct {
+// faultyDisk wraps a node's Raft stores. A test can make the log unreadable, and the stable store
+// unwritable.
+type faultyDisk struct {
 	raft.LogStore
 	raft.StableStore
 	unreadable, unwritable atomic.Bool
 }
 
-func (d *sickDisk) GetLog(index uint64, out *raft.Log) error {
+func (d *faultyDisk) GetLog(index uint64, out *raft.Log) error {
 	if d.unreadable.Load() {
 		return &fs.PathError{Op: "read", Path: "log.db", Err: logtest.ErrBadDisk}
 	}
 	return d.LogStore.GetLog(index, out)
 }
 
-func (d *sickDisk) Set(key, value []byte) error {
+func (d *faultyDisk) Set(key, value []byte) error {
 	if d.unwritable.Load() {
 		return logtest.ErrBadDisk
 	}
 	return d.StableStore.Set(key, value)
 }
 
-func (d *sickDisk) SetUint64(key []byte, value uint64) error {
+func (d *faultyDisk) SetUint64(key []byte, value uint64) error {
 	if d.unwritable.Load() {
 		return logtest.ErrBadDisk
 	}
 	return d.StableStore.SetUint64(key, value)
 }
 
-// newSick starts three nodes on disks that a test can break.
-func newSick(t *testing.T) (*clustertest.Inspected, []*sickDisk) {
+// newFaultyCluster starts three nodes on disks that a test can break.
+func newFaultyCluster(t *testing.T) (*clustertest.Inspected, []*faultyDisk) {
 	t.Helper()
-	var disks []*sickDisk
+	var disks []*faultyDisk
 	c := clustertest.Calm(t, 3, clustertest.Stores(func(_ int, s *raftlog.Stores) {
-		d := &sickDisk{LogStore: s.Log, StableStore: s.Stable}
+		d := &faultyDisk{LogStore: s.Log, StableStore: s.Stable}
 		s.Log, s.Stable = d, d
 		disks = append(disks, d)
 	}))
@@ -71,14 +71,14 @@ func wantFailed(c *clustertest.Inspected, n *clustertest.Node, why string) {
 	}
 }
 
-// A node that cannot read its log stops itself. raft alone would panic when it cannot read an entry
-// to apply, and hang when it cannot read one to send. The program and the other nodes continue.
+// A node that cannot read its Raft log stops itself. raft alone would panic on an unreadable entry
+// to apply, and hang on an unreadable entry to send. The process and the other nodes keep running.
 func TestLogThatCannotBeRead(t *testing.T) {
 	t.Parallel()
 	for role, sick := range map[string]int{"leader": 0, "follower": 1} {
 		t.Run(role, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c, disks := newSick(t)
+				c, disks := newFaultyCluster(t)
 				clustertest.NoErr(t, c.Nodes[0].DB().Put([]byte("k"), []byte("before"), nil))
 				for _, n := range c.Nodes { // so that each of them can be elected
 					_, err := n.DB().Get([]byte("k"), nil)
@@ -93,7 +93,7 @@ func TestLogThatCannotBeRead(t *testing.T) {
 					id, addr := raft.ServerID(c.Addrs[2]), raft.ServerAddress(c.Addrs[2])
 					heartbeat := &raft.AppendEntriesRequest{RPCHeader: c.Header(sick), Term: c.Nodes[sick].Raft.CurrentTerm()}
 					if err := c.Nodes[sick].Raft.Transport.AppendEntries(id, addr, heartbeat, &raft.AppendEntriesResponse{}); err == nil {
-						t.Error("it keeps others from being elected")
+						t.Error("the failed leader still sends heartbeats")
 					}
 					c.Elect(1)
 				}
@@ -103,11 +103,12 @@ func TestLogThatCannotBeRead(t *testing.T) {
 	}
 }
 
-// The error for a watch says that the disk failed, so that a client continues it at another node.
+// A request for a watch's history fails with ErrReadFailed if the log is unreadable, so that the
+// client resumes on another node.
 func TestHistoryThatCannotBeRead(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, disks := newSick(t)
+		c, disks := newFaultyCluster(t)
 		clustertest.NoErr(t, c.Nodes[0].DB().Put([]byte("k"), nil, nil))
 		disks[1].unreadable.Store(true)
 		ask := func(r protocol.HistoryRequest) error {
@@ -123,7 +124,7 @@ func TestHistoryThatCannotBeRead(t *testing.T) {
 	})
 }
 
-// A node that cannot store the later term of a request neither panics nor agrees to the request.
+// A node that cannot persist a request's higher term neither panics nor accepts the request.
 func TestTermThatCannotBeStored(t *testing.T) {
 	t.Parallel()
 	for name, ask := range map[string]func(from *raft.NetworkTransport, to string, h raft.RPCHeader, term uint64) (agreed bool){
@@ -142,16 +143,16 @@ func TestTermThatCannotBeStored(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
-				c, disks := newSick(t)
+				c, disks := newFaultyCluster(t)
 				sick := c.Nodes[1]
 				disks[1].unwritable.Store(true)
 				agreed := make(chan bool, 1)
-				from := c.Nodes[2].Raft.Transport.NetworkTransport // without the checks of consensus.Transport on this side
+				from := c.Nodes[2].Raft.Transport.NetworkTransport // bypasses the sender's checks in consensus.Transport
 				go func() { agreed <- ask(from, sick.Address(), c.Header(2), sick.Raft.CurrentTerm()+1) }()
 				wantFailed(c, sick, "store term or vote")
-				clustertest.NoErr(t, sick.Stop(c.Ctx)) // ends the request, which gets no reply
+				clustertest.NoErr(t, sick.Stop(c.Ctx)) // aborts the request, which gets no reply
 				if <-agreed {
-					t.Error("it has agreed")
+					t.Error("the node accepted the request")
 				}
 				clustertest.NoErr(t, c.Nodes[0].DB().WithContext(c.Ctx).Put([]byte("k"), nil, nil))
 			})

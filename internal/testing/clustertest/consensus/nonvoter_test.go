@@ -11,12 +11,12 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// Replies of nonvoters do not prove leadership, because another leader can be elected without them.
-// Here the old leader, whose clock stands still, is cut off from the voters together with two
-// nonvoters. With those it would have three of five nodes.
+// Replies from nonvoters do not confirm leadership, because a new leader can be elected without
+// them. Here the old leader, whose clock has stopped, is partitioned together with two nonvoters.
+// Counting them would give it three of five nodes.
 func TestNonvotersDoNotCountForLease(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
+		c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
 			s.HeartbeatTimeout, s.LeaderLease, s.RPCTimeout = time.Minute, time.Second, time.Minute
 		}))
 		old := c.Nodes[0]
@@ -27,15 +27,15 @@ func TestNonvotersDoNotCountForLease(t *testing.T) {
 			})
 			clustertest.NoErr(t, old.Join(c.Ctx, addr, skiff.AsNonvoter))
 		}
-		standStill(c, replicas...)
+		simulateStoppedClock(c, replicas...)
 		time.Sleep(20 * time.Second) // raft sends heartbeats to all members
 
 		c.Net.Partition(append(c.Addrs, replicas...), append(replicas, c.Addrs[0]), c.Addrs[1:])
 		c.Put(1, "after")
 		if old.Raft.State() != raft.Leader {
-			t.Fatal("the old leader knows already")
+			t.Fatal("the old leader has already stepped down")
 		}
-		wantNothingOld(c, old.DB())
-		wantNothingOld(c, old.DB().WithConsistency(skiff.LeaseReads))
+		wantNoStaleRead(c, old.DB())
+		wantNoStaleRead(c, old.DB().WithConsistency(skiff.LeaseReads))
 	})
 }

@@ -18,12 +18,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A follower that reconnects gets the entries that it has missed within a moment, however long it
-// was away.
+// A follower that reconnects catches up within a second, no matter how long it was unreachable.
 func TestReturningFollowerGetsEntriesAtOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		for outage := 31; outage < 35; outage++ {
 			c.Net.Partition(c.Addrs, c.Addrs[:2])
 			for second := range outage {
@@ -50,12 +49,12 @@ func wantSoon(c *clustertest.Inspected, node int, index uint64) {
 	}
 }
 
-// The same holds for a follower that was cut off during a snapshot transfer. Meanwhile the leader
-// keeps no snapshot open for it.
+// A follower that was partitioned during a snapshot transfer also catches up within a second of
+// reconnecting. While it is unreachable, the leader holds no snapshot open for it.
 func TestReturningFollowerGetsSnapshotAtOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, func(_ int, s *clustertest.Start) { s.TrailingLogs, s.TrailingBytes = 1, 1 })
+		c := clustertest.StartWithFixedLeader(t, func(_ int, s *clustertest.Start) { s.TrailingLogs, s.TrailingBytes = 1, 1 })
 		leader := c.Nodes[0]
 		for outage := range 3 {
 			c.Net.Partition(c.Addrs, c.Addrs[:2])
@@ -75,10 +74,10 @@ func TestReturningFollowerGetsSnapshotAtOnce(t *testing.T) {
 			c.Net.Heal()
 			time.Sleep(70 * time.Second)
 			if behind := c.Nodes[2].Machine.Applied(); behind >= leader.Machine.Applied() {
-				t.Fatal("it has got the state")
+				t.Fatal("the follower received the snapshot despite the partition")
 			}
 			if _, held := leader.Log.Held(); held {
-				t.Error("something is held for a follower that is away")
+				t.Error("the leader holds log entries for an unreachable follower")
 			}
 			c.Net.OnWrite(nil)
 			c.Net.Heal()
@@ -87,8 +86,8 @@ func TestReturningFollowerGetsSnapshotAtOnce(t *testing.T) {
 	})
 }
 
-// A leader stops its attempts to reach a peer that is no longer a member, and all of them when it
-// no longer leads.
+// A leader stops dialing an unreachable peer once the peer is removed, or once it is no longer the
+// leader.
 func TestNoRetryForUnreachablePeer(t *testing.T) {
 	testmode.OnlyFull(t)
 	for _, end := range []struct {
@@ -107,7 +106,7 @@ func TestNoRetryForUnreachablePeer(t *testing.T) {
 		t.Run(end.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				var seen memnet.DialLog
-				c := clustertest.Led(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.Transport = seen.Around(s.Transport) }))
+				c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.Transport = seen.Around(s.Transport) }))
 				c.Net.Partition(c.Addrs, c.Addrs[:2])
 				for range 30 {
 					c.Put(0, "meanwhile")
@@ -125,10 +124,10 @@ func TestNoRetryForUnreachablePeer(t *testing.T) {
 	}
 }
 
-// A leadership transfer to a peer that is away fails at once, and writes continue.
+// A leadership transfer to an unreachable peer fails immediately, and writes continue.
 func TestTransferLeadershipToUnreachablePeer(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		c.Net.Partition(c.Addrs, c.Addrs[:2])
 		for range 30 {
 			c.Put(0, "meanwhile")
@@ -137,7 +136,7 @@ func TestTransferLeadershipToUnreachablePeer(t *testing.T) {
 		leader := c.Nodes[0]
 		for range 3 {
 			if err := transferOnce(c.Ctx, leader, c.Addrs[2]); !errors.Is(err, skiff.ErrUnreachable) {
-				t.Errorf("to a node that is away: %v", err)
+				t.Errorf("transfer to an unreachable node: %v", err)
 			}
 			time.Sleep(time.Second)
 		}

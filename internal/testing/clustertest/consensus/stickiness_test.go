@@ -11,11 +11,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// When a leader is lost, the first candidate is usually elected, although the election timeout of
-// the others has not passed yet. It is not if another node has received a later heartbeat.
+// After the leader is lost, the first candidate usually wins, even though the other nodes' election
+// timeouts have not expired yet. It loses only if another node has received a later heartbeat.
 func TestFirstCandidateIsElected(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		c.EndHeartbeats()
 		const rounds = 20
 		elected := 0
@@ -53,17 +53,17 @@ func TestFirstCandidateIsElected(t *testing.T) {
 			c.Net.Heal()
 		}
 		if elected < rounds/2 {
-			t.Errorf("who was the first to stand was elected in %d of %d rounds", elected, rounds)
+			t.Errorf("the first candidate was elected in %d of %d rounds", elected, rounds)
 		}
 		t.Logf("%d of %d", elected, rounds)
 	})
 }
 
-// A node that was cut off and returns does not depose the leader, although its own election timeout
-// has passed. The others refuse to vote for it.
-func TestLeaderDoesNotVoteAgainstItself(t *testing.T) {
+// A partitioned node that returns does not depose the leader, even though its election timeout has
+// expired. The other nodes refuse to vote for it.
+func TestReturningNodeDoesNotDeposeLeader(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		c.EndHeartbeats()
 		term := c.Nodes[0].Raft.CurrentTerm()
 		for i := range 20 {
@@ -78,11 +78,11 @@ func TestLeaderDoesNotVoteAgainstItself(t *testing.T) {
 	})
 }
 
-// A node without a cluster id votes for the other initial members only: a node of another cluster,
-// which used the same addresses before, may also request its vote.
+// A node without a cluster ID votes only for the other initial members. A node of another cluster
+// that used the same addresses earlier might request its vote too.
 func TestInitialMemberVotesForInitialMembersOnly(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.CalmWithoutLeader(t, 3, nil)
+		c := clustertest.StartWithoutLeader(t, 3, nil)
 		n := c.Nodes[2]
 		granted := func(candidate string) bool {
 			answers := make(chan raft.RPCResponse, 1)
@@ -101,9 +101,9 @@ func TestInitialMemberVotesForInitialMembersOnly(t *testing.T) {
 		c.Elect(0)
 		clustertest.NoErr(t, n.ReadConsensus(c.Ctx))
 		c.Net.Partition([]string{c.Addrs[0], c.Addrs[1], n.Address()}, []string{n.Address()})
-		time.Sleep(n.Options.HeartbeatTimeout) // it has no leader any more
+		time.Sleep(n.Options.HeartbeatTimeout) // until the node has no leader
 		if !granted(stranger) {
-			t.Error("afterwards it does not vote for one who may be a member")
+			t.Error("with a cluster ID, the node refuses its vote to a possible member")
 		}
 	})
 }

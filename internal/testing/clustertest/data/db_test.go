@@ -116,7 +116,7 @@ func TestConsistencyOnIsolatedNode(t *testing.T) {
 		}
 		for _, consistency := range []skiff.Consistency{skiff.LinearizableReads, skiff.LeaseReads} {
 			for _, read := range readCalls {
-				err := read(db.WithConsistency(consistency).WithContext(clustertest.EndsSoon(t)))
+				err := read(db.WithConsistency(consistency).WithContext(clustertest.ShortContext(t)))
 				clustertest.WantKinds(t, err, node, skiff.ErrNoLeader, context.DeadlineExceeded)
 			}
 		}
@@ -178,7 +178,7 @@ func TestReadConsensus(t *testing.T) {
 
 		i := c.Follower()
 		c.Net.Partition(c.Addrs, c.Others(i))
-		clustertest.WantKinds(t, c.Node(i).ReadConsensus(clustertest.EndsSoon(t)), c.Addrs[i], skiff.ErrNoLeader)
+		clustertest.WantKinds(t, c.Node(i).ReadConsensus(clustertest.ShortContext(t)), c.Addrs[i], skiff.ErrNoLeader)
 		c.Net.Heal()
 	})
 }
@@ -224,8 +224,8 @@ func TestCancelledContext(t *testing.T) {
 	})
 }
 
-// TestContextOfATransaction checks that the calls of a transaction end with the context of the
-// handle that opened it.
+// TestContextOfATransaction checks that a transaction's calls use the context of the handle that
+// opened it.
 func TestContextOfATransaction(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -243,9 +243,9 @@ func TestContextOfATransaction(t *testing.T) {
 	})
 }
 
-// TestKindsOfWriteErrors cuts the leader off while all nodes write with short timeouts. Each
-// error is either ErrNotApplied or ErrUnknownOutcome, and must be right when the network works
-// again.
+// TestKindsOfWriteErrors partitions the leader while all nodes write with short timeouts. Each
+// error is either ErrNotApplied or ErrUnknownOutcome, and must agree with the data after the
+// partition heals.
 func TestKindsOfWriteErrors(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -277,7 +277,7 @@ func TestKindsOfWriteErrors(t *testing.T) {
 		}
 		wg.Wait()
 		for c.Node(leader).Leader() != "" { // until it has stepped down
-			_ = c.Node(leader).DB().WithContext(clustertest.EndsSoon(t)).Delete([]byte("begin"), nil) // may fail
+			_ = c.Node(leader).DB().WithContext(clustertest.ShortContext(t)).Delete([]byte("begin"), nil) // may fail
 		}
 		clustertest.WantKinds(t, write(leader, 101*time.Millisecond), c.Addrs[leader], skiff.ErrNotApplied, skiff.ErrNoLeader)
 
@@ -305,14 +305,14 @@ func TestErrorsNameOperationAndNode(t *testing.T) {
 			}
 		}
 		for call, read := range readCalls {
-			check(call, ops[call], read(db.WithContext(clustertest.EndsSoon(t))), skiff.ErrNoLeader)
+			check(call, ops[call], read(db.WithContext(clustertest.ShortContext(t))), skiff.ErrNoLeader)
 		}
 		var b leveldb.Batch
 		b.Delete(nil)
-		check("Put", "put", db.WithContext(clustertest.EndsSoon(t)).Put(nil, nil, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
-		check("Delete", "delete", db.WithContext(clustertest.EndsSoon(t)).Delete(nil, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
-		check("Write", "write", db.WithContext(clustertest.EndsSoon(t)).Write(&b, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
-		tr, err := db.WithConsistency(skiff.StaleReads).WithContext(clustertest.EndsSoon(t)).OpenTransaction()
+		check("Put", "put", db.WithContext(clustertest.ShortContext(t)).Put(nil, nil, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
+		check("Delete", "delete", db.WithContext(clustertest.ShortContext(t)).Delete(nil, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
+		check("Write", "write", db.WithContext(clustertest.ShortContext(t)).Write(&b, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
+		tr, err := db.WithConsistency(skiff.StaleReads).WithContext(clustertest.ShortContext(t)).OpenTransaction()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -360,9 +360,9 @@ func TestReadOnly(t *testing.T) {
 	})
 }
 
-// TestIteratorsOutliveTheirSnapshot checks that Close closes all handles that share a connection, and no
+// TestCloseClosesDerivedHandles checks that Close closes all handles that share a connection, and no
 // others.
-func TestIteratorsOutliveTheirSnapshot(t *testing.T) {
+func TestCloseClosesDerivedHandles(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
@@ -387,8 +387,8 @@ func TestIteratorsOutliveTheirSnapshot(t *testing.T) {
 	})
 }
 
-// TestLocalStatistics checks that properties, statistics, sizes and compactions are
-// those of the node that serves the handle, and use the user's keys.
+// TestLocalStatistics checks that GetProperty, Stats, SizeOf and CompactRange act on the node that
+// serves the handle, and take user keys.
 func TestLocalStatistics(t *testing.T) {
 	t.Parallel()
 	memory := clustertest.New(t, 3, clustertest.InMemory)
@@ -446,7 +446,8 @@ func fillHalves(t *testing.T, db *skiff.DB) {
 	}
 }
 
-// TestNodeStatsAndChecksum checks that all handles return those of the node that serves them.
+// TestNodeStatsAndChecksum checks that each handle returns the statistics and checksum of the node
+// that serves it.
 func TestNodeStatsAndChecksum(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -457,7 +458,7 @@ func TestNodeStatsAndChecksum(t *testing.T) {
 		for i, db := range dbs {
 			s, err := db.NodeStats(clustertest.Context(t))
 			if want := c.Addrs[min(i, 2)]; err != nil || s.Address != want || len(s.Peers) != 3 {
-				t.Errorf("figures of %s: %+v, %v", want, s, err)
+				t.Errorf("stats of %s: %+v, %v", want, s, err)
 			}
 			sum, err := db.Checksum(clustertest.Context(t))
 			if err != nil {
@@ -473,8 +474,8 @@ func TestNodeStatsAndChecksum(t *testing.T) {
 	})
 }
 
-// TestReleaserOfAnIterator checks SetReleaser: as in goleveldb, an iterator releases it with
-// itself.
+// TestReleaserOfAnIterator checks SetReleaser: as in goleveldb, releasing the iterator also calls
+// the releaser.
 func TestReleaserOfAnIterator(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 1, clustertest.InMemory)

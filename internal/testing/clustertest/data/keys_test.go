@@ -16,14 +16,14 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// Walking over keys, and deleting a range, transfers no values to a client.
+// Key-only iterators and DeleteRange transfer no values to a client.
 func TestKeysWithoutValues(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
 		n, network := clustertest.Alone(t, ctx, nil)
-		remote, err := skiff.Dial(ctx, []string{clustertest.AloneAddr}, skiff.DialOptions{Transport: network.Host("client")})
+		remote, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client")})
 		clustertest.NoErr(t, err)
 		defer remote.Close()
 		remote = remote.WithContext(ctx)

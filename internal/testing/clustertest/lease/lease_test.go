@@ -1,4 +1,4 @@
-// Package lease_test tests leases as users see them.
+// Package lease_test tests leases through the public API.
 package lease_test
 
 import (
@@ -16,8 +16,9 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// What a lease has written goes with it, whichever method wrote it. What others have written since stays.
-func TestEndDeletesItsKeys(t *testing.T) {
+// Revoking a lease deletes all keys written through it, by any method. Keys that were overwritten
+// without the lease are kept.
+func TestRevokeDeletesLeasedKeys(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		ctx := clustertest.Context(t)
 		l, err := db.NewLease(ctx, time.Minute)
@@ -62,19 +63,19 @@ func TestEndDeletesItsKeys(t *testing.T) {
 			t.Errorf("the extension's key is still there, %v", err)
 		}
 		if err := leased.Put([]byte("late"), nil, nil); !errors.Is(err, skiff.ErrLeaseEnded) || !errors.Is(err, skiff.ErrRejected) {
-			t.Errorf("a write through an ended lease: %v", err)
+			t.Errorf("a write through a revoked lease: %v", err)
 		}
 		if err := l.Close(ctx); err != nil {
 			t.Errorf("closed again: %v", err)
 		}
 		if l.Context().Err() == nil {
-			t.Error("the context of a closed lease has not ended")
+			t.Error("the context of a closed lease is not canceled")
 		}
 	})
 }
 
-// A lease lives through changes of the leader while its holder is there, and ends when that is cut off.
-func TestLeaseFollowsItsHolder(t *testing.T) {
+// A lease survives leader changes while its holder keeps it alive.
+func TestLeaseSurvivesLeaderChanges(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.WaitReady()
@@ -95,7 +96,7 @@ func TestLeaseFollowsItsHolder(t *testing.T) {
 			c.WaitReady()
 		}
 		if l.Context().Err() != nil {
-			t.Fatalf("the lease has ended: %v", l.Context().Err())
+			t.Fatalf("the lease has expired: %v", l.Context().Err())
 		}
 		if has, err := db.Has([]byte("here"), nil); !has || err != nil {
 			t.Fatalf("the key is gone, %v", err)
@@ -106,7 +107,8 @@ func TestLeaseFollowsItsHolder(t *testing.T) {
 	})
 }
 
-// What is written with a TTL lives for that time, and a tenth longer at most. Written again, it begins anew, or stays.
+// A key written with a TTL lives for that time, and at most a tenth longer. Rewriting it with a TTL
+// restarts the time, and rewriting it without a TTL makes it permanent.
 func TestWithTTL(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
@@ -138,7 +140,7 @@ func TestWithTTL(t *testing.T) {
 	})
 }
 
-// A TTL below a second is refused, also if another write has a lease that would end in time.
+// A TTL below a second is refused, even if an existing lease would expire at the right time.
 func TestTooShortTTL(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
@@ -152,7 +154,8 @@ func TestTooShortTTL(t *testing.T) {
 	})
 }
 
-// Keys that all end at midnight share leases, though each has another TTL: a cluster has room for a limited number of leases.
+// Keys that all expire at midnight share leases, although each has a different TTL. That matters
+// because the number of leases in a cluster is limited.
 func TestKeysUntilMidnight(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -181,8 +184,9 @@ func TestKeysUntilMidnight(t *testing.T) {
 	})
 }
 
-// A client needs no other rights than for its keys. It can use a lease that it knows, and see no others.
-func TestRights(t *testing.T) {
+// To use a lease, a client needs permissions only for its keys. It can use a lease whose ID it
+// knows, but cannot list leases.
+func TestPermissions(t *testing.T) {
 	c, authority := clustertest.Guarded(t, 1, map[string]skiff.Rights{
 		"root": {Administer: true}, "mail": {Write: clustertest.Prefixes("mail/")},
 	})
@@ -214,7 +218,7 @@ func TestRights(t *testing.T) {
 		return n, nil
 	}
 	if _, err := count(mail); !errors.Is(err, skiff.ErrDenied) {
-		t.Errorf("a list for everybody: %v", err)
+		t.Errorf("listing leases without being an admin: %v", err)
 	}
 	if n, err := count(root); n != 1 || err != nil {
 		t.Errorf("%d leases, %v", n, err)

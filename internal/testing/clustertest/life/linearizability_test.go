@@ -57,7 +57,7 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 					}
 					c.Net.Heal()
 					if err := <-done; err != nil {
-						t.Errorf("the write had taken effect, and its caller is told %v", err)
+						t.Errorf("the write was applied, but returned %v", err)
 					}
 					c.WantEverywhere("k", "after")
 				})
@@ -66,25 +66,25 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 	}
 }
 
-// A leader that was replaced and has not noticed it does not answer linearizable reads. Usually it
-// steps down in time because of its lease. Here its lease is much longer than the timeout of the
-// others, as if its clock stood still.
+// A deposed leader that has not noticed yet serves no linearizable reads. Normally its lease makes
+// it step down in time. Here its lease is much longer than the other nodes' timeout, as if its
+// clock had stopped.
 func TestDeposedLeaderServesNoReads(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		const patience = 300 * time.Millisecond
-		c := clustertest.Prepare(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = patience })
+		const timeout = 300 * time.Millisecond
+		c := clustertest.Prepare(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = timeout })
 		const slow = 0
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			if i == slow {
-				o.HeartbeatTimeout = 4 * patience // heartbeats are still frequent enough for the others
+				o.HeartbeatTimeout = 4 * timeout // heartbeats are still frequent enough for the others
 			}
 		}
 		for i := range c.Nodes {
 			c.Start(i)
 		}
 		c.WaitReady()
-		// Make the slow node the leader: it is the only one to which the leader can transfer its
-		// leadership.
+		// Make the slow node the leader, by leaving it as the only possible target of a leadership
+		// transfer.
 		for c.Leader() != slow {
 			leader := c.Leader()
 			other := 3 - leader - slow
@@ -103,7 +103,7 @@ func TestDeposedLeaderServesNoReads(t *testing.T) {
 		if v, err := old.DB().WithContext(ctx).Get([]byte("k"), nil); err == nil && string(v) != value {
 			t.Errorf("it answered %q, and %q had been acknowledged", v, value)
 		}
-		t.Logf("it took itself for the leader: %v", old.Leader() == c.Addrs[slow])
+		t.Logf("the old leader still considered itself the leader: %v", old.Leader() == c.Addrs[slow])
 		c.Net.Heal()
 		c.WantEverywhere("k", value)
 	})

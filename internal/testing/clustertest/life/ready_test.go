@@ -14,8 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// waitReadiness waits until a node reports that it is ready, or that it is not. It consumes the
-// events of s.
+// waitReadiness waits until a node's Stats.Ready equals want. It consumes the events of s.
 func waitReadiness(t *testing.T, n *skiff.Node, s *skiff.Subscription, want bool) {
 	t.Helper()
 	for n.Stats().Ready != want {
@@ -30,7 +29,8 @@ func waitReadiness(t *testing.T, n *skiff.Node, s *skiff.Subscription, want bool
 	}
 }
 
-// A node that is cut off, also the leader, emits NotReady, and Ready when it is connected again.
+// A partitioned node, whether leader or follower, emits NotReady, and emits Ready after the
+// partition heals.
 func TestReadyWithQuorum(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -55,7 +55,8 @@ func TestReadyWithQuorum(t *testing.T) {
 	})
 }
 
-// While only the leader changes hands, all nodes stay ready, also under load: a probe would take them out of service.
+// All nodes stay ready during leadership transfers, even under load. Otherwise a readiness probe
+// would take them out of service.
 func TestReadyWhileLeaderChangesHands(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -93,15 +94,14 @@ func TestReadyWhileLeaderChangesHands(t *testing.T) {
 	})
 }
 
-// With ReadyVoters = 3, a cluster without the third of its voters serves requests, but is not
-// ready.
+// With ReadyVoters = 3, a cluster with one of three voters down serves requests, but is not ready.
 func TestReadyVoters(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, func(o *skiff.Options) { o.ReadyVoters = 3 })
 		var lives []*skiff.Subscription
 		for i := range c.Nodes {
-			lives = append(lives, c.StartWatched(i))
+			lives = append(lives, c.StartSubscribed(i))
 		}
 		c.WaitReady()
 		var turns []*skiff.Subscription
@@ -116,7 +116,7 @@ func TestReadyVoters(t *testing.T) {
 				c.Put(i, "k")
 			}
 		}
-		lives = append(lives, c.StartWatched(away))
+		lives = append(lives, c.StartSubscribed(away))
 		for i := range c.Nodes {
 			if i != away {
 				waitReadiness(t, c.Node(i), turns[i], true)
@@ -127,7 +127,7 @@ func TestReadyVoters(t *testing.T) {
 			c.Stop(i)
 		}
 		for _, s := range lives {
-			wantLife(t, lifeOf(t, s), skiff.StateStopped)
+			wantValidLifecycle(t, allEvents(t, s), skiff.StateStopped)
 		}
 	})
 }
@@ -139,7 +139,7 @@ func TestReadyVotersAboveNumberOfVoters(t *testing.T) {
 		c := clustertest.Prepare(t, 3, func(o *skiff.Options) { o.ReadyVoters, o.InMemory = 4, true })
 		var subs []*skiff.Subscription
 		for i := range c.Nodes {
-			subs = append(subs, c.StartWatched(i))
+			subs = append(subs, c.StartSubscribed(i))
 		}
 		for i, n := range c.Nodes {
 			c.Put(i, "k")
@@ -155,7 +155,7 @@ func TestReadyVotersAboveNumberOfVoters(t *testing.T) {
 		}
 		for i := range c.Nodes {
 			c.Stop(i)
-			for _, e := range lifeOf(t, subs[i]) {
+			for _, e := range allEvents(t, subs[i]) {
 				if e.Kind() == skiff.KindReady {
 					t.Errorf("node %d was ready", i)
 				}

@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// gate makes the program's transport or logger hang while it is shut.
+// gate blocks a node's transport or logger while it is shut.
 type gate struct{ opened atomic.Pointer[chan struct{}] }
 
 func (g *gate) shut() (open func()) {
@@ -32,8 +32,8 @@ func (g *gate) pass() {
 	}
 }
 
-// gatedTransport is a transport that hangs while the gate is shut, also after the context has
-// ended.
+// gatedTransport is a transport whose Dial blocks while the gate is shut, even after its context is
+// canceled.
 type gatedTransport struct {
 	skiff.Transport
 	*gate
@@ -68,8 +68,8 @@ func gated(t *testing.T) (c *clustertest.Cluster, transport, log *gate) {
 	return c, transport, log
 }
 
-// Stop returns when its context ends, whatever hangs. The rest is closed in the background when
-// that continues.
+// Stop returns when its context expires, no matter which component hangs. The remaining components
+// are closed in the background once the hang clears.
 func TestStopReturnsWithItsContext(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -114,7 +114,7 @@ func TestStopReturnsWithItsContext(t *testing.T) {
 				}
 				release()
 				if err := node.Stop(clustertest.Context(t)); err != nil {
-					t.Errorf("when it goes on: %v", err)
+					t.Errorf("Stop after the hang has cleared: %v", err)
 				}
 			})
 		})
@@ -132,14 +132,14 @@ func TestBlockedLogger(t *testing.T) {
 			leader := c.Leader()
 			c.WantEverywhere("k", c.Put(leader, "k"))
 			c.Kill(leader)
-			time.Sleep(time.Minute) // the others log a lot in this time
+			time.Sleep(time.Minute) // the other nodes log a lot in this time
 			c.WantEverywhere("k", c.Put(c.Follower(), "k"))
 			c.Start(leader)
 		}
 	})
 }
 
-// Stop returns when its context is cancelled, also long before the deadline.
+// Stop returns when its context is canceled, even long before its deadline.
 func TestStopWithCancelledContext(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -158,33 +158,35 @@ func TestStopWithCancelledContext(t *testing.T) {
 		}
 		c.Disks[leader].Thaw()
 		if err := node.Stop(clustertest.Context(t)); err != nil {
-			t.Errorf("when it goes on: %v", err)
+			t.Errorf("Stop after the hang has cleared: %v", err)
 		}
 	})
 }
 
-// endsAfter is a context that ends when its error has been asked for several times.
-type endsAfter struct {
+// cancelAfter is a context that reports context.Canceled after Err has been called a given number of
+// times.
+type cancelAfter struct {
 	context.Context
 	asked *int
 }
 
-func (c endsAfter) Err() error {
+func (c cancelAfter) Err() error {
 	if *c.asked--; *c.asked < 0 {
 		return context.Canceled
 	}
 	return nil
 }
 
-// A Start whose context ends between any two of its steps closes everything that it has opened, so that the next one works.
-func TestStartEndsAnywhere(t *testing.T) {
+// If Start is canceled between any two of its steps, it closes everything that it has opened, so
+// that the next Start works.
+func TestStartCanceledAtEachStep(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 1, nil)
 		for steps, failed := 0, true; failed; steps++ {
 			asked := steps
 			n := c.NewNode(0)
-			err := n.Start(endsAfter{t.Context(), &asked})
+			err := n.Start(cancelAfter{t.Context(), &asked})
 			if failed = err != nil; failed && !errors.Is(err, context.Canceled) {
 				t.Fatalf("after %d steps: %v", steps, err)
 			}

@@ -17,13 +17,13 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// The leader adds the address in the request, whatever address the node there reports.
+// The leader adds the address given to Join, regardless of the address that the node there reports.
 func TestJoinUsesGivenAddress(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		net := memnet.New()
 		self, peer, other := "/ip4/10.0.0.1/tcp/9490", "/ip4/10.0.0.2/tcp/9490", "/ip4/10.0.0.3/tcp/9490"
-		clustertest.Play(t, net, peer, func(_ context.Context, method byte, _ []byte) ([]byte, error) {
+		clustertest.FakeNode(t, net, peer, func(_ context.Context, method byte, _ []byte) ([]byte, error) {
 			if method != protocol.MethodHello {
 				return nil, errors.New("not this time")
 			}

@@ -21,12 +21,12 @@ import (
 
 // A connection without incoming data is closed: a live peer would have sent pings, or closed it
 // earlier.
-func TestSilentConnectionsAreClosed(t *testing.T) {
+func TestIdleConnectionsAreClosed(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		for _, kind := range []wire.Kind{wire.KindRaft, wire.KindRPC, wire.KindClient} {
-			conn, reply := clustertest.Knock(t, c.Net.Host("gone"), wire.Preface{
+			conn, reply := clustertest.Handshake(t, c.Net.Host("gone"), wire.Preface{
 				Kind: kind, ClusterID: c.Nodes[0].Cluster.Known(), From: "/ip4/10.0.0.9/tcp/9490", To: c.Addrs[0],
 			})
 			if reply.Refused != wire.Accepted {
@@ -43,8 +43,8 @@ func TestSilentConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-// watch subscribes to a node's connection events about a peer. The returned function returns those
-// so far.
+// watch subscribes to a node's connection events about a peer. The returned function returns the
+// events since its last call.
 func watch(c *clustertest.Inspected, node, peer int) (told func() []skiff.Event) {
 	s := c.Nodes[node].Subscribe(10000, skiff.KindConnected, skiff.KindDisconnected, skiff.KindReconnecting, skiff.KindPeerFailed)
 	c.T.Cleanup(s.Close)
@@ -78,10 +78,10 @@ func peerOf(e skiff.Event) string {
 }
 
 // The leader emits events when it loses a follower, for each attempt to reconnect, and when either
-// side has reconnected. The second loss gives the same events.
+// side has reconnected. A second outage causes the same events.
 func TestConnectionEvents(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		told := watch(c, 0, 2)
 		connected := c.Nodes[0].Network.Connected
 		for range 2 {
@@ -90,7 +90,7 @@ func TestConnectionEvents(t *testing.T) {
 			clustertest.NoErr(t, c.Nodes[2].Stop(crash))
 			time.Sleep(10 * time.Second)
 			if connected(c.Addrs[2]) || !connected(c.Addrs[1]) {
-				t.Error("who is connected is not known")
+				t.Error("Connected reports the wrong peers")
 			}
 			c.Nodes[2] = clustertest.StartNode(t, context.Background(), c.Addrs[2], skiff.Options{
 				InMemory: true, Peers: c.Addrs[:2], Transport: c.Net.Host(c.Addrs[2]), Timing: skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
@@ -125,7 +125,7 @@ func TestConnectionEvents(t *testing.T) {
 // Pings measure the latency of a peer.
 func TestLatencyEvent(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		const delay = 7 * time.Millisecond
 		c.Net.OnWrite(func(from, to string, _ int) {
 			if from == c.Addrs[0] && to == c.Addrs[1] {
@@ -145,19 +145,20 @@ func TestLatencyEvent(t *testing.T) {
 			}
 		}
 		if !told {
-			t.Error("told nothing of the leader")
+			t.Error("no RPCLatency event for the leader")
 		}
 	})
 }
 
-// Connections between followers that were used for an election are closed when idle, and opened again when needed. Neither is
-// reported as a failure. Those of followers to the leader, by which they forward writes, stay open: the leader asks every few seconds
-// whether others can connect to it.
+// Connections between followers, which elections use, are closed when idle and reopened on demand.
+// Neither is reported as a failure. A follower's connection to the leader, over which it forwards
+// writes, stays open, because the leader asks every few seconds whether the followers can connect
+// to it.
 func TestIdleConnectionsReconnect(t *testing.T) {
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		var seen memnet.DialLog
-		c := clustertest.Led(t, func(i int, s *clustertest.Start) {
+		c := clustertest.StartWithFixedLeader(t, func(i int, s *clustertest.Start) {
 			if i == 1 {
 				s.Transport = seen.Around(s.Transport)
 			}
@@ -184,7 +185,7 @@ func TestIdleConnectionsReconnect(t *testing.T) {
 		}
 		for _, e := range told() {
 			if e.Kind() == skiff.KindReconnecting || e.Kind() == skiff.KindPeerFailed {
-				t.Errorf("told of %#v", e)
+				t.Errorf("unexpected event %#v", e)
 			}
 		}
 		before := len(seen.Dials(c.Addrs[0]))
@@ -198,14 +199,13 @@ func TestIdleConnectionsReconnect(t *testing.T) {
 	})
 }
 
-// One of three nodes is unreachable, so that dials to it time out. The other two serve requests as
-// fast as before, also while many requests wait for that node, and the number of goroutines does
-// not grow.
+// One of three nodes is unreachable, so dials to it time out. The other two serve requests as fast
+// as before, even while many requests wait for that node. The number of goroutines does not grow.
 func TestUnreachablePeerDoesNotSlowOthers(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		var seen memnet.DialLog
-		c := clustertest.Led(t, func(i int, s *clustertest.Start) {
+		c := clustertest.StartWithFixedLeader(t, func(i int, s *clustertest.Start) {
 			if i != 2 {
 				s.Transport = seen.Around(s.Transport)
 			}
@@ -219,7 +219,7 @@ func TestUnreachablePeerDoesNotSlowOthers(t *testing.T) {
 			for range 20 {
 				inVain.Go(func() {
 					if _, err := c.Nodes[1].Pool.Call(c.Ctx, dead, protocol.MethodPing, nil); err == nil {
-						t.Error("the dead one answered")
+						t.Error("the unreachable node responded")
 					}
 				})
 			}

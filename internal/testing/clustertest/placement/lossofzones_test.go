@@ -16,15 +16,15 @@ import (
 
 // Regression tests for the placement policy.
 
-// Two members that are left of three keep both votes, so that no acknowledged write is on one disk only. And members
-// that leave when they stop get their votes back in time for the next one to be stopped.
+// When two of three members remain, both stay voters, so that no acknowledged write is on only one
+// disk. Members with LeaveOnStop regain their votes before the next member is stopped.
 func TestFewMembersKeepTheirVotes(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.LeaveOnStop = true }))
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 10 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		for _, i := range c.Members() {
 			c.Stop(i)
 			time.Sleep(time.Minute)
@@ -40,13 +40,13 @@ func TestFewMembersKeepTheirVotes(t *testing.T) {
 	})
 }
 
-// A standby dies in the moment in which it gets the vote of a lost member. Two of three voters are still a quorum.
-func TestStandbyDiesInExchange(t *testing.T) {
+// A standby dies just as it replaces a lost voter. Two of the three voters are still a quorum.
+func TestStandbyDiesDuringReplacement(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 4)
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 2 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		before := voters(t, c)
 		standby := 6 - before[0] - before[1] - before[2]
 		lost := before[0]
@@ -64,8 +64,8 @@ func TestStandbyDiesInExchange(t *testing.T) {
 	})
 }
 
-// A voter moves to another address. That takes several changes of the membership, and the policy leaves the other
-// voters alone meanwhile.
+// A voter moves to another address, which takes several membership changes. The policy must not
+// change the other voters during the move.
 func TestPolicyIgnoresAMove(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -94,14 +94,15 @@ func TestPolicyIgnoresAMove(t *testing.T) {
 	})
 }
 
-// A voter with a slow disk is behind whenever there is load. It answers, so it is not lost.
+// A voter with a slow disk lags whenever there is load. It still responds, so the policy does not
+// replace it.
 func TestSlowVoterIsNotLost(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 4, skifftest.WithZones("a", "b", "c", "a"), skifftest.WithOptions(func(_ int, o *skiff.Options) { o.HeartbeatTimeout = 500 * time.Millisecond }))
 		setPlacement(t, c, skiff.Placement{Voters: 3, Survive: skiff.SurviveZone, ReplaceAfter: 5 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		before, slow := voters(t, c), c.InZone("c")[0]
 		if c.WaitLeader() == slow {
 			c.Transfer(c.InZone("b")[0])
@@ -114,20 +115,21 @@ func TestSlowVoterIsNotLost(t *testing.T) {
 				}
 			}
 			if now := voters(t, c); !slices.Equal(now, before) {
-				t.Fatalf("nobody was ever down; the voters were %v, and are %v", before, now)
+				t.Fatalf("no node was down, but the voters changed from %v to %v", before, now)
 			}
 			time.Sleep(10 * time.Second)
 		}
 	})
 }
 
-// Who waits until the plan is empty before he stops the next node never stops two at a time.
+// The placement plan is never empty while a voter is down. An operator who waits for an empty plan
+// before stopping the next node therefore never has two nodes down.
 func TestPlanIsNotEmptyWhileAVoterIsDown(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 3 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		c.Kill((c.WaitLeader() + 1) % 3)
 		for range 500 {
 			plan, err := c.Client().Cluster().PlacementPlan(t.Context())
@@ -139,7 +141,8 @@ func TestPlanIsNotEmptyWhileAVoterIsDown(t *testing.T) {
 	})
 }
 
-// Without a policy, a standby stays without a vote, also when it is restarted with the option with which it has joined.
+// After the policy is cleared, a standby stays a nonvoter, even if it is restarted with its
+// original Join option.
 func TestClearedPolicyKeepsVotes(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -163,13 +166,13 @@ func TestClearedPolicyKeepsVotes(t *testing.T) {
 	})
 }
 
-// A voter whose disk hangs still accepts heartbeats. A standby takes its place, while there are writes.
+// A voter with a hung disk still replies to heartbeats. Under write load, a standby replaces it.
 func TestVoterWithHungDiskIsReplaced(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 4)
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 5 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		hung := voters(t, c)[0]
 		if hung == c.WaitLeader() {
 			hung = voters(t, c)[1]
@@ -189,15 +192,16 @@ func TestVoterWithHungDiskIsReplaced(t *testing.T) {
 	})
 }
 
-// A read replica that joins and leaves all the time does not keep the policy from replacing a lost voter.
-func TestPolicyIgnoresReplicasThatComeAndGo(t *testing.T) {
+// A read replica that repeatedly joins and leaves does not prevent the policy from replacing a lost
+// voter.
+func TestPolicyIgnoresFlappingReplicas(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const replica = 4
 		c := skifftest.New(t, 4, skifftest.WithOptions(func(i int, o *skiff.Options) { o.Nonvoter, o.LeaveOnStop = i == replica, i == replica }))
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 10 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		lost := voters(t, c)[0]
 		c.Add()
 		c.Kill(lost)

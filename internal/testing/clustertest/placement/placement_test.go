@@ -15,8 +15,9 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// placed waits until the leader has nothing to do by the policy, and returns the voters' zones. what is why.
-func placed(t *testing.T, c *skifftest.Cluster, degraded bool) string {
+// awaitPlacement waits until the placement plan has no pending change and is degraded or not, as requested.
+// It returns the voters' zones.
+func awaitPlacement(t *testing.T, c *skifftest.Cluster, degraded bool) string {
 	t.Helper()
 	begun := time.Now()
 	for {
@@ -53,15 +54,15 @@ func setPlacement(t *testing.T, c *skifftest.Cluster, p skiff.Placement) {
 	}
 }
 
-// A cluster of seven loses nodes and whole zones, and has five voters in three zones again each time, without
-// anybody's help.
+// A seven-node cluster loses single nodes and whole zones. Each time it returns to five voters in
+// three zones without an operator.
 func TestPlacementReplacesLostVoters(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 7, skifftest.WithZones("eu/a", "eu/b", "eu/c"))
 		setPlacement(t, c, skiff.Placement{Voters: 5, Survive: skiff.SurviveZone, ReplaceAfter: 2 * time.Second})
-		if zones := placed(t, c, false); zones != "eu/a eu/a eu/b eu/b eu/c" && zones != "eu/a eu/a eu/b eu/c eu/c" && zones != "eu/a eu/b eu/b eu/c eu/c" {
+		if zones := awaitPlacement(t, c, false); zones != "eu/a eu/a eu/b eu/b eu/c" && zones != "eu/a eu/a eu/b eu/c eu/c" && zones != "eu/a eu/b eu/b eu/c eu/c" {
 			t.Fatalf("the voters are in %s", zones)
 		}
 		lose := func(nodes ...int) {
@@ -74,12 +75,12 @@ func TestPlacementReplacesLostVoters(t *testing.T) {
 				t.Fatalf("without %v: %v", nodes, err)
 			}
 			took := time.Since(begun)
-			zones := placed(t, c, len(nodes) > 1)
+			zones := awaitPlacement(t, c, len(nodes) > 1)
 			t.Logf("without %v: writes after %v, voters in %s", nodes, took, zones)
 			for _, i := range nodes {
 				c.Restart(i)
 			}
-			placed(t, c, false)
+			awaitPlacement(t, c, false)
 		}
 		for i := range 7 {
 			lose(i)
@@ -122,7 +123,7 @@ func TestPlacementPolicies(t *testing.T) {
 	})
 }
 
-// voters returns the numbers of the members that vote, as the leader has them.
+// voters returns the numbers of the voters, as reported by the leader.
 func voters(t *testing.T, c *skifftest.Cluster) (numbers []int) {
 	t.Helper()
 	peers, err := c.DB(c.WaitLeader()).Cluster().Peers(t.Context())
@@ -137,7 +138,7 @@ func voters(t *testing.T, c *skifftest.Cluster) (numbers []int) {
 	return numbers
 }
 
-// Neither a fast rolling restart nor a member that comes and goes changes the voters.
+// Neither a fast rolling restart nor a flapping member changes the voters.
 func TestPlacementIgnoresShortAbsences(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -147,7 +148,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 5)
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 10 * time.Second})
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		before := voters(t, c)
 		absent := func(i int, d time.Duration) {
 			c.Kill(i)
@@ -165,7 +166,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 			absent(before[0], 9*time.Second)
 			time.Sleep(5 * time.Second)
 		}
-		// Neither does a standby that comes and goes get a vote.
+		// A flapping standby is not promoted either.
 		standby := slices.IndexFunc(c.Members(), func(i int) bool { return !slices.Contains(before, i) })
 		other := slices.IndexFunc(c.Members(), func(i int) bool { return !slices.Contains(before, i) && i != standby })
 		for i := range 10 {
@@ -183,7 +184,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 	})
 }
 
-// A node that joins becomes a standby, and steps in for a voter. A read replica never does.
+// A node that joins becomes a standby, and replaces a lost voter. A read replica never does.
 func TestStandbysAndReplicas(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -193,14 +194,14 @@ func TestStandbysAndReplicas(t *testing.T) {
 		}))
 		setPlacement(t, c, skiff.Placement{Voters: 3, Survive: skiff.SurviveZone, ReplaceAfter: 2 * time.Second})
 		c.Add()
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		c.Kill(0)
-		placed(t, c, true)
+		awaitPlacement(t, c, true)
 		if now := voters(t, c); !slices.Equal(now, []int{0, 1, 2}) {
 			t.Fatalf("the voters are %v: a read replica is no standby", now)
 		}
 		c.Add()
-		placed(t, c, true)
+		awaitPlacement(t, c, true)
 		if now := voters(t, c); !slices.Equal(now, []int{1, 2, standby}) {
 			t.Fatalf("the voters are %v, and %d could step in", now, standby)
 		}
@@ -226,7 +227,7 @@ func TestStandbysAndReplicas(t *testing.T) {
 		c.Restart(0)
 		c.Wipe(mustKill(c, 2))
 		c.Restart(2)
-		placed(t, c, false)
+		awaitPlacement(t, c, false)
 		if now := voters(t, c); !slices.Contains(now, 0) || len(now) != 3 {
 			t.Errorf("the voters are %v, and without 0 zone a has none", now)
 		}
@@ -238,8 +239,8 @@ func mustKill(c *skifftest.Cluster, i int) int {
 	return i
 }
 
-// The leader returns to the preferred region when that has been well for a while, and the policy removes members
-// that stay away.
+// Leadership returns to the preferred region once that region has been healthy for a while. The
+// policy removes members that stay down.
 func TestPreferredRegion(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -251,7 +252,7 @@ func TestPreferredRegion(t *testing.T) {
 		setPlacement(t, c, skiff.Placement{Voters: 5, Survive: skiff.SurviveRegion, Prefer: []string{"eu", "us"}, ReplaceAfter: 5 * time.Second, RemoveAfter: time.Minute})
 		want := func(region string, degraded bool) {
 			t.Helper()
-			placed(t, c, degraded)
+			awaitPlacement(t, c, degraded)
 			if leader := c.WaitLeader(); !slices.Contains(c.InZone(region+"/"), leader) {
 				t.Fatalf("%d leads, and not one of region %s", leader, region)
 			}

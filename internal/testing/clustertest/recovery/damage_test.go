@@ -274,15 +274,16 @@ func (s *specimen) copyOf(t *testing.T) *specimen {
 	return &specimen{t: t, change: s.change, c: c, dir: dir, content: s.content, report: s.report}
 }
 
-// clear reports whether an error names the damaged file and the repair.
-func clear(err error, file string) bool {
+// isClearError reports whether an error is ErrCorrupt, names the damaged file, and includes the
+// repair advice.
+func isClearError(err error, file string) bool {
 	text := fmt.Sprint(err)
 	return errors.Is(err, skiff.ErrCorrupt) && strings.Contains(text, filepath.Base(file)) &&
 		strings.Contains(text, errs.RepairAdvice)
 }
 
-// A node with a flipped byte in its directory does not start, or it returns correct data or a clear
-// error, also after compactions.
+// A node with a flipped byte in its directory either refuses to start, or returns only correct data
+// and clear errors, even after compactions.
 func TestStartWithFlippedBytes(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -309,7 +310,8 @@ func TestStartWithFlippedBytes(t *testing.T) {
 	}
 }
 
-// The only member of a cluster serves although an entry before its snapshot is damaged: it does not need that entry.
+// The only member of a cluster serves even if a log entry before its snapshot is damaged, because
+// it does not need that entry.
 func TestOnlyMemberWithDamagedOldEntry(t *testing.T) {
 	t.Parallel()
 	s := newSpecimen(t, skiff.LogStoreBolt, true).copyOf(t)
@@ -333,7 +335,7 @@ func (s *specimen) use(file string) {
 	t := s.t
 	n := s.c.NewNode(0)
 	if err := n.Start(clustertest.Context(t)); err != nil {
-		if !clear(err, file) {
+		if !isClearError(err, file) {
 			t.Errorf("start: %v", err)
 		}
 		return
@@ -344,18 +346,18 @@ func (s *specimen) use(file string) {
 		}
 	}()
 	if err := n.WaitReady(clustertest.Context(t)); err != nil {
-		if !errors.Is(err, skiff.ErrFailed) || !clear(err, file) {
+		if !errors.Is(err, skiff.ErrFailed) || !isClearError(err, file) {
 			t.Errorf("wait until ready: %v", err)
 		}
 		return
 	}
 	for range 2 {
 		s.readAll(n.DB(), file)
-		if err := n.DB().CompactRange(util.Range{}); err != nil && !clear(err, file) {
+		if err := n.DB().CompactRange(util.Range{}); err != nil && !isClearError(err, file) {
 			t.Errorf("compact: %v", err)
 		}
 	}
-	if err := n.DB().Put([]byte("new"), nil, nil); err != nil && (!errors.Is(err, skiff.ErrFailed) || !clear(err, file)) {
+	if err := n.DB().Put([]byte("new"), nil, nil); err != nil && (!errors.Is(err, skiff.ErrFailed) || !isClearError(err, file)) {
 		t.Errorf("put: %v", err)
 	}
 }
@@ -364,7 +366,7 @@ func (s *specimen) use(file string) {
 func (s *specimen) readAll(db *skiff.DB, file string) {
 	got, err := contentOf(db.NewIterator(nil, nil))
 	switch {
-	case err != nil && !clear(err, file):
+	case err != nil && !isClearError(err, file):
 		s.t.Errorf("iterate: %v", err)
 	case err == nil && !maps.Equal(got, s.content):
 		s.t.Errorf("iterate: %d keys, want %d, or other values", len(got), len(s.content))
@@ -372,7 +374,7 @@ func (s *specimen) readAll(db *skiff.DB, file string) {
 	db = db.WithConsistency(skiff.StaleReads)
 	for key, value := range s.content {
 		v, err := db.Get([]byte(key), nil)
-		if err != nil && !clear(err, file) || err == nil && string(v) != value {
+		if err != nil && !isClearError(err, file) || err == nil && string(v) != value {
 			s.t.Errorf("get %s: %q, %v, want %q", key, v, err, value)
 			return
 		}
@@ -388,8 +390,8 @@ func contentOf(it iterator.Iterator) (map[string]string, error) {
 	return content, it.Error()
 }
 
-// If a crash or damage has cut off the end of the journal, the node restores it from the log. If
-// the log does not have it, the error says so.
+// If a crash or damage has torn the tail of goleveldb's journal, the node replays the Raft log. If
+// the log no longer has those entries, Start fails with ErrCorrupt.
 func TestTruncatedJournal(t *testing.T) {
 	t.Parallel()
 	s := newSpecimen(t, skiff.LogStoreBolt, true)
@@ -448,8 +450,8 @@ func TestTruncatedJournal(t *testing.T) {
 	}, false)
 }
 
-// A table is damaged while the node runs. Readers get a clear error, in this process and in
-// clients, and the node fails when it has to write.
+// An SSTable is damaged while the node runs. Readers get a clear error, both in-process and through
+// a client, and the node fails at its next write.
 func TestDamagedTableOfRunningNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -475,7 +477,7 @@ func TestDamagedTableOfRunningNode(t *testing.T) {
 		isClear := func(what string, err error) {
 			t.Helper()
 			if !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), ".ldb") || !strings.Contains(err.Error(), errs.RepairAdvice) {
-				t.Errorf("%s: %v, want ErrCorrupt, the file and the way out", what, err)
+				t.Errorf("%s: %v, want ErrCorrupt, the file and the repair advice", what, err)
 			}
 		}
 		n := s.c.Node(0)
@@ -508,7 +510,7 @@ func TestDamagedTableOfRunningNode(t *testing.T) {
 			isClear("compact", err)
 		}
 		err = nil
-		for ctx := clustertest.Context(t); err == nil && ctx.Err() == nil; { // goleveldb reports it after a moment
+		for ctx := clustertest.Context(t); err == nil && ctx.Err() == nil; { // goleveldb reports the damage asynchronously
 			err = n.DB().WithContext(ctx).Put([]byte("k"), nil, nil)
 			time.Sleep(time.Millisecond)
 		}
@@ -592,7 +594,7 @@ func TestCheckRefuses(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
 		if _, err := skiff.Check(ctx, dir); !errors.Is(err, context.Canceled) {
-			t.Errorf("with a context that has ended: %v", err)
+			t.Errorf("with a canceled context: %v", err)
 		}
 		check(filepath.Join(dir, "missing"), fs.ErrNotExist)
 		check(t.TempDir(), skiff.ErrMismatch)
@@ -634,8 +636,8 @@ func TestCheckReportsAll(t *testing.T) {
 	})
 }
 
-// Check reports missing files. A directory of a node that was killed early in its first start has
-// no problem.
+// Check reports missing files. It reports no problem for a directory that looks as if the node was
+// killed early in its first start.
 func TestCheckIncomplete(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -647,8 +649,8 @@ func TestCheckIncomplete(t *testing.T) {
 			remove   string
 			problems bool
 		}{
-			{filepath.Join("raft", "stable.db"), true}, // it has the vote
-			{"raft", true}, // it has the entries after the snapshot
+			{filepath.Join("raft", "stable.db"), true}, // holds the vote
+			{"raft", true}, // holds the entries after the snapshot
 			{filepath.Join("state", "CURRENT"), true},
 			{"state", false},
 			{"LOCK", false},
@@ -661,7 +663,7 @@ func TestCheckIncomplete(t *testing.T) {
 				t.Errorf("without %s: %+v, %v", step.remove, report, err)
 			}
 			if step.remove == filepath.Join("raft", "stable.db") {
-				if err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir}); !clear(err, step.remove) {
+				if err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir}); !isClearError(err, step.remove) {
 					t.Errorf("start without %s: %v", step.remove, err)
 				}
 			}

@@ -21,8 +21,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// A node that cannot decode a log entry must not continue without it, because others have applied
-// it. It stops itself with an error, again after each restart, and keeps its data for a newer
+// A node that cannot decode a log entry must not skip it, because other nodes may have applied it.
+// The node stops itself with an error, also after each restart, and keeps its data for a newer
 // version.
 func TestUnknownCommandInTheLog(t *testing.T) {
 	t.Parallel()
@@ -51,7 +51,7 @@ func TestUnknownCommandInTheLog(t *testing.T) {
 					select {
 					case <-n.Done():
 					case <-ctx.Done():
-						t.Fatal("the node goes on")
+						t.Fatal("the node is still running")
 					}
 					err := n.DB().Put([]byte("k"), nil, nil)
 					if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrNotApplied) {
@@ -73,7 +73,7 @@ func TestUnknownCommandInTheLog(t *testing.T) {
 					}
 					n = clustertest.StartNode(t, ctx, addr, o)
 				}
-				// The state has no later entry.
+				// The state store contains no later entry.
 				v, _, err := n.Machine.Store().Get(clustertest.Name("k"), nil)
 				if err != nil || string(v) != "v" {
 					t.Errorf("the state has %q, %v", v, err)
@@ -83,8 +83,8 @@ func TestUnknownCommandInTheLog(t *testing.T) {
 	}
 }
 
-// A node that cannot store its vote does not send it, and stops itself; raft alone would panic.
-// When the disk works again, it can be restarted.
+// A node that cannot persist its vote does not send it, and stops itself; raft alone would panic.
+// The node can be restarted once its disk works again.
 func TestVoteCannotBeStored(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -103,7 +103,7 @@ func TestVoteCannotBeStored(t *testing.T) {
 		var votes []io.Closer
 		for i, addr := range addrs {
 			stores := func(s *raftlog.Stores) { votes = append(votes, s.Stable.(io.Closer)) }
-			nodes = append(nodes, clustertest.StartNode(t, clustertest.OverStores(ctx, disk.Directory(options(i).Dir), stores), addr, options(i)))
+			nodes = append(nodes, clustertest.StartNode(t, clustertest.WithStores(ctx, disk.Directory(options(i).Dir), stores), addr, options(i)))
 		}
 		for _, n := range nodes {
 			if err := n.WaitReady(ctx); err != nil {
@@ -126,7 +126,7 @@ func TestVoteCannotBeStored(t *testing.T) {
 		select {
 		case <-n.Done():
 		case <-ctx.Done():
-			t.Fatal("the node goes on")
+			t.Fatal("the node is still running")
 		}
 		if err := n.DB().Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "vote") {
 			t.Errorf("%v, want ErrFailed, ErrNotApplied and why", err)

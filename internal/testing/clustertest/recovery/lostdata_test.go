@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// If a majority has lost its disks, no node can readmit them. All report that, and a way to
-// recover, which works.
+// If a majority has lost its disks, no node can readmit them. All nodes report that and advise a
+// recovery procedure, which works.
 func TestMajorityLostItsDisks(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -39,7 +39,7 @@ func TestMajorityLostItsDisks(t *testing.T) {
 		c.Recover(0)
 		for _, i := range []int{1, 2} {
 			c.Wipe(i)
-			c.Joiners[i] = func(o *skiff.Options) { o.Join = c.Among(0) }
+			c.Joiners[i] = func(o *skiff.Options) { o.Join = c.AddrsOf(0) }
 		}
 		for i := range 3 {
 			c.Start(i)
@@ -49,10 +49,10 @@ func TestMajorityLostItsDisks(t *testing.T) {
 	})
 }
 
-// Two of three nodes lose their disks, and found a cluster before the third one has started. The
-// third one has missed writes that they had acknowledged. It must not become the leader with their
-// votes.
-func TestNewFoundersDoNotElectOldMember(t *testing.T) {
+// Two of three nodes lose their disks, and bootstrap a cluster before the third node has started.
+// The third node has missed writes that they had acknowledged. It must not become the leader with
+// their votes.
+func TestRebootstrappedNodesDoNotElectOldMember(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	random := rand.New(rand.NewPCG(clustertest.Seed(t), 0))

@@ -26,8 +26,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// Acknowledged writes survive restarts during writes, of one node after the other and of all at
-// once.
+// Acknowledged writes survive restarts under write load, both rolling and of all nodes at once.
 func TestRestartKeepsAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	for _, mode := range clustertest.StoreModes[:2] {
@@ -184,7 +183,7 @@ func startNode(t *testing.T, c *clustertest.Cluster, addr string, o skiff.Option
 	return err
 }
 
-// identityOfFormat returns the skiff.json of another version.
+// identityOfFormat returns a skiff.json with the given format version.
 func identityOfFormat(t *testing.T, format int) []byte {
 	identity := fmt.Appendf(nil, `{"format":%d,"something":"new"}`, format)
 	data, err := json.Marshal(map[string]any{
@@ -197,16 +196,16 @@ func identityOfFormat(t *testing.T, format int) []byte {
 	return data
 }
 
-// stuckTransport is a transport whose Listen blocks until the test continues it.
+// stuckTransport is a transport whose Listen blocks until the test releases it.
 type stuckTransport struct {
 	skiff.Transport
 	listening chan struct{} // closed when Listen is called
-	goOn      chan struct{}
+	release   chan struct{}
 }
 
 func (s stuckTransport) Listen(ctx context.Context, a multiaddr.Multiaddr) (net.Listener, error) {
 	close(s.listening)
-	<-s.goOn
+	<-s.release
 	return s.Transport.Listen(context.WithoutCancel(ctx), a)
 }
 
@@ -253,7 +252,7 @@ func TestFailedStartLeavesNothingOpen(t *testing.T) {
 					t.Fatal(err)
 				}
 
-				// The context ends before the start, and after the node has begun to listen.
+				// The context is canceled before Start, and then again while Start is in Listen.
 				ended, cancel := context.WithCancel(context.Background())
 				cancel()
 				if err := c.NewNode(0).Start(ended); !errors.Is(err, context.Canceled) {
@@ -278,7 +277,7 @@ func TestFailedStartLeavesNothingOpen(t *testing.T) {
 					t.Errorf("Put during Start: %v", err)
 				}
 				cancel()
-				close(stuck.goOn)
+				close(stuck.release)
 				if err := <-started; !errors.Is(err, context.Canceled) {
 					t.Errorf("%v, want the context's error", err)
 				}
@@ -371,8 +370,8 @@ func (m messages) of(text string) (n int) {
 	return n
 }
 
-// A leader transfers its leadership when it stops: the next one is elected in the next term,
-// without an election timeout. After a kill, the others need the timeout.
+// A stopping leader transfers its leadership, so the new leader is elected in the next term without
+// an election timeout. After a kill, the followers must wait for the timeout.
 func TestStopTransfersLeadership(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -392,7 +391,7 @@ func TestStopTransfersLeadership(t *testing.T) {
 			t.Errorf("the term was %d, and after the hand-over it is %d", term, now)
 		}
 		if log.of(timeout) != timeouts {
-			t.Error("a follower had to find out that the leader has gone")
+			t.Error("a follower timed out although leadership was transferred")
 		}
 
 		c.Start(leader)
@@ -402,7 +401,7 @@ func TestStopTransfersLeadership(t *testing.T) {
 		c.Kill(leader)
 		c.Put((leader+1)%3, "k")
 		if log.of(timeout) == timeouts {
-			t.Error("after a kill no follower had to find out: this test proves nothing")
+			t.Error("no follower timed out after a kill, so this test proves nothing")
 		}
 	})
 }
@@ -418,8 +417,7 @@ func (f countingFilter) NewGenerator() filter.FilterGenerator {
 	return f.Filter.NewGenerator()
 }
 
-// StateOptions are used for the state, also after a restart and for a state from a snapshot
-// transfer.
+// StateOptions apply to the state store, also after a restart and after a snapshot transfer.
 func TestStateOptionsAreUsed(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A member finds damage in its log while it runs. It stops itself with an error that describes the
-// repair, and the others continue. After the repair it is a full member again.
+// A running member finds damage in its Raft log. It stops itself with an error that explains the
+// repair, and the other nodes continue. After the repair it is a full member again.
 func TestRepairOfDamagedLog(t *testing.T) {
 	t.Parallel()
 	for _, mode := range clustertest.StoreModes[:2] {
@@ -39,11 +39,11 @@ func TestRepairOfDamagedLog(t *testing.T) {
 				select {
 				case <-n.Done():
 				case <-clustertest.Context(t).Done():
-					t.Fatal("the node goes on")
+					t.Fatal("the node is still running")
 				}
 				err := n.Err()
 				if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "move the data directory away") {
-					t.Errorf("%v, want ErrFailed, ErrCorrupt, the file and the way out", err)
+					t.Errorf("%v, want ErrFailed, ErrCorrupt, the file and the repair advice", err)
 				}
 				value := c.Put(away, "k")
 				c.Stop(sick)

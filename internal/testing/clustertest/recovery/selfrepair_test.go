@@ -21,16 +21,16 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// rotting is a cluster in real directories whose tables can be damaged while it runs.
-type rotting struct{ *clustertest.Cluster }
+// corruptibleCluster is a cluster on real directories, whose SSTables a test can corrupt while it runs.
+type corruptibleCluster struct{ *clustertest.Cluster }
 
-// damagedKey is in a block without system keys, so its state still opens.
+// damagedKey is in a block without system keys, so the state store still opens.
 const rottingKeys, damagedKey = 2000, 1000
 
 func rottingKey(i int) string { return fmt.Sprintf("key-%04d", i) }
 
-func newRotting(t *testing.T, size int, change func(*skiff.Options)) rotting {
-	c := rotting{clustertest.New(t, size, func(o *skiff.Options) {
+func newCorruptibleCluster(t *testing.T, size int, change func(*skiff.Options)) corruptibleCluster {
+	c := corruptibleCluster{clustertest.New(t, size, func(o *skiff.Options) {
 		o.TrailingLogs = 5
 		o.StateOptions = &opt.Options{BlockCacher: opt.NoCacher, Compression: opt.NoCompression, CompactionTableSize: 32 << 10}
 		if change != nil {
@@ -49,8 +49,9 @@ func newRotting(t *testing.T, size int, change func(*skiff.Options)) rotting {
 	return c
 }
 
-// rot overwrites a byte of a value in the table that has it, and returns a function that restores it.
-func (c rotting) rot(t *testing.T, i, key int) (undo func()) {
+// corrupt corrupts one byte of a key's value in node i's SSTable, and returns a function that undoes
+// that.
+func (c corruptibleCluster) corrupt(t *testing.T, i, key int) (undo func()) {
 	t.Helper()
 	clustertest.NoErr(t, c.Node(i).DB().CompactRange(util.Range{}))
 	synctest.Wait() // until replaced tables are removed
@@ -66,18 +67,18 @@ func (c rotting) rot(t *testing.T, i, key int) (undo func()) {
 	return nil
 }
 
-// rotFound damages a running node's state, and lets a read find that.
-func (c rotting) rotFound(t *testing.T, i int) (undo func()) {
+// corruptAndDetect corrupts a running node's state store, and makes a read that detects the damage.
+func (c corruptibleCluster) corruptAndDetect(t *testing.T, i int) (undo func()) {
 	t.Helper()
-	undo = c.rot(t, i, damagedKey)
+	undo = c.corrupt(t, i, damagedKey)
 	if _, err := c.Node(i).DB().Get([]byte(rottingKey(damagedKey)), nil); !errors.Is(err, skiff.ErrCorrupt) {
 		t.Fatalf("the read of the damaged key: %v", err)
 	}
 	return undo
 }
 
-// restart returns the node's Repaired event, nil if there is none.
-func (c rotting) restart(i int) *skiff.Repaired {
+// restart restarts node i, and returns its Repaired event, or nil if it emitted no such event.
+func (c corruptibleCluster) restart(i int) *skiff.Repaired {
 	c.Stop(i)
 	n := c.NewNode(i)
 	events := n.Subscribe(1, skiff.KindRepaired)
@@ -94,10 +95,10 @@ func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 	for name, choose := range map[string]func(*clustertest.Cluster) int{"follower": (*clustertest.Cluster).Follower, "leader": (*clustertest.Cluster).Leader} {
 		t.Run(name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := newRotting(t, 3, nil)
+				c := newCorruptibleCluster(t, 3, nil)
 				i := choose(c.Cluster)
 				events, others := c.Node(i).Subscribe(100, skiff.KindDamaged, skiff.KindRepairable), c.Node((i+1)%3).Subscribe(10, skiff.KindReadmitted)
-				c.rotFound(t, i)
+				c.corruptAndDetect(t, i)
 				if e := clustertest.NextOf[skiff.Damaged](t, events); !errors.Is(e.Err, skiff.ErrCorrupt) || !strings.Contains(e.Err.Error(), ".ldb") {
 					t.Errorf("the event has %v", e.Err)
 				}
@@ -122,15 +123,16 @@ func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 	}
 }
 
-// Repairable waits for quorum without the node, and two damaged nodes do not count on each other.
-func TestTwoDamagedReplicasRestartInTurn(t *testing.T) {
+// A damaged node emits Repairable only when the cluster has a quorum without it. Two damaged nodes
+// do not count on each other, so they restart in sequence.
+func TestTwoDamagedReplicasRestartInSequence(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, nil)
+		c := newCorruptibleCluster(t, 3, nil)
 		first, second := c.Node(0).Subscribe(10, skiff.KindRepairable), c.Node(1).Subscribe(10, skiff.KindRepairable)
 		c.Stop(2)
-		c.rotFound(t, 0)
-		c.rotFound(t, 1)
+		c.corruptAndDetect(t, 0)
+		c.corruptAndDetect(t, 1)
 		time.Sleep(10 * time.Second)
 		if len(first.C)+len(second.C) > 0 {
 			t.Fatal("repairable without a healthy member")
@@ -151,14 +153,14 @@ func TestTwoDamagedReplicasRestartInTurn(t *testing.T) {
 	})
 }
 
-// A state that does not open is fetched from a member without a leader, whether that is behind the
-// node's log or far ahead of it.
+// A node whose state store does not open fetches the state from another member, even without a
+// leader. The source may be behind the node's Raft log or far ahead of it.
 func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
 	t.Parallel()
 	for _, source := range []string{"behind", "ahead"} {
 		t.Run(source, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := newRotting(t, 3, clustertest.MarkersOnDemand)
+				c := newCorruptibleCluster(t, 3, clustertest.MarkersOnDemand)
 				damaged, from, third := 0, 1, 2
 				stopped := map[string]int{"behind": from, "ahead": damaged}[source]
 				c.Kill(stopped)
@@ -184,18 +186,18 @@ func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
 	}
 }
 
-// The new state is ahead of what the leader sends next, and the node's log is empty. The leader
-// continues after that state, and sends no snapshot.
+// After a repair, the node's state is ahead of the entries that the leader sends next, and its Raft
+// log is empty. The leader continues from that state, and sends no snapshot.
 func TestRepairedNodeNeedsNoSnapshot(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, func(o *skiff.Options) { o.TrailingLogs = 150 })
+		c := newCorruptibleCluster(t, 3, func(o *skiff.Options) { o.TrailingLogs = 150 })
 		leader, i := c.Leader(), c.Follower()
-		for n := range 200 { // so that the leader's log does not begin at 1
+		for n := range 200 { // so that the leader's log does not start at index 1
 			c.Put(leader, fmt.Sprint(n))
 		}
 		c.Snapshot(leader)
-		c.rotFound(t, i)
+		c.corruptAndDetect(t, i)
 		c.Stop(i)
 		for n := range 100 {
 			c.Put(leader, fmt.Sprint(n))
@@ -208,14 +210,15 @@ func TestRepairedNodeNeedsNoSnapshot(t *testing.T) {
 	})
 }
 
-// Other members send their state only to a member.
+// A node with LeaveOnStop does not leave when it restarts for a repair, because peers send their
+// state only to members.
 func TestRestartForRepairDoesNotLeave(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, func(o *skiff.Options) { o.LeaveOnStop = true })
+		c := newCorruptibleCluster(t, 3, func(o *skiff.Options) { o.LeaveOnStop = true })
 		i := c.Follower()
 		events := c.Node(i).Subscribe(10, skiff.KindRepairable)
-		c.rotFound(t, i)
+		c.corruptAndDetect(t, i)
 		clustertest.NextOf[skiff.Repairable](t, events)
 		c.restart(i)
 		if s := c.Node(i).Stats(); s.Damage != "" || len(s.Peers) != 3 {
@@ -224,14 +227,15 @@ func TestRestartForRepairDoesNotLeave(t *testing.T) {
 	})
 }
 
-// The node that would go first ignores Repairable.
+// Of two damaged nodes, the first in line ignores its Repairable event. The second node eventually
+// stops waiting for it.
 func TestDamagedNodeDoesNotWaitForeverForAnother(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = 2 * time.Second })
+		c := newCorruptibleCluster(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = 2 * time.Second })
 		events := c.Node(1).Subscribe(10, skiff.KindRepairable)
-		c.rotFound(t, 0)
-		c.rotFound(t, 1)
+		c.corruptAndDetect(t, 0)
+		c.corruptAndDetect(t, 1)
 		if time.Sleep(time.Minute); len(events.C) > 0 {
 			t.Error("both nodes would restart together")
 		}
@@ -241,17 +245,18 @@ func TestDamagedNodeDoesNotWaitForeverForAnother(t *testing.T) {
 	})
 }
 
-// The source is so far behind that this node would lose entries which it has acknowledged.
+// A repair refuses a source that is so far behind that the node would lose entries which it has
+// acknowledged.
 func TestSourceBehindTheLogIsNotUsed(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, nil)
+		c := newCorruptibleCluster(t, 3, nil)
 		c.Stop(1)
 		for i := range 20 {
 			c.Put(0, fmt.Sprint(i))
 		}
 		c.Truncate(0)
-		c.rotFound(t, 0)
+		c.corruptAndDetect(t, 0)
 		c.Kill(2)
 		c.Stop(0)
 		c.Start(1)
@@ -277,10 +282,10 @@ func awaitText(t *testing.T, events *skiff.Subscription, text string) error {
 func TestAtMostThreeRepairsInADay(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, nil)
+		c := newCorruptibleCluster(t, 3, nil)
 		for round := range 4 {
 			c.WaitReady()
-			c.rotFound(t, 0)
+			c.corruptAndDetect(t, 0)
 			if repaired := c.restart(0) != nil; repaired != (round < 3) {
 				t.Fatalf("round %d: repaired: %v", round, repaired)
 			}
@@ -296,12 +301,13 @@ func TestAtMostThreeRepairsInADay(t *testing.T) {
 	})
 }
 
-// Without a source the node starts as it is. It forgets the damage if an operator has restored the file.
+// Without a source, a damaged node starts with its existing state. It clears the damage record once
+// an operator has restored the file.
 func TestDamageOfTheOnlyNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 1, nil)
-		undo := c.rotFound(t, 0)
+		c := newCorruptibleCluster(t, 1, nil)
+		undo := c.corruptAndDetect(t, 0)
 		for _, damaged := range []bool{true, false} {
 			c.restart(0)
 			time.Sleep(5 * time.Second)
@@ -316,7 +322,7 @@ func TestDamageOfTheOnlyNode(t *testing.T) {
 func TestClientReadsAroundDamage(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, nil)
+		c := newCorruptibleCluster(t, 3, nil)
 		key := []byte(rottingKey(damagedKey))
 		reads := map[string]func(*skiff.DB) error{
 			"get": func(db *skiff.DB) error { _, err := db.Get(key, nil); return err },
@@ -325,7 +331,7 @@ func TestClientReadsAroundDamage(t *testing.T) {
 			},
 		}
 		for i := range 3 {
-			c.rot(t, i, damagedKey)
+			c.corrupt(t, i, damagedKey)
 			for name, read := range reads {
 				db := clustertest.DialFrom(t, c.Cluster, c.Addrs[0])
 				if err := read(db); errors.Is(err, skiff.ErrCorrupt) != (i == 2) || err != nil && i < 2 {
@@ -336,14 +342,15 @@ func TestClientReadsAroundDamage(t *testing.T) {
 	})
 }
 
-// Nothing reads the damaged key. The node restarts more often than the scrub's interval.
+// The scrub finds damage in a key that is never read, even if the node restarts more often than
+// ScrubInterval.
 func TestScrubFindsDamageAcrossRestarts(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	for interval, found := range map[time.Duration]bool{20 * time.Minute: true, -1: false} {
 		clustertest.Bubble(t, func(t *testing.T) {
-			c := newRotting(t, 1, func(o *skiff.Options) { o.ScrubInterval, o.HeartbeatTimeout = interval, 10*time.Second })
-			c.rot(t, 0, rottingKeys-1)
+			c := newCorruptibleCluster(t, 1, func(o *skiff.Options) { o.ScrubInterval, o.HeartbeatTimeout = interval, 10*time.Second })
+			c.corrupt(t, 0, rottingKeys-1)
 			for range 10 {
 				c.restart(0)
 				time.Sleep(3 * time.Minute)
@@ -392,8 +399,9 @@ func TestCrashAtEachStepOfARepair(t *testing.T) {
 	})
 }
 
-// A node starts once without its volume, and then with it again.
-func TestReplacedNodeSaysWhatToDo(t *testing.T) {
+// A node starts once without its volume mounted, and then again with it. It stops with
+// ErrNodeReplaced, and the error explains the fix.
+func TestReplacedNodeErrorHasAdvice(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
@@ -415,20 +423,20 @@ func TestReplacedNodeSaysWhatToDo(t *testing.T) {
 	})
 }
 
-// A process without a certificate answers at a member's address. With AllowPlain, a repair must
-// not install its state.
+// A process without a certificate responds at a member's address. Even with AllowPlain, a repair
+// must not install its state.
 func TestRepairNeverFallsBackToPlaintext(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const damaged, plain, trusted = 0, 1, 2
-		c, ca := newRotting(t, 3, nil), clustertest.NewAuthority(t)
+		c, ca := newCorruptibleCluster(t, 3, nil), clustertest.NewAuthority(t)
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			if i != plain {
 				o.TLS = ca.MemberTLS(c.Addrs[i])
 				o.TLS.AllowPlain = true
 			}
 		}
-		c.rotFound(t, damaged)
+		c.corruptAndDetect(t, damaged)
 		c.Stop(trusted)
 		if e := c.restart(damaged); e != nil {
 			t.Fatalf("repaired from %s, which has no certificate", e.Source)
@@ -449,11 +457,11 @@ func TestRepairPrefersTheMostRecentSource(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const damaged, lagging, recent = 0, 1, 2
-		c := newRotting(t, 3, clustertest.MarkersOnDemand)
+		c := newCorruptibleCluster(t, 3, clustertest.MarkersOnDemand)
 		c.Stop(lagging)
 		value := c.Put(damaged, "late")
 		clustertest.WantValue(t, c.Node(recent).DB(), "late", value)
-		c.rotFound(t, damaged)
+		c.corruptAndDetect(t, damaged)
 		c.Kill(damaged)
 		c.Net.Partition([]string{c.Addrs[lagging]}, []string{c.Addrs[recent]})
 		warnings := c.Start(lagging).Subscribe(100, skiff.KindWarning)

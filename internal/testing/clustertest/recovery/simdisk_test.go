@@ -27,11 +27,11 @@ func startedOnDisks(t *testing.T, n int, seed uint64) *clustertest.Cluster {
 	return c
 }
 
-// acknowledged has the keys of the writes that returned nil.
+// acknowledged records the keys of successful writes.
 type acknowledged struct {
 	mu   sync.Mutex
 	keys []string
-	more chan struct{} // has a token when there are new keys
+	more chan struct{} // signaled when there are new keys
 }
 
 func (a *acknowledged) add(key string) {
@@ -50,7 +50,7 @@ func (a *acknowledged) all() []string {
 	return a.keys
 }
 
-// write writes one key after the other, through all nodes, until ctx ends.
+// write writes new keys in a loop, round-robin over all nodes, until ctx is canceled.
 func (a *acknowledged) write(ctx context.Context, c *clustertest.Cluster, writer int) {
 	for n := 0; ctx.Err() == nil; n++ {
 		node := c.Node((writer + n) % len(c.Disks))
@@ -64,8 +64,8 @@ func (a *acknowledged) write(ctx context.Context, c *clustertest.Cluster, writer
 	}
 }
 
-// Power losses of one, two or all nodes at once during writes lose no acknowledged write. No node
-// takes another one's disk for an older copy after them.
+// Power losses of one, two or all nodes under write load lose no acknowledged write. No node
+// mistakes a peer's power loss for a rollback.
 func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -77,7 +77,7 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 	defer func() {
 		select {
 		case <-older.Seen:
-			t.Error("a power loss is taken for an older copy")
+			t.Error("a power loss was mistaken for a rollback")
 		default:
 		}
 	}()
@@ -128,32 +128,32 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 	c.WantSameState()
 }
 
-// trouble is a failure of a disk.
-type trouble struct {
+// diskFault is an injectable disk failure, and the error that it causes.
+type diskFault struct {
 	begin, end func(*simdisk.Disk)
 	err        error
 }
 
-func failing(ops simdisk.Op) trouble {
-	return trouble{
+func failing(ops simdisk.Op) diskFault {
+	return diskFault{
 		begin: func(d *simdisk.Disk) { d.Fail(ops, syscall.EIO) },
 		end:   func(d *simdisk.Disk) { d.Fail(ops, nil) },
 		err:   syscall.EIO,
 	}
 }
 
-var troubles = map[string]trouble{
+var diskFaults = map[string]diskFault{
 	"full":         {begin: (*simdisk.Disk).Fill, end: (*simdisk.Disk).Free, err: syscall.ENOSPC},
 	"syncs fail":   failing(simdisk.Sync),
 	"writes fail":  failing(simdisk.Write),
 	"it is broken": failing(simdisk.Read | simdisk.Write | simdisk.Sync),
 }
 
-// A node whose disk refuses writes stops itself with an error. The others elect a new leader and
-// continue. When the disk works again, a new node can use it.
+// A node whose disk fails writes stops itself with an error. The other nodes elect a new leader and
+// continue. The node can be restarted once its disk works again.
 func TestDiskWithFailingWrites(t *testing.T) {
 	t.Parallel()
-	for name, trouble := range troubles {
+	for name, fault := range diskFaults {
 		for _, role := range []string{"leader", "follower"} {
 			t.Run(name+", "+role, func(t *testing.T) {
 				t.Parallel()
@@ -168,20 +168,20 @@ func TestDiskWithFailingWrites(t *testing.T) {
 					n := c.Node(sick)
 					events := n.Subscribe(100, skiff.KindWarning)
 
-					trouble.begin(c.Disks[sick])
+					fault.begin(c.Disks[sick])
 					c.Put(other, "meanwhile")
 					select {
 					case <-n.Done():
 					case <-clustertest.Context(t).Done():
-						t.Fatal("it goes on")
+						t.Fatal("the node is still running")
 					}
 					warning := clustertest.NextOf[skiff.Warning](t, events).Err
-					for !errors.Is(warning, skiff.ErrFailed) { // a note about other members may fail first
+					for !errors.Is(warning, skiff.ErrFailed) { // storing a record about the peers may fail first
 						warning = clustertest.NextOf[skiff.Warning](t, events).Err
 					}
 					for what, err := range map[string]error{"Err": n.Err(), "the warning": warning, "a put": n.DB().Put([]byte("k"), nil, nil)} {
-						if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, trouble.err) {
-							t.Errorf("%s: %v, want ErrFailed and %v", what, err, trouble.err)
+						if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, fault.err) {
+							t.Errorf("%s: %v, want ErrFailed and %v", what, err, fault.err)
 						}
 					}
 					if s := n.State(); s != skiff.StateFailed {
@@ -194,10 +194,10 @@ func TestDiskWithFailingWrites(t *testing.T) {
 					again := c.NewNode(sick)
 					if err := again.Start(c.OnDisk(sick, clustertest.Context(t))); err == nil {
 						_ = again.Stop(clustertest.Context(t))
-					} else if !errors.Is(err, trouble.err) {
-						t.Errorf("a start on this disk: %v, want %v", err, trouble.err)
+					} else if !errors.Is(err, fault.err) {
+						t.Errorf("a start on this disk: %v, want %v", err, fault.err)
 					}
-					trouble.end(c.Disks[sick])
+					fault.end(c.Disks[sick])
 					c.Start(sick)
 					c.WantEverywhere("before", before)
 					c.WantEverywhere("during", during)
@@ -288,7 +288,7 @@ func TestSlowDisk(t *testing.T) {
 }
 
 // A leader whose disk hangs transfers its leadership, and emits a Warning. When the disk works
-// again, the node is a follower.
+// again, the node continues as a follower.
 func TestLeaderWithHangingDisk(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -305,7 +305,7 @@ func TestLeaderWithHangingDisk(t *testing.T) {
 			t.Fatalf("while the disk hangs: %v", err)
 		}
 		if leader := c.Node(other).Leader(); leader == c.Addrs[sick] {
-			t.Error("it leads still")
+			t.Error("the node is still the leader")
 		}
 		clustertest.NextOf[skiff.Warning](t, events)
 		thaw()

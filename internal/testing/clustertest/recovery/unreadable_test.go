@@ -19,9 +19,10 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// onBadSectors returns a cluster on simulated disks whose key "k" is in a table, and never cached.
-func onBadSectors(t *testing.T) (c rotting, value string) {
-	c = rotting{clustertest.OnDisks(t, 3, 1)}
+// onBadSectors returns a cluster on simulated disks, in which the key "k" is in an SSTable and is
+// never cached.
+func onBadSectors(t *testing.T) (c corruptibleCluster, value string) {
+	c = corruptibleCluster{clustertest.OnDisks(t, 3, 1)}
 	c.Options.SnapshotInterval, c.Options.TrailingLogs = time.Hour, 1000
 	c.Options.StateOptions = &opt.Options{BlockCacher: opt.NoCacher}
 	c.StartAll()
@@ -33,17 +34,17 @@ func onBadSectors(t *testing.T) (c rotting, value string) {
 	return c, value
 }
 
-// A sector that cannot be read is repaired like wrong bytes, whatever finds it.
+// An unreadable sector is repaired like a checksum error, regardless of which operation detects it.
 func TestBadSectorIsRepaired(t *testing.T) {
 	t.Parallel()
-	for name, find := range map[string]func(*testing.T, rotting, int){
-		"a read": func(t *testing.T, c rotting, i int) {
+	for name, find := range map[string]func(*testing.T, corruptibleCluster, int){
+		"a read": func(t *testing.T, c corruptibleCluster, i int) {
 			_, err := c.Node(i).DB().Get([]byte("k"), nil)
 			if !errors.Is(err, skiff.ErrCorrupt) || !errors.Is(err, skiff.ErrReadFailed) || !errors.Is(err, syscall.EIO) {
 				t.Errorf("%v, want ErrCorrupt, ErrReadFailed and EIO", err)
 			}
 		},
-		"a conditional write": func(t *testing.T, c rotting, i int) {
+		"a conditional write": func(t *testing.T, c corruptibleCluster, i int) {
 			if _, err := c.Node(c.Leader()).DB().WriteIf(t.Context(), nil, skiff.IfValue([]byte("k"), nil)); !errors.Is(err, skiff.ErrConflict) {
 				t.Error(err)
 			}
@@ -51,7 +52,7 @@ func TestBadSectorIsRepaired(t *testing.T) {
 				t.Errorf("the node has stopped with %v", err)
 			}
 		},
-		"a compaction": func(t *testing.T, c rotting, i int) {
+		"a compaction": func(t *testing.T, c corruptibleCluster, i int) {
 			c.Put(i, "a")
 			c.Put(i, "z")
 			_ = c.Node(i).DB().CompactRange(util.Range{})
@@ -79,8 +80,8 @@ func TestBadSectorIsRepaired(t *testing.T) {
 	}
 }
 
-// Shared storage is offline for a while. No replica is a healthy source, so the marks have to clear
-// by themselves, but only when the disks work again.
+// Shared storage is temporarily offline, so no replica is a healthy source. The damage records must
+// clear by themselves, but only once the disks work again.
 func TestTransientReadErrorsOnAllNodes(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -104,31 +105,31 @@ func TestTransientReadErrorsOnAllNodes(t *testing.T) {
 		}
 		wantDamage(false)
 		if c.restart(0) != nil {
-			t.Error("the mark is still in the data directory")
+			t.Error("the damage is still recorded in the data directory")
 		}
 		clustertest.WantValue(t, c.Node(0).DB(), "k", value)
 	})
 }
 
-// Wrong bytes stay marked while the node runs, even if a later read is right: the disk is not to be
-// trusted.
+// A checksum error stays recorded while the node runs, even if a later read succeeds, because the
+// disk cannot be trusted.
 func TestChecksumErrorDoesNotClear(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 1, nil)
-		c.rotFound(t, 0)()
+		c := newCorruptibleCluster(t, 1, nil)
+		c.corruptAndDetect(t, 0)()
 		if time.Sleep(time.Minute); c.Node(0).Stats().Damage == "" {
-			t.Error("the mark has cleared")
+			t.Error("the damage record was cleared")
 		}
 	})
 }
 
-// Tables are deleted under a running node. It says so, a backup continues at another node, and the
-// restart repairs it.
+// SSTables are deleted while a node runs. The node reports the damage, a retried backup succeeds on
+// another node, and a restart repairs the node.
 func TestDeletedTableIsRepaired(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newRotting(t, 3, func(o *skiff.Options) { o.StateOptions.OpenFilesCacheCapacity = 1 })
+		c := newCorruptibleCluster(t, 3, func(o *skiff.Options) { o.StateOptions.OpenFilesCacheCapacity = 1 })
 		events := c.Node(0).Subscribe(10, skiff.KindDamaged, skiff.KindRepairable)
 		synctest.Wait()
 		tables, _ := filepath.Glob(filepath.Join(c.DirOf(0), "state", "*", "*.ldb"))

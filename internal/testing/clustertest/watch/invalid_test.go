@@ -18,10 +18,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// These tests are about watches with invalid requests, and callers who change slices.
+// These tests cover invalid watch requests, callers that modify returned slices, and other edge
+// cases.
 
-// A caller may change what a watch returns, as it may change the result of Get: the log and other watches
-// have copies of their own.
+// A caller may modify the slices that a watch returns, as with Get. The Raft log and other watches
+// have their own copies.
 func TestCallerMayChangeCommit(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -45,7 +46,8 @@ func TestCallerMayChangeCommit(t *testing.T) {
 	})
 }
 
-// A client that claims to have got more than there is does not disturb other watches.
+// A client that resumes after a version that does not exist yet is refused, and does not disturb
+// other watches.
 func TestWatchAfterFutureVersion(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -82,8 +84,9 @@ func TestWatchAfterFutureVersion(t *testing.T) {
 	})
 }
 
-// If a copy begins again, and the keys were deleted meanwhile, the caller learns that there are none.
-func TestCopyBeginsAgainWithoutKeys(t *testing.T) {
+// If the initial snapshot restarts on another node after all keys were deleted, the caller learns
+// that the range is empty.
+func TestInitialSnapshotRestartsEmpty(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -115,14 +118,14 @@ func TestCopyBeginsAgainWithoutKeys(t *testing.T) {
 			version = commit.Version
 		}
 		if len(state) != 0 {
-			t.Errorf("the cluster has no keys, and the copy %d", len(state))
+			t.Errorf("the cluster has no keys, but the initial snapshot has %d", len(state))
 		}
 	})
 }
 
-// While a range is quiet, the cursor advances, and does not go back when the node is cut off. So the client
-// continues at another node, whatever was compacted.
-func TestMarksNeverGoBack(t *testing.T) {
+// While a range is idle, the cursor advances, and it does not go back when the node is partitioned.
+// The client can therefore resume on another node, even after log truncation.
+func TestProgressIsMonotonic(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) {
@@ -175,8 +178,8 @@ func TestLargestCommitWithPrevious(t *testing.T) {
 	})
 }
 
-// A node that gets old changes from another member returns none that it has not applied: its rights may be
-// older than they are.
+// A node that fetches history from another member returns no change that it has not applied itself,
+// because its permissions may be older than that change.
 func TestFetchedHistoryAfterRevocation(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -199,22 +202,23 @@ func TestFetchedHistoryAfterRevocation(t *testing.T) {
 		c.Net.Cut(c.Addrs[leader], c.Addrs[far])
 		clustertest.NoErr(t, db.Cluster().Revoke(clustertest.Context(t), "app", skiff.Rights{Read: clustertest.Prefixes("a/")}))
 		clustertest.MustPut(t, db, "a/secret", "secret")
-		time.Sleep(300 * time.Millisecond) // for the third member
+		time.Sleep(300 * time.Millisecond) // lets the third member apply the write
 		for commit, err := range c.Node(far).DB().As("app").Watch(clustertest.Context(t), util.BytesPrefix([]byte("a/")), skiff.After(begin), skiff.ProgressEvery(time.Second)) {
 			if err != nil || commit.Stale {
 				break
 			}
 			for _, ch := range commit.Changes {
 				if string(ch.Key) == "a/secret" {
-					t.Fatal("a role reads what was written after it had lost the right")
+					t.Fatal("a role read a value that was written after its permission was revoked")
 				}
 			}
 		}
 	})
 }
 
-// A watch that is slower than the writes returns each commit once and in order, with progress marks in between.
-func TestSlowWatchWithMarks(t *testing.T) {
+// A watch that is slower than the writes returns each commit exactly once and in order, with
+// progress notifications in between.
+func TestSlowWatchWithProgress(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	for name, open := range map[string]func(t *testing.T, c *clustertest.Cluster) *skiff.DB{
@@ -277,11 +281,12 @@ func testSlowWatch(t *testing.T, db *skiff.DB) {
 		clustertest.NoErr(t, <-written)
 	}
 	if marks < 2 {
-		t.Errorf("%d marks", marks)
+		t.Errorf("%d progress notifications", marks)
 	}
 }
 
-// A node that has no data yet does not know which cluster a cursor is of, and does not say that it is wrong.
+// A node without data cannot tell which cluster a cursor belongs to. It waits, instead of rejecting
+// the cursor.
 func TestCursorAtNodeWithoutData(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -30,7 +30,7 @@ func describeCommit(c skiff.Commit) string {
 	return strings.Join(parts, " ")
 }
 
-// watchUntil returns the commits with changes, up to a progress mark at a version.
+// watchUntil returns the commits that have changes, until the watch is in sync up to a version.
 func watchUntil(t testing.TB, db *skiff.DB, version uint64, keys *util.Range, options ...skiff.WatchOption) (commits []string) {
 	t.Helper()
 	options = append(options, skiff.ProgressEvery(time.Second))
@@ -48,8 +48,8 @@ func watchUntil(t testing.TB, db *skiff.DB, version uint64, keys *util.Range, op
 	return commits
 }
 
-// A watch returns what writes have changed, and nothing of those that had no effect, on each node and
-// through a client.
+// A watch returns the changes of applied writes, and nothing for writes without an effect. It
+// behaves the same on each node and through a client.
 func TestWatch(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -99,8 +99,8 @@ func TestWatch(t *testing.T) {
 	})
 }
 
-// No commit is lost, doubled or divided while nodes are killed and cut off, for watchers on nodes that
-// begin again at their cursor, and for clients.
+// No commit is lost, duplicated or split while nodes are killed and partitioned. That holds for
+// in-process watchers that resume from their cursor, and for clients.
 func TestWatchThroughFailures(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -206,8 +206,9 @@ func TestWatchThroughFailures(t *testing.T) {
 	})
 }
 
-// A node that has got its state by a snapshot transfer has no older log. It gets the history from another
-// member. When none has it any more, the error names what is left.
+// A node that received its state by a snapshot transfer has no older log entries, so it fetches the
+// history from another member. If no member has the history, the error names the oldest available
+// version.
 func TestWatchFromBeforeTheLog(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -217,7 +218,7 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 		})
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			if i == 1 {
-				o.TrailingLogs = 10_000 // it has all
+				o.TrailingLogs = 10_000 // node 1 retains the whole history
 			}
 		}
 		c.StartAll()
@@ -232,7 +233,7 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 		for i := range writes {
 			clustertest.NoErr(t, c.Node(0).DB().Put(fmt.Appendf(nil, "%04d", i), nil, nil))
 			if i%100 == 0 {
-				time.Sleep(time.Second) // for a snapshot
+				time.Sleep(time.Second) // lets the nodes take a snapshot
 			}
 		}
 		joined := c.Add(func(o *skiff.Options) { o.Join = c.Addrs[:3] })
@@ -262,7 +263,7 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 	})
 }
 
-// A copy of the state and the changes after it are together what the state is later.
+// The initial snapshot and the changes after it add up to the current state.
 func TestWatchWithState(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -286,7 +287,7 @@ func TestWatchWithState(t *testing.T) {
 					}
 				}
 				if commit.Copy != (commit.Cursor == "") {
-					t.Errorf("%s: a commit of a copy has a cursor, or another one has none: %+v", name, commit)
+					t.Errorf("%s: a commit must have a cursor exactly if it is outside the initial snapshot: %+v", name, commit)
 				}
 				if commit.Copy {
 					continue
@@ -295,7 +296,7 @@ func TestWatchWithState(t *testing.T) {
 					break
 				}
 				if len(state) != 2500-len(name) && len(state) != 2500 {
-					t.Errorf("%s: the copy has %d keys", name, len(state))
+					t.Errorf("%s: the initial snapshot has %d keys", name, len(state))
 				}
 				clustertest.NoErr(t, client.Put([]byte("k/"+name), []byte("new"), nil))
 			}
@@ -307,8 +308,8 @@ func TestWatchWithState(t *testing.T) {
 	})
 }
 
-// newForgetfulCluster returns a cluster with little history, which closes idle views soon, and a client.
-func newForgetfulCluster(t *testing.T) (*clustertest.Cluster, *skiff.DB) {
+// newShortHistoryCluster returns a cluster with little history, which closes idle views soon, and a client.
+func newShortHistoryCluster(t *testing.T) (*clustertest.Cluster, *skiff.DB) {
 	c := clustertest.New(t, 1, func(o *skiff.Options) {
 		o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs, o.ViewTimeout = 20, 100*time.Millisecond, 10, 30*time.Second
 	})
@@ -320,12 +321,12 @@ func newForgetfulCluster(t *testing.T) (*clustertest.Cluster, *skiff.DB) {
 	return c, clustertest.DialFrom(t, c, c.Addrs...)
 }
 
-// A loop that takes its time gets one copy, and then all that has changed meanwhile, although the log does not
-// have it any more.
-func TestSlowLoopOverCopy(t *testing.T) {
+// A slow consumer gets one initial snapshot, and then all changes made while it was reading, even
+// though the log has been truncated.
+func TestSlowInitialSnapshotConsumer(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, client := newForgetfulCluster(t)
+		c, client := newShortHistoryCluster(t)
 		for name, db := range map[string]*skiff.DB{"node": c.Node(0).DB(), "client": client} {
 			copied, written, version := 0, 0, uint64(0)
 			var changes []string
@@ -341,7 +342,7 @@ func TestSlowLoopOverCopy(t *testing.T) {
 					continue
 				}
 				if version != 0 && commit.Version != version {
-					t.Fatalf("%s: the copy begins again after %d keys", name, copied)
+					t.Fatalf("%s: the initial snapshot restarted after %d keys", name, copied)
 				}
 				version = commit.Version
 				copied += len(commit.Changes)
@@ -359,16 +360,16 @@ func TestSlowLoopOverCopy(t *testing.T) {
 	})
 }
 
-// What a slow loop over a copy can make others hold has bounds. Past them the watch ends with an error that names
-// the bound, and that no caller takes for a reason to begin again.
-func TestTooSlowLoopOverCopy(t *testing.T) {
+// The resources that a slow consumer of an initial snapshot can hold are bounded. Beyond a bound,
+// the watch fails with an error that names the bound, and that does not invite a retry.
+func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	tooMuch := func(t *testing.T, db *skiff.DB) {
 		for range 65 {
 			clustertest.NoErr(t, db.Put([]byte("k/0000"), make([]byte, 1<<20), nil))
 		}
-		for range 100 { // until the log has forgotten what was not gathered
+		for range 100 { // until the log has dropped the changes that were not buffered
 			clustertest.NoErr(t, db.Put([]byte("k/0000"), nil, nil))
 		}
 		time.Sleep(time.Minute)
@@ -385,7 +386,7 @@ func TestTooSlowLoopOverCopy(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				_, client := newForgetfulCluster(t)
+				_, client := newShortHistoryCluster(t)
 				var end error
 				copies := 0
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
@@ -399,15 +400,16 @@ func TestTooSlowLoopOverCopy(t *testing.T) {
 					}
 				}
 				if !errors.Is(end, skiff.ErrRejected) || errors.Is(end, skiff.ErrCompacted) || errors.Is(end, skiff.ErrViewLost) || !strings.Contains(end.Error(), c.bound) {
-					t.Errorf("it ends with %v after %d copies", end, copies)
+					t.Errorf("the watch failed with %v after %d initial snapshots", end, copies)
 				}
 			})
 		})
 	}
 }
 
-// Idle watches take no room from writes, neither from those of their own client nor from others.
-func TestIdleWatchesLeaveRoom(t *testing.T) {
+// Idle watches do not use up the ClientMemory that writes need, whether from the same client or
+// another.
+func TestIdleWatchesDoNotExhaustClientMemory(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, func(o *skiff.Options) { o.ClientMemory = 64 << 20 })
@@ -433,7 +435,7 @@ func TestIdleWatchesLeaveRoom(t *testing.T) {
 	})
 }
 
-// A cursor is valid in its own cluster, and for what that has committed.
+// A cursor is valid only in its own cluster, and only for a version that the cluster has committed.
 func TestWrongCursor(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -473,7 +475,8 @@ func TestWrongCursor(t *testing.T) {
 	})
 }
 
-// Changes come with the value before, for the keys that the cluster keeps it for, from then on.
+// Changes include the previous value only for keys covered by KeepPrevious, and only from the time
+// of that call.
 func TestWatchWithPrevious(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -532,8 +535,8 @@ func TestWatchWithPrevious(t *testing.T) {
 	})
 }
 
-// A watch needs the right to read its whole range, and ends when that is lost.
-func TestWatchNeedsRights(t *testing.T) {
+// A watch needs read permission for its whole range, and fails when that permission is revoked.
+func TestWatchNeedsPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.Guarded(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}})
@@ -555,7 +558,7 @@ func TestWatchNeedsRights(t *testing.T) {
 					continue
 				}
 				if !errors.Is(err, skiff.ErrDenied) {
-					t.Errorf("%s: after the right was revoked: %v", name, err)
+					t.Errorf("%s: after the permission was revoked: %v", name, err)
 				}
 				break
 			}
@@ -564,7 +567,8 @@ func TestWatchNeedsRights(t *testing.T) {
 	})
 }
 
-// A client can leave a watch alone for longer than the node keeps it, and has a bounded number of them.
+// A client may leave a watch unread for longer than the node keeps it open. The number of watches
+// per client is limited.
 func TestSlowAndManyWatches(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -583,7 +587,7 @@ func TestSlowAndManyWatches(t *testing.T) {
 					break
 				}
 			}
-			if written == seen { // the commit is no mark from before the last write
+			if written == seen { // skip notifications from before the last write
 				clustertest.NoErr(t, client.Put(fmt.Append(nil, written), nil, nil))
 				written++
 			}
@@ -620,7 +624,7 @@ func TestSlowAndManyWatches(t *testing.T) {
 	})
 }
 
-// Watches do not delay the end of a node.
+// Open watches do not delay Stop.
 func TestStopWithWatches(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -4,17 +4,18 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// LifeKinds lists the events of a node that has no problems and no load.
-var LifeKinds = []skiff.EventKind{
+// LifecycleKinds lists the events that a healthy, idle node emits.
+var LifecycleKinds = []skiff.EventKind{
 	skiff.KindStarted, skiff.KindStopped, skiff.KindStateChanged, skiff.KindLeading,
 	skiff.KindNewLeader, skiff.KindReady, skiff.KindNotReady,
 }
 
-// StartWatched starts node i, and returns a subscription from the beginning.
-func (c *Cluster) StartWatched(i int) *skiff.Subscription {
+// StartSubscribed starts node i, and returns a subscription to all its lifecycle events, including
+// those of the start.
+func (c *Cluster) StartSubscribed(i int) *skiff.Subscription {
 	c.T.Helper()
 	n := c.NewNode(i)
-	s := n.Subscribe(1000, LifeKinds...)
+	s := n.Subscribe(1000, LifecycleKinds...)
 	if err := n.Start(Context(c.T)); err != nil {
 		c.T.Fatalf("start node %d: %v", i, err)
 	}

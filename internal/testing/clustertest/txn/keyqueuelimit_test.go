@@ -12,11 +12,12 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// One client of a node that requests many turns does not delay the turns of others.
-func TestTurnsPerClientAreLimited(t *testing.T) {
+// A client that floods the per-key queue with requests does not delay other clients' requests for
+// other keys.
+func TestKeyQueueRequestsPerClientAreLimited(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Led(t, nil)
+		c := clustertest.StartWithFixedLeader(t, nil)
 		greedy := rpc.NewConn(clustertest.DialRaw(t, c.Ctx, c.Net, c.Addrs[1]), rpc.MaxRequests, errs.ContextError)
 		defer greedy.Close()
 		other := rpc.NewConn(clustertest.DialRaw(t, c.Ctx, c.Net, c.Addrs[1]), rpc.MaxRequests, errs.ContextError)
@@ -35,7 +36,7 @@ func TestTurnsPerClientAreLimited(t *testing.T) {
 		_, err := other.Call(ctx, protocol.MethodTakeTurn, protocol.WithDeadline(ctx, clustertest.Name("other")))
 		clustertest.NoErr(t, err)
 		if took := time.Since(begun); took > time.Second {
-			t.Errorf("a turn that nobody else wants took %v", took)
+			t.Errorf("a request for an uncontended key took %v", took)
 		}
 	})
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A node that lags behind lets a client wait for only half of its time, so that the client can ask
-// another node. A caller in this process waits until its context ends.
+// A lagging node makes a client's request wait for only half of its timeout, so that the client can
+// still try another node. An in-process caller waits until its context expires.
 func TestLaggingNodeRefusesClients(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -29,7 +29,7 @@ func TestLaggingNodeRefusesClients(t *testing.T) {
 			begun := time.Now()
 			err := protocol.EncodeError(n.Replica.AwaitApplied(replica.ForClient(ctx), never))
 			if took := time.Since(begun); took != want {
-				t.Errorf("of %v it took %v, want %v", limit, took, want)
+				t.Errorf("with a timeout of %v the wait took %v, want %v", limit, took, want)
 			}
 			if err = protocol.TooSlow(ctx, err); !protocol.RetryElsewhere(err) {
 				t.Errorf("the client stays after %v", err)
@@ -43,12 +43,12 @@ func TestLaggingNodeRefusesClients(t *testing.T) {
 	})
 }
 
-// A node that is cut off while it waits for committed entries returns an error, because it will not
-// get them.
+// A node that is partitioned while it waits for committed entries returns an error, because it will
+// not receive them.
 func TestIsolatedNodeDoesNotWaitForEntries(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		a := clustertest.Attacked(t)
+		a := clustertest.StartForRawConns(t)
 		node := a.Nodes[0]
 		if node.Raft.IsLeader() {
 			node = a.Nodes[1]

@@ -16,24 +16,24 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Programs that write once and end without Close leave their sessions behind, until all places are taken.
-// A minute later there is room for new writers. A writer that was silent meanwhile, and whose session was ended,
-// does not notice.
-func TestWritersThatAreGoneMakeRoom(t *testing.T) {
+// Programs that write once and exit without Close leak their sessions, until MaxSessions is
+// reached. A minute later, idle sessions expire and new writers are accepted. An idle writer whose
+// session has expired can still write, but can no longer resolve its old tokens.
+func TestAbandonedSessionsExpire(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx := context.Background()
 		n, network := clustertest.Alone(t, ctx, nil)
 		dial := func() *skiff.DB {
-			db, err := skiff.Dial(ctx, []string{clustertest.AloneAddr}, skiff.DialOptions{Transport: network.Host("client")})
+			db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client")})
 			clustertest.NoErr(t, err)
 			t.Cleanup(func() { clustertest.NoErr(t, db.Close()) })
 			return db
 		}
 		silent := dial()
 		clustertest.NoErr(t, silent.Put([]byte("silent"), []byte("before"), nil))
-		lost := loseReply(t, silent, func() { network.Cut(clustertest.AloneAddr, "client") })
+		lost := loseReply(t, silent, func() { network.Cut(clustertest.SingleNodeAddr, "client") })
 		network.Heal()
 
 		var gone sync.WaitGroup
@@ -55,7 +55,7 @@ func TestWritersThatAreGoneMakeRoom(t *testing.T) {
 
 		clustertest.NoErr(t, silent.Put([]byte("silent"), []byte("after"), nil))
 		if _, err := silent.Resolve(ctx, lost); !errors.Is(err, skiff.ErrSessionExpired) || !errors.Is(err, skiff.ErrUnknownOutcome) {
-			t.Errorf("the token of an ended session: %v", err)
+			t.Errorf("the token of an expired session: %v", err)
 		}
 		var b leveldb.Batch
 		b.Put([]byte("silent"), []byte("lost"))
@@ -68,7 +68,7 @@ func TestWritersThatAreGoneMakeRoom(t *testing.T) {
 	})
 }
 
-// loseReply returns the token of a write whose result is lost because of cut.
+// loseReply calls cut, makes a write whose reply is lost, and returns the write's token.
 func loseReply(t *testing.T, db *skiff.DB, cut func()) skiff.Token {
 	t.Helper()
 	cut()

@@ -16,8 +16,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A watch returns progress marks also while its keys change all the time.
-func TestMarksBetweenChanges(t *testing.T) {
+// A watch returns progress notifications even while its keys change continuously.
+func TestProgressBetweenChanges(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -45,14 +45,14 @@ func TestMarksBetweenChanges(t *testing.T) {
 			}
 			writing.Wait()
 			if marks < 15 || changes < 1000 {
-				t.Errorf("at %s: %d marks between %d changes in 30 s", name, marks, changes)
+				t.Errorf("at %s: %d progress notifications between %d changes in 30 s", name, marks, changes)
 			}
 		}
 	})
 }
 
-// An idle watch ends soon after its caller has lost the right to read.
-func TestIdleWatchLosesRight(t *testing.T) {
+// An idle watch fails with ErrDenied soon after its caller loses read permission.
+func TestIdleWatchLosesPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		mine := skiff.Rights{Read: clustertest.Prefixes("a/")}
@@ -66,16 +66,16 @@ func TestIdleWatchLosesRight(t *testing.T) {
 				begun = true
 				clustertest.NoErr(t, c.Node(0).DB().Cluster().Revoke(ctx, "app", mine))
 			} else if err != nil && !errors.Is(err, skiff.ErrDenied) {
-				t.Errorf("after the right was revoked: %v", err)
+				t.Errorf("after the permission was revoked: %v", err)
 			}
 		}
 		if ctx.Err() != nil {
-			t.Error("the watch goes on")
+			t.Error("the watch is still running")
 		}
 	})
 }
 
-// A client's idle watch notices that its node is cut off from the others, and goes on at another one.
+// A client's idle watch detects that its node is partitioned, and resumes on another node.
 func TestIdleWatchAtNodeThatIsCutOff(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -97,8 +97,8 @@ func TestIdleWatchAtNodeThatIsCutOff(t *testing.T) {
 	})
 }
 
-// With many watches, a node gives marks less often, also to clients.
-func TestMarksInACrowd(t *testing.T) {
+// A node with many watches sends progress notifications less often, also to clients.
+func TestProgressWithManyWatches(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const addr, crowd = "/ip4/10.0.0.1/tcp/9490", 20_000
@@ -116,7 +116,7 @@ func TestMarksInACrowd(t *testing.T) {
 				clustertest.NoErr(t, err)
 				took := time.Since(last).Round(time.Second)
 				if marks > 0 && took != want || commit.Stale {
-					t.Errorf("mark %d of a watch that wants one every %v comes after %v, want %v", marks, progress, took, want)
+					t.Errorf("progress notification %d with an interval of %v arrived after %v, want %v", marks, progress, took, want)
 				}
 				last = time.Now()
 				if marks++; marks == 5 {
@@ -127,8 +127,9 @@ func TestMarksInACrowd(t *testing.T) {
 	})
 }
 
-// A node does not count a mark that a client far away cannot use, since a change came first.
-func TestMarksFarAway(t *testing.T) {
+// A distant client may discard a progress notification because a change arrived first. The node
+// must not count such a notification as delivered.
+func TestProgressForDistantClient(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -156,7 +157,7 @@ func TestMarksFarAway(t *testing.T) {
 		}
 		writing.Wait()
 		if marks < 40 {
-			t.Errorf("%d marks in a minute", marks)
+			t.Errorf("%d progress notifications in a minute", marks)
 		}
 	})
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// What reads many keys goes on at another node when its own is lost. It must not take a client with too many open snapshots
-// for that, and try for ever.
-func TestNoRoomForSnapshot(t *testing.T) {
+// Operations that read many keys resume on another node after ErrViewLost. They must not do so if
+// the error comes from the client's limit of open snapshots, or they would retry forever.
+func TestViewLimitIsNotRetried(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)

@@ -20,9 +20,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// A client with many idle watches sends one request for all their progress marks. A node of an earlier version does not know it,
-// and replies to each watch.
-func TestRequestsForMarks(t *testing.T) {
+// A client with many idle watches polls for all their progress notifications with one request. A
+// node of an earlier version does not support that request, and notifies each watch separately.
+func TestProgressRequestsAreBatched(t *testing.T) {
 	t.Parallel()
 	for name, earlier := range map[string]bool{"this version": false, "an earlier version": true} {
 		t.Run(name, func(t *testing.T) {
@@ -72,15 +72,16 @@ func testRequestsForMarks(t *testing.T, earlier bool) {
 	cancel()
 	watching.Wait()
 	if got := marks.Load(); got < watches*minutes {
-		t.Errorf("%d marks for %d watches in %d minutes", got, watches, minutes)
+		t.Errorf("%d progress notifications for %d watches in %d minutes", got, watches, minutes)
 	}
 	if got := requests.Load(); !earlier && got > 2*watches+2*minutes {
 		t.Errorf("%d requests of %d watches in %d minutes", got, watches, minutes)
 	}
 }
 
-// A node that does not answer requests for marks delays only those of its own watches.
-func TestMarksBesideSilentNode(t *testing.T) {
+// A node that does not respond to progress requests delays only the notifications of the watches
+// that it serves.
+func TestProgressWithUnresponsiveNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		addrs := []string{"/ip4/10.0.0.1/tcp/9490", "/ip4/10.0.0.2/tcp/9490", "/ip4/10.0.0.3/tcp/9490"}
@@ -93,7 +94,7 @@ func TestMarksBesideSilentNode(t *testing.T) {
 					asked.Add(1)
 					<-ctx.Done()
 					return nil, ctx.Err()
-				case protocol.MethodGet: // the client goes on at another node
+				case protocol.MethodGet: // makes the client fail over
 					return nil, protocol.EncodeError(errs.ErrNotRunning)
 				}
 				return serve(ctx, method, payload)
@@ -128,12 +129,12 @@ func TestMarksBesideSilentNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := marks(); got < 50 || asked.Load() == 0 {
-			t.Errorf("%d marks in 55 s, each second, beside a silent node that was asked %d times", got, asked.Load())
+			t.Errorf("%d progress notifications in 55 s, want one per second; the unresponsive node got %d requests", got, asked.Load())
 		}
 	})
 }
 
-// withoutMarks returns the request for a watch as a client of an earlier version sends it.
+// withoutMarks rewrites a watch request as a client of an earlier version would send it.
 func withoutMarks(ctx context.Context, t *testing.T, payload []byte) []byte {
 	_, cancel, payload, err := protocol.CutDeadline(ctx, payload)
 	clustertest.NoErr(t, err)

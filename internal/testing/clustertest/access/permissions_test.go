@@ -15,10 +15,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// These tests are for holes that a review has found in the checks of rights.
+// These tests cover edge cases in which permission checks could be bypassed.
 
-// A caller whose roles do not fit into a log entry's stamp has no rights, instead of a member's.
-func TestLongRoleHasNoRights(t *testing.T) {
+// A caller whose roles do not fit into a log entry's stamp gets no permissions. It must not be
+// treated as a member.
+func TestLongRoleHasNoPermissions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := clustertest.Guarded(t, 1, map[string]skiff.Rights{"a": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}})
@@ -37,7 +38,7 @@ func TestLongRoleHasNoRights(t *testing.T) {
 	})
 }
 
-func TestEmptyRoleHasNoRights(t *testing.T) {
+func TestEmptyRoleHasNoPermissions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.Guarded(t, 1, nil)
@@ -70,8 +71,8 @@ func TestRangeAcrossKeySpaces(t *testing.T) {
 	})
 }
 
-// Other nodes carry out what an administrator asks for, so the node that serves the administrator must
-// have the latest rights.
+// An admin request may be executed by another node, so the node that receives it must check it
+// against the latest permissions.
 func TestRevokedAdministratorAtLaggingNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -86,10 +87,10 @@ func TestRevokedAdministratorAtLaggingNode(t *testing.T) {
 		time.Sleep(time.Second)
 		clustertest.NoErr(t, c.Node(leader).DB().Cluster().RemoveRole(ctx, "ops"))
 		if err := db.Cluster().Leave(ctx, c.Addrs[third]); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("it has removed a member: %v", err)
+			t.Errorf("Leave by a revoked admin: %v, want ErrDenied", err)
 		}
 		time.Sleep(time.Second)
-		// The reverse: a new right holds at once, on each node.
+		// Conversely, a new permission takes effect immediately on every node.
 		again := c.Node(follower).DB().As("ops")
 		clustertest.NoErr(t, c.Node(leader).DB().Cluster().Grant(ctx, "ops", skiff.Rights{Administer: true}))
 		clustertest.NoErr(t, again.Stats(&leveldb.DBStats{}))
@@ -111,12 +112,12 @@ func TestClientWithCertificateOfFormerMember(t *testing.T) {
 		clustertest.NoErr(t, c.Node(leader).DB().Cluster().Leave(ctx, c.Addrs[gone]))
 		time.Sleep(time.Second)
 		if err := db.Cluster().Grant(ctx, "mallory", skiff.Rights{Administer: true}); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("it still has all rights: %v", err)
+			t.Errorf("Grant with a former member's certificate: %v, want ErrDenied", err)
 		}
 	})
 }
 
-// A token gives the result of its write also when the role is gone.
+// A write's token can still be resolved after the writer's role has been removed.
 func TestResolveWithoutRole(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -150,7 +151,7 @@ func TestResolveWithoutRole(t *testing.T) {
 	})
 }
 
-func TestWriteOfRoleWithoutQuorumHasAKind(t *testing.T) {
+func TestRoleWriteWithoutQuorumIsNotApplied(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := clustertest.Guarded(t, 3, nil)
@@ -169,7 +170,7 @@ func TestWriteOfRoleWithoutQuorumHasAKind(t *testing.T) {
 	})
 }
 
-// A client has one connection for each role, however often As is called.
+// A client opens one connection per role, no matter how often As is called.
 func TestConnectionsOfRoles(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -187,7 +188,7 @@ func TestConnectionsOfRoles(t *testing.T) {
 }
 
 // A client cannot delay transactions on a key that it may not read.
-func TestTurnNeedsRightToKey(t *testing.T) {
+func TestKeyQueueNeedsPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.Guarded(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/")}})
