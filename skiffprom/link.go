@@ -32,12 +32,12 @@ func NewLinks(db *skiff.DB) prometheus.Collector {
 	return &linkCollector{
 		db:        db.WithConsistency(skiff.StaleReads),
 		up:        describe("up", "1 while the link runs, otherwise 0."),
-		delay:     describe("delay_seconds", "Age of what the receiver has.", "direction"),
+		delay:     describe("delay_seconds", "Replication lag of one direction.", "direction"),
 		behind:    describe("behind_versions", "Versions of this cluster that the partner does not have yet."),
-		deletions: describe("deletions", "Deletions that are remembered for clusters that may not have them."),
+		deletions: describe("deletions", "Tombstones that this cluster keeps."),
 		conflicts: describe("conflicts", "Entries that the current run has added to the conflict log."),
 		refused:   describe("refused", "Keys that one of the clusters refuses."),
-		clocks:    describe("clocks_seconds", "By which the partner's clock is ahead."),
+		clocks:    describe("clocks_seconds", "Offset of the partner's clock; positive if it is ahead."),
 		compare:   describe("must_compare", "1 if all keys will be compared when the partner is back."),
 	}
 }
