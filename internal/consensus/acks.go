@@ -9,32 +9,33 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Acks records, for each peer, the latest AppendEntries (heartbeats included) that the peer
-// accepted. It is safe for concurrent use.
+// Acks records the latest AppendEntries, including heartbeats, that each peer has accepted. It is
+// safe for concurrent use.
 //
-// An answer proves leadership at a time only if its request was sent after that time. raft's
-// VerifyLeader counts every heartbeat that is answered after it, even one that was sent long
-// before: a late answer would confirm a leader that has been replaced meanwhile.
+// A reply proves leadership at a given time only if its request was sent after that time. raft's
+// VerifyLeader counts every heartbeat reply that arrives after the call, even for a heartbeat that
+// was sent long before. A late reply could then confirm a leader that has already been deposed.
 type Acks struct {
 	mu         sync.Mutex
-	begun      uint64 // number of the latest request
+	begun      uint64 // sequence number of the latest request
 	latest     map[raft.ServerID]Ack
-	stickiness map[raft.ServerID]time.Duration // of each peer, see Promise
-	next       chan struct{}                   // closed at the next answer; nil if no caller waits
+	stickiness map[raft.ServerID]time.Duration // per peer; see Promise
+	next       chan struct{}                   // closed at the next reply; nil if no caller is waiting
 }
 
 // Ack is a request that a peer has accepted.
 type Ack struct {
 	Term   uint64
-	Number uint64    // in the order in which requests were sent
-	Sent   time.Time // with a monotonic reading
-	// Stickiness is how long after that the peer votes for no other candidate; 0 if unknown.
+	Number uint64    // sequence number, in send order
+	Sent   time.Time // includes a monotonic clock reading
+	// Stickiness is how long after Sent the peer refuses to vote for other candidates; 0 if
+	// unknown.
 	Stickiness time.Duration
 }
 
-// Promise records how long after each answer a peer votes for no other candidate. Call it before
-// the first answer on a connection. The time is the peer's HeartbeatTimeout. It can differ from the
-// leader's, for example while the option is changed node by node.
+// Promise records how long after each reply a peer refuses to vote for other candidates. Call it
+// before the first reply on a connection. The duration is the peer's HeartbeatTimeout. It can
+// differ from the leader's, for example during a rolling change of that option.
 func (a *Acks) Promise(peer string, stickiness time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -44,7 +45,7 @@ func (a *Acks) Promise(peer string, stickiness time.Duration) {
 	a.stickiness[raft.ServerID(peer)] = stickiness
 }
 
-// begin numbers a request about to be sent.
+// begin assigns a sequence number to a request that is about to be sent.
 func (a *Acks) begin(term uint64) Ack {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -52,14 +53,14 @@ func (a *Acks) begin(term uint64) Ack {
 	return Ack{Term: term, Number: a.begun, Sent: time.Now()}
 }
 
-// Latest returns the number of the latest request.
+// Latest returns the sequence number of the latest request.
 func (a *Acks) Latest() uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.begun
 }
 
-// Changed returns a channel that is closed at the next answer.
+// Changed returns a channel that is closed at the next reply.
 func (a *Acks) Changed() <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -86,14 +87,14 @@ func (a *Acks) record(peer raft.ServerID, answered Ack) {
 	}
 }
 
-// Majority reports whether a majority of the voters has answered a request for which ok returns
-// true. self always counts as having answered.
+// Majority reports whether ok is true for the latest Ack of a majority of the voters. self always
+// counts toward the majority.
 func (a *Acks) Majority(self raft.ServerID, servers []raft.Server, ok func(Ack) bool) bool {
 	agree, voters := a.Count(self, servers, ok)
 	return agree > voters/2
 }
 
-// Count returns how many of the servers are voters, and how many of those Majority counts.
+// Count returns how many voters count toward Majority, and the total number of voters in servers.
 func (a *Acks) Count(self raft.ServerID, servers []raft.Server, ok func(Ack) bool) (agree, voters int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -110,8 +111,8 @@ func (a *Acks) Count(self raft.ServerID, servers []raft.Server, ok func(Ack) boo
 	return agree, voters
 }
 
-// Silent returns the addresses of those servers that have not answered any request after number asked. self always counts as
-// having answered.
+// Unresponsive returns the addresses of the servers, other than self, that have not accepted any
+// request with a sequence number above asked.
 func (a *Acks) Silent(self raft.ServerID, servers []raft.Server, asked uint64) (silent []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -123,7 +124,7 @@ func (a *Acks) Silent(self raft.ServerID, servers []raft.Server, asked uint64) (
 	return silent
 }
 
-// Freshest returns the servers in the order of their latest answers, the latest first.
+// Freshest returns the servers sorted by their latest accepted request, most recent first.
 func (a *Acks) Freshest(servers []raft.Server) []raft.Server {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -132,21 +133,21 @@ func (a *Acks) Freshest(servers []raft.Server) []raft.Server {
 	})
 }
 
-// since reports whether a peer has answered a request that was sent after this one.
+// since reports whether a peer has accepted a request that was sent after the given request.
 func (a *Acks) since(peer raft.ServerID, request Ack) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.latest[peer].Number > request.Number
 }
 
-// age returns how long ago a peer was sent the latest request that it answered.
+// age returns the time since a peer's latest accepted request was sent.
 func (a *Acks) age(peer raft.ServerID) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return time.Since(a.latest[peer].Sent)
 }
 
-// Contacts returns how long ago each peer was sent the latest request that it answered.
+// Contacts returns, for each peer, the time since its latest accepted request was sent.
 func (a *Acks) Contacts() map[string]time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxAppendBytes limits the entries of one AppendEntries. A larger entry is sent alone. raft itself
-// limits only their number, and after a lost connection resumes at the first entry of the
-// interrupted message.
+// maxAppendBytes limits the total size of the entries in one AppendEntries. A larger entry is sent
+// alone. raft itself limits only the number of entries, and resends the whole message after a lost
+// connection.
 const maxAppendBytes = 1 << 20
 
 // AppendEntries implements raft.Transport.
@@ -52,9 +52,10 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	return nil
 }
 
-// sendEntries repeats entries that time out while the follower answers heartbeats: its disk may be
-// slow, and it accepts a duplicate without another write. raft would add new entries to each retry,
-// so that every one of them needed a write, and timed out too.
+// sendEntries sends a request, and resends it unchanged if it has entries and times out while the
+// follower still replies to heartbeats. The follower's disk may be slow, and the follower accepts a
+// duplicate without another write. raft would add new entries to each retry, so that every retry
+// would need a write, and would time out too.
 func (t *Transport) sendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	for {
 		sent := time.Now()
@@ -66,13 +67,14 @@ func (t *Transport) sendEntries(id raft.ServerID, to raft.ServerAddress, args *r
 	}
 }
 
-// skipAhead is called after a follower has rejected a request. One that has repaired its state from
-// another member can be ahead of the request, without the entries before that in its log. raft only
-// searches backwards, entry by entry, and would end up sending a snapshot.
+// skipAhead is called after a follower has rejected a request. A follower that has repaired its
+// state from another member can be ahead of the request, without having the earlier entries in its
+// log. raft only searches backwards, entry by entry, and would end up sending a snapshot.
 //
-// So skipAhead checks whether the follower's last entry is in this log too. If so, both logs are equal
-// up to there (Log Matching, section 5.3 of the paper), and it rewrites request and answer as if that
-// entry had just been accepted. raft continues after it.
+// So skipAhead checks whether the follower's last entry is also in this log. If it is, both logs
+// are equal up to that entry (Log Matching, Raft paper, section 5.3). skipAhead then rewrites the
+// request and the reply as if the follower had just accepted that entry, and raft continues after
+// it.
 func (t *Transport) skipAhead(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
 	last := new(raft.Log)
 	if resp.Term != args.Term || resp.LastLog <= args.PrevLogEntry || !t.firstSkip(id, Match{args.Term, resp.LastLog}) ||
@@ -99,14 +101,13 @@ func (t *Transport) firstSkip(id raft.ServerID, to Match) bool {
 	return !tried
 }
 
-// trim shortens a request to maxAppendBytes. raft continues after the last entry that is left in
-// it.
+// trim shortens a request to maxAppendBytes. raft continues after the last remaining entry.
 func trim(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, l := range args.Entries {
 		size += len(l.Data)
 		if i > 0 && size > maxAppendBytes {
-			clear(args.Entries[i:]) // free the memory, since the request may wait long
+			clear(args.Entries[i:]) // free the memory, because the request may be held for a long time
 			args.Entries = args.Entries[:i]
 			return
 		}

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// One AppendEntries carries a limited number of bytes, and one entry at least.
+// An AppendEntries carries a limited number of bytes, but always at least one entry.
 func TestRequestSizeIsLimited(t *testing.T) {
 	for _, test := range []struct{ entries, size, want int }{
 		{3, 10, 3},

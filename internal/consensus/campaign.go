@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// ErrDeposed means that a node is not the leader of a term, or no longer.
+// ErrDeposed means that a node is not, or is no longer, the leader of a term.
 var ErrDeposed = errors.New("this node no longer leads")
 
 // RequestVote implements raft.Transport.
@@ -23,11 +23,12 @@ func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *r
 	if err == nil {
 		t.Match.voted(id, resp.Term)
 	}
-	return errors.Join(err, t.member.MayCampaign()) // a late vote does not count
+	return errors.Join(err, t.member.MayCampaign()) // discard the vote if this member may no longer campaign
 }
 
-// requestVote repeats a request that times out, until the term has a leader or has ended. The voter
-// may still be writing its vote, and answers a duplicate in the same way (raft.go, requestVote).
+// requestVote retries a request that times out, until the term has a leader or is over. The voter
+// may still be writing its vote to disk, and gives the same reply to a duplicate (raft.go,
+// requestVote).
 func (t *Transport) requestVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	for begun := time.Now(); ; {
 		if err := errors.Join(t.member.Permit(args), t.member.MayCampaign(), t.mayStand(args)); err != nil {
@@ -64,8 +65,8 @@ func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args
 	return err
 }
 
-// ownCandidacy returns a vote request without the LeadershipTransfer flag if the leader that asked
-// for the election was one of an earlier term. If a heartbeat arrives while raft handles a
+// ownCandidacy clears the LeadershipTransfer flag of a vote request, unless the leader of the
+// immediately preceding term requested this election. If a heartbeat arrives while raft handles a
 // TimeoutNow, raft does not become a candidate, but the flag stays set for its next election
 // (raft.go, timeoutNow).
 func (t *Transport) ownCandidacy(r *raft.RequestVoteRequest) *raft.RequestVoteRequest {
@@ -77,12 +78,13 @@ func (t *Transport) ownCandidacy(r *raft.RequestVoteRequest) *raft.RequestVoteRe
 	return &own
 }
 
-// ErrOtherTerm means that a leader asked for an election in a term that has ended.
+// ErrOtherTerm means that a leadership transfer was requested for a term other than the current
+// term.
 var ErrOtherTerm = errors.New("a later term has begun")
 
-// Campaign makes raft stand for election because the leader of a term asks for it. It returns
-// [ErrOtherTerm] if that term has ended. If the term ends during the call, raft's vote requests do
-// not have the LeadershipTransfer flag, see ownCandidacy.
+// Campaign starts an election at the request of the given term's leader, as part of a leadership
+// transfer. It returns [ErrOtherTerm] if that is not the current term. If the term changes during
+// the call, raft's vote requests lose the LeadershipTransfer flag; see ownCandidacy.
 func (t *Transport) Campaign(ctx context.Context, term uint64) error {
 	request := &raft.TimeoutNowRequest{RPCHeader: t.header()}
 	if err := errors.Join(t.member.Permit(request), t.member.MayCampaign()); err != nil {
@@ -104,8 +106,8 @@ func (t *Transport) Campaign(ctx context.Context, term uint64) error {
 	}
 }
 
-// CampaignNow makes raft stand for election at once, instead of after HeartbeatTimeout, unless it
-// has received a request of a leader. It has no effect on a leader.
+// CampaignNow starts an election without waiting for HeartbeatTimeout, unless raft has received a
+// request from a leader. It has no effect on a leader.
 func (r *Raft) CampaignNow() error {
 	r.reloading.Lock()
 	defer r.reloading.Unlock()

@@ -62,7 +62,7 @@ func TestVoteAfterWeakening(t *testing.T) {
 	}
 }
 
-// raft's own TimeoutNow has no term, so a late one could come from any leader.
+// raft's own TimeoutNow carries no term, so a delayed request could come from any earlier leader.
 func TestStandNowNeedsTerm(t *testing.T) {
 	answers := make(chan raft.RPCResponse, 1)
 	if !newFollower(t).refused(raft.RPC{Command: &raft.TimeoutNowRequest{}, RespChan: answers}) {

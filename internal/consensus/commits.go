@@ -10,30 +10,30 @@ import (
 // Committed means that the leader of a term has committed an entry.
 type Committed struct {
 	Leader string
-	Term   uint64 // the leader's
+	Term   uint64 // the leader's term
 
-	Index, EntryTerm uint64 // of the entry
+	Index, EntryTerm uint64 // the position of the entry
 }
 
-// commits passes the leader's commit index to raft when a read needs it. An AppendEntries with
-// entries has the commit index of earlier ones only. A follower learns that the last entries are
-// committed from the next message without entries, after CommitTimeout.
+// commitNotifier passes the leader's commit index to a follower's raft when a read needs it. An
+// AppendEntries carries a commit index that covers only earlier entries. Normally a follower learns
+// that the last entries are committed from the next empty AppendEntries, up to CommitTimeout later.
 //
-// It uses a request that the leader could have sent: no entries, and the last committed entry as
-// PrevLogEntry, so that raft compares it with its own log.
+// commitNotifier injects a request that the leader could have sent. The request has no entries, and
+// names the committed entry as PrevLogEntry, so that raft checks that entry against its own log.
 type commits struct {
 	t *Transport
 
 	mu      sync.Mutex
 	running bool
-	next    *Committed // nil if there is none
+	next    *Committed // the pending notification, or nil
 
-	// early is for an entry that has not arrived yet; nil if there is none.
+	// early is a notification for an entry that has not arrived yet, or nil.
 	early atomic.Pointer[Committed]
 }
 
-// Commit notifies raft that an entry is committed, unless a notification of a later one is waiting.
-// It does not block.
+// Commit notifies raft that an entry is committed, unless a notification for a later entry is
+// pending. It does not block.
 func (t *Transport) Commit(c Committed) {
 	l := &t.commits
 	l.mu.Lock()
@@ -47,7 +47,7 @@ func (t *Transport) Commit(c Committed) {
 	}
 }
 
-// Stored must be called when entries of a leader were written to the log.
+// Stored must be called after entries from a leader have been written to the log.
 func (t *Transport) Stored() {
 	if c := t.commits.early.Swap(nil); c != nil {
 		t.Commit(*c)
@@ -60,7 +60,7 @@ func (l *commits) run() {
 	}
 }
 
-// take returns the latest commit. If it returns nil, run must end.
+// take removes and returns the pending notification. If it returns nil, run must exit.
 func (l *commits) take() *Committed {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -83,7 +83,7 @@ func (t *Transport) has(index, term uint64) bool {
 func (t *Transport) commit(c Committed) {
 	if !t.has(c.Index, c.EntryTerm) {
 		if first, err := t.log.FirstIndex(); err != nil || first > c.Index {
-			return // a snapshot has replaced it
+			return // the entry was compacted into a snapshot
 		}
 		t.commits.early.Store(&c)
 		if !t.has(c.Index, c.EntryTerm) || t.commits.early.Swap(nil) == nil { // still missing, or Stored repeats the call

@@ -12,46 +12,49 @@ import (
 )
 
 // completeness checks Leader Completeness (Raft paper, section 5.4.3): a leader has all committed
-// entries. raft derives that from durable votes and logs. When older copies of several disks are put
-// back, a majority can continue without committed entries, even in a term that already had a leader.
-// raft would then make other members drop what they have applied, or mix the two logs.
+// entries. raft derives that property from durable votes and logs. If several disks are rolled
+// back, a majority can continue without committed entries, even in a term that already had a
+// leader. raft would then make other members drop entries that they have applied, or mix the two
+// logs.
 //
-// So a member asks each new leader for the last entry that the member has applied. If the leader
-// lacks it, the member neither follows that leader nor votes for it, until an answer says that it has
-// the entry. Such a leader commits nothing unless a majority agrees with it.
+// So a member asks each new leader whether it has the last entry that the member has applied. If
+// the leader lacks the entry, the member neither follows that leader nor votes for it, until a
+// later reply confirms the entry. Such a leader commits nothing unless a majority agrees with it.
 //
-// A leader that does not answer within timeout is followed, since it may be slow, or run a version
-// without this request. The member asks again until there is an answer. The log does not let a leader
-// replace applied entries meanwhile.
+// The member follows a leader that does not reply within timeout, because that leader may be slow,
+// or run a version without this request. The member keeps asking until it gets a reply. In the
+// meantime, the log does not let a leader overwrite applied entries.
 //
 // It is safe for concurrent use.
 type completeness struct {
-	// mayFollow returns ErrUnanswered if there is no answer, and other errors if the member lacks the entry.
+	// mayFollow returns ErrUnanswered if there is no reply, and another error if the member lacks
+	// the entry.
 	mayFollow func(ctx context.Context, member string, term uint64) error
-	timeout   time.Duration // for which raft waits for an answer, and the time between two questions
-	patience  time.Duration // for which a question waits
+	timeout   time.Duration // how long raft's requests wait for a reply; also the retry interval
+	patience  time.Duration // the timeout of one query
 
 	mu      sync.Mutex
-	leader  string // the one that was asked last
-	term    uint64 // in which it leads
-	err     error  // its answer
+	leader  string // the leader that was asked last
+	term    uint64 // that leader's term
+	err     error  // that leader's reply
 	asked   time.Time
 	asking  bool
-	ready   chan struct{} // closed after the first answer in a term, or after timeout
+	ready   chan struct{} // closed after the first reply in a term, or after timeout
 	proceed func()        // closes ready
 
 	incomplete map[string]time.Time // the members that lack the entry, and when each was last asked
 }
 
-// ErrUnanswered means that a member has not answered whether it has an entry.
+// ErrUnanswered means that a member did not reply to the query whether it has an entry.
 var ErrUnanswered = errors.New("the member has not answered")
 
-// errIncomplete is the answer to leaders and candidates that lack the entry.
+// errIncomplete rejects requests from leaders and candidates that lack the entry.
 var errIncomplete = errors.New("this member has applied what the sender lacks")
 
-// ask asks the leader of a term, unless its answer is known. It returns a channel that is closed
-// when raft may see its requests, and nil for a leader that was replaced: raft will reject that one, and
-// the answer of its successor must not be lost. run starts a goroutine.
+// ask queries the leader of a term, unless it has already confirmed the entry or was asked
+// recently. It returns a channel that is closed when raft may receive that leader's requests. It
+// returns nil for a deposed leader: raft will reject its requests, and its successor's reply must
+// not be lost. run starts a goroutine.
 func (c *completeness) ask(ctx context.Context, run func(func()) bool, leader string, term uint64) <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,14 +80,15 @@ func (c *completeness) ask(ctx context.Context, run func(func()) bool, leader st
 			return
 		}
 		c.asking = false
-		if !errors.Is(err, ErrUnanswered) { // an earlier answer remains valid
+		if !errors.Is(err, ErrUnanswered) { // without a reply, the previous reply remains valid
 			c.err = err
 		}
 	})
 	return c.ready
 }
 
-// askCandidate asks a candidate again that lacked the entry. It may have received it since.
+// askCandidate queries a candidate again if it lacked the entry. It may have received the entry
+// since.
 func (c *completeness) askCandidate(ctx context.Context, run func(func()) bool, candidate string, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -94,7 +98,7 @@ func (c *completeness) askCandidate(ctx context.Context, run func(func()) bool, 
 	}
 }
 
-// question asks a member, and records the answer.
+// query asks a member whether it has the entry, and records the reply.
 func (c *completeness) question(ctx context.Context, member string, term uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, c.patience)
 	defer cancel()
@@ -144,8 +148,9 @@ func (c *completeness) checkCandidate(from raft.RPCHeader) error {
 	return nil
 }
 
-// askSender asks the leader or candidate that has sent a request, unless its answer is known. raft must
-// not see the request before the channel is closed; a nil channel means that it need not wait.
+// askSender queries the leader or candidate that sent a request, if needed. raft must not receive
+// the request until the returned channel is closed. A nil channel means that there is no need to
+// wait.
 func (t *Transport) askSender(request any) (ready <-chan struct{}) {
 	var from raft.RPCHeader
 	var term uint64
@@ -169,7 +174,8 @@ func (t *Transport) askSender(request any) (ready <-chan struct{}) {
 	return t.completeness.ask(t.ctx, t.wg.Go, string(from.Addr), term)
 }
 
-// awaitLeader calls then when raft may see the request of a leader.
+// awaitLeader passes rpc to the callback then, as soon as raft may receive it. It does not block on
+// the query.
 func (t *Transport) awaitLeader(rpc raft.RPC, then func(raft.RPC)) {
 	ready := t.askSender(rpc.Command)
 	if ready == nil {
@@ -177,7 +183,7 @@ func (t *Transport) awaitLeader(rpc raft.RPC, then func(raft.RPC)) {
 		return
 	}
 	select {
-	case <-ready: // as for all but its first request
+	case <-ready: // the common case: the leader was already checked
 		then(rpc)
 		return
 	default:

@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// A member asks each leader once. It neither follows nor elects one that lacks what the member has
-// applied, until that one has received it.
+// A member queries each leader once. It neither follows nor elects a leader that lacks the member's
+// last applied entry, until that leader has received the entry.
 func TestMemberFollowsNoIncompleteLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newQuestioned(t)
@@ -46,7 +46,7 @@ func TestMemberFollowsNoIncompleteLeader(t *testing.T) {
 	})
 }
 
-// A leader that does not answer is followed after a while, and asked until it does.
+// A member follows an unresponsive leader after a timeout, and keeps querying it until it replies.
 func TestLeaderAnswersLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newQuestioned(t)
@@ -62,12 +62,12 @@ func TestLeaderAnswersLate(t *testing.T) {
 			if err := w.request("late", 2); !errors.Is(err, errIncomplete) {
 				t.Errorf("it follows a leader that lacks entries: %v", err)
 			}
-			w.answer("late", ErrUnanswered) // which does not replace the answer
+			w.answer("late", ErrUnanswered) // a missing reply does not replace the previous reply
 		}
 	})
 }
 
-// A leader is asked for longer than its requests wait for the answer.
+// A query keeps running after the leader's requests have stopped waiting for its reply.
 func TestQuestionOutlastsWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newQuestioned(t)
@@ -85,14 +85,14 @@ func TestQuestionOutlastsWait(t *testing.T) {
 	})
 }
 
-// questioned is a completeness whose questions the test answers.
+// fakeCompleteness is a completeness whose queries get their replies from the test.
 type questioned struct {
 	*completeness
 	t     *testing.T
 	wg    syncutil.Group
-	delay time.Duration // of each answer
+	delay time.Duration // before each reply
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	asked   map[string]int
 	answers map[string]error
 }
@@ -127,12 +127,12 @@ func (w *questioned) vote(candidate string) error {
 	w.askCandidate(w.t.Context(), w.wg.Go, candidate, 9)
 	err := errors.Join(w.check(&raft.RequestVoteRequest{RPCHeader: headerFrom(candidate), Term: 9}),
 		w.check(&raft.RequestPreVoteRequest{RPCHeader: headerFrom(candidate), Term: 9}))
-	time.Sleep(2 * w.delay) // it may have asked
+	time.Sleep(2 * w.delay) // let a query finish
 	return err
 }
 
-// Requests of a replaced leader arrive while the next one is asked. The member still learns that the
-// next one lacks entries before raft sees its request.
+// Requests from a deposed leader arrive while its successor is being queried. The member still
+// learns that the successor lacks entries before raft sees the successor's request.
 func TestReplacedLeaderHidesNoAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newQuestioned(t)

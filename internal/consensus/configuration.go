@@ -22,7 +22,7 @@ func (r *Raft) OtherVoters() []raft.Server {
 	return slices.DeleteFunc(Voters(r.Servers()), func(s raft.Server) bool { return string(s.ID) == r.config.Self })
 }
 
-// IsOnlyVoter reports whether there is no other voter.
+// IsOnlyVoter reports whether the cluster has no voter other than this member.
 func (r *Raft) IsOnlyVoter() bool { return len(r.OtherVoters()) == 0 }
 
 // Find returns the server at an address.
@@ -35,7 +35,7 @@ func Find(servers []raft.Server, address string) (_ raft.Server, found bool) {
 	return raft.Server{}, false
 }
 
-// Voters returns those of the servers that have a vote.
+// Voters returns the servers that can vote.
 func Voters(servers []raft.Server) []raft.Server {
 	return slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
 }
@@ -49,8 +49,8 @@ func Addresses(servers []raft.Server) []string {
 	return all
 }
 
-// Bootstrap creates a cluster of the voters: the first configuration becomes the first entry of
-// this member's log. It does nothing if the log has entries.
+// Bootstrap creates a cluster of the given voters, by writing the initial configuration as the
+// first entry of this member's log. It does nothing if the log has entries.
 func (r *Raft) Bootstrap(ctx context.Context, voters []string) error {
 	var c raft.Configuration
 	for _, v := range voters {
@@ -102,8 +102,10 @@ func (r *Raft) Reconfigure(ctx context.Context, next func([]raft.Server) (Change
 
 // change makes a configuration change, and returns when it is committed.
 //
-// raft counts the answers of a new voter only after it has written the change. If the answer comes first, and the others have no
-// majority, the change would wait for the next entry. So this writes one if it takes long.
+// raft counts a new voter's replies only after it has written the change to its own log. If the
+// reply arrives first, and the other voters are not a majority, the change stays uncommitted until
+// the next entry. So change appends a barrier entry if the commit takes longer than
+// HeartbeatTimeout.
 func (r *Raft) change(c Change) error {
 	leader := r.raft.Load()
 	changing := r.beginChange(leader, c)
@@ -138,8 +140,8 @@ func (r *Raft) beginChange(leader *raft.Raft, c Change) raft.IndexFuture {
 	return nil
 }
 
-// HoldConfiguration waits until this leader makes no configuration change, and blocks further ones
-// until done is called.
+// HoldConfiguration waits until no configuration change is in progress on this leader, and blocks
+// further changes until done is called.
 func (r *Raft) HoldConfiguration(ctx context.Context) (done func(), err error) {
 	select {
 	case r.changing <- struct{}{}:

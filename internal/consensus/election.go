@@ -25,7 +25,7 @@ const (
 	// writeMargin is the election timeout as a multiple of the local write latency. An election
 	// takes up to six writes of term or vote, each with two fsyncs where the log needs one.
 	writeMargin = 16
-	// answerMargin is the election timeout as a multiple of the time that a majority took to answer.
+	// answerMargin is the election timeout as a multiple of the time that a majority took to reply.
 	answerMargin = 4
 	// quietMargin is the time without pre-votes as a multiple of one write of term or vote. The last
 	// voter finishes three such writes after the candidate.
@@ -34,7 +34,7 @@ const (
 	maxElectionTimeout = 2 * time.Minute
 )
 
-// candidate is what an [electionTimer] needs from its member. The methods must not block.
+// candidate is the part of a member that an [electionTimer] uses. The methods must not block.
 type candidate interface {
 	voters() int
 	writeLatency() time.Duration
@@ -45,7 +45,7 @@ type candidate interface {
 func (r *Raft) voters() int                 { return len(Voters(r.Servers())) }
 func (r *Raft) writeLatency() time.Duration { return r.stores.Log.WriteLatency() }
 
-// detached is the candidate of a [Transport] without a [Raft].
+// detached is a no-op candidate for a [Transport] without a [Raft].
 type detached struct{}
 
 func (detached) voters() int                      { return 0 }
@@ -58,10 +58,10 @@ type electionTimer struct {
 	member     candidate
 
 	mu       sync.Mutex
-	answered time.Duration // how long a majority took to answer, in the last election in which it did
+	answered time.Duration // how long a majority took to reply, in the last election in which it did
 	current  *election
-	stored   time.Duration // of the last write of term or vote
-	quiet    time.Time     // no pre-votes before
+	stored   time.Duration // duration of the last write of term or vote
+	quiet    time.Time     // no pre-votes until this time
 }
 
 // election is one attempt to be elected: an optional pre-vote round, then the votes of one term.
@@ -85,9 +85,9 @@ func (t *electionTimer) preVoting(r *raft.RequestPreVoteRequest) *election {
 	return t.current
 }
 
-// preVoteGranted must be called before raft sees the pre-vote: with a majority, raft's main
-// goroutine begins to write, and would then find the old timer expired. It reports whether the
-// timer was extended.
+// preVoteGranted must be called before raft receives the pre-vote. With a majority, raft's main
+// goroutine starts its disk writes, and would then find the old timer expired. preVoteGranted
+// reports whether it extended the timer.
 func (t *electionTimer) preVoteGranted(e *election) (extended bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -111,7 +111,7 @@ func (t *electionTimer) voting(term uint64) *election {
 	return t.current
 }
 
-// voteEnded records a vote request that was answered, with or without the vote, or has failed.
+// voteEnded records the outcome of a vote request: a reply, whether granted or not, or a failure.
 func (t *electionTimer) voteEnded(e *election, answered bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -136,8 +136,8 @@ func (t *electionTimer) backOff() time.Duration {
 	return timeout
 }
 
-// recordWrite records a write of term or vote that has just ended. The quiet period needs two slow
-// writes in a row: a disk that has hung once must not delay the next election.
+// recordWrite records a write of term or vote that has just finished. The quiet period needs two
+// slow writes in a row: a disk that hung once must not delay the next election.
 func (t *electionTimer) recordWrite(begun time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

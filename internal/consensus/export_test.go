@@ -1,4 +1,4 @@
 package consensus
 
-// LeaderOf is for tests of what it works around, which use plain hashicorp/raft.
+// LeaderOf exports leaderOf for the upstream reproductions, which use plain hashicorp/raft.
 var LeaderOf = leaderOf

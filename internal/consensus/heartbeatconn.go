@@ -8,23 +8,23 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxHeartbeat exceeds the bytes of any heartbeat.
+// maxHeartbeat is an upper bound on the size of an encoded heartbeat, in bytes.
 const maxHeartbeat = 1 << 10
 
-// heartbeatConn is an accepted connection, and the follower's fast path for a [probeConn]. As long as
-// only whole heartbeats arrive, Read answers them itself, through the same handler as raft's
-// transport. Heartbeats are equal, as are most answers, so they are decoded and encoded once. From
-// the first other input on, raft's transport gets everything.
+// heartbeatConn is an inbound connection, and the follower's fast path for a [probeConn]. As long
+// as only complete heartbeats arrive, Read replies to them itself, using the same handler as raft's
+// transport. Consecutive heartbeats are identical, as are most replies, so it caches their decoding
+// and encoding. After the first input of any other kind, it passes everything to raft's transport.
 type heartbeatConn struct {
 	net.Conn
 	t      *Transport
 	passes bool // all input goes to raft's transport
 
-	input   []byte // the latest heartbeat
+	input   []byte // the last heartbeat, encoded
 	request raft.AppendEntriesRequest
 	answers chan raft.RPCResponse
-	answer  *raft.AppendEntriesResponse // the latest; nil after an error
-	output  []byte                      // that answer
+	answer  *raft.AppendEntriesResponse // the last reply; nil after an error
+	output  []byte                      // that reply, encoded
 }
 
 func (c *heartbeatConn) Read(b []byte) (int, error) {
@@ -51,7 +51,8 @@ func (c *heartbeatConn) Read(b []byte) (int, error) {
 	}
 }
 
-// isHeartbeat reports whether b is exactly one heartbeat, as raft's transport recognizes it. It is in c.request then.
+// isHeartbeat reports whether b is exactly one heartbeat, by the criteria of raft's transport. If
+// so, c.request holds the decoded heartbeat.
 func (c *heartbeatConn) isHeartbeat(b []byte) bool {
 	if len(b) == 0 || len(b) > maxHeartbeat || b[0] != rpcAppendEntries {
 		return false
@@ -65,7 +66,7 @@ func (c *heartbeatConn) isHeartbeat(b []byte) bool {
 		isHeartbeat(&c.request) && c.request.Term != 0 && len(c.request.Addr) > 0
 }
 
-// encode puts an answer into c.output.
+// encode encodes a reply into c.output.
 func (c *heartbeatConn) encode(r raft.RPCResponse) error {
 	answer, _ := r.Response.(*raft.AppendEntriesResponse)
 	failure := ""

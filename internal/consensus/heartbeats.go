@@ -6,33 +6,34 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxInterval limits the time between messages to a follower, even with long timeouts. A replaced
-// leader learns of its successor from the answers, so it also limits how long that takes.
+// maxInterval limits the time between messages to a follower, even with long timeouts. A deposed
+// leader learns of its successor from the replies, so maxInterval also bounds that delay.
 const maxInterval = time.Second
 
-// heartbeats has the intervals at which a leader sends idle messages, which have no new entries or
-// commit index. raft sends five to ten heartbeats per HeartbeatTimeout, and an AppendEntries every
-// CommitTimeout. That is most of the work of an idle node. Followers and the lease need fewer.
+// idleIntervals holds the intervals at which a leader sends idle messages, which carry neither new
+// entries nor a new commit index. By default, raft sends five to ten heartbeats per
+// HeartbeatTimeout, and an AppendEntries every CommitTimeout. That is most of an idle node's work.
+// Followers and the lease need fewer messages.
 type heartbeats struct {
 	// interval is the time between heartbeats to one follower. 0 means raft's own interval, which
 	// can be longer than the lease.
 	interval time.Duration
-	// appends is the time between idle AppendEntries while heartbeats are not answered. The leader
-	// then relies on the answers to these.
+	// appends is the time between idle AppendEntries while heartbeats get no reply. The leader then
+	// relies on the replies to AppendEntries.
 	appends time.Duration
 }
 
 func newHeartbeats(timeout, lease time.Duration) heartbeats {
-	if lease <= timeout/2 { // it needs all of raft's heartbeats
+	if lease <= timeout/2 { // a lease this short needs all of raft's heartbeats
 		return heartbeats{appends: min(lease/4, maxInterval)}
 	}
 	return heartbeats{interval: min(lease/3, maxInterval), appends: min(lease/2, maxInterval)}
 }
 
-// betweenAppends returns the time between idle AppendEntries to a follower whose latest answer is
-// this old. Heartbeats have their own connection, so the other one has to be checked now and then.
-// If raft's own heartbeats are too rare for the lease, a leader always relies on the answers to
-// AppendEntries.
+// betweenAppends returns the time between idle AppendEntries to a follower whose latest Ack is ago
+// old. Heartbeats use a separate connection, so the replication connection needs an occasional
+// keep-alive even while heartbeats succeed. If raft's own heartbeats are too infrequent for the
+// lease, the leader always relies on the replies to AppendEntries.
 func (h heartbeats) betweenAppends(ago time.Duration) time.Duration {
 	if h.interval > 0 && ago < h.appends {
 		return maxInterval
@@ -40,7 +41,7 @@ func (h heartbeats) betweenAppends(ago time.Duration) time.Duration {
 	return h.appends
 }
 
-// pace delays a heartbeat of raft until the next one is due.
+// pace delays one of raft's heartbeats until it is due.
 func (t *Transport) pace(to raft.ServerID) {
 	wait := t.heartbeats.interval - t.Acks.age(to)
 	if wait <= 0 {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// While heartbeats are answered, a follower receives little else. When they are not, AppendEntries
-// are sent more often than a leader's lease lasts.
+// While heartbeats get replies, a follower receives little else. Otherwise the interval between
+// AppendEntries is shorter than the leader's lease.
 func TestHeartbeatsWithoutEntries(t *testing.T) {
 	for _, heartbeat := range []time.Duration{50 * time.Millisecond, 500 * time.Millisecond, time.Minute} {
 		lease := heartbeat * 4 / 5

@@ -14,14 +14,14 @@ import (
 var (
 	// ErrNotLeading means that this member is not the leader, or not ready to serve as one.
 	ErrNotLeading = fmt.Errorf("%w: this node does not lead", errs.ErrNoLeader)
-	// ErrLeaderChanged means that the leader has changed since the request began.
+	// ErrLeaderChanged means that the leader changed while the request was in progress.
 	ErrLeaderChanged = fmt.Errorf("%w: it has changed", errs.ErrNoLeader)
 )
 
 // observe reports raft's state and its leader to the node, now and at each change.
 func (r *Raft) observe(started *raft.Raft) {
 	node := r.config.Node
-	node.StateChanged(raft.Follower) // as raft begins
+	node.StateChanged(raft.Follower) // raft's initial state
 	// A filter receives every observation, whereas a channel could drop a short-lived state. raft
 	// calls the filter on its own goroutines, one of which may handle a heartbeat.
 	started.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
@@ -40,8 +40,9 @@ func (r *Raft) observe(started *raft.Raft) {
 	node.LeaderChanged(r.Leader())
 }
 
-// leaderOf returns the leader that raft follows, "" if there is none, or self if this member leads. What raft returns then
-// can be the former leader: it stores the sender of each heartbeat, also if the member has been elected since it came.
+// leaderOf returns self if this member is the leader, and otherwise the leader that raft follows,
+// or "". On a leader, raft's own LeaderWithID can return the previous leader: raft stores the
+// sender of each heartbeat, even if this member was elected after the heartbeat arrived.
 func leaderOf(started *raft.Raft, self string) string {
 	if started.State() == raft.Leader {
 		return self
@@ -50,8 +51,8 @@ func leaderOf(started *raft.Raft, self string) string {
 	return string(id)
 }
 
-// followLeader ends the epoch when raft's leader changes, and prepares this member when it is
-// elected.
+// followLeader starts a new epoch whenever raft's leader changes, and prepares this member to serve
+// when it is elected.
 func (r *Raft) followLeader() {
 	started := r.raft.Load()
 	observations := make(chan raft.Observation, 16)
@@ -102,8 +103,8 @@ func (r *Raft) serveAs(term uint64) {
 	}
 }
 
-// nextEpoch begins a new epoch. It is called when raft has another leader or none, and when this
-// member becomes the leader or steps down.
+// nextEpoch cancels the current epoch and starts the next. It is called when raft's leader changes
+// or is lost, and when this member becomes the leader or steps down.
 func (r *Raft) nextEpoch() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -112,8 +113,8 @@ func (r *Raft) nextEpoch() {
 	r.epochBegan = time.Now()
 }
 
-// Epoch returns a context that ends when the leader may have changed or was lost. Call Epoch before
-// asking for the leader.
+// Epoch returns a context that is canceled when the leader may have changed or was lost. Call Epoch
+// before reading the leader, so that no change is missed.
 func (r *Raft) Epoch() context.Context {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -127,7 +128,8 @@ func (r *Raft) LastChange() time.Time {
 	return r.epochBegan
 }
 
-// Term returns the term in which this member leads and can serve, or [ErrNotLeading].
+// Term returns the current term if this member is the leader and ready to serve, or else
+// [ErrNotLeading].
 func (r *Raft) Term() (uint64, error) {
 	term := r.CurrentTerm()
 	if !r.IsLeader() || r.ready.Load() != term || r.hangs.Load() {
@@ -139,8 +141,8 @@ func (r *Raft) Term() (uint64, error) {
 // leadsIn reports whether this member is the leader of a term.
 func (r *Raft) leadsIn(term uint64) bool { return r.IsLeader() && r.CurrentTerm() == term }
 
-// WhileLeading returns a context that ends when this member is no longer the leader, with
-// [ErrNotLeading] as its cause.
+// WhileLeading returns a context that is canceled, with the cause [ErrNotLeading], when this member
+// is no longer the leader.
 func (r *Raft) WhileLeading(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watch sync.WaitGroup

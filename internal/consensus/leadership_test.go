@@ -7,7 +7,7 @@ import (
 	"github.com/skiffdb/skiff/internal/consensus"
 )
 
-// A leader names itself, whatever raft has noted.
+// A leader reports itself as the leader, whichever leader raft has recorded.
 func TestLeaderNamesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if leader := consensus.LeaderOf(electedDuringHeartbeat(t).Raft, "a"); leader != "a" {

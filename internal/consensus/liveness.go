@@ -9,17 +9,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// liveness records, for each peer, whether it answered the latest heartbeat. It is safe for
-// concurrent use.
+// liveness records whether each peer replied to its latest heartbeat. It is safe for concurrent
+// use.
 //
 // raft backs off for up to ten seconds between attempts to send entries to a peer, while heartbeats
 // continue several times a second. A peer that returns after an outage would receive no entries for
-// that long. So entries for a peer that does not answer heartbeats wait until it does.
+// that long. So the transport holds back entries for an unreachable peer until a heartbeat
+// succeeds, instead of failing them.
 //
-// It also logs, on a leader, when a peer stops answering and when it answers again.
+// On a leader, liveness also logs when a peer becomes unreachable and when it recovers.
 type liveness struct {
 	logger   *slog.Logger
-	patience time.Duration // how long a peer may be silent before that is logged
+	patience time.Duration // how long a peer must be unreachable before that is logged
 
 	mu    sync.Mutex
 	peers map[raft.ServerID]*peerLiveness
@@ -27,11 +28,11 @@ type liveness struct {
 
 type peerLiveness struct {
 	away bool
-	next chan struct{} // closed at the end of the next heartbeat
+	next chan struct{} // closed when the next heartbeat completes
 
-	term   uint64    // of the latest heartbeat
-	since  time.Time // the first heartbeat of that term that was not answered; zero if the latest was
-	logged time.Time // when that was logged; zero if it was not
+	term   uint64    // the term of the latest heartbeat
+	since  time.Time // start of the current outage, within that term; zero if reachable
+	logged time.Time // when the outage was last logged; zero if never
 }
 
 // at returns the entry of a peer; the caller holds the lock.
@@ -47,7 +48,7 @@ func (p *liveness) at(peer raft.ServerID) *peerLiveness {
 	return a
 }
 
-// note is called at the end of each heartbeat, with the error if there was no answer.
+// note records the result of a heartbeat. err is nil if the peer replied.
 func (p *liveness) note(peer raft.ServerID, term uint64, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,14 +56,14 @@ func (p *liveness) note(peer raft.ServerID, term uint64, err error) {
 	a.away = err != nil
 	close(a.next)
 	a.next = make(chan struct{})
-	if term != a.term { // what was recorded in an earlier term is outdated
+	if term != a.term { // discard the outage of an earlier term
 		a.term, a.since, a.logged = term, time.Time{}, time.Time{}
 	}
 	p.logChange(peer, a, err)
 }
 
-// logChange logs when a peer stops answering, again every remindAfter, and when it answers again. The
-// caller holds the lock.
+// logChange logs the start of an outage, a reminder every remindAfter, and the recovery. The caller
+// holds the lock.
 func (p *liveness) logChange(peer raft.ServerID, a *peerLiveness, err error) {
 	now := time.Now()
 	switch {
@@ -79,8 +80,8 @@ func (p *liveness) logChange(peer raft.ServerID, a *peerLiveness, err error) {
 	}
 }
 
-// away reports whether a peer is away, and returns a channel that is closed after the next
-// heartbeat.
+// unreachable reports whether a peer's latest heartbeat failed, and returns a channel that is
+// closed when the next heartbeat completes.
 func (p *liveness) away(peer raft.ServerID) (bool, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -88,7 +89,7 @@ func (p *liveness) away(peer raft.ServerID) (bool, <-chan struct{}) {
 	return a.away, a.next
 }
 
-// Away reports whether a peer has not answered the latest heartbeat.
+// Unreachable reports whether the latest heartbeat to a peer got no reply.
 func (t *Transport) Away(peer raft.ServerID) bool {
 	away, _ := t.liveness.away(peer)
 	return away
@@ -99,9 +100,9 @@ func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 	return r.PrevLogEntry == 0 && r.PrevLogTerm == 0 && len(r.Entries) == 0 && r.LeaderCommitIndex == 0
 }
 
-// awaitPeer waits while a peer is away, as long as MayWait allows. It runs on raft's goroutine that
-// replicates to this peer. raft's heartbeat goroutine ends later, so there is always a next
-// heartbeat to wait for.
+// awaitPeer blocks while a peer is unreachable, as long as MayWait allows. It runs on raft's
+// replication goroutine for the peer. raft's heartbeat goroutine outlives that goroutine, so there
+// is always a next heartbeat to wait for.
 func (t *Transport) awaitPeer(peer raft.ServerID, term uint64) error {
 	for {
 		away, next := t.liveness.away(peer)

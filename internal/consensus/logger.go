@@ -14,18 +14,18 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// raftLogger implements hclog.Logger, which raft logs to, with a slog.Handler. It is immutable and
-// safe for concurrent use.
+// raftLogger adapts a slog.Handler to hclog.Logger, the interface that raft logs to. It is
+// immutable and safe for concurrent use.
 type raftLogger struct {
 	root    slog.Handler // without name and implied
-	handler slog.Handler // root with both
+	handler slog.Handler // root with name and implied
 	name    string
-	implied []any // alternating keys and values, as With has received them
+	implied []any // alternating keys and values, as passed to With
 	repeats *repeats
 }
 
-// NewLogger returns a logger for raft.Config.Logger that logs to l. It logs repeated messages of
-// raft at level debug, see raftRepeats.
+// NewLogger returns a logger for raft.Config.Logger that writes to l. It demotes raft's repetitive
+// messages to the debug level; see noisyMessages.
 func NewLogger(l *slog.Logger) hclog.Logger {
 	return &raftLogger{root: l.Handler(), handler: l.Handler(), repeats: &repeats{latest: map[string]time.Time{}}}
 }
@@ -105,8 +105,8 @@ func (l *raftLogger) log(level hclog.Level, msg string, args []any) {
 	_ = l.handler.Handle(context.Background(), r) // as slog.Logger does
 }
 
-// slogLevel relies on both sides' levels being evenly spaced: one apart in hclog,
-// four in slog. hclog's Trace comes out at slog.LevelDebug-4.
+// slogLevel converts an hclog level. It relies on evenly spaced levels: one apart in hclog, four
+// apart in slog. hclog's Trace maps to slog.LevelDebug-4.
 func slogLevel(level hclog.Level) slog.Level {
 	if level == hclog.NoLevel {
 		return slog.LevelInfo
@@ -127,8 +127,8 @@ func raftAttrs(args []any) []slog.Attr {
 	return attrs
 }
 
-// raftValue renders what hclog renders itself. Stringers are rendered at once,
-// since raft passes pointers to live state, which a JSON handler would look into.
+// raftValue formats hclog's special value types as hclog would. It formats Stringers immediately,
+// because raft passes pointers to live state, whose fields a JSON handler would read.
 func raftValue(v any) slog.Value {
 	value := slog.AnyValue(v)
 	if value.Kind() != slog.KindAny {
@@ -149,7 +149,7 @@ func raftValue(v any) slog.Value {
 	case hclog.Binary:
 		return slog.StringValue(fmt.Sprintf("0b%b", int(v)))
 	case fmt.Stringer:
-		return slog.StringValue(fmt.Sprint(v)) // survives nil pointers
+		return slog.StringValue(fmt.Sprint(v)) // fmt tolerates nil pointers
 	}
 	return value
 }
@@ -170,7 +170,7 @@ func (l *raftLogger) StandardWriter(opts *hclog.StandardLoggerOptions) io.Writer
 
 type lineWriter struct {
 	to    *raftLogger
-	force hclog.Level // NoLevel: take the line's
+	force hclog.Level // NoLevel: use the line's prefix
 }
 
 func (w lineWriter) Write(line []byte) (int, error) {

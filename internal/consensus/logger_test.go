@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// newTextLogger logs to out without times.
+// newTextLogger logs to out without timestamps.
 func newTextLogger(out *bytes.Buffer, level slog.Level) hclog.Logger {
 	dropTime := func(groups []string, a slog.Attr) slog.Attr {
 		if len(groups) == 0 && a.Key == slog.TimeKey {
@@ -23,7 +23,7 @@ func newTextLogger(out *bytes.Buffer, level slog.Level) hclog.Logger {
 	return NewLogger(slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: level, ReplaceAttr: dropTime})))
 }
 
-// liveState stands for the pointers to itself that raft logs.
+// liveState simulates the pointers to live state that raft logs.
 type liveState struct{ Secret string }
 
 func (s *liveState) String() string { return "Node at " + s.Secret[:1] }
@@ -78,7 +78,7 @@ func TestRaftLogger(t *testing.T) {
 	}
 }
 
-// The level is the handler's, and may change under the logger.
+// The level comes from the handler, and may change after the logger is created.
 func TestRaftLoggerLevel(t *testing.T) {
 	var out bytes.Buffer
 	for level := hclog.Trace; level <= hclog.Off; level++ {

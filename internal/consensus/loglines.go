@@ -13,14 +13,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// remindAfter is the interval at which a lasting problem is logged again.
+// remindAfter is the interval at which a persistent problem is logged again.
 const remindAfter = 10 * time.Minute
 
-// raftRepeats lists the messages, some of them errors, that raft logs several times a second while
-// a peer is down, while there is no quorum, or when it is stopped. Those with detail are always
-// logged at level debug: the transport logs when a peer stops answering and when it returns, see
-// liveness. The others keep their level at most once per remindAfter, and are logged at level debug
-// otherwise.
+// noisyMessages lists the messages, some of them errors, that raft logs several times a second
+// while a peer is down, while there is no quorum, or during shutdown. Messages with detail set are
+// always demoted to the debug level, because liveness logs each outage and recovery. The other
+// messages keep their level once per remindAfter, and are demoted otherwise.
 var raftRepeats = map[string]struct{ detail bool }{
 	"failed to heartbeat to":                    {true},
 	"failed to appendEntries to":                {true},
@@ -29,7 +28,7 @@ var raftRepeats = map[string]struct{ detail bool }{
 	"failed to contact":                         {true},
 	"failed to make requestVote RPC":            {true},
 	"failed to flush response":                  {true},
-	"no known peers, aborting election":         {true}, // see waitingFor
+	"no known peers, aborting election":         {true}, // membership.waitingFor explains it
 	"pipelining replication":                    {true},
 	"aborting pipeline replication":             {true},
 	"peer has newer term, stopping replication": {true},
@@ -51,7 +50,7 @@ var raftRepeats = map[string]struct{ detail bool }{
 	"rejecting vote request since our last term is greater":         {},
 	"rejecting vote request since we have a leader":                 {},
 
-	"failed to decode incoming command": {}, // a peer stopped while sending one
+	"failed to decode incoming command": {}, // a peer stopped in the middle of a message
 	"failed to send snapshot to":        {},
 	"failed to install snapshot":        {},
 	"installSnapshot rejected to":       {},
@@ -68,18 +67,20 @@ func isHarmless(arg any) bool {
 	}, func(harmless error) bool { return errors.Is(err, harmless) })
 }
 
-// isRoutine reports whether raft warns of an election although no leader was lost: the node has just started.
+// isRoutine reports whether raft warns about an election only because the node has just started,
+// and has not had a leader yet.
 func isRoutine(msg string, args []any) bool {
 	return msg == "heartbeat timeout reached, starting election" && slices.Contains(args, any(raft.ServerAddress("")))
 }
 
-// repeats records when raft's messages were logged. It is safe for concurrent use.
+// repeatFilter records when each of the noisyMessages was last logged. It is safe for concurrent
+// use.
 type repeats struct {
 	mu     sync.Mutex
 	latest map[string]time.Time
 }
 
-// level returns the level at which a message of raft is logged now.
+// level returns the level at which to log one of raft's messages now.
 func (r *repeats) level(level hclog.Level, msg string) hclog.Level {
 	known, repeated := raftRepeats[msg]
 	if !repeated || level <= hclog.Debug {

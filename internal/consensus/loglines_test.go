@@ -61,8 +61,8 @@ func raftMessages(t *testing.T) map[string]hclog.Level {
 	return messages
 }
 
-// Repeated messages are recognized by their text, so another version of raft may need another list.
-// Errors that are not in it are rare, and each of them is logged.
+// Noisy messages are recognized by their text, so a new version of raft may need a new list. Errors
+// that are not in the list are rare, and are always logged.
 func TestRedundantRaftLogLines(t *testing.T) {
 	said := raftMessages(t)
 	for msg := range raftRepeats {

@@ -11,7 +11,7 @@ import (
 type MatchIndex struct {
 	mu      sync.Mutex
 	peers   map[raft.ServerID]Match
-	changed chan struct{} // closed when a peer has more; nil if no caller waits
+	changed chan struct{} // closed when a match index advances; nil if no caller is waiting
 }
 
 // Match means that a peer has the log of the leader of Term up to Index.
@@ -35,13 +35,13 @@ func (m *MatchIndex) record(peer raft.ServerID, r *raft.AppendEntriesRequest) {
 	}
 }
 
-// voted stores that a peer has answered a vote request in a term, which it has on its disk.
+// voted records that a peer has replied to a vote request, and so has the given term on its disk.
 func (m *MatchIndex) voted(peer raft.ServerID, term uint64) {
 	m.record(peer, &raft.AppendEntriesRequest{Term: term})
 }
 
-// Latest returns the latest term in which a peer has answered this member as a leader or a
-// candidate, and the peer's match index in that term.
+// Latest returns the latest term in which a peer replied to this member as a leader or a candidate,
+// and the peer's match index in that term.
 func (m *MatchIndex) Latest(peer raft.ServerID) Match {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -63,7 +63,7 @@ func (m *MatchIndex) Forget(peer raft.ServerID) {
 	delete(m.peers, peer)
 }
 
-// Changed returns a channel that is closed when a peer has more.
+// Changed returns a channel that is closed when any match index advances.
 func (m *MatchIndex) Changed() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()

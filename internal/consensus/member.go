@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// member implements [Member], which the transport needs, for a [Raft].
+// member adapts a [Raft] to the [Member] interface of the transport.
 type member struct{ r *Raft }
 
 func (m member) Term() uint64             { return m.r.CurrentTerm() }
@@ -45,18 +45,18 @@ func (m member) MayWait(peer raft.ServerID, term uint64) bool {
 	return known && m.r.leadsIn(term)
 }
 
-// MayLead returns an error if this member has failed or its disk hangs. Its heartbeats would
-// prevent the election of another leader, and raft sends them even if it cannot read its log.
-// Without them it steps down after its lease, and the waiting callers get an answer.
+// MayLead returns an error if this member has failed or its disk is hung. Its heartbeats would
+// prevent the election of another leader, and raft sends heartbeats even if it cannot read its log.
+// Without heartbeats, raft steps down after its lease timeout, and the waiting callers get a reply.
 //
-// MayLead also returns an error if this member has stepped down or leads another term. For a moment
-// after that, raft continues to send entries to a removed member, or to one that did not answer, up
-// to an index that was set before. It reads them from the log, where another leader may have
-// written meanwhile. From parts of two such logs, a follower could build a third one. raft also
-// sends heartbeats during that time.
+// MayLead also returns an error if this member has stepped down, or leads a different term. Shortly
+// after such a change, raft keeps sending heartbeats. It also keeps sending entries to a removed or
+// unresponsive member, up to an index that it chose earlier. It reads these entries from the log,
+// which a new leader may have overwritten by then. A follower could assemble pieces of the two logs
+// into a log that no leader ever had.
 //
-// The term is checked after the entries were read. If this member still leads it, no other leader
-// has written to the log.
+// The transport calls MayLead after raft has read the entries. If this member still leads the term
+// at that point, no other leader has written to the log.
 func (m member) MayLead(term uint64) error {
 	if !m.r.leadsIn(term) {
 		return fmt.Errorf("%w: the term was %d", ErrDeposed, term)

@@ -22,14 +22,14 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 	return p, nil
 }
 
-// leaderPipeline sends requests to a follower in order, and passes on the answers, which arrive in
-// the same order.
+// leaderPipeline sends requests to a follower in order, and relays the replies, which arrive in the
+// same order.
 //
-// After the first answer without success, raft reads no more answers (replication.go,
-// pipelineDecode), but may still send: pipelineReplicate chooses at random if it has something to
-// send and pipelineDecode has ended. With the pipeline of raft's transport it then blocks forever:
-// the follower receives nothing more from this leader, and Shutdown does not return. So
-// leaderPipeline closes itself after such an answer.
+// After the first unsuccessful reply, raft reads no more replies (replication.go, pipelineDecode),
+// but may still send: pipelineReplicate chooses at random if it has something to send and
+// pipelineDecode has exited. With the pipeline of raft's transport, that send blocks forever. The
+// follower then receives nothing more from this leader, and Shutdown does not return. So
+// leaderPipeline closes itself after an unsuccessful reply.
 type leaderPipeline struct {
 	raft.AppendPipeline
 	leaderChecks
@@ -40,7 +40,7 @@ type leaderPipeline struct {
 	closed chan struct{}
 }
 
-// leaderChecks are the functions of the member and the log that a pipeline to one peer needs.
+// leaderChecks holds the callbacks into the member and the log that a pipeline to one peer needs.
 type leaderChecks struct {
 	mayLead     func(term uint64) error
 	awaitStored func(ended <-chan struct{}, index uint64) error
@@ -54,21 +54,21 @@ func newLeaderPipeline(inner raft.AppendPipeline, checks leaderChecks, idle func
 	}
 }
 
-// latestAppend is the latest request of a pipeline. raft sends one every CommitTimeout, to pass on
-// the commit index. If that has not changed, the requests would be most of the work of an idle
-// node.
+// latestAppend remembers the latest request on a pipeline, to suppress redundant requests. raft
+// sends an AppendEntries every CommitTimeout to propagate the commit index. Most of an idle node's
+// work would be sending an unchanged commit index.
 //
-// Only the goroutine that sends uses it.
+// Only the sending goroutine uses latestAppend.
 type latestAppend struct {
-	// idle returns after how long a request is sent even if it has nothing new, see heartbeats.
+	// keepalive returns the interval at which even a redundant request is sent; see idleIntervals.
 	idle func() time.Duration
 
 	at                 time.Time
 	last, term, commit uint64 // the follower's last entry, the leader's term, and the commit index
 }
 
-// tellsNothing reports whether a request can be skipped, because it has nothing new and idle has
-// not passed. Otherwise it stores the request as the latest.
+// isRedundant reports whether a request can be skipped, because it carries nothing new and no
+// keep-alive is due. Otherwise it records the request as the latest.
 func (l *latestAppend) tellsNothing(args *raft.AppendEntriesRequest) bool {
 	now := time.Now()
 	next := latestAppend{l.idle, now, args.PrevLogEntry, args.Term, args.LeaderCommitIndex}
@@ -102,8 +102,8 @@ func (p *leaderPipeline) Close() error {
 	return p.AppendPipeline.Close()
 }
 
-// relay passes on answers until the pipeline is closed or an answer is not a success. A request
-// without an answer is not a success either.
+// relay forwards replies to raft until the pipeline is closed or a request fails. A request without
+// a reply counts as failed.
 func (p *leaderPipeline) relay() {
 	for {
 		var answer raft.AppendFuture
@@ -116,7 +116,7 @@ func (p *leaderPipeline) relay() {
 		if !last {
 			p.recordMatch(answer.Request())
 			if p.awaitEntries(answer.Request()) != nil {
-				break // raft must not count it
+				break // raft must not count this reply toward a commit
 			}
 		}
 		select {
@@ -128,7 +128,7 @@ func (p *leaderPipeline) relay() {
 			break
 		}
 	}
-	_ = p.AppendPipeline.Close() // netPipeline's never fails
+	_ = p.AppendPipeline.Close() // netPipeline.Close never fails
 }
 
 // awaitEntries waits until the entries of a request are on this node's disk.

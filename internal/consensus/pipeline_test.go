@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// If a follower rejects entries, for example because its disk is full, raft reads no more answers.
-// Requests that it still sends must not block forever.
+// If a follower rejects entries, for example because its disk is full, raft reads no more replies.
+// Requests that raft still sends must not block forever.
 func TestRefusalEndsPipeline(t *testing.T) {
 	for _, answer := range []struct {
 		name  string
@@ -56,7 +56,7 @@ func TestRefusalEndsPipeline(t *testing.T) {
 					}
 				}
 			})
-			<-p.Consumer() // and no more
+			<-p.Consumer() // raft reads only this reply
 			select {
 			case err := <-sent:
 				t.Logf("the next one is told: %v", err)
@@ -67,7 +67,7 @@ func TestRefusalEndsPipeline(t *testing.T) {
 	}
 }
 
-// answeredPipeline has one answer.
+// answeredPipeline is a pipeline that delivers a single reply.
 type answeredPipeline struct {
 	raft.AppendPipeline
 	answers chan raft.AppendFuture
@@ -91,13 +91,13 @@ type appendAnswer struct {
 func (a appendAnswer) Request() *raft.AppendEntriesRequest   { return a.request }
 func (a appendAnswer) Response() *raft.AppendEntriesResponse { return a.response }
 
-// The answer to a request with entries is passed on only when this node has the entries on its
-// disk. If it never will, the pipeline ends. A closed pipeline does not wait.
+// The reply to a request with entries is relayed only when this node has the entries on its own
+// disk. If it never will, the pipeline closes. A closed pipeline does not wait.
 func TestReplyWaitsForDisk(t *testing.T) {
 	stored, closed := errors.New("stored"), errors.New("closed")
 	for _, test := range []struct {
 		name    string
-		outcome error // of waiting
+		outcome error // the result of awaitStored
 		comes   bool
 	}{
 		{"the disk has it", nil, true},
@@ -155,7 +155,7 @@ func TestReplyWaitsForDisk(t *testing.T) {
 	}
 }
 
-// testTime is a generous timeout for something that should take a moment.
+// testTime returns a generous timeout for a quick operation.
 func testTime() <-chan time.Time { return time.After(20 * time.Second) }
 
 func tcpTransport(t *testing.T) *raft.NetworkTransport {
@@ -168,7 +168,7 @@ func tcpTransport(t *testing.T) *raft.NetworkTransport {
 	return tr
 }
 
-// An idle leader sends only requests with something new, and one per idle time.
+// An idle leader sends only requests with new content, plus one keep-alive per interval.
 func TestEmptyAppends(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = time.Second
@@ -185,7 +185,7 @@ func TestEmptyAppends(t *testing.T) {
 			{raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 8, LeaderCommitIndex: 7}, 0, true},
 			{raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 8, LeaderCommitIndex: 8}, 0, false}, // it is committed
 			{raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 8, LeaderCommitIndex: 8}, idle - 1, true},
-			{raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 8, LeaderCommitIndex: 8}, 1, false}, // a sign of life
+			{raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 8, LeaderCommitIndex: 8}, 1, false}, // a keep-alive
 			{raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 8, LeaderCommitIndex: 8}, 0, true},
 			{raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 8, LeaderCommitIndex: 8}, 0, false},
 		} {

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// plainRaft is a node of plain hashicorp/raft, without anything of this package. It is "a", a voter
-// besides "b" and "c", which the test simulates.
+// plainRaft is a node of plain hashicorp/raft, without this package's workarounds. It is the voter
+// "a". The test simulates the other voters, "b" and "c".
 type plainRaft struct {
 	*raft.Raft
 	peers *peers
@@ -23,7 +23,7 @@ type plainRaft struct {
 	fsm   *appliedData
 }
 
-// stores has the log, and the term and vote, of a plainRaft.
+// stores holds the log store and the stable store of a plainRaft.
 type stores struct {
 	log    raft.LogStore
 	stable raft.StableStore
@@ -65,7 +65,7 @@ func must(t *testing.T, err error) {
 
 // peers is the transport of a plainRaft, and simulates all other members.
 type peers struct {
-	// answer returns the response to a request of the node; nil if there is none. It may block.
+	// answer returns the reply to one of the node's requests, or nil for no reply. It may block.
 	answer func(to raft.ServerID, request any) any
 	// pipeline opens a pipeline; if nil, pipelines are not supported.
 	pipeline func(to raft.ServerID) (raft.AppendPipeline, error)
@@ -80,7 +80,7 @@ func newPeers(answer func(to raft.ServerID, request any) any) *peers {
 	return &peers{answer: answer, rpcs: make(chan raft.RPC)}
 }
 
-// agree returns the answer of a member that accepts everything.
+// agree returns the reply of a member that accepts everything.
 func agree(_ raft.ServerID, request any) any {
 	switch r := request.(type) {
 	case *raft.AppendEntriesRequest:
@@ -93,11 +93,11 @@ func agree(_ raft.ServerID, request any) any {
 	return nil
 }
 
-// silent is for members that do not answer.
+// silent simulates members that never reply.
 func silent(raft.ServerID, any) any { return nil }
 
-// isHeartbeat reports whether the network transport would send a request past raft's main
-// goroutine.
+// isHeartbeat reports whether a request would bypass raft's main goroutine in the network
+// transport.
 func isHeartbeat(request any) bool {
 	r, ok := request.(*raft.AppendEntriesRequest)
 	return ok && r.PrevLogEntry == 0 && len(r.Entries) == 0 && r.LeaderCommitIndex == 0
@@ -128,7 +128,7 @@ func (p *peers) appendEntries(t *testing.T, request *raft.AppendEntriesRequest) 
 	return ask[raft.AppendEntriesResponse](t, p, request, nil)
 }
 
-// entries returns commands of a term from an index on.
+// entries returns command entries of a term, starting at index.
 func entries(term, index uint64, data ...string) (logs []*raft.Log) {
 	for i, d := range data {
 		logs = append(logs, &raft.Log{Index: index + uint64(i), Term: term, Type: raft.LogCommand, Data: []byte(d)})
@@ -138,7 +138,7 @@ func entries(term, index uint64, data ...string) (logs []*raft.Log) {
 
 var errSilent = errors.New("no answer")
 
-// send sets response to the answer to a request.
+// send sets response to the simulated reply to a request.
 func send[Response any](p *peers, to raft.ServerID, request any, response *Response) error {
 	answer, ok := p.answer(to, request).(*Response)
 	if !ok {

@@ -9,19 +9,19 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// prober sends heartbeats to followers when a caller has to confirm leadership. raft's VerifyLeader
-// sends some too, but waits for raft's main goroutine, which is mostly writing to a disk when there
-// are writes.
+// prober sends heartbeats to followers on demand, to confirm leadership. raft's VerifyLeader also
+// sends heartbeats, but goes through raft's main goroutine, which under write load is mostly
+// blocked on the disk.
 //
-// Each peer has at most one heartbeat in flight. Callers that ask meanwhile share the next one. It
-// is safe for concurrent use.
+// Each peer has at most one heartbeat in flight. Callers that arrive during a heartbeat share the
+// next heartbeat. It is safe for concurrent use.
 type prober struct {
 	heartbeat func(to raft.Server, term uint64)
-	// away reports whether a peer did not answer the latest heartbeat. Such peers are left to raft,
-	// which pauses between attempts.
+	// unreachable reports whether a peer's latest heartbeat failed. The prober leaves such peers to
+	// raft, which backs off between attempts.
 	away func(raft.ServerID) bool
-	ctx  context.Context // the owner's
-	wg   *syncutil.Group // the owner's
+	ctx  context.Context // the Transport's context
+	wg   *syncutil.Group // the Transport's goroutines
 
 	mu    sync.Mutex
 	peers map[raft.ServerID]*probe
@@ -29,11 +29,11 @@ type prober struct {
 
 // probe is the state of one peer. It is guarded by the prober's lock.
 type probe struct {
-	running bool   // there is a goroutine for it
+	running bool   // a goroutine is sending heartbeats to the peer
 	next    uint64 // the term of the next heartbeat; 0 if none was requested
 }
 
-// ask sends each of the peers a heartbeat that begins after the call. It does not wait.
+// ask sends each reachable peer a heartbeat that starts after the call. It does not block.
 func (p *prober) ask(peers []raft.Server, term uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -70,7 +70,7 @@ func (p *prober) run(peer raft.Server, s *probe) {
 	}
 }
 
-// next returns the term of the next heartbeat. If it returns 0, run must end.
+// next returns the term of the next heartbeat. If it returns 0, run must exit.
 func (p *prober) next(s *probe) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -90,6 +90,6 @@ func (t *Transport) probe(to raft.Server, term uint64) {
 	}, new(raft.AppendEntriesResponse))
 }
 
-// Probe sends each of the peers a heartbeat that begins after the call, so that a leader can
-// confirm that a majority still follows it. It does not wait; Acks receives the answers.
+// Probe sends each reachable peer a heartbeat that starts after the call, so that a leader can
+// confirm that a majority still follows it. It does not block. The replies are recorded in Acks.
 func (t *Transport) Probe(peers []raft.Server, term uint64) { t.prober.ask(peers, term) }

@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// A read waits between one and two probeWait for the followers that it has asked, before all
-	// voters are asked. It cannot be cancelled meanwhile.
+	// A read waits between one and two times probeWait for the followers that it probed, and then
+	// falls back to asking all voters. That wait cannot be canceled.
 	probeWait = time.Millisecond
-	// probeWriteTimeout limits a write. A write blocks only on a transport without buffers, since
-	// all earlier heartbeats were answered.
+	// probeWriteTimeout limits a write. A write can block only on an unbuffered transport, because
+	// all earlier heartbeats have been replied to.
 	probeWriteTimeout = 50 * time.Millisecond
-	// maxProbeAnswer limits the bytes of an answer.
+	// maxProbeAnswer limits the size of a reply, in bytes.
 	maxProbeAnswer = 16 << 10
-	// rpcAppendEntries precedes each AppendEntries in raft's transport (net_transport.go).
+	// rpcAppendEntries is the type byte of an AppendEntries in raft's transport (net_transport.go).
 	rpcAppendEntries = 0
 )
 
@@ -35,19 +35,19 @@ var msgpack = func() *codec.MsgpackHandle {
 var errNotFollowing = errors.New("the heartbeat was not accepted")
 
 // probeConn is the leader's end of a probe connection. It has at most one heartbeat in flight, so
-// each answer belongs to the latest one. After any error but a timeout of receive, it must be
-// closed. It is not safe for concurrent use.
+// each reply belongs to the latest heartbeat. It must be closed after any error except a timeout of
+// receive. It is not safe for concurrent use.
 type probeConn struct {
 	net.Conn
 
 	renew    time.Time // when the deadlines have to be set again
-	request  []byte    // an encoded heartbeat in the term of sent
+	request  []byte    // the encoded heartbeat for sent.Term
 	sent     Ack       // the latest heartbeat
-	input    []byte    // what has arrived of its answer
-	accepted []byte    // the latest successful answer; an equal one is not decoded again
+	input    []byte    // the bytes of its reply received so far
+	accepted []byte    // the last successful reply; an identical reply skips decoding
 }
 
-// send writes the heartbeat that has the number and the term of a.
+// send writes a heartbeat for a.Term, and remembers a as the request in flight.
 func (c *probeConn) send(header raft.RPCHeader, a Ack) error {
 	if c.request == nil || c.sent.Term != a.Term {
 		request := bytes.NewBuffer([]byte{rpcAppendEntries})
@@ -57,7 +57,7 @@ func (c *probeConn) send(header raft.RPCHeader, a Ack) error {
 		c.request = request.Bytes()
 	}
 	c.sent = a
-	if !a.Sent.Before(c.renew) { // not for each heartbeat: a new deadline may wake a thread
+	if !a.Sent.Before(c.renew) { // reuse recent deadlines: setting a deadline may wake a thread
 		c.renew = a.Sent.Add(probeWait)
 		if err := errors.Join(c.SetReadDeadline(c.renew.Add(probeWait)), c.SetWriteDeadline(a.Sent.Add(probeWriteTimeout))); err != nil {
 			return err
@@ -67,14 +67,14 @@ func (c *probeConn) send(header raft.RPCHeader, a Ack) error {
 	return err
 }
 
-// extend gives the pending answer more time.
+// extend gives the pending reply more time.
 func (c *probeConn) extend(timeout time.Duration) error {
 	c.renew = time.Time{}
 	return c.SetReadDeadline(time.Now().Add(timeout))
 }
 
-// receive returns the latest heartbeat when the follower has accepted it. After a timeout it can
-// be called again.
+// receive waits for the reply, and returns the Ack of the heartbeat if the follower accepted it. It
+// can be called again after a timeout.
 func (c *probeConn) receive() (Ack, error) {
 	for {
 		c.input = slices.Grow(c.input, 256)
@@ -96,7 +96,8 @@ func (c *probeConn) receive() (Ack, error) {
 	}
 }
 
-// checkAnswer returns an error unless b is exactly one answer of raft's transport, and a success.
+// checkAnswer returns an error unless b is exactly one successful reply in the encoding of raft's
+// transport.
 func checkAnswer(b []byte) error {
 	var failure string
 	var answer raft.AppendEntriesResponse

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// scriptedConn returns its input in pieces of a size, and records what is written.
+// scriptedConn returns its input in chunks of a fixed size, and records all writes.
 type scriptedConn struct {
 	net.Conn
 	input  *bytes.Reader
@@ -40,7 +40,7 @@ func encodedAnswer(t testing.TB, r raft.RPCResponse) []byte {
 	return follower.output
 }
 
-// In whatever pieces it arrives, only a successful answer counts.
+// Only a successful reply counts, however it is split into chunks.
 func FuzzProbeAnswer(f *testing.F) {
 	f.Add(encodedAnswer(f, raft.RPCResponse{Response: &raft.AppendEntriesResponse{Term: 3, Success: true}}), uint8(0))
 	f.Add(encodedAnswer(f, raft.RPCResponse{Response: &raft.AppendEntriesResponse{Term: 4}}), uint8(200))
@@ -49,7 +49,7 @@ func FuzzProbeAnswer(f *testing.F) {
 		_, err := (&probeConn{Conn: &scriptedConn{input: bytes.NewReader(input), piece: int(piece) + 1}}).receive()
 		var failure string
 		var answer raft.AppendEntriesResponse
-		d := codec.NewDecoder(bytes.NewReader(input), msgpack) // as raft's transport
+		d := codec.NewDecoder(bytes.NewReader(input), msgpack) // decode like raft's transport
 		success := d.Decode(&failure) == nil && d.Decode(&answer) == nil && failure == "" && answer.Success
 		if err == nil && !success || err != nil && checkAnswer(input) == nil && len(input) < maxProbeAnswer {
 			t.Errorf("receive returns %v, and raft finds success: %v", err, success)
@@ -57,7 +57,8 @@ func FuzzProbeAnswer(f *testing.F) {
 	})
 }
 
-// A follower answers a heartbeat itself, and passes any other input to raft's transport unchanged.
+// A heartbeatConn replies to a heartbeat itself, and passes any other input to raft's transport
+// unchanged.
 func FuzzHeartbeatConn(f *testing.F) {
 	heartbeat := encodedHeartbeat(f)
 	f.Add(heartbeat)

@@ -13,29 +13,31 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// BusyRounds is the number of rounds per sweepInterval from which on probe connections are open. The
-// fault suite lowers it before it starts any node, so that its few clients take both paths.
+// BusyRounds is the number of read index rounds per sweepInterval at which a leader starts to use
+// probe connections. The fault suite lowers it before it starts any node, so that its few clients
+// exercise both paths.
 var BusyRounds = 100
 
 const (
 	sweepInterval = time.Second
-	// In every trialInterval-th round, the least recently used connections are chosen instead of
-	// the fastest, so that their latency stays known.
+	// Every trialInterval-th round uses the least recently used connections instead of the fastest,
+	// to keep their latency estimates current.
 	trialInterval = 256
-	// maxBackoffSteps bounds the exponent of the backoff after late answers.
+	// maxBackoffSteps bounds the exponent of the backoff after late replies.
 	maxBackoffSteps = 5
 )
 
-// ProbeDialer is a [Network] that has connections for short raft messages, with ordinary deadlines.
+// ProbeDialer is an optional interface of a [Network]. It opens connections for short Raft
+// messages, on which deadlines have their usual meaning.
 type ProbeDialer interface {
 	DialProbe(ctx context.Context, to string) (net.Conn, error)
 }
 
-// probePool is the fast path of the read index for a leader that serves many reads. It keeps one
-// probe connection per voter. The goroutine that needs the proof writes a heartbeat to as many
-// followers as a majority needs, and reads their answers itself. The messages are those of raft's
-// transport, so a follower of any version answers them. Late answers and errors are left to the
-// [prober], which asks all voters.
+// probePool is the fast path of the read index, for a leader under heavy read load. It keeps one
+// probe connection per voter. The goroutine that must confirm leadership writes a heartbeat to just
+// enough followers for a majority, and reads their replies itself. The messages use the format of
+// raft's transport, so followers of any version reply. After a late reply or an error, the read
+// falls back to the [prober], which asks all voters.
 //
 // It is safe for concurrent use.
 type probePool struct {
@@ -43,14 +45,14 @@ type probePool struct {
 
 	mu     sync.Mutex
 	slots  map[raft.ServerID]*probeSlot
-	rounds int         // since the start
-	swept  int         // rounds at the latest sweep
-	busy   bool        // there were BusyRounds between the last two sweeps
+	rounds int         // total number of rounds
+	swept  int         // the value of rounds at the last sweep
+	busy   bool        // the last sweep interval had at least BusyRounds rounds
 	sweeps *time.Timer // nil while there are no rounds
 }
 
-// probeSlot is the pool's state for one follower. The fields after taken belong to the goroutine
-// that has set taken; while it is not set, the pool's lock guards them.
+// probeSlot is the pool's state for one follower. While taken is set, the fields after it belong to
+// the goroutine that set it. Otherwise the pool's lock guards them.
 type probeSlot struct {
 	peer  raft.Server
 	seen  int // the latest round in which the peer was a voter
@@ -59,13 +61,13 @@ type probeSlot struct {
 	conn      *probeConn    // nil if it is closed
 	latency   time.Duration // moving average of the round trip
 	used      int           // the latest round in which it was chosen
-	late      int           // consecutive late answers
-	notBefore time.Time     // until then it is neither used nor opened
+	late      int           // consecutive late replies
+	notBefore time.Time     // backoff: do not use or dial until then
 }
 
-// ask sends a heartbeat to enough of the other voters for a majority, and waits up to twice
-// probeWait for the answers, which Acks receives. If too few connections are ready, it sends
-// nothing and returns false.
+// ask sends a heartbeat to just enough other voters for a majority, and waits up to twice probeWait
+// for the replies, which it records in Acks. If too few connections are ready, it sends nothing and
+// returns false.
 func (p *probePool) ask(servers []raft.Server, term uint64) bool {
 	var buffer [4]*probeSlot
 	chosen := p.take(buffer[:0], servers)
@@ -92,8 +94,9 @@ func (p *probePool) ask(servers []raft.Server, term uint64) bool {
 	return true
 }
 
-// receive reads the answer to the slot's heartbeat, and records it under the number that the
-// heartbeat got when it was sent. So a late answer proves nothing to a later read.
+// receive reads the reply to the slot's heartbeat, and records it under the sequence number that
+// the heartbeat got when it was sent. A late reply therefore cannot confirm leadership for a later
+// read.
 func (p *probePool) receive(s *probeSlot) error {
 	answered, err := s.conn.receive()
 	if err != nil {
@@ -105,7 +108,7 @@ func (p *probePool) receive(s *probeSlot) error {
 	return nil
 }
 
-// receiveLate waits for an answer that the read did not wait for. The slot then backs off
+// receiveLate waits in the background for a reply that missed its round. The slot then backs off
 // exponentially, so a distant follower delays at most one round per sweepInterval.
 func (p *probePool) receiveLate(s *probeSlot) {
 	err := s.conn.extend(p.t.config.Timeout)
@@ -117,8 +120,9 @@ func (p *probePool) receiveLate(s *probeSlot) {
 	p.release(s, err)
 }
 
-// take begins a round. It appends the fastest slots to buffer, as many as a majority needs, or
-// none. The caller must release them.
+// take starts a round. It returns the fastest slots, as many as a majority needs, or nil if the
+// leader is not busy or too few slots are ready. buffer is scratch space. The caller must release
+// the slots.
 func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -145,8 +149,8 @@ func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlo
 	return ready[:needed]
 }
 
-// ready appends the slots that can be used now, and returns how many answers a majority needs. It
-// opens missing connections in the background. The caller holds the lock.
+// ready appends the usable slots to buffer, and returns how many replies a majority needs. It opens
+// missing connections in the background. The caller holds the lock.
 func (p *probePool) ready(buffer []*probeSlot, servers []raft.Server) (ready []*probeSlot, needed int) {
 	now, voters, self := time.Now(), 0, 0
 	for _, server := range servers {
@@ -195,8 +199,8 @@ func (p *probePool) open(s *probeSlot) {
 	p.release(s, err)
 }
 
-// release returns a slot to the pool. After an error its connection is closed: an answer that
-// arrived later would be taken for the answer to the next heartbeat.
+// release returns a slot to the pool. After an error it closes the connection, because a late reply
+// would be mistaken for the reply to the next heartbeat.
 func (p *probePool) release(s *probeSlot, err error) {
 	if err != nil {
 		p.disconnect(s)
@@ -225,8 +229,8 @@ func (p *probePool) sweep() {
 	}
 }
 
-// disconnect closes in the background, since closing a TLS connection can block. After the
-// transport has stopped, its network closes all connections.
+// disconnect closes a slot's connection in the background, because closing a TLS connection can
+// block. If the transport has already stopped, its network closes all connections instead.
 func (p *probePool) disconnect(s *probeSlot) {
 	if c := s.conn; c != nil {
 		p.t.wg.Go(func() { _ = c.Close() }) // nothing depends on unsent data

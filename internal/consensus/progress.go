@@ -13,28 +13,29 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// A network can pass heartbeats and drop entries, for example if the MTU of the leader's port is too
-// small. Followers then keep a leader that commits nothing. A leadership transfer fails too, since no
-// follower can catch up. So such a leader falls silent for the rest of its term, and the others elect
-// one of themselves.
+// A network can deliver heartbeats but drop entries, for example if the MTU of the leader's port is
+// too small. Followers then keep a leader that commits nothing. A leadership transfer fails too,
+// because no follower can catch up. So such a leader steps aside: it stops sending for the rest of
+// its term, and the followers elect a new leader.
 
 const (
 	// noProgressTimeout is how long entries may wait without progress towards a majority.
 	noProgressTimeout = 10 * time.Second
-	// giveWayInterval is the least time between two such elections by one member.
+	// stepAsideInterval is the minimum time before the same member steps aside again.
 	giveWayInterval = time.Minute
 )
 
 var errGaveWay = errors.New("this leader has given way, since its entries reach no majority")
 
-// pieces counts, for each peer, the parts of large messages that it has acknowledged. On a slow link
-// the match index can stand still for much longer than noProgressTimeout.
+// ackedPieces counts the pieces of large messages that each peer has acknowledged. It shows
+// progress on a slow link, where the match index can stay unchanged for much longer than
+// noProgressTimeout.
 type pieces struct {
 	mu    sync.Mutex
 	count map[raft.ServerID]uint64
 }
 
-// Progressed records that a peer has acknowledged a part of a message. It does not block.
+// Progressed records that a peer has acknowledged part of a large message. It does not block.
 func (r *Raft) Progressed(peer string) {
 	r.pieces.mu.Lock()
 	defer r.pieces.mu.Unlock()
@@ -50,19 +51,21 @@ func (p *pieces) of(peer raft.ServerID) uint64 {
 	return p.count[peer]
 }
 
-// peerProgress is how far a follower had come, and since when.
+// peerProgress is a follower's last observed progress, and when it was first observed.
 type peerProgress struct {
 	match, pieces uint64
 	since         time.Time
 }
 
-// replication follows the progress of a leader's followers while entries wait for their commit.
+// replication tracks the progress of a leader's followers while entries are waiting to be
+// committed.
 type replication struct {
 	term, commit uint64
 	peers        map[raft.ServerID]peerProgress
 }
 
-// watchProgress warns if this leader's entries reach no majority, and gives way if that can help.
+// watchProgress warns if this leader cannot replicate entries to a majority. The leader also steps
+// aside if the other voters can elect a successor.
 func (r *Raft) watchProgress() {
 	var seen replication
 	var warned, gaveWay time.Time
@@ -92,8 +95,8 @@ func (r *Raft) progressTimeout() time.Duration {
 	return max(noProgressTimeout, min(writeMargin*r.writeLatency(), maxElectionTimeout))
 }
 
-// stuckVoters updates seen. If the voters that have the oldest uncommitted entry, or make progress,
-// are no majority, it returns the others.
+// stuckVoters updates seen, and returns the voters that lack the oldest uncommitted entry and have
+// made no progress for progressTimeout. It returns nil if the remaining voters are a majority.
 func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 	term, commit := r.CurrentTerm(), r.CommitIndex()
 	if !r.IsLeader() || r.LastIndex() <= commit || r.stalled() != nil {
@@ -103,7 +106,8 @@ func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 	if seen.term != term || seen.commit != commit {
 		*seen = replication{term, commit, map[raft.ServerID]peerProgress{}}
 	}
-	// An entry of an earlier term commits only with one of this term, so all are needed then.
+	// Entries of earlier terms commit only together with an entry of this term. So until the leader
+	// is ready, a follower needs the whole log.
 	needed := commit + 1
 	if r.ready.Load() != term {
 		needed = r.LastIndex()
@@ -124,8 +128,8 @@ func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 	return stuck
 }
 
-// othersCanElect reports whether the other voters that answer, and whose disks work, are a majority
-// without this leader.
+// othersCanElect reports whether the other voters form a majority without this leader, counting
+// only responsive voters whose disks are not hung.
 func (r *Raft) othersCanElect() bool {
 	others := slices.DeleteFunc(r.OtherVoters(), func(s raft.Server) bool { return r.hung.has(s.ID) })
 	answering, _ := r.Transport.Acks.Count("", others, func(a Ack) bool { return time.Since(a.Sent) < r.config.HeartbeatTimeout })

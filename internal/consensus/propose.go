@@ -18,9 +18,9 @@ type NotProposedError struct{ Err error }
 func (e *NotProposedError) Error() string { return e.Err.Error() }
 func (e *NotProposedError) Unwrap() error { return e.Err }
 
-// maxProposals is the maximum number of entries that raft has at a time: enough to fill its
-// pipeline. Without it, thousands of clients could fill raft's queue for so long that some
-// proposals time out as if raft hung, and raft's other work would wait behind them.
+// maxProposals limits the proposals in flight in raft. It is enough to fill raft's pipeline.
+// Without a limit, thousands of clients could keep raft's queue full for so long that some
+// proposals would time out as if raft were hung, and raft's other work would wait behind them.
 const maxProposals = 1024
 
 // Propose appends an entry to the log, if this member is the leader, and returns the state
@@ -36,11 +36,11 @@ func (r *Raft) Propose(ctx context.Context, entry raft.Log) (any, error) {
 	case err != nil:
 		return nil, &NotProposedError{r.config.Cause(ctx)}
 	}
-	if !r.IsLeader() { // it may have stepped down meanwhile
+	if !r.IsLeader() { // it may have stepped down during the wait
 		r.proposals.End()
 		return nil, &NotProposedError{ErrNotLeading}
 	}
-	var response any // not a result: it may be set after this method has returned
+	var response any // not a named result: the goroutine may set it after Propose has returned
 	err := r.awaitWhileLeading(ctx, func() (err error) {
 		syncutil.GrowStack()
 		defer r.proposals.End()
@@ -57,8 +57,8 @@ func (r *Raft) Propose(ctx context.Context, entry raft.Log) (any, error) {
 	return response, nil
 }
 
-// apply puts an entry into raft's queue as soon as there is room, and returns the state machine's
-// response. It does not time out while raft makes progress.
+// apply submits an entry to raft's queue, and returns the state machine's response. It retries
+// after an enqueue timeout as long as other proposals are completing.
 func (r *Raft) apply(ctx context.Context, entry raft.Log) (any, error) {
 	for {
 		ended := r.proposals.Ended()
@@ -76,9 +76,9 @@ func (r *Raft) apply(ctx context.Context, entry raft.Log) (any, error) {
 	}
 }
 
-// awaitWhileLeading is await, but also returns when another member becomes leader, or this one
-// hangs. raft answers then too, but may first write the new leader's entries to its disk, or wait
-// for the state machine.
+// awaitWhileLeading is like await, but also returns when another member becomes the leader, or when
+// this leader stalls. raft would eventually respond too, but may first write the new leader's
+// entries to disk, or wait for the state machine.
 func (r *Raft) awaitWhileLeading(ctx context.Context, ask func() error) error {
 	done := make(chan error, 1)
 	if !r.pending.Go(func() { done <- ask() }) {

@@ -9,8 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Reached returns how many of the voters among the servers have answered this leader within the last
-// HeartbeatTimeout. It counts itself, if it is a voter, but no voter whose disk hangs.
+// Reached returns how many of the voters in servers have accepted a request that this leader sent
+// within the last HeartbeatTimeout. The leader counts itself if it is a voter. Voters with a hung
+// disk do not count.
 func (r *Raft) Reached(servers []raft.Server) (int, error) {
 	term, err := r.Term()
 	if err != nil {
@@ -23,13 +24,13 @@ func (r *Raft) Reached(servers []raft.Server) (int, error) {
 	return reached, nil
 }
 
-// Silent returns the addresses of those servers that do not answer this leader. It returns when enough of them have
-// answered, or after HeartbeatTimeout.
+// Unresponsive returns the addresses of the servers that do not reply to this leader. It returns as
+// soon as the number of responsive servers reaches enough, or after HeartbeatTimeout.
 func (r *Raft) Silent(ctx context.Context, servers []raft.Server, enough int) ([]string, error) {
 	acks := &r.Transport.Acks
 	asked, deadline := acks.Latest(), time.Now().Add(r.config.HeartbeatTimeout)
 	for {
-		if _, err := r.ReadIndex(ctx); err != nil { // which sends heartbeats
+		if _, err := r.ReadIndex(ctx); err != nil { // sends heartbeats
 			return nil, err
 		}
 		silent := acks.Silent(raft.ServerID(r.config.Self), servers, asked)
@@ -42,7 +43,7 @@ func (r *Raft) Silent(ctx context.Context, servers []raft.Server, enough int) ([
 	}
 }
 
-// pause returns after d, or with an error when ctx ends.
+// pause sleeps for d. It returns an error if ctx is done first.
 func (r *Raft) pause(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -1,18 +1,20 @@
 // Package consensus makes hashicorp/raft safe to depend on. [Raft] is one member of a cluster. It
-// needs a log, a state machine and a network, and offers proposals, the read index, leadership
-// transfer, configuration changes, and notifications of changes.
+// needs a log, a state machine and a network. It offers proposals, the read index, leadership
+// transfer, configuration changes, and change notifications.
 //
 // All workarounds for hashicorp/raft belong here, each with a reference to raft's source or to the
-// issue. docs/internals/upstream.md lists them, with minimal reproductions against the plain library. Most
-// are in [Transport], which handles each request and each answer between raft and the network:
-//
-//   - Leadership is proved by answers to requests that were sent after the question, see [Acks].
-//   - A member that has answered a leader votes for no other candidate until HeartbeatTimeout has
-//     passed. Leases rely on that, see stickiness.go.
-//   - A leader that was replaced, or whose disk hangs, sends nothing.
-//   - A member follows no leader that lacks what it has applied, see completeness.go.
+// upstream issue. docs/internals/upstream.md lists them, with minimal reproductions against the
+// plain library. Most are in [Transport], which intercepts every request and reply between raft and
+// the network:
+//   - Only replies to requests that were sent after a read started can confirm leadership; see
+//     [Acks].
+//   - A member that has replied to a leader votes for no other candidate until HeartbeatTimeout has
+//     passed. Leases rely on that; see stickiness.go.
+//   - A leader that was deposed, or whose disk is hung, sends nothing.
+//   - A member does not follow a leader that lacks entries that the member has applied; see
+//     completeness.go.
 //   - Malformed requests, which would make raft panic, are rejected.
-//   - Entries for a follower that is down wait, instead of failing again and again.
+//   - Entries for an unreachable follower are held back, instead of failing repeatedly.
 package consensus
 
 import (
@@ -37,36 +39,36 @@ type Config struct {
 	Self string // the member's address, which is its server ID too
 	Node Node
 
-	Timeout          time.Duration // for a majority's answers, and for the answer to one of raft's requests
+	Timeout          time.Duration // for confirming leadership, and for the reply to one Raft RPC
 	HeartbeatTimeout time.Duration // how long after a leader's request this member votes for no other candidate
 	ElectionTimeout  time.Duration
 	LeaderLease      time.Duration // shorter than HeartbeatTimeout
-	RetryWait        time.Duration // before a new leader retries Node.Prepare; doubles, up to 16 times as long
+	RetryWait        time.Duration // initial backoff for retries of Node.Prepare; doubles up to 16 times this value
 
-	MaxAppendEntries  int           // in one request
+	MaxAppendEntries  int           // entries per request
 	SnapshotInterval  time.Duration // how often raft checks whether a snapshot is due
-	SnapshotThreshold uint64        // how many new entries make one due
+	SnapshotThreshold uint64        // how many new entries make a snapshot due
 
 	Logger *slog.Logger
-	Cause  func(context.Context) error // why a context has ended, for errors; context.Cause by default
+	Cause  func(context.Context) error // returns why a context is done, for errors; default context.Cause
 }
 
-// Node is the node that a [Raft] is part of. The methods are called concurrently, also while raft
-// starts, and must not block, except for MayFollow and Prepare.
+// Node is the node that owns a [Raft]. The methods are called concurrently, even while raft is
+// starting. They must not block, except for MayFollow, AskToCampaign and Prepare.
 type Node interface {
 	// Permit returns an error for a request that this member must neither send nor receive.
 	Permit(request any) error
 	// InCluster reports whether the node has its cluster's ID, at least in its log. Until then it
-	// may vote only for a configured founder.
+	// may vote only for a configured initial member.
 	InCluster() bool
-	// MayCampaign returns an error while this member must not stand for election, and MayLead
-	// while it must send nothing as a leader.
+	// MayCampaign returns an error while this member must not campaign. MayLead returns an error
+	// while it must not send any RPC as a leader.
 	MayCampaign() error
 	MayLead() error
-	// MayFollow asks the leader of a term, or a candidate, for the last entry that this member has
-	// applied. It returns an error if that one lacks it, and ErrUnanswered if it has not answered. A
-	// leader of an earlier term than this member's also has to prove that a majority follows it. It may
-	// block until ctx ends.
+	// MayFollow asks the leader of a term, or a candidate, whether it has the last entry that this
+	// member has applied. It returns an error if the entry is missing, and ErrUnanswered if there
+	// is no reply. A leader of an earlier term than this member's must also prove that a majority
+	// follows it. MayFollow may block until ctx is done.
 	MayFollow(ctx context.Context, leader string, term uint64) error
 
 	// AskToCampaign asks a voter to call [Transport.Campaign] for a term.
@@ -81,10 +83,11 @@ type Node interface {
 	Prepare(ctx context.Context) error
 	// Leading reports, once per term, that this member is ready to serve as its leader.
 	Leading(term uint64)
-	// GiveWay weakens the node for a time, because it has stopped leading: it should stand for election
-	// only if no other member is elected.
+	// Weaken is called when this leader steps aside. For the duration d, the node should campaign
+	// only if no other member gets elected.
 	GiveWay(d time.Duration)
-	// Warn reports a problem that does not stop the member: its cause, and its consequence.
+	// Warn reports a problem that does not stop the member. err is the cause, and msg the
+	// consequence.
 	Warn(err error, msg string, args ...any)
 }
 
@@ -95,12 +98,13 @@ type StateMachine interface {
 	Applied() uint64
 }
 
-// Stores are the network and the storage of a [Raft]. They must stay open until it has ended.
+// Stores are the network and the storage of a [Raft]. They must stay open until [Raft.Shutdown] has
+// returned.
 type Stores struct {
 	Network   Network
 	Log       Log
 	State     StateMachine
-	Snapshots raft.SnapshotStore // those opened for other members implement [Snapshot]
+	Snapshots raft.SnapshotStore // snapshots opened for a transfer must implement [Snapshot]
 }
 
 // Raft is one member of a cluster. Before it has started it is in term 0, knows no leader and has
@@ -111,52 +115,54 @@ type Raft struct {
 
 	config Config
 	stores Stores                    // set by Start
-	raft   atomic.Pointer[raft.Raft] // nil until raft.NewRaft has returned, which already calls methods that read it
+	raft   atomic.Pointer[raft.Raft] // nil until raft.NewRaft returns; NewRaft already calls methods that read this field
 
-	ctx     context.Context // the owner's
+	ctx     context.Context // the context passed to New
 	wg      syncutil.Group  // this member's own goroutines
-	pending syncutil.Group  // goroutines that wait for an answer of raft
-	// muted is closed when one of raft's goroutines has ended. Calls to raft may then never return.
+	pending syncutil.Group  // goroutines that are waiting for a raft future
+	// muted is closed when one of raft's goroutines has been terminated. Calls to raft may then
+	// never return.
 	muted    chan struct{}
 	muteOnce sync.Once
 	// shutdown shuts raft down. Only the first call of raft's Shutdown returns a future that waits.
 	shutdown func() raft.Future
 
-	applying  raftlog.Stopwatch           // measures the state machine
-	hangs     atomic.Bool                 // this leader is stalled, and another member can lead
-	proposals *limiter.Limiter            // limits the entries that raft has
-	changing  chan struct{}               // holds a token while this leader changes the configuration
-	reads     *syncutil.Coalescer[uint64] // proofs of leadership
+	applying  raftlog.Stopwatch           // times the state machine's batches
+	hangs     atomic.Bool                 // this leader is stalled, and other voters exist
+	proposals *limiter.Limiter            // limits the proposals in flight
+	changing  chan struct{}               // mutex, held during a configuration change
+	reads     *syncutil.Coalescer[uint64] // batches leadership confirmations for ReadIndex
 
-	reloading sync.Mutex // held while raft's configuration is changed
+	reloading sync.Mutex // held during raft's ReloadConfig
 
 	pieces   pieces
 	hung     hungPeers
-	silentIn atomic.Uint64 // the latest term in which this leader has given way
+	silentIn atomic.Uint64 // the latest term in which this leader stepped aside
 
-	// ready is the term in which this member, as the leader, has applied all entries of earlier
-	// terms; 0 if none. Only then does its applied index include everything that was ever
+	// ready is the latest term in which this member, as the leader, has applied all entries of
+	// earlier terms, or 0. Only then does its applied index include everything that was ever
 	// acknowledged (Ongaro's thesis, section 6.4, step 1).
 	ready atomic.Uint64
-	// handedOver is the latest term in which this leader has begun a leadership transfer. Another
-	// member may then be elected before the lease ends.
+	// transferTerm is the latest term in which this leader started a leadership transfer. In that
+	// term, another member may be elected before the lease expires.
 	handedOver atomic.Uint64
 	// transferring is set while this leader transfers its leadership and accepts no writes.
 	transferring atomic.Bool
 
-	// memberChanges counts the elections of this member, and the members that it has begun or ended to
-	// send entries to as the leader. The first one is 1. aloneSince and othersSince are its values when
-	// this leader was last found to be the only member, and when it was not; 0 if that never was so.
+	// memberChanges is a generation counter that starts at 1. It grows when raft's state changes,
+	// and when this leader starts or stops replicating to a member. isSingleNodeLeader caches its
+	// result per generation: aloneSince is the last generation in which this leader was the only
+	// member, and othersSince the last in which it was not. Both are 0 initially.
 	memberChanges, aloneSince, othersSince atomic.Uint64
 
 	mu         sync.Mutex
-	epoch      context.Context // ends when the leader may have changed or was lost
+	epoch      context.Context // canceled when the leader may have changed or was lost
 	endEpoch   context.CancelFunc
 	epochBegan time.Time
 }
 
-// New returns a member that has not started. ctx ends its background work, and must end before the
-// member is shut down.
+// New returns a member that has not started. Canceling ctx stops its background work. ctx must be
+// canceled before the member is shut down.
 func New(ctx context.Context, c Config) *Raft {
 	if c.Cause == nil {
 		c.Cause = context.Cause
@@ -177,8 +183,8 @@ func New(ctx context.Context, c Config) *Raft {
 	return r
 }
 
-// Start starts raft. After an error [Raft.Shutdown] must still be called. If the log is damaged,
-// the error has the cause.
+// Start starts raft. [Raft.Shutdown] must be called even after an error. If the log is damaged, the
+// error wraps the cause.
 func (r *Raft) Start(s Stores) error {
 	r.stores = s
 	r.Transport.open(s.Network, s.Log)
@@ -208,35 +214,38 @@ func (r *Raft) raftConfig() *raft.Config {
 	c.Logger = NewLogger(o.Logger)
 	c.HeartbeatTimeout = o.HeartbeatTimeout
 	c.ElectionTimeout = max(o.ElectionTimeout, c.HeartbeatTimeout)
-	// No other leader is elected before that. Reads do not rely on this timeout: they count
-	// answers. If it were shorter, a leader that merely got no CPU for a while would cause an
-	// election.
+	// No other leader can be elected within HeartbeatTimeout. Reads do not rely on
+	// LeaderLeaseTimeout, because they count replies. With a shorter value, a leader that is
+	// briefly starved of CPU would cause an election.
 	c.LeaderLeaseTimeout = o.HeartbeatTimeout
-	// After the last write, a follower may have to wait this long until it learns that the write is
-	// committed, unless a read asks for it, see Transport.Commit. A leader also gets answers from
-	// followers at this interval, besides those to heartbeats.
+	// After the last write, a follower may wait this long to learn that the write is committed,
+	// unless a read needs the commit index sooner; see Transport.Commit. The leader also gets
+	// replies from followers at this interval, in addition to heartbeat replies.
 	c.CommitTimeout = min(o.HeartbeatTimeout/5, o.LeaderLease/4, 100*time.Millisecond)
 	c.MaxAppendEntries = o.MaxAppendEntries
 	c.BatchApplyCh = true
 	c.SnapshotInterval = o.SnapshotInterval
 	c.SnapshotThreshold = o.SnapshotThreshold
-	c.TrailingLogs = 1                // the log itself keeps more
+	c.TrailingLogs = 1                // the log store retains more entries on its own
 	c.NoSnapshotRestoreOnStart = true // the state machine is on disk
 	c.NoLegacyTelemetry = true
 	return c
 }
 
-// Mute must be called when one of raft's goroutines has ended, perhaps its main one. Calls to raft
-// may then block until it is shut down.
+// Mute must be called when one of raft's goroutines, possibly its main goroutine, has been
+// terminated after a storage error. Calls to raft may then block until it is shut down, so
+// BeginShutdown no longer waits for them.
 func (r *Raft) Mute() { r.muteOnce.Do(func() { close(r.muted) }) }
 
 // Muted returns a channel that Mute closes.
 func (r *Raft) Muted() <-chan struct{} { return r.muted }
 
-// BeginShutdown begins to shut raft down, and does not wait until it has ended. Unless Muted is
-// closed, there must be no new calls. raft does not answer futures that are open when it is shut
-// down. While it runs it answers all of them, without a quorum when the leader's lease ends. So
-// BeginShutdown waits for them first.
+// BeginShutdown starts to shut raft down, without waiting for the shutdown to complete. There must
+// be no new calls, unless Muted is closed.
+//
+// raft never resolves futures that are still open at shutdown. While it runs, it resolves every
+// future, without a quorum when the leader's lease expires. So BeginShutdown first waits for the
+// open futures.
 func (r *Raft) BeginShutdown() {
 	if !r.Started() {
 		return
@@ -254,7 +263,7 @@ func (r *Raft) BeginShutdown() {
 	r.shutdown()
 }
 
-// Shutdown shuts raft down, and returns when it has ended. Close the transport afterwards.
+// Shutdown shuts raft down, and waits until it has stopped. Close the transport afterwards.
 func (r *Raft) Shutdown() error {
 	if !r.Started() {
 		return nil
@@ -266,11 +275,12 @@ func (r *Raft) Shutdown() error {
 	return err
 }
 
-// errNotAsked means that raft is shut down, and was not called.
+// errNotSubmitted means that a call was not passed to raft, because raft is shutting down.
 var errNotAsked = lostLeadership(raft.ErrRaftShutdown)
 
-// await calls ask, which calls raft, and returns its result, or an error when ctx ends. raft may
-// block even before it accepts a request.
+// await runs ask, a call into raft, on another goroutine. It returns the result, or an error as
+// soon as ctx is done. The goroutine is needed because raft may block even before it accepts a
+// request.
 func (r *Raft) await(ctx context.Context, ask func() error) error {
 	done := make(chan error, 1)
 	if !r.pending.Go(func() { done <- ask() }) {
@@ -284,7 +294,7 @@ func (r *Raft) await(ctx context.Context, ask func() error) error {
 	}
 }
 
-// lostLeadership wraps errors of raft about lost leadership in [errs.ErrNoLeader], so that callers
+// lostLeadership wraps raft's errors about lost leadership in [errs.ErrNoLeader], so that callers
 // retry.
 func lostLeadership(err error) error {
 	for _, lost := range []error{
@@ -317,7 +327,7 @@ func (r *Raft) compactLog() {
 		select {
 		case <-r.stores.Log.SnapshotDue():
 			if err := r.Snapshot(r.ctx); err != nil && r.ctx.Err() == nil {
-				// The state machine has reported why.
+				// The state machine has already reported the cause.
 				r.config.Logger.Warn("no snapshot taken", "err", err)
 			}
 		case <-r.ctx.Done():
@@ -348,8 +358,8 @@ func (r *Raft) CurrentTerm() uint64 {
 	return 0
 }
 
-// Leader returns the address of the leader, or "" if none is known, or if it is this member and
-// hangs.
+// Leader returns the leader's address. It returns "" if no leader is known, or if this member is
+// the leader and is stalled.
 func (r *Raft) Leader() string {
 	started := r.raft.Load()
 	if started == nil {

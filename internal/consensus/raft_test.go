@@ -34,7 +34,7 @@ func (*testNode) GiveWay(time.Duration)         {}
 func (n *testNode) Leading(uint64)              { n.led.Add(1) }
 func (*testNode) Warn(error, string, ...any)    {}
 
-// lastEntry is a state machine that answers each command with its data.
+// lastEntry is a state machine that echoes each command's data.
 type lastEntry struct{ applied atomic.Uint64 }
 
 // takesLong is a command that takes two seconds to apply.
@@ -125,9 +125,9 @@ func TestSingleMember(t *testing.T) {
 	})
 }
 
-// A caller may give up while its entry is being applied. The error then does not mean that the
-// entry was not proposed, even if the context's cause looks like that. The late answer must not be
-// written into the caller's results, which the race detector would report.
+// A caller may cancel while its entry is being applied. The error must then not claim that the
+// entry was not proposed, even if the context's cause looks like such an error. The late response
+// must not be written into the caller's results, which the race detector would report.
 func TestProposalContinuesWithoutCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, _ := startAlone(t)
@@ -141,7 +141,8 @@ func TestProposalContinuesWithoutCaller(t *testing.T) {
 	})
 }
 
-// A member that has not started answers all calls, since raft makes some of them while it starts.
+// All methods work on a member that has not started, because raft calls some of them during its
+// start.
 func TestCallsBeforeStart(t *testing.T) {
 	r := New(t.Context(), Config{Self: "a", Node: new(testNode), Timeout: time.Second, Logger: slog.New(slog.DiscardHandler)})
 	if r.Started() || r.IsLeader() || r.CurrentTerm()+r.LastIndex()+r.CommitIndex()+r.AppliedIndex() > 0 || r.Leader() != "" || len(r.Servers()) > 0 {

@@ -11,17 +11,17 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// ReadIndex returns the index that a member must have applied for a linearizable read: this
-// leader's commit index at the time of the call. It then confirms that this member was the leader
-// at that time: a majority still follows it in the same term (Ongaro's thesis, section 6.4). All
-// calls during one confirmation share the next one.
+// ReadIndex returns the index that a member must have applied before it serves a linearizable read.
+// It reads this leader's commit index, and then confirms that this member was the leader at that
+// time: a majority still follows it in the same term (Ongaro's thesis, section 6.4). Calls that
+// arrive during one confirmation share the next confirmation.
 //
-// hashicorp/raft has no read index. Its VerifyLeader also counts answers to heartbeats that
-// were sent before the question, see [Acks], and its Barrier writes to the log.
+// hashicorp/raft has no read index. Its VerifyLeader also counts replies to heartbeats that were
+// sent before the call (see [Acks]), and its Barrier writes to the log.
 func (r *Raft) ReadIndex(ctx context.Context) (uint64, error) { return r.ReadIndexWhile(ctx, nil) }
 
-// ReadIndexWhile is ReadIndex. If the caller has to wait for another goroutine's round of heartbeats,
-// it calls meanwhile first, which may be nil.
+// ReadIndexWhile is like ReadIndex. If the caller must wait for another goroutine's heartbeat
+// round, it first calls beforeWait, which may be nil.
 func (r *Raft) ReadIndexWhile(ctx context.Context, meanwhile func()) (uint64, error) {
 	if ctx.Err() != nil {
 		return 0, r.config.Cause(ctx)
@@ -39,7 +39,8 @@ func (r *Raft) ReadIndexWhile(ctx context.Context, meanwhile func()) (uint64, er
 	return r.reads.DoWhile(ctx, meanwhile)
 }
 
-// indexByProbes is the fast path of readIndex, see [probePool]. If it fails, readIndex finds out why.
+// indexByProbes is the fast path of readIndex; see [probePool]. If it fails, the slow path
+// determines the error.
 func (r *Raft) indexByProbes() (index uint64, ok bool) {
 	term, err := r.Term()
 	if err != nil {
@@ -57,8 +58,8 @@ func (r *Raft) indexByProbes() (index uint64, ok bool) {
 	return index, err == nil && now == term
 }
 
-// indexAlone is readIndex for the only member of a cluster, which has nobody to ask. As there, the
-// commit index is read before leadership is confirmed.
+// singleNodeIndex is readIndex for a single-node cluster, which needs no heartbeats. Like
+// readIndex, it reads the commit index before it confirms leadership.
 func (r *Raft) indexAlone() (index uint64, alone bool) {
 	if !r.leadsAlone() {
 		return 0, false
@@ -74,20 +75,20 @@ func (r *Raft) indexAlone() (index uint64, alone bool) {
 	return index, err == nil && now == term
 }
 
-// leadsAlone reports whether this leader is the only member of its cluster. Usually it knows that
-// without a call of raft, which allocates.
+// isSingleNodeLeader reports whether this leader is the only member of its cluster. It caches the
+// result, because reading raft's configuration allocates.
 //
-// raft reports each new member to observers right after it has begun to use the new configuration,
-// and before its main goroutine does anything else (raft.go, appendConfigurationEntry). Until
-// then the new member can neither commit an entry nor become the leader: two members need both of
-// their votes.
+// The cache is safe to use. raft reports each new member to observers right after it switches to
+// the new configuration, and before its main goroutine does anything else (raft.go,
+// appendConfigurationEntry). Until then the new member can neither commit an entry nor become the
+// leader, because a two-member cluster needs both votes.
 func (r *Raft) leadsAlone() bool {
-	changes := r.memberChanges.Load() // before Servers
+	changes := r.memberChanges.Load() // load before calling Servers
 	switch changes {
 	case r.aloneSince.Load():
 		return true
 	case r.othersSince.Load():
-		return false // if it is out of date, a round of messages proves the same
+		return false // safe if stale: the caller falls back to a heartbeat round
 	}
 	s := r.Servers()
 	alone := len(s) == 1 && s[0].Suffrage == raft.Voter && string(s[0].ID) == r.config.Self
@@ -99,7 +100,7 @@ func (r *Raft) leadsAlone() bool {
 	return alone
 }
 
-// readIndex confirms leadership once.
+// readIndex runs one round of the read index protocol.
 func (r *Raft) readIndex(ctx context.Context) (uint64, error) {
 	if index, ok := r.indexByProbes(); ok {
 		return index, nil
@@ -118,7 +119,7 @@ func (r *Raft) readIndex(ctx context.Context) (uint64, error) {
 	return index, nil
 }
 
-// LeaseIndex is ReadIndex without a round of messages, as long as the lease is valid.
+// LeaseIndex is like ReadIndex, but skips the heartbeat round while the leader lease is valid.
 func (r *Raft) LeaseIndex(ctx context.Context) (uint64, error) {
 	if index, leased, err := r.leaseIndex(); leased || err != nil {
 		return index, err
@@ -126,9 +127,9 @@ func (r *Raft) LeaseIndex(ctx context.Context) (uint64, error) {
 	return r.ReadIndex(ctx)
 }
 
-// IndexFor returns a read index for a follower that has applied the log up to applied; read is
-// ReadIndex or LeaseIndex. If the follower has not applied the entry at that index, the result has
-// the terms that it needs for [Transport.Commit]. Otherwise they are 0.
+// IndexFor returns a read index for a follower whose applied index is applied. read is ReadIndex or
+// LeaseIndex. If the follower has not reached the read index, the result includes the terms that it
+// needs for [Transport.Commit]. Otherwise the terms are 0.
 func (r *Raft) IndexFor(ctx context.Context, applied uint64, read func(context.Context) (uint64, error)) (Committed, error) {
 	term := r.CurrentTerm() // before leadership is confirmed
 	index, err := read(ctx)
@@ -153,30 +154,30 @@ func (r *Raft) leaseIndex() (index uint64, leased bool, err error) {
 		return 0, false, err
 	}
 	leased = r.majority(func(a Ack) bool { return a.Term == term && time.Since(a.Sent) < r.lease(a.Stickiness) })
-	return index, leased && r.handedOver.Load() != term, nil // checked last: a transfer may just have begun
+	return index, leased && r.handedOver.Load() != term, nil // checked last: a transfer may have just started
 }
 
-// lease returns how long a leader may rely on a follower's answer to a heartbeat. The follower
-// votes for no other candidate until its own HeartbeatTimeout has passed, which is its stickiness.
-// That may be shorter than this member's. The lease is the same fraction of it, which leaves a
-// margin for clocks that run at different speeds.
+// lease returns how long a leader may rely on a follower's heartbeat reply. stickiness is the
+// follower's HeartbeatTimeout, during which it votes for no other candidate. It may be shorter than
+// this member's HeartbeatTimeout, and the lease then shrinks in proportion. That preserves the
+// margin for clock drift.
 func (r *Raft) lease(stickiness time.Duration) time.Duration {
 	part := float64(r.config.LeaderLease) / float64(r.config.HeartbeatTimeout)
 	return min(r.config.LeaderLease, time.Duration(part*float64(stickiness)))
 }
 
-// committed returns the index of the last committed entry for the state machine. A read must see
-// everything up to it, not only what this member has applied: another member may have applied more,
-// and what was read there must be visible here.
+// lastCommittedWrite returns the index of the last committed entry that reaches the state machine.
+// A read must wait for that index, and not only for this member's applied index: another member may
+// have applied more, and values that were read there must be visible here.
 //
-// Later entries do not reach the state machine, so waiting for them would never end. All entries of
-// earlier terms were applied before the leader was ready.
+// Later committed entries never reach the state machine, so a wait for them would block forever.
+// All entries of earlier terms were applied before the leader became ready.
 func (r *Raft) committed() (uint64, error) {
 	applied := r.stores.State.Applied()
 	for i := r.CommitIndex(); i > applied; i-- {
 		write, err := r.stores.Log.ForState(i)
 		switch {
-		case errors.Is(err, raft.ErrLogNotFound): // it was applied and compacted meanwhile
+		case errors.Is(err, raft.ErrLogNotFound): // the entry has since been applied and compacted
 			return r.stores.State.Applied(), nil
 		case err != nil:
 			return 0, fmt.Errorf("read log entry %d: %w", i, err)
@@ -187,7 +188,7 @@ func (r *Raft) committed() (uint64, error) {
 	return applied, nil
 }
 
-// confirm waits until a majority has answered heartbeats of this term that were sent after the
+// confirm waits until a majority has accepted heartbeats of this term that were sent after the
 // call.
 func (r *Raft) confirm(ctx context.Context, term uint64) error {
 	t := r.Transport
@@ -210,15 +211,15 @@ func (r *Raft) confirm(ctx context.Context, term uint64) error {
 			return r.config.Cause(ctx)
 		}
 	}
-	// If this member is the only voter, there were no heartbeats.
+	// Check the term again: the only voter of a cluster has sent no heartbeats.
 	if now, err := r.Term(); err != nil || now != term {
 		return ErrNotLeading
 	}
 	return nil
 }
 
-// followed reports whether a majority has accepted requests of this term that were sent after the
-// one with the number asked.
+// followed reports whether a majority has accepted requests of this term with a sequence number
+// above asked.
 func (r *Raft) followed(term, asked uint64) bool {
 	return r.majority(func(a Ack) bool { return a.Term == term && a.Number > asked })
 }

@@ -12,7 +12,7 @@ import (
 // Consumer implements raft.Transport.
 func (t *Transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
-// receive passes requests from the network to raft, without those that raft must not see.
+// receive passes requests from the network to raft, filtering out requests that raft must not see.
 func (t *Transport) receive() {
 	for {
 		select {
@@ -67,14 +67,16 @@ func (t *Transport) passSnapshot(rpc raft.RPC) {
 }
 
 // SetHeartbeatHandler implements raft.Transport. Heartbeats bypass Consumer and raft's main
-// goroutine, which can be busy. Heartbeats of a later term do not. Handled beside the main
-// goroutine, one would depose a leader and raise its term while it is about to append an entry. The
-// leader would append the entry in the new term, in which another one was elected. Entries of two
-// leaders would have the same index and term, and raft would take them for the same (hashicorp/raft
-// issue 695).
+// goroutine, which can be busy.
+//
+// Heartbeats of a later term must not bypass the main goroutine. Handled concurrently, such a
+// heartbeat could depose a leader and raise its term just before the leader appends an entry. The
+// leader would append the entry in the new term, which belongs to another leader. Two different
+// entries would then have the same index and term, and raft would treat them as equal
+// (hashicorp/raft issue 695).
 func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	checked := func(rpc raft.RPC) {
-		t.askSender(rpc.Command) // a heartbeat changes no log, and does not wait for the answer
+		t.askSender(rpc.Command) // a heartbeat does not change the log, so it need not wait for the reply
 		switch r, ok := rpc.Command.(*raft.AppendEntriesRequest); {
 		case t.refused(rpc):
 		case ok && r.Term > t.member.Term():
@@ -87,8 +89,8 @@ func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(checked)
 }
 
-// refused answers requests that raft must not see with an error, and reports whether it did. It
-// corrects AppendEntries requests for raft.
+// refused responds with an error to a request that raft must not see, and reports whether it did.
+// It also adjusts accepted AppendEntries requests to work around raft.
 func (t *Transport) refused(rpc raft.RPC) bool {
 	err := CheckRequest(rpc.Command)
 	if err == nil {
@@ -122,6 +124,7 @@ func (t *Transport) refused(rpc raft.RPC) bool {
 	return false
 }
 
-// errNoTerm is the answer to raft's TimeoutNow, which has no term. A late one could get this member
-// elected during the lease of a leader that was elected meanwhile, see [Transport.Campaign].
+// errNoTerm rejects raft's own TimeoutNow request, which carries no term. A delayed TimeoutNow
+// could get this member elected during the lease of a newer leader. Skiff uses [Transport.Campaign]
+// instead.
 var errNoTerm = errors.New("a request to stand for election without its term")

@@ -6,14 +6,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// MaxToken is the maximum size in bytes of what raft's transport carries of a snapshot: the token
-// of a state that was sent before, see [Snapshot].
+// MaxToken is the maximum size in bytes of a snapshot token. The token is the only snapshot data
+// that raft's transport carries. It refers to a state that was sent earlier; see [Snapshot].
 const MaxToken = 64
 
-// CheckRequest rejects requests that no leader of this version sends, and that would make raft
-// panic, either at once, or when the entry is committed, or at the next start: entries that are
-// missing, not consecutive or of an unknown type, and configurations that do not decode. It also
-// rejects entries of a later term than the request, since a node that has one cannot start again.
+// CheckRequest rejects malformed requests, which no leader of this version sends. They would make
+// raft panic immediately, when the entry is committed, or at the next start. It rejects entries
+// that are nil, not consecutive or of an unknown type, and configurations that fail to decode. It
+// also rejects entries of a later term than the request, because a node with such an entry cannot
+// restart.
 func CheckRequest(request any) error {
 	switch r := request.(type) {
 	case *raft.AppendEntriesRequest:
@@ -57,7 +58,7 @@ func checkConfiguration(data []byte) error {
 	return nil
 }
 
-// DecodeConfiguration turns the panic of raft's decoder into an error.
+// DecodeConfiguration is raft.DecodeConfiguration, but returns an error instead of panicking.
 func DecodeConfiguration(data []byte) (c raft.Configuration, err error) {
 	defer func() {
 		if p := recover(); p != nil {

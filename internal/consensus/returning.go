@@ -8,23 +8,30 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// returning is the view of a member that has just started, and is in a later term than a leader that calls it.
+// deposeGuard keeps a member that has just started from deposing a leader of an earlier term too
+// early.
 //
-// Such a leader was replaced, or only lacks the term: raft answers with that, and so deposes the leader. But a majority can have got
-// older copies of its disks, and gone on in terms that this member has long left. It would then depose their leader, win the election
-// with its longer log, and undo what the majority has committed since. So until the member has followed a leader, or leads, it first asks each
-// such leader to prove that a majority follows it. If one does, and has another history, the member stops.
+// Normally such a leader is stale, or has merely missed the later term. raft replies with the later
+// term, which deposes the leader. But the disks of a majority may have been rolled back, and that
+// majority may have continued in terms that this member left long ago. This member would then
+// depose their leader, win the election with its longer log, and undo the majority's commits since
+// the rollback.
+//
+// So until the member has followed a leader or become the leader, it first asks each such leader to
+// prove that a majority follows it. If a leader proves that and has a different history, the member
+// stops.
 type returning struct {
 	mu     sync.Mutex
-	leader string // the one that was asked last
-	term   uint64 // in which it leads
-	err    error  // nil if this member may depose it
+	leader string // the leader that was asked last
+	term   uint64 // that leader's term
+	err    error  // nil if this member may depose that leader
 }
 
-// errUnproven is the answer to a leader of an earlier term that has not proved yet that it leads.
+// errUnproven rejects a leader of an earlier term while its proof of leadership is pending.
 var errUnproven = errors.New("this member is in a later term, and asks whether a majority follows the sender")
 
-// mayDepose returns an error if raft must not see a request of a leader, because its answer could depose that.
+// mayDepose returns an error if raft must not see a leader's request yet, because raft's reply
+// could depose that leader.
 func (t *Transport) mayDepose(request any) error {
 	r, ok := request.(*raft.AppendEntriesRequest)
 	if !ok || r.Term >= t.member.Term() {

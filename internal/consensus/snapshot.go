@@ -12,26 +12,26 @@ import (
 )
 
 // Snapshot must be implemented by the snapshots that raft's snapshot store opens on a leader. The
-// state is sent on its own connection. raft itself sends only the token that the follower has
-// returned for it.
+// state is sent on a separate connection, and the follower replies with a token. raft's own
+// InstallSnapshot request then carries only that token.
 type Snapshot interface {
 	io.ReadCloser
 	// Send sends the state over a connection and returns its token.
 	Send(ctx context.Context, to string, c net.Conn) (token []byte, err error)
-	// TakeHold returns the hold on the log entries after the snapshot. From then on the caller must
-	// release it, and Close does not.
+	// TakeHold transfers ownership of the hold on the log entries after the snapshot. The caller
+	// must then release the hold, and Close no longer does.
 	TakeHold() Hold
 }
 
-// Hold keeps log entries that a follower needs after a snapshot. It expires if it is not used for a
-// long time.
+// Hold protects the log entries that a follower needs after a snapshot from compaction. It expires
+// unless Use is called regularly.
 type Hold interface {
 	Use()
 	Release()
 }
 
-// InstallSnapshot implements raft.Transport. raft calls it on the goroutine that replicates to this
-// peer. Heartbeats continue meanwhile.
+// InstallSnapshot implements raft.Transport. raft calls it on the peer's replication goroutine.
+// Heartbeats continue during the transfer.
 func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	snapshot, ok := data.(Snapshot)
 	if !ok {
@@ -50,7 +50,7 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, arg
 		return fmt.Errorf("send snapshot to %s: %w", to, err)
 	}
 	if err := t.member.MayLead(args.Term); errors.Is(err, ErrDeposed) {
-		return err // but continue if the disk hangs for a moment: the state has been sent
+		return err // ignore other errors, such as a briefly hung disk: the state is already sent
 	}
 	withToken := *args
 	withToken.Size = int64(len(token))
@@ -79,8 +79,7 @@ func (t *Transport) SendSnapshot(to string, s Snapshot) ([]byte, error) {
 	return token, err
 }
 
-// startCatchUp keeps the log entries that a follower needs after the snapshot that it has
-// installed.
+// startCatchUp holds the log entries that a follower needs after it has installed a snapshot.
 func (t *Transport) startCatchUp(id raft.ServerID, h Hold) {
 	t.endCatchUp(id)
 	h.Use()
@@ -97,8 +96,8 @@ func (t *Transport) continueCatchUp(id raft.ServerID) {
 	}
 }
 
-// endCatchUp releases them. It is called when raft begins to send a follower each new entry at
-// once, since the follower then has all earlier ones.
+// endCatchUp releases the hold of startCatchUp. It is called when raft switches the follower to
+// pipelined replication, because the follower has caught up by then.
 func (t *Transport) endCatchUp(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

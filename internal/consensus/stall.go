@@ -12,17 +12,17 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// A leader whose disk hangs cannot commit anything, since it counts only entries that are in its
-// own log. One that cannot apply entries cannot answer any write or read, for example because its
-// process has no file descriptor left. Their followers would still receive heartbeats, and wait
-// forever (hashicorp/raft issues 503 and 614). So while a write to the log or to the state takes
-// longer than maxStall, a leader sends nothing and does not stand for election, and the others elect
-// a new one.
+// A leader with a hung disk cannot commit anything, because it counts only entries that are in its
+// own log. A leader that cannot apply entries, for example because it is out of file descriptors,
+// cannot complete any write or read. In both cases the followers would still receive heartbeats,
+// and wait forever (hashicorp/raft issues 503 and 614). So while a write to the log or the state
+// store takes longer than maxStall, the member sends nothing as a leader and does not campaign. The
+// other members then elect a new leader.
 
-// maxStall returns after which time a write counts as hanging. That is twice the longest write so
-// far, so that a disk that is merely slow causes no more than one election. Otherwise there could
-// be no leader if all disks are slow. The upper limit is for disks that once answered after
-// minutes.
+// maxStall returns how long a write may take before the member counts as stalled. The limit is
+// twice the longest write so far, clamped to between 4 and 32 heartbeat timeouts. A disk that is
+// merely slow thus causes at most one election. With a fixed limit, there could be no leader at all
+// if all disks are slow. The upper bound is for disks on which one write took minutes.
 func maxStall(heartbeatTimeout, longest time.Duration) time.Duration {
 	least := 4 * heartbeatTimeout
 	return min(max(least, 2*longest), 8*least)
@@ -52,10 +52,10 @@ func (s timedState) ApplyBatch(logs []*raft.Log) []any {
 	return s.StateMachine.ApplyBatch(logs)
 }
 
-// watchStalls warns of each stall. On a leader it also ends the epoch when a stall begins and when it
-// ends. While a state machine applies nothing, raft's main goroutine may wait for it, and not notice
-// that another member was elected (raft.go, processLogs). The callers at this member must not wait
-// for raft then.
+// watchStalls logs a warning for each stall. On a leader it also starts a new epoch at the start
+// and at the end of a stall, so that local callers stop waiting for raft. While the state machine
+// is blocked, raft's main goroutine may be blocked on it too, and not notice that another member
+// was elected (raft.go, processLogs).
 func (r *Raft) watchStalls() {
 	var warned bool
 	for range syncutil.Every(r.ctx, r.config.HeartbeatTimeout) {
@@ -70,14 +70,17 @@ func (r *Raft) watchStalls() {
 	}
 }
 
-// A follower whose disk hangs still answers heartbeats, which need no disk. So it has to say that it
-// is of no use, or a rolling restart would stop another node.
+// A follower with a hung disk still replies to heartbeats, which need no disk access. So it must
+// report the hung disk to the leader. Otherwise it would count as healthy, and a rolling restart
+// would stop another node.
 const (
 	// hungAfter is the duration of a write after which a disk counts as hung.
 	hungAfter = 10 * time.Second
-	// HungInterval is how often such a member tells the leader. A report counts for three times as long.
+	// HungInterval is how often a member reports its hung disk to the leader. A report is valid for
+	// three intervals.
 	HungInterval = time.Second
-	// HungText begins the error of [Raft.Hung]. Commands look for it in the status of other nodes.
+	// HungText is the prefix of the error of [Raft.Hung]. CLI commands search for it in the status
+	// of other nodes.
 	HungText = "the disk hangs"
 )
 
@@ -91,7 +94,7 @@ func (r *Raft) Hung() error {
 	return fmt.Errorf("%s: a write has not returned after %v", HungText, hungAfter)
 }
 
-// hungPeers has when each peer has last reported that its disk hangs. It is safe for concurrent use.
+// hungPeers records when each peer last reported a hung disk. It is safe for concurrent use.
 type hungPeers struct {
 	mu       sync.Mutex
 	reported map[raft.ServerID]time.Time
@@ -103,7 +106,7 @@ func (h *hungPeers) has(peer raft.ServerID) bool {
 	return time.Since(h.reported[peer]) < 3*HungInterval
 }
 
-// PeerHangs records a member's report that its disk hangs.
+// PeerHangs records a member's report that its disk is hung.
 func (r *Raft) PeerHangs(peer string) {
 	if _, member := Find(r.Servers(), peer); !member {
 		return

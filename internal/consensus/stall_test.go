@@ -11,14 +11,14 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 )
 
-// A disk counts as hanging when a write to the log or to the state takes longer than its size allows, plus twice the longest
-// write so far, within limits.
+// A member counts as stalled when a write to the log or to the state store exceeds the allowance
+// for its size plus twice the longest write so far, within limits.
 func TestStallDetection(t *testing.T) {
 	for _, test := range []struct {
 		name   string
-		before time.Duration // an earlier write took so long
+		before time.Duration // duration of an earlier write
 		bytes  int
-		after  time.Duration // it hangs
+		after  time.Duration // the time after which it counts as stalled
 	}{
 		{"at first", 0, 0, 2 * time.Second},
 		{"it was quick", time.Second / 2, 0, 2 * time.Second},

@@ -9,27 +9,30 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// stickiness decides when a member may vote against its leader: when it has received no request
-// from a leader for timeout, which is HeartbeatTimeout (Ongaro's thesis, section 4.2.3).
+// stickiness implements leader stickiness (Ongaro's thesis, section 4.2.3). A member may vote
+// against its leader only after it has received no request from a leader for timeout, which is
+// HeartbeatTimeout.
 //
-// raft itself waits for a random time of one to three times that. An election then succeeds only
-// when enough members for a majority have waited long enough. With stickiness the first election
-// succeeds. Leases still hold: until timeout after a leader's request, a member votes for no other
-// candidate and does not stand for election itself, unless the leader has asked for that. So a vote
-// against a leader is also a promise to follow that leader no more. raft alone does not guarantee
-// this: it answers heartbeats while its main goroutine decides to stand for election, and from then
-// on it has no leader and grants votes.
+// raft itself waits for a random time of one to three times HeartbeatTimeout. An election then
+// succeeds only after a majority has waited that long. With the fixed timeout, the first election
+// succeeds.
+//
+// Leases rely on two guarantees. For timeout after a leader's request, a member neither votes for
+// another candidate nor campaigns, unless the leader has requested a transfer. And a member that
+// votes against a leader promises not to follow that leader again. raft alone does not guarantee
+// this: it replies to heartbeats while its main goroutine decides to campaign, and from then on it
+// has no leader and grants votes.
 //
 // It is safe for concurrent use.
 type stickiness struct {
 	timeout time.Duration
 
 	mu       sync.Mutex
-	received time.Time // when the latest request of a leader arrived; zero if none has
+	received time.Time // when the latest request from a leader arrived; zero if never
 	from     string    // the address of the leader of the latest term
 	term     uint64    // that term
-	promised uint64    // requests of earlier terms are refused
-	votes    int       // requests under this promise that raft has not answered; at 0 it ends
+	promised uint64    // leader requests of earlier terms are refused
+	votes    int       // vote requests pending in raft under the promise; at 0 the promise is released
 }
 
 // recordLeader records a request of a leader. It must be called before raft sees the request. If it returns
@@ -41,7 +44,7 @@ func (s *stickiness) recordLeader(from string, term uint64) error {
 		return fmt.Errorf("it votes in term %d, and the request is of term %d", s.promised, term)
 	}
 	s.received = time.Now()
-	if term >= s.term { // a late request does not bring an earlier leader back
+	if term >= s.term { // a delayed request must not restore an earlier leader
 		s.from, s.term = from, term
 	}
 	return nil
@@ -54,14 +57,14 @@ func (s *stickiness) lastRequest() time.Time {
 	return s.received
 }
 
-// over reports whether the member may stand for election and vote for any candidate.
+// expired reports whether the member may campaign, and vote for any candidate.
 func (s *stickiness) over() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.isOver()
 }
 
-// isOver is over for callers that hold the lock.
+// expiredLocked is expired for callers that hold the lock.
 func (s *stickiness) isOver() bool { return time.Since(s.received) >= s.timeout }
 
 // allows reports whether the member may vote for a candidate. It may always vote for its leader.
@@ -71,9 +74,9 @@ func (s *stickiness) allows(candidate string) bool {
 	return s.isOver() || candidate == s.from
 }
 
-// consider reports whether raft may see a vote request. If the timeout has passed, the member
-// promises not to follow a leader of an earlier term, and settled must be called when raft has
-// answered. handedOver means that the leader has asked for the election.
+// consider reports whether raft may see a vote request. If the timeout has passed, the member also
+// promises not to follow a leader of an earlier term. The caller must then call releasePromise
+// after raft has replied. transfer means that the election is part of a leadership transfer.
 func (s *stickiness) consider(candidate string, term uint64, handedOver bool) (may, promised bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,8 +88,8 @@ func (s *stickiness) consider(candidate string, term uint64, handedOver bool) (m
 	return true, true
 }
 
-// settled ends a promise. If raft has granted the vote, it has the new term and rejects earlier
-// ones itself.
+// releasePromise releases a promise of consider. If raft granted the vote, it is now in the new
+// term, and rejects earlier terms itself.
 func (s *stickiness) settled() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,8 +98,8 @@ func (s *stickiness) settled() {
 	}
 }
 
-// recordRequest records a request if it is one of the leader. It ignores those of a replaced leader: raft rejects
-// them, and they can continue for as long as a snapshot transfer.
+// recordRequest records a request if it comes from the leader. It ignores requests from a deposed
+// leader: raft rejects them, and they can continue for as long as a snapshot transfer takes.
 func (t *Transport) recordRequest(request any) error {
 	switch r := request.(type) {
 	case *raft.AppendEntriesRequest:
@@ -107,13 +110,15 @@ func (t *Transport) recordRequest(request any) error {
 	return nil
 }
 
-// HeardLeader returns when the latest request of a leader arrived, zero if none has.
+// HeardLeader returns when the latest request from a leader arrived, or zero if never.
 func (t *Transport) HeardLeader() time.Time { return t.stickiness.lastRequest() }
 
-// LatestLeader returns the leader of the latest term from which a request has arrived, "" if there was none.
+// LatestLeader returns the leader with the highest term that has sent this member a request, and
+// that term. leader is "" if no request has arrived.
 //
-// raft's Leader and CurrentTerm do not always belong together: if a heartbeat arrives after a TimeoutNow, the old leader is still
-// named in the term of this member's own candidacy (raft.go, appendEntries).
+// raft's Leader and CurrentTerm are not always consistent. If a heartbeat arrives after a
+// TimeoutNow, raft still names the old leader in the term of this member's own candidacy (raft.go,
+// appendEntries).
 func (t *Transport) LatestLeader() (leader string, term uint64) {
 	t.stickiness.mu.Lock()
 	defer t.stickiness.mu.Unlock()
@@ -130,8 +135,9 @@ func (t *Transport) recordLeader(h raft.RPCHeader, term uint64) error {
 // errSticky is the error that raft gets if it asks for votes too early.
 var errSticky = errors.New("received a heartbeat of the leader recently")
 
-// mayStand returns an error while vote requests of this member would break its own stickiness. raft
-// already has its new term by then, and rejects all later requests of the leader.
+// mayRequestVotes returns an error while this member's vote requests would violate its own
+// stickiness. At this point raft has already moved to its new term, and rejects all further
+// requests from the leader.
 func (t *Transport) mayStand(r *raft.RequestVoteRequest) error {
 	if r.LeadershipTransfer || t.stickiness.over() {
 		return nil
@@ -139,8 +145,9 @@ func (t *Transport) mayStand(r *raft.RequestVoteRequest) error {
 	return errSticky
 }
 
-// considerVote rejects vote requests that would break this member's stickiness. It makes raft grant
-// others even if raft would still wait for leader, which is the one that raft knows.
+// considerVote rejects vote and pre-vote requests that would violate this member's stickiness. Once
+// stickiness has expired, it rewrites the requests so that raft considers them even if raft still
+// follows a leader. leader is the leader that raft knows.
 func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raft.RPC, may bool) {
 	self := raft.ServerAddress(t.config.Self)
 	switch r := rpc.Command.(type) {
@@ -157,7 +164,7 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 	case *raft.RequestVoteRequest:
 		may, promised := t.stickiness.consider(string(r.Addr), r.Term, r.LeadershipTransfer)
 		switch {
-		case !may: // the answer that raft gives while it has a leader
+		case !may: // the same reply that raft gives while it has a leader
 			rpc.Respond(&raft.RequestVoteResponse{Term: t.member.Term()}, nil)
 			return rpc, false
 		case promised:
@@ -171,14 +178,15 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 }
 
 // nameVoter makes raft vote for candidates that are not voters in this member's own configuration.
-// In Raft a server votes without consulting its configuration (the paper, section 6): it may have
+// In Raft, a server votes without consulting its configuration (Raft paper, section 6): it may have
 // missed the entry that made the candidate a voter, and its vote may be needed for a majority.
-// hashicorp/raft rejects such a candidate, unless the request names none. A pre-vote request must
-// name a voter (raft.go, requestVote and requestPreVote).
+// hashicorp/raft rejects such a candidate, unless the vote request has no candidate ID. A pre-vote
+// request must carry the ID of a voter (raft.go, requestVote and requestPreVote). So nameVoter
+// clears or replaces the ID.
 //
-// Stickiness and pre-votes prevent removed members from disturbing the cluster (Ongaro's thesis,
-// section 4.2.3). A leadership transfer bypasses both, so raft checks the configuration then. It
-// also does so while Voter returns "".
+// Stickiness and pre-votes keep removed members from disrupting the cluster (Ongaro's thesis,
+// section 4.2.3). A leadership transfer bypasses both, so nameVoter leaves raft's configuration
+// check in effect for a transfer, and also while Voter returns "".
 func (t *Transport) nameVoter(request any) {
 	switch r := request.(type) {
 	case *raft.RequestPreVoteRequest:
@@ -192,7 +200,8 @@ func (t *Transport) nameVoter(request any) {
 	}
 }
 
-// untilAnswered calls then when raft has answered a request, before the answer is sent.
+// onReply wraps rpc so that the callback then runs after raft has replied, and before the reply is
+// sent.
 func (t *Transport) untilAnswered(rpc raft.RPC, then func()) raft.RPC {
 	answers := make(chan raft.RPCResponse, 1)
 	answer := rpc.RespChan

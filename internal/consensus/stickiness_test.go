@@ -18,8 +18,8 @@ import (
 func TestStickiness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &stickiness{timeout: time.Second}
-		// leaves reports whether it votes for another candidate, and checks that it has made a
-		// promise if so.
+		// leaves reports whether the node votes for another candidate and, if so, checks that it
+		// has made a promise.
 		leaves := func(term uint64) bool {
 			t.Helper()
 			may, promised := l.consider("other", term, false)
@@ -43,7 +43,7 @@ func TestStickiness(t *testing.T) {
 		if !l.over() {
 			t.Error("its stickiness has no end")
 		}
-		noError(t, leader(2)) // over makes no promise
+		noError(t, leader(2)) // expired makes no promise
 		for name, vote := range map[string]func() (bool, bool){
 			"the leader itself":         func() (bool, bool) { return l.consider("leader", 3, false) },
 			"whom the leader has asked": func() (bool, bool) { return l.consider("other", 3, true) },
@@ -59,7 +59,7 @@ func TestStickiness(t *testing.T) {
 		if leader(3) == nil {
 			t.Error("it follows one of an earlier term than it votes in")
 		}
-		if !leaves(4) { // another one asks in the same term
+		if !leaves(4) { // a second candidate asks in the same term
 			t.Fatal("it does not leave")
 		}
 		l.settled()
@@ -98,7 +98,7 @@ func newFollower(t *testing.T) *Transport {
 func headerFrom(address string) raft.RPCHeader { return raft.RPCHeader{Addr: []byte(address)} }
 
 // refusesVote reports whether the transport rejects a vote request. raft, which knows no leader
-// here, would grant it.
+// here, would grant the vote.
 func (t *Transport) refusesVote(request any) bool {
 	answers := make(chan raft.RPCResponse, 1)
 	rpc, may := t.considerVote(raft.RPC{Command: request, RespChan: answers}, "")
@@ -114,13 +114,13 @@ func (t *Transport) refusesVote(request any) bool {
 	return false
 }
 
-// keepsBack reports whether a vote request to others is not sent.
+// suppressesVote reports whether the transport refuses to send a vote request.
 func (t *Transport) keepsBack(r *raft.RequestVoteRequest) bool {
 	return errors.Is(t.RequestVote("other", "other", r, new(raft.RequestVoteResponse)), errSticky)
 }
 
-// raft answers a leader's heartbeats while its main goroutine decides to stand for election. From
-// then on it has no leader, and grants votes to others. Here it never has one.
+// raft replies to a leader's heartbeats while its main goroutine decides to campaign. From then on
+// it has no leader, and grants votes to other candidates. In this test, raft never has a leader.
 func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newFollower(t)
@@ -151,7 +151,7 @@ func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 		check("after a HeartbeatTimeout", false)
 		noError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("old"), Term: 1}))
 		check("after a request of a replaced leader", false)
-		noError(t, tr.stickiness.recordLeader("old", 1)) // it arrived before the first one of the new leader
+		noError(t, tr.stickiness.recordLeader("old", 1)) // it arrived before the new leader's first request
 		if leader, term := tr.LatestLeader(); leader != "leader" || term != 2 {
 			t.Errorf("the latest leader is %s, of term %d", leader, term)
 		}

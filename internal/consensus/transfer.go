@@ -14,31 +14,32 @@ import (
 )
 
 var (
-	// ErrTransferring means that this leader is transferring its leadership, and accepts no changes
-	// meanwhile.
+	// ErrTransferring means that this leader accepts no changes because a leadership transfer is in
+	// progress.
 	ErrTransferring = fmt.Errorf("%w: leadership is being transferred", errs.ErrNoLeader)
-	// ErrNoCandidate means that no voter answers that could take over leadership.
+	// ErrNoCandidate means that no reachable voter can take over leadership.
 	ErrNoCandidate = errors.New("no other voter answers")
 
 	errNotInTime = errors.New("not within an election timeout")
 )
 
 // Transferring reports whether this leader is transferring its leadership. It must accept no writes
-// then, since it waits until the next leader has all of its entries.
+// during a transfer, because it is waiting for the target to catch up.
 func (r *Raft) Transferring() bool { return r.transferring.Load() }
 
-// Transfer transfers leadership to a voter, as in Ongaro's thesis, section 3.10: this leader
-// accepts no more writes, waits until the next one has all entries, and asks it to stand for
-// election without waiting for a timeout. If to is "", it tries the voters with the highest match
-// index first, and among equal ones those that answered most recently. It skips voters that do not
-// answer, since no writes are accepted while it waits.
+// Transfer transfers leadership to a voter, as in Ongaro's thesis, section 3.10. This leader stops
+// accepting writes, waits until the target has all entries, and asks the target to campaign
+// immediately. If to is "", Transfer tries the voters in order of their match index, and breaks
+// ties by the most recent reply. It skips unreachable voters, because writes are blocked while it
+// waits.
 //
-// hashicorp/raft has its own transfer (raft.go, leadershipTransfer), with two faults. It checks in
-// a busy loop whether the next leader has all entries. If a transfer begins while a request of an
-// earlier one is still open, as with a follower that does not answer, and the term ends, the new
-// transfer never ends, and the process accepts no writes whenever it is the leader again. And
-// raft's request has no term: a late one would cause an election against a leader that relies on
-// its lease.
+// hashicorp/raft has its own transfer (raft.go, leadershipTransfer), which has three faults:
+//   - It checks in a busy loop whether the target has all entries.
+//   - It can hang permanently. That happens if a transfer starts while a request of an earlier
+//     transfer is still pending, as with an unresponsive follower, and the term then changes. The
+//     process then rejects all writes whenever it is the leader again.
+//   - Its request carries no term. A delayed request would start an election against a leader that
+//     relies on its lease.
 func (r *Raft) Transfer(ctx context.Context, to string) error {
 	t := r.Transport
 	candidates := slices.DeleteFunc(t.Acks.Freshest(r.OtherVoters()), func(s raft.Server) bool {
@@ -84,8 +85,9 @@ func (e *TransferError) Error() string {
 
 func (e *TransferError) Unwrap() error { return e.Err }
 
-// offer asks a voter to stand for election when it has all entries of this leader, and returns when
-// this member is no longer the leader. Each of the two steps may take an election timeout.
+// transferTo waits until a voter has all of this leader's entries, and then asks it to campaign. It
+// returns nil when this member is no longer the leader. Each of the two steps may take an election
+// timeout.
 func (r *Raft) offer(ctx context.Context, to raft.Server, term uint64, campaign func(context.Context) <-chan error) error {
 	within := func(step func(context.Context) error) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, r.config.ElectionTimeout, errNotInTime)
@@ -118,9 +120,9 @@ func (r *Raft) awaitMatch(ctx context.Context, voter raft.Server, term uint64) e
 	}
 }
 
-// awaitElection asks a voter to stand for election, and waits until that has ended this leader's
-// term, or until the voter refuses. It asks again now and then: if a heartbeat arrives while raft
-// handles the request, raft does not become a candidate (raft.go, timeoutNow).
+// awaitElection asks a voter to campaign, and waits until this member is deposed or the voter
+// refuses. It repeats the request periodically: if a heartbeat arrives while raft handles the
+// request, raft does not become a candidate (raft.go, timeoutNow).
 func (r *Raft) awaitElection(ctx context.Context, term uint64, campaign func(context.Context) <-chan error) error {
 	r.handedOver.Store(term)
 	ctx, cancel := context.WithCancel(ctx)
@@ -135,7 +137,7 @@ func (r *Raft) awaitElection(ctx context.Context, term uint64, campaign func(con
 		}
 		select {
 		case err := <-answer:
-			if err != nil && asked == 1 && r.leadsIn(term) { // later, the voter can be a candidate already
+			if err != nil && asked == 1 && r.leadsIn(term) { // a repeated request may fail because the voter is already a candidate
 				return err
 			}
 			answer = nil

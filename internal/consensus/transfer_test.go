@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// raft drops a request to stand for election if a heartbeat arrives at the same moment. So the leader asks again, and what
-// the voter answers then, which may be a candidate already, is no refusal.
+// raft drops a request to campaign if a heartbeat arrives at the same moment. So the leader repeats
+// the request. An error in reply to the repetition is not a refusal, because the voter may already
+// be a candidate.
 func TestLostRequestToCampaign(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, _ := startAlone(t)

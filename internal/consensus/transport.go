@@ -18,8 +18,8 @@ import (
 type Network interface {
 	// Accept returns the next connection that another member has opened for raft's messages.
 	Accept() (net.Conn, error)
-	// Dial opens a connection for raft's messages, and DialSnapshot one for a snapshot
-	// transfer. Both end with ctx.
+	// Dial opens a connection for Raft RPCs, and DialSnapshot opens a connection for a snapshot
+	// transfer. Both return when ctx is done.
 	Dial(ctx context.Context, to string) (net.Conn, error)
 	DialSnapshot(ctx context.Context, to string) (net.Conn, error)
 	// Disconnect closes all connections.
@@ -30,36 +30,36 @@ type Network interface {
 type EntryLog interface {
 	FirstIndex() (uint64, error)
 	GetLog(index uint64, entry *raft.Log) error
-	// AtBase reports whether the log begins right after this entry, which is in the snapshot
-	// below it.
+	// AtBase reports whether the given entry is the last entry covered by the snapshot, so that the
+	// log starts right after it.
 	AtBase(index, term uint64) bool
 	// AwaitStored returns when the entries up to index are on this member's disk. It returns an
-	// error if they never will be, or when ended is closed. raft must not learn earlier that
-	// another member has them, because it counts this member too.
+	// error if they never will be, or when canceled is closed. raft must not learn of a follower's
+	// acknowledgement any earlier, because raft already counts this member toward the majority.
 	AwaitStored(ended <-chan struct{}, index uint64) error
 }
 
-// Log is raft's log, with term and vote.
+// Log is the Raft log, together with the stable store for term and vote.
 type Log interface {
 	EntryLog
 	// StartRaft calls start with the stores for raft.
 	StartRaft(start func(raft.LogStore, raft.StableStore) error) error
-	// ForState reports whether raft gives an entry to the state machine.
+	// ForState reports whether raft passes the entry at index to the state machine.
 	ForState(index uint64) (bool, error)
-	// Writing returns the duration of the current write so far, 0 if there is none, and that of the
-	// longest write that has ended. Both exclude the time that a write may take for its size.
+	// Writing returns the elapsed time of the write in progress, or 0, and the duration of the
+	// longest completed write. Both exclude an allowance for the size of the write.
 	Writing() (now, longest time.Duration)
 	// WriteLatency returns the duration of the last write of entries.
 	WriteLatency() time.Duration
-	// SnapshotDue returns a channel that receives a token when the log has grown so much that a
-	// snapshot should be taken.
+	// SnapshotDue returns a channel that is signaled when the log has grown large enough to need a
+	// snapshot.
 	SnapshotDue() <-chan struct{}
 }
 
 // Member is the part of a member that its [Transport] needs. The methods are called concurrently,
-// also before raft has started, and must not block.
+// even before raft has started. They must not block, except for MayFollow.
 type Member interface {
-	// Leader returns the leader that raft knows, or "", and Term raft's term.
+	// Leader returns the leader that raft knows, or "". Term returns raft's current term.
 	Leader() raft.ServerAddress
 	Term() uint64
 	// Voter returns any voter of raft's latest configuration, or "" if raft must check itself
@@ -67,19 +67,16 @@ type Member interface {
 	Voter() raft.ServerID
 	// Permit returns an error for a request that this member must neither send nor receive.
 	Permit(request any) error
-	// MayCampaign returns an error while this member must not stand for election.
+	// MayCampaign returns an error while this member must not campaign.
 	MayCampaign() error
-	// MayLead returns an error if this member must send nothing as the leader of a term:
-	// [ErrDeposed] if it is not that leader, or no longer.
+	// MayLead returns an error if this member must not send any RPC as the leader of a term. The
+	// error is [ErrDeposed] if the member is not, or is no longer, that leader.
 	MayLead(term uint64) error
-	// MayWait reports whether requests of the leader of a term may wait until the peer answers
-	// heartbeats. While they wait, raft does not notice that the term has ended or that the peer
-	// was removed.
+	// MayWait reports whether the leader of a term may hold back requests until the peer replies to
+	// heartbeats. While a request is held back, raft does not notice that the term is over or that
+	// the peer was removed.
 	MayWait(peer raft.ServerID, term uint64) bool
-	// MayFollow asks the leader of a term, or a candidate, for the last entry that this member has
-	// applied. It returns an error if that one lacks it, and ErrUnanswered if it has not answered. A
-	// leader of an earlier term than this member's also has to prove that a majority follows it. It may
-	// block until ctx ends.
+	// MayFollow is [Node.MayFollow].
 	MayFollow(ctx context.Context, leader string, term uint64) error
 }
 
@@ -88,29 +85,29 @@ type TransportConfig struct {
 	Self   string // the member's address, which is its server ID too
 	Member Member
 
-	Timeout          time.Duration // for the answer to one of raft's requests
+	Timeout          time.Duration // for the reply to one Raft RPC
 	HeartbeatTimeout time.Duration // how long after a leader's request this member votes for no other candidate
-	LeaderLease      time.Duration // as in raft's LeaderLeaseTimeout; shorter than HeartbeatTimeout
+	LeaderLease      time.Duration // how long a leader relies on a reply; shorter than HeartbeatTimeout
 
 	RaftLogger hclog.Logger // for raft's transport
-	Logger     *slog.Logger // for peers that stop answering
+	Logger     *slog.Logger // for messages about unreachable peers
 }
 
-// Transport is raft's network transport with the restrictions of the package. It implements
-// raft.Transport, raft.WithPreVote and raft.WithClose, and is safe for concurrent use.
+// Transport wraps raft's network transport with the workarounds in the package documentation. It
+// implements raft.Transport, raft.WithPreVote and raft.WithClose, and is safe for concurrent use.
 type Transport struct {
 	*raft.NetworkTransport
 
-	// Acks has the peers' latest answers.
+	// Acks records the latest request that each peer has accepted.
 	Acks Acks
-	// Match has the match index of each peer.
+	// Match records the match index of each peer.
 	Match MatchIndex
 
 	config     TransportConfig
 	member     Member
-	network    Network // nil before it is open, as is log
+	network    Network // network and log are nil until open
 	log        EntryLog
-	rpcs       chan raft.RPC // to raft
+	rpcs       chan raft.RPC // inbound requests for raft
 	prober     prober
 	probes     probePool
 	heartbeats heartbeats
@@ -123,12 +120,12 @@ type Transport struct {
 	returning    returning
 
 	mu       sync.Mutex
-	catchUps map[raft.ServerID]Hold  // of followers that have a snapshot, but not all entries after it
+	catchUps map[raft.ServerID]Hold  // for followers that are catching up after a snapshot
 	skips    map[raft.ServerID]Match // the latest attempt of skipAhead
 
 	handleHeartbeat atomic.Pointer[func(raft.RPC)] // nil until raft has set it
 
-	// handedOver is the latest term whose leader has asked this member to take over.
+	// transferTerm is the latest term whose leader asked this member to take over leadership.
 	handedOver atomic.Uint64
 
 	ctx    context.Context
@@ -136,21 +133,21 @@ type Transport struct {
 	wg     syncutil.Group
 }
 
-// NewTransport returns a transport that is ready for use. [Transport.Close] ends it.
+// NewTransport returns a transport that is ready for use. The caller must call [Transport.Close].
 func NewTransport(c TransportConfig, n Network, l EntryLog) *Transport {
 	t := newTransport(c)
 	t.open(n, l)
 	return t
 }
 
-// open begins to send and to receive.
+// open starts sending and receiving.
 func (t *Transport) open(n Network, l EntryLog) {
 	t.network, t.log = n, l
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: stream{t}, MaxPool: 3, Timeout: t.config.Timeout, Logger: t.config.RaftLogger,
 	})
 	// TimeoutScale affects only snapshots, for which raft's transport sends a token of a few bytes.
-	// With 1, the follower may take Timeout times the token's size to install the state.
+	// With a scale of 1, the follower gets Timeout per byte of the token to install the state.
 	t.TimeoutScale = 1
 	t.wg.Go(t.receive)
 }

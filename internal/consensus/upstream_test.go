@@ -16,16 +16,18 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/golden"
 )
 
-// The tests in this file and in upstreamhangs_test.go use hashicorp/raft alone. Each is a minimal reproduction, for a report
-// upstream, of a behaviour that Skiff works around, and passes as long as the library has it.
-// docs/internals/upstream.md explains them. The file that fixed names has the workaround.
+// The tests in this file and in upstreamhangs_test.go use only hashicorp/raft. Each test is a
+// minimal reproduction, suitable for an upstream report, of a behavior that Skiff works around. A
+// test passes as long as the library has that behavior. docs/internals/upstream.md explains them.
+// The file argument of fixed names the file with the workaround.
 
 func fixed(t *testing.T, file string) {
 	t.Helper()
 	t.Errorf("fixed upstream: the workaround in %s may go, see docs/internals/upstream.md", file)
 }
 
-// Whoever reads that a workaround may go has to find it.
+// When a test reports that a workaround can be removed, the reader must be able to find that
+// workaround.
 func TestWorkaroundsAreDocumented(t *testing.T) {
 	var source []byte
 	for _, file := range []string{"upstream_test.go", "upstreamhangs_test.go"} {
@@ -39,7 +41,7 @@ func TestWorkaroundsAreDocumented(t *testing.T) {
 	}
 	for _, w := range named {
 		file, name := string(w[1]), w[2]
-		if strings.Contains(file, "/") { // of another package
+		if strings.Contains(file, "/") { // the file is in another package
 			file = golden.Path(file)
 		}
 		if code, err := os.ReadFile(file); err != nil || !bytes.Contains(code, name) {
@@ -49,7 +51,7 @@ func TestWorkaroundsAreDocumented(t *testing.T) {
 }
 
 // A leader of term 2 receives a heartbeat of term 3 while its main goroutine waits for work. The
-// next write gets into its log as an entry of term 3, in which another node leads.
+// next write goes into its log as an entry of term 3, which belongs to another leader.
 func TestUpstreamDeposedLeaderWritesInTheNextTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startPlain(t, inMemory(), newPeers(agree))
@@ -110,8 +112,9 @@ func TestUpstreamTermGoesBack(t *testing.T) {
 	})
 }
 
-// A leader reads the entries that it sends from its log one by one, while it is deposed and its
-// successor replaces them. As the leader of its old term, it sends a log that no node ever had.
+// A leader reads the entries for a request from its log one by one. During the reads it is deposed,
+// and its successor overwrites the entries. Still as the leader of its old term, it sends a log
+// that no node ever had.
 func TestUpstreamDeposedLeaderSendsAMixedLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reachable atomic.Bool
@@ -137,10 +140,10 @@ func TestUpstreamDeposedLeaderSendsAMixedLog(t *testing.T) {
 		must(t, r.Apply([]byte("y"), 0).Error())
 		x := r.LastIndex() - 1
 		term := r.CurrentTerm()
-		time.Sleep(time.Minute) // until raft tries to send b both at once
+		time.Sleep(time.Minute) // until raft tries to send both entries to b in one request
 
 		replace := func(index uint64) {
-			if index == x && reachable.CompareAndSwap(false, true) { // c lacks nothing, so this is read for b
+			if index == x && reachable.CompareAndSwap(false, true) { // c is in sync, so this read is for b
 				peers.appendEntries(t, &raft.AppendEntriesRequest{
 					RPCHeader: from("c"), Term: term + 1, PrevLogEntry: x - 1, PrevLogTerm: term,
 					Entries: entries(term+1, x, "other", "entries"),
@@ -177,8 +180,8 @@ func TestUpstreamFollowerCommitsWhatWasNotCompared(t *testing.T) {
 	})
 }
 
-// A follower removes an entry that it has applied, because a leader has another one there, and
-// continues. Its state keeps an entry that the cluster never committed.
+// A follower truncates an entry that it has applied, because the leader has a different entry at
+// that index, and keeps running. Its state retains an entry that the cluster never committed.
 func TestUpstreamFollowerReplacesWhatItHasApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startPlain(t, inMemory(), newPeers(silent))

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The reproductions of what makes raft hang, panic or elect nobody. See upstream_test.go.
+// Reproductions of raft hanging, panicking or failing to elect a leader. See upstream_test.go.
 
 // A follower has stale entries at and after the index of a snapshot that it installs. It rejects
 // the entries that follow the snapshot, no matter how often it installs the snapshot.
@@ -56,7 +56,7 @@ func TestUpstreamFollowerGetsNothingAfterARefusal(t *testing.T) {
 		r := startPlain(t, s, peers)
 		t.Cleanup(func() { must(t, follower.end()) }) // before Shutdown, which would not return
 		r.leads()
-		slowly := func(uint64) { time.Sleep(time.Millisecond) } // so that there is more to send meanwhile
+		slowly := func(uint64) { time.Sleep(time.Millisecond) } // so that more entries queue up
 		log.afterGet.Store(&slowly)
 		for range 100 { // raft chooses between two channels at random
 			for range 10 {
@@ -144,8 +144,8 @@ func (l loop) Accept() (net.Conn, error) {
 func (l loop) Close() error   { close(l.f.closed); return nil }
 func (l loop) Addr() net.Addr { return &net.UnixAddr{Name: "b"} }
 
-// Leadership is offered twice to a follower that does not answer, and then the term ends. When the
-// node leads again, it rejects all writes.
+// Leadership is transferred twice to an unresponsive follower, and then the term changes. When the
+// node becomes the leader again, it rejects all writes.
 func TestUpstreamNoWritesAfterATransfer(t *testing.T) {
 	dies(t, "transfer.go", "no writes any more", func(t *testing.T) {
 		var hangs atomic.Bool
@@ -176,8 +176,8 @@ func TestUpstreamNoWritesAfterATransfer(t *testing.T) {
 	})
 }
 
-// While a leader that transfers its leadership waits for a follower's answer, it sends requests to
-// it without a pause.
+// While a leader that transfers its leadership waits for a follower's reply, it sends requests to
+// the follower in a busy loop.
 func TestUpstreamTransferIsABusyLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const many = 1000
@@ -215,8 +215,8 @@ func TestUpstreamTransferIsABusyLoop(t *testing.T) {
 	})
 }
 
-// longPipeline buffers many requests. Those that are held are answered together with the next one
-// that is not.
+// longPipeline buffers many requests. The replies to held requests are delivered together with the
+// reply to the next request that is not held.
 type longPipeline struct {
 	hold     func(sent int) bool
 	held     []appended
@@ -248,9 +248,8 @@ func (p *longPipeline) Consumer() <-chan raft.AppendFuture { return p.answered }
 func (p *longPipeline) Close() error                       { return nil }
 
 // A node was asked to take over leadership, but a heartbeat arrived at that moment, so it did not
-// stand for election. When it loses its leader later, its vote requests still have the
-// LeadershipTransfer flag: others would vote for it even if they have a leader, and there is no
-// pre-vote.
+// campaign. When it loses its leader later, its vote requests still have the LeadershipTransfer
+// flag. Other nodes would then vote for it even if they have a leader, and there is no pre-vote.
 func TestUpstreamMarkOfATransferOutlivesIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := make(chan any, 10)
@@ -278,8 +277,8 @@ func TestUpstreamMarkOfATransferOutlivesIt(t *testing.T) {
 	})
 }
 
-// The leader of term 2 has asked a follower to take over leadership, and the message is late. The
-// follower stands for election against the leader of term 5.
+// The leader of term 2 has asked a follower to take over leadership, and the message is delayed.
+// The follower campaigns against the leader of term 5.
 func TestUpstreamLateTimeoutNow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := make(chan any, 10)
@@ -296,8 +295,8 @@ func TestUpstreamLateTimeoutNow(t *testing.T) {
 	})
 }
 
-// A follower is about to note the sender of a heartbeat as its leader, and wins an election meanwhile. It leads, and names
-// its predecessor as the leader for as long as it does.
+// A follower wins an election just before it records the sender of a heartbeat as its leader. For
+// as long as it leads, it names its predecessor as the leader.
 func TestUpstreamLeaderNamesItsPredecessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if _, leader := electedDuringHeartbeat(t).LeaderWithID(); leader == "a" {
@@ -331,8 +330,7 @@ func electedDuringHeartbeat(t *testing.T) *plainRaft {
 	return r
 }
 
-// VerifyLeader is satisfied by the answer to a heartbeat that was sent a second before the
-// question.
+// VerifyLeader accepts the reply to a heartbeat that was sent a second before the call.
 func TestUpstreamVerifyLeaderCountsOldHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var slow atomic.Bool
@@ -352,7 +350,7 @@ func TestUpstreamVerifyLeaderCountsOldHeartbeats(t *testing.T) {
 		defer close(end)
 		r.leads()
 		slow.Store(true)
-		time.Sleep(300 * time.Millisecond) // each goroutine of raft's that sends something waits for an answer
+		time.Sleep(300 * time.Millisecond) // all of raft's sending goroutines are now waiting for replies
 		asked := time.Now()
 		verified := r.VerifyLeader()
 		synctest.Wait()
@@ -367,7 +365,7 @@ func TestUpstreamVerifyLeaderCountsOldHeartbeats(t *testing.T) {
 }
 
 // A follower has missed the entry that made d a voter. It does not vote for d, whose log is longer,
-// even if nobody can be elected without its vote.
+// even if no leader can be elected without its vote.
 func TestUpstreamNoVoteForANewVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startPlain(t, inMemory(), newPeers(silent))
@@ -393,7 +391,7 @@ func (h *hangingLog) StoreLogs(logs []*raft.Log) error {
 	return h.LogStore.StoreLogs(logs)
 }
 
-// A leader whose disk hangs continues to send heartbeats, so no other node is elected.
+// A leader with a hung disk keeps sending heartbeats, so no other node is elected.
 func TestUpstreamLeaderWithAHangingDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var latest atomic.Pointer[time.Time]
@@ -418,7 +416,7 @@ func TestUpstreamLeaderWithAHangingDisk(t *testing.T) {
 	})
 }
 
-// A follower was away and answers heartbeats again. It receives no entries for many seconds.
+// A follower was down, and replies to heartbeats again. It receives no entries for many seconds.
 func TestUpstreamFollowerWaitsAfterItsReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var away, back atomic.Bool
@@ -482,7 +480,7 @@ func TestUpstreamSlowSnapshotBlocksAFollower(t *testing.T) {
 	})
 }
 
-// sickStores fail on demand.
+// faultyStores are stores that fail on demand.
 type sickStores struct {
 	raft.LogStore
 	raft.StableStore
@@ -579,9 +577,9 @@ func TestUpstreamLogCacheHidesErrors(t *testing.T) {
 	}
 }
 
-// dies runs a scenario in a synctest bubble in its own process, and expects a panic with a text. If
-// there is none, the workaround in file may go. A test cannot recover from a panic on raft's
-// goroutines.
+// dies runs a scenario in a synctest bubble in a child process, and expects a panic that contains
+// text. Without the panic, the workaround in file can be removed. The child process is needed
+// because a test cannot recover from a panic on raft's goroutines.
 func dies(t *testing.T, file, text string, scenario func(t *testing.T)) {
 	t.Helper()
 	const inChild = "SKIFF_UPSTREAM_CHILD"

@@ -12,50 +12,52 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// admission prevents a member that starts without data from breaking promises that it may have made
-// before it lost its disk: it could repeat a vote, or lack an entry that it had acknowledged and
-// that no majority has without it. raft does not handle this case: its proof assumes durable votes
-// and logs.
+// admission keeps a node that starts without data out of Raft until it is safe for the node to take
+// part. The node may be a member that lost its disk. It could then vote twice in one term, or lack
+// an acknowledged entry that has no majority without it. hashicorp/raft does not handle this case:
+// Raft's safety proof assumes durable votes and logs.
 //
-// Such a node receives no request of raft until a leader has committed an entry for it, the
-// admitting entry, without its help. So a majority of the others has that entry. Everything that
-// this node had acknowledged before is in the log before that entry, or in no majority's log. From
-// then on it accepts entries of leaders of that term and later ones. When its own log has the
-// admitting entry, and with it everything before, it may vote, in later terms. No candidate can win
-// any more with a vote that this node has forgotten: too few of the others, which have the entry,
-// would vote for a candidate without it.
+// Admission has three stages:
+//  1. The node rejects all Raft RPCs until a leader has committed an admission entry for it. The
+//     entry is committed without this node, so a majority of the other voters has it. Every entry
+//     that the node acknowledged earlier either precedes the admission entry, or is not in the log
+//     of any majority.
+//  2. The node then accepts entries from leaders of the admission term and of later terms.
+//  3. Once its own log contains the admission entry, and hence all earlier entries, the node may
+//     vote in later terms. No candidate can still win with a vote that the node has forgotten: too
+//     few of the other voters would vote for a candidate that lacks the admission entry.
 //
-// A node that starts for the first time after the cluster was founded cannot be distinguished from
-// one that has lost its disk, and is admitted in the same way. So is a node that returns after it
-// was removed. The founders of a cluster need no admission, see form.
+// A node that first starts after the cluster was bootstrapped is indistinguishable from a node that
+// lost its disk, and is admitted in the same way. So is a removed node that returns. The initial
+// members need no admission; see [Bootstrapper.form].
 //
-// The admitting entry has the incarnation of the node's data directory. From then on the others
-// refuse a process at the same address that was admitted earlier, or founded the cluster: it could
-// vote for one candidate and the new process for another. The old process stops when it receives
-// the entry. Other nodes refuse it as soon as they have the entry in their logs, see [Fence]: when
-// the entry is committed, a majority does. The leader then returns the end of its log. The new
-// process votes only when it has the log up to there, with everything that the old one may have
-// acknowledged in between.
+// The admission entry carries the incarnation of the node's data directory. It fences off any older
+// process at the same address, whether that process was admitted earlier or was an initial member.
+// Otherwise the two processes could vote for different candidates. The old process stops when it
+// receives the entry. Other nodes reject the old process as soon as the entry is in their logs (see
+// [Fence]), so a majority rejects it once the entry is committed. The leader then returns the
+// position of the end of its log. The new process votes only when its log reaches that position,
+// which covers everything that the old process may have acknowledged in between.
 //
-// It is safe for concurrent use.
+// admission is safe for concurrent use.
 type admission struct {
-	// silentUntil is when the node may vote again after a start. Until then a leader may rely on a
-	// lease that the node has confirmed before it was started.
+	// noVotesUntil is the end of the period after a restart in which the node must not vote. Until
+	// then a leader may rely on a lease that the node confirmed before the restart.
 	silentUntil time.Time
-	// reaches reports whether the log has an entry at this position, of the same term or a later
-	// one.
+	// logReaches reports whether the log is at least as up-to-date as the given position.
 	reaches func(storage.Position) bool
 
 	mu          sync.Mutex
 	incarnation wire.Incarnation
 	granted     bool
-	entry       storage.Position // the admitting entry; zero for a founder
-	// reminders has the peers that remember more progress than this node has. While any is true, the
-	// node takes no part in raft.
+	entry       storage.Position // position of the admission; zero for an initial member
+	// suspendedBy holds the peers that recorded more progress for this node than it has on disk.
+	// The node takes no part in Raft while any value is true.
 	reminders map[string]bool
 }
 
-// ErrNotAdmitted is the answer to raft on other nodes, which logs it.
+// ErrNotAdmitted rejects a Raft RPC because of this node's admission state. The sender's raft logs
+// the error.
 var ErrNotAdmitted = errors.New("this node has not been admitted to the cluster yet")
 
 func (a *admission) grant(entry storage.Position) {
@@ -64,8 +66,8 @@ func (a *admission) grant(entry storage.Position) {
 	a.granted, a.entry = true, entry
 }
 
-// suspend keeps the node from taking part until resume is called for the same peer. It returns false
-// if it was called for that peer before.
+// suspend keeps the node out of Raft until resume is called for the same peer. It does nothing and
+// returns false if that peer has caused a suspension before, or if the node is not admitted.
 func (a *admission) suspend(peer string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -85,7 +87,7 @@ func (a *admission) resume(peer string) {
 	a.reminders[peer] = false
 }
 
-// suspendedFor returns the peers for which resume has to be called.
+// suspendingPeers returns the peers for which resume must still be called, sorted.
 func (a *admission) suspendedFor() (peers []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -98,8 +100,8 @@ func (a *admission) suspendedFor() (peers []string) {
 	return peers
 }
 
-// revoke withdraws the admission, and reports whether there was one. It also changes the node's
-// incarnation, so that the old one cannot be admitted again.
+// revoke withdraws the admission, and reports whether the node was admitted. If so, it also
+// switches to the incarnation next, so that the old incarnation cannot be admitted again.
 func (a *admission) revoke(next wire.Incarnation) (revoked bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -122,8 +124,8 @@ func (a *admission) isGranted() bool {
 	return a.granted
 }
 
-// check returns an error unless raft may receive a request. For a vote request it also decides
-// whether raft may send it.
+// check implements [Member.Permit]. For a nil request, it only checks that the node is admitted and
+// not suspended.
 func (a *admission) check(request any) error {
 	a.mu.Lock()
 	granted, entry := a.granted, a.entry
@@ -155,17 +157,17 @@ func (a *admission) check(request any) error {
 
 func (a *admission) mayHaveLeased() bool { return time.Now().Before(a.silentUntil) }
 
-// Permit returns an error unless raft may receive a request. For a vote request it also decides
-// whether raft may send it.
+// Permit returns [ErrNotAdmitted] unless raft may receive the request. For a vote request, it also
+// decides whether raft may send the request.
 func (m *Member) Permit(request any) error { return m.admission.check(request) }
 
-// MayLead returns an error if this node must send nothing as a leader.
+// MayLead returns an error if this node must not send any RPC as a leader.
 func (m *Member) MayLead() error { return m.admission.check(nil) }
 
-// reaches reports whether the log is at least as up-to-date as the position at which a leader has
-// admitted this node (Raft, section 5.4.1). An older log has other entries there, if any, of earlier
-// terms. The log of a later leader can be shorter: the position is the end of the admitting leader's
-// log, and what was not committed there may be gone.
+// reaches reports whether the log is at least as up-to-date (Raft paper, section 5.4.1) as p, the
+// position at which a leader admitted this node. An outdated log has no entry at p, or an entry of
+// an earlier term. A later leader's log can be shorter than p and still qualify: p is the end of
+// the admitting leader's log, whose uncommitted tail may have been discarded.
 func (m *Member) reaches(p storage.Position) bool {
 	return p.Index == 0 || reaches(m.config.Raft.LastIndex(), m.config.Log.GetLog, p)
 }
@@ -176,5 +178,5 @@ func reaches(last uint64, log func(index uint64, entry *raft.Log) error, p stora
 		return last > 0 && log(last, &entry) == nil && entry.Term > p.Term
 	}
 	err := log(p.Index, &entry)
-	return errors.Is(err, raft.ErrLogNotFound) || err == nil && entry.Term >= p.Term // not found: it was applied and compacted
+	return errors.Is(err, raft.ErrLogNotFound) || err == nil && entry.Term >= p.Term // not found: applied and compacted
 }

@@ -59,7 +59,7 @@ func TestLogReachesAdmission(t *testing.T) {
 	for _, test := range []struct {
 		name  string
 		last  uint64
-		terms map[uint64]uint64 // of the entries that are not compacted
+		terms map[uint64]uint64 // terms of the entries that are not compacted
 		can   bool
 	}{
 		{name: "an empty log"},
@@ -82,14 +82,14 @@ func TestLogReachesAdmission(t *testing.T) {
 	}
 }
 
-// logTo returns admission.reaches for a log that ends at last.
+// logTo returns an admission.logReaches for a log whose last index is last.
 func logTo(last uint64) func(storage.Position) bool {
 	return func(p storage.Position) bool { return last >= p.Index }
 }
 
-// A restarted node has forgotten which leader it had answered last. That leader may still rely on
-// its lease, so no other one may be elected until the lease has expired, except by a leadership
-// transfer.
+// A restarted node has forgotten which leader it last replied to. That leader may still rely on its
+// lease. Until the lease expires, the node must not help elect another leader, except in a
+// leadership transfer.
 func TestNoVoteDuringPossibleLease(t *testing.T) {
 	const silent = time.Hour
 	vote := &raft.RequestVoteRequest{Term: 4}
@@ -97,7 +97,7 @@ func TestNoVoteDuringPossibleLease(t *testing.T) {
 	for _, test := range []struct {
 		name          string
 		request       any
-		within, after bool // whether raft sees it
+		within, after bool // whether raft receives the request
 	}{
 		{"entries", &raft.AppendEntriesRequest{Term: 4}, true, true},
 		{"a state", &raft.InstallSnapshotRequest{Term: 4}, true, true},

@@ -11,20 +11,23 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// Process is a process that runs at a member's address, and asks for admission or for its status.
+// Process identifies a process that runs at a member's address, in a request for admission or
+// status.
 type Process struct {
 	Address  string
 	Identity wire.Identity
-	Cluster  wire.ClusterID // to which it wants to be admitted
+	Cluster  wire.ClusterID // the cluster that the process wants to be admitted to
 }
 
-// Admission is the admission of a process. Entry is the end of the leader's log after it.
+// Admission is a leader's notice that it has admitted a process. Entry is the end of the leader's
+// log after the admission entry was committed.
 type Admission struct {
 	Process Process
 	Entry   storage.Position
 }
 
-// Offer is called when a leader has admitted this process without being asked, because this node cannot connect to it.
+// Offer records an unsolicited admission. A leader sends one if this node cannot connect to the
+// leader to request admission.
 func (m *Joining) Offer(a Admission) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -37,8 +40,8 @@ func (m *Joining) offer() Admission {
 	return m.offered
 }
 
-// seekAdmission asks the leader to admit this process. When it returns nil, the node may take part
-// in raft.
+// seekAdmission asks the leader to admit this process. After a nil result, the node may take part
+// in Raft.
 func (m *Joining) seekAdmission(ctx context.Context, answers []Hello) error {
 	leader, cluster, err := whoAdmits(m.config.Address, answers)
 	if err != nil {
@@ -66,8 +69,8 @@ func (m *Joining) seekAdmission(ctx context.Context, answers []Hello) error {
 	return nil
 }
 
-// recordAdmission stores the admission durably. From then on the node belongs to no other cluster,
-// even if that lists it.
+// recordAdmission stores the admission durably. From then on the node cannot belong to any other
+// cluster, even one that lists its address.
 func (m *Joining) recordAdmission(cluster wire.ClusterID, entry storage.Position) error {
 	if err := m.SetClusterID(cluster[:]); err != nil {
 		return err
@@ -77,9 +80,9 @@ func (m *Joining) recordAdmission(cluster wire.ClusterID, entry storage.Position
 	})
 }
 
-// whoAdmits returns the leader that can admit the node at address, and its cluster. It uses the
-// answer of a member whose configuration lists the node. Before the cluster has an ID it returns an
-// error, since the node could not record which cluster it belongs to.
+// admittingLeader returns the leader that can admit the node at address, and that leader's cluster
+// ID. It uses the reply of a member whose configuration lists the node. It returns an error while
+// the cluster has no ID, because the node could not record which cluster it belongs to.
 func whoAdmits(address string, answers []Hello) (leader string, cluster wire.ClusterID, err error) {
 	for _, h := range answers {
 		switch {

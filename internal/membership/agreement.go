@@ -10,18 +10,20 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// A majority of the initial members is enough to found a cluster. It is also what is left if a majority of an old cluster
-// has lost its disks while the others are down: that would begin anew, and empty. With Config.Expect, a cluster is founded
-// in two steps instead, which old members cannot repeat:
+// By default, a majority of the initial members is enough to bootstrap a cluster. That is unsafe if
+// a majority of an existing cluster loses its disks while the other members are down: the wiped
+// nodes would bootstrap a new, empty cluster. With Config.Expect, bootstrap takes two phases
+// instead, which members of an existing cluster cannot repeat:
+//  1. Agree. Once all initial members have reported the same member list and no data, each of them
+//     stores the list in its data directory. A node never agrees to a second list.
+//  2. Bootstrap. Once all have stored the list, they bootstrap the cluster. A node that has
+//     bootstrapped is proof that all agreed, so the rest may bootstrap even if some nodes are down
+//     by then.
 //
-//  1. When all initial members have reported the same list, and that they have no data, each stores the list in its data
-//     directory. It never agrees to another one.
-//  2. When all have stored it, they found the cluster. A node that has founded it proves that to the others, who may found
-//     it even if some of the rest are down by then.
-//
-// So N nodes without data are needed for each cluster of N initial members.
+// Each cluster of N initial members therefore needs N nodes without data.
 
-// agreedElsewhere means that nodes have agreed to found different clusters, so that neither can be founded.
+// agreementConflict returns the error for two nodes that agreed to different member lists, so that
+// neither cluster can be bootstrapped.
 func agreedElsewhere(self, other Hello) error {
 	return fmt.Errorf("%w: %s has agreed to found a cluster of %s, and %s one of %s; neither can be founded: move away the data directories of these nodes, which have no data, and start them again",
 		errs.ErrPeersDisagree, address.Short(self.Address), short(self.Initial), address.Short(other.Address), short(other.Initial))
@@ -35,7 +37,8 @@ func short(addresses []string) string {
 	return strings.Join(all, ", ")
 }
 
-// loadList sets the list of founders to the one that the node has agreed to, or else to that in its configuration.
+// loadList sets the initial members: the list that the node has agreed to, if any, or else the
+// configured list. empty means that the node has neither a log nor a state.
 func (m *Joining) loadList(id datadir.Identity, empty bool) error {
 	list := m.config.founders()
 	if m.discoversFounders() {
@@ -56,7 +59,7 @@ func (m *Joining) loadList(id datadir.Identity, empty bool) error {
 	return nil
 }
 
-// agree stores the list of founders, to which all of them have agreed.
+// agree durably stores the list of initial members, after all of them have reported the same list.
 func (m *Joining) agree() error {
 	list := m.founders()
 	if err := m.config.Directory.Update(func(i *datadir.Identity) { i.Founders = strings.Join(list, "\n") }); err != nil {
@@ -67,22 +70,24 @@ func (m *Joining) agree() error {
 	return nil
 }
 
-// discoversFounders reports whether the node looks for others with which it founds a cluster.
+// discoversInitialMembers reports whether the node finds the other initial members through
+// Config.Discover.
 func (m *Joining) discoversFounders() bool {
 	return m.config.Expect > 0 && len(m.config.Peers) == 0 && m.config.Discover != nil
 }
 
-// choice is what a node can do that has discovered others.
+// discoveryChoice is the decision of a node that has discovered other nodes.
 type choice struct {
-	joins    bool     // there is a cluster, which it joins
-	founders []string // with which it can found one; nil if it has to wait
+	joins    bool     // a cluster exists, and the node joins it
+	founders []string // the initial members to bootstrap with; nil if the node must wait
 }
 
-// chooseFounders returns what a node does that can join a cluster, or found one together with others that it has
-// discovered. An error says why it can do neither.
+// chooseInitialMembers decides whether a node joins an existing cluster, bootstraps a cluster with
+// the nodes that it discovered, or waits. An error describes a conflict that prevents both joining
+// and bootstrapping.
 func chooseFounders(self Hello, answers []Hello) (c choice, problem error) {
 	empty, promised, elsewhere := []string{self.Address}, false, false
-	var conflict error // of others, which matters if there is no other list
+	var conflict error // between other nodes; matters only if no other list is usable
 	if self.Agreed {
 		c.founders = self.Initial
 	}
@@ -90,13 +95,13 @@ func chooseFounders(self Hello, answers []Hello) (c choice, problem error) {
 		inCluster := len(a.Members) > 0 || !a.Cluster.IsZero()
 		switch {
 		case inCluster && a.lists(self.Address) && !a.Established:
-			continue // it has founded the cluster to which this node has agreed
+			continue // a has bootstrapped the cluster that this node agreed to
 		case inCluster && self.Agreed && !overlap(a.Members, self.Initial):
 			problem = fmt.Errorf("%w: %s belongs to a cluster of %s, and this node has agreed to found one of %s; to join the former, move away this node's directory, which has no data",
 				errs.ErrPeersDisagree, address.Short(a.Address), short(a.Members), short(self.Initial))
 		case inCluster:
 			c.joins = c.joins || a.Established && a.Leader != ""
-			elsewhere = true // without a leader, it is founded soon, or has one again
+			elsewhere = true // a leaderless cluster will soon finish its bootstrap or its election
 			continue
 		case a.Waiting:
 			continue
@@ -130,10 +135,10 @@ func chooseFounders(self Hello, answers []Hello) (c choice, problem error) {
 	case len(empty) == self.Expect && !promised:
 		return choice{founders: empty}, nil
 	}
-	return choice{}, nil // see situation.forFounders
+	return choice{}, nil // see waitState.forInitialMembers
 }
 
-// agreesToAnother returns a node in a list that has agreed to another one, nil if there is none.
+// findConflictingAgreement returns a node in list that has agreed to a different list, or nil.
 func agreesToAnother(list []string, answers []Hello) *Hello {
 	for _, a := range answers {
 		if a.Agreed && slices.Contains(list, a.Address) && !slices.Equal(a.Initial, list) {
@@ -147,7 +152,7 @@ func overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(one string) bool { return slices.Contains(b, one) })
 }
 
-// unexpected means that two nodes wait for different numbers of others.
+// expectMismatch returns the error for two nodes with different values of Expect.
 func unexpected(self, other Hello) error {
 	expects := func(h Hello) string {
 		if h.Expect == 0 {
@@ -158,7 +163,8 @@ func unexpected(self, other Hello) error {
 	return fmt.Errorf("%w: %s, and %s; give all the same, and start them again", errs.ErrPeersDisagree, expects(self), expects(other))
 }
 
-// decideDiscovered is DecideFounding for a node that discovers the others, and can also join a cluster.
+// decideDiscovered is DecideBootstrap for a node that discovers its peers. Such a node may also
+// join an existing cluster.
 func decideDiscovered(self Hello, answers []Hello) (c choice, next Step, err error) {
 	c, err = chooseFounders(self, answers)
 	if err != nil || c.founders == nil {
@@ -171,7 +177,7 @@ func decideDiscovered(self Hello, answers []Hello) (c choice, next Step, err err
 	return c, next, err
 }
 
-// join makes a node join a cluster that could have founded one.
+// join switches a node that could have bootstrapped a cluster to joining an existing cluster.
 func (m *Joining) join() {
 	if m.joining.CompareAndSwap(false, true) {
 		close(m.joins)

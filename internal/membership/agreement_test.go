@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// expecting returns what a node without data says that waits for three nodes.
+// expecting returns the Hello of a node without data that has Expect set to 3.
 func expecting(addr string, list ...string) Hello {
 	return Hello{Address: addr, Initial: list, Expect: 3}
 }
@@ -27,7 +27,7 @@ func agreed(h Hello) Hello {
 	return h
 }
 
-// founded returns the Hello of a node that has written the list to its log.
+// bootstrapped returns the Hello of a node that has written its initial members to its log.
 func founded(h Hello) Hello {
 	h.Members = h.Initial
 	return h
@@ -39,14 +39,14 @@ func established(h Hello) Hello {
 	return h
 }
 
-// With Expect, a cluster is founded when all of the list have agreed to that, and not by a majority.
+// With Expect, bootstrap requires the agreement of all initial members. A majority is not enough.
 func TestDecideFoundingWithExpect(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	b, c := expecting("b", three...), expecting("c", three...)
 	without := Hello{Address: "b", Initial: three}
 	for _, test := range []struct {
 		name    string
-		agreed  bool // node a, which decides
+		agreed  bool // of node a, which decides
 		answers []Hello
 		want    Step
 		err     error
@@ -77,7 +77,7 @@ func TestDecideFoundingWithExpect(t *testing.T) {
 	}
 }
 
-// What a node does that has discovered others.
+// TestChooseInitialMembers checks the decision of a node that has discovered other nodes.
 func TestChooseFounders(t *testing.T) {
 	list := func(all ...string) []string { return all }
 	others := established(Hello{Address: "x", Initial: list("x", "y")})
@@ -122,7 +122,7 @@ type simulated struct {
 	joined bool
 }
 
-// decide lets a node ask some others, and do what it decides.
+// decide makes the node act on the replies of some of its peers.
 func (f *simulated) decide(discovers bool, answers []Hello) {
 	if f.joined || len(f.Members) > 0 {
 		return
@@ -146,8 +146,8 @@ func (f *simulated) decide(discovers bool, answers []Hello) {
 	}
 }
 
-// Whoever reaches whom, and whoever loses its disk: while fewer than 2N nodes start without data, no cluster of N begins anew
-// beside another one.
+// Under any connectivity and any disk losses, a second cluster of N nodes is never bootstrapped, as
+// long as fewer than 2N nodes start without data.
 func TestNeverTwoClustersWithExpect(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const expect = 3
@@ -175,7 +175,7 @@ func TestNeverTwoClustersWithExpect(t *testing.T) {
 			case what == 0 && starts < 2*expect-1:
 				nodes[name] = fresh(name)
 				starts++
-			case what == 1: // those that are reached elect a leader, if they are a majority
+			case what == 1: // the reachable nodes elect a leader, if they are a majority
 				var voters []*simulated
 				continues := false
 				for _, other := range reached {
@@ -208,7 +208,8 @@ func TestNeverTwoClustersWithExpect(t *testing.T) {
 	})
 }
 
-// After one answer that is an error, a node that has agreed forgets its list, and never founds or enters the cluster.
+// Regression test: a node that has agreed must keep its list after one conflicting reply. Otherwise
+// it would never bootstrap or enter the cluster.
 func TestAgreedListSurvivesError(t *testing.T) {
 	for _, founded := range []bool{false, true} {
 		t.Run(fmt.Sprint("founded by the others: ", founded), func(t *testing.T) {
@@ -222,7 +223,7 @@ func TestAgreedListSurvivesError(t *testing.T) {
 				m := w.open(Config{Expect: 3, Discover: func(context.Context) ([]string, error) { return places, nil }})
 				w.run(m, 5*time.Second)
 				w.mu.Lock()
-				delete(w.hellos, "10.0.0.9:1") // the operator has corrected that
+				delete(w.hellos, "10.0.0.9:1") // the operator has fixed the conflict
 				w.hellos[addrC] = c
 				if founded {
 					h := established(b)
@@ -241,8 +242,9 @@ func TestAgreedListSurvivesError(t *testing.T) {
 	}
 }
 
-// A node was removed while it was down, and the others of its log were replaced. It learns that from those in its Peers, but not if
-// it was founded with Expect: then the list in its directory hides Peers for ever.
+// A node was removed while it was down, and all other members in its log were replaced. It must
+// learn of the removal from its Peers. That also holds after a bootstrap with Expect: the stored
+// list of initial members must not hide Peers.
 func TestPeersAfterFounding(t *testing.T) {
 	const addrD = "/ip4/10.0.0.9/tcp/9490"
 	for _, founders := range []string{"", strings.Join(threeAddrs, "\n")} {

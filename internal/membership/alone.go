@@ -8,16 +8,17 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// The only member of a cluster need not wait for a leader's heartbeat before it stands for election,
-// since there is no other leader. An older copy of its directory, from before others have joined,
-// looks the same. Such a copy has to wait, so that the leader can reach the node before it takes
-// writes of its own. So the node stands at once only if its directory was in use lately.
+// The only member of a cluster need not wait for a heartbeat timeout before it campaigns, since no
+// other node can be the leader. But a data directory that was rolled back to a time before other
+// members joined looks the same. Such a node must wait, so that the real leader can reach it before
+// it accepts writes on its own. A node therefore campaigns immediately only if its directory was in
+// use recently.
 
-// lately is how old a copy may be at most that is taken for the latest state of a directory.
+// recentUseWindow is how recently a data directory must have been in use to be trusted as current.
 const lately = time.Hour
 
-// campaignAlone makes raft stand for election at once if this node is the only member of its
-// cluster.
+// campaignAlone starts an election immediately if this node is the only member of its cluster, and
+// its data directory was in use recently.
 func (m *Joining) campaignAlone() {
 	if !m.usedLately || !m.isAlone() {
 		return
@@ -27,8 +28,8 @@ func (m *Joining) campaignAlone() {
 	}
 }
 
-// isAlone reports whether this node is the only member of its cluster, both in the log and in what
-// was applied, and is not configured to meet others.
+// isAlone reports whether this node is the only member of its cluster, both in the Raft
+// configuration and in the applied state, and is not configured to look for other nodes.
 func (m *Joining) isAlone() bool {
 	c := &m.config
 	return len(c.founders()) == 1 && !c.joins() && !c.AwaitJoin && c.Expect <= 1 &&
@@ -36,8 +37,8 @@ func (m *Joining) isAlone() bool {
 		!slices.ContainsFunc(c.State.Members().List, func(s statemachine.Member) bool { return s.Address != c.Address })
 }
 
-// NoteUse records that the directory is in use, if that matters at the next start. Call it when the
-// node stops.
+// RecordUse stores the current time as the last use of the data directory, for campaignAlone at the
+// next start. It does nothing unless the node is the only member. Call it when the node stops.
 func (m *Joining) NoteUse() {
 	if !m.isAlone() {
 		return

@@ -9,9 +9,10 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// ask sends a hello request to all nodes that may know this one's cluster, concurrently. It returns
-// the answers that arrive within RPCTimeout, and the error of a node that refused. If the answers
-// come from several clusters, it returns only an error.
+// ask concurrently sends a hello request to all nodes that may know this node's cluster. It returns
+// the replies that arrive within RPCTimeout, and the error of a node that refused, if any. If this
+// node has no cluster ID yet and the seed nodes belong to different clusters, ask returns only an
+// error.
 func (m *Joining) ask(ctx context.Context) (answers []Hello, refused error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -46,7 +47,8 @@ func (m *Joining) helloOf(ctx context.Context, peer string) (Hello, error) {
 	return m.config.Network.Hello(ctx, peer)
 }
 
-// given returns the nodes that the configuration names, or leads to.
+// seeds returns the addresses of the initial members, Peers and Join. Until the node is admitted,
+// it adds the discovered nodes.
 func (m *Joining) given(ctx context.Context) []string {
 	var found []string
 	if !m.Admitted() {
@@ -65,16 +67,18 @@ func (m *Joining) peersToAsk(given []string) []string {
 	return peersToAsk(m.config.Address, given, append(callers, addresses(m.config.Raft.Servers())...))
 }
 
-// peersToAsk returns the nodes that may know a node's cluster: those from its configuration, and
-// others that it has found. For a node that founds a cluster, found must be empty: an unknown node
-// that connects may belong to another cluster, which has or had a member at this address.
+// peersToAsk returns the nodes that may know the cluster of the node at self: the seed nodes
+// (given), and nodes that it learned of in other ways (found). For a node that bootstraps a
+// cluster, found must be empty: an unknown node that connects may belong to another cluster, which
+// has or had a member at this address.
 func peersToAsk(self string, given, found []string) []string {
 	all := slices.Concat(given, found)
 	slices.Sort(all)
 	return without(slices.Compact(all), self)
 }
 
-// Notice is called when another node reports that this one's membership has changed.
+// Notice is called when the node at from reports that this node's membership has changed. It wakes
+// the retry loops, which then also ask that node.
 func (m *Joining) Notice(from string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -87,7 +91,7 @@ func (m *Joining) Notice(from string) {
 	signal(m.notices)
 }
 
-// pause waits before another attempt, at most until the next notice.
+// pause waits before a retry. A call of Notice cuts the wait short.
 func (m *Joining) pause(ctx context.Context, try int) error {
 	m.mu.Lock()
 	woken := m.woken

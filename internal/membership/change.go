@@ -9,21 +9,22 @@ import (
 // Change is a request to change the membership or the leader.
 type Change struct {
 	Op       ChangeOp
-	Address  string        // of the member
+	Address  string        // the member to change
 	From     string        // OpMove: its old address; OpTransfer: the leader at the time of the request
-	Nonvoter bool          // OpJoin, OpMove: do not make it a voter
+	Nonvoter bool          // OpJoin, OpMove: do not promote the member to voter
 	Force    bool          // OpLeave
 	For      time.Duration // OpWeaken
-	// Again: an earlier attempt may have taken effect.
+	// Again marks a retry: an earlier attempt may have taken effect.
 	Again bool
-	// OnStartup: OpJoin: the node has asked by itself, see Config.Join. Earlier versions do not say so.
+	// OnStartup marks an OpJoin that the joining node sent itself; see Config.Join. Older versions
+	// never set it.
 	OnStartup bool
 }
 
 // ChangeOp is the kind of a Change. The numbers are part of the protocol.
 type ChangeOp uint8
 
-// The leader carries out OpJoin, OpLeave, OpMove and OpTransfer.
+// The leader executes OpJoin, OpLeave, OpMove and OpTransfer.
 const (
 	OpJoin     ChangeOp = 1
 	OpLeave    ChangeOp = 2

@@ -16,7 +16,7 @@ import (
 // concurrent use.
 type ClusterID struct{ atomic.Pointer[wire.ClusterID] }
 
-// Known returns the ID, zero if it is unknown.
+// Known returns the ID, or zero if it is unknown.
 func (c *ClusterID) Known() wire.ClusterID {
 	if id := c.Load(); id != nil {
 		return *id
@@ -40,8 +40,8 @@ func (m *Member) SetClusterID(id []byte) error {
 	return nil
 }
 
-// loadClusterID reads the ID from the state, or from the data directory if a power loss has set the
-// state back to before it had one.
+// loadClusterID reads the ID from the state store. It falls back to the data directory, because a
+// power loss can revert the state store to a point before the ID was applied.
 func (m *Member) loadClusterID() error {
 	id, err := m.config.State.Store().ClusterID()
 	if err == nil && id == nil {
@@ -53,15 +53,15 @@ func (m *Member) loadClusterID() error {
 	return m.SetClusterID(id)
 }
 
-// LoggedClusterID returns the ID in the log, which may not be committed yet. The node sends it on
-// connections for raft while it has no other: peers that have the ID refuse such connections
-// without one, and the node may need their votes to commit it.
+// LoggedClusterID returns the cluster ID in the Raft log, which may not be committed yet, or zero.
+// The node sends this ID on Raft connections until it has a committed ID. Peers that know the ID
+// reject Raft connections without one, and the node may need their votes to commit the ID.
 func (m *Member) LoggedClusterID() (id wire.ClusterID) {
 	first, err := m.config.Log.FirstIndex()
 	if err != nil {
 		return id
 	}
-	const enough = 16 // it comes right after the membership and a new leader's first entry
+	const enough = 16 // the ID directly follows the configuration and a new leader's first entry
 	for i := first; i < first+enough; i++ {
 		var entry raft.Log
 		if m.config.Log.GetLog(i, &entry) != nil {

@@ -13,20 +13,20 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// An address belongs to one cluster. Wrong lists, a wrong order of starts, or old directories can
-// give it to two clusters. Each of these works, and lacks what is written to the other. Four rules
-// prevent that:
-//
-//   - A node without data asks only the nodes in its configuration, see peersToAsk. Once it is
-//     admitted, it belongs to that cluster permanently.
-//   - A node with data asks the nodes in its Peers before it takes part in its own cluster, see
-//     [Joining.RefuseSecondCluster]. If they have founded another cluster, it does not start.
-//   - The only member of a cluster asks again before it serves, see onlymember.go: nodes that start at
-//     the same time cannot answer each other before.
-//   - A node logs a warning when a member of another cluster that lists its address connects. It
-//     continues to run, since a foreign node must not be able to stop it.
+// An address must belong to only one cluster. Wrong peer lists, a wrong start order or stale data
+// directories can put an address into two clusters (split brain). Both clusters then work, and each
+// lacks the other's writes. Four rules guard against that:
+//   - A node without data asks only the nodes in its configuration; see peersToAsk. Once admitted,
+//     it belongs to that cluster permanently.
+//   - A node with data asks its Peers before it takes part in its own cluster; see
+//     [Bootstrapper.RefuseSecondCluster]. It refuses to start if they have bootstrapped another
+//     cluster.
+//   - The only member of a cluster asks again before it serves (see onlymember.go), because nodes
+//     that start simultaneously cannot reply to each other any earlier.
+//   - A node logs a warning when it is contacted by a member of another cluster that lists its
+//     address. It keeps running, because a foreign node must not be able to stop it.
 
-// oneCluster returns an error if the answers of the nodes in given come from several clusters.
+// oneCluster returns an error if the nodes in given report different cluster IDs.
 func oneCluster(given []string, answers []Hello) error {
 	var first Hello
 	for _, a := range answers {
@@ -42,20 +42,21 @@ func oneCluster(given []string, answers []Hello) error {
 	return nil
 }
 
-// question is what a node with data asks others, to detect that a second cluster has its address.
+// splitBrainCheck describes one check for a second cluster, made by a node that has data.
 type question struct {
 	peers  []string
-	counts func(Hello) bool // whether a peer's cluster is a second one, if it is not this node's
+	counts func(Hello) bool // whether the peer's cluster conflicts with this node's, if their IDs differ
 	found  func(peers string) string
-	// answered, if set, can correct whether a peer is in a second cluster.
+	// override, if not nil, has the last word on whether a peer is in a second cluster.
 	answered func(peer string, h Hello, err error, second bool) bool
 }
 
-// secondClusterQuestions returns what a node asks before it takes part in its cluster, which has
-// these members. It does not ask the members: without them the node has no quorum.
+// splitBrainChecks returns the checks that a node makes before it takes part in its cluster, whose
+// members are given. The members themselves are not checked: the node has no quorum without them
+// anyway.
 func secondClusterQuestions(c Config, members []string) (questions []question) {
 	if isOnly(c.Address, members) {
-		// The only member would continue alone, and look as if it had joined.
+		// Otherwise the only member would keep running alone, and appear to have joined.
 		questions = append(questions, question{
 			peers: without(c.Join, c.Address), counts: func(h Hello) bool { return len(h.Members) > 0 },
 			found: func(peers string) string {
@@ -75,14 +76,15 @@ func secondClusterQuestions(c Config, members []string) (questions []question) {
 	})
 }
 
-// isOnly reports whether a node is the only one of these members.
+// isOnly reports whether address is the only element of members.
 func isOnly(address string, members []string) bool { return slices.Equal(members, []string{address}) }
 
-// RefuseSecondCluster returns an error if this node has data of one cluster, and another cluster
-// has its address. Raft must not have started.
+// RefuseSecondCluster returns an error if this node has the data of one cluster while another
+// cluster claims its address, or while it is the only member and is told to join another cluster.
+// Call it before raft starts.
 func (m *Joining) RefuseSecondCluster(ctx context.Context) error {
 	if len(without(slices.Concat(m.config.Peers, m.config.Join), m.config.Address)) == 0 {
-		return nil // there is nobody to ask
+		return nil // no peers to ask
 	}
 	if !m.holdsCluster() {
 		return nil
@@ -108,8 +110,9 @@ func (m *Joining) refuseSecondCluster(ctx context.Context, questions []question)
 	return nil
 }
 
-// watchClusters warns if this node is the only member of its cluster, and another cluster appears
-// that would have kept it from serving. A broken link may have hidden that one.
+// watchClusters periodically warns if discovery finds another cluster. On the only member of a
+// cluster, it also warns about a second cluster that would have kept the node from serving. A
+// network partition may have hidden that cluster earlier.
 func (m *Joining) watchClusters(ctx context.Context) {
 	for range syncutil.Every(ctx, claimEvery) {
 		m.warnOfStrangers(ctx)
@@ -121,15 +124,15 @@ func (m *Joining) watchClusters(ctx context.Context) {
 	}
 }
 
-// inOtherCluster returns those of the peers that belong to a second cluster.
+// inOtherCluster returns the peers of q that belong to a second cluster, sorted.
 func (m *Joining) inOtherCluster(ctx context.Context, q question) (others []string) {
 	hello := m.config.Network.HelloToStranger
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, peer := range q.peers {
 		wg.Go(func() {
-			// A cluster without an ID may still be this node's, so ask again. A peer that has not
-			// founded a cluster yet does not do so after the question, see ServeHello.
+			// A cluster without an ID may still turn out to be this node's cluster, so ask again. A
+			// peer that has not bootstrapped yet will not do so after this request; see ServeHello.
 			h, err := hello(ctx, peer)
 			for try := 0; err == nil && (q.counts(h) && h.Cluster.IsZero() || q.answered != nil && h.isStarting()); try++ {
 				if err = m.config.Pause(ctx, try, nil); err == nil {
@@ -152,22 +155,24 @@ func (m *Joining) inOtherCluster(ctx context.Context, q question) (others []stri
 	return others
 }
 
-// isForeign reports whether a cluster is neither a node's own nor one that its own was recovered
-// from.
+// isForeign reports whether other is neither the node's own cluster nor a cluster that the node's
+// data was recovered from.
 func isForeign(other, own wire.ClusterID, recoveredFrom string) bool {
 	return other != own && !strings.Contains(recoveredFrom, other.String())
 }
 
-// claimEvery is the interval at which a node warns that another cluster lists its address.
+// splitBrainInterval is the interval of watchClusters, and the minimum time between warnings that
+// another cluster lists this node's address.
 const claimEvery = time.Minute
 
-// claimedBy is called when a node regards this one as a member of another cluster, which may have
-// no ID yet. A member of this cluster without an ID only lacks it.
+// claimedBy is called when a peer treats this node as a member of the cluster other, whose ID may
+// still be zero. It logs a rate-limited warning. A member of this node's own cluster that sends no
+// ID has merely not received the ID yet, and is passed to watchPeersWithoutID instead.
 func (m *Joining) claimedBy(peer string, other wire.ClusterID) {
 	if other.IsZero() && slices.Contains(addresses(m.config.Raft.Servers()), peer) {
 		select {
 		case m.nameless <- peer:
-		default: // another one is being looked at; this one calls again
+		default: // a check is already queued; this peer will connect again
 		}
 		return
 	}

@@ -49,7 +49,7 @@ func TestDecideJoining(t *testing.T) {
 	}
 }
 
-// TestWantedPlace checks what a node requests from a leader when it starts.
+// TestStartupJoinRequest checks the request that a starting node sends to the leader.
 func TestWantedPlace(t *testing.T) {
 	join := []string{addrB}
 	members := func(self statemachine.Member) statemachine.Members {
@@ -111,7 +111,7 @@ func TestNodesToAskForStatus(t *testing.T) {
 	follows := func(addr, leader string) Hello { return Hello{Address: addr, Leader: leader} }
 	for _, test := range []struct {
 		name    string
-		leader  string // as A knows
+		leader  string // the leader according to A
 		answers []Hello
 		want    string
 	}{
@@ -130,7 +130,7 @@ func TestNodesToAskForStatus(t *testing.T) {
 	}
 }
 
-// TestWhoAdmits checks which leader admits A, and to which cluster.
+// TestAdmittingLeader checks which leader admits A, and to which cluster.
 func TestWhoAdmits(t *testing.T) {
 	one := wire.ClusterID{1}
 	member := func(leader string, id wire.ClusterID, members ...string) Hello {
@@ -154,7 +154,7 @@ func TestWhoAdmits(t *testing.T) {
 	}
 }
 
-// The only voter changes its address itself, all other nodes ask a leader.
+// The only voter changes its own address. All other nodes ask a leader.
 func TestMoveOnlyVoter(t *testing.T) {
 	server := func(addr string, s raft.ServerSuffrage) raft.Server {
 		return raft.Server{ID: raft.ServerID(addr), Address: raft.ServerAddress(addr), Suffrage: s}
@@ -186,7 +186,7 @@ func TestPeersToAsk(t *testing.T) {
 	}
 }
 
-// TestSecondClusterQuestions checks which clusters prevent a node with data from starting.
+// TestSplitBrainChecks checks which clusters prevent a node with data from starting.
 func TestSecondClusterQuestions(t *testing.T) {
 	alone, three := threeAddrs[:1], threeAddrs
 	with := Hello{Members: three}
@@ -195,7 +195,7 @@ func TestSecondClusterQuestions(t *testing.T) {
 		name    string
 		config  Config
 		members []string
-		answer  Hello // of each that is asked
+		answer  Hello // the reply of every peer
 		refuses []string
 	}{
 		{"its peers are in its cluster", Config{Peers: threeAddrs[1:]}, three, with, nil},

@@ -15,31 +15,33 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Introduction is what the node at a place that was discovered says about itself.
+// Introduction is the self-description of the node at a discovered address.
 type Introduction struct {
-	Address string // its own; "" if it runs version 0.1, which does not say so
+	Address string // the node's advertised address; "" for version 0.1, which does not report it
 	Cluster wire.ClusterID
 	Members []string
 }
 
-// found is what a node's source of addresses has led to.
+// discoveryResult is the cached result of a discovery round.
 type found struct {
-	at    time.Time // of the latest look
+	at    time.Time // when the round started
 	nodes []string
-	err   error // why nothing was found
+	err   error // why nodes may be missing
 }
 
 const (
-	// lookEvery is the shortest interval at which a node asks its source of addresses.
+	// discoverInterval is how long discover caches its result.
 	lookEvery = time.Second
-	// maxPlaces is the number of addresses that a source may return, above that of any cluster.
+	// maxDiscovered is the maximum number of addresses that Config.Discover may return. It exceeds
+	// the size of any cluster.
 	maxPlaces = 256
-	// maxIntroductions is how many places are asked at a time.
+	// maxIntroductions limits how many discovered addresses are queried concurrently.
 	maxIntroductions = 32
 )
 
-// discover returns the nodes that answer at the addresses from Config.Discover. Such an address is only a place to ask:
-// the node there says its own one.
+// discover returns the advertised addresses of the nodes that respond at the addresses from
+// Config.Discover. A discovered address is only a contact point: the node there reports its own
+// advertised address.
 func (m *Joining) discover(ctx context.Context) []string {
 	m.mu.Lock()
 	last := m.found
@@ -59,7 +61,7 @@ func (m *Joining) discover(ctx context.Context) []string {
 		now.nodes = append(now.nodes, nodes...)
 	}
 	if now.err = err; err != nil && len(now.nodes) == 0 {
-		now.nodes = last.nodes // they may still be right
+		now.nodes = last.nodes // the previous result may still be valid
 	}
 	slices.Sort(now.nodes)
 	now.nodes = without(slices.Compact(now.nodes), m.config.Address)
@@ -69,7 +71,8 @@ func (m *Joining) discover(ctx context.Context) []string {
 	return now.nodes
 }
 
-// introductions returns what answers at the discovered places.
+// introductions calls Config.Discover and queries each address. It returns the replies by
+// discovered address.
 func (m *Joining) introductions(ctx context.Context) (map[string]Introduction, error) {
 	limited, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	places, err := m.config.Discover(limited)
@@ -102,8 +105,8 @@ func (m *Joining) introductions(ctx context.Context) (map[string]Introduction, e
 	return all, errors.Join(asking.Wait(), err)
 }
 
-// warnOfStrangers warns if nodes of another cluster answer at the discovered places: somebody who uses them as well finds
-// one of the two by chance.
+// warnOfForeignNodes warns if a node of another cluster responds at a discovered address. Any other
+// process that uses the same discovery source would end up in either cluster at random.
 func (m *Joining) warnOfStrangers(ctx context.Context) {
 	if m.config.Discover == nil {
 		return

@@ -1,25 +1,27 @@
-// Package membership decides which nodes belong to a cluster, from a node's first start until it is
-// removed: which ones found it, are admitted, may vote, or have to stop.
+// Package membership manages a node's cluster membership, from its first start until its removal.
+// It decides which nodes bootstrap a cluster, are admitted, may vote, or must stop.
 //
-// Each decision is a function of known facts: what peers report about themselves ([Hello]), what
-// the cluster has committed, and what is in this node's data directory. Such a function does no
-// I/O, and has a table of cases in its test. The requests and loops around it collect the facts and
-// carry out the decisions.
+// Each decision is a pure function of known facts: the peers' self-descriptions ([Hello]), the
+// cluster's committed state, and this node's data directory. These functions do no I/O and have
+// table-driven tests. The surrounding loops collect the facts and act on the decisions.
 //
-// The rules protect three properties that raft takes for granted:
+// The rules protect three properties that Raft takes for granted:
+//   - One list of initial members yields one cluster; see [DecideBootstrap].
+//   - Votes and acknowledged entries are never forgotten. A member whose disk was lost or rolled
+//     back takes no part in Raft until it is readmitted.
+//   - Only one process runs at a member's address. The most recently admitted process wins.
 //
-//   - One list of founders makes one cluster, see [DecideFounding].
-//   - A vote and an acknowledged entry are never forgotten. A member that has lost them, with its
-//     disk or by an older copy of it, does not take part in raft until it is readmitted.
-//   - One process runs at a member's address. The one that was admitted last counts.
+// A new node joins a running cluster in these steps. Package admin implements the leader's side.
 //
-// A new node joins a running cluster in these steps. What the leader does for that is in package admin:
+//  1. The node sends a join request to the leader ([Bootstrapper.requestJoin]), or an operator asks
+//     a member to add the node.
+//  2. The leader adds the node as a nonvoter (admin.Leader.Change), and notifies it
+//     ([Bootstrapper.Notice]).
+//  3. The node requests admission ([Bootstrapper.seekAdmission]). The leader records the admission
+//     in the Raft log, and from then on sends the node entries or a snapshot.
+//  4. Once the node has caught up, the leader promotes it to voter, unless it is meant to stay a
+//     nonvoter.
 //
-//  1. It asks a leader for a place ([Joining.seekPlace]), or somebody names it to a member.
-//  2. The leader adds it as a nonvoter (admin.Leader.Change), and tells it ([Joining.Notice]).
-//  3. It asks to be admitted ([Joining.seekAdmission]). The leader records that in the log, and from then on sends it entries or a snapshot.
-//  4. Once it has caught up, the leader gives it a vote, unless it is to have none.
-//
-// [Joining] does this part, and founds clusters. [Copies] watches for lost disks and older copies of them, and [Member] has the node's
-// standing, which both need.
+// [Bootstrapper] implements these steps, and bootstraps new clusters. [RollbackDetector] detects
+// lost and rolled-back disks. [Member] holds the membership state that both use.
 package membership

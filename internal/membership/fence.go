@@ -10,10 +10,10 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Fence records the admissions in the log that have not been applied yet. They take effect as soon
-// as they are in the log, as raft's configurations do. So each node of the majority that commits an
-// admission refuses the older process from then on, even before it learns that the entry is
-// committed. It implements raftlog.Observer, and is safe for concurrent use.
+// Fence tracks the admission entries in the Raft log, including entries that are not applied yet.
+// Like a Raft configuration, an admission takes effect as soon as it is in the log. Every node in
+// the majority that commits an admission therefore rejects the older process, even before it learns
+// of the commit. Fence implements raftlog.Observer and is safe for concurrent use.
 type Fence struct {
 	changed func()
 
@@ -26,7 +26,7 @@ type admittee struct {
 	identity wire.Identity
 }
 
-// NewFence returns a Fence that calls changed when there is another process to refuse, before the
+// NewFence returns a Fence that calls changed whenever an admission entry is appended, before the
 // entry is stored.
 func NewFence(changed func()) *Fence {
 	return &Fence{changed: changed, admitted: map[uint64]admittee{}}
@@ -48,8 +48,8 @@ func (f *Fence) Appending(logs []*raft.Log) {
 	}
 }
 
-// admissionIn returns the process that a log entry admits. It ignores entries that do not decode:
-// the state machine stops at them.
+// admissionIn returns the process that a log entry admits, if any. It ignores entries that fail to
+// decode: the state machine stops at such an entry.
 func admissionIn(l *raft.Log) (a admittee, ok bool) {
 	if l.Type != raft.LogCommand || !command.IsAdmit(l.Data) {
 		return a, false
@@ -70,7 +70,7 @@ func (f *Fence) Removed(first, last uint64) {
 	maps.DeleteFunc(f.admitted, func(index uint64, _ admittee) bool { return first <= index && index <= last })
 }
 
-// latest returns the process at address with the latest admission in the log, if any.
+// latest returns the process at address whose admission entry is the latest in the log, if any.
 func (f *Fence) latest(address string) (latest wire.Identity, known bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// An admission takes effect when it is in the log, and until another leader's entry replaces it
-// there.
+// An admission takes effect once it is in the log, and lasts until another leader overwrites the
+// entry.
 func TestFenceObservesLog(t *testing.T) {
 	const a, b = "/ip4/10.0.0.1/tcp/9490", "/ip4/10.0.0.2/tcp/9490"
 	admission := func(index, term uint64, address string, incarnation byte) *raft.Log {
@@ -33,9 +33,9 @@ func TestFenceObservesLog(t *testing.T) {
 	if cuts != 3 {
 		t.Errorf("connections were cut %d times, want 3", cuts)
 	}
-	noError(t, l.DeleteRange(4, 4)) // by another leader
+	noError(t, l.DeleteRange(4, 4)) // truncated by another leader
 	wantLatest(a, 2)
-	noError(t, l.DeleteRange(1, 2)) // it is in the state by now
+	noError(t, l.DeleteRange(1, 2)) // compacted: the admission has been applied
 	wantLatest(a, 0)
 	wantLatest(b, 3)
 

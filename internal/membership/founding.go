@@ -14,28 +14,28 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// Step is the next one of a node without a configuration.
+// Step is the next action of a node that has no Raft configuration.
 type Step int
 
-// What DecideFounding returns.
+// The results of DecideBootstrap.
 const (
 	Wait         Step = iota // ask the peers again
 	Agree                    // store the list of initial members
 	Found                    // write the initial configuration
-	AskAdmission             // a cluster is established and lists this node
+	AskAdmission             // an established cluster lists this node
 )
 
-// DecideFounding returns the next step of a node without a configuration, given the answers of its
-// peers.
+// DecideBootstrap returns the next step of a node that has no Raft configuration, given the replies
+// of its peers. An error describes a problem that an operator must correct.
 //
-// All founders write the same configuration as the first entry of their logs, so they form one
-// cluster, whichever is first. A node founds a cluster only if a majority of its list, itself
-// included, has answered with the same list, and no answer comes from an established cluster. Two
-// such majorities share a node, so they cannot found two clusters. With Hello.Expect, all have to
-// answer, and to agree before, see agreement.go.
+// All initial members write the same configuration as their first log entry, so they form one
+// cluster regardless of which node goes first. A node bootstraps only if a majority of its list,
+// itself included, has reported the same list, and no reply comes from an established cluster. Any
+// two such majorities share a node, so they cannot bootstrap two clusters. With Hello.Expect, all
+// initial members must reply, and must agree first; see agreement.go.
 //
-// A node that an established cluster lists has lost its disk. It must be admitted, since it may
-// have voted before. An error describes what an operator has to correct.
+// A node that an established cluster already lists may have lost its disk. It must be admitted,
+// because it may have voted before.
 func DecideFounding(self Hello, answers []Hello) (Step, error) {
 	agree, agreed, member, founded := 1, 1, false, false
 	for _, a := range answers {
@@ -74,40 +74,42 @@ func DecideFounding(self Hello, answers []Hello) (Step, error) {
 	return Wait, nil
 }
 
-// Joining is how this node becomes part of a cluster: it founds one with others, is admitted to one, or joins it.
+// Bootstrapper makes this node part of a cluster. It bootstraps a new cluster with its peers, or
+// joins an existing cluster, and obtains the node's admission.
 type Joining struct {
 	*Member
 
-	// joining means that the node must be added to a cluster, and founds none. A node that could do both decides later.
+	// joining means that the node must be added to an existing cluster, and will not bootstrap. A
+	// node that could do either sets it later, when it finds a cluster.
 	joining atomic.Bool
-	joins   chan struct{}            // closed when it has decided to join
-	list    atomic.Pointer[[]string] // see founders
-	agreed  atomic.Bool              // the list is stored
+	joins   chan struct{}            // closed when the node switches to joining
+	list    atomic.Pointer[[]string] // see initialMembers
+	agreed  atomic.Bool              // list is stored in the data directory
 
-	role       atomic.Int32 // founder or noFounder, once it is decided
-	serves     atomic.Bool  // as the only member of its cluster
-	placed     atomic.Bool  // the node has the place that it asks for when it starts
+	role       atomic.Int32 // roleBootstrap or roleNoBootstrap; 0 until decided
+	serves     atomic.Bool  // the node serves as the only member of its cluster
+	placed     atomic.Bool  // the startup join request was granted, or none is needed
 	usedLately bool         // see campaignAlone
 
-	notices   chan struct{} // has a token when another node has reported a change
-	nameless  chan string   // has a member that does not know the cluster's ID, see watchNameless
-	unclaimed time.Time     // see refuseClaimed, which alone uses it
+	notices   chan struct{} // signaled when another node reports a membership change
+	nameless  chan string   // members that lack the cluster ID; see watchPeersWithoutID
+	unclaimed time.Time     // used only by refuseClaimed
 
 	mu       sync.Mutex
-	problem  error         // why the node does not become a member; nil if it only waits
-	refusal  error         // the answer of a leader that was asked for a place
-	answers  []Hello       // the latest, not changed in place
-	answered time.Time     // when they arrived
-	callers  []string      // nodes that have reported a change
-	woken    chan struct{} // closed at the next report
-	claimed  time.Time     // when the node has warned of another cluster
-	claimer  string        // the latest member of another cluster that has called this node as one of its own
-	found    found         // what Config.Discover leads to
-	offered  Admission     // the latest that a leader has offered
+	problem  error         // why the node cannot become a member; nil if it only has to wait
+	refusal  error         // the leader's latest error for the join request
+	answers  []Hello       // the peers' latest replies; never modified in place
+	answered time.Time     // when those replies arrived
+	callers  []string      // nodes that have called Notice
+	woken    chan struct{} // closed by the next Notice
+	claimed  time.Time     // when claimedBy last warned
+	claimer  string        // the latest foreign node that treated this node as a member
+	found    found         // cached by discover
+	offered  Admission     // the latest unsolicited admission; see Offer
 }
 
-// A node decides only once whether it founds a cluster. Others may rely on its decision, see
-// ServeHello.
+// A node decides only once whether it bootstraps a cluster. Other nodes may rely on that decision;
+// see ServeHello.
 const (
 	founder int32 = iota + 1
 	noFounder
@@ -119,9 +121,9 @@ func (m *Joining) decideRole(role int32) int32 {
 	return m.role.Load()
 }
 
-// ServeHello answers another node. A node with data sends its address in from when it asks a peer
-// whether that is in another cluster. After that question the peer does not found one, since the
-// two would be members of different clusters.
+// ServeHello handles a hello request. A node with data sends its own address in from when it checks
+// whether a peer is in another cluster. If from is an initial member, this node will not bootstrap
+// after such a check, because the two nodes would end up in different clusters.
 func (m *Joining) ServeHello(from string) Hello {
 	if from != m.config.Address && slices.Contains(m.founders(), from) {
 		m.decideRole(noFounder)
@@ -130,10 +132,10 @@ func (m *Joining) ServeHello(from string) Hello {
 }
 
 // form makes this node part of a cluster if it has no log, or was removed. It returns when the node
-// is admitted and has a configuration.
+// is admitted and has a Raft configuration, or when ctx is done.
 func (m *Joining) form(ctx context.Context) {
 	if m.RolledBack() {
-		return // see comeBack
+		return // see seekReadmission
 	}
 	for try := 0; !m.formed(); try++ {
 		answers, refused := m.ask(ctx)
@@ -157,13 +159,13 @@ func (m *Joining) form(ctx context.Context) {
 			return
 		}
 	}
-	m.report(nil, nil) // what others have answered before the cluster was formed is outdated
+	m.report(nil, nil) // replies from before the cluster was formed are outdated
 	m.campaignAlone()
 }
 
 func (m *Joining) formed() bool { return m.Admitted() && len(m.config.Raft.Servers()) > 0 }
 
-// decide returns the next step of this node, given the answers of others.
+// decide returns this node's next step, given the replies of its peers.
 func (m *Joining) decide(answers []Hello) (next Step, err error) {
 	if m.discoversFounders() && !m.joining.Load() {
 		c, next, err := decideDiscovered(m.Hello(), answers)
@@ -175,11 +177,11 @@ func (m *Joining) decide(answers []Hello) (next Step, err error) {
 		}
 		m.join()
 	}
-	if founders := m.founders(); !m.joining.Load() { // others wait to join what this node founds
+	if founders := m.founders(); !m.joining.Load() { // ignore nodes that only wait to join
 		answers = slices.DeleteFunc(slices.Clone(answers), func(a Hello) bool { return !a.Established && !slices.Contains(founders, a.Address) })
 	}
 	next, err = DecideFounding(m.Hello(), answers)
-	if errors.Is(err, errs.ErrNotMember) && m.config.joins() { // it was removed, and has lost its data since
+	if errors.Is(err, errs.ErrNotMember) && m.config.joins() { // the node was removed, and has since lost its data
 		if slices.ContainsFunc(answers, func(a Hello) bool { return a.Established && a.Leader != "" }) {
 			m.join()
 		}
@@ -188,8 +190,8 @@ func (m *Joining) decide(answers []Hello) (next Step, err error) {
 	return next, err
 }
 
-// tryAdmission asks for admission, unless the node is admitted and only lacks the log. It returns
-// only errors that do not go away by waiting.
+// tryAdmission requests admission, unless the node is already admitted and only lacks the log. It
+// returns only errors that waiting cannot resolve.
 func (m *Joining) tryAdmission(ctx context.Context, answers []Hello) error {
 	if m.Admitted() {
 		return nil
@@ -204,7 +206,9 @@ func (m *Joining) tryAdmission(ctx context.Context, answers []Hello) error {
 	return nil
 }
 
-// Founders returns the nodes of the cluster that this node founds, nil if it founds none.
+// InitialMembers returns the initial members of the cluster that this node bootstraps, or nil if
+// the node joins a cluster. Once the node is admitted, the result also includes the current members
+// that other initial members have reported.
 func (m *Joining) Founders() []string {
 	if m.joining.Load() {
 		return nil
@@ -212,7 +216,7 @@ func (m *Joining) Founders() []string {
 	founders := m.founders()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, a := range m.answers { // others may have joined the cluster since, and lead it
+	for _, a := range m.answers { // a node that joined later may be the leader now
 		if m.Admitted() && a.Established && a.lists(m.config.Address) && slices.Contains(founders, a.Address) {
 			founders = slices.Concat(founders, a.Members)
 		}
@@ -220,6 +224,6 @@ func (m *Joining) Founders() []string {
 	return founders
 }
 
-// founders returns the nodes with which this one founds a cluster, itself included, sorted. It is empty, and not nil,
-// while a node that discovers the others has not found enough of them.
+// initialMembers returns the sorted list of nodes that this node bootstraps with, itself included.
+// The list is empty, but not nil, while discovery has not found enough nodes.
 func (m *Joining) founders() []string { return *m.list.Load() }

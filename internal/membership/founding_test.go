@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// TestDecideFounding checks the next step of a node without a configuration, for the answers
-// of its peers in every order.
+// TestDecideBootstrap checks the next step of a node without a configuration, for every order of
+// its peers' replies.
 func TestDecideFounding(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	five := []string{"a", "b", "c", "d", "e"}
@@ -96,9 +96,9 @@ func permutations[T any](all []T) func(func([]T) bool) {
 	}
 }
 
-// For any answers of the peers, a cluster is formed only if all that have answered have the same
-// list, none of them is in a cluster, and together with this node they are a majority of the list.
-// Two such majorities have a node in common, so there are never two clusters.
+// For any replies, a node bootstraps only if all replying peers have the same list, none of them is
+// in a cluster, and together with the node they are a majority of the list. Two such majorities
+// share a node, so there are never two clusters.
 func TestNeverTwoClusters(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		names := []string{"a", "b", "c", "d", "e"}
@@ -151,8 +151,8 @@ func TestDecideFoundingErrors(t *testing.T) {
 	}
 }
 
-// A node that knows of an established cluster does not found it again, even if its peers know of
-// none.
+// A node that knows of an established cluster does not bootstrap again, even if its peers know of
+// no cluster.
 func TestDecideFoundingWithKnownCluster(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	self := Hello{Address: "a", Initial: three, Established: true}

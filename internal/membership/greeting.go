@@ -18,8 +18,9 @@ func (m *Copies) Self() rpc.Self {
 	return rpc.Self{ClusterID: m.config.Cluster.Known(), Identity: m.Identity()}
 }
 
-// Greeting implements rpc.Node. It contains the peer's progress that this node has recorded. A node
-// that has diverged has recorded the progress in a log that the cluster no longer has.
+// Greeting implements rpc.Node. The greeting includes the progress that this node has recorded for
+// the peer. A diverged node omits the progress, because it refers to a log that the cluster no
+// longer has.
 func (m *Copies) Greeting(peer string) wire.Greeting {
 	g := wire.Greeting{Stickiness: uint64(m.config.HeartbeatTimeout), Start: m.admittedStart()}
 	if m.config.Directory.Identity().Diverged == 0 {
@@ -34,8 +35,8 @@ func (m *Copies) PrefaceReceived(p wire.Preface, reply wire.PrefaceReply) {
 	switch {
 	case p.Kind != wire.KindRaft && p.Kind != wire.KindSnapshot:
 	case reply.Refused == wire.Accepted && p.Kind == wire.KindRaft:
-		// The caller regards this node as a member. If this node waits and has no Join, it has lost
-		// its disk, and must ask the caller's cluster.
+		// The caller regards this node as a member. If this node is waiting to be added and has no
+		// Join, it has lost its disk, and must ask the caller's cluster for admission.
 		if m.Waiting() && !m.config.joins() {
 			m.Joining.Notice(p.From)
 		}
@@ -44,7 +45,8 @@ func (m *Copies) PrefaceReceived(p wire.Preface, reply wire.PrefaceReply) {
 	}
 }
 
-// PeerConnected implements rpc.Node. It compares this node's progress with what a member has recorded.
+// PeerConnected implements rpc.Node. It compares this node's progress with the progress that the
+// peer has recorded for it, and records the peer's start.
 func (m *Copies) PeerConnected(peer string, is rpc.Self, g wire.Greeting, dialled bool) {
 	if dialled {
 		m.config.Raft.Promised(peer, time.Duration(g.Stickiness))
@@ -64,25 +66,25 @@ func (m *Copies) PeerConnected(peer string, is rpc.Self, g wire.Greeting, dialle
 func (m *Copies) remember(peer string, i wire.Incarnation, s wire.Start) {
 	known := m.peers.of(peer).Incarnation
 	if s.Number > 0 && known != i && known != (wire.Incarnation{}) {
-		m.config.Raft.ForgetMatch(peer) // that was another directory
+		m.config.Raft.ForgetMatch(peer) // the match index was for another data directory
 	}
 	if m.peers.met(peer, i, s) {
 		signal(m.progress)
 	}
 }
 
-// KnewOtherThan reports whether this node has recorded another incarnation for a peer, which means
-// that the peer has lost or rolled back its data directory since.
+// IncarnationChanged reports whether this node has recorded an incarnation other than i for the
+// peer. If so, the peer's data directory has since been lost or rolled back.
 func (m *Copies) KnewOtherThan(peer string, i wire.Incarnation) bool {
 	known := m.peers.of(peer)
 	return known.Start.Number > 0 && known.Incarnation != i
 }
 
-// meetMembers asks members for their start if they did not report it at the beginning of a
-// connection, because they were not admitted then or the cluster had no ID.
+// collectPeerStarts asks members for their wire.Start if they did not report it in a handshake.
+// That happens if the member was not admitted yet, or the cluster had no ID.
 //
-// It asks nobody before the cluster has an ID. Until then a founder that loses its data may found the
-// same cluster again, with another data directory, see hasLostData.
+// It does nothing until the cluster has an ID. Until then, an initial member that loses its data
+// may bootstrap the same cluster again with a new data directory; see hasLostData.
 func (m *Copies) meetMembers(ctx context.Context) {
 	if m.config.Cluster.Known().IsZero() {
 		return
@@ -97,15 +99,16 @@ func (m *Copies) meetMembers(ctx context.Context) {
 	}
 }
 
-// SelfOf returns how the member with a data directory introduces itself, before it has started.
+// SelfOf returns the handshake identity of the member that owns a data directory. It is for
+// connections that are opened before the member has started.
 func SelfOf(id datadir.Identity) (rpc.Self, error) {
 	cluster, err := wire.ParseClusterID(id.ClusterID)
 	identity := wire.Identity{Incarnation: incarnationOf(id), Term: id.AdmittedTerm, Index: id.AdmittedIndex}
 	return rpc.Self{ClusterID: cluster, Identity: identity}, err
 }
 
-// KnownPeers returns the addresses of the members that a node has recorded beside its vote, for when
-// its state cannot be read.
+// KnownPeers returns the member addresses that a node has recorded in Raft's stable store. It is a
+// fallback for when the state store is unreadable.
 func KnownPeers(log *raftlog.Log) []string {
 	var peers peerProgress
 	if saved, err := log.Note(keyPeers); err != nil || peers.decode(saved) != nil {

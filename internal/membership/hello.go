@@ -6,43 +6,46 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Hello is what a node reports about itself to a node that looks for its cluster, and to a
-// leader that is asked to admit it.
+// Hello is a node's self-description. The node sends it to peers that are looking for their
+// cluster, and to a leader that is asked to admit the node.
 type Hello struct {
 	Address     string
 	Incarnation wire.Incarnation
-	// Initial are the members of the cluster that the node would found, itself included, sorted.
+	// Initial lists the initial members that the node would bootstrap with, itself included,
+	// sorted.
 	Initial []string
-	// Members is the node's configuration, sorted; empty if it has none yet.
+	// Members is the node's Raft configuration, sorted. It is empty if there is no configuration
+	// yet.
 	Members []string
-	// Voters are those of Members that have a vote.
+	// Voters is the subset of Members that can vote.
 	Voters []string
 	// Cluster is the ID of the node's cluster, zero if unknown.
 	Cluster wire.ClusterID
 	// Established means that the cluster has had a leader, so it may have acknowledged writes. A
-	// node without a log also sets it if it was a member before, or if another node has reported
-	// it.
+	// node without a log also sets it if the node was a member before, or if a peer has reported an
+	// established cluster.
 	Established bool
-	// Waiting means that the node founds no cluster, and waits until one admits it.
+	// Waiting means that the node will not bootstrap, and is waiting for a cluster to admit it.
 	Waiting bool
-	// MovedFrom is the address under which the cluster still lists the node.
+	// MovedFrom is the node's old address, if the cluster still lists the node under that address.
 	MovedFrom string
 	// Leader is the leader's address, "" if unknown.
 	Leader string
-	// Start is this start of the node; zero if it is not admitted.
+	// Start identifies the current run of the node. It is zero if the node is not admitted.
 	Start wire.Start
 	// Level is the highest feature level that the node supports.
 	Level   uint64
-	Version string // of Skiff
+	Version string // Skiff version
 
-	Region, Zone string // where it runs
+	Region, Zone string // the node's location
 
-	// Expect is how many nodes have to answer once before they found a cluster, 0 if a majority is enough.
+	// Expect is the number of nodes that must all reply before they bootstrap a cluster. 0 means
+	// that a majority is enough.
 	Expect int `msgpack:",omitempty"`
-	// Agreed means that the node has stored Initial, and founds no other cluster.
+	// Agreed means that the node has stored Initial, and will not bootstrap with any other list.
 	Agreed bool `msgpack:",omitempty"`
 
-	// Serves means that the node is the only member of its cluster, and takes writes.
+	// Serves means that the node is the only member of its cluster, and accepts writes.
 	Serves bool `msgpack:",omitempty"`
 	// YieldsTo is datadir.Identity.YieldsTo.
 	YieldsTo string `msgpack:",omitempty"`
@@ -51,5 +54,5 @@ type Hello struct {
 // lists reports whether address is in the node's configuration.
 func (h Hello) lists(address string) bool { return slices.Contains(h.Members, address) }
 
-// isStarting reports whether the node has data, and has not read its configuration yet.
+// isStarting reports whether the node has data, but has not loaded its configuration yet.
 func (h Hello) isStarting() bool { return !h.Cluster.IsZero() && len(h.Members) == 0 }

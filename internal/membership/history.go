@@ -11,36 +11,36 @@ import (
 	"github.com/skiffdb/skiff/internal/consensus"
 )
 
-// A majority can lose what it has committed, if older copies of its disks are put back, and continue
-// with other entries. Terms do not always show that, since such a majority uses the same ones again.
-// So nodes compare the content of entries.
+// If the disks of a majority are rolled back, that majority can lose committed entries and commit
+// different entries instead. Terms do not always reveal this, because the majority reuses the same
+// term numbers. Nodes therefore compare the contents of entries.
 
 // Entry identifies an entry that a node has applied.
 type Entry struct {
 	Index, Term uint64
-	// Sum is a hash of the content with its time stamp. Two entries have the same one only if one
-	// leader has written them, and then all entries before them are the same too. It is 0 if the
-	// log does not have the entry any more.
+	// Sum is a hash of the entry's content, including its timestamp. Two entries have the same Sum
+	// only if the same leader wrote them, and then all earlier entries are equal too. Sum is 0 if
+	// the entry has been compacted out of the log.
 	Sum uint64
 }
 
-// Relation is what a node's log has in the place of another node's entry.
+// Relation is the result of looking up another node's Entry in the local log.
 type Relation uint8
 
-// The relations. A log that begins after the entry has an Unknown one.
+// The relations. The result is Unknown if the log starts after the entry's index.
 const (
 	Unknown Relation = iota
 	Same
 	Other
-	Missing // the log ends before it
+	Missing // the log is too short to contain the entry
 )
 
-// Comparison is the answer of a node that is asked for an entry.
+// Comparison is the reply to a request to compare an Entry.
 type Comparison struct {
 	Has     Relation
-	Applied Entry // the last one that this node has applied
-	// Committed means that the node is a leader, and has committed an entry in its term. Then a
-	// majority has its log.
+	Applied Entry // the last entry that the replying node has applied
+	// Committed means that the replying node is a leader that has committed an entry in its term. A
+	// majority therefore has its log.
 	Committed bool
 }
 
@@ -49,8 +49,8 @@ func sumOf(entry *raft.Log) uint64 {
 	return max(1, uint64(crc32.Checksum(entry.Extensions, table))<<32|uint64(crc32.Checksum(entry.Data, table)))
 }
 
-// relate returns what a log that ends at last has in the place of an entry. have is nil if it does not
-// have any there.
+// relate compares e with have, the local entry at the same index. have is nil if the log has no
+// entry there. last is the last index of the log.
 func relate(e Entry, last uint64, have *raft.Log) Relation {
 	switch {
 	case have == nil && last < e.Index:
@@ -76,7 +76,7 @@ func (m *Copies) relate(e Entry) (Relation, error) {
 	return relate(e, last, &entry), err
 }
 
-// lastApplied returns the last entry that this node has applied; zero if there is none.
+// lastApplied returns the last entry that this node has applied, or the zero Entry.
 func (m *Copies) lastApplied() (e Entry, err error) {
 	at, err := m.config.State.Store().Applied()
 	if err != nil || at.Index == 0 {
@@ -92,7 +92,8 @@ func (m *Copies) lastApplied() (e Entry, err error) {
 	return e, err
 }
 
-// ServeCompare answers a node that asks for an entry.
+// ServeCompare handles a request to compare e with this node's log. committed becomes
+// Comparison.Committed.
 func (m *Copies) ServeCompare(e Entry, committed bool) (c Comparison, err error) {
 	c.Committed = committed
 	if c.Has, err = m.relate(e); err != nil {
@@ -102,12 +103,13 @@ func (m *Copies) ServeCompare(e Entry, committed bool) (c Comparison, err error)
 	return c, err
 }
 
-// MayFollow returns an error if the leader of a term lacks the last entry that this node has applied.
-// The node stops if a majority has the leader's log: the cluster has committed other entries. Other
-// leaders may still turn out to have no majority.
+// MayFollow returns an error if the leader of the given term lacks the last entry that this node
+// has applied. If a majority has that leader's log, the cluster has committed different entries,
+// and MayFollow stops the node. Any other leader may still turn out to have no majority.
 //
-// The leader does not need entries of later terms: it has been replaced since it sent its request. The
-// error is consensus.ErrUnanswered if it does not answer, for example because it runs an older version.
+// The leader need not have entries of later terms: such a leader was deposed after it sent its
+// request. The error wraps consensus.ErrUnanswered if the leader does not reply, for example
+// because it runs an older version.
 func (m *Copies) MayFollow(ctx context.Context, leader string, term uint64) error {
 	mine, err := m.lastApplied()
 	if err == nil && (mine.Index == 0 || mine.Term > term || !m.Admitted()) {
@@ -130,7 +132,8 @@ func (m *Copies) MayFollow(ctx context.Context, leader string, term uint64) erro
 	return fmt.Errorf("%s lacks entry %d of term %d", leader, mine.Index, mine.Term)
 }
 
-// contradicts reports whether a peer has applied another entry than this node at the same index.
+// contradicts reports whether the peer and this node have different entries at an index that one of
+// them has applied.
 func (m *Copies) contradicts(ctx context.Context, peer string) bool {
 	mine, err := m.lastApplied()
 	if err != nil || mine.Index == 0 {

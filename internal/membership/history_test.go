@@ -40,14 +40,14 @@ func TestRelate(t *testing.T) {
 	}
 }
 
-// A node follows only leaders that have what it has applied. It stops only if one that lacks it has
-// a majority.
+// A node follows only leaders that have its last applied entry. It stops only if a leader that
+// lacks the entry has a majority.
 func TestMayFollow(t *testing.T) {
 	for _, test := range []struct {
 		name          string
 		answer        *Comparison
 		follows, ends bool
-		term          uint64 // the leader's; that of the entry is 1
+		term          uint64 // the leader's term; the entry's term is 1
 	}{
 		{"it has the entry", &Comparison{Has: Same, Committed: true}, true, false, 1},
 		{"it has compacted the entry", &Comparison{Has: Unknown, Committed: true}, true, false, 1},
@@ -72,7 +72,8 @@ func TestMayFollow(t *testing.T) {
 	}
 }
 
-// A node that has diverged takes no part after a restart, and reminds nobody.
+// After a restart, a diverged node takes no part in Raft, and reports no recorded progress to its
+// peers.
 func TestDivergedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

@@ -11,18 +11,21 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine"
 )
 
-// Place is a node's request to a leader: to be a member, under its address.
+// JoinRequest is a node's request to the leader to be a member under Address.
 type Place struct {
 	Address  string
-	From     string // the member's address so far, if it has moved
+	From     string // the member's previous address, if it has moved
 	Nonvoter bool
-	Again    bool // an earlier request may have taken effect
+	Again    bool // a retry: an earlier request may have taken effect
 }
 
-// wantedPlace returns what a node requests when it starts, if anything: its new address, if it has
-// moved; to join, if it is told to and is not a member; or a vote, if it was told to join and is a
-// member without one, since an earlier request may have been interrupted. A standby has none because
-// of the placement policy.
+// startupJoinRequest returns the request that a starting node must send, and whether it must send
+// one. There are three cases:
+//   - The node has moved, and requests its new address.
+//   - The node is configured to join, and is not a member.
+//   - The node is configured to join as a voter, but is a nonvoter. An earlier request may have
+//     been interrupted. This excludes standbys, which are nonvoters because of the placement
+//     policy.
 func wantedPlace(c Config, joining bool, movedFrom string, movedNonvoter, standby bool, members statemachine.Members) (Place, bool) {
 	if movedFrom != "" {
 		return Place{Address: c.Address, From: movedFrom, Nonvoter: movedNonvoter}, true
@@ -32,7 +35,8 @@ func wantedPlace(c Config, joining bool, movedFrom string, movedNonvoter, standb
 	return Place{Address: c.Address, Nonvoter: c.Nonvoter}, c.joins() && (joining || promotable)
 }
 
-// seekPlace sends the node's request to leaders until one has granted it.
+// requestJoin retries the node's join request until a leader grants it. If no request is needed at
+// startup, it waits in case the node switches to joining later.
 func (m *Joining) seekPlace(ctx context.Context) {
 	id := m.config.Directory.Identity()
 	place, wanted := wantedPlace(m.config, m.joining.Load(), id.MovedFrom, id.MovedReplica, m.config.State.Location(m.config.Address).Standby, m.config.State.Members())
@@ -52,7 +56,7 @@ func (m *Joining) seekPlace(ctx context.Context) {
 		if err != nil && (m.leaving.Load() || ctx.Err() != nil) {
 			return
 		}
-		if !errors.Is(err, errs.ErrNoLeader) { // otherwise no leader has answered
+		if !errors.Is(err, errs.ErrNoLeader) { // ErrNoLeader: no leader replied
 			m.mu.Lock()
 			m.refusal = err
 			m.mu.Unlock()
@@ -76,8 +80,8 @@ func (m *Joining) setPlaced(placed bool) {
 	m.config.Node.Changed()
 }
 
-// Incomplete returns why this member cannot do all that it is there for: it may not vote before it is
-// readmitted, or it asks for a place. It returns nil if nothing is missing.
+// Incomplete returns an error while this node is not yet a full member: it is not admitted, or its
+// join request has not been granted.
 func (m *Joining) Incomplete() error {
 	switch {
 	case !m.Admitted():
@@ -108,7 +112,7 @@ func (m *Joining) askForPlace(ctx context.Context, p Place) error {
 // to the node. Waiting can help: the DNS record of a new pod often appears after the pod has started.
 type dialBackError struct {
 	leader, self string
-	cause        error // as the leader has reported it
+	cause        error // as reported by the leader
 }
 
 func (e *dialBackError) Error() string {

@@ -18,13 +18,13 @@ func (m *Member) Leaving() bool { return m.leaving.Load() }
 // SetLeaving sets whether the node has asked to be removed.
 func (m *Member) SetLeaving(leaving bool) { m.leaving.Store(leaving) }
 
-// LeaveOnStop removes the node from the cluster before it stops. remove requests that from the
-// leader. If remove returns an error that is refused, the node stays a member. After any other
-// error the result is unknown until the node's next start.
+// LeaveOnStop removes the node from the cluster before it stops. It calls remove to send the
+// request to the leader. If the error of remove matches refused, the node remains a member. After
+// any other error, the outcome is unknown until the node's next start.
 //
-// The intention is recorded first, since the answer may be lost. If all members stop at once, the
-// last ones have no quorum: LeaveOnStop gives up when there has been no leader for as long as an
-// election may take.
+// The intent to leave is stored first, because the reply may be lost. If all members stop at once,
+// the last members have no quorum. LeaveOnStop therefore gives up when there has been no leader for
+// as long as an election can take.
 func (m *Member) LeaveOnStop(ctx context.Context, remove func(context.Context) error, refused error) error {
 	ctx, cancel := m.whileLed(ctx)
 	defer cancel()
@@ -44,11 +44,11 @@ func (m *Member) LeaveOnStop(ctx context.Context, remove func(context.Context) e
 	return err
 }
 
-// errNobodyLeads ends the context of whileLed.
+// errLeaderless is the cause with which whileLeaderKnown cancels its context.
 var errNobodyLeads = fmt.Errorf("%w for the time of an election: the others may be stopping too", errs.ErrNoLeader)
 
-// whileLed returns a context that ends when there has been no leader for as long as an election may
-// take.
+// whileLeaderKnown returns a context that is canceled when there has been no leader for as long as
+// an election can take.
 func (m *Member) whileLed(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	patience := 2*m.config.HeartbeatTimeout + m.config.ElectionTimeout
@@ -66,8 +66,8 @@ func (m *Member) whileLed(ctx context.Context) (context.Context, context.CancelF
 	return ctx, func() { cancel(nil); watch.Wait() }
 }
 
-// forgetLeaving records that the node is still a member, although it had asked to leave before it
-// was started.
+// forgetLeaving clears a stored intent to leave from before the last restart, once the node has a
+// leader and finds that it is still a member.
 func (m *Member) forgetLeaving() {
 	if m.config.Directory.Identity().Gone != datadir.Leaving || m.stopping.Load() || m.config.Raft.Leader() == "" || !m.IsMember() {
 		return
@@ -83,7 +83,7 @@ func (m *Member) recordGone(how string) error {
 	return m.config.Directory.Update(func(i *datadir.Identity) {
 		i.Gone = how
 		if how == datadir.Removed || how == datadir.Left {
-			i.RolledBack = false // it comes back as a new member, if at all
+			i.RolledBack = false // the node can only return as a new member
 		}
 	})
 }

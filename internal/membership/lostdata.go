@@ -8,8 +8,9 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// foundingLost returns an error if founders have lost their disks after all had agreed, and before there was a cluster. It
-// needs the answers of all: one that is missing may have data.
+// bootstrapLost returns an error if so many initial members lost their disks, after all had agreed
+// but before the cluster was established, that the rest has no quorum. It needs replies from all
+// initial members, because an unreachable member may have data.
 func foundingLost(self Hello, answers []Hello) error {
 	founded, lost := false, []string(nil)
 	all := append([]Hello{self}, answers...)
@@ -31,11 +32,12 @@ func foundingLost(self Hello, answers []Hello) error {
 	return fmt.Errorf("%s have lost their disks while the cluster was founded, and there is no data yet: move away the data directories of all initial members, and start them again", strings.Join(lost, ", "))
 }
 
-// quorumLost returns an error if so many voters have lost data that the others cannot elect a
-// leader, which could readmit them. This is a permanent loss of quorum, and an operator has to
-// decide which data to keep. quorumLost considers this node and those that have answered.
+// quorumLost returns an error if so many voters have lost data that the remaining voters cannot
+// elect a leader to readmit them. This loss of quorum is permanent, and an operator must decide
+// which data to keep. quorumLost considers only this node and the peers that have replied.
 //
-// Before the first leader there is no data to lose, and while there is a leader there is a quorum.
+// It returns nil before the first election, when there is no data to lose, and while any node knows
+// a leader.
 func quorumLost(self Hello, answers []Hello) error {
 	voters, lost := self.Voters, []string(nil)
 	for _, h := range append([]Hello{self}, answers...) {

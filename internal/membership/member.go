@@ -18,38 +18,39 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Config configures a Member. All pointers, functions and interfaces are required.
+// Config configures a Member. All pointers, functions and interfaces except Discover are required.
 type Config struct {
-	Address string   // of this node
-	Peers   []string // the other nodes with which it founds a cluster; empty if it founds one alone
-	Join    []string // nodes of the cluster that it joins
+	Address string   // this node's address
+	Peers   []string // the other initial members; empty to bootstrap alone
+	Join    []string // members of the cluster to join
 
-	// Discover returns addresses at which nodes of the cluster may answer, which is then joined. With an error, some may be
-	// missing. It is nil if there is no such source.
+	// Discover returns addresses at which nodes of the cluster to join may be running. With an
+	// error, the list may be incomplete. Discover is nil if discovery is not configured.
 	Discover func(ctx context.Context) ([]string, error)
-	// Expect is how many nodes have to answer once before they found a cluster. They are those in Peers, or, if there
-	// are none, nodes that Discover leads to. 0 means a majority of Peers.
+	// Expect is the number of nodes that must all reply before they bootstrap a cluster. These are
+	// the nodes in Peers or, if Peers is empty, the discovered nodes. 0 means that a majority of
+	// Peers is enough.
 	Expect int
 
-	AwaitJoin   bool // it waits until a member adds it to a cluster
-	Nonvoter    bool // it joins without a vote
-	LeaveOnStop bool // it is a member only while it runs
+	AwaitJoin   bool // wait until a member adds this node to a cluster
+	Nonvoter    bool // join as a nonvoter
+	LeaveOnStop bool // leave the cluster when the node stops
 
-	Region, Zone string // where it runs
+	Region, Zone string // the node's location
 
 	HeartbeatTimeout, ElectionTimeout, RPCTimeout time.Duration
 
 	Level   uint64 // the highest feature level that this node supports
-	Version string // of Skiff
+	Version string // Skiff version
 
-	// Pause waits before retry number try of a request, at most until early is closed. It returns
-	// an error when ctx has ended.
+	// Pause is the backoff before retry number try. It returns early when early is closed, and
+	// returns an error if ctx is done.
 	Pause func(ctx context.Context, try int, early <-chan struct{}) error
 
 	Cluster   *ClusterID
 	Directory Directory
 	Log       *raftlog.Log
-	Fence     *Fence // which observes Log
+	Fence     *Fence // must observe Log
 	State     State
 	Raft      Raft
 	Network   Network
@@ -57,15 +58,15 @@ type Config struct {
 	Logger    *slog.Logger
 }
 
-// Directory stores what a node needs to remember at its next start. A change is durable when the
-// method returns nil.
+// Directory stores the node's identity across restarts. A change is durable when the method returns
+// nil.
 type Directory interface {
 	Identity() datadir.Identity
 	Update(change func(*datadir.Identity)) error
 	SetClusterID(id string) error
 }
 
-// State is the replicated state, as far as this node has applied the log.
+// State is the replicated state, up to the last entry that this node has applied.
 type State interface {
 	Members() statemachine.Members
 	Admitted(address string) (statemachine.Admission, bool)
@@ -73,7 +74,7 @@ type State interface {
 	Store() *storage.Store
 }
 
-// Raft is this node's consensus layer. Before raft has started there is no leader and no server,
+// Raft is this node's consensus layer. Until raft has started, it reports no leader and no servers,
 // and all numbers are 0.
 type Raft interface {
 	Leader() string // "" if unknown
@@ -81,61 +82,64 @@ type Raft interface {
 	CurrentTerm() uint64
 	LastIndex() uint64
 	CommitIndex() uint64
-	// LatestLeader returns another member that has sent requests as a leader, and its term: the latest such.
+	// LatestLeader returns the most recent leader that has sent requests to this node, and that
+	// leader's term.
 	LatestLeader() (leader string, term uint64)
 
 	// Bootstrap writes the first configuration. It does nothing if the log already has entries.
 	Bootstrap(ctx context.Context, voters []string) error
-	// CampaignNow makes raft stand for election without waiting for a leader's heartbeat.
+	// CampaignNow starts an election without waiting for the heartbeat timeout.
 	CampaignNow() error
-	// ReadApplied returns an index up to which the state has been applied, and which is not below
-	// any that was committed before the call. It fails if there is no leader.
+	// ReadApplied returns an index that this node has applied, and that covers every entry
+	// committed before the call. It fails if there is no leader.
 	ReadApplied(ctx context.Context) (uint64, error)
 
 	// Match returns the match index of a peer, and the term of the leader whose log it refers to.
 	Match(peer string) (term, index uint64)
-	// ForgetMatch is called for a peer that has another data directory now.
+	// ForgetMatch discards the match index of a peer whose data directory has changed.
 	ForgetMatch(peer string)
-	// Promised is called when a peer has reported how long it votes for no candidate but its
-	// leader.
+	// Promised records a peer's stickiness: how long after a leader's request the peer refuses to
+	// vote for other candidates.
 	Promised(peer string, stickiness time.Duration)
 }
 
-// Network sends requests to other nodes. Errors are the other node's, [errs.ErrPeerRefused] and
-// [errs.ErrUnreachable].
+// Network sends requests to other nodes. An error is either the remote handler's error,
+// [errs.ErrPeerRefused] or [errs.ErrUnreachable].
 type Network interface {
 	Hello(ctx context.Context, peer string) (Hello, error)
-	// Introduce asks what runs at an address that was discovered.
+	// Introduce asks the node at a discovered address to identify itself.
 	Introduce(ctx context.Context, place string) (Introduction, error)
-	// HelloToStranger is Hello for a node that may belong to another cluster, see
-	// [Joining.ServeHello].
+	// HelloToStranger is Hello for a node that may belong to another cluster; see
+	// [Bootstrapper.ServeHello].
 	HelloToStranger(ctx context.Context, peer string) (Hello, error)
 	Status(ctx context.Context, peer string, of Process) (Status, error)
-	// Compare asks a node for an entry. It fails if the node runs a version without this request.
+	// Compare asks a peer to compare e with its log. It fails if the peer's version lacks this
+	// request.
 	Compare(ctx context.Context, peer string, e Entry) (Comparison, error)
-	// Admit and Place send a request to a leader. consensus.ErrNoLeader means that it is no longer
-	// the leader.
+	// Admit and RequestJoin send a request to a leader. [errs.ErrNoLeader] means that the receiver
+	// is no longer the leader.
 	Admit(ctx context.Context, leader string, p Process) (storage.Position, error)
 	Place(ctx context.Context, leader string, p Place) error
 }
 
-// Node receives the events of its membership.
+// Node receives the membership events of the local node.
 type Node interface {
 	// Warn reports a problem that does not stop the node.
 	Warn(err error, msg string, args ...any)
-	// Changed is called when the node begins or stops waiting for its cluster.
+	// Changed is called when the node starts or stops waiting for its cluster.
 	Changed()
 	// Removed is called when the node is no longer a member. It may be called repeatedly.
 	Removed()
-	// Diverged stops the node permanently, because it has applied an entry that its cluster does not
-	// have, at an index or before.
+	// Diverged stops the node permanently because, at or before index, it has applied an entry that
+	// its cluster does not have.
 	Diverged(index uint64)
-	// Fail stops the node. Failed reports whether it was called, by any part of the node.
+	// Fail stops the node. Failed reports whether any part of the node has called Fail.
 	Fail(err error)
 	Failed() bool
 }
 
-// Member is this node's own membership, from its first start until it is removed. It is safe for concurrent use.
+// Member manages this node's own membership, from its first start until its removal. It is safe for
+// concurrent use.
 type Member struct {
 	Joining *Joining
 	Copies  *Copies
@@ -144,16 +148,17 @@ type Member struct {
 	admission *admission
 	thisStart wire.Start
 
-	established atomic.Bool // another node has reported an established cluster; never reset
+	established atomic.Bool // the cluster is known to have had a leader; never reset
 	leaving     atomic.Bool // the node has asked to be removed
-	stopping    atomic.Bool // it has done so because it stops
+	stopping    atomic.Bool // LeaveOnStop was called
 
-	applied chan struct{} // has a token when the applied membership has changed
-	named   chan struct{} // has a token when the cluster's ID has been set
+	applied chan struct{} // signaled when the applied membership changes
+	named   chan struct{} // signaled when the cluster ID is set
 }
 
-// Run founds or joins a cluster, and detects when the node is no longer a member. It returns when
-// ctx ends. Raft must have started. A node that has diverged stops at once.
+// Run bootstraps or joins a cluster, and detects when the node is no longer a member. It returns
+// when ctx is done. Raft must have started. If the node has diverged, Run stops the node and
+// returns immediately.
 func (m *Member) Run(ctx context.Context) {
 	if at := m.config.Directory.Identity().Diverged; at > 0 {
 		m.config.Node.Diverged(at)
@@ -167,7 +172,7 @@ func (m *Member) Run(ctx context.Context) {
 	loops.Wait()
 }
 
-// Hello returns what this node reports about itself.
+// Hello returns this node's self-description.
 func (m *Member) Hello() Hello {
 	servers := m.config.Raft.Servers()
 	members := addresses(servers)
@@ -198,13 +203,13 @@ func (m *Member) Established() bool {
 // Identity distinguishes this process from others that have run at its address.
 func (m *Member) Identity() wire.Identity { return m.admission.identity() }
 
-// Admitted reports whether the node may take part in raft.
+// Admitted reports whether the node is admitted, and so may take part in Raft.
 func (m *Member) Admitted() bool { return m.admission.isGranted() }
 
 // Waiting reports whether the node waits to be added to a cluster.
 func (m *Member) Waiting() bool { return m.Joining.joining.Load() && !m.Admitted() }
 
-// RolledBack reports whether the data directory is an older copy, and the node has not been
+// RolledBack reports whether the data directory was rolled back, and the node has not been
 // readmitted yet.
 func (m *Member) RolledBack() bool { return m.config.Directory.Identity().RolledBack }
 
@@ -213,14 +218,14 @@ func (m *Member) IsMember() bool {
 	return m.Admitted() && slices.Contains(addresses(m.config.Raft.Servers()), m.config.Address)
 }
 
-// settled reports whether the node has been a member under its present address, so that it can be
-// removed.
+// isRemovable reports whether the node has been a member under its current address. Only then can
+// its absence from the member list mean that it was removed.
 func (m *Member) settled() bool {
 	return m.Admitted() && len(m.config.Raft.Servers()) > 0 && m.movedFrom() == ""
 }
 
-// movedFrom returns the address under which the cluster still lists this node, "" if that is its
-// own.
+// movedFrom returns the old address under which the cluster still lists this node, or "" if the
+// node has not moved.
 func (m *Member) movedFrom() string { return m.config.Directory.Identity().MovedFrom }
 
 func (c *Config) founders() []string {
@@ -229,7 +234,7 @@ func (c *Config) founders() []string {
 	return slices.Compact(all)
 }
 
-// voters returns the addresses of those servers that have a vote.
+// voters returns the addresses of the servers that can vote.
 func voters(servers []raft.Server) []string {
 	return addresses(slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter }))
 }
@@ -242,7 +247,7 @@ func addresses(servers []raft.Server) []string {
 	return all
 }
 
-// signal puts a token into a channel that has room for one.
+// signal does a non-blocking send on a channel with a buffer of one.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -25,8 +25,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// world simulates everything around a Member: raft, network and disk. Its fields are the answers of
-// these parts; a test changes them under the lock.
+// world fakes the dependencies of a Member: raft, network and disk. Its fields hold their canned
+// responses. A test changes the fields with the lock held.
 type world struct {
 	t *testing.T
 
@@ -35,19 +35,19 @@ type world struct {
 	members  statemachine.Members
 	servers  []raft.Server
 	leader   string
-	heard    uint64 // the term of the latest request of a leader, which is addrB
+	heard    uint64 // the term of the latest request from the leader, addrB
 	commit   uint64
-	hellos   map[string]Hello // by address; others do not answer
+	hellos   map[string]Hello // by address; other nodes are unreachable
 	status   Status
-	compared *Comparison      // the answer of each node that is asked for an entry; nil: no answer
-	admitted storage.Position // where a leader admits the node; zero: it refuses
+	compared *Comparison      // every node's reply to Compare; nil: no reply
+	admitted storage.Position // the position that Admit returns; zero: the leader refuses
 	located  map[string]command.Location
 	readmits map[string]uint64 // the log index of the latest admission at an address
-	admits   int               // how often it was asked to
-	refused  error             // the leader's answer to that, if it is an error
-	full     bool              // changes of identity fail with a full disk
-	place    []Place           // requested places
-	refusal  error             // the answer to that
+	admits   int               // number of admission requests
+	refused  error             // the error for admission requests, if any
+	full     bool              // identity updates fail with a full disk
+	place    []Place           // join requests received
+	refusal  error             // the error for join requests
 	updating func()            // called before each change of identity; may be nil
 	warnings []error
 	failure  error
@@ -66,12 +66,12 @@ func newWorld(t *testing.T) *world {
 	noError(t, err)
 	t.Cleanup(func() {
 		noError(t, errors.Join(w.log.Close(), w.state.Close()))
-		time.Sleep(2 * time.Second) // a goroutine of goleveldb's ends later
+		time.Sleep(2 * time.Second) // a goleveldb goroutine exits late
 	})
 	return w
 }
 
-// apply makes the state that of the log up to an index.
+// apply advances the applied state to index.
 func (w *world) apply(index uint64) {
 	w.t.Helper()
 	var b storage.Batch
@@ -79,7 +79,7 @@ func (w *world) apply(index uint64) {
 	noError(w.t, w.state.Write(&b))
 }
 
-// hasLog creates a log that ends at an index.
+// hasLog creates a log whose last index is last.
 func (w *world) hasLog(last uint64) {
 	w.t.Helper()
 	for i := uint64(1); i <= last; i++ {
@@ -249,8 +249,8 @@ func follower() Hello {
 	}
 }
 
-// TestSingleNodeLifecycle checks what a node does after its start, depending on its data and on the
-// answers of its peers.
+// TestSingleNodeLifecycle checks a node's behavior after its start, depending on its data and on
+// its peers' replies.
 func TestSingleNodeLifecycle(t *testing.T) {
 	founders := Config{Peers: threeAddrs[1:]}
 	for _, test := range []struct {
@@ -308,7 +308,7 @@ func TestSingleNodeLifecycle(t *testing.T) {
 	}
 }
 
-// A node that cannot record its admission stops, and does not request another one.
+// A node that cannot record its admission stops, and does not request admission again.
 func TestFailedWriteOfAdmission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -322,8 +322,7 @@ func TestFailedWriteOfAdmission(t *testing.T) {
 	})
 }
 
-// A cluster may refuse a node permanently. The node continues to ask, and logs a warning now and
-// then.
+// A cluster may refuse a node permanently. The node keeps asking, and rate-limits its warnings.
 func TestWarningsOfRefusedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -336,9 +335,9 @@ func TestWarningsOfRefusedNode(t *testing.T) {
 	})
 }
 
-// A peer has recorded more progress for a node than that has on its disk. From then on the node
-// takes no part in raft, unless the cluster has committed an entry with it since, or has no other
-// voter, or the peer has applied other entries.
+// A peer has recorded more progress for a node than the node has on disk. From then on the node
+// takes no part in Raft, unless the cluster has since committed an entry with it, there is no other
+// voter, or the peer has applied different entries.
 func TestOlderCopyDoesNotVote(t *testing.T) {
 	for _, test := range []struct {
 		name       string
@@ -365,7 +364,7 @@ func TestOlderCopyDoesNotVote(t *testing.T) {
 			w.commit, w.servers, w.identity.ClusterID = test.committed, serversOf(test.servers...), wire.ClusterID{1}.String()
 			m := w.open(Config{Peers: threeAddrs[1:]})
 			before := m.Identity()
-			w.updating = func() { // which can take long on a slow disk
+			w.updating = func() { // the update can be slow on a slow disk
 				if m.Admitted() || m.Identity().Incarnation == before.Incarnation {
 					t.Errorf("%s: it could be readmitted as what it was", test.name)
 				}
@@ -389,7 +388,8 @@ func TestOlderCopyDoesNotVote(t *testing.T) {
 	}
 }
 
-// The cluster can refuse an older copy permanently, for example because its version is too old.
+// The cluster can permanently refuse a rolled-back node, for example because its version is too
+// old.
 func TestRefusedOlderCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

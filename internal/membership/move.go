@@ -10,10 +10,12 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// beginMove prepares a node whose data directory was used at another address. It records whether
-// the member had a vote, which the request for the new address needs, see seekPlace. The only voter
-// of a cluster has no leader to ask. It writes the configuration itself, as the entry that a leader
-// would write: what the only voter has in its log is committed.
+// beginMove prepares a node whose data directory was last used at another address. It records
+// whether the member was a voter, which the join request for the new address needs; see
+// requestJoin.
+//
+// The only voter of a cluster has no leader to ask. It appends the new configuration to its own
+// log, as a leader would. That is safe because every entry in the only voter's log is committed.
 func (m *Member) beginMove() error {
 	from := m.movedFrom()
 	if from == "" {
@@ -45,8 +47,8 @@ func (m *Member) beginMove() error {
 	return nil
 }
 
-// moveOnlyVoter changes the address of the only voter in c, and reports whether that voter is the
-// one at from. If not, the leader has to change the configuration.
+// moveOnlyVoter changes the address from to the address to in c, provided that from is the only
+// voter. It reports whether it did. Otherwise the leader must change the configuration.
 func moveOnlyVoter(c raft.Configuration, from, to string) bool {
 	if v := voters(c.Servers); len(v) != 1 || v[0] != from {
 		return false
@@ -59,8 +61,8 @@ func moveOnlyVoter(c raft.Configuration, from, to string) bool {
 	return true
 }
 
-// finishMove records that a move is complete: the cluster lists this node at its new address, with
-// the vote that it had, and no longer at the old one.
+// finishMove clears the stored move once it is complete: the cluster lists this node only at its
+// new address, and as a voter if it was a voter before.
 func (m *Member) finishMove() {
 	id := m.config.Directory.Identity()
 	if id.MovedFrom == "" {
@@ -80,8 +82,8 @@ func (m *Member) forgetMove() error {
 	return m.config.Directory.Update(func(i *datadir.Identity) { i.MovedFrom, i.MovedReplica = "", false })
 }
 
-// latestConfiguration returns the last configuration in the log, or in the state if the log has
-// none. Raft must not have started.
+// latestConfiguration returns the last Raft configuration in the log, falling back to the state
+// store. Call it only before raft starts.
 func (m *Member) latestConfiguration() (raft.Configuration, error) {
 	first, err := m.config.Log.FirstIndex()
 	if err != nil {
@@ -120,7 +122,8 @@ func (m *Member) latestConfiguration() (raft.Configuration, error) {
 	return consensus.DecodeConfiguration(c.Data)
 }
 
-// lastIndex returns the last index on this node's disk, in the log or in the state.
+// lastIndex returns the last index on this node's disk: the end of the log or the snapshot index,
+// whichever is higher.
 func (m *Member) lastIndex() (uint64, error) {
 	last, err := m.config.Log.LastIndex()
 	if err != nil {

@@ -11,8 +11,9 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// watchNameless looks at members that call this node, and do not know the cluster's ID yet, after a leader has set it. They get it from
-// the leader, unless that cannot connect to them.
+// watchPeersWithoutID checks members that connect to this node without the cluster ID, although a
+// leader has already set the ID. The leader normally replicates the ID to them, so the leader may
+// be unable to connect to them. It warns if such a member is unreachable from this node.
 func (m *Joining) watchNameless(ctx context.Context) {
 	var warned logutil.RepeatFilter
 	for {
@@ -28,7 +29,8 @@ func (m *Joining) watchNameless(ctx context.Context) {
 	}
 }
 
-// CannotReach returns an error about a member that calls this node, and to which this node cannot connect.
+// CannotReach returns the error for one-way connectivity: the peer can connect to this node, but
+// this node cannot connect to the peer.
 func CannotReach(peer string, cause error) error {
 	return fmt.Errorf("%s reaches this node, but cannot be reached at %s: open that port there, as in the firewall. It gets no data until the port is open: %w",
 		address.Host(peer), address.Short(peer), cause)

@@ -11,20 +11,22 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// After 'skiff recover' on several directories, each node is the only member of a cluster. They must
-// not take writes beside each other, and a node that has taken writes remains the cluster:
-//
-//   - The only member of a cluster asks its Peers before it serves. While one of them is in another
-//     cluster, it does not serve, and asks again. If several start together, none serves.
-//   - If the other one takes writes already, the node records that it yields to that one. From then on it
-//     does not serve while the other one is only away, also after a restart. The other one may restart,
-//     and ignores nodes that yield to it.
-//   - That ends when the other one answers without a cluster of its own, or when this node is started without
-//     it in Peers, as an operator does if the other one is lost for ever.
+// After 'skiff recover' on several data directories, each node is the only member of its own
+// cluster. To prevent split brain, at most one of these nodes may accept writes, and a node that
+// has accepted writes keeps that role:
+//   - The only member of a cluster asks its Peers before it serves. While any peer is in another
+//     cluster, the node does not serve, and keeps asking. If several such nodes start together,
+//     none of them serves.
+//   - If the peer already accepts writes, the node durably records that it yields to the peer. From
+//     then on the node does not serve even while the peer is down, and even after a restart. The
+//     peer ignores nodes that yield to it, so it can restart.
+//   - The node stops yielding when the peer replies that it no longer has a cluster of its own, or
+//     when the node is started without the peer in Peers. An operator does the latter if the peer
+//     is permanently lost.
 
-// MayServeAlone returns an error if this node is the only member of its cluster and must not serve:
-// it belongs to a second cluster. The leader calls it before it serves. While it returns an error, so
-// does [Joining.Problem].
+// MayServeAlone returns an error if this node is the only member of its cluster, and must not serve
+// because a second cluster exists. The leader calls it before it serves. [Bootstrapper.Problem]
+// reports the same error.
 func (m *Joining) MayServeAlone(ctx context.Context) error {
 	if !isOnly(m.config.Address, addresses(m.config.Raft.Servers())) {
 		return nil
@@ -41,16 +43,18 @@ func (m *Joining) MayServeAlone(ctx context.Context) error {
 	return err
 }
 
-// claimPatience returns how long a node in a new directory of 'skiff restore' or 'skiff recover' waits for calls of a cluster that counts
-// on its address. A leader calls a member that was away for long at least once in a HeartbeatTimeout, unless a call still waits for an
-// answer.
+// claimWait returns how long a node whose directory was just created by 'skiff restore' or 'skiff
+// recover' waits to be contacted by a cluster that still lists its address. A leader contacts even
+// a long-unreachable member at least once per HeartbeatTimeout, unless an earlier RPC is still
+// pending.
 func (m *Joining) claimPatience() time.Duration {
 	return max(3*time.Second, m.config.HeartbeatTimeout+m.config.RPCTimeout)
 }
 
-// refuseClaimed returns an error if the directory is new from 'skiff restore' or 'skiff recover', and a cluster with a leader has this
-// address as a member. The operator has then taken the address by mistake, or has not lost the quorum. Once the node has served,
-// it goes on beside such a cluster, which must not be able to stop it.
+// refuseClaimed returns an error if the directory was just created by 'skiff restore' or 'skiff
+// recover', and a cluster with a leader lists this address as a member. In that case the operator
+// has reused the address by mistake, or the quorum was never lost. Once the node has served, it
+// skips this check, because a foreign cluster must not be able to stop it.
 func (m *Joining) refuseClaimed(ctx context.Context) error {
 	if !m.config.Directory.Identity().Untried {
 		return nil
@@ -63,7 +67,7 @@ func (m *Joining) refuseClaimed(ctx context.Context) error {
 		peer := m.claimer
 		m.mu.Unlock()
 		if peer != "" && m.isClaimedBy(ctx, peer) {
-			m.unclaimed = time.Now() // again when that ends, which may be an election
+			m.unclaimed = time.Now() // restart the wait: the claim may lapse only for an election
 			return fmt.Errorf("%w: the data here was just restored or recovered, and %s, which has a leader, lists this address as a member of its cluster, which goes on. "+
 				"To use the data here, remove the address there (skiff leave %s --node %s), or move the data to another one: stop this node, run 'skiff relocate DIR %s=OTHER', and start it at OTHER",
 				errs.ErrPeersDisagree, peer, m.config.Address, peer, m.config.Address)
@@ -77,7 +81,8 @@ func (m *Joining) refuseClaimed(ctx context.Context) error {
 	}
 }
 
-// isClaimedBy reports whether a node of another cluster has a leader, and lists this node as a member.
+// isClaimedBy reports whether peer, a node of another cluster, has a leader and lists this node as
+// a member.
 func (m *Joining) isClaimedBy(ctx context.Context, peer string) bool {
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
@@ -94,13 +99,15 @@ func (m *Joining) otherClusters(ctx context.Context) error {
 	return m.refuseSecondCluster(ctx, append(questions, m.onlyMemberQuestion(peers)))
 }
 
-// onlyMemberQuestion is what the only member of a cluster asks its peers before it serves.
+// onlyMemberCheck returns the additional check that the only member of a cluster makes before it
+// serves.
 func (m *Joining) onlyMemberQuestion(peers []string) question {
 	self := m.config.Address
 	return question{
 		peers: peers, answered: m.yields,
 		counts: func(h Hello) bool {
-			// A cluster that has grown since is another one too, unless this one has only shrunk.
+			// A peer's cluster with several members also conflicts, but only if this node's data
+			// was recovered. Otherwise this node's cluster has merely shrunk.
 			return isOnly(h.Address, h.Members) || len(h.Members) > 0 && m.config.Directory.Identity().RecoveredFrom != ""
 		},
 		found: func(peers string) string {
@@ -113,8 +120,11 @@ func (m *Joining) onlyMemberQuestion(peers []string) question {
 	}
 }
 
-// yields reports whether this node does not serve because of a peer, which is in a second cluster or
-// has not answered. It records the answer.
+// yields reports whether peer keeps this node from serving. It is the override of onlyMemberCheck:
+// h and err are the peer's reply, and second means that the reply came from a second cluster. An
+// unreachable peer counts only if it is recorded in YieldsTo. Unless this node already serves,
+// yields adds the peer to YieldsTo when its second cluster accepts writes, and removes the peer
+// when the conflict is gone.
 func (m *Joining) yields(peer string, h Hello, err error, second bool) bool {
 	recorded := slices.Contains(strings.Fields(m.config.Directory.Identity().YieldsTo), peer)
 	if err != nil {
@@ -138,7 +148,8 @@ func (m *Joining) yields(peer string, h Hello, err error, second bool) bool {
 	return second
 }
 
-// warnAlone warns if a node that starts is the only member of its cluster, and its configuration lists others.
+// warnAlone warns at startup if the node is the only member of its cluster, although Peers lists
+// other nodes.
 func (m *Joining) warnAlone() {
 	if listed := len(m.config.founders()); listed > 1 && isOnly(m.config.Address, addresses(m.config.Raft.Servers())) {
 		m.config.Node.Warn(fmt.Errorf("the list of Peers (--peer) has %d nodes, but it counts only when a cluster is founded: add the others with 'skiff join', see docs/membership.md, "+

@@ -10,7 +10,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// With a long HeartbeatTimeout, the leader of a running cluster calls rarely. A restored node waits for that.
+// With a long HeartbeatTimeout, the leader of a running cluster rarely contacts a member. A
+// restored node waits long enough for that contact.
 func TestRestoredNodeWaitsForRareCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

@@ -8,26 +8,32 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// A member's data directory can be an older copy, from a backup or from a snapshot of its volume.
-// Such a member may have forgotten votes that it gave and entries that it acknowledged, and cannot
-// detect that by itself. Other members record its progress, and send it whenever they connect.
+// A member's data directory can be rolled back, by restoring a backup or a volume snapshot. The
+// member may then have forgotten its votes and acknowledged entries, and cannot detect that by
+// itself. So the other members record its progress, and send it back in every handshake.
 //
-// Progress has two parts. Each start has its own number, and a random nonce that distinguishes two
-// starts from one copy. The term and the last index grow with what the node acknowledges: a
-// follower that has acknowledged an entry of a term's leader keeps it until it is in a later term.
+// Progress has two parts:
+//   - The start. Each run of a node increments a start number, and draws a random nonce that
+//     distinguishes two runs from the same copy of a directory.
+//   - The term and the last index. They grow as the node acknowledges entries: a follower that has
+//     acknowledged an entry from a term's leader keeps the entry until it moves to a later term.
+//
+// For example, a directory is backed up during start 3, and restored after start 5. The node's next
+// start has the number 4, but its peers have recorded 5, which reveals the rollback.
 
-// isBehind reports whether a node has less progress than another one has recorded for it.
+// isBehind reports whether a node's own progress is less than the progress that a peer has recorded
+// for it.
 func isBehind(own, remembered wire.Progress) bool {
 	switch {
 	case remembered.Start.Number == 0 || remembered.Incarnation != own.Incarnation:
-		return false // not known, or of another directory
+		return false // nothing recorded, or recorded for another data directory
 	case remembered.Start.Number == own.Start.Number && remembered.Start != own.Start:
 		return true
 	}
 	return remembered.Start.Number > own.Start.Number || further(remembered, own)
 }
 
-// further reports whether a's log ends after b's.
+// isAhead reports whether a has a later term than b, or the same term and a higher index.
 func further(a, b wire.Progress) bool {
 	return a.Term > b.Term || a.Term == b.Term && a.Index > b.Index
 }
@@ -37,10 +43,10 @@ func further(a, b wire.Progress) bool {
 type peerProgress struct {
 	mu      sync.Mutex
 	members map[string]wire.Progress // by address
-	changed bool                     // since encode
+	changed bool                     // since the last encode
 }
 
-// met records a start of the node at address, and reports whether it is new.
+// recordStart records a start of the node at address, and reports whether that start is new.
 func (p *peerProgress) met(address string, incarnation wire.Incarnation, s wire.Start) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -56,8 +62,8 @@ func (p *peerProgress) met(address string, incarnation wire.Incarnation, s wire.
 	return true
 }
 
-// reached records that the node at address has the log of a term's leader up to index on its disk.
-// It ignores nodes whose start is not recorded.
+// recordIndex records that the node at address has durably stored the log of the given term's
+// leader up to index. It ignores nodes without a recorded start.
 func (p *peerProgress) reached(address string, term, index uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -69,7 +75,7 @@ func (p *peerProgress) reached(address string, term, index uint64) {
 	}
 }
 
-// keep deletes all but the nodes at these addresses. A removed member that returns is admitted
+// retain deletes the records of all nodes except members. A removed member that returns is admitted
 // again.
 func (p *peerProgress) keep(members []string) {
 	p.mu.Lock()
@@ -96,7 +102,7 @@ func (p *peerProgress) of(address string) wire.Progress {
 	return p.members[address]
 }
 
-// encode returns the input of decode; nil if nothing has changed since the latest call.
+// encode serializes the records. It returns nil if nothing has changed since the last call.
 func (p *peerProgress) encode() ([]byte, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -33,7 +33,7 @@ func TestPeerProgress(t *testing.T) {
 	var m peerProgress
 	const a = "/ip4/10.0.0.1/tcp/9490"
 	first, second := wire.Incarnation{1}, wire.Incarnation{2}
-	m.reached(a, 9, 9) // of a node whose start is not recorded
+	m.reached(a, 9, 9) // ignored: the node has no recorded start
 	if m.met(a, first, wire.Start{}) || !m.met(a, first, wire.Start{Number: 2, Nonce: 7}) || m.met(a, first, wire.Start{Number: 2, Nonce: 8}) {
 		t.Error("what is news is another thing")
 	}

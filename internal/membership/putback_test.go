@@ -11,13 +11,14 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// A member that is put back with its memory stops when another one remembers more of this process than it has. One that goes on as
-// usual does not, whatever others remember of the time before its start.
+// A member whose memory was rolled back stops when a peer has recorded more progress for this
+// process than it has. A healthy member keeps running, whatever its peers recorded before its
+// start.
 func TestMemberThatIsPutBack(t *testing.T) {
 	type remembered struct{ term, index uint64 }
 	for _, test := range []struct {
 		name    string
-		reports []remembered // one for each connection; the node's log ends at 3 in term 1
+		reports []remembered // one per connection; the node's last entry is index 3, term 1
 		leader  string
 		stops   bool
 	}{
@@ -47,8 +48,9 @@ func TestMemberThatIsPutBack(t *testing.T) {
 	}
 }
 
-// What is recorded of a leader is about its own term. raft may still name it in the term of the next candidate, which it does not
-// know yet, and it would take itself for put back.
+// A leader's progress is recorded under the leader's own term. raft may still name that leader in
+// the next candidate's term. A record under that later term, which the leader does not know yet,
+// would make the leader conclude that it was rolled back.
 func TestProgressOfAnOldLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

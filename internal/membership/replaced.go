@@ -8,15 +8,15 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// isReplaced reports whether a process was replaced by the one that was admitted last at its
-// address. A process with another incarnation may have been admitted later than that: this node may
-// be behind, and must not refuse the leader that could bring it up to date.
+// isReplaced reports whether process was replaced by admitted, the last process known to be
+// admitted at the same address. A process with a later admission is not replaced: this node may be
+// behind, and must not reject the leader that could bring it up to date.
 func isReplaced(process, admitted wire.Identity) bool {
 	return admitted.Incarnation != process.Incarnation && !process.Later(admitted)
 }
 
-// Replaced reports whether a process at address was replaced by another one, according to the state
-// or the log, or has lost its data. It implements rpc.Node.
+// Replaced implements rpc.Node. It reports whether the process at address has lost its data, or was
+// replaced by a newer process according to the state store or the Raft log.
 func (m *Copies) Replaced(address string, process rpc.Self) bool {
 	admitted, known := m.admittedAt(address)
 	if later, found := m.config.Fence.latest(address); found && (!known || later.Later(admitted)) {
@@ -25,12 +25,12 @@ func (m *Copies) Replaced(address string, process rpc.Self) bool {
 	return known && isReplaced(process.Identity, admitted) || m.hasLostData(address, process)
 }
 
-// hasLostData reports whether a process has another data directory than the member that this node
-// has met at its address, and belongs to no cluster yet. It may be founding a new one with others
-// that have lost their data. With their votes this node could become the leader, although it lacks
-// entries that they had acknowledged. After its admission such a process has the cluster's ID.
+// hasLostData reports whether a process has no cluster ID, and a different incarnation from the
+// member that this node has recorded at that address. The process may be bootstrapping a new
+// cluster with other wiped nodes. With their votes, this node could become the leader although it
+// lacks entries that they had acknowledged. Once admitted, the process has the cluster ID.
 //
-// The state does not have this: the founders of a cluster are admitted without an entry.
+// The state store cannot provide this check, because initial members have no admission entry.
 func (m *Copies) hasLostData(address string, process rpc.Self) bool {
 	if m.config.Cluster.Known().IsZero() || !process.ClusterID.IsZero() {
 		return false
@@ -39,8 +39,8 @@ func (m *Copies) hasLostData(address string, process rpc.Self) bool {
 	return met != wire.Incarnation{} && met != process.Identity.Incarnation
 }
 
-// replacedInState is Replaced without log entries that are not applied yet, and may not be
-// committed.
+// replacedInState is like Replaced, but considers only applied admissions. Unapplied log entries
+// may not be committed.
 func (m *Copies) replacedInState(address string, process wire.Identity) bool {
 	admitted, known := m.admittedAt(address)
 	return known && isReplaced(process, admitted)
@@ -51,10 +51,12 @@ func (m *Copies) admittedAt(address string) (wire.Identity, bool) {
 	return wire.Identity{Incarnation: a.Incarnation, Term: a.Term, Index: a.Index}, admitted
 }
 
-// StopIfReplaced returns [errs.ErrNodeReplaced], and stops the node, if entries of a leader admit another
-// process at its address: with such an entry in its log, the node could be elected. me is what
-// Identity returned before the entries were permitted. The identity changes when the node detects
-// that its data directory is an older copy.
+// StopIfReplaced stops the node and returns [errs.ErrNodeReplaced] if a leader's entries admit
+// another process at this node's address. Otherwise the node could store such an entry and then be
+// elected.
+//
+// me is the result of Identity from before Permit accepted the entries. The identity changes when
+// the node detects that its data directory was rolled back.
 func (m *Copies) StopIfReplaced(me wire.Identity, entries []*raft.Log) error {
 	for _, l := range entries {
 		a, ok := admissionIn(l)

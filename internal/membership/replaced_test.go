@@ -24,8 +24,8 @@ func (a admissions) Admitted(address string) (statemachine.Admission, bool) {
 	return admitted, known
 }
 
-// The process that was admitted last at an address replaces the others. A node that is behind may
-// not know the latest one, and accepts it.
+// The most recently admitted process at an address replaces the earlier processes. A lagging node
+// may not know of the latest admission, and still accepts that process.
 func TestReplacedProcesses(t *testing.T) {
 	at := func(incarnation byte, term, index uint64) wire.Identity {
 		return wire.Identity{Incarnation: wire.Incarnation{incarnation}, Term: term, Index: index}
@@ -58,8 +58,8 @@ func TestReplacedProcesses(t *testing.T) {
 	}
 }
 
-// A founder of the cluster counts, also before it has the cluster's ID, but not a process at its
-// address that has lost its data. Before the cluster has an ID, any process may found it.
+// An initial member is accepted even before it has the cluster ID, but a process at its address
+// that has lost its data is not. Until the cluster has an ID, any process may bootstrap it.
 func TestFounderThatLostItsData(t *testing.T) {
 	cluster, founder, empty := wire.ClusterID{1}, wire.Incarnation{1}, wire.Incarnation{2}
 	for _, test := range []struct {

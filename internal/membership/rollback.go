@@ -10,45 +10,46 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// Copies notices that this node, or another member, has lost its disk or has an older copy of it, and what that means for
-// votes and acknowledgements.
+// RollbackDetector detects members, including this node, whose disk was lost or rolled back. Such a
+// member may have forgotten votes and acknowledged entries.
 type Copies struct {
 	*Member
 	peers    peerProgress
 	recalled recalled
 
-	// stickiness is how long after its start this node may still be bound by earlier promises.
+	// stickiness is how long after its start this node may still be bound by leader stickiness from
+	// its previous run.
 	stickiness time.Duration
 
-	progress  chan struct{} // has a token when peers should be saved
-	reminded  chan struct{} // has a token when a peer has recorded more progress than this node has
-	returning chan struct{} // has a token when the data directory turned out to be an older copy
+	progress  chan struct{} // signaled when peers should be saved
+	reminded  chan struct{} // signaled when a peer has recorded more progress than this node has
+	returning chan struct{} // signaled when the node needs readmission after a rollback
 }
 
-// progressNow returns this node's progress. It is unknown before raft has started, and while the
-// disk cannot be read.
+// progressNow returns this node's progress. known is false before raft has started, and while the
+// disk is unreadable.
 func (m *Copies) progressNow() (p wire.Progress, known bool) {
 	last, err := m.lastIndex()
-	term := m.config.Raft.CurrentTerm() // read last: in a later term the log may have become shorter
+	term := m.config.Raft.CurrentTerm() // read last: a later term may have truncated the log
 	return wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: term, Index: last}, term > 0 && err == nil
 }
 
-// remind is called when a peer has recorded more progress for this node than it has on its disk. The
-// node takes no part in raft until watchReminders has found out why.
+// suspectRollback is called when a peer has recorded more progress for this node than the node has
+// on disk. It keeps the node out of Raft until watchSuspicions has found the cause.
 //
-// remind does nothing after a majority has committed an entry with this node in its present state.
-// It is too late then: if committed entries were lost, a node that has applied them detects that
-// when it meets the leader. It also does nothing without other voters, which would have to readmit
-// the node.
+// It does nothing once the node has seen a commit since its start. By then a majority has committed
+// an entry with the node in its current state, so it is too late. If committed entries were lost, a
+// node that applied them detects the loss when it compares its log with the leader's.
+// suspectRollback also does nothing if there are no other voters to readmit the node.
 func (m *Copies) remind(peer string) {
 	if m.config.Raft.CommitIndex() == 0 && m.hasOtherVoters() && m.admission.suspend(peer) {
 		signal(m.reminded)
 	}
 }
 
-// watchReminders decides what reminders mean. If the peer has applied other entries than this node,
-// a majority has continued without the progress that the peer remembers, and the reminder is
-// ignored. Otherwise the data directory is an older copy.
+// watchSuspicions resolves the suspensions from suspectRollback. If the peer has applied different
+// entries than this node, a majority has moved on without the progress that the peer recorded, and
+// the peer's report is ignored. Otherwise this node's data directory was rolled back.
 func (m *Copies) watchReminders(ctx context.Context) {
 	for {
 		select {
@@ -65,8 +66,8 @@ func (m *Copies) watchReminders(ctx context.Context) {
 	}
 }
 
-// rollBack treats the node like one that has lost its disk, see admission, except that it keeps its
-// log and its state, which are part of what the cluster has committed.
+// rollBack revokes the node's admission, as if it had lost its disk; see admission. The node keeps
+// its log and state, which are part of the cluster's committed history.
 func (m *Copies) rollBack(peer string) {
 	id := datadir.NewIdentity(m.config.Address, "")
 	if !m.admission.revoke(incarnationOf(id)) {
@@ -86,17 +87,18 @@ func (m *Copies) hasOtherVoters() bool {
 	return len(without(voters(m.config.Raft.Servers()), m.config.Address)) > 0
 }
 
-// progressSaved is the interval at which the progress of peers is written to the disk. Unsaved
-// progress is lost only if this process ends.
+// progressSaveInterval is how often the peers' progress is written to disk. Unsaved progress is
+// lost only if this process exits.
 const progressSaved = 10 * time.Second
 
-// watchRollback asks the other members once for the progress that they have recorded for this node,
-// records theirs, and has the node readmitted if its directory is an older copy.
+// watchRollback contacts the other members once, to learn the progress that they have recorded for
+// this node. It then keeps saving their progress, and gets this node readmitted if its data
+// directory was rolled back.
 func (m *Copies) watchRollback(ctx context.Context) {
 	if m.RolledBack() {
 		signal(m.returning)
 	} else if m.hasOtherVoters() {
-		_, _ = m.Joining.ask(ctx) // their greetings have it
+		_, _ = m.Joining.ask(ctx) // the handshakes carry the recorded progress
 	}
 	bound := time.After(m.stickiness)
 	tick := time.NewTimer(time.Second)
@@ -105,7 +107,7 @@ func (m *Copies) watchRollback(ctx context.Context) {
 		select {
 		case <-m.returning:
 			m.comeBack(ctx)
-		case <-bound: // promises from before the start have expired
+		case <-bound: // the stickiness of the previous run has expired
 			err := m.config.Directory.Update(func(i *datadir.Identity) { i.Stickiness = m.config.HeartbeatTimeout })
 			if err != nil {
 				m.config.Node.Warn(err, "not recorded for how long the node follows a leader")
@@ -138,13 +140,13 @@ func (m *Copies) loadPeers() error {
 	return nil
 }
 
-// SaveProgress writes the progress of the other members to the disk: the commit index of the
-// leader, and the match index of followers.
+// SaveProgress writes the other members' progress to disk. It uses the commit index for the leader,
+// and the match index for followers.
 func (m *Copies) SaveProgress() {
 	r := m.config.Raft
 	leader, term := r.LatestLeader()
 	committed := r.CommitIndex()
-	if leader != "" && r.CurrentTerm() == term { // read last: the leader of term may lack what is committed in a later one
+	if leader != "" && r.CurrentTerm() == term { // read last: the leader of term may lack entries committed in a later term
 		m.peers.reached(leader, term, committed)
 	}
 	members := addresses(r.Servers())
@@ -168,8 +170,8 @@ func (m *Copies) noteMatch(peer string) {
 	m.peers.reached(peer, term, index)
 }
 
-// comeBack has the node readmitted. It returns when that is done, or when the node turns out to be
-// no longer a member.
+// seekReadmission requests admission after a rollback. It returns when the node is readmitted, when
+// the node turns out to have been removed, or when ctx is done.
 func (m *Copies) comeBack(ctx context.Context) {
 	for try := 0; !m.Admitted(); try++ {
 		answers, _ := m.Joining.ask(ctx)
@@ -195,5 +197,5 @@ func (m *Copies) comeBack(ctx context.Context) {
 	m.Joining.report(nil, nil)
 }
 
-// ProgressOf returns what this node has recorded of another member.
+// ProgressOf returns the progress that this node has recorded for another member.
 func (m *Copies) ProgressOf(address string) wire.Progress { return m.peers.of(address) }

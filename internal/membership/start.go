@@ -19,7 +19,7 @@ import (
 // ErrJoinsItself means that a node without data was configured to join only itself.
 var ErrJoinsItself = errors.New("names the node itself only, which has no data; name a member of the cluster to join, or set neither Join nor Peers to found a cluster of one")
 
-// Open loads the membership of the node that a data directory belongs to. The log and the state
+// Open loads a node's membership state from its data directory. The Raft log and the state store
 // must be open, and raft must not have started.
 func Open(c Config) (*Member, error) {
 	empty, err := isEmpty(c.Log, c.State.Store())
@@ -85,12 +85,12 @@ func isEmpty(log *raftlog.Log, state *storage.Store) (bool, error) {
 	return last == 0 && marker.Index == 0, log.CheckTerm(max(applied.Term, marker.Term))
 }
 
-// decideJoining returns whether a node must be added to a cluster, and which nodes it asks for
-// that. empty means that it has neither a log nor a state. If it has both Peers and nodes to join, it is one of the
-// Peers, and founds a cluster with them.
+// decideJoining returns whether a node must be added to an existing cluster, and which nodes it
+// asks to add it. empty means that the node has neither a log nor a state. An empty node with both
+// Peers and nodes to join is an initial member, and bootstraps with its Peers.
 //
-// A node that was removed does not become a member again by a restart: an operator has to request
-// it. A node that left only because it stopped rejoins its peers.
+// A restart alone does not make a removed node a member again: an operator must request that. A
+// node that left only because of LeaveOnStop rejoins through its Peers.
 func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, join []string, err error) {
 	join = c.Join
 	switch {
@@ -112,11 +112,11 @@ func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, joi
 	return joining, join, nil
 }
 
-// joins reports whether the node is told to join a cluster.
+// joins reports whether the node is configured to join a cluster.
 func (c *Config) joins() bool { return len(c.Join) > 0 || c.Discover != nil }
 
-// beginStart numbers this start of the node. From then on the directory differs from all earlier
-// copies.
+// beginStart increments the start number and stores a new nonce. From then on the data directory
+// differs from all earlier copies of it.
 func (m *Member) beginStart() error {
 	var nonce [8]byte
 	rand.Read(nonce[:]) // never fails
@@ -130,7 +130,8 @@ func (m *Member) beginStart() error {
 	return err
 }
 
-// admittedStart returns the start that other members record: zero before the node is admitted.
+// admittedStart returns the start for other members to record. It is zero until the node is
+// admitted.
 func (m *Member) admittedStart() wire.Start {
 	if !m.Admitted() {
 		return wire.Start{}
@@ -139,6 +140,6 @@ func (m *Member) admittedStart() wire.Start {
 }
 
 func incarnationOf(id datadir.Identity) (i wire.Incarnation) {
-	_, _ = hex.Decode(i[:], []byte(id.Incarnation)) // which datadir has validated
+	_, _ = hex.Decode(i[:], []byte(id.Incarnation)) // validated by datadir
 	return i
 }

@@ -12,16 +12,17 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// Status is what the cluster has committed about a process, up to a log index.
+// Status is the committed membership status of a process, as of a log index.
 type Status struct {
-	Member   bool // its address is a member's
-	Replaced bool // another process was admitted there since
+	Member   bool // the process's address is in the member list
+	Replaced bool // another process has since been admitted at that address
 	Index    uint64
 }
 
-// expulsion returns why a process that was admitted at an index has to stop: [errs.ErrNodeReplaced],
-// [errs.ErrNodeRemoved], or nil. It ignores a status from before the admission: the address may not have
-// been a member's then, or that of a removed member.
+// expulsion returns why a process that was admitted at the given index must stop:
+// [errs.ErrNodeReplaced], [errs.ErrNodeRemoved], or nil. A status from before the admission does
+// not count as a removal: at that time the address may not have been added yet, or may have
+// belonged to a removed member.
 func (s Status) expulsion(admitted uint64) error {
 	switch {
 	case s.Replaced:
@@ -35,11 +36,11 @@ func (s Status) expulsion(admitted uint64) error {
 // Applied is called when the applied membership has changed. It does not block.
 func (m *Member) Applied() { signal(m.applied) }
 
-// watchStatus detects that the node is no longer a member: from what it applies, from a notice of
-// the leader that has removed it, or by asking the others when there has been no leader for a
-// while.
+// watchStatus detects that the node is no longer a member. It checks each applied membership
+// change. It also asks the other nodes after a notice from the leader, and after a prolonged time
+// without a leader.
 func (m *Member) watchStatus(ctx context.Context) {
-	m.checkState() // what it has applied before
+	m.checkState() // covers changes applied before this call
 	ticker := time.NewTicker(2 * m.config.ElectionTimeout)
 	defer ticker.Stop()
 	alone := false
@@ -63,7 +64,7 @@ func (m *Member) watchStatus(ctx context.Context) {
 	}
 }
 
-// checkState checks the node's status in the state that it has applied.
+// checkState checks the node's status against its own applied state.
 func (m *Member) checkState() {
 	m.finishMove()
 	me, members := m.Identity(), m.config.State.Members()
@@ -71,7 +72,7 @@ func (m *Member) checkState() {
 	m.check(me, Status{member, m.Copies.replacedInState(m.config.Address, me), members.Index})
 }
 
-// checkWithPeers asks another node for this one's status.
+// checkWithPeers asks another node for this node's status, and checks it.
 func (m *Member) checkWithPeers(ctx context.Context) {
 	answers, _ := m.Joining.ask(ctx)
 	m.Joining.mu.Lock()
@@ -86,16 +87,15 @@ func (m *Member) checkWithPeers(ctx context.Context) {
 	m.check(me, s)
 }
 
-// check stops the node if s requires it. me is the process that s refers to. The node may have
-// another identity by now, if it was readmitted or found to be an older copy; then check does
-// nothing.
+// check stops the node if s requires that. me is the process that s refers to. check does nothing
+// if the node's identity has changed since, through a readmission or a detected rollback.
 func (m *Member) check(me wire.Identity, s Status) {
 	if why := s.expulsion(me.Index); why != nil && m.settled() && me == m.Identity() {
 		m.Expel(why)
 	}
 }
 
-// statusAmong requests the status of this process from a node that the answers name.
+// statusAmong requests this process's status from a node that statusSource picks from the replies.
 func (m *Member) statusAmong(ctx context.Context, answers []Hello, me wire.Identity) (Status, error) {
 	peer := whoKnowsStatus(m.config.Address, m.config.Raft.Leader(), answers)
 	if peer == "" {
@@ -106,10 +106,10 @@ func (m *Member) statusAmong(ctx context.Context, answers []Hello, me wire.Ident
 	return m.config.Network.Status(ctx, peer, Process{Address: m.config.Address, Identity: me})
 }
 
-// whoKnowsStatus returns the node to ask for the status of the one at self, "" if there is none.
-// That is the leader that the answers name. If they name self, but this process is not the leader,
-// the leader is a process that has replaced this one, and cannot be reached from here. Then it is
-// one of that leader's followers.
+// statusSource returns the node to ask for the status of the process at self, or "" if no node
+// qualifies. Normally that is the leader that the replies name. The replies may name self although
+// this process is not the leader. The leader is then a process that replaced this process, and
+// cannot be reached from here, so statusSource returns one of its followers.
 func whoKnowsStatus(self, ownLeader string, answers []Hello) string {
 	follower := ""
 	for _, h := range answers {
@@ -123,7 +123,7 @@ func whoKnowsStatus(self, ownLeader string, answers []Hello) string {
 	return follower
 }
 
-// StatusOf returns the status of a process that asks for it.
+// StatusOf handles a status request from the process p.
 func (m *Member) StatusOf(ctx context.Context, p Process) (Status, error) {
 	index, err := m.config.Raft.ReadApplied(ctx)
 	if err != nil {
@@ -133,7 +133,8 @@ func (m *Member) StatusOf(ctx context.Context, p Process) (Status, error) {
 	return Status{Member: member, Replaced: m.Copies.replacedInState(p.Address, p.Identity), Index: index}, nil
 }
 
-// Expel stops a node that is no longer a member, with [errs.ErrNodeRemoved] or [errs.ErrNodeReplaced].
+// Expel stops a node that is no longer a member. why is [errs.ErrNodeRemoved] or
+// [errs.ErrNodeReplaced].
 func (m *Member) Expel(why error) {
 	if m.config.Node.Failed() {
 		return

@@ -16,25 +16,25 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// situation has the facts about a node that is not ready, and about its peers.
+// waitState holds the facts that explain why a node is not ready.
 type situation struct {
 	Self        Hello
 	Admitted    bool
-	RolledBack  bool     // the data directory is an older copy
-	Join        []string // nodes that it asks to add it, if it joins a cluster
-	Discovers   bool     // it looks for other nodes
-	Undiscovers error    // why it finds none; nil if it does
-	ReadyVoters int      // how many voters the leader has to reach; 0: a majority
+	RolledBack  bool     // the data directory was rolled back
+	Join        []string // the nodes that receive this node's join request, if any
+	Discovers   bool     // discovery is configured
+	Undiscovers error    // the latest discovery error, if any
+	ReadyVoters int      // how many voters the leader must reach; 0 means a majority
 
-	Problem error   // what keeps the node from becoming a member, if it is known
-	Answers []Hello // the latest of peers
-	Recent  bool    // they are from the last few election timeouts
-	// Failure returns why the node has no connection to a peer, nil if it has one or has not tried.
+	Problem error   // why the node cannot become a member, if known
+	Answers []Hello // the peers' latest replies
+	Recent  bool    // Answers is at most a few election timeouts old
+	// Failure returns why the node has no connection to a peer. It returns nil if the node is
+	// connected or has not tried to connect.
 	Failure func(peer string) error
 }
 
-// waitingFor returns an error that names the nodes that a node waits for, and what is wrong with
-// them.
+// waitingFor returns an error that names the nodes that a node is waiting for, and their problems.
 func waitingFor(s situation) error {
 	if s.Problem != nil {
 		return s.Problem
@@ -85,7 +85,8 @@ func waitingFor(s situation) error {
 	return err
 }
 
-// forFounders returns an error that names the nodes which a node has found that founds a cluster with those it discovers.
+// forInitialMembers returns the error for a node that is still discovering its initial members. The
+// error lists the nodes found so far.
 func (s situation) forFounders() error {
 	here, others := []string{address.Short(s.Self.Address)}, ""
 	for _, a := range s.Answers {
@@ -111,14 +112,15 @@ func (s situation) forFounders() error {
 		s.Self.Expect, strings.Join(here, ", "), others, s.undiscovered(), hadData(s.Self.Expect))
 }
 
-// hadData ends the errors of nodes without data that wait for founders. If a cluster has lost most of its disks, any other machine
-// seems to help, and would complete the founders of a second cluster.
+// dataLossHint returns a suffix for the errors of empty nodes that wait for initial members. If a
+// cluster has lost most of its disks, an operator may be tempted to add a spare machine. That
+// machine would complete the initial members of a second, empty cluster.
 func hadData(expect int) string {
 	return fmt.Sprintf("; if there was data before, add no spare machine: any %d nodes without data found a new, empty cluster; "+
 		"start a machine that still has the data, or run 'skiff recover' there", expect)
 }
 
-// undiscovered returns what is wrong with the source of addresses.
+// discoveryHint returns an error suffix that describes the discovery error, or "".
 func (s situation) undiscovered() string {
 	if s.Undiscovers == nil {
 		return ""
@@ -126,12 +128,14 @@ func (s situation) undiscovered() string {
 	return "; addresses may be missing: " + s.Undiscovers.Error()
 }
 
-// keepAsSingle returns how an operator makes a new cluster from the data of the node at address.
+// recoverAsSingleHint returns instructions for creating a new cluster from the data of the node at
+// address.
 func keepAsSingle(address string) string {
 	return "stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join " + address + ")"
 }
 
-// among returns an error that lists those of the nodes that cannot be reached or cannot help.
+// among returns an error that lists which of nodes are unreachable or cannot help. what is the
+// start of the message, and kind is the plural noun for the nodes.
 func (s situation) among(what string, nodes []string, kind string) error {
 	var missing []string
 	for _, peer := range nodes {
@@ -148,8 +152,8 @@ func (s situation) among(what string, nodes []string, kind string) error {
 	return fmt.Errorf("%s %d of %d %s: %s", what, len(missing), len(nodes), kind, strings.Join(missing, ", "))
 }
 
-// unheardLeader returns a node that has answered that it leads a cluster with this member, while this
-// member has no leader; "" if there is none.
+// unheardLeader returns a peer that claims to lead a cluster that includes this node, although this
+// node knows no leader. It returns "" if there is no such peer.
 func (s situation) unheardLeader() string {
 	if !s.Recent || s.Self.Leader != "" || s.RolledBack {
 		return ""
@@ -162,7 +166,7 @@ func (s situation) unheardLeader() string {
 	return ""
 }
 
-// missing returns why a peer cannot help this node, "" if it can.
+// missing returns why a peer cannot help this node, or "" if it can.
 func (s situation) missing(peer string) string {
 	if peer == s.Self.Address {
 		return ""
@@ -186,7 +190,7 @@ func (s situation) missing(peer string) string {
 	return ""
 }
 
-// inOtherCluster returns one of the nodes that now belongs to another cluster, or "".
+// inOtherCluster returns the first of nodes that now belongs to another cluster, or "".
 func (s situation) inOtherCluster(nodes []string) string {
 	for _, peer := range nodes {
 		if errors.Is(s.Failure(peer), rpc.ErrOtherCluster) {
@@ -196,7 +200,7 @@ func (s situation) inOtherCluster(nodes []string) string {
 	return ""
 }
 
-// reason returns in a few words why a node could not be reached.
+// reason returns a short description of a connection error.
 func reason(err error) string {
 	var name *net.DNSError
 	var errno syscall.Errno
@@ -217,15 +221,16 @@ func without(all []string, one string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return s == one })
 }
 
-// report stores why the node does not become a member, nil if it only has to wait, and the answers
-// of its peers.
+// report stores the peers' replies, and why the node cannot become a member. problem is nil if the
+// node only has to wait.
 func (m *Joining) report(problem error, answers []Hello) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.problem, m.answers, m.answered = problem, answers, time.Now()
 }
 
-// Problem returns what keeps the node from becoming a member, if waiting does not help.
+// Problem returns the error that keeps the node from becoming a member, or nil if waiting may be
+// enough.
 func (m *Joining) Problem() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -235,8 +240,8 @@ func (m *Joining) Problem() error {
 	return m.problem
 }
 
-// WaitingFor returns an error that names the nodes that this one waits for before it is ready, and
-// what is wrong with them. It sends no requests. failure returns why there is no connection to a
+// WaitingFor returns an error that names the nodes that this node is waiting for before it is
+// ready, and their problems. It sends no requests. failure returns why there is no connection to a
 // peer.
 func (m *Joining) WaitingFor(readyVoters int, failure func(peer string) error) error {
 	m.mu.Lock()
@@ -250,20 +255,21 @@ func (m *Joining) WaitingFor(readyVoters int, failure func(peer string) error) e
 	})
 }
 
-// The minimum time between two log messages with a reason to wait: short for a new reason, long for
-// the same one.
+// The minimum time between two log messages about waiting: short if the reason has changed, long if
+// it has not.
 const (
 	newReasonEvery  = 10 * time.Second
 	sameReasonEvery = 10 * time.Minute
 )
 
-// Reminder limits how often a reason to wait is logged. The zero value has logged nothing.
+// WaitLogLimiter rate-limits log messages about why a node is waiting. The zero value is ready for
+// use.
 type Reminder struct {
 	last string
 	at   time.Time
 }
 
-// Due reports whether a reason must be logged now. If so, it counts as logged.
+// Due reports whether reason should be logged now. If so, Due records it as logged.
 func (r *Reminder) Due(reason string) bool {
 	since := time.Since(r.at)
 	due := r.last == "" || since >= sameReasonEvery || since >= newReasonEvery && reason != r.last
@@ -273,7 +279,7 @@ func (r *Reminder) Due(reason string) bool {
 	return due
 }
 
-// Stop resets the Reminder, and reports whether any reason was logged.
+// Stop resets the limiter, and reports whether any reason was logged.
 func (r *Reminder) Stop() (logged bool) {
 	logged = r.last != ""
 	*r = Reminder{}

@@ -100,7 +100,7 @@ func TestWaitingFor(t *testing.T) {
 	}
 }
 
-// The same reason is logged again after ten minutes, a new one after ten seconds.
+// The same reason is logged again after ten minutes, and a new reason after ten seconds.
 func TestReminder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Reminder
@@ -128,7 +128,7 @@ func TestReminder(t *testing.T) {
 	})
 }
 
-// Quorum is lost if the voters that still have their data are no majority.
+// Quorum is lost if the voters that still have their data are not a majority.
 func TestQuorumLost(t *testing.T) {
 	here := Hello{Address: addrA, Voters: threeAddrs, Established: true, Start: started}
 	wiped := Hello{Address: addrA, Initial: threeAddrs, Established: true}

@@ -6,23 +6,26 @@ import (
 	"time"
 )
 
-// Weakness keeps a node from becoming leader for a while. The node still votes, and raft's timeouts
-// do not change: with a longer election timeout the node would continue to follow a dead leader,
-// and refuse to vote for another one. So it may become a candidate, but sends no vote requests, and
-// accepts no leadership transfer. This ends when there has been no leader for a time (patience), because then no
-// other node can be elected, for example because all are weakened.
+// Weakness temporarily keeps a node from becoming the leader. A weakened node may become a
+// candidate, but sends no vote requests and accepts no leadership transfer. The restriction is
+// lifted while the cluster has been leaderless for too long (see Check), because then no other node
+// can be elected, for example if all nodes are weakened.
 //
-// The zero value is a node that is not weakened. It is safe for concurrent use.
+// The node still votes, and raft's timeouts stay unchanged. With a longer election timeout, the
+// node would keep following a dead leader, and refuse to vote for a successor.
+//
+// The zero value is a node that is not weakened. Weakness is safe for concurrent use.
 type Weakness struct {
 	mu    sync.Mutex
 	began time.Time
 	until time.Time
-	ended chan struct{} // closed when it ends early, or is replaced by another one
+	ended chan struct{} // closed when the current period is canceled or replaced
 }
 
 var errWeakened = errors.New("this node is weakened, and will not become leader for a while")
 
-// Begin weakens the node until a time. It replaces an earlier call.
+// Begin weakens the node until the given time, replacing any earlier period. The returned channel
+// is closed when this period is canceled or replaced, but not when it expires.
 func (w *Weakness) Begin(until time.Time) (ended <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -31,7 +34,7 @@ func (w *Weakness) Begin(until time.Time) (ended <-chan struct{}) {
 	return w.ended
 }
 
-// End ends the weakness for which Begin has returned ended, or any if ended is nil.
+// End cancels the period for which Begin returned ended. If ended is nil, End cancels any period.
 func (w *Weakness) End(ended <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -40,7 +43,7 @@ func (w *Weakness) End(ended <-chan struct{}) {
 	}
 }
 
-// finish is called with the lock held.
+// finish cancels the current period. The caller holds mu.
 func (w *Weakness) finish() {
 	w.until = time.Time{}
 	if w.ended != nil {
@@ -56,8 +59,9 @@ func (w *Weakness) Active() bool {
 	return time.Now().Before(w.until)
 }
 
-// Check returns an error if the node must not stand for election. heard is when it received the latest
-// request of a leader.
+// Check returns an error if the node must not campaign. heard is when the node last received a
+// request from a leader. A weakened node may campaign once maxLeaderless has passed since both
+// heard and Begin.
 func (w *Weakness) Check(heard time.Time, patience time.Duration) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

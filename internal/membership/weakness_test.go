@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A weakness ends when its time is over or its own watcher ends it, not by the watcher of an
-// earlier one.
+// A weakened period lasts until it expires, or until End is called with its own channel. The
+// channel of an earlier period does not cancel it.
 func TestWeakness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w Weakness
@@ -37,14 +37,14 @@ func TestWeakness(t *testing.T) {
 	})
 }
 
-// A weakened node stands for election when there has been no leader for its patience, counted from the
-// beginning of the weakness or the latest request of a leader. After that, it is still weakened.
+// A weakened node campaigns once there has been no leader for the given time, counted from Begin or
+// from a leader's latest request, whichever is later. The node remains weakened afterwards.
 func TestWeaknessWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const patience = time.Second
 		var w Weakness
 		w.Begin(time.Now().Add(time.Minute))
-		heard := time.Time{} // it was the leader itself
+		heard := time.Time{} // the node itself was the leader
 		for _, step := range []struct {
 			after     time.Duration
 			heartbeat bool

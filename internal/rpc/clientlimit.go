@@ -5,33 +5,35 @@ import (
 	"time"
 )
 
-// clientLimit limits the connections from clients, so that enough file descriptors remain for other
-// nodes and for files. When there are too many, it closes the one that has been idle for longest;
-// that client reconnects when it needs to. If none is idle, it refuses the new one. It is safe for
-// concurrent use.
+// clientLimit limits the number of client connections, so that enough file descriptors remain for
+// peers and for files. At the limit, it evicts the connection that has been idle the longest; that
+// client reconnects on demand. If no connection is idle, it rejects the new connection. It is safe
+// for concurrent use.
 type clientLimit struct {
-	max, each int // of all nodes, and of one
+	max, each int // limits for the whole port, and for each node on it
 
 	mu    sync.Mutex
-	conns map[*tracked]func() time.Duration // how long it has been idle; nil until it is served
+	conns map[*tracked]func() time.Duration // returns the idle time; nil until the connection is served
 	all   crowd
 }
 
-// crowd is the connections from clients with one node, or with all. The limit's lock guards it.
+// clientCount counts the client connections of one node, or of the whole port. It is guarded by
+// clientLimit.mu.
 type crowd struct {
 	open    int
 	refused uint64
-	busy    time.Time // when none was idle; checking thousands takes a while
+	busy    time.Time // when a scan last found no idle connection; scans are expensive
 }
 
-// minIdle is how long a connection must have been idle before it is closed for another one.
+// minIdle is how long a connection must have been idle before it can be evicted.
 const minIdle = 200 * time.Millisecond
 
 func newClientLimit(max, each int) *clientLimit {
 	return &clientLimit{max: max, each: each, conns: map[*tracked]func() time.Duration{}}
 }
 
-// admit counts a connection until leave is called. It returns false if there is no room.
+// admit counts a connection until leave is called. It returns false if the limit is reached and no
+// connection can be evicted.
 func (l *clientLimit) admit(t *tracked) bool {
 	l.mu.Lock()
 	node := &t.endpoint.clients
@@ -42,7 +44,8 @@ func (l *clientLimit) admit(t *tracked) bool {
 	case l.all.open >= l.max:
 		idle = l.takeIdle(nil)
 	}
-	// Whatever the clients of other nodes do, one can connect to each node.
+	// Each node always accepts one client, even if the clients of other nodes have used up the
+	// limit.
 	admitted := node.open == 0 || node.open < l.each && l.all.open < l.max
 	if admitted {
 		l.conns[t] = nil
@@ -56,8 +59,9 @@ func (l *clientLimit) admit(t *tracked) bool {
 	return admitted
 }
 
-// takeIdle returns the connection that has been idle for longest, nil if none is idle: one with a node, or with any
-// node if of is nil. It is no longer counted, and the caller has to close it. The caller holds the lock.
+// takeIdle removes the connection that has been idle the longest from the count, and returns it for
+// the caller to close. It returns nil if no connection is idle. It considers only the connections
+// of the endpoint of, or all connections if of is nil. The caller holds the lock.
 func (l *clientLimit) takeIdle(of *Endpoint) *tracked {
 	among := &l.all
 	if of != nil {
@@ -84,8 +88,8 @@ func (l *clientLimit) takeIdle(of *Endpoint) *tracked {
 	return idlest
 }
 
-// makeRoom closes an idle connection. It is called when the process has run out of file
-// descriptors, which may be used by other parts of the process.
+// evictIdle closes one idle connection. It is called when the process has run out of file
+// descriptors, possibly because other parts of the process use them.
 func (l *clientLimit) makeRoom() {
 	l.mu.Lock()
 	idle := l.takeIdle(nil)
@@ -93,7 +97,7 @@ func (l *clientLimit) makeRoom() {
 	idle.hangUp()
 }
 
-// serve stores the function that returns how long a connection has been idle.
+// serve registers the function that reports a connection's idle time.
 func (l *clientLimit) serve(t *tracked, idle func() time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -118,7 +122,7 @@ func (l *clientLimit) forget(t *tracked) {
 	}
 }
 
-// of returns how many connections with a node are counted, and how many were refused.
+// of returns the number of open and of rejected client connections of a node.
 func (l *clientLimit) of(e *Endpoint) (open int, refused uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -12,36 +12,37 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// MethodPing is the only method that this package calls. Every handler must answer it at once, with
-// any reply: an answer means that the process is alive.
+// MethodPing is the only method that this package calls itself. Every handler must reply to it
+// immediately. Any reply proves that the process is alive.
 const MethodPing byte = 1
 
-// Limits for the requests in flight on a connection. MaxRequests is below the number that the other
-// side serves at a time (wire.Config.MaxServing). That leaves room for pings, and for requests that
-// were cancelled and have not ended yet.
+// Limits for the requests in flight on one connection. MaxRequests is below the number of requests
+// that the peer serves concurrently (wire.Config.MaxServing). The difference is reserved for pings,
+// and for canceled requests whose handlers are still running.
 const (
 	MaxRequests   = 1000
-	firstRequests = 64 // at first, on a client's connection
+	firstRequests = 64 // for a client's new connection
 	maxSlotWait   = time.Second
 )
 
-// Conn is a connection for requests. It keeps the requests in flight below the number at which the
-// other side stops reading. A client's connection begins with few, and each answer allows one more:
-// when a node fails under load, the next one does not get the whole load at once.
+// Conn is a request connection with flow control. It keeps the number of requests in flight below
+// the point at which the peer stops reading. A client's connection uses slow start: it starts with
+// a small window, and each reply grows the window by one. So when a node fails under load, the next
+// node does not get the whole load at once.
 type Conn struct {
 	*wire.Conn
 	cause func(context.Context) error
 	slots chan struct{}
 
 	mu        sync.Mutex
-	shut      int       // slots that are not open yet
-	users     int       // calls that have not ended, and holds that are not released
-	idleSince time.Time // when the latest of them ended
-	retired   bool      // takes no more calls
+	shut      int       // slots that slow start has not opened yet
+	users     int       // calls in progress, plus unreleased holds
+	idleSince time.Time // when the last call or hold finished
+	retired   bool      // accepts no more calls
 }
 
-// NewConn returns a Conn on a connection that has been accepted. At first it allows window requests
-// at a time. cause returns why a context has ended, for errors.
+// NewConn wraps a connection whose handshake has succeeded. window is the initial limit of requests
+// in flight. cause returns why a context is done, for use in errors.
 func NewConn(c net.Conn, window int, cause func(context.Context) error) *Conn {
 	l := &Conn{
 		Conn: wire.NewConn(c, wire.Config{}), cause: cause, slots: make(chan struct{}, MaxRequests),
@@ -53,8 +54,8 @@ func NewConn(c net.Conn, window int, cause func(context.Context) error) *Conn {
 	return l
 }
 
-// Call sends a request as soon as there is a slot, and waits for the answer. The errors are those
-// of wire.Conn.Call. If ctx has ended, the error has its cause.
+// Call waits for a free slot, sends a request, and waits for the reply. It returns the same errors
+// as wire.Conn.Call. If ctx is done, the error wraps its cause.
 func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, error) {
 	if err := c.Hold(); err != nil {
 		return nil, err
@@ -77,14 +78,14 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	return nil, fmt.Errorf("no reply yet: %w", c.cause(ctx))
 }
 
-// Ping returns when the other side has answered. It does not wait for a slot.
+// Ping sends a ping and waits for the reply. It does not need a slot.
 func (c *Conn) Ping(ctx context.Context) error {
 	_, err := c.Conn.Call(ctx, MethodPing, nil)
 	return err
 }
 
-// Hold prevents the connection from being closed as idle until Release. It fails if that has
-// already happened.
+// Hold keeps the connection from being closed as idle, until Release is called. It fails if the
+// connection has already been retired.
 func (c *Conn) Hold() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,7 +96,7 @@ func (c *Conn) Hold() error {
 	return nil
 }
 
-// Release ends a Hold.
+// Release undoes a Hold.
 func (c *Conn) Release() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -110,8 +111,9 @@ func (c *Conn) Usable() bool {
 	return !c.retired && c.Err() == nil
 }
 
-// enter takes a slot. Each answer opens one more. A caller that has waited for a while also opens
-// one, because answers can take long, for example while there is no leader.
+// acquireSlot waits for a free slot. Normally replies grow the window. A caller that has waited for
+// a random time of up to maxSlotWait also grows it, because replies can be slow, for example while
+// there is no leader.
 func (c *Conn) enter(ctx context.Context) error {
 	select {
 	case c.slots <- struct{}{}:
@@ -132,7 +134,7 @@ func (c *Conn) enter(ctx context.Context) error {
 	}
 }
 
-// widen opens one more slot.
+// growWindow opens one more slot, up to MaxRequests.
 func (c *Conn) widen() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,8 +144,9 @@ func (c *Conn) widen() {
 	}
 }
 
-// retire makes a connection that has been idle for this long reject new calls, so that it can be
-// closed. Otherwise it returns how much longer the connection must be idle.
+// retire marks the connection as retired if it has been unused for the duration idle. A retired
+// connection rejects new calls, so it can be closed safely. Otherwise retire returns the remaining
+// time.
 func (c *Conn) retire(idle time.Duration) (left time.Duration, retired bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -155,7 +158,7 @@ func (c *Conn) retire(idle time.Duration) (left time.Duration, retired bool) {
 	return left, c.retired
 }
 
-// waiting reports whether requests wait for their answers, and when the latest one ended.
+// waiting reports whether any request is waiting for its reply, and when the last call finished.
 func (c *Conn) waiting() (any bool, ended time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

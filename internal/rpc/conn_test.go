@@ -12,8 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// A new connection allows few requests until some are answered: when a node fails under load, the
-// next one does not get the whole load at once.
+// A new connection allows only a few requests until replies arrive. So when a node fails under
+// load, the next node does not get the whole load at once.
 func TestWindowOfNewConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -41,7 +41,7 @@ func TestWindowOfNewConnection(t *testing.T) {
 		if n := asked.Load(); n != firstRequests+2 {
 			t.Errorf("%d requests have come after an answer, want %d", n, firstRequests+2)
 		}
-		time.Sleep(maxSlotWait) // nobody answers
+		time.Sleep(maxSlotWait) // no reply arrives
 		synctest.Wait()
 		if n := asked.Load(); n != MaxRequests+1 {
 			t.Errorf("%d requests have come after a while, want %d", n, MaxRequests+1)

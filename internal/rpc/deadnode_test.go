@@ -15,7 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// deadEnd is a transport whose dials block until their context ends.
+// deadEnd is a transport whose dials block until their context is done.
 type deadEnd struct {
 	dials atomic.Int64
 }
@@ -31,16 +31,15 @@ func newDeadEnd() (*deadEnd, *Pool) {
 	return d, New(Config{Address: addrA, Transport: d, Timeout: time.Second, Node: &someNode{}}).NewPool(0)
 }
 
-// Callers that need the connection to a dead node at the same time, or soon after, share one dial
-// and its failure. If each dialled after the other, the last one would wait for hundreds of
-// timeouts.
+// Concurrent and closely following callers of a dead node share one dial and its error. If they
+// dialed in sequence, the last caller would wait for hundreds of timeouts.
 func TestDialsToUnreachableNodeDoNotQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		transport, p := newDeadEnd()
 		defer p.Close()
 		for round := range 4 {
 			if round%2 == 0 {
-				time.Sleep(maxDialWait) // the failure is not remembered for longer
+				time.Sleep(maxDialWait) // the backoff expires
 			}
 			var wg sync.WaitGroup
 			for range 256 {
@@ -58,7 +57,7 @@ func TestDialsToUnreachableNodeDoNotQueue(t *testing.T) {
 	})
 }
 
-// A caller that gives up fails alone: that is no evidence against the node.
+// A canceled dial fails only its own caller. It is no evidence that the node is down.
 func TestCancelledDialFailsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		transport, p := newDeadEnd()

@@ -13,7 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// dialer opens connections to nodes, for a node or a client. It is safe for concurrent use.
+// dialer opens connections to nodes, on behalf of a node or a client. It is safe for concurrent
+// use.
 type dialer struct {
 	transport Transport
 	security  *secure.Layer // nil without TLS
@@ -21,12 +22,12 @@ type dialer struct {
 	self      func() Self
 	cause     func(context.Context) error
 	links     *links
-	endpoint  *Endpoint // the node's; nil for a client
-	from      string    // the address of a node without an Endpoint
-	token, as string    // of a client, see wire.Preface
+	endpoint  *Endpoint // nil for a client
+	from      string    // the local address, for a node that has no Endpoint yet
+	token, as string    // client credentials; see wire.Preface
 }
 
-// StartingNode dials for a member that has no [Endpoint] yet.
+// StartingNode dials on behalf of a member that has no [Endpoint] yet.
 type StartingNode struct {
 	Address   string
 	Self      Self
@@ -59,7 +60,7 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 		d.links.failed(to, err)
 		return nil, err
 	case err != nil:
-		return nil, err // the caller has given up; the node may be fine
+		return nil, err // the caller canceled; the node may be fine
 	case d.endpoint == nil:
 		d.links.reached(to)
 		return c, nil
@@ -69,14 +70,14 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
 	}
-	if d.endpoint.outdated(peer) { // since it introduced itself
+	if d.endpoint.outdated(peer) { // replaced since the handshake
 		_ = t.Close()
 		return nil, fmt.Errorf("%w: %s: another process has just taken its place", errs.ErrPeerRefused, to)
 	}
 	return t, nil
 }
 
-// open connects, and also returns who answers.
+// open connects, performs the handshake, and also returns the peer's identity.
 func (d *dialer) open(ctx context.Context, to string, kind wire.Kind) (net.Conn, Self, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
@@ -86,7 +87,7 @@ func (d *dialer) open(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 	}
 	is, err := d.introduce(ctx, c, to, kind)
 	if err != nil {
-		_ = c.Close() // the error above says more
+		_ = c.Close() // the handshake error is more useful
 		return nil, is, err
 	}
 	if kind == wire.KindRPC {
@@ -95,21 +96,21 @@ func (d *dialer) open(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 	return c, is, nil
 }
 
-// requestBuffer is the size in bytes of the send buffer in the kernel for a node's requests to
-// another one. With the default size, several MiB of a large write could wait there for a slow
-// link, and answers to the leader's heartbeats behind them. 256 KiB take 80 ms at 25 Mbit/s, and
-// allow 20 Mbit/s if a round trip takes 100 ms.
+// requestBuffer is the kernel send buffer size, in bytes, for node-to-node request connections.
+// With the default size, several MiB of a large write could queue up on a slow link, and delay the
+// replies to the leader's heartbeats. 256 KiB drain in 80 ms at 25 Mbit/s, and allow 20 Mbit/s at a
+// round-trip time of 100 ms.
 const requestBuffer = 256 << 10
 
-// bufferLittle sets requestBuffer. It does nothing if the Transport's connections have no such
-// buffer.
+// limitSendBuffer sets the send buffer of c to requestBuffer. It does nothing if the Transport's
+// connections have no such setting.
 func bufferLittle(c net.Conn) {
 	for {
 		switch layer := c.(type) {
 		case interface{ SetWriteBuffer(bytes int) error }:
-			_ = layer.SetWriteBuffer(requestBuffer) // without it others wait longer
+			_ = layer.SetWriteBuffer(requestBuffer) // best effort: only affects latency
 			return
-		case interface{ NetConn() net.Conn }: // as a *tls.Conn is
+		case interface{ NetConn() net.Conn }: // for example *tls.Conn
 			c = layer.NetConn()
 		default:
 			return
@@ -117,8 +118,8 @@ func bufferLittle(c net.Conn) {
 	}
 }
 
-// connect calls the Transport, which belongs to the host program. When ctx ends, the Transport has
-// a moment to return. If it hangs, connect returns without it.
+// connect calls Transport.Dial, which is application code and may hang. Once ctx is done, connect
+// waits another quarter of the timeout for the call, and then abandons it.
 func (d *dialer) connect(ctx context.Context, to string) (net.Conn, error) {
 	port, _ := address.SplitGroup(to)
 	addr, err := address.Parse(port)

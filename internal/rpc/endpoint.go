@@ -22,12 +22,12 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Endpoint has all connections of a node. Those that others open arrive at its Port; the preface has their kind. It is
-// safe for concurrent use.
+// Endpoint owns all connections of one node. Inbound connections arrive through its Port, and are
+// dispatched by the kind in their preface. It is safe for concurrent use.
 type Endpoint struct {
 	config Config
 	port   *Port
-	group  string // of the node's address, "" if it has none
+	group  string // the group name in the node's address, or ""
 	dialer *dialer
 	links  *links
 
@@ -35,51 +35,52 @@ type Endpoint struct {
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // what serves each connection; grows in Port.find, and while it is above 0
+	wg     sync.WaitGroup // counts served connections; Add is called in Port.find, or while the count is above 0
 
-	memory    *budget.Memory // for requests of other nodes
+	memory    *budget.Memory // budget for requests from other nodes
 	clients   crowd
-	answering atomic.Int64 // prefaces that answer has not answered
+	answering atomic.Int64 // calls of answer in progress
 	warned    logutil.RepeatFilter
 
 	mu    sync.Mutex
-	conns map[*tracked]struct{} // all open ones, to be closed at the end
+	conns map[*tracked]struct{} // all open connections, for Close
 }
 
 // Config configures an Endpoint. Address, Port or Listener, Transport, Timeout and Node are required.
 type Config struct {
-	Address   string // by which others dial this node, a canonical multiaddr
+	Address   string // the node's advertised address, a canonical multiaddr
 	Transport Transport
-	Timeout   time.Duration // for connecting, for a preface and for the answer to a ping
+	Timeout   time.Duration // for dialing, for the handshake, and for the reply to a ping
 
-	// Port is shared with other nodes. If it is nil, New makes one for this node alone, with the next four fields as in
-	// PortConfig, and it is closed with the Endpoint.
+	// Port is a listener that is shared with other nodes. If Port is nil, New creates a private
+	// Port from the next four fields (see PortConfig), which is closed with the Endpoint.
 	Port           *Port
 	Listener       net.Listener
 	Security       *secure.Layer
 	MaxClients     int
 	LargestRequest int64
 
-	// Silence is how long a connection that the other side has opened may receive nothing before it
-	// is closed; 0 means no limit.
+	// Silence is the idle timeout of inbound connections: a connection that receives nothing for
+	// this long is closed. 0 means no timeout.
 	Silence time.Duration
 
-	// Founders returns the nodes of a new cluster, nil if this node founds none. Until the cluster has an
-	// ID, only they may open connections for raft and for snapshots. It may be nil.
+	// Founders returns the initial members, or nil if this node does not bootstrap a cluster. Until
+	// the cluster has an ID, only the initial members may open Raft and snapshot connections.
+	// Founders may be nil.
 	Founders func() []string
 
 	Node     Node
 	Services Services
 
-	// Observe receives the events between this node and others, in order. It is called with a lock
+	// Observe receives the connection events for all peers, in order. It is called with a lock
 	// held, and must not call the Endpoint. It may be nil.
 	Observe func(Event)
 
 	// Warn receives problems that do not stop the Endpoint. It may be nil.
 	Warn func(err error, msg string, args ...any)
 
-	Logger *slog.Logger                // the default discards
-	Cause  func(context.Context) error // why a context has ended, for errors; context.Cause by default
+	Logger *slog.Logger                // nil discards logs
+	Cause  func(context.Context) error // returns why a context is done, for errors; default context.Cause
 }
 
 // Transport opens connections. Dial is called concurrently. ctx limits only the call, not the
@@ -88,17 +89,17 @@ type Transport interface {
 	Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn, error)
 }
 
-// Services serve the connections that others have opened. They are called concurrently.
+// Services are the handlers for inbound connections. They are called concurrently.
 type Services struct {
-	Node     wire.Handler                        // requests of other nodes
-	Client   func(Guest) (wire.Config, Session)  // a new connection from a client
-	Snapshot func(from string, c net.Conn) error // a snapshot that another node sends
-	Repair   func(from string, c net.Conn) error // a member that fetches the state
-	Token    func(token string) error            // nil if an access token is valid, ErrToken if not
-	Guarded  func() bool                         // whether members need TLS, although others may not
+	Node     wire.Handler                        // serves requests from other nodes
+	Client   func(Guest) (wire.Config, Session)  // sets up a new client connection
+	Snapshot func(from string, c net.Conn) error // receives a snapshot from another node
+	Repair   func(from string, c net.Conn) error // sends the state to a member under repair
+	Token    func(token string) error            // returns nil for a valid token, or ErrToken
+	Guarded  func() bool                         // whether members must use TLS despite AllowPlain
 }
 
-// Guest is a client that has opened a connection.
+// ClientInfo holds the credentials of a client that has connected.
 type Guest struct {
 	Token, As string           // see wire.Preface
 	Secured   *secure.Accepted // nil for a node without TLS
@@ -106,11 +107,11 @@ type Guest struct {
 
 // Session is the state that a node keeps for a client's connection.
 type Session interface {
-	Idle() time.Duration // since it was last used; 0 while it is in use
-	Close()              // called once, when the connection has ended
+	Idle() time.Duration // time since the last use; 0 while in use
+	Close()              // called once, after the connection is closed
 }
 
-// New returns an Endpoint that can dial. It accepts nothing before Serve.
+// New returns an Endpoint that can dial. It accepts no connections until Serve is called.
 func New(c Config) *Endpoint {
 	if c.Observe == nil {
 		c.Observe = func(Event) {}
@@ -156,7 +157,7 @@ func New(c Config) *Endpoint {
 	return e
 }
 
-// Address returns the address by which others dial this node.
+// Address returns the node's advertised address.
 func (e *Endpoint) Address() string { return e.config.Address }
 
 // Serve starts to accept connections.
@@ -190,8 +191,8 @@ func (e *Endpoint) Disconnect() {
 	}
 }
 
-// CloseReplaced closes the connections for raft and for snapshots with processes that were
-// replaced. Call it when Node.Replaced may have changed.
+// CloseReplaced closes the Raft and snapshot connections with processes that were replaced. Call it
+// whenever the result of Node.Replaced may have changed.
 func (e *Endpoint) CloseReplaced() {
 	e.mu.Lock()
 	var outdated []*tracked
@@ -206,27 +207,26 @@ func (e *Endpoint) CloseReplaced() {
 	}
 }
 
-// Connections returns how many connections are open, those with clients included.
+// Connections returns the number of open connections, including client connections.
 func (e *Endpoint) Connections() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return len(e.conns)
 }
 
-// Clients returns how many connections with clients are open, and how many were refused because
-// there were too many.
+// Clients returns the number of open client connections, and how many were rejected because of the
+// connection limit.
 func (e *Endpoint) Clients() (open int, refused uint64) {
 	return e.port.clients.of(e)
 }
 
-// Dial connects to another node for something other than requests, for which there is Pool. The
-// error is ErrUnreachable or ErrPeerRefused.
+// Dial opens a raw connection to another node. Use a Pool for requests. The error is ErrUnreachable
+// or ErrPeerRefused.
 func (e *Endpoint) Dial(ctx context.Context, to string, kind wire.Kind) (net.Conn, error) {
 	return e.dialer.dial(ctx, to, kind)
 }
 
-// AcceptRaft returns the next connection that another node has opened for raft, and
-// net.ErrClosed after Close.
+// AcceptRaft returns the next inbound Raft connection, or net.ErrClosed after Close.
 func (e *Endpoint) AcceptRaft() (net.Conn, error) {
 	select {
 	case c := <-e.raftConns:
@@ -267,18 +267,18 @@ func (e *Endpoint) handle(t *tracked, secured *secure.Accepted, p wire.Preface) 
 		if err := e.config.Services.Snapshot(p.From, t); err != nil {
 			e.config.Warn(fmt.Errorf("from %s: %w", p.From, err), "snapshot transfer failed")
 		}
-		_ = t.Close() // the sender has its token, or will try again
+		_ = t.Close() // the sender has its token, or will retry
 	case wire.KindRepair:
 		if err := e.config.Services.Repair(p.From, t); err != nil {
 			e.config.Warn(fmt.Errorf("to %s: %w", p.From, err), "the state was not sent for a repair")
 		}
-		_ = t.Close() // the receiver verifies what it has got
+		_ = t.Close() // the receiver verifies the data
 	}
 }
 
-// serve serves the requests on a connection until it ends, at the latest when the Endpoint is
-// closed. There can be thousands of connections, so none has a goroutine that only waits for its
-// end.
+// serve starts to serve requests on c, and calls done after the connection is closed, which happens
+// at the latest when the Endpoint is closed. It uses a callback instead of a waiting goroutine,
+// because there can be thousands of connections.
 func (e *Endpoint) serve(c net.Conn, cfg wire.Config, done func()) {
 	cfg.IdleTimeout = e.config.Silence
 	conn := wire.NewConn(c, cfg)

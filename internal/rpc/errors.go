@@ -27,22 +27,24 @@ type notConnected struct{ error }
 
 func (e notConnected) Unwrap() error { return e.error }
 
-// NobodyThere reports whether an attempt to connect has failed because no process listens at the address, its
-// host name is unknown, or the node is starting. All of this is normal while a machine or a node starts.
+// NotListening reports whether a dial failed because no process listens at the address, the host
+// name is unknown, or the node is starting. All of these are normal while a machine or a node
+// starts.
 func NobodyThere(err error) bool {
 	_, ok := errors.AsType[notConnected](err)
 	return ok && !errors.Is(err, fs.ErrPermission)
 }
 
-// Silent reports whether a node has not answered in time, or a connection has ended without an answer. The node is stopped, overloaded or
-// ending, a proxy holds the port of one that starts, or its name is still being looked up.
+// Unresponsive reports whether a request timed out, or its connection was closed without a reply.
+// The node may be suspended, overloaded or shutting down, a proxy may hold the port of a starting
+// node, or the DNS lookup may still be running.
 func Silent(err error) bool {
 	return slices.ContainsFunc([]error{
 		context.DeadlineExceeded, os.ErrDeadlineExceeded, wire.ErrConnLost, io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE,
 	}, func(sign error) bool { return errors.Is(err, sign) })
 }
 
-// Answered reports whether err was returned by the other side's handler.
+// Answered reports whether err was returned by the peer's handler.
 func Answered(err error) bool {
 	_, ok := errors.AsType[*wire.RemoteError](err)
 	return ok

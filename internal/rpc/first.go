@@ -6,13 +6,14 @@ import (
 	"time"
 )
 
-// Stagger is the time after which First asks the next node. Live nodes answer sooner, even on another continent, and a
-// person hardly notices it.
+// Stagger is the delay after which First also tries the next node. Healthy nodes reply sooner, even
+// from another continent, and a user hardly notices the delay.
 const Stagger = 150 * time.Millisecond
 
-// First asks nodes in order until an answer will do, which ask reports. Each node gets the time Stagger before the next
-// one is asked too, so a node that does not answer causes only a short delay. Calls of ask can be concurrent. The first answer
-// that will do ends the context of the others. First returns when all have ended.
+// First makes a hedged request. It calls ask for each node in order, until a call returns true. If
+// a call takes longer than Stagger, First starts the next call concurrently, so an unresponsive
+// node causes only a short delay. The first successful call cancels the context of the other calls.
+// First returns when all calls have returned.
 func First(ctx context.Context, nodes []string, ask func(ctx context.Context, i int, node string) bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -20,7 +21,7 @@ func First(ctx context.Context, nodes []string, ask func(ctx context.Context, i 
 	defer asked.Wait()
 	for i, node := range nodes {
 		if i > 0 && ctx.Err() != nil {
-			return // there is an answer, or the caller has given up
+			return // a call succeeded, or the caller canceled
 		}
 		done := make(chan struct{})
 		asked.Go(func() {

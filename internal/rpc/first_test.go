@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Nodes are asked in order, and one that stands still delays the others by Stagger only.
+// Nodes are tried in order, and an unresponsive node delays the next node only by Stagger.
 func TestFirst(t *testing.T) {
 	hangs := func(ctx context.Context) bool { <-ctx.Done(); return false }
 	no := func(context.Context) bool { return false }

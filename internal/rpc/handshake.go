@@ -14,53 +14,54 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Node is the node that an Endpoint belongs to. Its methods are called during handshakes,
-// concurrently.
+// Node is the node that owns an Endpoint. Its methods are called concurrently during handshakes.
 type Node interface {
 	// Self returns the node's cluster ID and identity.
 	Self() Self
 
-	// LoggedClusterID returns the cluster ID in the node's log, where it may not be committed yet.
-	// The node sends it on connections for raft while Self has none: peers that have the ID refuse
-	// such connections without one, and may be needed to commit it.
+	// LoggedClusterID returns the cluster ID in the node's Raft log, which may not be committed
+	// yet. The node sends this ID on Raft connections while Self has no ID. Peers that know the ID
+	// reject Raft connections without one, and may be needed to commit the ID.
 	LoggedClusterID() wire.ClusterID
 
-	// Replaced reports whether a process is not the one that counts as the member at its address,
-	// because it was replaced or has lost its data.
+	// Replaced reports whether a process is no longer the member at its address, because a newer
+	// process replaced it or because it lost its data.
 	Replaced(address string, is Self) bool
 
-	// Greeting returns what the node sends to a peer besides its identity.
+	// Greeting returns the handshake data for a peer, other than the identity.
 	Greeting(peer string) wire.Greeting
 
-	// PrefaceReceived receives the preface of each node that connects, and the reply to it. It is called
-	// before the reply is sent, since the other node may disconnect when it reads the reply.
+	// PrefaceReceived is called with the preface of each node that connects, and with the reply. It
+	// is called before the reply is sent, because the peer may disconnect as soon as it reads the
+	// reply.
 	PrefaceReceived(p wire.Preface, reply wire.PrefaceReply)
 
-	// PeerConnected receives the identity and the greeting of another node when a connection with it is
-	// accepted. dialled is true if this node has opened it.
+	// PeerConnected is called with a peer's identity and greeting after a successful handshake.
+	// dialled is true if this node opened the connection.
 	PeerConnected(peer string, is Self, greeting wire.Greeting, dialled bool)
 }
 
 // Self identifies a node or a client.
 type Self struct {
-	ClusterID wire.ClusterID // zero while not known
+	ClusterID wire.ClusterID // zero while unknown
 	Identity  wire.Identity  // zero for a client
 }
 
-// forRaft reports whether connections of a kind carry raft's messages or whole states.
+// forRaft reports whether connections of kind k carry Raft RPCs or a complete state (a snapshot or
+// a repair).
 func forRaft(k wire.Kind) bool {
 	return k == wire.KindRaft || k == wire.KindSnapshot || k == wire.KindRepair
 }
 
-// circumstances are what judge needs besides the preface.
+// listenerState is the input of checkPreface, other than the preface.
 type circumstances struct {
-	self      string         // the address of the node that is dialled
-	clusterID wire.ClusterID // its cluster; zero while not known
+	self      string         // the address of the listening node
+	clusterID wire.ClusterID // its cluster; zero while unknown
 	founders  []string       // see Config.Founders
-	replaced  bool           // another process has taken the caller's place
+	replaced  bool           // a newer process has replaced the dialer
 }
 
-// judge decides whether a node or a client may connect. If not, text has the reason.
+// checkPreface decides whether a node or a client may connect. If not, text explains the refusal.
 func judge(p wire.Preface, c circumstances) (why wire.Refusal, text string) {
 	refuse := func(why wire.Refusal, format string, args ...any) (wire.Refusal, string) {
 		return why, fmt.Sprintf(format, args...)
@@ -71,9 +72,9 @@ func judge(p wire.Preface, c circumstances) (why wire.Refusal, text string) {
 	case !mine.IsZero() && !p.ClusterID.IsZero() && mine != p.ClusterID:
 		return refuse(wire.RefusedCluster, "%s belongs to cluster %s, not %s", c.self, mine, p.ClusterID)
 	case !mine.IsZero() && p.ClusterID.IsZero() && forRaft(p.Kind):
-		// The ID is the first thing that a cluster commits, so every member that has something to
-		// send has it, at least in its log. This caller belongs to another cluster, which was just
-		// founded by members that had lost their disks.
+		// The cluster ID is the first command that a cluster commits, so every member with
+		// something to send has the ID, at least in its log. This dialer belongs to another
+		// cluster, which was just bootstrapped by members that had lost their disks.
 		return refuse(wire.RefusedCluster, "%s is in cluster %s, and %s has no cluster ID yet", c.self, mine, p.From)
 	case mine.IsZero() && c.founders != nil && !slices.Contains(c.founders, p.From) && forRaft(p.Kind):
 		return refuse(wire.RefusedCluster, "%s has not joined a cluster yet, and does not list %s in Peers", c.self, p.From)
@@ -85,8 +86,8 @@ func judge(p wire.Preface, c circumstances) (why wire.Refusal, text string) {
 	return wire.Accepted, ""
 }
 
-// answer replies to the preface of an accepted connection, and registers it. If the connection is refused, answer has
-// closed it. secured is nil without TLS.
+// answer registers an inbound connection and replies to its preface. If it returns an error, it has
+// closed the connection. secured is nil without TLS.
 func (e *Endpoint) answer(c net.Conn, secured *secure.Accepted, p wire.Preface) (*tracked, error) {
 	defer e.answering.Add(-1)
 	if e.answering.Add(1) > e.port.mostAnswering() {
@@ -112,7 +113,7 @@ func (e *Endpoint) answer(c net.Conn, secured *secure.Accepted, p wire.Preface) 
 	}
 	if err != nil {
 		e.config.Logger.Debug("connection refused", "remote", t.RemoteAddr(), "err", err)
-		_ = t.Close() // nothing was promised on it
+		_ = t.Close() // no request was accepted on it
 	}
 	return t, err
 }
@@ -146,7 +147,7 @@ func (e *Endpoint) reply(t *tracked, p wire.Preface) wire.PrefaceReply {
 // introduce sends the preface on a dialled connection, and reads the reply. The error is
 // ErrUnreachable or ErrPeerRefused.
 func (d *dialer) introduce(ctx context.Context, c net.Conn, to string, kind wire.Kind) (is Self, err error) {
-	// The handshake ends with ctx.
+	// Abort the handshake when ctx is done.
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer func() {
 		if !stop() && !errors.Is(err, errs.ErrPeerRefused) {
@@ -173,14 +174,14 @@ func (d *dialer) introduce(ctx context.Context, c net.Conn, to string, kind wire
 		return is, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrOtherCluster, reply.Message)
 	case reply.Refused == wire.RefusedToken:
 		return is, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrToken, reply.Message)
-	case reply.Refused == wire.RefusedGroup: // as if nobody listened
+	case reply.Refused == wire.RefusedGroup: // treat like a closed port
 		return is, fmt.Errorf("%w: %s: %s", errs.ErrUnreachable, to, reply.Message)
 	case reply.Refused == wire.RefusedYet:
 		return is, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, notConnected{errors.New(reply.Message)})
 	case reply.Refused != wire.Accepted:
 		return is, fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
 	case group != "" && reply.Message != group:
-		// Versions without groups accept a client for any address, and have other data.
+		// Versions without groups accept a client for any address, but hold different data.
 		return is, fmt.Errorf("%w: %s: a version of Skiff without groups answers there", errs.ErrPeerRefused, to)
 	case d.endpoint == nil:
 		return is, d.checkCluster(to, reply.ClusterID)
@@ -191,9 +192,9 @@ func (d *dialer) introduce(ctx context.Context, c net.Conn, to string, kind wire
 	return is, nil
 }
 
-// checkCluster returns an error if a client's cluster is another one than that of the node which has
-// accepted it. A node that has lost its data accepts all clients until it knows its cluster, and that
-// can be a new one.
+// checkCluster returns an error if the node that accepted a client is not in the client's cluster.
+// A node that has lost its data accepts all clients until it learns its cluster ID, and may end up
+// in a new cluster.
 func (d *dialer) checkCluster(to string, its wire.ClusterID) error {
 	switch mine := d.self().ClusterID; {
 	case mine.IsZero() || mine == its:

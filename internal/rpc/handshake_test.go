@@ -70,8 +70,8 @@ func TestOtherVersionIsRefused(t *testing.T) {
 	})
 }
 
-// A leader opens no connections for raft or snapshots to an older process at a member's address,
-// and accepts none from it. Requests between them are still possible.
+// A leader neither opens nor accepts Raft or snapshot connections with a replaced process. Requests
+// between the two still work.
 func TestReplacedProcessIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		id := wire.ClusterID{1}
@@ -98,8 +98,8 @@ func TestReplacedProcessIsRefused(t *testing.T) {
 	})
 }
 
-// When a process was replaced, its connections for raft are closed. Those for requests stay open,
-// so that it can find out that it was replaced.
+// When a process is replaced, its Raft connections are closed. Its request connections stay open,
+// so that it can learn of the replacement.
 func TestCloseReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()

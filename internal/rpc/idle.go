@@ -9,33 +9,34 @@ import (
 	"time"
 )
 
-// Between nodes, the side that has opened a connection closes it when it is idle. The other side
-// closes it only after a much longer silence, when the opener must be gone. If it closed the
-// connection first, the next request would be lost.
+// Between nodes, the dialer closes a connection when it is idle. The listener closes it only after
+// a much longer idle time, when the dialer must be gone. If the listener closed the connection
+// first, the next request would be lost.
 
-// restingConn is a connection of raft. raft keeps unused connections in a pool. restingConn closes
-// one that is idle there for long, and dials again for the next request.
+// idleClosingConn is an outbound Raft connection. raft keeps unused connections in a pool
+// indefinitely. idleClosingConn closes the underlying connection when it is idle, and redials for
+// the next request.
 //
-// raft sets the deadline for both directions when it begins a request on a pooled connection, and
-// only then. It reads the answer as soon as it has written the request. So a connection without
-// reads and writes for a while is not in use, and no request is ever interrupted. raft never
-// returns the connection of a pipeline to the pool. Its owner must send something on it more often
-// than it may be idle.
+// This relies on raft's behavior. raft calls SetDeadline when, and only when, it starts a request
+// on a pooled connection. It reads the reply right after it writes the request. So a connection
+// without recent reads or writes is not in use, and no request is ever interrupted. raft never
+// returns a pipeline's connection to the pool, so the pipeline's owner must send something more
+// often than the idle timeout.
 type restingConn struct {
 	dial func() (net.Conn, error)
 	idle time.Duration
 
 	mu      sync.Mutex
-	conn    net.Conn // closed while resting
+	conn    net.Conn // closed while idleClosed is set
 	resting bool
 	closed  bool
-	users   int       // current calls of Read and Write
-	since   time.Time // when the latest of them began or ended
+	users   int       // calls of Read and Write in progress
+	since   time.Time // when the last call started or returned
 	timer   *time.Timer
 }
 
-// DialResting connects with dial for raft. It closes the connection when it has been idle for this
-// long, and dials again when raft begins a request on it.
+// DialIdleClosing opens a Raft connection with dial. The connection closes itself after the
+// duration idle without traffic, and redials when raft starts the next request.
 func DialResting(idle time.Duration, dial func() (net.Conn, error)) (net.Conn, error) {
 	c, err := dial()
 	if err != nil {
@@ -48,7 +49,7 @@ func DialResting(idle time.Duration, dial func() (net.Conn, error)) (net.Conn, e
 	return r, nil
 }
 
-// rest closes the connection if it is idle, and otherwise checks again later.
+// closeIfIdle closes the connection if it is idle, and otherwise schedules another check.
 func (r *restingConn) rest() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -64,14 +65,15 @@ func (r *restingConn) rest() {
 	}
 }
 
-// SetDeadline implements net.Conn. raft calls it when it begins a request.
+// SetDeadline implements net.Conn. raft calls it at the start of a request, so it redials if
+// needed.
 func (r *restingConn) SetDeadline(t time.Time) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.resting && !r.closed {
 		c, err := r.dial()
 		if err != nil {
-			return err // and what follows fails
+			return err // subsequent reads and writes fail too
 		}
 		r.conn, r.resting = c, false
 		r.timer.Reset(r.idle)
@@ -92,7 +94,7 @@ func (r *restingConn) current() net.Conn {
 	return r.conn
 }
 
-// use counts the current reads and writes.
+// use adds more to the count of reads and writes in progress, and returns the current connection.
 func (r *restingConn) use(more int) net.Conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -128,8 +130,8 @@ func (r *restingConn) Close() error {
 	return r.conn.Close()
 }
 
-// silenceConn ends a connection that receives nothing for limit. Read then returns io.EOF, as if
-// the other side had closed it.
+// readTimeoutConn is a connection that fails if it receives nothing for limit. Read then returns
+// io.EOF, as if the peer had closed the connection.
 type silenceConn struct {
 	net.Conn
 	limit time.Duration

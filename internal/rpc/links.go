@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// Event is an event between this node and another one.
+// Event describes a change in the connectivity to a peer.
 type Event struct {
 	Kind EventKind
 	Peer string
 
-	Try  int           // of Reconnecting: how many attempts there were since the last success
-	Err  error         // of Failed
-	Took time.Duration // of Pinged
+	Try  int           // Reconnecting: the number of attempts since the last success
+	Err  error         // Failed: the dial error
+	Took time.Duration // Pinged: the round-trip time
 }
 
 // EventKind is the kind of an Event.
@@ -21,16 +21,16 @@ type EventKind int
 
 // The kinds of Event.
 const (
-	Connected    EventKind = iota // the first connection is open, from either side
-	Disconnected                  // the last one has ended
-	Reconnecting                  // after a failure this node tries to connect again
-	Failed                        // connecting failed
-	Pinged                        // a ping was answered
+	Connected    EventKind = iota // the first connection was opened, by either side
+	Disconnected                  // the last connection was closed
+	Reconnecting                  // this node redials after a failure
+	Failed                        // a dial failed
+	Pinged                        // a ping got a reply
 )
 
-// links has the state of the connections with each other node: how many are open, of all kinds and
-// from either side, and the results of the latest attempts to open one. A client has one too, only
-// for the attempts. It is safe for concurrent use.
+// peerTable tracks the connectivity to each peer: the number of open connections, of all kinds and
+// in both directions, and the dial backoff. A client uses only the backoff. It is safe for
+// concurrent use.
 type links struct {
 	observe func(Event) // called with the lock held
 
@@ -38,15 +38,16 @@ type links struct {
 	peers map[string]*link
 }
 
-// link is the state of one peer. It is deleted when the peer has neither connections nor failures.
+// peerState is the state of one peer. It is deleted when the peer has neither connections nor
+// failures.
 type link struct {
 	open int // connections
 
-	// Since the last success:
-	failures uint      // to connect
-	tries    int       // to connect again, after a failure
-	failure  error     // the latest
-	until    time.Time // the next attempt waits until then
+	// These fields are reset by each successful connection.
+	failures uint      // failed dials
+	tries    int       // redials after a failure
+	failure  error     // the last dial error
+	until    time.Time // earliest time of the next dial
 }
 
 func newLinks(observe func(Event)) *links {
@@ -62,8 +63,8 @@ func (e *Endpoint) Connected(peer string) bool {
 	return k != nil && k.open > 0
 }
 
-// Failure returns the error of the latest attempt to connect with a peer; nil if it succeeded, or
-// if there is a connection.
+// Failure returns the error of the last dial to a peer. It returns nil if that dial succeeded, or
+// if a connection is open.
 func (e *Endpoint) Failure(peer string) error {
 	l := e.links
 	l.mu.Lock()
@@ -74,7 +75,7 @@ func (e *Endpoint) Failure(peer string) error {
 	return nil
 }
 
-// RetryNow allows an immediate attempt to connect with a peer, despite earlier failures.
+// RetryNow clears the dial backoff for a peer.
 func (e *Endpoint) RetryNow(peer string) {
 	l := e.links
 	l.mu.Lock()
@@ -119,7 +120,7 @@ func (l *links) closed(peer string) {
 	}
 }
 
-// dialling is called when an attempt to connect begins.
+// dialling is called when a dial starts.
 func (l *links) dialling(peer string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,15 +130,15 @@ func (l *links) dialling(peer string) {
 	}
 }
 
-// The wait after a failure begins shorter than the usual wait between the attempts of one request
-// (Options.RetryWait), so that it is over when the request is retried. It doubles up to a limit at
-// which a peer that comes back is still used soon.
+// Bounds of the dial backoff. The minimum is shorter than the usual wait between retries of a
+// request (Options.RetryWait), so the backoff has expired when the request is retried. The backoff
+// doubles up to a maximum that is short enough to reconnect soon after a peer returns.
 const (
 	minDialWait = 10 * time.Millisecond
 	maxDialWait = time.Second
 )
 
-// failed is called when an attempt to connect has failed.
+// failed records a failed dial, and starts the backoff.
 func (l *links) failed(peer string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -149,14 +150,14 @@ func (l *links) failed(peer string, err error) {
 	l.observe(Event{Kind: Failed, Peer: peer, Err: err})
 }
 
-// reached is called when an attempt has succeeded and the connection is not counted.
+// reset clears a peer's state after a successful dial whose connection is not counted.
 func (l *links) reached(peer string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.peers, peer)
 }
 
-// tooEarly returns the latest failure if it is too early for another attempt.
+// backoffError returns the last dial error while the backoff is active, and otherwise nil.
 func (l *links) tooEarly(peer string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -166,7 +167,7 @@ func (l *links) tooEarly(peer string) error {
 	return nil
 }
 
-// answered is called with how long a peer took to answer a ping.
+// pinged reports the round-trip time of a ping.
 func (l *links) answered(peer string, d time.Duration) {
 	l.observe(Event{Kind: Pinged, Peer: peer, Took: d})
 }

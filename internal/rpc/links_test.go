@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// A node that does not answer is dialled about once a second, at varying intervals, however often
-// callers need it. All of them get the failure, which means that nothing was sent.
+// An unreachable node is dialed about once a second, with jitter, however many calls are made. All
+// callers get the dial error, which means that nothing was sent.
 func TestDialsBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newPost(t, memnet.New(), addrA, 0, nil)
@@ -39,7 +39,7 @@ func TestDialsBackOff(t *testing.T) {
 	})
 }
 
-// A node that comes back is dialled as soon as it has connected from its side.
+// An inbound connection from a recovered node clears the dial backoff for that node.
 func TestIncomingConnectionEndsBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
@@ -53,7 +53,7 @@ func TestIncomingConnectionEndsBackoff(t *testing.T) {
 			fail()
 			time.Sleep(maxDialWait)
 		}
-		fail() // so there is a wait from now on, of half a second at least
+		fail() // starts a backoff of at least half a second
 		b := newPost(t, net, addrB, 0, echo)
 		fail()
 		_, err := b.pool.Call(t.Context(), addrA, MethodPing, nil)
@@ -64,8 +64,8 @@ func TestIncomingConnectionEndsBackoff(t *testing.T) {
 	})
 }
 
-// Each peer is reported as connected once and as disconnected once, no matter how many connections
-// there are, which side has opened them, and why they end.
+// Each peer is reported as connected once and as disconnected once, regardless of the number of
+// connections, their direction, and why they are closed.
 func TestConnectedAndDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = 10 * time.Second
@@ -94,7 +94,7 @@ func TestConnectedAndDisconnected(t *testing.T) {
 			if !a.Connected(addrB) || a.Connections() != 2 {
 				t.Errorf("%d connections are open", a.Connections())
 			}
-			time.Sleep(idle * 3 / 4) // the first one is closed
+			time.Sleep(idle * 3 / 4) // the first connection is closed
 			want()
 			if !a.Connected(addrB) || a.Connections() != 1 {
 				t.Errorf("%d connections are open", a.Connections())
@@ -138,7 +138,7 @@ func TestConnectionWithLongRequestIsNotIdle(t *testing.T) {
 	})
 }
 
-// A call at the moment when the connection is closed as idle is still served, exactly once.
+// A call that races with the idle timeout is still served, exactly once.
 func TestIdleTimeoutLosesNoRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = 10 * time.Second
@@ -175,8 +175,8 @@ func TestIdleTimeoutLosesNoRequest(t *testing.T) {
 	})
 }
 
-// Between the decision to close an idle connection and the closing, it takes no
-// requests: they would be sent, and lost.
+// A connection that is about to be closed as idle accepts no requests, because they would be sent
+// and then lost.
 func TestRetiredConnectionAcceptsNoRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
@@ -195,7 +195,7 @@ func TestRetiredConnectionAcceptsNoRequests(t *testing.T) {
 	})
 }
 
-// A request that has certainly not been sent when its connection ends is sent on the next one.
+// A request that was definitely not sent when its connection failed is retried on a new connection.
 func TestUnsentRequestIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()

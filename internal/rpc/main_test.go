@@ -28,13 +28,13 @@ const (
 	addrA = "/ip4/10.0.0.1/tcp/9490"
 	addrB = "/ip4/10.0.0.2/tcp/9490"
 
-	methodAny byte = 10 // any but a ping
+	methodAny byte = 10 // any method except MethodPing
 )
 
 // someNode is a Node with a fixed identity and empty greetings.
 type someNode struct {
 	self     Self
-	replaced func(address string, is Self) bool // nil: nobody
+	replaced func(address string, is Self) bool // nil: no process is replaced
 }
 
 func (n *someNode) Self() Self                                      { return n.self }
@@ -52,7 +52,7 @@ type noSession struct{}
 func (noSession) Idle() time.Duration { return 0 }
 func (noSession) Close()              {}
 
-// post has a node's connections without the node.
+// testPeer is a node's network layer, without the rest of the node.
 type post struct {
 	*Endpoint
 	pool *Pool
@@ -62,7 +62,8 @@ type post struct {
 	events []Event
 }
 
-// newPost listens at addr and answers requests with serve. Its connections are closed after idle.
+// newTestPeer listens at addr and handles requests with serve. idle is the idle timeout of its
+// connections.
 func newPost(t *testing.T, net *memnet.Network, addr string, idle time.Duration, serve wire.Handler) *post {
 	t.Helper()
 	return newPostOf(t, net, addr, idle, &someNode{}, serve)

@@ -14,42 +14,42 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Pool keeps one connection for requests to each node. It opens a connection when one is needed,
-// and again after it was lost or closed as idle. It is safe for concurrent use.
+// Pool keeps one request connection to each node. It dials on demand, and redials after a
+// connection was lost or closed as idle. It is safe for concurrent use.
 type Pool struct {
 	dialer *dialer
 	kind   wire.Kind
-	idle   time.Duration // after which a connection is closed; 0: never
-	window int           // how many requests a new connection allows at a time
+	idle   time.Duration // idle timeout of a connection; 0: never close
+	window int           // initial limit of requests in flight per connection
 
-	// Of a client, see silence.go:
+	// For clients only; see idledetector.go.
 	elsewhere func() bool  // whether the client knows another node
-	givenUp   atomic.Int32 // silent nodes that were given up since one answered in time
+	givenUp   atomic.Int32 // unresponsive nodes abandoned since the last timely reply
 
 	uses atomic.Uint64
 
-	wg sync.WaitGroup // a watcher for each connection
+	wg sync.WaitGroup // one watch goroutine per connection
 
 	mu     sync.Mutex
 	closed bool
 	nodes  map[string]*pooled
 }
 
-// pooled is the connection to one node. Its lock is held while dialling. Callers that need the
-// connection meanwhile, or soon after, share the attempt's failure.
+// poolEntry holds the connection to one node. Its lock is held while dialing. If the dial fails,
+// callers that were waiting for the lock, or that arrive during the backoff, get the same error.
 type pooled struct {
-	lock chan struct{} // a lock that respects contexts; guards conn
-	conn *Conn         // nil before the first success
+	lock chan struct{} // a mutex whose wait can be canceled; guards conn
+	conn *Conn         // nil until a dial succeeds
 }
 
-// NewPool returns a Pool for requests to other nodes. It closes connections that have been idle for
-// this long; 0 means never.
+// NewPool returns a Pool for requests to other nodes. idle is the idle timeout of its connections;
+// 0 means that they stay open.
 func (e *Endpoint) NewPool(idle time.Duration) *Pool {
 	return &Pool{dialer: e.dialer, kind: wire.KindRPC, idle: idle, window: MaxRequests, nodes: map[string]*pooled{}}
 }
 
 // NewPoolForStrangers returns a Pool for requests to nodes that may belong to another cluster. Such
-// a node answers only nodes without a cluster, so this one does not send its cluster ID.
+// nodes reject dialers with a different cluster ID, so this Pool sends no cluster ID.
 func (e *Endpoint) NewPoolForStrangers() *Pool {
 	d := *e.dialer
 	d.self = func() Self { return Self{Identity: e.config.Node.Self().Identity} }
@@ -62,9 +62,9 @@ func (e *Endpoint) NewPoolForStrangers() *Pool {
 type ClientConfig struct {
 	Transport Transport
 	Security  *secure.Layer               // nil without TLS
-	Timeout   time.Duration               // for connecting, and for a node that is silent
-	Idle      time.Duration               // after which a connection is closed; 0: never
-	ClusterID func() wire.ClusterID       // zero while not known
+	Timeout   time.Duration               // for dialing, and for detecting an unresponsive node
+	Idle      time.Duration               // idle timeout of a connection; 0: never close
+	ClusterID func() wire.ClusterID       // zero while unknown
 	Elsewhere func() bool                 // whether the client knows another node
 	Cause     func(context.Context) error // see Config
 	Token, As string                      // see wire.Preface
@@ -84,9 +84,9 @@ func NewClientPool(c ClientConfig) *Pool {
 	}
 }
 
-// Call sends a request to a node and waits for the answer. If the error is ErrUnreachable or
-// ErrPeerRefused, the node has certainly not received the request. If it is wire.ErrConnLost or the
-// context's, it may have. A *wire.RemoteError is the node's answer.
+// Call sends a request to a node and waits for the reply. After ErrUnreachable or ErrPeerRefused,
+// the node has definitely not received the request. After wire.ErrConnLost or a context error, it
+// may have. A *wire.RemoteError is the error of the node's handler.
 func (p *Pool) Call(ctx context.Context, to string, method byte, payload []byte) ([]byte, error) {
 	for again := false; ; again = true {
 		conn, err := p.Conn(ctx, to)
@@ -100,8 +100,9 @@ func (p *Pool) Call(ctx context.Context, to string, method byte, payload []byte)
 	}
 }
 
-// CallOn is Call on a connection to the node. closed means that the connection was closed before
-// the request was sent, for example because it was idle: a call on another one may succeed.
+// CallOn is like Call, but uses the given connection and does not retry. closed means that the
+// connection was closed before the request was sent, for example because it was idle. A retry on a
+// new connection may then succeed.
 func (p *Pool) CallOn(ctx context.Context, conn *Conn, to string, method byte, payload []byte) (reply []byte, closed bool, err error) {
 	p.uses.Add(1)
 	reply, err = conn.Call(ctx, method, payload)
@@ -111,10 +112,10 @@ func (p *Pool) CallOn(ctx context.Context, conn *Conn, to string, method byte, p
 	return nil, ctx.Err() == nil && !conn.Usable(), fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
 }
 
-// Uses returns how many calls have begun so far, plus those of CountUse.
+// Uses returns the number of calls started so far, including calls of CountUse.
 func (p *Pool) Uses() uint64 { return p.uses.Load() }
 
-// CountUse counts a use of the Pool that is not one of its calls.
+// CountUse increments Uses, for a use of the Pool that bypasses Call and CallOn.
 func (p *Pool) CountUse() { p.uses.Add(1) }
 
 // Conn returns the connection to a node, and dials if necessary. The error is ErrUnreachable or
@@ -155,12 +156,12 @@ func (p *Pool) node(to string) (*pooled, error) {
 	return node, nil
 }
 
-// HangUp closes the connection to a node, if there is one. Its calls in flight fail. The next call
-// dials again.
+// HangUp closes the connection to a node, if any. Calls in flight on it fail, and the next call
+// redials.
 func (p *Pool) HangUp(to string) {
 	node, err := p.node(to)
 	if err != nil {
-		return // all are closed
+		return // the Pool is closed
 	}
 	node.lock <- struct{}{}
 	defer func() { <-node.lock }()
@@ -172,7 +173,7 @@ func (p *Pool) HangUp(to string) {
 // redial replaces a node's connection; the caller holds its lock.
 func (p *Pool) redial(ctx context.Context, to string, old *Conn) (*Conn, error) {
 	if old != nil {
-		_ = old.Close() // it has ended already
+		_ = old.Close() // it is already unusable
 	}
 	c, err := p.dialer.dial(ctx, to, p.kind)
 	if err != nil {
@@ -184,8 +185,8 @@ func (p *Pool) redial(ctx context.Context, to string, old *Conn) (*Conn, error) 
 	return conn, nil
 }
 
-// watch closes a connection to a process that no longer answers, so that its callers can try
-// another node, and a connection that is idle. It does not limit how long a request takes.
+// watch closes conn when the peer becomes unresponsive, so that callers can try another node, or
+// when conn is idle. It does not limit how long a request takes.
 func (p *Pool) watch(to string, conn *Conn) {
 	every, alive := p.dialer.timeout, func() bool { return p.ping(to, conn) }
 	if p.kind == wire.KindClient {
@@ -215,14 +216,14 @@ func (p *Pool) watch(to string, conn *Conn) {
 	}
 }
 
-// ping reports whether the other side answers, or sends anything else: on a slow link the answer
-// may be behind a large value.
+// ping reports whether the peer replies to a ping, or sends anything else. On a slow link, the
+// reply may be queued behind a large value.
 func (p *Pool) ping(to string, conn *Conn) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), p.dialer.timeout)
 	defer cancel()
 	sent, received := time.Now(), conn.Received()
 	if err := conn.Ping(ctx); err != nil && !Answered(err) {
-		// If this process is so late itself, it may not have read the answer yet.
+		// If this process was itself delayed, the reply may have arrived without being read yet.
 		late := time.Since(sent) > p.dialer.timeout*5/4
 		return conn.Err() == nil && (late || conn.Received() > received)
 	}
@@ -230,7 +231,7 @@ func (p *Pool) ping(to string, conn *Conn) bool {
 	return true
 }
 
-// Close ends all connections and waits for their goroutines.
+// Close closes all connections and waits for their goroutines.
 func (p *Pool) Close() {
 	p.mu.Lock()
 	p.closed = true
@@ -238,7 +239,7 @@ func (p *Pool) Close() {
 	p.nodes = nil
 	p.mu.Unlock()
 	for _, node := range nodes {
-		node.lock <- struct{}{} // a dial in progress ends by its timeout
+		node.lock <- struct{}{} // waits for a dial in progress, at most until its timeout
 		if node.conn != nil {
 			_ = node.conn.Close() // the error does not matter
 		}

@@ -21,49 +21,51 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Port is a listener, and what the nodes that are reached there share: the certificate, and the bounds for what others
-// make them hold. A connection begins with a preface, which names the group that is meant, and is passed to the Endpoint
-// of the node in that group. A node without a group has the name "". Port is safe for concurrent use.
+// Port is a listener that one or more nodes share, along with the TLS certificate and the limits on
+// connections and request memory. Each connection starts with a preface that names a group. Port
+// passes the connection to the Endpoint of that group's node. A node without a group has the group
+// name "". Port is safe for concurrent use.
 type Port struct {
 	config PortConfig
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // the accept loop, and a goroutine for each connection until it is served
+	wg     sync.WaitGroup // the accept loop, and one goroutine per connection until it is handed over
 
-	memory   *budget.Memory // for requests of other nodes
+	memory   *budget.Memory // budget for requests from other nodes
 	clients  *clientLimit
-	arriving chan struct{} // one element for each connection whose preface was not answered
-	nobody   *Endpoint     // checks and warns of callers that no node serves
+	arriving chan struct{} // semaphore for handshakes in progress
+	nobody   *Endpoint     // does the security checks and warnings when no node matches
 
 	mu    sync.Mutex
-	nodes map[string]*Endpoint  // by their groups; nil for one that starts
+	nodes map[string]*Endpoint  // by group name; nil while the node is starting
 	fresh map[net.Conn]struct{} // connections whose preface has not arrived
 }
 
 // PortConfig configures a Port. Address, Listener and Timeout are required.
 type PortConfig struct {
-	Address  string        // without a group, for messages
+	Address  string        // without a group; used in messages
 	Listener net.Listener  // the Port closes it
-	Timeout  time.Duration // for a preface
+	Timeout  time.Duration // for the handshake
 
 	// Security encrypts connections and checks certificates. If it is nil, there is no TLS.
 	Security *secure.Layer
 
-	// Shared means that there are several nodes. Each can use at most half of what MaxClients and the memory allow.
+	// Shared means that several nodes use the Port. Each node can then use at most half of
+	// MaxClients and half of the request memory.
 	Shared         bool
-	MaxClients     int   // connections with clients; 0: as many as the process has descriptors for
-	LargestRequest int64 // of another node, in bytes; 0: an eighth of what all may hold
+	MaxClients     int   // limit of client connections; 0: derived from the file descriptor limit
+	LargestRequest int64 // size limit of a peer's request, in bytes; 0: an eighth of the request memory
 
 	Warn   func(err error, msg string, args ...any) // receives problems that do not stop the Port; may be nil
-	Logger *slog.Logger                             // the default discards
+	Logger *slog.Logger                             // nil discards logs
 }
 
-// nodeMemory is how many bytes the requests of other nodes may use. They include the requests that
-// those nodes forward for their clients.
+// nodeMemory is the memory budget, in bytes, for requests from other nodes. That includes the
+// requests that they forward for their clients.
 const nodeMemory = 256 << 20
 
-// NewPort returns a Port that accepts nothing before Serve.
+// NewPort returns a Port. It accepts no connections until Serve is called.
 func NewPort(c PortConfig) *Port {
 	if c.Warn == nil {
 		c.Warn = func(error, string, ...any) {}
@@ -110,7 +112,7 @@ func (p *Port) stop() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for c := range p.fresh {
-		_ = c.Close() // whoever reads from it sees the error
+		_ = c.Close() // the reading goroutine sees the error
 	}
 	return err
 }
@@ -123,25 +125,26 @@ func (p *Port) memoryOfNode() *budget.Memory {
 	return p.memory.Half(p.config.LargestRequest)
 }
 
-// Expect announces the node of a group, which starts. Until its Endpoint serves, callers are told to try again.
+// Expect registers a group whose node is starting. Until the node's Endpoint serves, dialers are
+// told to retry.
 func (p *Port) Expect(group string) { p.set(group, nil) }
 
-// set makes connections with a group go to a node.
+// set routes a group's connections to e.
 func (p *Port) set(group string, e *Endpoint) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.nodes[group] = e
 }
 
-// Remove makes connections with a group be refused.
+// Remove unregisters a group, so that new connections to it are refused.
 func (p *Port) Remove(group string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.nodes, group)
 }
 
-// find returns the node in a group, nil if there is none, or if it starts. The node's Close waits until the caller calls
-// e.wg.Done.
+// find returns the Endpoint of a group. It returns nil if the group is unknown, or if its node is
+// starting. If e is not nil, the caller must call e.wg.Done; the Endpoint's Close waits for that.
 func (p *Port) find(group string) (e *Endpoint, starts bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -184,7 +187,7 @@ func (p *Port) acceptLoop() {
 	}
 }
 
-// handle passes an accepted connection to the node that is meant.
+// handle performs the handshake on an inbound connection, and passes it to the addressed node.
 func (p *Port) handle(c net.Conn) {
 	var secured *secure.Accepted
 	if p.config.Security != nil {
@@ -195,7 +198,7 @@ func (p *Port) handle(c net.Conn) {
 	if err != nil {
 		<-p.arriving
 		p.config.Logger.Debug("connection refused", "remote", c.RemoteAddr(), "err", err)
-		_ = c.Close() // nothing was promised on it
+		_ = c.Close() // no request was accepted on it
 		return
 	}
 	defer node.wg.Done()
@@ -206,8 +209,8 @@ func (p *Port) handle(c net.Conn) {
 	}
 }
 
-// receive reads the preface of a connection, and returns the node that is meant. If it fails, it has sent the refusal.
-// secured is nil without TLS.
+// receive reads the preface of a connection, and returns the addressed node. If it fails, it has
+// already sent any refusal that is due. secured is nil without TLS.
 func (p *Port) receive(c net.Conn, secured *secure.Accepted) (preface wire.Preface, node *Endpoint, err error) {
 	p.mu.Lock()
 	p.fresh[c] = struct{}{}
@@ -219,7 +222,7 @@ func (p *Port) receive(c net.Conn, secured *secure.Accepted) (preface wire.Prefa
 	}()
 	timeout := p.config.Timeout
 	if p.crowded() {
-		timeout /= 8 // others wait to be accepted, and a healthy caller sends its preface at once
+		timeout /= 8 // other connections are waiting, and a healthy dialer sends its preface immediately
 	}
 	if err := errors.Join(p.ctx.Err(), c.SetDeadline(time.Now().Add(timeout))); err != nil {
 		return preface, nil, err
@@ -249,12 +252,12 @@ func (p *Port) receive(c net.Conn, secured *secure.Accepted) (preface wire.Prefa
 	return preface, node, err
 }
 
-// refuseGroup refuses a connection to a group that does not exist here, or is starting. With TLS, callers without
-// a certificate or a token do not get this reason.
+// refuseGroup refuses a connection to a group that is unknown or still starting. With TLS, it does
+// not reveal the reason to dialers without a certificate or a token.
 func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Preface, starts bool) error {
 	_, group := address.SplitGroup(preface.To)
 	if _, from := address.SplitGroup(preface.From); group == "" && from == "" && preface.Kind != wire.KindClient {
-		return fmt.Errorf("%w: there is no node without a group", errs.ErrPeerRefused) // for older versions, as if nobody listened
+		return fmt.Errorf("%w: there is no node without a group", errs.ErrPeerRefused) // no reply: older versions then treat the node as unreachable
 	}
 	reply := p.nobody.checkSecurity(c, secured, preface)
 	switch {
@@ -269,7 +272,8 @@ func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Pr
 	return errors.Join(fmt.Errorf("%w: %s: %s", errs.ErrPeerRefused, reply.Refused, reply.Message), wire.WritePrefaceReply(c, reply))
 }
 
-// refuseVersion refuses a caller with another protocol version, of which nothing else is known.
+// refuseVersion refuses a dialer with a different protocol version. The rest of its preface cannot
+// be parsed.
 func (p *Port) refuseVersion(c net.Conn) error {
 	reply := wire.PrefaceReply{Refused: wire.RefusedVersion, Message: fmt.Sprintf("%s speaks protocol version %d", p.config.Address, wire.Version)}
 	if node, _ := p.find(""); node != nil {
@@ -280,17 +284,17 @@ func (p *Port) refuseVersion(c net.Conn) error {
 	return wire.WritePrefaceReply(c, reply)
 }
 
-// refuseHandshake ends a connection whose TLS handshake has failed.
+// refuseHandshake handles a connection whose TLS handshake has failed.
 func (p *Port) refuseHandshake(c net.Conn, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.ECONNRESET) {
-		return // such as the probe of a load balancer
+		return // for example a load balancer's health check
 	}
 	p.nobody.warnOnce(c, "handshake", err)
 	p.linger(c)
 }
 
-// refuseTLS ends a connection with TLS to a port that has none. The caller recognizes the reply,
-// see secure.ErrPlain.
+// refuseTLS refuses a TLS connection to a port without TLS. The dialer recognizes the reply; see
+// secure.ErrPlain.
 func (p *Port) refuseTLS(c net.Conn) {
 	p.nobody.warnOnce(c, "uses TLS", errors.New("it uses TLS, and this node has none"))
 	if wire.WritePrefaceReply(c, wire.PrefaceReply{Refused: wire.RefusedTLS}) == nil {
@@ -298,8 +302,8 @@ func (p *Port) refuseTLS(c net.Conn) {
 	}
 }
 
-// linger reads what the other side has sent before it reads a refusal. If the connection were
-// closed with unread data, TCP would drop the refusal.
+// linger drains the peer's data before a refused connection is closed. Closing with unread data
+// would reset the TCP connection, and the peer could lose the refusal.
 func (p *Port) linger(below net.Conn) {
 	const most, longest = 64 << 10, time.Second
 	if secured, ok := below.(*secure.Accepted); ok {
@@ -310,12 +314,13 @@ func (p *Port) linger(below net.Conn) {
 		wait /= 32
 	}
 	if below.SetDeadline(time.Now().Add(wait)) == nil {
-		_, _ = io.CopyN(io.Discard, below, most) // it ends with an error, usually io.EOF
+		_, _ = io.CopyN(io.Discard, below, most) // usually stops with io.EOF
 	}
 }
 
-// mostAnswering returns how many connections may wait for the answer of one node. That can take long, such as while its
-// disk hangs, and other nodes need room for theirs.
+// maxPendingReplies returns how many handshakes may wait for one node's reply. A node can be slow
+// to reply, for example if its disk is hung, and must not use up the handshake slots of the other
+// nodes.
 func (p *Port) mostAnswering() int64 {
 	if !p.config.Shared {
 		return math.MaxInt64
@@ -323,5 +328,5 @@ func (p *Port) mostAnswering() int64 {
 	return int64(cap(p.arriving)+1) / 2
 }
 
-// crowded reports whether others wait to be accepted.
+// backlogged reports whether more than half of the handshake slots are in use.
 func (p *Port) crowded() bool { return len(p.arriving) > cap(p.arriving)/2 }

@@ -14,7 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// shared returns a Port at addrA with a node for each group. A node answers requests with its group.
+// shared starts a Port at addrA with one node per group. Each node replies to requests with its
+// group name.
 func shared(t *testing.T, network *memnet.Network, groups ...string) map[string]*Endpoint {
 	t.Helper()
 	host := network.Host(addrA)
@@ -53,7 +54,8 @@ func newClient(t *testing.T, network *memnet.Network) *Pool {
 	return p
 }
 
-// A connection goes to the node in the group that it names, until that is closed. The others keep theirs.
+// A connection is routed to the node of the group that it names, until that node is closed. The
+// other nodes keep their connections.
 func TestPortPassesConnectionsToGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
@@ -88,7 +90,8 @@ func TestPortPassesConnectionsToGroups(t *testing.T) {
 	})
 }
 
-// The error of a node in a group that dials a port without its group, as in Peers, says what is missing.
+// If a node in a group dials an address without a group, for example from Peers, the error points
+// out the missing group.
 func TestMemberForgetsGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
@@ -100,7 +103,7 @@ func TestMemberForgetsGroup(t *testing.T) {
 	})
 }
 
-// hangingNode is a Node whose disk hangs.
+// hangingNode is a Node with a hung disk.
 type hangingNode struct {
 	someNode
 	until chan struct{}
@@ -108,7 +111,8 @@ type hangingNode struct {
 
 func (n *hangingNode) PeerConnected(string, Self, wire.Greeting, bool) { <-n.until }
 
-// A node that does not answer those who connect keeps nobody from the other ones.
+// A node that does not complete its handshakes does not block connections to the other nodes on the
+// port.
 func TestPortWithHangingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
@@ -136,8 +140,8 @@ func TestPortWithHangingNode(t *testing.T) {
 	})
 }
 
-// The nodes on a port without groups send the same bytes as versions that have no groups. Those accept a client for any
-// address, so a client does not take them for a group.
+// Nodes on a port without groups send the same bytes as versions that predate groups. These
+// versions accept a client for any address, so a client must not mistake such a node for a group.
 func TestVersionsWithoutGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()

@@ -12,8 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// checkSecurity refuses a caller that should use TLS, or whose certificate is not that of the
-// member that it claims to be.
+// checkSecurity refuses a dialer that must use TLS but does not, a TLS client without valid
+// credentials, and a node whose certificate does not match its claimed address.
 func (e *Endpoint) checkSecurity(c net.Conn, secured *secure.Accepted, p wire.Preface) (reply wire.PrefaceReply) {
 	switch {
 	case secured == nil:
@@ -40,8 +40,8 @@ func (e *Endpoint) checkSecurity(c net.Conn, secured *secure.Accepted, p wire.Pr
 	return reply
 }
 
-// checkToken refuses a client that has neither a certificate nor a valid access token, so that
-// strangers cannot hold connections.
+// checkToken refuses a client without a certificate unless it has a valid access token, so that
+// unauthenticated clients cannot hold connections.
 func (e *Endpoint) checkToken(token string) (reply wire.PrefaceReply) {
 	if token == "" {
 		reply.Refused = wire.RefusedMember
@@ -59,10 +59,10 @@ func (e *Endpoint) checkToken(token string) (reply wire.PrefaceReply) {
 	return reply
 }
 
-// repeatWarning is the interval at which a warning of warnOnce is repeated.
+// repeatWarning is the minimum time between two equal warnings of warnOnce.
 const repeatWarning = time.Hour
 
-// warnOnce warns of a connection that was refused, once in a while for each host and reason.
+// warnOnce logs a refused connection, at most once per repeatWarning for each host and reason.
 func (e *Endpoint) warnOnce(c net.Conn, reason string, err error) {
 	if e.warned.First(hostOf(c)+" "+reason, repeatWarning) {
 		e.config.Warn(fmt.Errorf("%s: %w", hostOf(c), err), "connection refused")
@@ -77,8 +77,8 @@ func hostOf(c net.Conn) string {
 	return addr
 }
 
-// connectSecurely connects to a node, with TLS if this side has it. The error is ErrUnreachable or
-// ErrPeerRefused.
+// connectSecurely connects to a node, with TLS if it is configured locally. The error is
+// ErrUnreachable or ErrPeerRefused.
 func (d *dialer) connectSecurely(ctx context.Context, to string, kind wire.Kind) (net.Conn, error) {
 	c, err := d.connect(ctx, to)
 	if err != nil || d.security == nil {

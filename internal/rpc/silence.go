@@ -5,30 +5,31 @@ import (
 	"time"
 )
 
-// A client may know another node, so it does not wait long for one that hangs, like a frozen
-// machine, or one whose cable was pulled. If a request waits and nothing at all has arrived for a
-// moment, the client pings the node. If still nothing arrives, it closes the connection. The
-// requests on it fail, and go to the next node.
+// A client can fail over to another node, so it does not wait long for a node that is frozen or
+// disconnected. If a request is pending and nothing at all has arrived for a short time, the client
+// pings the node. If still nothing arrives, it closes the connection. The pending requests fail,
+// and are retried on the next node.
 //
-// A slow node is not a dead one. Everything that arrives is a sign of life: a part of a large
-// value, or wire's alive frame, which a node sends while it receives a large request or is too busy
-// to read. A client that has given up a node gives the others more time, until one answers soon: if
-// all nodes are slow, or the client itself is, switching between them makes it worse.
+// A slow node must not be mistaken for a dead node. Any received byte proves that the node is
+// alive: part of a large value, or an alive frame, which a node sends while it receives a large
+// request or is too busy to read. After abandoning a node, the client gives the other nodes more
+// time, until one of them replies promptly. If all nodes are slow, or the client itself is,
+// switching between nodes only makes things worse.
 
-// silence measures how long a client's connection has received nothing. All times are those of the
-// watcher's calls of look.
+// idleDetector measures how long a client's connection has received nothing. All its times are
+// sampled when Pool.watch calls check.
 type silence struct {
 	pool *Pool
 	conn *Conn
 
-	received int64     // bytes
-	heard    time.Time // when the last of them had arrived
-	pinged   time.Time // zero if not since then
-	ended    time.Time // the latest request, see Conn.waiting
-	since    time.Time // since when some wait and none has ended
+	received int64     // bytes received so far
+	heard    time.Time // when received last grew
+	pinged   time.Time // when the node was pinged; zero if not since heard
+	ended    time.Time // when the last call finished; see Conn.waiting
+	since    time.Time // since when requests have been pending without any finishing
 }
 
-// looksPerTimeout is how often a client checks a connection per ClientConfig.Timeout.
+// checksPerTimeout is how often a client checks a connection per ClientConfig.Timeout.
 const looksPerTimeout = 8
 
 func (p *Pool) newSilence(conn *Conn) *silence {
@@ -36,7 +37,7 @@ func (p *Pool) newSilence(conn *Conn) *silence {
 	return &silence{pool: p, conn: conn, heard: now, since: now}
 }
 
-// look reports whether the client should keep waiting for the node.
+// check pings the node if needed, and reports whether the client should keep waiting for it.
 func (s *silence) look() bool {
 	now := time.Now()
 	if received := s.conn.Received(); received != s.received {
@@ -60,8 +61,8 @@ func (s *silence) look() bool {
 	return true
 }
 
-// enough returns after how much silence the node is pinged. The longer requests wait at a node that
-// answers its pings, the fewer pings there are.
+// pingDelay returns how long the connection may receive nothing before the node is pinged. The
+// delay grows while requests stay pending at a node that replies to its pings.
 func (s *silence) enough(waiting bool) time.Duration {
 	timeout := s.pool.dialer.timeout
 	if !waiting {
@@ -73,10 +74,11 @@ func (s *silence) enough(waiting bool) time.Duration {
 func (s *silence) ping() {
 	ctx, cancel := context.WithTimeout(context.Background(), s.pool.dialer.timeout)
 	defer cancel()
-	_ = s.conn.Ping(ctx) // look counts what arrives
+	_ = s.conn.Ping(ctx) // check sees the reply as received bytes
 }
 
-// patience returns how long a client waits for any sign of life after a ping.
+// pingTimeout returns how long a client waits for any data after a ping. If another node is known,
+// it starts at half of the timeout, and doubles with each abandoned node up to twice the timeout.
 func (p *Pool) patience() time.Duration {
 	if !p.elsewhere() {
 		return p.dialer.timeout

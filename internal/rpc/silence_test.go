@@ -12,8 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// slowNode simulates a node that answers pings after a while, and other requests never. It returns
-// a client's connection to it, and the number of pings.
+// slowNode simulates a node that replies to pings after a delay, and never to other requests. It
+// returns a client's connection to the node, and a ping counter.
 func slowNode(t *testing.T, p *Pool, after time.Duration) (*Conn, *atomic.Int64) {
 	near, far := net.Pipe()
 	pings := &atomic.Int64{}
@@ -29,7 +29,7 @@ func slowNode(t *testing.T, p *Pool, after time.Duration) (*Conn, *atomic.Int64)
 	conn := NewConn(near, MaxRequests, context.Cause)
 	p.wg.Go(func() { p.watch("it", conn) })
 	t.Cleanup(func() {
-		_ = conn.Close() // always nil, as the next
+		_ = conn.Close() // this and the next Close always return nil
 		_ = node.Close()
 		p.wg.Wait()
 	})
@@ -40,7 +40,7 @@ func clientPool() *Pool {
 	return &Pool{dialer: &dialer{timeout: 2 * time.Second}, kind: wire.KindClient, elsewhere: func() bool { return true }}
 }
 
-// A request to a node that is alive may take any time, and does not cause more and more pings.
+// A request to a live node may take any time, and does not cause ever more pings.
 func TestSlowNodeIsKept(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -56,7 +56,7 @@ func TestSlowNodeIsKept(t *testing.T) {
 	})
 }
 
-// If all nodes are equally slow, the client stays at one of them.
+// If all nodes are equally slow, the client stays with one node.
 func TestClientKeepsSlowNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -78,7 +78,8 @@ func TestClientKeepsSlowNodes(t *testing.T) {
 	})
 }
 
-// With thousands of clients, pings would be most of a node's work.
+// A busy connection needs no pings. With thousands of clients, pings would be most of a node's
+// work.
 func TestNoPingDuringTraffic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()

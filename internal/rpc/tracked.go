@@ -8,30 +8,29 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// tracked is a connection of an Endpoint, which closes it at the latest when the Endpoint is
-// closed.
+// trackedConn is a connection that is registered with an Endpoint. Closing the Endpoint closes it.
 type tracked struct {
 	net.Conn
 	endpoint *Endpoint
 
-	peer party // zero for a client, and before it is known; guarded by the endpoint's lock
+	peer party // zero for a client, and until the peer is known; guarded by Endpoint.mu
 }
 
-// party is the node on the other side of a connection, and what the connection is for.
+// peerInfo describes the node at the other end of a connection, and the kind of connection.
 type party struct {
 	address string
 	self    Self
 	kind    wire.Kind
 }
 
-// outdated reports whether a connection is for raft or for snapshots, and its node was replaced by
-// another process.
+// isStalePeer reports whether p is a Raft, snapshot or repair connection with a process that has
+// been replaced.
 func (e *Endpoint) outdated(p party) bool {
 	return forRaft(p.kind) && e.config.Node.Replaced(p.address, p.self)
 }
 
-// track registers a connection with a node, or closes it if the Endpoint is closed. An accepted
-// connection is registered before its peer is known.
+// track registers a connection, or closes it if the Endpoint is closed. An inbound connection is
+// registered before its peer is known.
 func (e *Endpoint) track(c net.Conn, peer party) (*tracked, error) {
 	t := &tracked{Conn: c, endpoint: e}
 	e.mu.Lock()
@@ -45,7 +44,7 @@ func (e *Endpoint) track(c net.Conn, peer party) (*tracked, error) {
 	return t, nil
 }
 
-// attribute stores the peer of a connection.
+// setPeer records the peer of a connection, and counts the connection in the peer table.
 func (e *Endpoint) attribute(t *tracked, peer party) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -55,7 +54,7 @@ func (e *Endpoint) attribute(t *tracked, peer party) {
 	}
 }
 
-// Read returns io.EOF also when this side has closed the connection: raft would log any other
+// Read also returns io.EOF if this side closed the connection, because raft would log any other
 // error.
 func (t *tracked) Read(b []byte) (int, error) {
 	n, err := t.Conn.Read(b)
@@ -80,8 +79,8 @@ func (t *tracked) Close() error {
 	return t.Conn.Close()
 }
 
-// hangUp closes the connection under its owner, which gets an error and then closes it too. That
-// can take a while, as with TLS, so the caller must hold no lock. t may be nil.
+// hangUp closes only the underlying connection. The owner then gets an error and calls Close.
+// Closing can block, for example with TLS, so the caller must not hold a lock. t may be nil.
 func (t *tracked) hangUp() {
 	if t != nil {
 		_ = t.Conn.Close()

@@ -10,58 +10,60 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// Observation is what the leader sees of a member at one moment.
+// Observation is the leader's view of one member at one point in time.
 type Observation struct {
 	Address, Region, Zone  string
 	Voter, Leader, Standby bool
-	Answers                bool // it has accepted a heartbeat lately, and its log is not far behind
+	Answers                bool // it recently accepted a heartbeat, and its log is not far behind
 }
 
-// Plan is what the leader would do next, and why.
+// Plan describes the leader's next change, and the reasons for it.
 type Plan struct {
 	Decision
-	Waiting []string // for what, before the members' state counts
-	Lost    []string // members that do not answer, and have not for a while
+	Waiting []string // conditions that must persist longer before the leader acts on them
+	Lost    []string // members that have been unresponsive for Policy.ReplaceAfter
 }
 
-// Leader is what a Controller needs of its node.
+// Leader is the part of the node that a Controller uses.
 type Leader interface {
-	// Observe returns what the node sees of the members, and whether it leads.
+	// Observe returns the node's view of the members, and whether the node is the leader.
 	Observe(ctx context.Context) ([]Observation, bool)
 	// Policy returns the policy, if there is one.
 	Policy() (p Policy, set bool)
-	// Apply makes a change, and returns when it is committed. The error is reported by the node.
+	// Apply makes a change, and returns when it is committed. The implementation must log errors
+	// itself.
 	Apply(ctx context.Context, c Change) error
 }
 
-// Controller carries out the policy on the node that leads. The zero value is ready for use. It is safe for concurrent
-// use.
+// Controller enforces the placement policy while its node is the leader. The zero value is ready
+// for use. It is safe for concurrent use.
 type Controller struct {
 	mu      sync.Mutex
 	members map[string]*history
 	latest  []Observation
-	since   time.Time // when the node began to look at the members; zero while it does not
-	retryAt time.Time // after a change that has failed
+	since   time.Time // when observation of the current voters started; zero while not observing
+	retryAt time.Time // backoff after a failed change
 }
 
-// history is what is known of a member over time.
+// memberHistory tracks one member's responsiveness over time.
 type history struct {
 	answers bool
-	since   time.Time // when answers has changed
-	// live is answers as it last held for Policy.ReplaceAfter. So a member that comes and goes keeps its role.
+	since   time.Time // when answers last changed
+	// live is a debounced copy of answers: it follows answers only after that has been unchanged
+	// for Policy.ReplaceAfter. A flapping member therefore keeps its role.
 	live bool
 }
 
-// Run looks at the members at intervals, and makes the changes that the policy needs, one at a time. It returns
-// when ctx ends.
+// Run observes the members at each interval, and makes the changes that the policy requires, one at
+// a time. It returns when ctx is done.
 func (k *Controller) Run(ctx context.Context, l Leader, interval time.Duration) {
 	for range syncutil.Every(ctx, interval) {
-		for k.step(ctx, l) { // an exchange has two steps, and no pause between them
+		for k.step(ctx, l) { // replacing a voter takes two steps; do not pause between them
 		}
 	}
 }
 
-// step looks at the members, and makes the next change. It reports whether there was one.
+// step observes the members and makes the next change. It reports whether it made a change.
 func (k *Controller) step(ctx context.Context, l Leader) (changed bool) {
 	seen, leads := l.Observe(ctx)
 	if !leads {
@@ -89,11 +91,11 @@ func (k *Controller) forget() {
 	k.members, k.latest, k.since, k.retryAt = nil, nil, time.Time{}, time.Time{}
 }
 
-// observe records what the leader sees.
+// observe updates the members' histories from a new observation.
 func (k *Controller) observe(now time.Time, p Policy, seen []Observation) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.since.IsZero() || !sameVoters(k.latest, seen) { // somebody else changes the voters, and may not be done
+	if k.since.IsZero() || !sameVoters(k.latest, seen) { // an external change to the voters may still be in progress
 		k.since = now
 	}
 	before := k.members
@@ -113,8 +115,9 @@ func (k *Controller) observe(now time.Time, p Policy, seen []Observation) {
 	}
 }
 
-// applied is called after a change. A member that could not be promoted, or did not take over the leadership, has to be
-// well for a while again, so that another one gets its turn.
+// recordResult records the outcome of a change. After a failure, the member that was to be promoted
+// or become the leader must be healthy for another ReplaceAfter. That gives other members a chance
+// to be chosen.
 func (k *Controller) applied(now time.Time, p Policy, c Change, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -132,7 +135,7 @@ func (k *Controller) applied(now time.Time, p Policy, c Change, err error) {
 	}
 }
 
-// after returns what the leader should see after a change.
+// after returns the observations that are expected once c is applied.
 func after(c Change, seen []Observation) []Observation {
 	seen = slices.Clone(seen)
 	for i, s := range seen {
@@ -160,11 +163,13 @@ func sameVoters(a, b []Observation) bool {
 	return slices.Equal(voters(a), voters(b))
 }
 
-// settling is how long a leader watches the voters before it makes a change. Until then it has noticed which of them are
-// lost, also those that lag: Observation.Answers may take half of ReplaceAfter to be false.
+// settleTime is how long a leader observes the voters before it makes a change. That is long enough
+// to detect all lost voters, including lagging voters: Observation.Answers can take half of
+// ReplaceAfter to become false.
 func (p Policy) settling() time.Duration { return p.ReplaceAfter * 7 / 4 }
 
-// mustWait reports whether it is too early for a change: the members' state has to hold for a while first.
+// mustWait reports whether it is too early for a change, because of settleTime or the backoff after
+// a failure.
 func (k *Controller) mustWait(p Policy) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -172,8 +177,9 @@ func (k *Controller) mustWait(p Policy) bool {
 	return now.Sub(k.since) < p.settling() || now.Before(k.retryAt)
 }
 
-// Plan returns what the node would do next. The zero Plan means that nothing is to be done. votes has the present
-// members, with whether they vote, or is nil if they are those of the latest look.
+// Plan returns the node's next change. The zero Plan means that there is nothing to do. votes maps
+// each current member to whether it is a voter. If votes differs from the latest observation, the
+// Plan only reports that it is waiting. A nil votes skips this check.
 func (k *Controller) Plan(p Policy, votes map[string]bool) Plan {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -211,7 +217,7 @@ func (k *Controller) hasSeen(votes map[string]bool) bool {
 	})
 }
 
-// member returns what can be relied on.
+// member combines an observation with the member's history into the debounced input for Next.
 func (h *history) member(now time.Time, p Policy, s Observation) Member {
 	held := now.Sub(h.since)
 	stable := h.answers && held >= p.ReplaceAfter
@@ -222,7 +228,8 @@ func (h *history) member(now time.Time, p Policy, s Observation) Member {
 	}
 }
 
-// unsettled returns what has to hold for a while before it counts, "" if there is nothing.
+// unsettled describes a state of the member that has not yet lasted long enough to count. It
+// returns "" if there is no such state.
 func (h *history) unsettled(now time.Time, p Policy, s Observation) string {
 	switch held := now.Sub(h.since); {
 	case h.live == h.answers && (h.live || held >= p.ReplaceAfter) || !s.Voter && !s.Standby:

@@ -46,8 +46,9 @@ func (s *simulated) of(address string) *Observation {
 	return &s.members[slices.IndexFunc(s.members, func(m Observation) bool { return m.Address == address })]
 }
 
-// keep runs a Controller for a cluster with the voters a, b and c and the standbys d and e. a leads. Every second of the
-// script is a letter, the member that does not answer, or a dot.
+// keep runs a Controller for a cluster with the voters a, b and c and the standbys d and e. a is
+// the leader. Each character of script is one second: a letter names the unresponsive member, and a
+// dot means that all members respond.
 func keep(t *testing.T, s *simulated, script string) (changes string) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -95,7 +96,7 @@ func TestController(t *testing.T) {
 	}
 }
 
-// What the leader retryAt for is in the plan, and it is empty when all is well.
+// The plan lists the conditions that the leader is waiting for, and is empty when all is well.
 func TestPlanSaysWhatItWaitsFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var k Controller

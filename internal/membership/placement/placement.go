@@ -1,9 +1,10 @@
-// Package placement decides which members of a cluster vote, and which of them leads, so that the cluster
-// survives the loss of a zone or a region.
+// Package placement decides which members of a cluster vote and which member leads, so that the
+// cluster survives the loss of a zone or a region.
 //
-// [Next] is a function of what is known about the members, and returns a single change. A [Controller] makes it on
-// the leader, and asks again. To replace a live voter, it promotes the new one first. To replace a lost voter, it
-// demotes that one first: an extra voter could raise the quorum, which would then depend on the new voter.
+// [Next] is a pure function of the members' state, and returns a single change. A [Controller] on
+// the leader applies the change and calls Next again. To replace a live voter, it promotes the new
+// voter first. To replace a lost voter, it demotes the lost voter first: an extra voter could raise
+// the quorum size, and the quorum would then depend on the new voter.
 package placement
 
 import (
@@ -14,17 +15,18 @@ import (
 	"time"
 )
 
-// Domain is what can be lost at once.
+// Domain is a failure domain: a set of nodes that can fail together.
 type Domain = string
 
-// The domains.
+// The failure domains.
 const (
 	Node   Domain = "node"
 	Zone   Domain = "zone"
 	Region Domain = "region"
 )
 
-// Policy says what a cluster should survive. The public package documents the fields.
+// Policy specifies the failures that a cluster should survive. The public package documents the
+// fields.
 type Policy struct {
 	Voters       int
 	Survive      Domain
@@ -53,21 +55,21 @@ func (p Policy) Check() error {
 	return nil
 }
 
-// Member is what is known about one.
+// Member is the state of one member, as input to Next.
 type Member struct {
 	Address      string
-	Region, Zone string // a zone belongs to a region: equal names in two regions are two zones
+	Region, Zone string // zones are per region: equal names in two regions are two zones
 	Voter        bool
 	Leader       bool
-	Standby      bool // it may get a vote; nonvoters without this are read replicas
-	// Healthy means that the member can be relied on. A voter loses this after a while without an answer. Others need to
-	// answer and have all data for a while.
+	Standby      bool // may be promoted; other nonvoters are read replicas
+	// Healthy means that the member is reliable. A voter stays healthy until it has been
+	// unresponsive for Policy.ReplaceAfter. A nonvoter is healthy only if it is Stable.
 	Healthy bool
-	Stable  bool // it answers, and has done so for a while
-	Expired bool // it has been lost for Policy.RemoveAfter
+	Stable  bool // responsive and in sync for Policy.ReplaceAfter
+	Expired bool // unresponsive for Policy.RemoveAfter
 }
 
-// Kind is what a change does.
+// Kind is the type of a Change.
 type Kind string
 
 // The kinds of changes.
@@ -75,7 +77,7 @@ const (
 	None     Kind = ""
 	Promote  Kind = "promote"
 	Demote   Kind = "demote"
-	Transfer Kind = "transfer" // the leadership
+	Transfer Kind = "transfer" // leadership transfer
 	Remove   Kind = "remove"
 )
 
@@ -83,17 +85,17 @@ const (
 type Change struct {
 	Kind    Kind
 	Address string
-	By      string // of a demotion: the member that gets the vote, if that is an exchange
+	By      string // Demote: the member that will replace the voter, if any
 	Reason  string
 }
 
-// Decision is what to do next, and how well the policy is fulfilled now.
+// Decision is the next change, and how well the policy is currently met.
 type Decision struct {
 	Change
-	Degraded string // why the policy is not fulfilled, "" if it is
+	Degraded string // why the policy is not met; "" if it is met
 }
 
-// Next returns the next change that leads to the best set of voters, by way of the fewest changes.
+// Next returns the next change on the shortest path to the best set of voters.
 func Next(p Policy, members []Member) Decision {
 	members = slices.Clone(members)
 	slices.SortFunc(members, func(a, b Member) int { return cmp.Compare(a.Address, b.Address) })
@@ -102,10 +104,11 @@ func Next(p Policy, members []Member) Decision {
 	wanted := p.choose(members)
 	missing := filter(wanted, func(m Member) bool { return !m.Voter })
 	surplus := filter(voters, func(m Member) bool { return !slices.Contains(wanted, m) && hasQuorum(without(voters, m)) })
-	slices.SortStableFunc(surplus, func(a, b Member) int { return compareBool(a.Healthy, b.Healthy) }) // lost ones first
+	slices.SortStableFunc(surplus, func(a, b Member) int { return compareBool(a.Healthy, b.Healthy) }) // lost voters first
 	switch {
 	case len(missing) > 0 && len(surplus) > 0 && !surplus[0].Healthy && len(voters) >= len(wanted):
-		// With a voter more, the quorum could be larger, and need the standby: so the lost one goes first.
+		// Demote the lost voter first. An extra voter could raise the quorum size, and the quorum
+		// would then depend on the standby.
 		d.Change = Change{Demote, surplus[0].Address, missing[0].Address, fmt.Sprintf("it is lost, and %s takes its place", missing[0].Address)}
 		return d
 	case len(missing) > 0:
@@ -125,13 +128,15 @@ func Next(p Policy, members []Member) Decision {
 	return d
 }
 
-// Wants reports whether the cluster lacks a voter, and the member at an address should be the next one.
+// Wants reports whether the cluster has too few voters, and the member at address is among the
+// members that should vote.
 func (p Policy) Wants(members []Member, address string) bool {
 	voters := filter(members, func(m Member) bool { return m.Voter })
 	return len(voters) < p.Voters && slices.Contains(addresses(p.choose(members)), address)
 }
 
-// lead returns the change that brings the leadership to the best region.
+// lead returns the leadership transfer to the most preferred region with a stable voter, or the
+// zero Change if no transfer is needed.
 func (p Policy) lead(voters []Member) Change {
 	leader := slices.IndexFunc(voters, func(m Member) bool { return m.Leader })
 	for _, region := range p.Prefer {
@@ -147,7 +152,7 @@ func (p Policy) lead(voters []Member) Change {
 	return Change{}
 }
 
-// choose returns the members that should vote. A lost voter is among them if nobody can replace it.
+// choose returns the members that should vote. It keeps a lost voter if there is no replacement.
 func (p Policy) choose(members []Member) []Member {
 	able := filter(members, func(m Member) bool { return m.Voter || m.Healthy && m.Standby })
 	well := filter(able, func(m Member) bool { return m.Healthy })
@@ -161,14 +166,15 @@ func (p Policy) choose(members []Member) []Member {
 	return chosen
 }
 
-// voterCount returns how many of the members should vote: the number that survives the most, at most Voters.
+// voterCount returns how many members should vote: the count, at most Voters, that survives the
+// most failures.
 func (p Policy) voterCount(able []Member) int {
 	able = slices.Clone(able)
 	for i := range able {
-		able[i].Healthy = true // it will be back, or be replaced
+		able[i].Healthy = true // assume that it returns or is replaced
 	}
 	best, fatal, spare := 0, 0, 0
-	for n := min(len(able), p.Voters); n >= min(2, len(able)); n-- { // one voter survives nothing, and has the only copy
+	for n := min(len(able), p.Voters); n >= min(2, len(able)); n-- { // a single voter tolerates no failure, and holds the only copy
 		voters := p.spread(able, n)
 		f, s := len(p.fatalLosses(voters)), (n-1)/2
 		if best == 0 || f < fatal || f == fatal && s > spare {
@@ -178,10 +184,10 @@ func (p Policy) voterCount(able []Member) int {
 	return best
 }
 
-// spread returns n of the members, of which as few as possible are in one domain, and as many as possible are voters
-// already. The sets in which no region and no zone has more than some number are the independent sets of a laminar
-// matroid, so that choosing one member after the other, the best first, is optimal (Edmonds, Matroids and the greedy
-// algorithm, 1971).
+// spread chooses n members. It minimizes the number of chosen members in any one domain, and keeps
+// as many current voters as possible. A greedy choice is optimal: the sets that respect a limit per
+// region and per zone are the independent sets of a laminar matroid (Edmonds, Matroids and the
+// greedy algorithm, 1971).
 func (p Policy) spread(members []Member, n int) []Member {
 	inRegion, inZone := n, n
 	if p.Survive == Region {
@@ -193,7 +199,7 @@ func (p Policy) spread(members []Member, n int) []Member {
 	return p.pick(members, n, inRegion, inZone)
 }
 
-// fewest returns the smallest number up to n that is enough.
+// fewest returns the smallest number in [1, n) for which enough is true, or else n.
 func fewest(n int, enough func(int) bool) int {
 	for i := 1; i < n; i++ {
 		if enough(i) {
@@ -203,7 +209,8 @@ func fewest(n int, enough func(int) bool) int {
 	return n
 }
 
-// capacity returns how many members there are if at most inRegion of each region and inZone of each zone count.
+// capacity returns how many members can be chosen with at most inRegion per region and inZone per
+// zone.
 func capacity(members []Member, inRegion, inZone int) (n int) {
 	zones, regions := map[[2]string]int{}, map[string]int{}
 	for _, m := range members {
@@ -217,8 +224,9 @@ func capacity(members []Member, inRegion, inZone int) (n int) {
 	return n
 }
 
-// pick returns up to n members, at most inRegion of each region and inZone of each zone. The first one is of the best
-// region for the leader. It can be any, since each set with one member can be extended to the full size.
+// pick greedily chooses up to n members, with at most inRegion per region and inZone per zone. The
+// first member comes from the leader's most preferred region. Any first choice is safe, because
+// every one-member set can be extended to the full size.
 func (p Policy) pick(members []Member, n, inRegion, inZone int) (picked []Member) {
 	left := slices.Clone(members)
 	for len(picked) < n {
@@ -231,8 +239,9 @@ func (p Policy) pick(members []Member, n, inRegion, inZone int) (picked []Member
 		if len(picked) == 0 {
 			room = p.preferred(room)
 		}
-		// Without a reason to change them, voters stay. Then another zone is better than another region, which is
-		// far away, and that is better than the same zone.
+		// Prefer the leader and the current voters, to avoid needless changes. After that, prefer
+		// another zone in the same region, then another region (which is far away), and last the
+		// same zone.
 		next := slices.MinFunc(room, func(a, b Member) int {
 			return cmp.Or(
 				-compareBool(a.Leader, b.Leader),
@@ -247,7 +256,8 @@ func (p Policy) pick(members []Member, n, inRegion, inZone int) (picked []Member
 	return picked
 }
 
-// preferred returns the members in the best region for the leader that has any.
+// preferred returns the members in the first region of Prefer that has members. If no such region
+// exists, it returns all members.
 func (p Policy) preferred(members []Member) []Member {
 	for _, region := range p.Prefer {
 		if in := filter(members, func(m Member) bool { return m.Region == region }); len(in) > 0 {
@@ -268,7 +278,7 @@ func domainOf(d Domain, m Member) string {
 	return m.Address
 }
 
-// countInDomain returns how many members are in the region or the zone of m.
+// countInDomain returns how many members share m's region or zone, as selected by d.
 func countInDomain(members []Member, d Domain, m Member) (n int) {
 	for _, o := range members {
 		if o.Region == m.Region && (d == Region || o.Zone == m.Zone) {
@@ -278,7 +288,7 @@ func countInDomain(members []Member, d Domain, m Member) (n int) {
 	return n
 }
 
-// fatalLosses returns the domains without which the voters would have no quorum, sorted.
+// fatalLosses returns the domains whose loss would leave the voters without a quorum, sorted.
 func (p Policy) fatalLosses(voters []Member) (fatal []string) {
 	for _, v := range voters {
 		d := domainOf(p.Survive, v)
@@ -306,8 +316,8 @@ func (p Policy) degraded(voters []Member) string {
 	return why
 }
 
-// Misplaced returns why the policy may not do what it says: a member does not say where it is, or nobody is where the
-// leader should be. It returns "" if nothing is wrong.
+// Misplaced returns why the policy may not have its intended effect: a member has no zone or
+// region, or a preferred region has no member. It returns "" if nothing is wrong.
 func (p Policy) Misplaced(members []Member) string {
 	regions := filter(members, func(m Member) bool { return m.Region != "" })
 	for _, m := range members {

@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// placements calls do with all placements of up to n members in up to three regions with up to three zones each, but
-// for those that differ by names only.
+// placements calls do for every placement of up to n members in up to three regions of up to three
+// zones each. It skips placements that differ only in their names.
 func placements(n int, do func([]Member)) {
 	var regions [][3]int // members by zone, descending
 	for a := 0; a <= n; a++ {
@@ -43,8 +43,9 @@ func placements(n int, do func([]Member)) {
 	}
 }
 
-// cost orders sets of voters by what the policy says: the most in one region, the most in one zone, and how many
-// preferred regions have no voter before one that has.
+// cost ranks a set of voters under the policy. Its elements are the most voters in one region, the
+// most voters in one zone, and the number of preferred regions before the first region with a
+// voter.
 func cost(p Policy, voters []Member) (cost [3]int) {
 	for _, region := range p.Prefer {
 		if slices.ContainsFunc(voters, func(m Member) bool { return m.Region == region }) {
@@ -63,8 +64,8 @@ func cost(p Policy, voters []Member) (cost [3]int) {
 	return cost
 }
 
-// fewestChanges returns the smallest number of changes to one of the best sets of n voters, and the cost of these. It
-// tries all sets.
+// fewestChanges tries all sets of n voters. It returns the fewest changes that lead to a best set,
+// and the cost of the best sets.
 func fewestChanges(p Policy, members []Member, n int) (changes int, best [3]int) {
 	changes = -1
 	for set := range 1 << len(members) {
@@ -104,7 +105,7 @@ func describe(members []Member) string {
 	return b.String()
 }
 
-// follow makes all changes, and returns how many there were.
+// follow applies changes until Next returns no more, and returns their number.
 func follow(t *testing.T, p Policy, members []Member) (changes int) {
 	t.Helper()
 	healthy := filter(members, func(m Member) bool { return m.Healthy })
@@ -123,9 +124,10 @@ func follow(t *testing.T, p Policy, members []Member) (changes int) {
 	}
 }
 
-// For all placements of up to six members (nine in scripts/deep) in up to three regions, and different first voters, the changes lead to a best
-// set of voters, by the shortest way. Each loss that the policy covers then leaves a quorum, and after it the cluster has
-// as many live voters as it can have.
+// For all placements of up to six members (nine in scripts/deep) in up to three regions, and for
+// different initial voters, the changes reach a best set of voters by the shortest path. Each loss
+// that the policy covers then leaves a quorum, and after the loss the cluster has as many live
+// voters as possible.
 func TestAllPlacements(t *testing.T) {
 	testmode.OnlyFull(t)
 	r := rand.New(rand.NewPCG(1, 1))
@@ -164,7 +166,7 @@ func TestAllPlacements(t *testing.T) {
 	t.Logf("%d cases", cases)
 }
 
-// checkLosses loses each domain.
+// checkLosses simulates the loss of each domain.
 func checkLosses(t *testing.T, p Policy, members []Member) {
 	voters := filter(members, func(m Member) bool { return m.Voter })
 	survives := len(p.fatalLosses(voters)) == 0

@@ -22,16 +22,15 @@ const accepted = "right are HOST:PORT, such as 127.0.0.1:9490, [::1]:9490 or db-
 	"and the multiaddrs /ip4|ip6|dns|dns4|dns6/HOST/tcp/PORT and /unix/PATH, such as /ip4/127.0.0.1/tcp/9490; " +
 	"the name of a group follows the port, as in 127.0.0.1:9490/customers or /ip4/127.0.0.1/tcp/9490/http-path/customers"
 
-// The kernel's limits: a socket path has to fit with its final NUL byte, a DNS
-// name is at most 253 characters long.
+// Length limits. A socket path must fit into the kernel's buffer with its final NUL byte, and a DNS
+// name has at most 253 characters.
 const (
 	maxUnixPath = len(syscall.RawSockaddrUnix{}.Path) - 1
 	maxDNSName  = 253
 )
 
-// Parse reads an address to listen on or to dial, and returns it in canonical
-// form. Port 0 and unspecified hosts such as 0.0.0.0 are allowed, and so is none, as in
-// ":9490", which is ::.
+// Parse parses an address to listen on or to dial, and returns it in canonical form. It allows port
+// 0 and unspecified hosts such as 0.0.0.0. An empty host, as in ":9490", means "::".
 func Parse(s string) (multiaddr.Multiaddr, error) {
 	if IsSource(s) {
 		return nil, fmt.Errorf("address %q: it is a source of addresses, for Discover (--join, --node); here, name each node", s)
@@ -54,8 +53,8 @@ func Parse(s string) (multiaddr.Multiaddr, error) {
 	return multiaddr.NewMultiaddr(text)
 }
 
-// Canonical returns the one spelling by which a member is known. Others have to
-// be able to dial it, so port 0 and unspecified hosts are refused.
+// Canonical returns the single spelling that identifies a member. Other nodes must be able to dial
+// the address, so Canonical rejects port 0 and unspecified hosts.
 func Canonical(s string) (string, error) {
 	m, err := Parse(s)
 	if err != nil {
@@ -70,7 +69,7 @@ func Canonical(s string) (string, error) {
 	return m.String(), nil
 }
 
-// Short is the HOST:PORT, HOST:PORT/GROUP or path of a canonical address, for people to read.
+// Short formats a canonical address for humans, as HOST:PORT, HOST:PORT/GROUP or a socket path.
 func Short(canonical string) string {
 	port, group := SplitGroup(canonical)
 	m, err := multiaddr.NewMultiaddr(port)
@@ -87,7 +86,7 @@ func Short(canonical string) string {
 	return short
 }
 
-// fromHostPort makes a multiaddr of what package net takes for an address.
+// fromHostPort converts HOST:PORT or HOST:PORT/GROUP into the text of a multiaddr.
 func fromHostPort(s string) (string, error) {
 	s, group := cutGroup(s)
 	host, port, err := net.SplitHostPort(s)
@@ -124,7 +123,7 @@ func fromHostPort(s string) (string, error) {
 
 var errForm = errors.New("has another form")
 
-// canonicalText checks the shape of m and spells it canonically.
+// canonicalText validates the structure of m, and returns its canonical spelling.
 func canonicalText(m multiaddr.Multiaddr) (string, error) {
 	host := m[0]
 	if host.Protocol().Code == multiaddr.P_UNIX {
@@ -144,7 +143,7 @@ func canonicalText(m multiaddr.Multiaddr) (string, error) {
 	case multiaddr.P_IP4:
 		return m.String(), nil
 	case multiaddr.P_IP6:
-		// Not reachable over tcp6, and a second spelling of an ip4 address.
+		// An IPv4-mapped address is not reachable over tcp6, and duplicates an ip4 address.
 		if ip, _ := netip.AddrFromSlice(host.RawValue()); ip.Is4In6() {
 			return "", fmt.Errorf("%s is an IPv4 address; write /ip4/%s", ip, ip.Unmap())
 		}
@@ -168,8 +167,8 @@ func canonicalUnix(p string) (string, error) {
 	return "/unix" + p, nil
 }
 
-// checkDNSName refuses what no resolver can look up. It is liberal (underscores,
-// a final dot), since names in private networks are.
+// checkDNSName rejects names that no resolver can look up. It allows underscores and a trailing
+// dot, which occur in private networks.
 func checkDNSName(name string) error {
 	if len(name) > maxDNSName {
 		return fmt.Errorf("the host name has %d characters, more than %d", len(name), maxDNSName)

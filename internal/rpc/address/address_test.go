@@ -94,7 +94,7 @@ func TestErrorShowsWhatIsAccepted(t *testing.T) {
 	}
 }
 
-// A node may listen on what nobody can dial.
+// A listen address need not be dialable.
 func TestParseAllowsListenAddresses(t *testing.T) {
 	for _, in := range []string{"/ip4/127.0.0.1/tcp/0", "/ip4/0.0.0.0/tcp/9490", "/ip6/::/tcp/0"} {
 		m, err := Parse(in)

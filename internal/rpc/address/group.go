@@ -10,12 +10,12 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-// groupPart is what stands before the name of a group in a multiaddr.
+// groupPart is the multiaddr component that precedes a group name.
 const groupPart = "/http-path/"
 
 var groupName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)
 
-// CheckGroup returns an error unless a group can have this name.
+// CheckGroup returns an error if name is not a valid group name.
 func CheckGroup(name string) error {
 	if !groupName.MatchString(name) {
 		return fmt.Errorf("%.100q is not the name of a group: up to 63 lower-case letters, digits, '-', '_' and '.', beginning with a letter or digit", name)
@@ -23,8 +23,8 @@ func CheckGroup(name string) error {
 	return nil
 }
 
-// WithGroup returns the address of a group at the canonical address of a port. An empty name is that of the node
-// without a group, whose address is that of the port.
+// WithGroup appends a group name to port, the canonical address of a listener. An empty name
+// denotes the node without a group, whose address is port itself.
 func WithGroup(port, group string) string {
 	if group == "" {
 		return port
@@ -41,7 +41,7 @@ func SplitGroup(canonical string) (port, group string) {
 	return port, group
 }
 
-// cutGroup cuts HOST:PORT/GROUP, and returns the group as a part of a multiaddr.
+// cutGroup splits HOST:PORT/GROUP. It returns the group as a multiaddr suffix, or "".
 func cutGroup(s string) (hostPort, group string) {
 	port := strings.LastIndexByte(s, ':') + 1
 	digits, name, found := strings.Cut(s[port:], "/")
@@ -51,7 +51,7 @@ func cutGroup(s string) (hostPort, group string) {
 	return s[:port] + digits, groupPart + name
 }
 
-// WithPort adds a port to an address that has none.
+// WithPort adds port to s, unless s already has a port.
 func WithPort(s, port string) string {
 	if strings.HasPrefix(s, "/") {
 		if m, err := multiaddr.NewMultiaddr(s); err == nil && len(m) == 1 && m[0].Protocol().Code != multiaddr.P_UNIX {

@@ -12,7 +12,7 @@ func TestGroups(t *testing.T) {
 		{"DB.example:1/0._-", "/dns/db.example/tcp/1/http-path/0._-", "/dns/db.example/tcp/1", "0._-", "db.example:1/0._-"},
 		{"/ip4/10.0.0.1/tcp/1/http-path/a", "/ip4/10.0.0.1/tcp/1/http-path/a", "/ip4/10.0.0.1/tcp/1", "a", "10.0.0.1:1/a"},
 		{"10.0.0.1:1", "/ip4/10.0.0.1/tcp/1", "/ip4/10.0.0.1/tcp/1", "", "10.0.0.1:1"},
-		{"/unix/run/http-path/a", "/unix/run/http-path/a", "/unix/run/http-path/a", "", "/run/http-path/a"}, // a path as any other
+		{"/unix/run/http-path/a", "/unix/run/http-path/a", "/unix/run/http-path/a", "", "/run/http-path/a"}, // an ordinary socket path
 	} {
 		got, err := Canonical(test.in)
 		if err != nil || got != test.canonical {

@@ -5,20 +5,22 @@ import (
 	"strings"
 )
 
-// item is what stands between two separators: commas, lines, all kinds of spaces, and the quotes and
-// byte-order marks that are copied along from files.
+// item matches the text between two separators. Separators are commas, line breaks, any Unicode
+// space, and the double quotes and byte-order marks that get copied from files.
 var item = regexp.MustCompile(`[^,"\s\p{Z}\x{FEFF}]+`)
 
-// comment is a line that begins with #.
+// comment matches a line that starts with #.
 var comment = regexp.MustCompile(`(?m)^[\s\x{FEFF}]*#.*`)
 
-// Split returns the addresses in a text as people type it, separated by commas, spaces or lines. Lines
-// that begin with # are comments. Split does not check the addresses. An address that is valid as it stands is not divided: the path of a unix socket may
-// have commas and spaces, and that of file:PATH spaces, unless another address or source follows them.
+// Split splits a hand-written list of addresses at commas, spaces and line breaks. Lines that start
+// with # are comments. Split does not validate the addresses.
+//
+// Paths may contain separators: a unix socket path may contain commas and spaces, and file:PATH may
+// contain spaces. Such a path is split only where a valid address or a discovery source follows.
 func Split(text string) []string {
 	text = comment.ReplaceAllString(strings.ReplaceAll(text, "\r", "\n"), "")
 	var all []string
-	begin := 0 // of the last address in text
+	begin := 0 // offset in text of the last address
 	for _, at := range item.FindAllStringIndex(text, -1) {
 		next, whole := text[at[0]:at[1]], text[begin:at[1]]
 		if n := len(all); n > 0 && isPath(whole) && !valid(next) && !IsSource(next) {
@@ -30,7 +32,7 @@ func Split(text string) []string {
 	return all
 }
 
-// isPath reports whether a text with separators can be a single item.
+// isPath reports whether s, which contains separators, can be a single path item.
 func isPath(s string) bool {
 	if strings.HasPrefix(s, "file:") && !valid(strings.Fields(s)[0]) {
 		return !strings.ContainsAny(s, ",\"\n")
@@ -43,9 +45,9 @@ func valid(s string) bool {
 	return err == nil
 }
 
-// source is a text that names a source of addresses instead of an address: a host can have the name of a scheme, and then
-// digits follow, as its port.
+// source matches a discovery source, such as dns:NAME. A host may be named like a scheme, so a
+// scheme followed by a port number does not match.
 var source = regexp.MustCompile(`^(?:dns|srv|file|mdns):(?:[^0-9]|[0-9]+[^0-9/])`)
 
-// IsSource reports whether an item of a list of addresses is one for package discover.
+// IsSource reports whether an item in an address list is a source for package discover.
 func IsSource(item string) bool { return source.MatchString(item) }

@@ -1,5 +1,5 @@
-// Package dnscache caches DNS lookups for callers whose timeout is shorter than a lookup: if the
-// first name server is down, each takes 5 s or more.
+// Package dnscache caches DNS lookups for callers whose timeout is shorter than a slow lookup. If
+// the first name server is down, each lookup takes 5 s or more.
 package dnscache
 
 import (
@@ -13,18 +13,21 @@ import (
 )
 
 const (
-	// limit bounds a look-up. Resolvers that ask three servers twice, for 5 s each, take as long.
+	// limit is the timeout of a lookup. It allows a resolver to try three servers twice, for 5 s
+	// each.
 	limit = 30 * time.Second
 
-	// patience is how long a caller waits for a new answer while there is an earlier one. Name servers that work answer sooner.
+	// freshWait is how long a caller waits for a fresh result before it uses a cached result.
+	// Healthy name servers respond faster.
 	patience = 250 * time.Millisecond
 
-	// kept is how long the answer for a name is kept that nobody looks up any more.
+	// retention is how long the result for an unused name is kept.
 	kept = time.Hour
 )
 
-// Lookups looks up names, each once at a time. A look-up goes on when its callers have given up, and the next caller gets the
-// answer. It is safe for concurrent use.
+// Lookups resolves names, with at most one lookup in flight per name. A lookup keeps running after
+// its callers have timed out, so that the next caller gets its result. It is safe for concurrent
+// use.
 type Lookups[T any] struct {
 	resolve func(ctx context.Context, name string) (T, error)
 
@@ -32,26 +35,27 @@ type Lookups[T any] struct {
 	names map[string]*entry[T]
 }
 
-// entry is what is known of a name.
+// entry is the cached state of one name.
 type entry[T any] struct {
-	running *lookup[T] // nil if there is none
-	latest  *lookup[T] // the last one that found the name; nil if there was none, or the name is gone
+	running *lookup[T] // nil if no lookup is in flight
+	latest  *lookup[T] // the last successful lookup; nil before the first, and after NXDOMAIN
 	used    time.Time
 }
 
-// lookup is one look-up. Its result is set when done is closed.
+// lookup is one DNS lookup. Its result is valid once done is closed.
 type lookup[T any] struct {
 	done   chan struct{}
 	answer T
 	err    error
 }
 
-// New returns Lookups that resolve names with a function like those of [net.Resolver].
+// New returns a Lookups that uses resolve, which works like the methods of [net.Resolver].
 func New[T any](resolve func(ctx context.Context, name string) (T, error)) *Lookups[T] {
 	return &Lookups[T]{resolve: resolve, names: map[string]*entry[T]{}}
 }
 
-// Get looks up a name. While that takes long, or no name server answers, it returns the latest answer, if there was one.
+// Get looks up a name. If the lookup is slow or fails, Get returns the last successful result, if
+// any. A "no such host" error is always returned.
 func (l *Lookups[T]) Get(ctx context.Context, name string) (T, error) {
 	running, latest := l.begin(name)
 	var enough <-chan time.Time
@@ -71,7 +75,8 @@ func (l *Lookups[T]) Get(ctx context.Context, name string) (T, error) {
 	}
 }
 
-// begin returns the look-up of a name that is under way, which may be a new one, and the latest one with an answer.
+// begin returns the lookup in flight for name, starting one if needed, and the last successful
+// lookup.
 func (l *Lookups[T]) begin(name string) (running, latest *lookup[T]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,7 +89,7 @@ func (l *Lookups[T]) begin(name string) (running, latest *lookup[T]) {
 	e.used = time.Now()
 	if e.running == nil {
 		e.running = &lookup[T]{done: make(chan struct{})}
-		go l.run(name, e, e.running) // ends by limit, and nobody waits for it
+		go l.run(name, e, e.running) // never joined; exits within limit
 	}
 	return e.running, e.latest
 }
@@ -105,7 +110,7 @@ func (l *Lookups[T]) run(name string, e *entry[T], r *lookup[T]) {
 	close(r.done)
 }
 
-// isGone reports whether a name server has answered that there is no such name.
+// isNotFound reports whether a name server replied that the name does not exist.
 func isGone(err error) bool {
 	failed, ok := errors.AsType[*net.DNSError](err)
 	return ok && failed.IsNotFound

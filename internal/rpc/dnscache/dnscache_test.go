@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// resolver answers after a while, like one whose first name server is down.
+// resolver responds after a delay, like a resolver whose first name server is down.
 type resolver struct {
 	takes  time.Duration
 	answer string
@@ -27,7 +27,7 @@ func (r *resolver) lookUp(ctx context.Context, _ string) (string, error) {
 	}
 }
 
-// get looks up a name with as much time as an attempt to connect has.
+// get looks up a name with the timeout of a typical dial.
 func get(t *testing.T, l *Lookups[string]) (answer string, took time.Duration, err error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -37,7 +37,7 @@ func get(t *testing.T, l *Lookups[string]) (answer string, took time.Duration, e
 	return answer, time.Since(begun), err
 }
 
-// A look-up that takes longer than each caller waits is made once, and serves the next caller.
+// A lookup that outlasts its callers runs only once, and serves the next caller.
 func TestLateAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &resolver{takes: 5 * time.Second, answer: "10.0.0.1"}
@@ -62,7 +62,7 @@ func TestLateAnswer(t *testing.T) {
 	})
 }
 
-// The latest answer counts until a name server says something else.
+// The last result stays valid until a name server contradicts it.
 func TestFailedLookup(t *testing.T) {
 	for name, test := range map[string]struct {
 		err   error
@@ -90,7 +90,7 @@ func TestFailedLookup(t *testing.T) {
 	}
 }
 
-// A look-up ends, and answers that nobody needs are dropped.
+// A lookup times out, and unused results are evicted.
 func TestBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &resolver{takes: time.Hour}

@@ -20,8 +20,8 @@ import (
 
 const patience, delay = 2 * time.Second, 50 * time.Millisecond
 
-// connect returns both ends of a plain connection from host a to host b, whose buffers are
-// as deep as those of Linux.
+// connect returns both ends of a raw connection from host a to host b, with buffers as large as
+// Linux's.
 func connect(t *testing.T, n *memnet.Network) (a, b net.Conn) {
 	t.Helper()
 	address := multiaddr.StringCast("/ip4/10.0.0.2/tcp/9490")
@@ -45,7 +45,7 @@ func pair(t *testing.T, n *memnet.Network) (sender, receiver net.Conn) {
 	return flowcontrol.Sender(a, patience, delay, nil), flowcontrol.Receiver(b)
 }
 
-// echo reads messages of a fixed size, and answers each with its first bytes.
+// echo reads messages of a fixed size, and replies to each with its first bytes.
 func echo(c net.Conn, message, answer int) {
 	b := make([]byte, message)
 	for {
@@ -90,14 +90,14 @@ func TestMessages(t *testing.T) {
 	}
 }
 
-// A message fails when it makes no progress, within patience, and not because it is long.
+// A message fails within the timeout when it stalls, but never merely because it is long.
 func TestNoTimeoutDuringProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
 		n.SetBuffers(4 << 20)
 		s, r := pair(t, n)
 		n.SetLinks(memnet.Link{Bandwidth: 128 << 10})
-		const size = 8 << 20 // which takes a minute
+		const size = 8 << 20 // takes a minute to send
 		go echo(r, size, 1)
 		if _, err := s.Write(make([]byte, size)); err != nil {
 			t.Fatal(err)
@@ -106,7 +106,7 @@ func TestNoTimeoutDuringProgress(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = s.SetDeadline(time.Now()) // a new message,
-		_ = s.SetDeadline(time.Now()) // and a small one before
+		_ = s.SetDeadline(time.Now()) // preceded by a small message
 		begun := time.Now()
 		time.AfterFunc(time.Second, func() { n.Freeze("b") })
 		_, err := s.Write(make([]byte, size))
@@ -116,7 +116,7 @@ func TestNoTimeoutDuringProgress(t *testing.T) {
 	})
 }
 
-// After a long transfer, the sender still detects within patience that nothing arrives any more.
+// After a long transfer, the sender still detects a dead link within the timeout.
 func TestEndOfLongTransfer(t *testing.T) {
 	testmode.OnlyDeep(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -136,8 +136,8 @@ func TestEndOfLongTransfer(t *testing.T) {
 	})
 }
 
-// Another connection over the same link waits no longer than delay, not for everything that a
-// connection could buffer. The link is still fully used.
+// Another connection on the same link waits at most delay, not for a full socket buffer to drain.
+// The link is still fully used.
 func TestOtherConnectionsDoNotWait(t *testing.T) {
 	links := []memnet.Link{
 		{Delay: time.Millisecond, Bandwidth: 3 << 20},
@@ -192,7 +192,7 @@ func TestOtherConnectionsDoNotWait(t *testing.T) {
 	}
 }
 
-// FuzzSender sends arbitrary answers to a sender. It must not panic, and limits what it buffers.
+// FuzzSender feeds arbitrary replies to a sender, which must not panic and must bound its buffer.
 func FuzzSender(f *testing.F) {
 	f.Add([]byte{0, 1, 'a', 0x80, 3, 0, 0, 0xff, 0xff, 0x7f})
 	f.Fuzz(func(t *testing.T, said []byte) {
@@ -206,8 +206,8 @@ func FuzzSender(f *testing.F) {
 	})
 }
 
-// sink acknowledges all that is written to it without copying it. When nothing is left to acknowledge,
-// it answers, unless the read deadline has passed.
+// sink acknowledges all written data without copying it. When nothing is left to acknowledge, it
+// replies, unless the read deadline has passed.
 type sink struct {
 	net.Conn
 	unread   int // bytes
@@ -230,7 +230,8 @@ func (s *sink) Read(b []byte) (int, error) {
 	return copy(b, "\x00\x01!"), nil
 }
 
-// A snapshot is one message of any size. The time for its answer neither overflows nor grows without bound.
+// A snapshot is one message of any size. Its reply timeout neither overflows nor grows without
+// bound.
 func TestAnswerToHugeMessage(t *testing.T) {
 	mebibyte := make([]byte, 1<<20)
 	for _, gib := range []int{3, 10} {

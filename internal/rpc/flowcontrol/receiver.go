@@ -1,15 +1,17 @@
 // Package flowcontrol provides flow control for large messages on slow links. It wraps both ends of
-// a connection on which one side, the sender, writes messages of any size, and the other one, the
-// receiver, writes short answers.
+// a connection. The sender writes messages of any size, and the receiver writes short replies.
 //
-// The receiver acknowledges each piece that it has read. So the sender detects that a message makes
-// progress, however long it takes, and fails within its patience if it makes none. The sender also
-// limits the bytes in flight, so that other connections over the same link, such as one for a
-// leader's heartbeats, do not wait behind them: no more than the link carries in the time that a
-// message takes anyway, plus a given delay.
+// The receiver acknowledges each piece (16 KiB) that it reads. The sender's timeout therefore
+// applies to progress and not to the whole message: a message may take any time, but fails within
+// the timeout once it stalls.
 //
-// The sender's data is sent unchanged. The receiver sends frames: two bytes with a length, and an
-// answer of that length; or, with the bit acknowledged set, the number of pieces that it has read.
+// The sender also limits the bytes in flight, so that other connections on the same link, such as
+// the leader's heartbeats, do not queue behind them. The limit is the amount that the link carries
+// in one minimal round trip plus a configured delay.
+//
+// The sender's data goes on the wire unchanged. The receiver sends frames with a two-byte header.
+// If ackFlag is set, the rest of the header is the number of pieces read. Otherwise the header is
+// the length of the reply bytes that follow.
 package flowcontrol
 
 import (
@@ -21,13 +23,13 @@ import (
 const (
 	piece        = 16 << 10 // bytes
 	acknowledged = 1 << 15
-	maxFrame     = acknowledged - 1 // bytes of an answer, or pieces
+	maxFrame     = acknowledged - 1 // reply bytes, or pieces, per frame
 )
 
-// receiver supports one reader and several writers at a time.
+// receiver supports one reader and several concurrent writers.
 type receiver struct {
 	net.Conn
-	unreported int // bytes that were read
+	unreported int // bytes read but not yet acknowledged
 
 	mu sync.Mutex // held while writing
 }
@@ -40,7 +42,7 @@ func (r *receiver) Read(b []byte) (int, error) {
 	r.unreported += n
 	if pieces := r.unreported / piece; pieces > 0 {
 		r.unreported %= piece
-		// The next Read or Write returns the error.
+		// A write error also surfaces in the next Read or Write.
 		_ = r.frame(acknowledged|uint16(pieces), nil)
 	}
 	return n, err

@@ -10,55 +10,57 @@ import (
 )
 
 const (
-	// The window, in pieces. It starts at minWindow, with which others wait for 50 ms on a link of
-	// 5 Mbit/s. With maxWindow, a connection whose round trip takes 100 ms carries 80 Mbit/s.
+	// Bounds of the window, in pieces. The window starts at minWindow, which delays other traffic
+	// by 50 ms on a 5 Mbit/s link. maxWindow allows 80 Mbit/s at a round-trip time of 100 ms.
 	minWindow, maxWindow = 2, 64
 
-	// slowest is the lowest speed, in bytes per second, at which a working receiver processes data
-	// on its disk.
+	// minDiskRate is the lowest rate, in bytes per second, at which a healthy receiver is assumed
+	// to write data to its disk.
 	slowest = 4 << 20
 
-	// maxMessage is how many bytes of a message earn the receiver more time for its answer. It covers
-	// a request of raft. A snapshot can be far larger, but its receiver sends keepalives.
+	// maxMessage caps the message size that extends the reply timeout. It covers any Raft RPC. A
+	// snapshot can be far larger, but its receiver sends keep-alives.
 	maxMessage = 1 << 30
 
-	// maxAnswers limits the bytes of answers that were not read yet.
+	// maxAnswers limits the bytes of buffered, unread replies.
 	maxAnswers = 1 << 20
 )
 
 var errAnswers = errors.New("the other side answers what it was not asked")
 
-// sender supports one reader and one writer at a time.
+// sender supports one reader and one writer concurrently.
 type sender struct {
 	net.Conn
 	patience, delay time.Duration
 	progress        func()
 
 	mu      sync.Mutex
-	changed sync.Cond // something was read, or reading has failed
-	reading bool      // a goroutine is reading, for all that wait
-	err     error     // of reading
+	changed sync.Cond // signaled after each read, successful or not
+	reading bool      // one goroutine is reading on behalf of all waiters
+	err     error     // sticky read error
 
-	buffer  [4 << 10]byte // for the goroutine that reads
+	buffer  [4 << 10]byte // owned by the reading goroutine
 	input   []byte        // an incomplete frame
-	answers bytes.Buffer  // for Read
+	answers bytes.Buffer  // reply bytes for Read
 
 	window   float64       // how many pieces may be in flight
-	flying   []time.Time   // when each piece in flight was sent
+	flying   []time.Time   // send time of each unacknowledged piece
 	partial  int           // bytes sent since the last whole piece
-	shortest time.Duration // time of a piece since nothing was in flight
+	shortest time.Duration // lowest round-trip time of a piece since inFlight was last empty
 
-	message, before int // bytes of the latest two messages, each up to maxMessage
+	message, before int // sizes of the current and the previous message, capped at maxMessage
 }
 
-// Sender wraps the end that writes large messages. It fails if the other side neither accepts data
-// nor answers for patience. The answer to a large message may take longer, since the message has to
-// be written to a disk. delay is how long other connections may have to wait on the link for the
-// data that this one has in flight. progress, which may be nil, is called when the other side has
-// acknowledged pieces of a large message, and must not block.
+// Sender wraps the end that writes large messages. Reads and writes fail if the peer neither
+// accepts data nor replies within timeout. The reply to a large message gets extra time, because
+// the peer must write the message to disk.
+//
+// delay is how long this connection's data in flight may delay other connections on the same link.
+// progress is called when the peer acknowledges pieces of a large message. It may be nil, and must
+// not block.
 //
 // Deadlines have a special meaning: SetDeadline and SetWriteDeadline ignore the time, and mark the
-// beginning of a new message. SetReadDeadline does nothing.
+// start of a new message. SetReadDeadline does nothing.
 func Sender(c net.Conn, patience, delay time.Duration, progress func()) net.Conn {
 	s := &sender{Conn: c, patience: patience, delay: delay, progress: progress, window: minWindow}
 	s.changed.L = &s.mu
@@ -96,7 +98,7 @@ func (s *sender) Write(b []byte) (written int, err error) {
 	return written, nil
 }
 
-// room waits until something may be sent, and returns how many bytes.
+// awaitWindow waits until the window is not full, and returns how many bytes may be sent.
 func (s *sender) room() (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -122,12 +124,12 @@ func (s *sender) Read(b []byte) (int, error) {
 	if err := s.await(func() bool { return s.answers.Len() > 0 || len(b) == 0 }); err != nil {
 		return 0, err
 	}
-	n, _ := s.answers.Read(b) // it has some
+	n, _ := s.answers.Read(b) // cannot fail: the buffer has data
 	return n, nil
 }
 
-// await returns when ok returns true, or with an error when nothing more will arrive. One of the
-// waiting goroutines reads for all. The caller holds the lock.
+// await reads until ok returns true, or reading fails. One of the waiting goroutines reads on
+// behalf of all. The caller holds the lock.
 func (s *sender) await(ok func() bool) error {
 	for !ok() {
 		switch {
@@ -145,9 +147,9 @@ func (s *sender) await(ok func() bool) error {
 	return nil
 }
 
-// read reads once. It releases the lock meanwhile.
+// read reads from the connection once. It releases the lock during the read.
 func (s *sender) read() error {
-	atWork := int64(s.before) // bytes that the other side may be processing instead of reading
+	atWork := int64(s.before) // bytes that the peer may be busy processing
 	if len(s.flying) == 0 {
 		atWork += int64(s.message)
 	}
@@ -186,10 +188,10 @@ func (s *sender) parse() {
 	s.input = append(s.input[:0], rest...)
 }
 
-// arrived is called when the other side has read some pieces. It adjusts the window so that a piece
-// takes the shortest time plus the delay. The window grows only while it is full.
+// onAck handles the acknowledgement of pieces. It steers the window so that a piece's round trip
+// takes minRTT plus delay. The window grows only while it is full.
 func (s *sender) arrived(pieces int) {
-	// Heartbeats add up to pieces too, and say nothing about large packets.
+	// Heartbeats also add up to whole pieces, but do not prove that large packets get through.
 	if s.progress != nil && max(s.message, s.before) >= piece {
 		s.progress()
 	}

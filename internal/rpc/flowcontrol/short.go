@@ -5,18 +5,17 @@ import (
 	"net"
 )
 
-// Short is the sender's end for single messages that are too short to need flow control. Unlike
-// [Sender], it leaves the connection's deadlines to the caller, and a Read that has timed out can be
-// repeated.
+// Short is a sender for single messages that are too short to need flow control. Unlike [Sender],
+// it leaves the deadlines to the caller, and a Read that has timed out can be retried.
 type Short struct {
 	net.Conn
 
 	buffer [512]byte
 	input  []byte // the part of buffer that is not parsed yet
-	left   int    // bytes of the current frame
+	left   int    // unread bytes of the current frame
 }
 
-// Read reads answers.
+// Read reads reply bytes, and skips acknowledgements.
 func (s *Short) Read(b []byte) (int, error) {
 	for {
 		switch {

@@ -1,4 +1,4 @@
-// Package freeport finds TCP ports for servers that stop and start again on this machine.
+// Package freeport finds free TCP ports for local servers that stop and restart.
 package freeport
 
 import (
@@ -10,19 +10,21 @@ import (
 	"syscall"
 )
 
-// Systems give outgoing connections ports from 32768 (Linux) or 49152 (others) up. Such a
-// connection could take a server's port while the server is down.
+// The range lies below the ephemeral ports, which start at 32768 on Linux and at 49152 elsewhere.
+// Otherwise an outgoing connection could take a server's port while the server is down.
 const first, end = 12000, 32768
 
 var (
 	mu sync.Mutex
-	// held are the UDP sockets that hold found ports until the process ends: they are in nobody's
-	// way at the TCP port of the same number, and every Find on this machine meets them.
+	// held contains the UDP sockets that reserve the returned ports until the process exits. A UDP
+	// socket does not block the TCP port of the same number, but makes Find skip that port in every
+	// process on this machine.
 	held []net.PacketConn
 )
 
-// Find returns n TCP ports at which nobody listened a moment ago, neither on loopback nor on all
-// interfaces. No other call returns them while this process runs, whichever program makes it.
+// Find returns n TCP ports that were free on all interfaces, including loopback, at the time of the
+// call. While this process runs, no other call of Find returns these ports, even in another
+// process.
 func Find(n int) ([]int, error) {
 	var ports []int
 	for tries := 0; len(ports) < n; tries++ {

@@ -8,10 +8,10 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 )
 
-// All ports can be listened at, and stay with their finder while nobody does.
+// All returned ports accept a listener, and stay reserved while no listener is open.
 func TestFind(t *testing.T) {
 	found := map[int]bool{}
-	// Among 600 ports that only were free, some would come twice.
+	// Without the reservation, 600 ports would include duplicates.
 	for range 6 {
 		ports, err := freeport.Find(100)
 		if err != nil {

@@ -1,4 +1,4 @@
-// Package rpctest has what tests of connections between nodes need.
+// Package rpctest provides fakes for tests of connections between nodes.
 package rpctest
 
 import (
@@ -6,7 +6,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Node is an rpc.Node that knows only the id of its cluster, zero if it is in none.
+// Node is a fake rpc.Node. The function returns the node's cluster ID, or zero if the node is in no
+// cluster.
 type Node func() wire.ClusterID
 
 func (n Node) Self() rpc.Self                                      { return rpc.Self{ClusterID: n()} }

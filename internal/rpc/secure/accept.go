@@ -9,23 +9,23 @@ import (
 	"slices"
 )
 
-// handshakeRecord is the first byte of a connection with TLS.
+// handshakeRecord is the first byte of a TLS connection.
 const handshakeRecord = 0x16
 
-// Accepted is a connection that a node has accepted. Before Handshake it must be used for nothing
-// but Close and the deadlines.
+// Accepted is an inbound connection that may or may not use TLS. Before Handshake, only Close and
+// the deadline methods may be called.
 type Accepted struct {
-	net.Conn // below TLS
+	net.Conn // the raw connection, below TLS
 	layer    *Layer
 	above    io.ReadWriter
-	tls      *tls.Conn // nil for a connection without TLS
+	tls      *tls.Conn // nil for a plaintext connection
 }
 
-// Accept returns an accepted connection. It does no I/O.
+// Accept wraps an inbound connection. It does no I/O.
 func (l *Layer) Accept(c net.Conn) *Accepted { return &Accepted{Conn: c, layer: l} }
 
-// Handshake finds out whether the other side uses TLS, and performs the handshake in that case. The
-// caller sets a deadline.
+// Handshake detects whether the peer uses TLS and, if so, performs the TLS handshake. The caller
+// must set a deadline.
 func (a *Accepted) Handshake() error {
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(a.Conn, first); err != nil {
@@ -40,7 +40,7 @@ func (a *Accepted) Handshake() error {
 	a.tls = tls.Server(begun, &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: m.certificates,
 		ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: m.authorities,
-		SessionTicketsDisabled: true, // a certificate is checked for each connection
+		SessionTicketsDisabled: true, // verify the certificate on every connection
 	})
 	a.above = a.tls
 	if err := a.tls.Handshake(); err != nil {
@@ -49,15 +49,15 @@ func (a *Accepted) Handshake() error {
 	return nil
 }
 
-// Plain reports whether the other side uses no TLS.
+// Plain reports whether the connection is plaintext.
 func (a *Accepted) Plain() bool { return a.tls == nil }
 
-// HasCertificate reports whether the other side has a certificate of a trusted authority.
+// HasCertificate reports whether the peer presented a certificate from a trusted CA.
 func (a *Accepted) HasCertificate() bool {
 	return a.tls != nil && len(a.tls.ConnectionState().PeerCertificates) > 0
 }
 
-// Name returns the common name in the other side's certificate, "" without one.
+// Name returns the common name in the peer's certificate, or "" if there is no certificate.
 func (a *Accepted) Name() string {
 	if !a.HasCertificate() {
 		return ""
@@ -65,8 +65,8 @@ func (a *Accepted) Name() string {
 	return a.tls.ConnectionState().PeerCertificates[0].Subject.CommonName
 }
 
-// CheckMember returns an error unless the other side is the member at an address. Without TLS, that
-// cannot be checked.
+// CheckMember returns an error unless the peer's certificate is valid for the member at addr. It
+// returns nil for a plaintext connection, which cannot be checked.
 func (a *Accepted) CheckMember(addr string) error {
 	if a.tls == nil {
 		return nil
@@ -83,7 +83,8 @@ func (a *Accepted) Read(b []byte) (int, error) {
 // Write implements net.Conn.
 func (a *Accepted) Write(b []byte) (int, error) { return a.above.Write(b) }
 
-// plainEnd makes the end of a connection with TLS that of one without.
+// normalizeEOF maps io.ErrUnexpectedEOF to io.EOF, so that a closed TLS connection looks like a
+// closed plaintext connection.
 func plainEnd(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		return io.EOF
@@ -91,7 +92,7 @@ func plainEnd(err error) error {
 	return err
 }
 
-// prefixed is a connection with the bytes that were read from it already.
+// prefixed is a connection that first replays bytes that were already read from it.
 type prefixed struct {
 	net.Conn
 	prefix []byte
@@ -106,12 +107,13 @@ func (p *prefixed) Read(b []byte) (int, error) {
 	return p.Conn.Read(b)
 }
 
-// HTTP returns the configuration of a server for HTTP. Clients may have a certificate; without one,
-// the request has no verified chains. If protocols has "h2", clients that offer HTTP/2 get it.
+// HTTP returns the TLS configuration for an HTTP server. Client certificates are optional; a
+// request without one has no verified chains. If protocols contains "h2", clients that offer HTTP/2
+// get it.
 func (l *Layer) HTTP(protocols ...string) *tls.Config {
 	return &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		m := l.current()
-		var chosen []string // nil for all others: they could offer a protocol that is not in the list, such as http/1.0
+		var chosen []string // nil without a common protocol, so that a client that offers only http/1.0 is accepted
 		for _, p := range protocols {
 			if slices.Contains(hello.SupportedProtos, p) {
 				chosen = append(chosen, p)

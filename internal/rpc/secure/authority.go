@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// Authority issues certificates for a trial or a small cluster.
+// Authority is a minimal certificate authority (CA), for evaluation and for small clusters.
 type Authority struct {
 	certificate *x509.Certificate
 	key         crypto.Signer
@@ -24,7 +24,7 @@ type Authority struct {
 // Pair is a certificate with its key, both in PEM format.
 type Pair struct{ Cert, Key []byte }
 
-// NewAuthority returns an authority, with the pair from which LoadAuthority makes it again.
+// NewAuthority creates a CA. Pass the returned Pair to LoadAuthority to load the CA again.
 func NewAuthority(name string, lifetime time.Duration) (*Authority, Pair, error) {
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
@@ -35,7 +35,7 @@ func NewAuthority(name string, lifetime time.Duration) (*Authority, Pair, error)
 	return a, pair, err
 }
 
-// LoadAuthority returns the authority of a pair that NewAuthority has returned.
+// LoadAuthority loads a CA from a Pair that NewAuthority returned.
 func LoadAuthority(p Pair) (*Authority, error) {
 	c, err := tls.X509KeyPair(p.Cert, p.Key)
 	if err != nil {
@@ -48,7 +48,7 @@ func LoadAuthority(p Pair) (*Authority, error) {
 	return &Authority{c.Leaf, key}, nil
 }
 
-// Member issues the certificate of a member that is valid for hosts: names and IP addresses.
+// Member issues a member certificate that is valid for hosts, which are DNS names or IP addresses.
 func (a *Authority) Member(hosts []string, lifetime time.Duration) (Pair, error) {
 	template := &x509.Certificate{
 		Subject:     subject("member", hosts[0]),
@@ -65,7 +65,7 @@ func (a *Authority) Member(hosts []string, lifetime time.Duration) (Pair, error)
 	return a.issue(template, lifetime)
 }
 
-// Client issues the certificate of a client.
+// Client issues a client certificate.
 func (a *Authority) Client(name string, lifetime time.Duration) (Pair, error) {
 	return a.issue(&x509.Certificate{
 		Subject:     subject("client", name),
@@ -74,17 +74,18 @@ func (a *Authority) Client(name string, lifetime time.Duration) (Pair, error) {
 	}, lifetime)
 }
 
-// subject returns the subject of a certificate. It differs from that of each authority, also if both have the same name: OpenSSL takes a
-// certificate whose subject is its issuer for self-signed.
+// subject returns the subject of a leaf certificate. It differs from the CA's subject even if both
+// have the same name, because OpenSSL treats a certificate whose subject equals its issuer as
+// self-signed.
 func subject(kind, name string) pkix.Name {
 	return pkix.Name{CommonName: name, OrganizationalUnit: []string{kind}}
 }
 
-// clockDifference is how far the clock of another machine may be behind when it gets a new
-// certificate.
+// clockSkew is how far new certificates are backdated, for machines whose clocks are behind.
 const clockDifference = 5 * time.Minute
 
-// issue makes a key and a certificate for it. An Authority without a certificate signs its own.
+// issue generates a key and a certificate for it. If the Authority has no certificate yet, the new
+// certificate is self-signed and becomes the CA certificate.
 func (a *Authority) issue(template *x509.Certificate, lifetime time.Duration) (p Pair, err error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

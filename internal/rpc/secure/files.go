@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// material is the content of the files at one moment.
+// credentials is an immutable snapshot of the certificate, key and CA files.
 type material struct {
 	certificates []tls.Certificate // at most one
 	authorities  *x509.CertPool
@@ -20,7 +20,7 @@ type material struct {
 	expiry       time.Time // see Layer.Expiry
 }
 
-// version tells apart the versions of a file.
+// version identifies one version of a file, by inode, size and modification time.
 type version struct{ os.FileInfo }
 
 func (v version) is(other version) bool {
@@ -99,7 +99,8 @@ func loadPair(certFile, keyFile string) (tls.Certificate, error) {
 	return tls.X509KeyPair(cert, key)
 }
 
-// loadAuthorities fails if one of the certificates is damaged: the pool's own method skips it.
+// loadAuthorities loads the CA certificates in a file. It fails if any certificate is damaged,
+// whereas CertPool.AppendCertsFromPEM would skip it.
 func loadAuthorities(name string) (*x509.CertPool, error) {
 	content, err := ReadPEM(name)
 	if err != nil {
@@ -128,12 +129,13 @@ func loadAuthorities(name string) (*x509.CertPool, error) {
 
 var errNoAuthority = errors.New("no certificate in PEM format")
 
-// checkEvery is how often the files are checked for changes, at most.
+// checkEvery is the minimum time between two checks for changed files.
 const checkEvery = time.Second
 
-// current returns the latest content of the files that can be used. While files are being replaced,
-// a certificate may not match its key: then that is the content before. One caller checks the files;
-// others do not wait for it, because a disk can hang.
+// current returns the latest usable credentials, reloading the files if they have changed. While
+// the files are being replaced, a certificate may not match its key; current then returns the
+// previous credentials. Only one caller checks the files. Other callers do not wait for it, because
+// the disk may be hung.
 func (l *Layer) current() *material {
 	l.mu.Lock()
 	before, member := l.material, l.member
@@ -155,7 +157,7 @@ func (l *Layer) current() *material {
 	return l.material
 }
 
-// reload returns the content of the files if they have changed, and otherwise the one before.
+// reload loads the files if they have changed, and otherwise returns before.
 func (l *Layer) reload(before *material, member string) (*material, error) {
 	versions, err := l.config.versions()
 	if err != nil {
@@ -171,8 +173,8 @@ func (l *Layer) reload(before *material, member string) (*material, error) {
 	return m, l.checkMember(m, member)
 }
 
-// Check returns a problem of this process's certificate that needs attention: the files cannot be
-// read, or the certificate ends soon.
+// Check returns an error if this process's certificate needs attention: the changed files cannot be
+// used, or the certificate or its CA expires soon.
 func (l *Layer) Check() error {
 	m := l.current()
 	certificates := m.certificates
@@ -195,7 +197,7 @@ func (l *Layer) Check() error {
 	return fmt.Errorf("the certificate %s ends at %s", l.config.CertFile, leaf.NotAfter.Format(time.RFC3339))
 }
 
-// Until returns the end of the certificate in use.
+// Until returns when the certificate in use expires, or zero if there is no certificate.
 func (l *Layer) Until() time.Time {
 	m := l.current()
 	if len(m.certificates) == 0 {
@@ -216,8 +218,8 @@ func (l *Layer) Expiry() time.Time {
 	return l.material.expiry
 }
 
-// chainExpiry returns when the last chain from c to a trusted CA expires. There are several chains
-// while a renewed CA certificate is trusted beside the old one.
+// chainExpiry returns when the longest-lived chain from c to a trusted CA expires. There are
+// several chains while both a renewed CA certificate and its predecessor are trusted.
 func chainExpiry(c tls.Certificate, authorities *x509.CertPool) time.Time {
 	chains, err := chainsAt(time.Now(), c, authorities, "", x509.ExtKeyUsageAny)
 	if err != nil { // expired, or issued by a CA that only the peers trust
@@ -252,6 +254,6 @@ func chainsAt(when time.Time, c tls.Certificate, authorities *x509.CertPool, nam
 	})
 }
 
-// expiresSoon is the time before the end of a certificate from which on Check returns an error. For
-// one with a short lifetime, that is a quarter of it.
+// expiresSoon is how long before a certificate's expiry Check starts to return an error. For a
+// short-lived certificate, Check uses a quarter of its lifetime instead.
 const expiresSoon = 14 * 24 * time.Hour

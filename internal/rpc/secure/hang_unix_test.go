@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// While the disk with the certificates hangs, connections use the earlier ones.
+// While the disk with the certificates is hung, connections use the previous certificates.
 func TestHangingFile(t *testing.T) {
 	dir := t.TempDir()
 	a := newAuthority(t, dir)
@@ -35,7 +35,7 @@ func TestHangingFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if l.current() != l.material { // would wait with the other one
+	if l.current() != l.material { // must not wait for the blocked caller
 		t.Error("another content is in use")
 	}
 	if err := writer.Close(); err != nil {

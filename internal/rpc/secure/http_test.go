@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// A client gets HTTP/2 if it offers that and the server has it. No offer is refused: without a common protocol, both speak HTTP/1.1.
+// A client gets HTTP/2 if both sides support it. No ALPN offer is refused: without a common
+// protocol, both sides use HTTP/1.1.
 func TestProtocolsOfHTTP(t *testing.T) {
 	dir := t.TempDir()
 	pair, err := newAuthority(t, dir).Member([]string{"localhost"}, time.Hour)
@@ -40,7 +41,7 @@ func TestProtocolsOfHTTP(t *testing.T) {
 			t.Errorf("%v, offered %v: got %q", test.served, test.offered, got)
 		}
 		_ = far.Close()
-		<-served // it can have an error, since the client has left
+		<-served // may be an error, because the client has disconnected
 		_ = near.Close()
 	}
 }

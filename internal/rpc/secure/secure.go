@@ -16,34 +16,34 @@ import (
 // Config configures a Layer. The files are in PEM format.
 type Config struct {
 	CertFile, KeyFile string // this process's certificate and its key; optional for a client
-	CAFile            string // the authorities that are trusted
+	CAFile            string // the trusted CA certificates
 
-	// MemberName is a name that the certificates of all members have. If it is empty, each has the
-	// host of its member's address.
+	// MemberName is a name that every member's certificate must be valid for. If it is empty, each
+	// certificate must be valid for the host in its member's address.
 	MemberName string
 
-	// AllowPlain accepts connections without TLS, too. This process then tries TLS first, and
-	// connects without it to nodes that have none.
+	// AllowPlain also accepts plaintext connections. When dialing, this process tries TLS first,
+	// and falls back to plaintext for nodes without TLS.
 	AllowPlain bool
 }
 
-// ErrPlain means that the node that was dialled accepts only connections without TLS.
+// ErrPlain means that the dialed node accepts only plaintext connections.
 var ErrPlain = errors.New("the node accepts only connections without TLS")
 
-// Layer secures the connections of a node or client. It reads its files again when they change. It
-// is safe for concurrent use.
+// Layer secures the connections of a node or client. It reloads its files when they change. It is
+// safe for concurrent use.
 type Layer struct {
 	config Config
 
 	mu       sync.Mutex
-	member   string // the address of the member that this process is, empty for others
+	member   string // this process's member address; empty for a client
 	material *material
-	checked  time.Time // when the files were checked for changes
-	checking bool      // a caller of current does so now
-	failure  error     // of the latest check
+	checked  time.Time // when the files were last checked for changes
+	checking bool      // a call of current is checking the files
+	failure  error     // the error of the last check
 }
 
-// New reads the files.
+// New loads the files and returns a Layer.
 func New(c Config) (*Layer, error) {
 	for try := 0; ; try++ {
 		m, err := c.load()
@@ -53,12 +53,13 @@ func New(c Config) (*Layer, error) {
 		case try == 5:
 			return nil, fmt.Errorf("TLS: %w", err)
 		}
-		time.Sleep(20 * time.Millisecond) // the files may be being replaced
+		time.Sleep(20 * time.Millisecond) // the files may be in the middle of a replacement
 	}
 }
 
-// Identify says that this process is the member at an address. It returns an error if the other
-// members would not accept its certificate. A changed one is then used only if they would.
+// Identify declares that this process is the member at addr. It returns an error if the other
+// members would reject its certificate. From then on, a reloaded certificate is used only if it
+// passes the same check.
 func (l *Layer) Identify(addr string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -66,8 +67,8 @@ func (l *Layer) Identify(addr string) error {
 	return l.checkMember(l.material, addr)
 }
 
-// checkMember returns an error if other members would not accept the certificate of the member at an
-// address, except for its dates, which Check is about.
+// checkMember returns an error if other members would reject the certificate for the address
+// member. It ignores the certificate's expiry, which Check reports.
 func (l *Layer) checkMember(m *material, member string) error {
 	if member == "" || len(m.certificates) == 0 {
 		return nil
@@ -78,7 +79,7 @@ func (l *Layer) checkMember(m *material, member string) error {
 		when = leaf.NotAfter
 	}
 	for _, use := range []struct {
-		name  string // of the host, if it matters
+		name  string // the host name to verify, or ""
 		usage x509.ExtKeyUsage
 	}{{"", x509.ExtKeyUsageServerAuth}, {"", x509.ExtKeyUsageClientAuth}, {l.memberName(member), x509.ExtKeyUsageAny}} {
 		err := verifyAt(when, m.certificates[0], m.authorities, use.name, use.usage)
@@ -92,7 +93,7 @@ func (l *Layer) checkMember(m *material, member string) error {
 	return nil
 }
 
-// AllowsPlain reports whether connections without TLS are accepted. That is so for a nil Layer.
+// AllowsPlain reports whether plaintext connections are accepted. It returns true for a nil Layer.
 func (l *Layer) AllowsPlain() bool { return l == nil || l.config.AllowPlain }
 
 // memberName returns the name that the certificate of the member at an address must have.
@@ -103,13 +104,14 @@ func (l *Layer) memberName(addr string) string {
 	return address.Host(addr)
 }
 
-// Client performs the handshake on a connection that was dialled to a node. It closes the
-// connection if it fails.
+// Client performs the TLS handshake on an outbound connection to the node at to. On failure it
+// closes the connection.
 func (l *Layer) Client(ctx context.Context, c net.Conn, to string) (net.Conn, error) {
 	m := l.current()
 	t := tls.Client(c, &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: l.memberName(to), RootCAs: m.authorities,
-		// Also send a certificate of an authority that the node does not name: its refusal has the reason.
+		// Send the certificate even if the node does not list its CA, so that the node's refusal
+		// states the real reason.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			if len(m.certificates) == 0 {
 				return &tls.Certificate{}, nil
@@ -121,7 +123,7 @@ func (l *Layer) Client(ctx context.Context, c net.Conn, to string) (net.Conn, er
 	if err == nil {
 		return &conn{Conn: t, below: c}, nil
 	}
-	_ = c.Close() // the error above says more
+	_ = c.Close() // the handshake error is more useful
 	if header, ok := errors.AsType[tls.RecordHeaderError](err); ok && string(header.RecordHeader[:]) == plainReply {
 		err = ErrPlain
 	}
@@ -134,19 +136,19 @@ func (l *Layer) Client(ctx context.Context, c net.Conn, to string) (net.Conn, er
 	return nil, fmt.Errorf("TLS: %w", err)
 }
 
-// plainReply is how a node without TLS answers a handshake: with a refusal in the format of package
-// wire.
+// plainReply is the start of a plaintext node's response to a TLS handshake: a refusal in the
+// format of package wire.
 const plainReply = "skiff"
 
-// Refused reports whether an error on a connection that was dialled is the other side's refusal of
-// this process's certificate. It arrives only after the handshake.
+// Refused reports whether an error on an outbound connection means that the peer rejected this
+// process's certificate. That error arrives only after the handshake has completed locally.
 func Refused(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "remote error"
 }
 
-// conn is a connection with TLS whose end is that of the connection below: frames tell whether
-// something is missing, so the end needs no message of its own, for which Close could block.
+// conn is a TLS connection that closes without a close_notify alert, because sending the alert
+// could block Close. The framing above TLS already detects truncation.
 type conn struct {
 	*tls.Conn
 	below net.Conn
@@ -159,7 +161,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, plainEnd(err)
 }
 
-// verify returns an error unless a process with these certificates is the member at an address.
+// verify returns an error unless chain is a valid certificate chain for the member at addr.
 func (l *Layer) verify(chain []*x509.Certificate, addr string) error {
 	if len(chain) == 0 {
 		return errors.New("no certificate")
@@ -175,10 +177,10 @@ func (l *Layer) verify(chain []*x509.Certificate, addr string) error {
 	return err
 }
 
-// Untrusted reports whether an error of Client is about certificates, or about TLS itself, so that
-// another attempt would fail too.
+// Untrusted reports whether an error of Client is a certificate or TLS protocol error, so that a
+// retry would also fail.
 func Untrusted(err error) bool {
 	_, verification := errors.AsType[*tls.CertificateVerificationError](err)
-	_, other := errors.AsType[tls.RecordHeaderError](err) // something else than TLS
+	_, other := errors.AsType[tls.RecordHeaderError](err) // the peer does not speak TLS
 	return verification || other || errors.Is(err, ErrPlain) || Refused(err)
 }

@@ -37,7 +37,8 @@ func newAuthority(t *testing.T, dir string) *Authority {
 	return a
 }
 
-// Only a certificate that would do for a server at a member's address is that of the member.
+// A certificate identifies a member only if it is a valid server certificate for the member's
+// address.
 func TestVerify(t *testing.T) {
 	dir := t.TempDir()
 	a, other := newAuthority(t, t.TempDir()), (*Authority)(nil)
@@ -111,7 +112,7 @@ func TestByteOrderMark(t *testing.T) {
 	}
 }
 
-// While files are replaced, the earlier ones stay in use.
+// While the files are being replaced, the previous certificates stay in use.
 func TestReload(t *testing.T) {
 	dir := t.TempDir()
 	a := newAuthority(t, dir)
@@ -212,7 +213,7 @@ func FuzzHandshake(f *testing.F) {
 	})
 }
 
-// A damaged authority among several is an error, and not left out in silence.
+// One damaged CA certificate among several is an error. It is not silently skipped.
 func TestDamagedAuthority(t *testing.T) { synctest.Test(t, testDamagedAuthority) }
 
 func testDamagedAuthority(t *testing.T) {
@@ -243,7 +244,7 @@ func testDamagedAuthority(t *testing.T) {
 	}
 }
 
-// Check also notices that an authority ends before the certificate does.
+// Check also detects a CA that expires before the certificate does.
 func TestCheckAuthority(t *testing.T) {
 	dir := t.TempDir()
 	a, ca, err := NewAuthority("short", time.Minute)
@@ -267,7 +268,8 @@ func TestCheckAuthority(t *testing.T) {
 	}
 }
 
-// The subject of a certificate is never its issuer, also where an authority has the name of a host: OpenSSL would take it for self-signed.
+// A certificate's subject never equals its issuer, even if the CA is named like a host. OpenSSL
+// would treat such a certificate as self-signed.
 func TestSubjectIsNotTheIssuer(t *testing.T) {
 	a, _, err := NewAuthority("skiff", time.Hour)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/dnscache"
 )
 
-// lookups has the look-ups of host names for each network. All connections of the process share them.
+// lookups holds one DNS cache per network. All connections of the process share the caches.
 var lookups = map[string]*dnscache.Lookups[[]netip.Addr]{"tcp": addressesOf("ip"), "tcp4": addressesOf("ip4"), "tcp6": addressesOf("ip6")}
 
 func addressesOf(family string) *dnscache.Lookups[[]netip.Addr] {
@@ -37,10 +37,11 @@ func (Transport) dial(ctx context.Context, network, to string) (net.Conn, error)
 	return dialFirst(ctx, d, network, ips, port)
 }
 
-// headStart is how long an address is tried alone before the next one is tried too, see RFC 8305, section 5.
+// headStart is the Happy Eyeballs delay before the next address is also tried; see RFC 8305,
+// section 5.
 const headStart = 250 * time.Millisecond
 
-// dialFirst connects to the first address of a host that answers.
+// dialFirst dials a host's addresses with staggered starts, and returns the first connection.
 func dialFirst(ctx context.Context, d *net.Dialer, network string, ips []netip.Addr, port string) (conn net.Conn, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -57,7 +58,7 @@ func dialFirst(ctx context.Context, d *net.Dialer, network string, ips []netip.A
 			case failed != nil:
 				err = cmp.Or(err, failed)
 			case conn != nil:
-				_ = c.Close() // another one was faster
+				_ = c.Close() // another dial was faster
 			default:
 				conn = c
 				cancel()

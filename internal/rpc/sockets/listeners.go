@@ -20,7 +20,7 @@ type listeners struct {
 	next   chan accepted
 	closed chan struct{}
 	close  func() error
-	wg     sync.WaitGroup // one that accepts for each
+	wg     sync.WaitGroup // one accept goroutine per listener
 }
 
 type accepted struct {
@@ -28,8 +28,8 @@ type accepted struct {
 	err  error
 }
 
-// Join returns one listener for several, of which there must be one at least. Its address is
-// that of the first. Closing it closes them all.
+// Join merges one or more listeners into a single listener. Its Addr is the address of the first
+// listener. Closing it closes all listeners.
 func Join(all ...net.Listener) net.Listener {
 	if len(all) == 1 {
 		return all[0]
@@ -47,8 +47,8 @@ func Join(all ...net.Listener) net.Listener {
 	return l
 }
 
-// acceptFrom passes the connections and errors of one listener to the caller. After an error, the caller waits before
-// it takes the next result, so acceptFrom waits, too.
+// acceptFrom forwards the connections and errors of one listener to Accept. It needs no backoff
+// after an error: it blocks on the channel while the caller of Accept backs off.
 func (l *listeners) acceptFrom(one net.Listener) {
 	for {
 		c, err := one.Accept()
@@ -56,7 +56,7 @@ func (l *listeners) acceptFrom(one net.Listener) {
 		case l.next <- accepted{c, err}:
 		case <-l.closed:
 			if err == nil {
-				_ = c.Close() // nobody wants it any more
+				_ = c.Close() // the listener is closed
 			}
 			return
 		}

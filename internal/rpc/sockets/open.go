@@ -13,9 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// ListenAll opens a listener on each address with listen, and joins them. The address of all IPv6
-// interfaces (/ip6/::) serves IPv4 too, so that of all IPv4 interfaces with the same port is
-// left out beside it.
+// ListenAll calls listen for each address, and merges the listeners. The IPv6 wildcard address
+// (/ip6/::) also serves IPv4, so ListenAll skips an IPv4 wildcard address with the same port.
 func ListenAll(ctx context.Context, listen func(context.Context, multiaddr.Multiaddr) (net.Listener, error), addresses []string) (net.Listener, error) {
 	var open []net.Listener
 	for _, a := range addresses {

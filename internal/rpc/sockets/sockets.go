@@ -1,8 +1,8 @@
-// Package sockets opens listeners and connections by multiaddr: TCP and unix sockets of the
-// operating system. It is what nodes and clients use unless they are given a Transport.
+// Package sockets opens TCP and unix socket listeners and connections by multiaddr. It is the
+// default Transport of nodes and clients.
 //
-// A process that was killed leaves the file of its unix socket behind. Listening removes that
-// file, but never one on which a living process answers, nor one that is no socket.
+// A killed process leaves its unix socket file behind. Listen removes such a stale file. It never
+// removes a socket on which a process accepts connections, or a file that is not a socket.
 package sockets
 
 import (
@@ -22,24 +22,24 @@ import (
 // keepAlive is how long a connection may be idle until the kernel probes it.
 const keepAlive = 15 * time.Second
 
-// Transport has the methods of skiff.Transport. Its zero value is ready for use, by many
-// goroutines at once.
+// Transport implements skiff.Transport. The zero value is ready for use, and is safe for concurrent
+// use.
 type Transport struct{}
 
-// Listen opens a listener. ctx bounds the call, not the listener's life.
+// Listen opens a listener. ctx limits only the call, not the listener's lifetime.
 func (t Transport) Listen(ctx context.Context, address multiaddr.Multiaddr) (net.Listener, error) {
 	network, host, err := dialArgs(address)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", address, err)
 	}
-	if network != "unix" && manet.IsIPUnspecified(address) { // all interfaces, by IPv4 and IPv6, as far as the machine has them
+	if network != "unix" && manet.IsIPUnspecified(address) { // listen on all interfaces, with IPv4 and IPv6 where available
 		_, port, err := net.SplitHostPort(host)
 		if err != nil {
 			return nil, fmt.Errorf("listen on %s: %w", address, err)
 		}
 		network, host = "tcp", ":"+port
 	}
-	l, err := t.listen(ctx, network, host) // whose error names the address
+	l, err := t.listen(ctx, network, host) // its error already names the address
 	if network == "unix" && errors.Is(err, syscall.EADDRINUSE) {
 		if err = t.removeStaleSocket(ctx, host); err == nil {
 			l, err = t.listen(ctx, network, host)
@@ -48,7 +48,8 @@ func (t Transport) Listen(ctx context.Context, address multiaddr.Multiaddr) (net
 	return l, err
 }
 
-// Dial connects. A host name is looked up at each call. While no name server answers, its latest addresses count.
+// Dial connects to address. It looks up a host name on each call, and uses the last known IP
+// addresses while the name servers are unresponsive.
 func (t Transport) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn, error) {
 	network, host, err := dialArgs(address)
 	if err != nil {
@@ -61,8 +62,8 @@ func (t Transport) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.C
 	return conn, nil
 }
 
-// listen also waits a moment for a TCP port that is in use: a child process that this one is just starting has copies of all
-// sockets until it runs its own program, also of a listener that was closed meanwhile.
+// listen retries for up to 200 ms if a TCP port is in use. Between fork and exec, a child of this
+// process holds copies of all sockets, including a listener that this process has since closed.
 func (Transport) listen(ctx context.Context, network, host string) (l net.Listener, err error) {
 	lc := net.ListenConfig{KeepAlive: keepAlive}
 	for range 20 {
@@ -92,9 +93,9 @@ func dialArgs(address multiaddr.Multiaddr) (network, host string, err error) {
 	return "", "", fmt.Errorf("neither TCP nor a unix socket: %w", errors.ErrUnsupported)
 }
 
-// removeStaleSocket removes the socket file of a process that was killed, and fails if a
-// living process answers on it. Two processes that do this at the same time could remove each
-// other's socket; the lock of the data directory prevents that for two starts of one node.
+// removeStaleSocket removes the socket file of a killed process, and fails if a live process
+// accepts connections on it. Two processes that call it concurrently could remove each other's
+// socket. The data directory's lock prevents that for two starts of the same node.
 func (t Transport) removeStaleSocket(ctx context.Context, path string) error {
 	conn, err := t.dial(ctx, "unix", path)
 	if err == nil {
@@ -102,12 +103,12 @@ func (t Transport) removeStaleSocket(ctx context.Context, path string) error {
 		return syscall.EADDRINUSE
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // its owner has removed it just now
+		return nil // its owner has just removed it
 	}
 	if !errors.Is(err, syscall.ECONNREFUSED) {
 		return fmt.Errorf("%w, maybe by a stale socket: %w", syscall.EADDRINUSE, err)
 	}
-	// Dialling a plain file is refused, too, and that is not ours to remove.
+	// Dialing a regular file also fails with ECONNREFUSED, and such a file must not be removed.
 	info, err := os.Lstat(path)
 	if err == nil && info.Mode().Type() != fs.ModeSocket {
 		return fmt.Errorf("%s is not a socket: %w", path, syscall.EADDRINUSE)

@@ -25,7 +25,7 @@ func mustMultiaddr(t *testing.T, s string) multiaddr.Multiaddr {
 	return m
 }
 
-// mustListen closes the listener when the test ends.
+// mustListen opens a listener that is closed at the end of the test.
 func mustListen(t *testing.T, address multiaddr.Multiaddr) net.Listener {
 	t.Helper()
 	l, err := Transport{}.Listen(t.Context(), address)
@@ -48,7 +48,7 @@ func wantEcho(t *testing.T, l net.Listener, address multiaddr.Multiaddr) {
 		}
 	}()
 	defer func() {
-		l.Close() // ends Accept if Dial has failed
+		l.Close() // unblocks Accept if Dial has failed
 		<-done
 	}()
 	conn, err := Transport{}.Dial(t.Context(), address)
@@ -123,7 +123,7 @@ func TestListenFailsWhereAddressIsInUse(t *testing.T) {
 		t.Errorf("the file in the way: %q, %v", data, err)
 	}
 
-	probe, err := l.Accept() // the attempt to listen
+	probe, err := l.Accept() // the probe from the failed Listen
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +148,8 @@ func TestErrorsNameTheAddress(t *testing.T) {
 	}
 }
 
-// An unspecified address is that of all interfaces, by IPv4 and IPv6: in a cluster with IPv6 only, 0.0.0.0 would be nobody's.
+// An unspecified address listens on all interfaces, with both IPv4 and IPv6. In an IPv6-only
+// cluster, a literal 0.0.0.0 would be unreachable.
 func TestUnspecifiedAddress(t *testing.T) {
 	loopback := []string{"/ip4/127.0.0.1"}
 	if l, err := (Transport{}).Listen(t.Context(), mustMultiaddr(t, "/ip6/::1/tcp/0")); err == nil {

@@ -24,11 +24,11 @@ const (
 
 	readBuffer = 16 << 10
 
-	maxWaiting = 4 << 10 // the size of a small request, see Config.Waits
+	maxWaiting = 4 << 10 // size limit, in bytes, of a small request for Config.Waits
 )
 
 var (
-	// ErrNotSent means that the request was not sent, or not all of it: the peer certainly has not
+	// ErrNotSent means that the request was not sent completely, so the peer has definitely not
 	// served it.
 	ErrNotSent = errs.NewControl("wire: request not sent")
 
@@ -37,12 +37,12 @@ var (
 	ErrConnLost = errs.NewControl("wire: connection lost before the reply")
 )
 
-// Handler serves one request. It is called concurrently. It owns payload; the reply that it returns
-// belongs to the Conn. The caller gets a *RemoteError that it returns as it is; any other error
-// becomes one with code 0.
+// Handler serves one request. It is called concurrently. The Handler owns payload, and the Conn
+// owns the returned reply. A returned *RemoteError reaches the caller unchanged. Any other error
+// becomes a RemoteError with code 0.
 //
-// ctx ends when the caller gives up or the connection fails. The reply is not needed then, but
-// Close waits for the Handler, so it should return soon.
+// ctx is canceled when the caller cancels the request or the connection fails. The Handler should
+// then return promptly: its reply is no longer needed, but Close waits for it.
 type Handler func(ctx context.Context, method byte, payload []byte) ([]byte, error)
 
 // Config configures a Conn. Its zero value is usable.
@@ -50,12 +50,13 @@ type Config struct {
 	// Handler serves the peer's requests. If nil, every request is refused.
 	Handler Handler
 
-	// Together serves requests of the method TogetherMethod that have arrived at once. If nil, Handler serves them.
+	// Together serves batches of requests whose method is TogetherMethod. If it is nil, Handler
+	// serves these requests.
 	Together       Together
 	TogetherMethod byte
 
-	// MaxMessage limits the bytes of a request and of a reply, both read and sent, including a
-	// small header. The default is 64 MiB; the smallest is 1 KiB.
+	// MaxMessage limits the size in bytes of a request or reply in either direction, including a
+	// small header. The default is 64 MiB, and the minimum is 1 KiB.
 	MaxMessage int
 
 	// MaxServing limits the peer's requests that are served at the same time. At the limit the Conn
@@ -65,32 +66,32 @@ type Config struct {
 	// Budget provides memory for each of the peer's requests. If nil, there is no limit.
 	Budget Budget
 
-	// Waits reports whether the peer's requests of a method wait for something that may never happen. Small ones leave their
-	// memory to others meanwhile. It may be nil.
+	// Waits reports whether requests of a method can block indefinitely. A small request of such a
+	// method releases its memory budget before it is served. Waits may be nil.
 	Waits func(method byte) bool
 
 	// Sent is called when the Conn no longer holds a reply that the Handler has returned for a method.
 	// It may be nil.
 	Sent func(method byte, reply []byte)
 
-	// WriteTimeout fails the connection if the peer accepts no byte for this long and sends no
-	// alive frame either. The default is 10 s; a negative value means no limit.
+	// WriteTimeout fails the connection if the peer neither accepts a byte nor sends an alive frame
+	// for this long. The default is 10 s; a negative value means no limit.
 	WriteTimeout time.Duration
 
-	// ReadTimeout fails the connection if a frame takes longer than this after its first byte. It
-	// also does so if less than 64 KiB arrive in this time although a large request was permitted
-	// and this side reads. The default is 10 s.
+	// ReadTimeout fails the connection if a frame is still incomplete this long after its first
+	// byte. It also fails the connection if less than 64 KiB arrive in this time while a permitted
+	// large request is incomplete and this side is reading. The default is 10 s.
 	ReadTimeout time.Duration
 
-	// IdleTimeout fails the connection if nothing arrives for this long, pings included. The
+	// IdleTimeout fails the connection if nothing arrives for this long, not even a ping. The
 	// default is no limit.
 	IdleTimeout time.Duration
 }
 
 // Budget limits the memory that a peer's requests use. Acquire is called before a request is
-// served, and Release when its reply has been queued, both with its size in bytes. A request that
-// has its memory must not wait for other requests of the same Conn, which may not be read before
-// Release.
+// served, and Release after its reply has been queued, both with the request's size in bytes. A
+// request that holds memory must not wait for other requests on the same Conn, because they may not
+// be read before Release.
 type Budget interface {
 	Acquire(ctx context.Context, n int) error
 	TryAcquire(n int) bool // does not wait
@@ -135,31 +136,31 @@ type Conn struct {
 	cfg     Config
 	queue   *sendQueue
 	workers workers
-	slots   chan struct{}   // one element for each request being served
-	ctx     context.Context // parent of the requests being served; ends with the connection
+	slots   chan struct{}   // semaphore for the requests being served
+	ctx     context.Context // parent of the handlers' contexts; canceled when the connection fails
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup // the reader, the writer and the handlers
 
-	// outcomes holds idle channels of Call. It is not shared between Conns: a
-	// channel made in a testing/synctest bubble must stay there.
+	// outcomes pools the result channels of Call. It is per Conn, because a channel created in a
+	// synctest bubble must stay in that bubble.
 	outcomes sync.Pool
 
 	received atomic.Int64 // bytes
-	pauses   atomic.Int64 // alive frames sent while there was no room for a request
+	pauses   atomic.Int64 // alive frames sent while waiting for request memory
 	signs    atomic.Int64 // alive frames received
 
 	mu      sync.Mutex
-	err     error                         // why the connection ended; nil while it lives
-	lastID  uint64                        // of this side's requests
+	err     error                         // why the connection failed; nil while it is open
+	lastID  uint64                        // the last request ID that this side used
 	pending map[uint64]chan outcome       // this side's requests that wait for a reply
-	serving map[uint64]context.CancelFunc // the peer's requests that are being served; nil while others share the context
+	serving map[uint64]context.CancelFunc // the peer's requests being served; the value is nil while in a batch
 
-	gathered []frame // requests that are to be served together; only the reader uses it
+	gathered []frame // requests collected for the BatchHandler; used only by the reader
 
-	// Of large messages, see large.go:
+	// State of large messages; see large.go.
 	asked    map[uint64]chan struct{} // this side's requests that wait for permission
-	replies  map[uint64]*body         // to this side's requests
-	requests map[uint64]*body         // of the peer
+	replies  map[uint64]*body         // partial replies to this side's requests
+	requests map[uint64]*body         // the peer's partial requests
 }
 
 // outcome is the result of a call. It is sent by the goroutine that removed the call's channel from
@@ -172,7 +173,7 @@ type outcome struct {
 // errConnFailed makes Call check whether its request may have been sent.
 var errConnFailed = errors.New("wire: connection failed")
 
-// NewConn takes over nc, whose handshake must be complete, and starts to serve.
+// NewConn takes ownership of nc, whose handshake must be complete, and starts serving.
 func NewConn(nc net.Conn, cfg Config) *Conn {
 	cfg = cfg.withDefaults()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -199,32 +200,33 @@ func NewConn(nc net.Conn, cfg Config) *Conn {
 // Done returns a channel that is closed when the connection failed or was closed.
 func (c *Conn) Done() <-chan struct{} { return c.ctx.Done() }
 
-// Err returns nil while the connection lives, then why it ended: net.ErrClosed
-// after Close, a *ProtocolError, or what reading or writing returned.
+// Err returns nil while the connection is open. Afterwards it returns the cause: net.ErrClosed
+// after Close, a *ProtocolError, or a read or write error.
 func (c *Conn) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.err
 }
 
-// Received returns how many bytes have arrived from the peer. While it grows, the peer is alive,
-// even if a reply takes long because much is on the way.
+// Received returns the number of bytes received from the peer. While the number grows, the peer is
+// alive, even if a reply is delayed by other data in transit.
 func (c *Conn) Received() int64 { return c.received.Load() }
 
 // WhenDone calls f in its own goroutine when the connection failed or was closed.
 func (c *Conn) WhenDone(f func()) { context.AfterFunc(c.ctx, f) }
 
-// Close closes the connection at once, without waiting for what is queued, and
-// returns when all its goroutines have ended, handlers included; a Handler must
-// therefore not call it. Calls in flight fail. The error is always nil.
+// Close closes the connection immediately, without flushing queued frames, and fails the calls in
+// flight. It waits for all goroutines, including handlers, so a Handler must not call it. The error
+// is always nil.
 func (c *Conn) Close() error {
 	c.fail(net.ErrClosed)
-	c.queue.close() // wg must not grow any more, also if another call of fail has not come to that yet
+	c.queue.close() // stop wg from growing, even if a concurrent fail has not closed the queue yet
 	c.wg.Wait()
 	return nil
 }
 
-// fail ends the connection. Only the first error counts; later ones follow from it.
+// fail shuts the connection down. It keeps only the first error; later errors are consequences of
+// it.
 func (c *Conn) fail(err error) {
 	c.mu.Lock()
 	if c.err != nil {
@@ -236,25 +238,24 @@ func (c *Conn) fail(err error) {
 	c.pending = nil
 	c.mu.Unlock()
 
-	c.queue.close() // before the calls below check what may have been sent
+	c.queue.close() // first, so that the failed calls get a final answer from mayBeSent
 	c.cancel()
 	for _, ch := range pending {
 		ch <- outcome{err: errConnFailed}
 	}
-	_ = c.nc.Close() // ends the loops; its error adds nothing
+	_ = c.nc.Close() // unblocks the loops; its error adds nothing
 }
 
-// Call sends a request and waits for the reply, which the caller owns. It may
-// use payload until it returns.
+// Call sends a request and waits for the reply, which the caller then owns. Call may use payload
+// until it returns.
 //
-// The error is one of these, for errors.Is and errors.As:
-//   - ErrNotSent: the peer has certainly not seen the request, because the
-//     connection had ended, ctx had, or the request is too large; an ended ctx's
-//     error is wrapped too.
-//   - ErrConnLost: the connection ended and the peer may have served the request.
+// The error matches one of these with errors.Is or errors.As:
+//   - ErrNotSent: the peer has definitely not seen the request, because the connection had failed,
+//     ctx was done, or the request is too large. If ctx was done, its error is wrapped too.
+//   - ErrConnLost: the connection failed, and the peer may have served the request.
 //   - a *RemoteError: the peer's Handler returned an error.
-//   - ctx's error alone: ctx ended and the peer may have served the request; Call asks it to
-//     cancel.
+//   - only ctx's error: ctx was done, and the peer may have served the request. Call sends the peer
+//     a cancel frame.
 func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, error) {
 	request := frame{typ: frameRequest, method: method, payload: payload}
 	if n := request.size(); n > c.cfg.MaxMessage {
@@ -285,7 +286,7 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 			c.queue.putNow(frame{typ: frameCancel, id: id})
 			return nil, fmt.Errorf("wire: no reply yet: %w", ctx.Err())
 		}
-		o = <-ch // it came at the same time
+		o = <-ch // the outcome raced with the cancellation
 	}
 	c.outcomes.Put(ch) // empty, and no longer pending
 	if o.err == errConnFailed {
@@ -294,8 +295,8 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	return o.reply, o.err
 }
 
-// lost returns the error of a call whose request was queued at the given position when the
-// connection failed.
+// lost returns the error for a call whose connection failed after its request was queued at
+// position at.
 func (c *Conn) lost(at int64) error {
 	if c.queue.mayHaveLeft(at) {
 		return fmt.Errorf("%w: %w", ErrConnLost, c.Err())
@@ -303,7 +304,7 @@ func (c *Conn) lost(at int64) error {
 	return fmt.Errorf("%w: %w", ErrNotSent, c.Err())
 }
 
-// register makes a new request pending.
+// register allocates a request ID, and adds it to the pending requests.
 func (c *Conn) register() (id uint64, ch chan outcome, err error) {
 	ch = c.outcomes.Get().(chan outcome)
 	c.mu.Lock()
@@ -316,15 +317,15 @@ func (c *Conn) register() (id uint64, ch chan outcome, err error) {
 	return c.lastID, ch, nil
 }
 
-// forget makes request id no longer pending. It reports false if it was not,
-// that is, if its outcome has been sent or is about to be.
+// forget removes a request from the pending requests. It returns false if the request was already
+// removed, which means that its outcome has been sent or is about to be.
 func (c *Conn) forget(id uint64) bool {
 	_, ok := c.take(id)
 	return ok
 }
 
-// take removes the request from the pending ones. Only the caller that gets its channel sends to
-// it.
+// take removes a request from the pending requests, and returns its channel. Only the caller that
+// gets the channel may send on it.
 func (c *Conn) take(id uint64) (ch chan outcome, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -413,15 +414,15 @@ func (c *Conn) dispatch(f frame) error {
 	return nil
 }
 
-// deliver passes the outcome to its call, or drops it if the call has ended.
+// deliver passes an outcome to its call, or drops it if the call is no longer pending.
 func (c *Conn) deliver(id uint64, o outcome) {
 	if ch, ok := c.take(id); ok {
 		ch <- o
 	}
 }
 
-// startServing runs the handler in its own goroutine as soon as there is a slot, and memory for a
-// request that has already arrived. size is the size of its payload.
+// startServing waits for a slot, and then runs the handler on a worker goroutine. For a small
+// request, it first waits for memory too. size is the size of the request's payload.
 func (c *Conn) startServing(f frame, size int) error {
 	if err := c.admit(f, size); err != nil {
 		return err
@@ -448,13 +449,13 @@ func (c *Conn) startServing(f frame, size int) error {
 	return nil
 }
 
-// reserve takes the ID of a request that was admitted.
+// reserve marks the ID of an admitted request as being served. A duplicate ID is a protocol error.
 func (c *Conn) reserve(f frame, size int, cancel context.CancelFunc) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, duplicate := c.serving[f.id]; duplicate {
 		if f.typ == frameRequest {
-			c.cfg.Budget.Release(size) // which others may share
+			c.cfg.Budget.Release(size) // other connections may share the budget
 		}
 		return protocolErrorf("request id %d is already being served", f.id)
 	}
@@ -462,21 +463,21 @@ func (c *Conn) reserve(f frame, size int, cancel context.CancelFunc) error {
 	return nil
 }
 
-// leave releases the slot and the memory of a request that arrived in one piece.
+// leave releases the slot and the memory of a single-frame request.
 func (c *Conn) leave(f frame) {
 	c.cfg.Budget.Release(len(f.payload))
 	<-c.slots
 }
 
-// admit waits for a slot and for memory. It fails only if the connection has failed; the slot does
-// not matter then.
+// admit waits for a slot and, for a small request, for memory. It fails only if the connection has
+// failed, so it need not release the slot.
 func (c *Conn) admit(f frame, size int) error {
 	select {
 	case c.slots <- struct{}{}:
 	default:
 		c.flush()
-		// Permitted large requests may have all slots. They cannot end before the reader continues,
-		// so this does not count as a pause.
+		// Permitted large requests may hold all slots, and cannot finish until the reader
+		// continues. This wait must not count as a pause, so that ReadTimeout breaks that deadlock.
 		if err := c.patiently(func() {}, func(ctx context.Context) error {
 			select {
 			case c.slots <- struct{}{}:
@@ -503,27 +504,27 @@ func (c *Conn) cancelServing(id uint64) {
 	switch cancel, ok := c.serving[id]; {
 	case !ok:
 	case cancel == nil:
-		delete(c.serving, id) // for serveAlone
+		delete(c.serving, id) // tells serveAlone to skip the request
 	default:
 		cancel()
 	}
 }
 
-// served makes the ID free.
+// served releases a request ID.
 func (c *Conn) served(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.serving, id)
 }
 
-// serve returns when the reply is queued. Until then the request keeps its slot and its memory, so
-// that a peer that does not read its replies is not served more requests.
+// serve runs the Handler, and returns when the reply is queued. Until then the request keeps its
+// slot and its memory. That applies backpressure to a peer that does not read its replies.
 func (c *Conn) serve(ctx context.Context, request frame) {
 	reply, err := c.cfg.Handler(ctx, request.method, request.payload)
 	c.answer(ctx, request, reply, err)
 }
 
-// answer queues the reply to a request, unless ctx has ended.
+// answer queues the reply to a request, unless ctx is done.
 func (c *Conn) answer(ctx context.Context, request frame, reply []byte, err error) {
 	f := frame{typ: frameReply, id: request.id, payload: reply}
 	switch {
@@ -534,9 +535,9 @@ func (c *Conn) answer(ctx context.Context, request frame, reply []byte, err erro
 	case len(reply) > maxPayload:
 		f = c.sendLargeReply(ctx, f)
 	}
-	c.served(request.id)  // before the end of the reply, after which the peer may use the id again
-	if ctx.Err() == nil { // otherwise the caller has given up
-		_, _ = c.queue.put(c.ctx, f) // fails only if the connection has
+	c.served(request.id)  // before the last frame, after which the peer may reuse the ID
+	if ctx.Err() == nil { // otherwise the caller has canceled
+		_, _ = c.queue.put(c.ctx, f) // fails only if the connection has failed
 	}
 	if err == nil {
 		c.cfg.Sent(request.method, reply)
@@ -549,8 +550,8 @@ func (c *Conn) errorFrame(id uint64, err error) frame {
 
 // writeLoop writes until nothing is queued, or the connection fails.
 func (c *Conn) writeLoop() {
-	// Let the senders that are ready to run share this Write: BenchmarkCall with 64 callers
-	// is three times as fast for it.
+	// Yield so that runnable senders can share this Write. That makes BenchmarkCall with 64 callers
+	// three times as fast.
 	runtime.Gosched()
 	for {
 		chunk := c.queue.next()
@@ -564,9 +565,9 @@ func (c *Conn) writeLoop() {
 	}
 }
 
-// write writes p. After a timeout it continues if some bytes were accepted, or if the peer has sent
-// an alive frame: the peer is slow, not stuck. A kernel with a full send buffer accepts more only
-// when half of it was sent.
+// write writes all of p. After a timeout it continues if some bytes were accepted, or if the peer
+// has sent an alive frame: the peer is slow, not stuck. The alive frame matters because a kernel
+// with a full send buffer accepts more data only after half of the buffer has drained.
 func (c *Conn) write(p []byte) error {
 	for len(p) > 0 {
 		if c.cfg.WriteTimeout > 0 {

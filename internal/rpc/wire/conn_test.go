@@ -180,7 +180,7 @@ func TestHandlerErrors(t *testing.T) {
 	}
 }
 
-// When the caller's context ends, the handler's context ends too. A late reply is dropped, and the
+// Canceling the caller's context cancels the handler's context. A late reply is dropped, and the
 // connection stays usable.
 func TestCancelReachesHandler(t *testing.T) {
 	started, cancelled := make(chan struct{}), make(chan struct{})
@@ -265,8 +265,8 @@ func TestNotSent(t *testing.T) {
 	})
 }
 
-// When the connection ends, a request of which a byte was passed to the net.Conn is lost. One that
-// waits behind it, in the queue or for room in it, was not sent.
+// When the connection fails, a request gets ErrConnLost if any of its bytes were passed to the
+// net.Conn. A request behind it, whether queued or waiting to be queued, gets ErrNotSent.
 func TestNotSentVersusLost(t *testing.T) {
 	for _, tc := range []struct {
 		name string
@@ -290,10 +290,10 @@ func TestNotSentVersusLost(t *testing.T) {
 				}
 				writing := call(100) // in a Write: the peer does not read
 				var behind []<-chan error
-				for range maxQueued/maxPayload + 1 { // in the queue, the last one for room there
+				for range maxQueued/maxPayload + 1 { // queued; the last request waits for queue space
 					behind = append(behind, call(maxPayload))
 				}
-				behind = append(behind, call(maxPayload+1)) // for room to ask
+				behind = append(behind, call(maxPayload+1)) // waits for queue space for its ask frame
 				tc.end(c, peer)
 				if err := <-writing; !errors.Is(err, ErrConnLost) || errors.Is(err, ErrNotSent) {
 					t.Errorf("the request in a Write: %v, want %v", err, ErrConnLost)
@@ -308,7 +308,7 @@ func TestNotSentVersusLost(t *testing.T) {
 	}
 }
 
-// A request that the peer has read is lost when the connection ends.
+// A request that the peer has read gets ErrConnLost when the connection fails.
 func TestLostAfterServing(t *testing.T) {
 	c, peer := connAndPeer(t, Config{})
 	result := make(chan error, 1)
@@ -373,7 +373,7 @@ func TestMaxServing(t *testing.T) {
 	})
 }
 
-// A peer that accepts a byte now and then is slow, one that accepts none is stuck.
+// A peer that occasionally accepts a byte is slow. A peer that accepts nothing is stuck.
 func TestWriteTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, peer := connAndPeer(t, Config{WriteTimeout: time.Second})
@@ -477,8 +477,8 @@ func TestCloseWaitsForHandlers(t *testing.T) {
 	}
 }
 
-// If the connection ends under load, every call returns, with a result or with an error that shows
-// whether the request may have been served.
+// If the connection is closed under load, every call returns, with a result or with an error that
+// shows whether the request may have been served.
 func TestCloseUnderLoad(t *testing.T) {
 	x, y := tcpPair(t)
 	a, b := newConn(t, x, Config{Handler: echo}), newConn(t, y, Config{Handler: echo})

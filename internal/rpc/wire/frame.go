@@ -17,7 +17,7 @@ const (
 	frameError   frameType = 3
 	frameCancel  frameType = 4
 
-	// Of messages that are sent in parts, see large.go.
+	// Frames of messages that are sent in parts; see large.go.
 	frameAsk         frameType = 5
 	frameGo          frameType = 6
 	frameLargeReply  frameType = 7
@@ -38,11 +38,11 @@ const (
 	maxFrame   = headerSize + 1 + maxPayload
 )
 
-// frame is one message of the protocol, or a part of one; doc.go has its layout.
+// frame is one protocol message, or one part of a large message. doc.go describes the layout.
 type frame struct {
 	typ     frameType
 	id      uint64
-	method  byte // of a request
+	method  byte // only for request and ask frames
 	payload []byte
 }
 
@@ -67,8 +67,9 @@ func appendFrame(buf []byte, f frame) []byte {
 	return append(buf, f.payload...)
 }
 
-// readHeader reads a frame up to its payload, of which n bytes follow. The frame's length must not
-// exceed limit. The error is io.EOF at the end of the stream, and a *ProtocolError for other bytes.
+// readHeader reads a frame's header, and returns the size n of the payload that follows. The
+// frame's length must not exceed limit. The error is io.EOF at a clean end of the stream, and a
+// *ProtocolError for a malformed header.
 func readHeader(r *bufio.Reader, limit int) (f frame, n int, err error) {
 	head, err := r.Peek(lengthSize)
 	if err != nil {
@@ -92,7 +93,7 @@ func readHeader(r *bufio.Reader, limit int) (f frame, n int, err error) {
 		typ: frameType(head[lengthSize]),
 		id:  binary.BigEndian.Uint64(head[lengthSize+1:]),
 	}
-	_, _ = r.Discard(len(head)) // cannot fail: they are buffered
+	_, _ = r.Discard(len(head)) // cannot fail: the bytes are buffered
 	n = int(length) - headerSize
 	if f.typ.hasMethod() {
 		if n == 0 {
@@ -137,8 +138,7 @@ func unexpectedEOF(err error) error {
 	return err
 }
 
-// ProtocolError means that the peer sent what the protocol does not allow. It
-// fails the connection.
+// ProtocolError means that the peer violated the protocol. It fails the connection.
 type ProtocolError struct{ Reason string }
 
 func (e *ProtocolError) Error() string { return "wire: protocol error: " + e.Reason }
@@ -182,7 +182,8 @@ func (e *RemoteError) encode() []byte {
 	return append(buf, e.Detail...)
 }
 
-// decodeRemoteError takes over payload. The error is a *ProtocolError.
+// decodeRemoteError decodes an error frame, and takes ownership of payload. The error is a
+// *ProtocolError.
 func decodeRemoteError(payload []byte) (*RemoteError, error) {
 	if len(payload) < errorHeaderSize {
 		return nil, protocolErrorf("an error frame's payload of %d bytes is too short", len(payload))
@@ -200,8 +201,8 @@ func decodeRemoteError(payload []byte) (*RemoteError, error) {
 	return e, nil
 }
 
-// Bounds of Config.MaxMessage: room for an error frame with a useful message, and
-// a length that fits its field and an int everywhere.
+// Bounds of Config.MaxMessage. The minimum fits an error frame with a useful message. The maximum
+// fits both the length field and an int on every platform.
 const (
 	minMaxMessage = 1 << 10
 	maxMaxMessage = math.MaxInt32

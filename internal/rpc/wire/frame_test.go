@@ -38,7 +38,7 @@ func TestFrameRoundTrip(t *testing.T) {
 	}
 }
 
-// badFrames are invalid beginnings of frames, if the limit is 1 KiB.
+// badFrames are invalid frame prefixes, given a limit of 1 KiB.
 var badFrames = []struct{ name, in string }{
 	{"too short", "\x00\x00\x00\x08" + "\x02" + "\x00\x00\x00\x00\x00\x00\x00"},
 	{"no length", "\x00\x00\x00\x00"},
@@ -63,7 +63,7 @@ func TestReadFrameRefusesBadFrames(t *testing.T) {
 	}
 }
 
-// Only the end of the stream between two frames is a regular end.
+// The stream may end cleanly only between two frames.
 func TestReadFrameTruncated(t *testing.T) {
 	whole := appendFrame(nil, frame{typ: frameRequest, id: 1, payload: []byte("payload")})
 	for n := range whole {
@@ -126,8 +126,8 @@ func FuzzRemoteError(f *testing.F) {
 	})
 }
 
-// FuzzFrames sends arbitrary bytes to the frame reader, which must accept exactly what appendFrame
-// writes, and to a Conn, which must end cleanly.
+// FuzzFrames feeds arbitrary bytes to the frame reader, which must accept exactly the output of
+// appendFrame, and to a Conn, which must shut down cleanly.
 func FuzzFrames(f *testing.F) {
 	request := appendFrame(nil, frame{typ: frameRequest, id: 1, method: 2, payload: []byte("payload")})
 	f.Add(request)
@@ -165,8 +165,8 @@ func FuzzFrames(f *testing.F) {
 		c := NewConn(local, Config{Handler: echo, MaxServing: 2, Budget: held})
 		var wg sync.WaitGroup
 		wg.Go(func() { io.Copy(io.Discard, peer) })
-		wg.Go(func() { c.Call(context.Background(), 1, nil) }) // for which there may be a reply
-		peer.Write(in)                                         // fails when c has seen enough
+		wg.Go(func() { c.Call(context.Background(), 1, nil) }) // the input may contain a reply to this call
+		peer.Write(in)                                         // fails once c rejects the input
 		peer.Close()
 		<-c.Done()
 		c.Close()

@@ -5,21 +5,21 @@ import (
 	"time"
 )
 
-// aliveEvery is the interval at which a side sends alive while it is receiving, or while it cannot
-// read the peer's requests.
+// aliveEvery is the interval between alive frames, which a side sends while it is receiving a
+// frame, or while backpressure keeps it from reading.
 const aliveEvery = 200 * time.Millisecond
 
-// inbound wraps the net.Conn for the reader. It limits how long nothing may arrive, and how long a
-// frame may take after its first byte.
+// inbound wraps the net.Conn for the read loop. It enforces Config.IdleTimeout between frames, and
+// Config.ReadTimeout within a frame.
 type inbound struct {
 	c        *Conn
-	begun    bool      // a frame has begun
+	begun    bool      // the first byte of a frame has arrived
 	ends     time.Time // when that frame must be complete; zero if not set yet
-	deadline time.Time // of the net.Conn
+	deadline time.Time // the read deadline currently set on the net.Conn
 	told     time.Time // when the latest alive frame was sent
 }
 
-// between marks that the next frame has not begun.
+// resetFrame records that the reader is between two frames.
 func (in *inbound) between() { in.begun, in.ends = false, time.Time{} }
 
 // Read implements io.Reader.
@@ -59,8 +59,8 @@ func (in *inbound) setDeadline() error {
 	return in.c.nc.SetReadDeadline(want)
 }
 
-// tell sends alive, at most once per aliveEvery. The peer cannot see that its data arrives while
-// much of it is still on the way, and answers to its pings wait behind that.
+// sendAlive sends an alive frame, at most once per aliveEvery. While much of the peer's data is in
+// transit, its pings queue behind that data, so the peer has no other way to see progress.
 func (in *inbound) tell() {
 	if now := time.Now(); now.Sub(in.told) >= aliveEvery {
 		in.told = now
@@ -68,8 +68,8 @@ func (in *inbound) tell() {
 	}
 }
 
-// patiently runs wait, during which the reader does not read, and sends alive meanwhile. It calls
-// told after each alive frame.
+// whileSendingAlive calls wait, which blocks the reader, and sends alive frames until wait returns.
+// It calls onAlive after each alive frame.
 func (c *Conn) patiently(told func(), wait func(context.Context) error) error {
 	waited := make(chan struct{})
 	defer close(waited)

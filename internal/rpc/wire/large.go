@@ -10,23 +10,23 @@ import (
 	"time"
 )
 
-// A message with a payload above maxPayload is sent in parts. The sender of such a request first
-// asks for permission, and the receiver grants it when it has memory for the whole request. Nothing
-// else waits for that, and no two requests can each hold half of what both need. A reply needs no
-// permission, since the receiver has requested it.
+// A message whose payload exceeds maxPayload is sent in parts. The sender of a large request first
+// asks for permission. The receiver grants it once it has memory for the whole request. That wait
+// blocks no other request, and two requests cannot deadlock by each holding part of the memory that
+// they need. A large reply needs no permission, because its receiver asked for it.
 
 // largeSize is the length of the field that announces the size of such a payload.
 const largeSize = 4
 
-// body is a payload that arrives in parts. Only the reader accesses it before it is whole.
+// body is a payload that arrives in parts. Only the reader accesses it until it is complete.
 type body struct {
 	bytes []byte
 	size  int
-	whole chan struct{} // closed when a request is whole; nil for a reply
+	whole chan struct{} // closed when a request is complete; nil for a reply
 }
 
-// next returns the buffer for n more bytes. Memory is allocated as bytes arrive: the announced size
-// is only a promise.
+// next returns the buffer for n more bytes. It allocates memory as bytes arrive, because the
+// announced size cannot be trusted.
 func (b *body) next(n int) []byte {
 	have := len(b.bytes)
 	if have+n > cap(b.bytes) {
@@ -40,7 +40,7 @@ func (b *body) next(n int) []byte {
 
 func sizeOf(payload []byte) []byte { return binary.BigEndian.AppendUint32(nil, uint32(len(payload))) }
 
-// announced returns the size in a frame that announces a payload.
+// announced returns the validated payload size from an ask or large reply frame.
 func (c *Conn) announced(f frame) (int, error) {
 	size := binary.BigEndian.Uint32(f.payload)
 	if size <= maxPayload || int64(size) > int64(c.cfg.MaxMessage) {
@@ -49,7 +49,8 @@ func (c *Conn) announced(f frame) (int, error) {
 	return int(size), nil
 }
 
-// sendRequest queues a request. It returns the position after which the peer may have all of it.
+// sendRequest queues a request, and returns the queue position of its last frame. The peer cannot
+// have the whole request before that position is written.
 func (c *Conn) sendRequest(ctx context.Context, f frame) (at int64, err error) {
 	if len(f.payload) <= maxPayload {
 		return c.queue.put(ctx, f)
@@ -75,7 +76,7 @@ func (c *Conn) sendRequest(ctx context.Context, f frame) (at int64, err error) {
 	return at, err
 }
 
-// sendParts queues a payload in parts. It returns the position of the last one.
+// sendParts queues a payload in parts, and returns the queue position of the last part.
 func (c *Conn) sendParts(ctx context.Context, typ frameType, id uint64, payload []byte) (at int64, err error) {
 	for len(payload) > 0 && err == nil {
 		n := min(len(payload), maxPayload)
@@ -85,8 +86,8 @@ func (c *Conn) sendParts(ctx context.Context, typ frameType, id uint64, payload 
 	return at, err
 }
 
-// sendLargeReply queues all parts of a reply but the last, which it returns. It stops early if the
-// caller has given up.
+// sendLargeReply queues all parts of a reply except the last part, which it returns. It stops early
+// if the caller has canceled.
 func (c *Conn) sendLargeReply(ctx context.Context, f frame) (last frame) {
 	if ctx.Err() == nil {
 		_, _ = c.queue.put(ctx, frame{typ: frameLargeReply, id: f.id, payload: sizeOf(f.payload)})
@@ -138,7 +139,7 @@ func (c *Conn) serveLarge(ctx context.Context, request frame, size int) {
 }
 
 // receiveRequest permits a large request, and waits until it is complete. It returns false if the
-// caller has given up or the connection has failed.
+// caller has canceled or the connection has failed.
 func (c *Conn) receiveRequest(ctx context.Context, id uint64, size int) (payload []byte, ok bool) {
 	b := &body{size: size, whole: make(chan struct{})}
 	c.mu.Lock()
@@ -171,12 +172,13 @@ func (c *Conn) receiveRequest(ctx context.Context, id uint64, size int) (payload
 	}
 }
 
-// progress must grow by at least maxPayload per ReadTimeout while a large request is arriving. It
-// counts everything received, since the peer sends other frames between the parts. It also counts
-// the time in which this side does not read, because there is no memory for a small request.
+// progress returns a counter that must grow by at least maxPayload per ReadTimeout while a large
+// request is arriving. It counts all received bytes, because the peer interleaves other frames with
+// the parts. It also gives credit for the time in which this side does not read because it is
+// waiting for memory for a small request.
 func (c *Conn) progress() int64 { return c.received.Load() + maxPayload*c.pauses.Load() }
 
-// readPart reads n bytes of a large message, and drops them if its call has ended.
+// readPart reads n bytes of a large message. It discards them if the call is no longer active.
 func (c *Conn) readPart(r *bufio.Reader, f frame, n int) error {
 	bodies := c.requests
 	if f.typ == frameReplyPart {

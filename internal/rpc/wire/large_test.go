@@ -104,7 +104,7 @@ func TestReceiverReportsProgress(t *testing.T) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		wg.Go(func() {
-			for b := range slices.Chunk(part, 10e3) { // by a link on which a part takes seconds
+			for b := range slices.Chunk(part, 10e3) { // simulates a link on which one part takes seconds
 				_, _ = peer.nc.Write(b)
 				time.Sleep(time.Second)
 			}
@@ -117,7 +117,7 @@ func TestReceiverReportsProgress(t *testing.T) {
 	})
 }
 
-// An incomplete request does not stay forever, whichever part is missing.
+// An incomplete request times out, whichever part is missing.
 func TestUnfinishedRequestTimesOut(t *testing.T) {
 	half := appendFrame(nil, frame{typ: frameRequest, id: 1, payload: make([]byte, 1000)})[:500]
 	for name, send := range map[string]func(*rawPeer){
@@ -170,13 +170,13 @@ func (c *counted) Acquire(_ context.Context, n int) error { c.Add(int64(n)); ret
 func (c *counted) TryAcquire(n int) bool                  { c.Add(int64(n)); return true }
 func (c *counted) Release(n int)                          { c.Add(int64(-n)) }
 
-// full is a Budget without room for large requests.
+// full is a Budget with no memory for large requests.
 type full struct{ counted }
 
 func (f *full) Acquire(ctx context.Context, _ int) error { <-ctx.Done(); return ctx.Err() }
 
-// A large request without room in the budget is not sent. It was certainly not served if its sender
-// gives up, and does not block others.
+// A large request is not sent until the budget has memory for it. It does not block other requests,
+// and has definitely not been served if its sender cancels.
 func TestLargeRequestWaitsForRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := new(full)
@@ -205,7 +205,7 @@ func TestLargeRequestWaitsForRoom(t *testing.T) {
 	})
 }
 
-// A small request without room in the budget waits too, and the other side sends alive meanwhile.
+// A small request also waits for memory, and the receiver sends alive frames during the wait.
 func TestSmallRequestWaitsForRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := connPair(t, Config{}, Config{Handler: echo, Budget: new(noRoom)})
@@ -224,7 +224,7 @@ type noRoom struct{ full }
 
 func (*noRoom) TryAcquire(int) bool { return false }
 
-// If a caller gives up, the rest of a large reply is not sent.
+// If the caller cancels, the rest of a large reply is not sent.
 func TestCancelEndsALargeReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sent := make(chan int, 1)
@@ -259,7 +259,7 @@ func TestAnnouncedSizeAllocatesNothing(t *testing.T) {
 	}
 }
 
-// A connection that receives nothing ends after IdleTimeout.
+// A connection that receives nothing fails after IdleTimeout.
 func TestIdleTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, peer := connAndPeer(t, Config{Handler: echo, IdleTimeout: time.Minute})
@@ -289,7 +289,7 @@ func BenchmarkLargeCall(b *testing.B) {
 	}
 }
 
-// A request that violates the protocol leaves nothing in a budget that others share.
+// A request that violates the protocol does not leak memory from a shared budget.
 func TestRefusedRequestReleasesMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := new(counted)
@@ -307,7 +307,7 @@ func TestRefusedRequestReleasesMemory(t *testing.T) {
 	})
 }
 
-// busy is a Budget that has room for small requests only after a while.
+// busy is a Budget that grants memory for small requests only after a delay.
 type busy struct {
 	counted
 	wait time.Duration
@@ -322,8 +322,8 @@ func (b *busy) Acquire(ctx context.Context, n int) error {
 	return b.counted.Acquire(ctx, n)
 }
 
-// A large request does not fail because this side is too busy to read what comes before it, or
-// because its sender has much else to send.
+// A large request does not time out because the receiver is too busy to read earlier frames, or
+// because the sender has many other frames to send.
 func TestLargeRequestsBehindOthers(t *testing.T) {
 	for name, test := range map[string]struct {
 		budget    Budget
@@ -346,7 +346,7 @@ func TestLargeRequestsBehindOthers(t *testing.T) {
 					})
 				}
 				call(1 << 20)
-				time.Sleep(time.Millisecond) // it asks first
+				time.Sleep(time.Millisecond) // let the large request send its ask frame first
 				for range test.before {
 					call(maxPayload)
 				}

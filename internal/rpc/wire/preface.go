@@ -16,16 +16,16 @@ const (
 	magic        = "skiff"
 	maxStringLen = 1024
 
-	handshakeRecord = 0x16 // the first byte of a connection with TLS
+	handshakeRecord = 0x16 // the first byte of a TLS connection
 )
 
-// ErrBadMagic means that the other side does not speak this protocol at all.
+// ErrBadMagic means that the peer does not speak this protocol at all.
 var ErrBadMagic = errors.New("wire: not a skiff connection")
 
-// ErrTLS means that the other side begins a TLS handshake. It implies ErrBadMagic.
+// ErrTLS means that the peer started a TLS handshake. It wraps ErrBadMagic.
 var ErrTLS = fmt.Errorf("%w: it uses TLS", ErrBadMagic)
 
-// ErrVersion means that the other side speaks another version of the protocol.
+// ErrVersion means that the peer speaks a different version of the protocol.
 type ErrVersion struct{ Got byte }
 
 func (e ErrVersion) Error() string {
@@ -54,20 +54,19 @@ func ParseClusterID(s string) (id ClusterID, err error) {
 	return id, err
 }
 
-// Incarnation distinguishes a node from an earlier one at the same address with another data
-// directory. The zero value means that there is none, as for a client.
+// Incarnation identifies a node's data directory. It distinguishes the node from an earlier node at
+// the same address. A client uses the zero value.
 type Incarnation [16]byte
 
 // String returns the incarnation in hexadecimal.
 func (i Incarnation) String() string { return hex.EncodeToString(i[:]) }
 
-// Identity distinguishes the nodes that have run at one address. The zero value is that of a
-// client.
+// Identity distinguishes the nodes that have run at one address. A client uses the zero value.
 type Identity struct {
 	Incarnation Incarnation
-	// Term and Index are the position of the log entry that admitted the node, or a later one. Of
-	// two nodes at an address, the one with the later position has replaced the other. Zero for a
-	// founder, and before it was admitted.
+	// Term and Index are the log position of the node's admission entry, or of a later entry. Of
+	// two nodes at one address, the node with the later position has replaced the other. Both are
+	// zero for an initial member, and for a node that is not admitted yet.
 	Term, Index uint64
 }
 
@@ -96,29 +95,29 @@ func DecodeIdentity(b []byte) (Identity, error) {
 	}, nil
 }
 
-// Start identifies one start of a node on its data directory. The zero value means none, as for a
-// client or a node that is not admitted.
+// Start identifies one run of a node on its data directory. Clients and nodes that are not admitted
+// use the zero value.
 type Start struct {
-	Number uint64 // from 1 on
+	Number uint64 // counts the runs, starting at 1
 	Nonce  uint64 // random: two copies of a directory can have starts with the same number
 }
 
-// Progress is how far a node had come, as recorded by another one.
+// Progress is a node's latest known state, as recorded by another node. It is used to detect
+// rolled-back disks.
 type Progress struct {
 	Incarnation Incarnation
-	Start       Start // the latest
-	// Term and Index mean that it had the log of that term's leader up to that index.
+	Start       Start // the latest known run
+	// Term and Index mean that the node had stored the log of that term's leader up to that index.
 	Term, Index uint64
 }
 
-// Greeting is what nodes send each other at the beginning of each connection, besides their
-// identities.
+// Greeting is the data, other than their identities, that nodes exchange in each handshake.
 type Greeting struct {
-	Start Start // of the sender
-	// Stickiness is how long, in nanoseconds, the sender votes for no other candidate after it has
-	// answered a leader. Leases rely on it.
+	Start Start // the sender's current run
+	// Stickiness is how long, in nanoseconds, the sender refuses to vote for other candidates after
+	// it has replied to a leader. Leader leases rely on it.
 	Stickiness uint64
-	// Recalled is what the sender has recorded about the receiver.
+	// Recalled is the receiver's progress, as recorded by the sender.
 	Recalled Progress
 }
 
@@ -154,7 +153,7 @@ const (
 	KindRPC      Kind = 2 // requests from node to node
 	KindClient   Kind = 3 // requests from a remote client
 	KindSnapshot Kind = 4 // the stream of a snapshot
-	KindRepair   Kind = 5 // a member fetches the state, from version 0.8.0 on
+	KindRepair   Kind = 5 // a member fetches the state for a repair; since version 0.8.0
 )
 
 func (k Kind) String() string {
@@ -173,14 +172,15 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %d", byte(k))
 }
 
-// Preface is what the dialer sends first.
+// Preface is the dialer's handshake message.
 type Preface struct {
-	Kind      Kind // may be one this version does not know: the listener refuses it
+	Kind      Kind // the listener refuses unknown kinds
 	ClusterID ClusterID
 	From      string // the dialer's canonical multiaddr; empty for a client
 	To        string // the canonical multiaddr that the dialer means to reach
 
-	// Of a client: its access token, and roles with which its own one is narrowed, separated by NUL.
+	// Token is a client's access token. As lists roles, separated by NUL, that restrict the
+	// client's own role.
 	Token, As string
 
 	Identity Identity // the dialer's
@@ -197,12 +197,12 @@ const (
 	RefusedCluster Refusal = 2  // a member of another cluster
 	RefusedAddress Refusal = 3  // Preface.To is not this node
 	RefusedOther   Refusal = 4  // see PrefaceReply.Message
-	RefusedStale   Refusal = 5  // another incarnation of the dialer has taken its place
-	RefusedTLS     Refusal = 6  // the listener requires TLS, or has none
-	RefusedMember  Refusal = 7  // the dialer's certificate is not that of the member that it claims to be
+	RefusedStale   Refusal = 5  // a newer incarnation has replaced the dialer
+	RefusedTLS     Refusal = 6  // only one side uses TLS
+	RefusedMember  Refusal = 7  // the dialer's certificate is missing, or does not match its claimed address
 	RefusedToken   Refusal = 8  // the dialer has no certificate, and its access token is not valid
-	RefusedGroup   Refusal = 9  // Preface.To has a group that no node serves there
-	RefusedYet     Refusal = 10 // the node at Preface.To starts
+	RefusedGroup   Refusal = 9  // no node serves the group in Preface.To
+	RefusedYet     Refusal = 10 // the node at Preface.To is starting, or cannot reply yet
 )
 
 func (r Refusal) String() string {
@@ -233,11 +233,11 @@ func (r Refusal) String() string {
 	return fmt.Sprintf("refusal %d", byte(r))
 }
 
-// PrefaceReply is the listener's answer to a Preface.
+// PrefaceReply is the listener's reply to a Preface.
 type PrefaceReply struct {
 	Refused   Refusal
 	ClusterID ClusterID
-	Message   string // for people; cut at 1024 bytes
+	Message   string // human-readable; truncated to 1024 bytes
 
 	Identity Identity // the listener's
 	Greeting Greeting
@@ -260,8 +260,8 @@ func WritePreface(w io.Writer, p Preface) error {
 	return nil
 }
 
-// ReadPreface reads a Preface and not a byte more. The error is ErrBadMagic or
-// an ErrVersion if the dialer is no peer of this version.
+// ReadPreface reads exactly one Preface, without reading ahead. The error is ErrBadMagic or an
+// ErrVersion if the dialer does not speak this protocol version.
 func ReadPreface(r io.Reader) (Preface, error) {
 	p, err := readPreface(r)
 	if err != nil {
@@ -299,8 +299,8 @@ func WritePrefaceReply(w io.Writer, p PrefaceReply) error {
 	return nil
 }
 
-// ReadPrefaceReply reads a PrefaceReply and not a byte more. The error is
-// ErrBadMagic or an ErrVersion if the listener is no peer of this version.
+// ReadPrefaceReply reads exactly one PrefaceReply, without reading ahead. The error is ErrBadMagic
+// or an ErrVersion if the listener does not speak this protocol version.
 func ReadPrefaceReply(r io.Reader) (PrefaceReply, error) {
 	p, err := readPrefaceReply(r)
 	if err != nil {
@@ -325,16 +325,16 @@ func readPrefaceReply(r io.Reader) (p PrefaceReply, err error) {
 	return p, err
 }
 
-// appendOpening appends what a preface and its reply have in common. The byte
-// is the kind of the one and the refusal of the other.
+// appendOpening appends the prefix that a preface and its reply share. b is the Kind of a preface,
+// or the Refusal of a reply.
 func appendOpening(buf []byte, b byte, id ClusterID) []byte {
 	buf = append(buf, magic...)
 	buf = append(buf, Version, b)
 	return append(buf, id[:]...)
 }
 
-// readOpening reads the magic and the version by themselves: what follows them
-// can only be trusted to be there once they are right.
+// readOpening reads the prefix that appendOpening writes. It reads the magic and the version
+// separately first, because a foreign peer may never send the remaining bytes.
 func readOpening(r io.Reader) (b byte, id ClusterID, err error) {
 	var buf [1 + len(id)]byte
 	head := buf[:len(magic)+1]

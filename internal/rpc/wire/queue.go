@@ -7,14 +7,14 @@ import (
 )
 
 const (
-	// maxQueued limits the bytes that wait to be written. A new frame may have to wait behind that
-	// many, and for a peer that does not read, this side holds them in addition to its budget.
+	// maxQueued limits the bytes waiting to be written. It bounds how much data a new frame queues
+	// behind, and how much memory beyond the Budget a peer can pin by not reading.
 	maxQueued = 256 << 10
 	// maxWrite limits the bytes of one Write. If the connection fails during a Write, it is unknown
 	// whether they were sent.
 	maxWrite = 128 << 10
-	// keepBuffer is the largest buffer that an idle connection keeps. Larger ones go back to
-	// buffers.
+	// keepBuffer is the largest buffer that an idle connection keeps. Larger buffers return to the
+	// pool.
 	keepBuffer = 16 << 10
 )
 
@@ -23,29 +23,29 @@ var buffers sync.Pool
 
 var errQueueClosed = errors.New("wire: connection closed")
 
-// sendQueue collects the frames of many senders for the one goroutine that writes them. Frames that
-// are queued during a Write share the next one. The goroutine exists only while there is something
-// to write. Otherwise a node with thousands of connections would have as many idle goroutines, and
-// each costs the garbage collector time.
+// sendQueue collects frames from many senders for a single writer goroutine. Frames that are queued
+// during one Write are batched into the next Write. The writer goroutine runs only while there is
+// data to write. Otherwise a node with thousands of connections would have as many idle goroutines,
+// each of which costs garbage collection time.
 //
-// Positions count bytes since the connection began. They show whether a frame may have been sent:
-// one that starts before handed has been, at least in part, in a Write; one that starts later has
-// not.
+// A position is a byte offset from the start of the connection. Positions show whether a frame may
+// have been sent: a frame that starts before handed was at least partly passed to Write, and any
+// later frame was not.
 type sendQueue struct {
-	done <-chan struct{} // closed after close; ends waiting calls of put
-	run  func()          // starts the goroutine; must not wait
-	turn chan struct{}   // held by the waiting sender that is next
-	room chan struct{}   // signals to it that bytes have been written
+	done <-chan struct{} // closed after close; unblocks waiting calls of put
+	run  func()          // starts the writer goroutine; must not block
+	turn chan struct{}   // held by the first of the waiting senders
+	room chan struct{}   // tells that sender that bytes have been written
 
 	mu      sync.Mutex
-	writing bool   // there is a goroutine that calls next
+	writing bool   // the writer goroutine is running
 	closed  bool   // nothing more is queued or handed out
 	waiting int    // senders in putLater
 	in      []byte // frames since the last swap
 	out     []byte // the buffer being written
-	rest    []byte // the part of out not yet handed
+	rest    []byte // the part of out that next has not returned yet
 	end     int64  // position of the end of in
-	handed  int64  // position up to which bytes have been in a Write
+	handed  int64  // position up to which bytes were passed to Write
 	written int64  // position up to which Write has returned
 }
 
@@ -58,9 +58,8 @@ func newSendQueue(done <-chan struct{}, run func()) *sendQueue {
 	}
 }
 
-// put queues f, copying its payload, and returns the position of its first
-// byte. It waits for room, in order of arrival. After an error the frame is not
-// in the queue.
+// put queues a copy of f, and returns the position of its first byte. If the queue is full, senders
+// wait in FIFO order. After an error the frame is not in the queue.
 func (q *sendQueue) put(ctx context.Context, f frame) (at int64, err error) {
 	q.mu.Lock()
 	if q.waiting > 0 || !q.hasRoom(f) {
@@ -103,8 +102,8 @@ func (q *sendQueue) putLater(ctx context.Context, f frame) (at int64, err error)
 	}
 }
 
-// putNow queues f even if there is no room. It is for small frames of which there are never many:
-// at most one cancel for each request that was queued, and an alive frame now and then.
+// putNow queues f even if the queue is full. It is for small frames whose number is bounded: at
+// most one cancel per queued request, and periodic alive frames.
 func (q *sendQueue) putNow(f frame) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -116,7 +115,7 @@ func (q *sendQueue) hasRoom(f frame) bool {
 	return q.end-q.written+lengthSize+int64(f.size()) <= maxQueued
 }
 
-// append: call with mu held.
+// append adds f to the queue, and starts the writer goroutine if needed. Call with mu held.
 func (q *sendQueue) append(f frame) (at int64, err error) {
 	if q.closed {
 		return 0, errQueueClosed
@@ -136,9 +135,9 @@ func (q *sendQueue) append(f frame) (at int64, err error) {
 	return at, nil
 }
 
-// next marks the previous chunk as written and returns the next one. It returns nil if there is
-// none; the goroutine that run has started must then end. That goroutine must write the whole
-// chunk, and may use it until the following call.
+// next marks the previous chunk as written, and returns the next chunk. Only the writer goroutine
+// calls it. The writer must write the whole chunk, and may use it until the following call. If next
+// returns nil, the writer must exit.
 func (q *sendQueue) next() []byte {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -185,8 +184,8 @@ func (q *sendQueue) close() {
 	q.closed = true
 }
 
-// mayHaveLeft reports whether a byte of the frame at the given position may have been sent. The
-// answer is final once the queue is closed.
+// mayBeSent reports whether any byte of the frame at the given position may have been sent. The
+// result is final once the queue is closed.
 func (q *sendQueue) mayHaveLeft(at int64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

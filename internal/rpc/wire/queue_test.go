@@ -66,8 +66,8 @@ func TestQueueAfterClose(t *testing.T) {
 	}
 }
 
-// Senders that find the queue full continue in order of arrival: a small frame does not overtake a
-// larger one that waits for more room.
+// Senders that find the queue full proceed in FIFO order. A small frame does not overtake a larger
+// frame that is waiting for more space.
 func TestQueueBackPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		read := make(chan struct{})
@@ -104,7 +104,7 @@ func TestQueuePutHonoursContext(t *testing.T) {
 		put(t, q, sized(maxQueued))
 		results := make(chan error, 2)
 		ctx, cancel := context.WithCancel(t.Context())
-		for range cap(results) { // one waits for room, one for its turn
+		for range cap(results) { // one sender waits for space, and the other waits behind it
 			go func() {
 				_, err := q.put(ctx, sized(100))
 				results <- err
@@ -123,7 +123,7 @@ func TestQueuePutHonoursContext(t *testing.T) {
 	})
 }
 
-// An idle connection does not keep the buffers of a busy one.
+// A connection releases its large buffers when it becomes idle.
 func TestQueueReleasesLargeBuffers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newSendQueue(nil, func() {})

@@ -6,17 +6,22 @@ import (
 	"encoding/binary"
 )
 
-// Together serves requests of one method that have arrived at once, or a single one, with one goroutine, one context and
-// one wait for all. It calls answer, at most once for each request and before it returns, for those that it can answer soon. Those
-// that would wait, or have failed in a way that Handler repairs, it leaves out: Handler serves them, each on its own.
+// BatchHandler serves one or more requests of the same method that arrived together. The whole
+// batch shares one goroutine, one context and any wait.
 //
-// ctx ends with the connection. If a caller gives up, its request is still answered here.
+// The BatchHandler calls answer for the requests that it can serve quickly, at most once per
+// request and before it returns. It skips requests that would block, or that failed in a way that
+// Handler can recover from. Handler then serves each skipped request individually.
+//
+// ctx is canceled when the connection fails. A request is still answered here if its caller cancels
+// it.
 type Together func(ctx context.Context, requests [][]byte, answer func(i int, reply []byte, err error))
 
-// maxTogether limits the requests that one goroutine serves, so that several cores serve what arrives at once.
+// maxBatch limits the size of a batch, so that a burst of requests is spread over several cores.
 const maxTogether = 16
 
-// gather keeps a request that the reader has read, until flush. It waits like startServing.
+// addToBatch holds a request until the next flushBatch. Like startServing, it waits for a slot and
+// for memory.
 func (c *Conn) gather(f frame) error {
 	if err := c.admit(f, len(f.payload)); err != nil {
 		return err
@@ -31,7 +36,7 @@ func (c *Conn) gather(f frame) error {
 	return nil
 }
 
-// flush begins to serve what the reader has gathered. The reader calls it before it waits for anything.
+// flushBatch starts serving the current batch. The reader calls it before it blocks for any reason.
 func (c *Conn) flush() {
 	requests := c.gathered
 	c.gathered = nil
@@ -52,7 +57,7 @@ func (c *Conn) serveTogether(requests []frame) {
 			c.answer(c.ctx, requests[i], reply, err)
 			c.leave(requests[i])
 		}
-		if len(reply) > maxPayload { // which takes long
+		if len(reply) > maxPayload { // sending a large reply is slow
 			c.workers.run(answer)
 		} else {
 			answer()
@@ -69,12 +74,12 @@ func (c *Conn) serveTogether(requests []frame) {
 	}
 }
 
-// serveAlone runs the handler for a request that was gathered.
+// serveAlone runs Handler for a request that the BatchHandler skipped.
 func (c *Conn) serveAlone(f frame) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
 	c.mu.Lock()
-	_, wanted := c.serving[f.id] // otherwise the caller has given up
+	_, wanted := c.serving[f.id] // absent if the caller has canceled
 	if wanted {
 		c.serving[f.id] = cancel
 	}

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 )
 
-// Requests that arrive in one piece are served together. Those that Together leaves out get the Handler, unless
-// their caller has given up meanwhile.
+// Requests that arrive in one read are served as a batch. Requests that the BatchHandler skips go
+// to Handler, unless their caller has canceled them.
 func TestRequestsServedTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const get = 7
@@ -52,7 +52,7 @@ func TestRequestsServedTogether(t *testing.T) {
 		if got[0] != "quick of 4" || got[1] != "alone slow" || !strings.Contains(got[2], "failed") {
 			t.Errorf("the answers are %v", got)
 		}
-		peer.send(frame{typ: frameRequest, id: 3, method: get, payload: []byte("quick")}) // which has nobody to share with
+		peer.send(frame{typ: frameRequest, id: 3, method: get, payload: []byte("quick")}) // a batch of one
 		if f := peer.receive(); string(f.payload) != "quick of 1" {
 			t.Errorf("a single request is answered with %q", f.payload)
 		}
@@ -63,7 +63,7 @@ func TestRequestsServedTogether(t *testing.T) {
 	})
 }
 
-// The reader does not wait for the rest of a request while it has others to serve.
+// The reader flushes its batch before it waits for the rest of an incomplete request.
 func TestRequestBeforeAnUnfinishedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, peer := connAndPeer(t, Config{

@@ -5,19 +5,19 @@ import (
 	"time"
 )
 
-// workers runs the handlers of a connection on goroutines that have run others before, if there are any: a new one has to
-// grow its stack, which takes longer than a read. Each ends when it has had nothing to do for a moment, so that idle
-// connections have none.
+// workers is a goroutine pool for the handlers of one connection. Reuse matters because a new
+// goroutine must grow its stack, which takes longer than serving a read. A worker exits after
+// idleWorker without work, so an idle connection has no workers.
 type workers struct {
-	wg   *sync.WaitGroup // of the connection
-	done <-chan struct{} // closed with it
-	next chan func()     // has no buffer: only an idle worker receives
+	wg   *sync.WaitGroup // the connection's WaitGroup
+	done <-chan struct{} // closed when the connection fails
+	next chan func()     // unbuffered, so only an idle worker receives
 }
 
 // idleWorker is how long a worker waits for the next handler.
 const idleWorker = 10 * time.Millisecond
 
-// run runs f on a goroutine. It does not wait.
+// run runs f on an idle or new worker. It does not block.
 func (w *workers) run(f func()) {
 	select {
 	case w.next <- f:
@@ -31,7 +31,7 @@ func (w *workers) work(f func()) {
 	defer idle.Stop()
 	for {
 		f()
-		f = nil // what it holds can be large
+		f = nil // the closure can reference a large payload
 		idle.Reset(idleWorker)
 		select {
 		case f = <-w.next:

@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// A worker waits for a moment for the next handler, and not when the connection has ended.
+// A worker waits briefly for the next handler, but exits immediately when the connection is closed.
 func TestWorkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup
 		done := make(chan struct{})
 		w := &workers{wg: &wg, done: done, next: make(chan func())}
 		ran := 0
-		isIdle := func() bool { // and if so, runs once more
+		isIdle := func() bool { // an idle worker runs one more function
 			synctest.Wait()
 			select {
 			case w.next <- func() { ran++ }:
@@ -41,7 +41,7 @@ func TestWorkers(t *testing.T) {
 		for range 2 {
 			w.run(func() { both.Done(); both.Wait() })
 		}
-		both.Wait() // they do not wait for each other's worker
+		both.Wait() // concurrent handlers get separate workers
 		begun := time.Now()
 		close(done)
 		wg.Wait()
