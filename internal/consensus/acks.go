@@ -17,7 +17,7 @@ import (
 // was sent long before. A late reply could then confirm a leader that has already been deposed.
 type Acks struct {
 	mu         sync.Mutex
-	begun      uint64 // sequence number of the latest request
+	lastNumber uint64 // sequence number of the latest request
 	latest     map[raft.ServerID]Ack
 	stickiness map[raft.ServerID]time.Duration // per peer; see Promise
 	next       chan struct{}                   // closed at the next reply; nil if no caller is waiting
@@ -49,15 +49,15 @@ func (a *Acks) Promise(peer string, stickiness time.Duration) {
 func (a *Acks) begin(term uint64) Ack {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.begun++
-	return Ack{Term: term, Number: a.begun, Sent: time.Now()}
+	a.lastNumber++
+	return Ack{Term: term, Number: a.lastNumber, Sent: time.Now()}
 }
 
 // Latest returns the sequence number of the latest request.
 func (a *Acks) Latest() uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.begun
+	return a.lastNumber
 }
 
 // Changed returns a channel that is closed at the next reply.
@@ -113,7 +113,7 @@ func (a *Acks) Count(self raft.ServerID, servers []raft.Server, ok func(Ack) boo
 
 // Unresponsive returns the addresses of the servers, other than self, that have not accepted any
 // request with a sequence number above asked.
-func (a *Acks) Silent(self raft.ServerID, servers []raft.Server, asked uint64) (silent []string) {
+func (a *Acks) Unresponsive(self raft.ServerID, servers []raft.Server, asked uint64) (silent []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, s := range servers {

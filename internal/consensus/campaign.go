@@ -30,13 +30,13 @@ func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *r
 // may still be writing its vote to disk, and gives the same reply to a duplicate (raft.go,
 // requestVote).
 func (t *Transport) requestVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	for begun := time.Now(); ; {
-		if err := errors.Join(t.member.Permit(args), t.member.MayCampaign(), t.mayStand(args)); err != nil {
+	for start := time.Now(); ; {
+		if err := errors.Join(t.member.Permit(args), t.member.MayCampaign(), t.mayRequestVotes(args)); err != nil {
 			return err
 		}
 		sent := time.Now()
 		err := t.NetworkTransport.RequestVote(id, to, args, resp)
-		if !t.timedOut(sent, err) || t.member.Term() != args.Term || t.member.Leader() != "" || time.Since(begun) > maxElectionTimeout {
+		if !t.timedOut(sent, err) || t.member.Term() != args.Term || t.member.Leader() != "" || time.Since(start) > maxElectionTimeout {
 			return err
 		}
 	}
@@ -70,7 +70,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args
 // TimeoutNow, raft does not become a candidate, but the flag stays set for its next election
 // (raft.go, timeoutNow).
 func (t *Transport) ownCandidacy(r *raft.RequestVoteRequest) *raft.RequestVoteRequest {
-	if !r.LeadershipTransfer || r.Term == t.handedOver.Load()+1 {
+	if !r.LeadershipTransfer || r.Term == t.transferTerm.Load()+1 {
 		return r
 	}
 	own := *r
@@ -93,7 +93,7 @@ func (t *Transport) Campaign(ctx context.Context, term uint64) error {
 	if now := t.member.Term(); now != term {
 		return fmt.Errorf("%w: the leader of term %d transfers its leadership, and this is term %d", ErrOtherTerm, term, now)
 	}
-	t.handedOver.Store(term)
+	t.transferTerm.Store(term)
 	answer := make(chan raft.RPCResponse, 1)
 	for asked := t.rpcs; ; asked = nil {
 		select {

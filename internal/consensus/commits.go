@@ -21,7 +21,7 @@ type Committed struct {
 //
 // commitNotifier injects a request that the leader could have sent. The request has no entries, and
 // names the committed entry as PrevLogEntry, so that raft checks that entry against its own log.
-type commits struct {
+type commitNotifier struct {
 	t *Transport
 
 	mu      sync.Mutex
@@ -54,14 +54,14 @@ func (t *Transport) Stored() {
 	}
 }
 
-func (l *commits) run() {
+func (l *commitNotifier) run() {
 	for c := l.take(); c != nil; c = l.take() {
 		l.t.commit(*c)
 	}
 }
 
 // take removes and returns the pending notification. If it returns nil, run must exit.
-func (l *commits) take() *Committed {
+func (l *commitNotifier) take() *Committed {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.next

@@ -29,9 +29,9 @@ import (
 type completeness struct {
 	// mayFollow returns ErrUnanswered if there is no reply, and another error if the member lacks
 	// the entry.
-	mayFollow func(ctx context.Context, member string, term uint64) error
-	timeout   time.Duration // how long raft's requests wait for a reply; also the retry interval
-	patience  time.Duration // the timeout of one query
+	mayFollow    func(ctx context.Context, member string, term uint64) error
+	timeout      time.Duration // how long raft's requests wait for a reply; also the retry interval
+	queryTimeout time.Duration // the timeout of one query
 
 	mu      sync.Mutex
 	leader  string // the leader that was asked last
@@ -73,7 +73,7 @@ func (c *completeness) ask(ctx context.Context, run func(func()) bool, leader st
 	run(func() {
 		defer proceed()
 		defer time.AfterFunc(c.timeout, proceed).Stop()
-		err := c.question(ctx, leader, term)
+		err := c.query(ctx, leader, term)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.leader != leader || c.term != term {
@@ -94,13 +94,13 @@ func (c *completeness) askCandidate(ctx context.Context, run func(func()) bool, 
 	defer c.mu.Unlock()
 	if asked, lacks := c.incomplete[candidate]; lacks && time.Since(asked) >= c.timeout {
 		c.incomplete[candidate] = time.Now()
-		run(func() { _ = c.question(ctx, candidate, term) })
+		run(func() { _ = c.query(ctx, candidate, term) })
 	}
 }
 
 // query asks a member whether it has the entry, and records the reply.
-func (c *completeness) question(ctx context.Context, member string, term uint64) error {
-	ctx, cancel := context.WithTimeout(ctx, c.patience)
+func (c *completeness) query(ctx context.Context, member string, term uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, c.queryTimeout)
 	defer cancel()
 	err := c.mayFollow(ctx, member, term)
 	c.mu.Lock()

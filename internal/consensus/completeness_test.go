@@ -86,7 +86,7 @@ func TestQuestionOutlastsWait(t *testing.T) {
 }
 
 // fakeCompleteness is a completeness whose queries get their replies from the test.
-type questioned struct {
+type fakeCompleteness struct {
 	*completeness
 	t     *testing.T
 	wg    syncutil.Group
@@ -97,9 +97,9 @@ type questioned struct {
 	answers map[string]error
 }
 
-func newQuestioned(t *testing.T) *questioned {
-	w := &questioned{t: t, asked: map[string]int{}, answers: map[string]error{}, delay: time.Millisecond}
-	w.completeness = &completeness{timeout: time.Second, patience: 10 * time.Second, mayFollow: func(_ context.Context, leader string, _ uint64) error {
+func newQuestioned(t *testing.T) *fakeCompleteness {
+	w := &fakeCompleteness{t: t, asked: map[string]int{}, answers: map[string]error{}, delay: time.Millisecond}
+	w.completeness = &completeness{timeout: time.Second, queryTimeout: 10 * time.Second, mayFollow: func(_ context.Context, leader string, _ uint64) error {
 		time.Sleep(w.delay)
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -110,20 +110,20 @@ func newQuestioned(t *testing.T) *questioned {
 	return w
 }
 
-func (w *questioned) answer(leader string, err error) {
+func (w *fakeCompleteness) answer(leader string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.answers[leader] = err
 }
 
 // request returns the error for a request of the leader of a term.
-func (w *questioned) request(leader string, term uint64) error {
+func (w *fakeCompleteness) request(leader string, term uint64) error {
 	<-w.ask(w.t.Context(), w.wg.Go, leader, term)
 	return w.check(&raft.AppendEntriesRequest{RPCHeader: headerFrom(leader), Term: term})
 }
 
 // vote returns the error for a candidate that asks for both kinds of votes.
-func (w *questioned) vote(candidate string) error {
+func (w *fakeCompleteness) vote(candidate string) error {
 	w.askCandidate(w.t.Context(), w.wg.Go, candidate, 9)
 	err := errors.Join(w.check(&raft.RequestVoteRequest{RPCHeader: headerFrom(candidate), Term: 9}),
 		w.check(&raft.RequestPreVoteRequest{RPCHeader: headerFrom(candidate), Term: 9}))

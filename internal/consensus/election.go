@@ -138,10 +138,10 @@ func (t *electionTimer) backOff() time.Duration {
 
 // recordWrite records a write of term or vote that has just finished. The quiet period needs two
 // slow writes in a row: a disk that hung once must not delay the next election.
-func (t *electionTimer) recordWrite(begun time.Time) {
+func (t *electionTimer) recordWrite(start time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	took := time.Since(begun)
+	took := time.Since(start)
 	t.quiet = time.Time{}
 	if quiet := min(quietMargin*min(took, t.stored), maxElectionTimeout); quiet > t.configured {
 		t.quiet = time.Now().Add(quiet)

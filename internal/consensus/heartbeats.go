@@ -14,7 +14,7 @@ const maxInterval = time.Second
 // entries nor a new commit index. By default, raft sends five to ten heartbeats per
 // HeartbeatTimeout, and an AppendEntries every CommitTimeout. That is most of an idle node's work.
 // Followers and the lease need fewer messages.
-type heartbeats struct {
+type idleIntervals struct {
 	// interval is the time between heartbeats to one follower. 0 means raft's own interval, which
 	// can be longer than the lease.
 	interval time.Duration
@@ -23,18 +23,18 @@ type heartbeats struct {
 	appends time.Duration
 }
 
-func newHeartbeats(timeout, lease time.Duration) heartbeats {
+func newIdleIntervals(timeout, lease time.Duration) idleIntervals {
 	if lease <= timeout/2 { // a lease this short needs all of raft's heartbeats
-		return heartbeats{appends: min(lease/4, maxInterval)}
+		return idleIntervals{appends: min(lease/4, maxInterval)}
 	}
-	return heartbeats{interval: min(lease/3, maxInterval), appends: min(lease/2, maxInterval)}
+	return idleIntervals{interval: min(lease/3, maxInterval), appends: min(lease/2, maxInterval)}
 }
 
 // betweenAppends returns the time between idle AppendEntries to a follower whose latest Ack is ago
 // old. Heartbeats use a separate connection, so the replication connection needs an occasional
 // keep-alive even while heartbeats succeed. If raft's own heartbeats are too infrequent for the
 // lease, the leader always relies on the replies to AppendEntries.
-func (h heartbeats) betweenAppends(ago time.Duration) time.Duration {
+func (h idleIntervals) betweenAppends(ago time.Duration) time.Duration {
 	if h.interval > 0 && ago < h.appends {
 		return maxInterval
 	}
@@ -43,7 +43,7 @@ func (h heartbeats) betweenAppends(ago time.Duration) time.Duration {
 
 // pace delays one of raft's heartbeats until it is due.
 func (t *Transport) pace(to raft.ServerID) {
-	wait := t.heartbeats.interval - t.Acks.age(to)
+	wait := t.intervals.interval - t.Acks.age(to)
 	if wait <= 0 {
 		return
 	}

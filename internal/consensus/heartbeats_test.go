@@ -10,7 +10,7 @@ import (
 func TestHeartbeatsWithoutEntries(t *testing.T) {
 	for _, heartbeat := range []time.Duration{50 * time.Millisecond, 500 * time.Millisecond, time.Minute} {
 		lease := heartbeat * 4 / 5
-		h := newHeartbeats(heartbeat, lease)
+		h := newIdleIntervals(heartbeat, lease)
 		if got := h.betweenAppends(h.interval); got != maxInterval {
 			t.Errorf("%v, with answers: %v", heartbeat, got)
 		}
@@ -21,7 +21,7 @@ func TestHeartbeatsWithoutEntries(t *testing.T) {
 			t.Errorf("%v: heartbeats each %v", heartbeat, h.interval)
 		}
 	}
-	short := newHeartbeats(time.Minute, time.Second)
+	short := newIdleIntervals(time.Minute, time.Second)
 	if got := short.betweenAppends(0); got > time.Second/2 {
 		t.Errorf("with a lease that is shorter than raft's heartbeats are apart: %v", got)
 	}

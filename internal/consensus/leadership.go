@@ -132,7 +132,7 @@ func (r *Raft) LastChange() time.Time {
 // [ErrNotLeading].
 func (r *Raft) Term() (uint64, error) {
 	term := r.CurrentTerm()
-	if !r.IsLeader() || r.ready.Load() != term || r.hangs.Load() {
+	if !r.IsLeader() || r.ready.Load() != term || r.leaderStalled.Load() {
 		return 0, ErrNotLeading
 	}
 	return term, nil

@@ -20,15 +20,15 @@ import (
 // On a leader, liveness also logs when a peer becomes unreachable and when it recovers.
 type liveness struct {
 	logger   *slog.Logger
-	patience time.Duration // how long a peer must be unreachable before that is logged
+	logAfter time.Duration // how long a peer must be unreachable before that is logged
 
 	mu    sync.Mutex
 	peers map[raft.ServerID]*peerLiveness
 }
 
 type peerLiveness struct {
-	away bool
-	next chan struct{} // closed when the next heartbeat completes
+	unreachable bool
+	next        chan struct{} // closed when the next heartbeat completes
 
 	term   uint64    // the term of the latest heartbeat
 	since  time.Time // start of the current outage, within that term; zero if reachable
@@ -53,7 +53,7 @@ func (p *liveness) note(peer raft.ServerID, term uint64, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a := p.at(peer)
-	a.away = err != nil
+	a.unreachable = err != nil
 	close(a.next)
 	a.next = make(chan struct{})
 	if term != a.term { // discard the outage of an earlier term
@@ -74,7 +74,7 @@ func (p *liveness) logChange(peer raft.ServerID, a *peerLiveness, err error) {
 		a.since, a.logged = time.Time{}, time.Time{}
 	case a.since.IsZero():
 		a.since = now
-	case now.Sub(a.since) >= p.patience && (a.logged.IsZero() || now.Sub(a.logged) >= remindAfter):
+	case now.Sub(a.since) >= p.logAfter && (a.logged.IsZero() || now.Sub(a.logged) >= remindAfter):
 		a.logged = now
 		p.logger.Warn("peer does not answer", "peer", peer, "away", now.Sub(a.since).Round(time.Millisecond), "err", err)
 	}
@@ -82,17 +82,17 @@ func (p *liveness) logChange(peer raft.ServerID, a *peerLiveness, err error) {
 
 // unreachable reports whether a peer's latest heartbeat failed, and returns a channel that is
 // closed when the next heartbeat completes.
-func (p *liveness) away(peer raft.ServerID) (bool, <-chan struct{}) {
+func (p *liveness) unreachable(peer raft.ServerID) (bool, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a := p.at(peer)
-	return a.away, a.next
+	return a.unreachable, a.next
 }
 
 // Unreachable reports whether the latest heartbeat to a peer got no reply.
 func (t *Transport) Away(peer raft.ServerID) bool {
-	away, _ := t.liveness.away(peer)
-	return away
+	unreachable, _ := t.liveness.unreachable(peer)
+	return unreachable
 }
 
 // isHeartbeat recognizes a heartbeat in the same way as raft's receiver.
@@ -105,8 +105,8 @@ func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 // is always a next heartbeat to wait for.
 func (t *Transport) awaitPeer(peer raft.ServerID, term uint64) error {
 	for {
-		away, next := t.liveness.away(peer)
-		if !away || !t.member.MayWait(peer, term) {
+		unreachable, next := t.liveness.unreachable(peer)
+		if !unreachable || !t.member.MayWait(peer, term) {
 			return nil
 		}
 		select {

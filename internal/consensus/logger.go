@@ -21,13 +21,13 @@ type raftLogger struct {
 	handler slog.Handler // root with name and implied
 	name    string
 	implied []any // alternating keys and values, as passed to With
-	repeats *repeats
+	repeats *repeatFilter
 }
 
 // NewLogger returns a logger for raft.Config.Logger that writes to l. It demotes raft's repetitive
 // messages to the debug level; see noisyMessages.
 func NewLogger(l *slog.Logger) hclog.Logger {
-	return &raftLogger{root: l.Handler(), handler: l.Handler(), repeats: &repeats{latest: map[string]time.Time{}}}
+	return &raftLogger{root: l.Handler(), handler: l.Handler(), repeats: &repeatFilter{latest: map[string]time.Time{}}}
 }
 
 func (l *raftLogger) derive(name string, implied []any) hclog.Logger {

@@ -20,7 +20,7 @@ const remindAfter = 10 * time.Minute
 // while a peer is down, while there is no quorum, or during shutdown. Messages with detail set are
 // always demoted to the debug level, because liveness logs each outage and recovery. The other
 // messages keep their level once per remindAfter, and are demoted otherwise.
-var raftRepeats = map[string]struct{ detail bool }{
+var noisyMessages = map[string]struct{ detail bool }{
 	"failed to heartbeat to":                    {true},
 	"failed to appendEntries to":                {true},
 	"failed to pipeline appendEntries":          {true},
@@ -75,14 +75,14 @@ func isRoutine(msg string, args []any) bool {
 
 // repeatFilter records when each of the noisyMessages was last logged. It is safe for concurrent
 // use.
-type repeats struct {
+type repeatFilter struct {
 	mu     sync.Mutex
 	latest map[string]time.Time
 }
 
 // level returns the level at which to log one of raft's messages now.
-func (r *repeats) level(level hclog.Level, msg string) hclog.Level {
-	known, repeated := raftRepeats[msg]
+func (r *repeatFilter) level(level hclog.Level, msg string) hclog.Level {
+	known, repeated := noisyMessages[msg]
 	if !repeated || level <= hclog.Debug {
 		return level
 	}

@@ -65,7 +65,7 @@ func raftMessages(t *testing.T) map[string]hclog.Level {
 // that are not in the list are rare, and are always logged.
 func TestRedundantRaftLogLines(t *testing.T) {
 	said := raftMessages(t)
-	for msg := range raftRepeats {
+	for msg := range noisyMessages {
 		if said[msg] == 0 {
 			t.Errorf("raft does not say %q any more", msg)
 		}
@@ -118,7 +118,7 @@ func TestRedundantRaftLogLines(t *testing.T) {
 		rare[msg] = true
 	}
 	for _, msg := range slices.Sorted(maps.Keys(said)) {
-		if _, repeated := raftRepeats[msg]; !repeated && !rare[msg] && said[msg] >= hclog.Warn {
+		if _, repeated := noisyMessages[msg]; !repeated && !rare[msg] && said[msg] >= hclog.Warn {
 			t.Errorf("raft says %q: is that repeated while something lasts? Then it belongs to raftRepeats, else into this test", msg)
 		}
 	}

@@ -61,8 +61,8 @@ func (m member) MayLead(term uint64) error {
 	if !m.r.leadsIn(term) {
 		return fmt.Errorf("%w: the term was %d", ErrDeposed, term)
 	}
-	if m.r.silentIn.Load() == term {
-		return errGaveWay
+	if m.r.steppedAsideIn.Load() == term {
+		return errSteppedAside
 	}
 	if err := m.r.config.Node.MayLead(); err != nil {
 		return err

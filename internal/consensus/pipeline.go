@@ -14,7 +14,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 	if err != nil {
 		return nil, err
 	}
-	idle := func() time.Duration { return t.heartbeats.betweenAppends(t.Acks.age(id)) }
+	idle := func() time.Duration { return t.intervals.betweenAppends(t.Acks.age(id)) }
 	p := newLeaderPipeline(inner, leaderChecks{
 		t.member.MayLead, t.log.AwaitStored, func(r *raft.AppendEntriesRequest) { t.Match.record(id, r) },
 	}, idle)
@@ -49,7 +49,7 @@ type leaderChecks struct {
 
 func newLeaderPipeline(inner raft.AppendPipeline, checks leaderChecks, idle func() time.Duration) *leaderPipeline {
 	return &leaderPipeline{
-		AppendPipeline: inner, leaderChecks: checks, latest: latestAppend{idle: idle},
+		AppendPipeline: inner, leaderChecks: checks, latest: latestAppend{keepalive: idle},
 		answers: make(chan raft.AppendFuture), closed: make(chan struct{}),
 	}
 }
@@ -61,7 +61,7 @@ func newLeaderPipeline(inner raft.AppendPipeline, checks leaderChecks, idle func
 // Only the sending goroutine uses latestAppend.
 type latestAppend struct {
 	// keepalive returns the interval at which even a redundant request is sent; see idleIntervals.
-	idle func() time.Duration
+	keepalive func() time.Duration
 
 	at                 time.Time
 	last, term, commit uint64 // the follower's last entry, the leader's term, and the commit index
@@ -69,12 +69,12 @@ type latestAppend struct {
 
 // isRedundant reports whether a request can be skipped, because it carries nothing new and no
 // keep-alive is due. Otherwise it records the request as the latest.
-func (l *latestAppend) tellsNothing(args *raft.AppendEntriesRequest) bool {
+func (l *latestAppend) isRedundant(args *raft.AppendEntriesRequest) bool {
 	now := time.Now()
-	next := latestAppend{l.idle, now, args.PrevLogEntry, args.Term, args.LeaderCommitIndex}
+	next := latestAppend{l.keepalive, now, args.PrevLogEntry, args.Term, args.LeaderCommitIndex}
 	if n := len(args.Entries); n > 0 {
 		next.last = args.Entries[n-1].Index
-	} else if now.Sub(l.at) < l.idle() && next.last == l.last && next.term == l.term && next.commit == l.commit {
+	} else if now.Sub(l.at) < l.keepalive() && next.last == l.last && next.term == l.term && next.commit == l.commit {
 		return true
 	}
 	*l = next
@@ -87,7 +87,7 @@ func (p *leaderPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *ra
 		return nil, err
 	}
 	trim(args)
-	if p.latest.tellsNothing(args) {
+	if p.latest.isRedundant(args) {
 		return nil, nil // raft uses only the error (replication.go, pipelineSend)
 	}
 	return p.AppendPipeline.AppendEntries(args, resp)

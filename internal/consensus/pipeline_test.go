@@ -172,7 +172,7 @@ func tcpTransport(t *testing.T) *raft.NetworkTransport {
 func TestEmptyAppends(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = time.Second
-		l := &latestAppend{idle: func() time.Duration { return idle }}
+		l := &latestAppend{keepalive: func() time.Duration { return idle }}
 		entry := []*raft.Log{{Index: 8}}
 		for i, step := range []struct {
 			request raft.AppendEntriesRequest
@@ -190,7 +190,7 @@ func TestEmptyAppends(t *testing.T) {
 			{raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 8, LeaderCommitIndex: 8}, 0, false},
 		} {
 			time.Sleep(step.after)
-			if got := l.tellsNothing(&step.request); got != step.nothing {
+			if got := l.isRedundant(&step.request); got != step.nothing {
 				t.Errorf("step %d: %v", i, got)
 			}
 		}

@@ -19,9 +19,9 @@ type prober struct {
 	heartbeat func(to raft.Server, term uint64)
 	// unreachable reports whether a peer's latest heartbeat failed. The prober leaves such peers to
 	// raft, which backs off between attempts.
-	away func(raft.ServerID) bool
-	ctx  context.Context // the Transport's context
-	wg   *syncutil.Group // the Transport's goroutines
+	unreachable func(raft.ServerID) bool
+	ctx         context.Context // the Transport's context
+	wg          *syncutil.Group // the Transport's goroutines
 
 	mu    sync.Mutex
 	peers map[raft.ServerID]*probe
@@ -38,7 +38,7 @@ func (p *prober) ask(peers []raft.Server, term uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, peer := range peers {
-		if p.away(peer.ID) {
+		if p.unreachable(peer.ID) {
 			continue
 		}
 		s := p.at(peer.ID)

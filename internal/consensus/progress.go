@@ -22,15 +22,15 @@ const (
 	// noProgressTimeout is how long entries may wait without progress towards a majority.
 	noProgressTimeout = 10 * time.Second
 	// stepAsideInterval is the minimum time before the same member steps aside again.
-	giveWayInterval = time.Minute
+	stepAsideInterval = time.Minute
 )
 
-var errGaveWay = errors.New("this leader has given way, since its entries reach no majority")
+var errSteppedAside = errors.New("this leader has given way, since its entries reach no majority")
 
 // ackedPieces counts the pieces of large messages that each peer has acknowledged. It shows
 // progress on a slow link, where the match index can stay unchanged for much longer than
 // noProgressTimeout.
-type pieces struct {
+type ackedPieces struct {
 	mu    sync.Mutex
 	count map[raft.ServerID]uint64
 }
@@ -45,7 +45,7 @@ func (r *Raft) Progressed(peer string) {
 	r.pieces.count[raft.ServerID(peer)]++
 }
 
-func (p *pieces) of(peer raft.ServerID) uint64 {
+func (p *ackedPieces) of(peer raft.ServerID) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.count[peer]
@@ -68,7 +68,7 @@ type replication struct {
 // aside if the other voters can elect a successor.
 func (r *Raft) watchProgress() {
 	var seen replication
-	var warned, gaveWay time.Time
+	var warned, steppedAside time.Time
 	for range syncutil.Every(r.ctx, time.Second) {
 		stuck := r.stuckVoters(&seen)
 		if len(stuck) == 0 {
@@ -77,12 +77,12 @@ func (r *Raft) watchProgress() {
 		why := fmt.Errorf("heartbeats are answered, but for %v no log entries have reached %s: check the MTU of this node's network, and the disks there",
 			r.progressTimeout().Round(time.Second), strings.Join(stuck, ", "))
 		switch {
-		case time.Since(gaveWay) >= giveWayInterval && r.othersCanElect():
-			gaveWay, warned = time.Now(), time.Now()
+		case time.Since(steppedAside) >= stepAsideInterval && r.othersCanElect():
+			steppedAside, warned = time.Now(), time.Now()
 			r.config.Node.Warn(why, "this leader commits nothing, so another one will be elected")
-			r.config.Node.GiveWay(giveWayInterval)
-			r.silentIn.Store(seen.term)
-		case time.Since(warned) >= giveWayInterval:
+			r.config.Node.GiveWay(stepAsideInterval)
+			r.steppedAsideIn.Store(seen.term)
+		case time.Since(warned) >= stepAsideInterval:
 			warned = time.Now()
 			r.config.Node.Warn(why, "this leader commits nothing")
 		}

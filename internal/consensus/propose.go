@@ -47,7 +47,7 @@ func (r *Raft) Propose(ctx context.Context, entry raft.Log) (any, error) {
 		response, err = r.apply(ctx, entry)
 		return err
 	})
-	if errors.Is(err, errNotAsked) {
+	if errors.Is(err, errNotSubmitted) {
 		r.proposals.End()
 		err = &NotProposedError{err}
 	}
@@ -82,11 +82,11 @@ func (r *Raft) apply(ctx context.Context, entry raft.Log) (any, error) {
 func (r *Raft) awaitWhileLeading(ctx context.Context, ask func() error) error {
 	done := make(chan error, 1)
 	if !r.pending.Go(func() { done <- ask() }) {
-		return errNotAsked
+		return errNotSubmitted
 	}
 	for {
 		epoch := r.Epoch()
-		if leader := r.Leader(); leader != "" && leader != r.config.Self || r.hangs.Load() {
+		if leader := r.Leader(); leader != "" && leader != r.config.Self || r.leaderStalled.Load() {
 			return ErrLeaderChanged
 		}
 		select {

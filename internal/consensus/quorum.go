@@ -33,7 +33,7 @@ func (r *Raft) Silent(ctx context.Context, servers []raft.Server, enough int) ([
 		if _, err := r.ReadIndex(ctx); err != nil { // sends heartbeats
 			return nil, err
 		}
-		silent := acks.Silent(raft.ServerID(r.config.Self), servers, asked)
+		silent := acks.Unresponsive(raft.ServerID(r.config.Self), servers, asked)
 		if len(servers)-len(silent) >= enough || time.Now().After(deadline) {
 			return silent, nil
 		}

@@ -127,17 +127,17 @@ type Raft struct {
 	// shutdown shuts raft down. Only the first call of raft's Shutdown returns a future that waits.
 	shutdown func() raft.Future
 
-	applying  raftlog.Stopwatch           // times the state machine's batches
-	hangs     atomic.Bool                 // this leader is stalled, and other voters exist
-	proposals *limiter.Limiter            // limits the proposals in flight
-	changing  chan struct{}               // mutex, held during a configuration change
-	reads     *syncutil.Coalescer[uint64] // batches leadership confirmations for ReadIndex
+	applying      raftlog.Stopwatch           // times the state machine's batches
+	leaderStalled atomic.Bool                 // this leader is stalled, and other voters exist
+	proposals     *limiter.Limiter            // limits the proposals in flight
+	changing      chan struct{}               // mutex, held during a configuration change
+	reads         *syncutil.Coalescer[uint64] // batches leadership confirmations for ReadIndex
 
 	reloading sync.Mutex // held during raft's ReloadConfig
 
-	pieces   pieces
-	hung     hungPeers
-	silentIn atomic.Uint64 // the latest term in which this leader stepped aside
+	pieces         ackedPieces
+	hung           hungPeers
+	steppedAsideIn atomic.Uint64 // the latest term in which this leader stepped aside
 
 	// ready is the latest term in which this member, as the leader, has applied all entries of
 	// earlier terms, or 0. Only then does its applied index include everything that was ever
@@ -145,7 +145,7 @@ type Raft struct {
 	ready atomic.Uint64
 	// transferTerm is the latest term in which this leader started a leadership transfer. In that
 	// term, another member may be elected before the lease expires.
-	handedOver atomic.Uint64
+	transferTerm atomic.Uint64
 	// transferring is set while this leader transfers its leadership and accepts no writes.
 	transferring atomic.Bool
 
@@ -276,7 +276,7 @@ func (r *Raft) Shutdown() error {
 }
 
 // errNotSubmitted means that a call was not passed to raft, because raft is shutting down.
-var errNotAsked = lostLeadership(raft.ErrRaftShutdown)
+var errNotSubmitted = lostLeadership(raft.ErrRaftShutdown)
 
 // await runs ask, a call into raft, on another goroutine. It returns the result, or an error as
 // soon as ctx is done. The goroutine is needed because raft may block even before it accepts a
@@ -284,7 +284,7 @@ var errNotAsked = lostLeadership(raft.ErrRaftShutdown)
 func (r *Raft) await(ctx context.Context, ask func() error) error {
 	done := make(chan error, 1)
 	if !r.pending.Go(func() { done <- ask() }) {
-		return errNotAsked
+		return errNotSubmitted
 	}
 	select {
 	case err := <-done:
@@ -366,7 +366,7 @@ func (r *Raft) Leader() string {
 		return ""
 	}
 	leader := leaderOf(started, r.config.Self)
-	if leader == r.config.Self && r.hangs.Load() {
+	if leader == r.config.Self && r.leaderStalled.Load() {
 		return ""
 	}
 	return leader

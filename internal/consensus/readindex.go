@@ -22,11 +22,11 @@ func (r *Raft) ReadIndex(ctx context.Context) (uint64, error) { return r.ReadInd
 
 // ReadIndexWhile is like ReadIndex. If the caller must wait for another goroutine's heartbeat
 // round, it first calls beforeWait, which may be nil.
-func (r *Raft) ReadIndexWhile(ctx context.Context, meanwhile func()) (uint64, error) {
+func (r *Raft) ReadIndexWhile(ctx context.Context, beforeWait func()) (uint64, error) {
 	if ctx.Err() != nil {
 		return 0, r.config.Cause(ctx)
 	}
-	if index, alone := r.indexAlone(); alone {
+	if index, alone := r.singleNodeIndex(); alone {
 		return index, nil
 	}
 	if r.reads.Claim() {
@@ -36,7 +36,7 @@ func (r *Raft) ReadIndexWhile(ctx context.Context, meanwhile func()) (uint64, er
 			return index, nil
 		}
 	}
-	return r.reads.DoWhile(ctx, meanwhile)
+	return r.reads.DoWhile(ctx, beforeWait)
 }
 
 // indexByProbes is the fast path of readIndex; see [probePool]. If it fails, the slow path
@@ -46,7 +46,7 @@ func (r *Raft) indexByProbes() (index uint64, ok bool) {
 	if err != nil {
 		return 0, false
 	}
-	if index, err = r.committed(); err != nil {
+	if index, err = r.lastCommittedWrite(); err != nil {
 		return 0, false
 	}
 	t := r.Transport
@@ -60,15 +60,15 @@ func (r *Raft) indexByProbes() (index uint64, ok bool) {
 
 // singleNodeIndex is readIndex for a single-node cluster, which needs no heartbeats. Like
 // readIndex, it reads the commit index before it confirms leadership.
-func (r *Raft) indexAlone() (index uint64, alone bool) {
-	if !r.leadsAlone() {
+func (r *Raft) singleNodeIndex() (index uint64, alone bool) {
+	if !r.isSingleNodeLeader() {
 		return 0, false
 	}
 	term, err := r.Term()
 	if err != nil {
 		return 0, false
 	}
-	if index, err = r.committed(); err != nil || !r.leadsAlone() {
+	if index, err = r.lastCommittedWrite(); err != nil || !r.isSingleNodeLeader() {
 		return 0, false
 	}
 	now, err := r.Term()
@@ -82,7 +82,7 @@ func (r *Raft) indexAlone() (index uint64, alone bool) {
 // the new configuration, and before its main goroutine does anything else (raft.go,
 // appendConfigurationEntry). Until then the new member can neither commit an entry nor become the
 // leader, because a two-member cluster needs both votes.
-func (r *Raft) leadsAlone() bool {
+func (r *Raft) isSingleNodeLeader() bool {
 	changes := r.memberChanges.Load() // load before calling Servers
 	switch changes {
 	case r.aloneSince.Load():
@@ -109,7 +109,7 @@ func (r *Raft) readIndex(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	index, err := r.committed()
+	index, err := r.lastCommittedWrite()
 	if err != nil {
 		return 0, err
 	}
@@ -150,11 +150,11 @@ func (r *Raft) leaseIndex() (index uint64, leased bool, err error) {
 	if err != nil {
 		return 0, false, err
 	}
-	if index, err = r.committed(); err != nil {
+	if index, err = r.lastCommittedWrite(); err != nil {
 		return 0, false, err
 	}
 	leased = r.majority(func(a Ack) bool { return a.Term == term && time.Since(a.Sent) < r.lease(a.Stickiness) })
-	return index, leased && r.handedOver.Load() != term, nil // checked last: a transfer may have just started
+	return index, leased && r.transferTerm.Load() != term, nil // checked last: a transfer may have just started
 }
 
 // lease returns how long a leader may rely on a follower's heartbeat reply. stickiness is the
@@ -172,7 +172,7 @@ func (r *Raft) lease(stickiness time.Duration) time.Duration {
 //
 // Later committed entries never reach the state machine, so a wait for them would block forever.
 // All entries of earlier terms were applied before the leader became ready.
-func (r *Raft) committed() (uint64, error) {
+func (r *Raft) lastCommittedWrite() (uint64, error) {
 	applied := r.stores.State.Applied()
 	for i := r.CommitIndex(); i > applied; i-- {
 		write, err := r.stores.Log.ForState(i)

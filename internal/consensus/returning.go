@@ -20,7 +20,7 @@ import (
 // So until the member has followed a leader or become the leader, it first asks each such leader to
 // prove that a majority follows it. If a leader proves that and has a different history, the member
 // stops.
-type returning struct {
+type deposeGuard struct {
 	mu     sync.Mutex
 	leader string // the leader that was asked last
 	term   uint64 // that leader's term
@@ -40,7 +40,7 @@ func (t *Transport) mayDepose(request any) error {
 	if _, followed := t.LatestLeader(); followed > 0 || t.member.Leader() != "" {
 		return nil
 	}
-	c, leader := &t.returning, string(r.Addr)
+	c, leader := &t.deposeGuard, string(r.Addr)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.leader != leader || c.term != r.Term {
@@ -57,7 +57,7 @@ func (t *Transport) askForProof(leader string, term uint64) {
 	if errors.Is(err, ErrUnanswered) {
 		err = nil
 	}
-	c := &t.returning
+	c := &t.deposeGuard
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.leader == leader && c.term == term {

@@ -64,7 +64,7 @@ func (r *Raft) watchStalls() {
 			r.config.Node.Warn(err, "this node hangs, so another one will be elected")
 		}
 		warned = err != nil
-		if hangs := err != nil && r.IsLeader() && !r.IsOnlyVoter(); r.hangs.Swap(hangs) != hangs {
+		if hangs := err != nil && r.IsLeader() && !r.IsOnlyVoter(); r.leaderStalled.Swap(hangs) != hangs {
 			r.nextEpoch()
 		}
 	}

@@ -58,30 +58,30 @@ func (s *stickiness) lastRequest() time.Time {
 }
 
 // expired reports whether the member may campaign, and vote for any candidate.
-func (s *stickiness) over() bool {
+func (s *stickiness) expired() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.isOver()
+	return s.expiredLocked()
 }
 
 // expiredLocked is expired for callers that hold the lock.
-func (s *stickiness) isOver() bool { return time.Since(s.received) >= s.timeout }
+func (s *stickiness) expiredLocked() bool { return time.Since(s.received) >= s.timeout }
 
 // allows reports whether the member may vote for a candidate. It may always vote for its leader.
 func (s *stickiness) allows(candidate string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.isOver() || candidate == s.from
+	return s.expiredLocked() || candidate == s.from
 }
 
 // consider reports whether raft may see a vote request. If the timeout has passed, the member also
 // promises not to follow a leader of an earlier term. The caller must then call releasePromise
 // after raft has replied. transfer means that the election is part of a leadership transfer.
-func (s *stickiness) consider(candidate string, term uint64, handedOver bool) (may, promised bool) {
+func (s *stickiness) consider(candidate string, term uint64, transfer bool) (may, promised bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.isOver() {
-		return handedOver || candidate == s.from, false
+	if !s.expiredLocked() {
+		return transfer || candidate == s.from, false
 	}
 	s.promised = max(s.promised, term)
 	s.votes++
@@ -90,7 +90,7 @@ func (s *stickiness) consider(candidate string, term uint64, handedOver bool) (m
 
 // releasePromise releases a promise of consider. If raft granted the vote, it is now in the new
 // term, and rejects earlier terms itself.
-func (s *stickiness) settled() {
+func (s *stickiness) releasePromise() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.votes--; s.votes == 0 {
@@ -138,8 +138,8 @@ var errSticky = errors.New("received a heartbeat of the leader recently")
 // mayRequestVotes returns an error while this member's vote requests would violate its own
 // stickiness. At this point raft has already moved to its new term, and rejects all further
 // requests from the leader.
-func (t *Transport) mayStand(r *raft.RequestVoteRequest) error {
-	if r.LeadershipTransfer || t.stickiness.over() {
+func (t *Transport) mayRequestVotes(r *raft.RequestVoteRequest) error {
+	if r.LeadershipTransfer || t.stickiness.expired() {
 		return nil
 	}
 	return errSticky
@@ -156,7 +156,7 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 			rpc.Respond(&raft.RequestPreVoteResponse{Term: t.member.Term()}, nil)
 			return rpc, false
 		}
-		if leader != "" && leader != self && t.stickiness.over() {
+		if leader != "" && leader != self && t.stickiness.expired() {
 			// While raft has a leader, it rejects pre-vote requests without that leader's address.
 			// It uses the address for nothing else (raft.go, requestPreVote).
 			r.Addr = t.EncodePeer("", leader)
@@ -171,7 +171,7 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 			// With this flag raft votes even if it has a leader (raft.go, requestVote). A leader
 			// does not vote against itself.
 			r.LeadershipTransfer = r.LeadershipTransfer || leader != self
-			return t.untilAnswered(rpc, t.stickiness.settled), true
+			return t.onReply(rpc, t.stickiness.releasePromise), true
 		}
 	}
 	return rpc, true
@@ -202,7 +202,7 @@ func (t *Transport) nameVoter(request any) {
 
 // onReply wraps rpc so that the callback then runs after raft has replied, and before the reply is
 // sent.
-func (t *Transport) untilAnswered(rpc raft.RPC, then func()) raft.RPC {
+func (t *Transport) onReply(rpc raft.RPC, then func()) raft.RPC {
 	answers := make(chan raft.RPCResponse, 1)
 	answer := rpc.RespChan
 	rpc.RespChan = answers

@@ -29,18 +29,18 @@ func TestStickiness(t *testing.T) {
 			return may
 		}
 		leader := func(term uint64) error { return l.recordLeader("leader", term) }
-		if !l.over() || !leaves(2) {
+		if !l.expired() || !leaves(2) {
 			t.Error("it waits for a leader from which it has received nothing")
 		}
-		l.settled()
+		l.releasePromise()
 		noError(t, leader(2))
 		time.Sleep(l.timeout - 1)
-		if l.over() || leaves(3) {
+		if l.expired() || leaves(3) {
 			t.Error("it leaves before the timeout")
 		}
 		noError(t, leader(2)) // it has promised nothing
 		time.Sleep(l.timeout)
-		if !l.over() {
+		if !l.expired() {
 			t.Error("its stickiness has no end")
 		}
 		noError(t, leader(2)) // expired makes no promise
@@ -62,11 +62,11 @@ func TestStickiness(t *testing.T) {
 		if !leaves(4) { // a second candidate asks in the same term
 			t.Fatal("it does not leave")
 		}
-		l.settled()
+		l.releasePromise()
 		if leader(3) == nil {
 			t.Error("the answer to one vote has ended the promise for another one")
 		}
-		l.settled()
+		l.releasePromise()
 		noError(t, leader(3)) // which raft refuses
 	})
 }
@@ -115,7 +115,7 @@ func (t *Transport) refusesVote(request any) bool {
 }
 
 // suppressesVote reports whether the transport refuses to send a vote request.
-func (t *Transport) keepsBack(r *raft.RequestVoteRequest) bool {
+func (t *Transport) suppressesVote(r *raft.RequestVoteRequest) bool {
 	return errors.Is(t.RequestVote("other", "other", r, new(raft.RequestVoteResponse)), errSticky)
 }
 
@@ -129,7 +129,7 @@ func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 			for name, got := range map[string]bool{
 				"vote":     tr.refusesVote(&raft.RequestVoteRequest{RPCHeader: headerFrom("other"), Term: 3}),
 				"pre-vote": tr.refusesVote(&raft.RequestPreVoteRequest{RPCHeader: headerFrom("other"), Term: 3}),
-				"stand":    tr.keepsBack(&raft.RequestVoteRequest{Term: 3}),
+				"stand":    tr.suppressesVote(&raft.RequestVoteRequest{Term: 3}),
 			} {
 				if got != sticky {
 					t.Errorf("%s: %s refused: %v", when, name, got)
@@ -166,11 +166,11 @@ func TestLeadershipTransferFlagIsForOneTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newFollower(t)
 		noError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("leader"), Term: 2}))
-		tr.handedOver.Store(2)
-		if tr.keepsBack(&raft.RequestVoteRequest{Term: 3, LeadershipTransfer: true}) {
+		tr.transferTerm.Store(2)
+		if tr.suppressesVote(&raft.RequestVoteRequest{Term: 3, LeadershipTransfer: true}) {
 			t.Error("it cannot take over")
 		}
-		if !tr.keepsBack(&raft.RequestVoteRequest{Term: 4, LeadershipTransfer: true}) {
+		if !tr.suppressesVote(&raft.RequestVoteRequest{Term: 4, LeadershipTransfer: true}) {
 			t.Error("the mark is for later terms too")
 		}
 	})

@@ -58,10 +58,10 @@ func (r *Raft) Transfer(ctx context.Context, to string) error {
 	defer r.transferring.Store(false)
 	var err error
 	for _, c := range candidates {
-		err = r.offer(ctx, c, term, func(ctx context.Context) <-chan error {
+		err = r.transferTo(ctx, c, term, func(ctx context.Context) <-chan error {
 			answer := make(chan error, 1)
 			if !r.pending.Go(func() { answer <- r.config.Node.AskToCampaign(ctx, string(c.ID), term) }) {
-				answer <- errNotAsked
+				answer <- errNotSubmitted
 			}
 			return answer
 		})
@@ -88,7 +88,7 @@ func (e *TransferError) Unwrap() error { return e.Err }
 // transferTo waits until a voter has all of this leader's entries, and then asks it to campaign. It
 // returns nil when this member is no longer the leader. Each of the two steps may take an election
 // timeout.
-func (r *Raft) offer(ctx context.Context, to raft.Server, term uint64, campaign func(context.Context) <-chan error) error {
+func (r *Raft) transferTo(ctx context.Context, to raft.Server, term uint64, campaign func(context.Context) <-chan error) error {
 	within := func(step func(context.Context) error) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, r.config.ElectionTimeout, errNotInTime)
 		defer cancel()
@@ -124,7 +124,7 @@ func (r *Raft) awaitMatch(ctx context.Context, voter raft.Server, term uint64) e
 // refuses. It repeats the request periodically: if a heartbeat arrives while raft handles the
 // request, raft does not become a candidate (raft.go, timeoutNow).
 func (r *Raft) awaitElection(ctx context.Context, term uint64, campaign func(context.Context) <-chan error) error {
-	r.handedOver.Store(term)
+	r.transferTerm.Store(term)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answer, asked := campaign(ctx), 1

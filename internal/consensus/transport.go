@@ -36,7 +36,7 @@ type EntryLog interface {
 	// AwaitStored returns when the entries up to index are on this member's disk. It returns an
 	// error if they never will be, or when canceled is closed. raft must not learn of a follower's
 	// acknowledgement any earlier, because raft already counts this member toward the majority.
-	AwaitStored(ended <-chan struct{}, index uint64) error
+	AwaitStored(canceled <-chan struct{}, index uint64) error
 }
 
 // Log is the Raft log, together with the stable store for term and vote.
@@ -110,14 +110,14 @@ type Transport struct {
 	rpcs       chan raft.RPC // inbound requests for raft
 	prober     prober
 	probes     probePool
-	heartbeats heartbeats
+	intervals  idleIntervals
 	stickiness stickiness
 	elections  electionTimer
-	commits    commits
+	commits    commitNotifier
 	liveness   liveness
 
 	completeness completeness
-	returning    returning
+	deposeGuard  deposeGuard
 
 	mu       sync.Mutex
 	catchUps map[raft.ServerID]Hold  // for followers that are catching up after a snapshot
@@ -126,7 +126,7 @@ type Transport struct {
 	handleHeartbeat atomic.Pointer[func(raft.RPC)] // nil until raft has set it
 
 	// transferTerm is the latest term whose leader asked this member to take over leadership.
-	handedOver atomic.Uint64
+	transferTerm atomic.Uint64
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -156,15 +156,15 @@ func (t *Transport) open(n Network, l EntryLog) {
 func newTransport(c TransportConfig) *Transport {
 	t := &Transport{
 		config: c, member: c.Member, rpcs: make(chan raft.RPC), catchUps: map[raft.ServerID]Hold{},
-		heartbeats: newHeartbeats(c.HeartbeatTimeout, c.LeaderLease),
+		intervals:  newIdleIntervals(c.HeartbeatTimeout, c.LeaderLease),
 		stickiness: stickiness{timeout: c.HeartbeatTimeout},
 		elections:  electionTimer{member: detached{}},
-		liveness:   liveness{logger: c.Logger, patience: c.HeartbeatTimeout},
+		liveness:   liveness{logger: c.Logger, logAfter: c.HeartbeatTimeout},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
-	t.completeness = completeness{mayFollow: c.Member.MayFollow, timeout: c.HeartbeatTimeout, patience: c.Timeout}
+	t.completeness = completeness{mayFollow: c.Member.MayFollow, timeout: c.HeartbeatTimeout, queryTimeout: c.Timeout}
 	t.commits.t, t.probes.t = t, t
-	t.prober = prober{heartbeat: t.probe, away: t.Away, ctx: t.ctx, wg: &t.wg}
+	t.prober = prober{heartbeat: t.probe, unreachable: t.Away, ctx: t.ctx, wg: &t.wg}
 	return t
 }
 

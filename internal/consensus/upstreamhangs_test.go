@@ -481,7 +481,7 @@ func TestUpstreamSlowSnapshotBlocksAFollower(t *testing.T) {
 }
 
 // faultyStores are stores that fail on demand.
-type sickStores struct {
+type faultyStores struct {
 	raft.LogStore
 	raft.StableStore
 	unreadable, unwritable atomic.Bool
@@ -489,14 +489,14 @@ type sickStores struct {
 
 var errSick = errors.New("input/output error")
 
-func (s *sickStores) GetLog(index uint64, out *raft.Log) error {
+func (s *faultyStores) GetLog(index uint64, out *raft.Log) error {
 	if s.unreadable.Load() {
 		return errSick
 	}
 	return s.LogStore.GetLog(index, out)
 }
 
-func (s *sickStores) SetUint64(key []byte, value uint64) error {
+func (s *faultyStores) SetUint64(key []byte, value uint64) error {
 	if s.unwritable.Load() {
 		return errSick
 	}
@@ -510,22 +510,22 @@ func TestUpstreamPanics(t *testing.T) {
 	}
 	for _, test := range []struct {
 		name, panics, file string
-		then               func(t *testing.T, r *plainRaft, d *sickStores)
+		then               func(t *testing.T, r *plainRaft, d *faultyStores)
 	}{
-		{"configuration", "failed to decode configuration", "request.go", func(t *testing.T, r *plainRaft, _ *sickStores) {
+		{"configuration", "failed to decode configuration", "request.go", func(t *testing.T, r *plainRaft, _ *faultyStores) {
 			r.peers.appendEntries(t, request(&raft.Log{Index: 2, Term: 1, Type: raft.LogConfiguration, Data: []byte("x")}))
 		}},
-		{"type", "unrecognized log type", "request.go", func(t *testing.T, r *plainRaft, _ *sickStores) {
+		{"type", "unrecognized log type", "request.go", func(t *testing.T, r *plainRaft, _ *faultyStores) {
 			r.peers.appendEntries(t, request(&raft.Log{Index: 2, Term: 1, Type: 99}))
 		}},
-		{"gap", "log not found", "request.go", func(t *testing.T, r *plainRaft, _ *sickStores) {
+		{"gap", "log not found", "request.go", func(t *testing.T, r *plainRaft, _ *faultyStores) {
 			r.peers.appendEntries(t, request(&raft.Log{Index: 3, Term: 1}))
 		}},
-		{"term", "failed to save current term", "internal/storage/raftlog/stable.go", func(t *testing.T, r *plainRaft, d *sickStores) {
+		{"term", "failed to save current term", "internal/storage/raftlog/stable.go", func(t *testing.T, r *plainRaft, d *faultyStores) {
 			d.unwritable.Store(true)
 			r.peers.appendEntries(t, &raft.AppendEntriesRequest{RPCHeader: from("b"), Term: 2})
 		}},
-		{"log", errSick.Error(), "internal/storage/raftlog/guard.go (guardedLog)", func(t *testing.T, r *plainRaft, d *sickStores) {
+		{"log", errSick.Error(), "internal/storage/raftlog/guard.go (guardedLog)", func(t *testing.T, r *plainRaft, d *faultyStores) {
 			r.peers.appendEntries(t, &raft.AppendEntriesRequest{RPCHeader: from("b"), Term: 1, PrevLogEntry: 1, PrevLogTerm: 1, Entries: entries(1, 2, "x")})
 			d.unreadable.Store(true)
 			r.peers.appendEntries(t, &raft.AppendEntriesRequest{RPCHeader: from("b"), Term: 1, PrevLogEntry: 2, PrevLogTerm: 1, LeaderCommitIndex: 2})
@@ -535,7 +535,7 @@ func TestUpstreamPanics(t *testing.T) {
 			t.Parallel()
 			dies(t, test.file, test.panics, func(t *testing.T) {
 				s := inMemory()
-				sick := &sickStores{LogStore: s.log, StableStore: s.stable}
+				sick := &faultyStores{LogStore: s.log, StableStore: s.stable}
 				test.then(t, startPlain(t, stores{sick, sick}, newPeers(silent)), sick)
 			})
 		})

@@ -43,9 +43,9 @@ import (
 type admission struct {
 	// noVotesUntil is the end of the period after a restart in which the node must not vote. Until
 	// then a leader may rely on a lease that the node confirmed before the restart.
-	silentUntil time.Time
+	noVotesUntil time.Time
 	// logReaches reports whether the log is at least as up-to-date as the given position.
-	reaches func(storage.Position) bool
+	logReaches func(storage.Position) bool
 
 	mu          sync.Mutex
 	incarnation wire.Incarnation
@@ -53,7 +53,7 @@ type admission struct {
 	entry       storage.Position // position of the admission; zero for an initial member
 	// suspendedBy holds the peers that recorded more progress for this node than it has on disk.
 	// The node takes no part in Raft while any value is true.
-	reminders map[string]bool
+	suspendedBy map[string]bool
 }
 
 // ErrNotAdmitted rejects a Raft RPC because of this node's admission state. The sender's raft logs
@@ -71,27 +71,27 @@ func (a *admission) grant(entry storage.Position) {
 func (a *admission) suspend(peer string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if _, known := a.reminders[peer]; known || !a.granted {
+	if _, known := a.suspendedBy[peer]; known || !a.granted {
 		return false
 	}
-	if a.reminders == nil {
-		a.reminders = map[string]bool{}
+	if a.suspendedBy == nil {
+		a.suspendedBy = map[string]bool{}
 	}
-	a.reminders[peer] = true
+	a.suspendedBy[peer] = true
 	return true
 }
 
 func (a *admission) resume(peer string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.reminders[peer] = false
+	a.suspendedBy[peer] = false
 }
 
 // suspendingPeers returns the peers for which resume must still be called, sorted.
-func (a *admission) suspendedFor() (peers []string) {
+func (a *admission) suspendingPeers() (peers []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for peer, open := range a.reminders {
+	for peer, open := range a.suspendedBy {
 		if open {
 			peers = append(peers, peer)
 		}
@@ -129,7 +129,7 @@ func (a *admission) isGranted() bool {
 func (a *admission) check(request any) error {
 	a.mu.Lock()
 	granted, entry := a.granted, a.entry
-	for _, open := range a.reminders {
+	for _, open := range a.suspendedBy {
 		granted = granted && !open
 	}
 	a.mu.Unlock()
@@ -143,11 +143,11 @@ func (a *admission) check(request any) error {
 	case *raft.InstallSnapshotRequest:
 		ok = r.Term >= entry.Term
 	case *raft.RequestVoteRequest:
-		ok = r.Term > entry.Term && a.reaches(entry) && (r.LeadershipTransfer || !a.mayHaveLeased())
+		ok = r.Term > entry.Term && a.logReaches(entry) && (r.LeadershipTransfer || !a.leaseMayBeActive())
 	case *raft.RequestPreVoteRequest:
-		ok = r.Term > entry.Term && a.reaches(entry) && !a.mayHaveLeased()
+		ok = r.Term > entry.Term && a.logReaches(entry) && !a.leaseMayBeActive()
 	case *raft.TimeoutNowRequest:
-		ok = a.reaches(entry)
+		ok = a.logReaches(entry)
 	}
 	if !ok {
 		return ErrNotAdmitted
@@ -155,7 +155,7 @@ func (a *admission) check(request any) error {
 	return nil
 }
 
-func (a *admission) mayHaveLeased() bool { return time.Now().Before(a.silentUntil) }
+func (a *admission) leaseMayBeActive() bool { return time.Now().Before(a.noVotesUntil) }
 
 // Permit returns [ErrNotAdmitted] unless raft may receive the request. For a vote request, it also
 // decides whether raft may send the request.

@@ -38,7 +38,7 @@ func TestAdmissionCheck(t *testing.T) {
 		{"a hand-over, with too short a log", timeoutNow, 9, false},
 		{"a hand-over", timeoutNow, 10, true},
 	} {
-		a := admission{reaches: logTo(test.last)}
+		a := admission{logReaches: logTo(test.last)}
 		if a.check(test.request) == nil {
 			t.Errorf("%s: seen before it was admitted", test.name)
 		}
@@ -46,7 +46,7 @@ func TestAdmissionCheck(t *testing.T) {
 		if err := a.check(test.request); (err == nil) != test.ok {
 			t.Errorf("%s: %v, want it seen: %v", test.name, err, test.ok)
 		}
-		founder := admission{reaches: a.reaches}
+		founder := admission{logReaches: a.logReaches}
 		founder.grant(storage.Position{})
 		if err := founder.check(test.request); err != nil {
 			t.Errorf("%s: a founder: %v", test.name, err)
@@ -107,18 +107,18 @@ func TestNoVoteDuringPossibleLease(t *testing.T) {
 		{"a hand-over", &raft.TimeoutNowRequest{}, true, true},
 	} {
 		for _, entry := range []storage.Position{{}, {Index: 10, Term: 3}} {
-			a := admission{reaches: logTo(10), silentUntil: time.Now().Add(silent)}
+			a := admission{logReaches: logTo(10), noVotesUntil: time.Now().Add(silent)}
 			a.grant(entry)
 			if err := a.check(test.request); (err == nil) != test.within {
 				t.Errorf("%s, after the start: %v, want it seen: %v", test.name, err, test.within)
 			}
-			a.silentUntil = time.Now()
+			a.noVotesUntil = time.Now()
 			if err := a.check(test.request); (err == nil) != test.after {
 				t.Errorf("%s, later: %v, want it seen: %v", test.name, err, test.after)
 			}
 		}
 	}
-	tooEarly := admission{reaches: logTo(9), silentUntil: time.Now().Add(silent)}
+	tooEarly := admission{logReaches: logTo(9), noVotesUntil: time.Now().Add(silent)}
 	tooEarly.grant(storage.Position{Index: 10, Term: 3})
 	if tooEarly.check(handedOver) == nil {
 		t.Error("a vote for whom the leader wants is given with too short a log")

@@ -28,13 +28,13 @@ type Admission struct {
 
 // Offer records an unsolicited admission. A leader sends one if this node cannot connect to the
 // leader to request admission.
-func (m *Joining) Offer(a Admission) {
+func (m *Bootstrapper) Offer(a Admission) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.offered = a
 }
 
-func (m *Joining) offer() Admission {
+func (m *Bootstrapper) offer() Admission {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.offered
@@ -42,8 +42,8 @@ func (m *Joining) offer() Admission {
 
 // seekAdmission asks the leader to admit this process. After a nil result, the node may take part
 // in Raft.
-func (m *Joining) seekAdmission(ctx context.Context, answers []Hello) error {
-	leader, cluster, err := whoAdmits(m.config.Address, answers)
+func (m *Bootstrapper) seekAdmission(ctx context.Context, answers []Hello) error {
+	leader, cluster, err := admittingLeader(m.config.Address, answers)
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (m *Joining) seekAdmission(ctx context.Context, answers []Hello) error {
 
 // recordAdmission stores the admission durably. From then on the node cannot belong to any other
 // cluster, even one that lists its address.
-func (m *Joining) recordAdmission(cluster wire.ClusterID, entry storage.Position) error {
+func (m *Bootstrapper) recordAdmission(cluster wire.ClusterID, entry storage.Position) error {
 	if err := m.SetClusterID(cluster[:]); err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (m *Joining) recordAdmission(cluster wire.ClusterID, entry storage.Position
 // admittingLeader returns the leader that can admit the node at address, and that leader's cluster
 // ID. It uses the reply of a member whose configuration lists the node. It returns an error while
 // the cluster has no ID, because the node could not record which cluster it belongs to.
-func whoAdmits(address string, answers []Hello) (leader string, cluster wire.ClusterID, err error) {
+func admittingLeader(address string, answers []Hello) (leader string, cluster wire.ClusterID, err error) {
 	for _, h := range answers {
 		switch {
 		case h.Leader == "" || !h.lists(address):

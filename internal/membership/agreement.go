@@ -24,12 +24,12 @@ import (
 
 // agreementConflict returns the error for two nodes that agreed to different member lists, so that
 // neither cluster can be bootstrapped.
-func agreedElsewhere(self, other Hello) error {
+func agreementConflict(self, other Hello) error {
 	return fmt.Errorf("%w: %s has agreed to found a cluster of %s, and %s one of %s; neither can be founded: move away the data directories of these nodes, which have no data, and start them again",
-		errs.ErrPeersDisagree, address.Short(self.Address), short(self.Initial), address.Short(other.Address), short(other.Initial))
+		errs.ErrPeersDisagree, address.Short(self.Address), shortList(self.Initial), address.Short(other.Address), shortList(other.Initial))
 }
 
-func short(addresses []string) string {
+func shortList(addresses []string) string {
 	all := make([]string, len(addresses))
 	for i, a := range addresses {
 		all[i] = address.Short(a)
@@ -39,18 +39,18 @@ func short(addresses []string) string {
 
 // loadList sets the initial members: the list that the node has agreed to, if any, or else the
 // configured list. empty means that the node has neither a log nor a state.
-func (m *Joining) loadList(id datadir.Identity, empty bool) error {
-	list := m.config.founders()
-	if m.discoversFounders() {
+func (m *Bootstrapper) loadList(id datadir.Identity, empty bool) error {
+	list := m.config.initialMembers()
+	if m.discoversInitialMembers() {
 		list = []string{}
 	}
 	if agreed := strings.Split(id.Founders, "\n"); !m.joining.Load() && id.Founders != "" {
 		if empty && !slices.Contains(agreed, m.config.Address) {
-			return fmt.Errorf("%w: this node has agreed to found a cluster of %s, at its former address; start it there, or move away its directory, which has no data", errs.ErrPeersDisagree, short(agreed))
+			return fmt.Errorf("%w: this node has agreed to found a cluster of %s, at its former address; start it there, or move away its directory, which has no data", errs.ErrPeersDisagree, shortList(agreed))
 		}
 		if empty && len(list) > 0 && !slices.Equal(list, agreed) {
 			return fmt.Errorf("%w: this node has agreed to found a cluster of %s, and Peers (--peer) names %s; give it the former list, or move away its directory, which has no data",
-				errs.ErrPeersDisagree, short(agreed), short(list))
+				errs.ErrPeersDisagree, shortList(agreed), shortList(list))
 		}
 		list = agreed
 		m.agreed.Store(true)
@@ -60,8 +60,8 @@ func (m *Joining) loadList(id datadir.Identity, empty bool) error {
 }
 
 // agree durably stores the list of initial members, after all of them have reported the same list.
-func (m *Joining) agree() error {
-	list := m.founders()
+func (m *Bootstrapper) agree() error {
+	list := m.initialMembers()
 	if err := m.config.Directory.Update(func(i *datadir.Identity) { i.Founders = strings.Join(list, "\n") }); err != nil {
 		return fmt.Errorf("store the initial members: %w", err)
 	}
@@ -72,24 +72,24 @@ func (m *Joining) agree() error {
 
 // discoversInitialMembers reports whether the node finds the other initial members through
 // Config.Discover.
-func (m *Joining) discoversFounders() bool {
+func (m *Bootstrapper) discoversInitialMembers() bool {
 	return m.config.Expect > 0 && len(m.config.Peers) == 0 && m.config.Discover != nil
 }
 
 // discoveryChoice is the decision of a node that has discovered other nodes.
-type choice struct {
-	joins    bool     // a cluster exists, and the node joins it
-	founders []string // the initial members to bootstrap with; nil if the node must wait
+type discoveryChoice struct {
+	joins   bool     // a cluster exists, and the node joins it
+	initial []string // the initial members to bootstrap with; nil if the node must wait
 }
 
 // chooseInitialMembers decides whether a node joins an existing cluster, bootstraps a cluster with
 // the nodes that it discovered, or waits. An error describes a conflict that prevents both joining
 // and bootstrapping.
-func chooseFounders(self Hello, answers []Hello) (c choice, problem error) {
-	empty, promised, elsewhere := []string{self.Address}, false, false
+func chooseInitialMembers(self Hello, answers []Hello) (c discoveryChoice, problem error) {
+	empty, agreedElsewhere, clusterExists := []string{self.Address}, false, false
 	var conflict error // between other nodes; matters only if no other list is usable
 	if self.Agreed {
-		c.founders = self.Initial
+		c.initial = self.Initial
 	}
 	for _, a := range answers {
 		inCluster := len(a.Members) > 0 || !a.Cluster.IsZero()
@@ -98,24 +98,24 @@ func chooseFounders(self Hello, answers []Hello) (c choice, problem error) {
 			continue // a has bootstrapped the cluster that this node agreed to
 		case inCluster && self.Agreed && !overlap(a.Members, self.Initial):
 			problem = fmt.Errorf("%w: %s belongs to a cluster of %s, and this node has agreed to found one of %s; to join the former, move away this node's directory, which has no data",
-				errs.ErrPeersDisagree, address.Short(a.Address), short(a.Members), short(self.Initial))
+				errs.ErrPeersDisagree, address.Short(a.Address), shortList(a.Members), shortList(self.Initial))
 		case inCluster:
 			c.joins = c.joins || a.Established && a.Leader != ""
-			elsewhere = true // a leaderless cluster will soon finish its bootstrap or its election
+			clusterExists = true // a leaderless cluster will soon finish its bootstrap or its election
 			continue
 		case a.Waiting:
 			continue
 		case a.Expect != self.Expect:
-			problem = unexpected(self, a)
+			problem = expectMismatch(self, a)
 		case a.Agreed && !slices.Contains(a.Initial, self.Address):
-			promised = true
+			agreedElsewhere = true
 		case a.Agreed && self.Agreed && slices.Contains(self.Initial, a.Address) && !slices.Equal(a.Initial, self.Initial):
-			problem = agreedElsewhere(self, a)
+			problem = agreementConflict(self, a)
 		case a.Agreed && !self.Agreed:
-			if other := agreesToAnother(a.Initial, answers); other != nil {
-				conflict = agreedElsewhere(a, *other)
-			} else if c.founders == nil || slices.Compare(a.Initial, c.founders) < 0 {
-				c.founders = a.Initial
+			if other := findConflictingAgreement(a.Initial, answers); other != nil {
+				conflict = agreementConflict(a, *other)
+			} else if c.initial == nil || slices.Compare(a.Initial, c.initial) < 0 {
+				c.initial = a.Initial
 			}
 		}
 		empty = append(empty, a.Address)
@@ -123,23 +123,23 @@ func chooseFounders(self Hello, answers []Hello) (c choice, problem error) {
 	slices.Sort(empty)
 	switch {
 	case c.joins:
-		return choice{joins: true}, nil
+		return discoveryChoice{joins: true}, nil
 	case problem != nil:
-		return choice{}, problem
-	case elsewhere:
-		return choice{}, nil
-	case c.founders != nil:
+		return discoveryChoice{}, problem
+	case clusterExists:
+		return discoveryChoice{}, nil
+	case c.initial != nil:
 		return c, nil
 	case conflict != nil:
-		return choice{}, conflict
-	case len(empty) == self.Expect && !promised:
-		return choice{founders: empty}, nil
+		return discoveryChoice{}, conflict
+	case len(empty) == self.Expect && !agreedElsewhere:
+		return discoveryChoice{initial: empty}, nil
 	}
-	return choice{}, nil // see waitState.forInitialMembers
+	return discoveryChoice{}, nil // see waitState.forInitialMembers
 }
 
 // findConflictingAgreement returns a node in list that has agreed to a different list, or nil.
-func agreesToAnother(list []string, answers []Hello) *Hello {
+func findConflictingAgreement(list []string, answers []Hello) *Hello {
 	for _, a := range answers {
 		if a.Agreed && slices.Contains(list, a.Address) && !slices.Equal(a.Initial, list) {
 			return &a
@@ -153,7 +153,7 @@ func overlap(a, b []string) bool {
 }
 
 // expectMismatch returns the error for two nodes with different values of Expect.
-func unexpected(self, other Hello) error {
+func expectMismatch(self, other Hello) error {
 	expects := func(h Hello) string {
 		if h.Expect == 0 {
 			return address.Short(h.Address) + " has no --expect"
@@ -165,20 +165,20 @@ func unexpected(self, other Hello) error {
 
 // decideDiscovered is DecideBootstrap for a node that discovers its peers. Such a node may also
 // join an existing cluster.
-func decideDiscovered(self Hello, answers []Hello) (c choice, next Step, err error) {
-	c, err = chooseFounders(self, answers)
-	if err != nil || c.founders == nil {
+func decideDiscovered(self Hello, answers []Hello) (c discoveryChoice, next Step, err error) {
+	c, err = chooseInitialMembers(self, answers)
+	if err != nil || c.initial == nil {
 		return c, Wait, err
 	}
-	self.Initial = c.founders
+	self.Initial = c.initial
 	next, err = DecideFounding(self, slices.DeleteFunc(slices.Clone(answers), func(a Hello) bool {
-		return !slices.Contains(c.founders, a.Address) || len(a.Members) == 0 && !slices.Equal(a.Initial, c.founders)
+		return !slices.Contains(c.initial, a.Address) || len(a.Members) == 0 && !slices.Equal(a.Initial, c.initial)
 	}))
 	return c, next, err
 }
 
 // join switches a node that could have bootstrapped a cluster to joining an existing cluster.
-func (m *Joining) join() {
+func (m *Bootstrapper) join() {
 	if m.joining.CompareAndSwap(false, true) {
 		close(m.joins)
 		m.config.Node.Changed()

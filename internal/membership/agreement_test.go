@@ -28,13 +28,13 @@ func agreed(h Hello) Hello {
 }
 
 // bootstrapped returns the Hello of a node that has written its initial members to its log.
-func founded(h Hello) Hello {
+func bootstrapped(h Hello) Hello {
 	h.Members = h.Initial
 	return h
 }
 
 func established(h Hello) Hello {
-	h = founded(h)
+	h = bootstrapped(h)
 	h.Established, h.Cluster, h.Leader = true, wire.ClusterID{1}, h.Address
 	return h
 }
@@ -57,9 +57,9 @@ func TestDecideFoundingWithExpect(t *testing.T) {
 		{"only this node has agreed", true, []Hello{b, c}, Wait, nil},
 		{"one has not", true, []Hello{agreed(b), c}, Wait, nil},
 		{"one that has agreed does not answer", true, []Hello{agreed(b)}, Wait, nil},
-		{"all have agreed", true, []Hello{agreed(b), agreed(c)}, Found, nil},
-		{"one has founded it, and proves that all had agreed", true, []Hello{founded(agreed(b))}, Found, nil},
-		{"one has founded it, so this node has lost its disk", false, []Hello{founded(agreed(b)), agreed(c)}, Wait, nil},
+		{"all have agreed", true, []Hello{agreed(b), agreed(c)}, Bootstrap, nil},
+		{"one has founded it, and proves that all had agreed", true, []Hello{bootstrapped(agreed(b))}, Bootstrap, nil},
+		{"one has founded it, so this node has lost its disk", false, []Hello{bootstrapped(agreed(b)), agreed(c)}, Wait, nil},
 		{"one is in the cluster", false, []Hello{established(agreed(b)), c}, AskAdmission, nil},
 		{"one expects no number", false, []Hello{without, c}, Wait, errs.ErrPeersDisagree},
 		{"one lists others", false, []Hello{expecting("b", "a", "b", "d"), c}, Wait, errs.ErrPeersDisagree},
@@ -85,31 +85,31 @@ func TestChooseFounders(t *testing.T) {
 		name    string
 		self    Hello
 		answers []Hello
-		want    choice
+		want    discoveryChoice
 		err     string
 	}{
-		{"nobody", expecting("a"), nil, choice{}, ""},
-		{"too few", expecting("a"), []Hello{expecting("b")}, choice{}, ""},
-		{"enough", expecting("a"), []Hello{expecting("c"), expecting("b")}, choice{founders: list("a", "b", "c")}, ""},
-		{"too many", expecting("a"), []Hello{expecting("c"), expecting("b"), expecting("d")}, choice{}, ""},
-		{"some only join", expecting("a"), []Hello{expecting("b"), {Address: "c", Waiting: true}}, choice{}, ""},
-		{"a cluster", expecting("a"), []Hello{expecting("b"), expecting("c"), others}, choice{joins: true}, ""},
-		{"a cluster without a leader", expecting("a"), []Hello{expecting("b"), expecting("c"), founded(expecting("x", "x", "y", "z"))}, choice{}, ""},
-		{"a cluster that lists this node", expecting("a"), []Hello{established(expecting("b", "a", "b", "c"))}, choice{joins: true}, ""},
-		{"another number", expecting("a"), []Hello{{Address: "b", Expect: 5}}, choice{}, "a has --expect 3, and b has --expect 5"},
-		{"no number", expecting("a"), []Hello{{Address: "b"}}, choice{}, "b has no --expect"},
+		{"nobody", expecting("a"), nil, discoveryChoice{}, ""},
+		{"too few", expecting("a"), []Hello{expecting("b")}, discoveryChoice{}, ""},
+		{"enough", expecting("a"), []Hello{expecting("c"), expecting("b")}, discoveryChoice{initial: list("a", "b", "c")}, ""},
+		{"too many", expecting("a"), []Hello{expecting("c"), expecting("b"), expecting("d")}, discoveryChoice{}, ""},
+		{"some only join", expecting("a"), []Hello{expecting("b"), {Address: "c", Waiting: true}}, discoveryChoice{}, ""},
+		{"a cluster", expecting("a"), []Hello{expecting("b"), expecting("c"), others}, discoveryChoice{joins: true}, ""},
+		{"a cluster without a leader", expecting("a"), []Hello{expecting("b"), expecting("c"), bootstrapped(expecting("x", "x", "y", "z"))}, discoveryChoice{}, ""},
+		{"a cluster that lists this node", expecting("a"), []Hello{established(expecting("b", "a", "b", "c"))}, discoveryChoice{joins: true}, ""},
+		{"another number", expecting("a"), []Hello{{Address: "b", Expect: 5}}, discoveryChoice{}, "a has --expect 3, and b has --expect 5"},
+		{"no number", expecting("a"), []Hello{{Address: "b"}}, discoveryChoice{}, "b has no --expect"},
 
-		{"others have agreed with this node", expecting("a"), []Hello{agreed(expecting("b", "a", "b", "c")), expecting("d"), expecting("c")}, choice{founders: list("a", "b", "c")}, ""},
-		{"others have agreed without this node", expecting("a"), []Hello{agreed(expecting("b", "b", "c", "d")), expecting("e")}, choice{}, ""},
-		{"this node has agreed", agreed(expecting("a", "a", "b", "c")), []Hello{expecting("d"), expecting("e")}, choice{founders: list("a", "b", "c")}, ""},
-		{"one of its list is in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{others}, choice{joins: true}, ""},
-		{"the others of its list have agreed elsewhere, and are in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{agreed(expecting("b", "b", "x", "y")), others}, choice{joins: true}, ""},
-		{"nobody of its list is in the cluster", agreed(expecting("a", "a", "b", "c")), []Hello{others}, choice{}, "to join the former, move away this node's directory"},
-		{"one of its list has agreed to another one", agreed(expecting("a", "a", "b", "c")), []Hello{agreed(expecting("b", "a", "b", "d"))}, choice{}, "neither can be founded"},
+		{"others have agreed with this node", expecting("a"), []Hello{agreed(expecting("b", "a", "b", "c")), expecting("d"), expecting("c")}, discoveryChoice{initial: list("a", "b", "c")}, ""},
+		{"others have agreed without this node", expecting("a"), []Hello{agreed(expecting("b", "b", "c", "d")), expecting("e")}, discoveryChoice{}, ""},
+		{"this node has agreed", agreed(expecting("a", "a", "b", "c")), []Hello{expecting("d"), expecting("e")}, discoveryChoice{initial: list("a", "b", "c")}, ""},
+		{"one of its list is in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{others}, discoveryChoice{joins: true}, ""},
+		{"the others of its list have agreed elsewhere, and are in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{agreed(expecting("b", "b", "x", "y")), others}, discoveryChoice{joins: true}, ""},
+		{"nobody of its list is in the cluster", agreed(expecting("a", "a", "b", "c")), []Hello{others}, discoveryChoice{}, "to join the former, move away this node's directory"},
+		{"one of its list has agreed to another one", agreed(expecting("a", "a", "b", "c")), []Hello{agreed(expecting("b", "a", "b", "d"))}, discoveryChoice{}, "neither can be founded"},
 	} {
 		for answers := range permutations(test.answers) {
-			got, err := chooseFounders(test.self, answers)
-			if got.joins != test.want.joins || !slices.Equal(got.founders, test.want.founders) || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
+			got, err := chooseInitialMembers(test.self, answers)
+			if got.joins != test.want.joins || !slices.Equal(got.initial, test.want.initial) || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
 				t.Errorf("%s: %+v, %v; want %+v, %s", test.name, got, err, test.want, test.err)
 			}
 		}
@@ -129,17 +129,17 @@ func (f *simulated) decide(discovers bool, answers []Hello) {
 	}
 	next, _ := DecideFounding(f.Hello, answers)
 	if discovers {
-		var c choice
+		var c discoveryChoice
 		c, next, _ = decideDiscovered(f.Hello, answers)
 		if f.joined = c.joins; f.joined {
 			return
 		}
-		f.Initial = c.founders
+		f.Initial = c.initial
 	}
 	switch next {
 	case Agree:
 		f.Agreed = true
-	case Found:
+	case Bootstrap:
 		f.Members = f.Initial
 	case AskAdmission:
 		f.joined = true
@@ -234,7 +234,7 @@ func TestAgreedListSurvivesError(t *testing.T) {
 				w.mu.Unlock()
 				w.run(m, time.Minute)
 				if !m.Admitted() {
-					t.Errorf("founded by the others: %v; list %v, agreed %v, problem %v; waiting for: %v", founded, m.Joining.founders(), m.Joining.agreed.Load(), m.Joining.Problem(),
+					t.Errorf("founded by the others: %v; list %v, agreed %v, problem %v; waiting for: %v", founded, m.Joining.initialMembers(), m.Joining.agreed.Load(), m.Joining.Problem(),
 						m.Joining.WaitingFor(0, func(string) error { return nil }))
 				}
 			})

@@ -15,12 +15,12 @@ import (
 // use recently.
 
 // recentUseWindow is how recently a data directory must have been in use to be trusted as current.
-const lately = time.Hour
+const recentUseWindow = time.Hour
 
 // campaignAlone starts an election immediately if this node is the only member of its cluster, and
 // its data directory was in use recently.
-func (m *Joining) campaignAlone() {
-	if !m.usedLately || !m.isAlone() {
+func (m *Bootstrapper) campaignAlone() {
+	if !m.usedRecently || !m.isAlone() {
 		return
 	}
 	if err := m.config.Raft.CampaignNow(); err != nil {
@@ -30,16 +30,16 @@ func (m *Joining) campaignAlone() {
 
 // isAlone reports whether this node is the only member of its cluster, both in the Raft
 // configuration and in the applied state, and is not configured to look for other nodes.
-func (m *Joining) isAlone() bool {
+func (m *Bootstrapper) isAlone() bool {
 	c := &m.config
-	return len(c.founders()) == 1 && !c.joins() && !c.AwaitJoin && c.Expect <= 1 &&
+	return len(c.initialMembers()) == 1 && !c.joins() && !c.AwaitJoin && c.Expect <= 1 &&
 		isOnly(c.Address, addresses(c.Raft.Servers())) &&
 		!slices.ContainsFunc(c.State.Members().List, func(s statemachine.Member) bool { return s.Address != c.Address })
 }
 
 // RecordUse stores the current time as the last use of the data directory, for campaignAlone at the
 // next start. It does nothing unless the node is the only member. Call it when the node stops.
-func (m *Joining) NoteUse() {
+func (m *Bootstrapper) NoteUse() {
 	if !m.isAlone() {
 		return
 	}

@@ -13,10 +13,10 @@ import (
 // the replies that arrive within RPCTimeout, and the error of a node that refused, if any. If this
 // node has no cluster ID yet and the seed nodes belong to different clusters, ask returns only an
 // error.
-func (m *Joining) ask(ctx context.Context) (answers []Hello, refused error) {
+func (m *Bootstrapper) ask(ctx context.Context) (answers []Hello, refused error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	given := m.given(ctx)
+	given := m.seeds(ctx)
 	for _, peer := range m.peersToAsk(given) {
 		wg.Go(func() {
 			h, err := m.helloOf(ctx, peer)
@@ -41,7 +41,7 @@ func (m *Joining) ask(ctx context.Context) (answers []Hello, refused error) {
 	return answers, refused
 }
 
-func (m *Joining) helloOf(ctx context.Context, peer string) (Hello, error) {
+func (m *Bootstrapper) helloOf(ctx context.Context, peer string) (Hello, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	return m.config.Network.Hello(ctx, peer)
@@ -49,20 +49,20 @@ func (m *Joining) helloOf(ctx context.Context, peer string) (Hello, error) {
 
 // seeds returns the addresses of the initial members, Peers and Join. Until the node is admitted,
 // it adds the discovered nodes.
-func (m *Joining) given(ctx context.Context) []string {
+func (m *Bootstrapper) seeds(ctx context.Context) []string {
 	var found []string
 	if !m.Admitted() {
 		found = m.discover(ctx)
 	}
-	return slices.Concat(m.founders(), m.config.Peers, m.config.Join, found)
+	return slices.Concat(m.initialMembers(), m.config.Peers, m.config.Join, found)
 }
 
-func (m *Joining) peersToAsk(given []string) []string {
+func (m *Bootstrapper) peersToAsk(given []string) []string {
 	if !m.Admitted() && !m.joining.Load() && !m.RolledBack() {
 		return peersToAsk(m.config.Address, given, nil)
 	}
 	m.mu.Lock()
-	callers := slices.Clone(m.callers)
+	callers := slices.Clone(m.notifiers)
 	m.mu.Unlock()
 	return peersToAsk(m.config.Address, given, append(callers, addresses(m.config.Raft.Servers())...))
 }
@@ -79,12 +79,12 @@ func peersToAsk(self string, given, found []string) []string {
 
 // Notice is called when the node at from reports that this node's membership has changed. It wakes
 // the retry loops, which then also ask that node.
-func (m *Joining) Notice(from string) {
+func (m *Bootstrapper) Notice(from string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	const enough = 16
-	if !slices.Contains(m.callers, from) && len(m.callers) < enough {
-		m.callers = append(m.callers, from)
+	if !slices.Contains(m.notifiers, from) && len(m.notifiers) < enough {
+		m.notifiers = append(m.notifiers, from)
 	}
 	close(m.woken)
 	m.woken = make(chan struct{})
@@ -92,7 +92,7 @@ func (m *Joining) Notice(from string) {
 }
 
 // pause waits before a retry. A call of Notice cuts the wait short.
-func (m *Joining) pause(ctx context.Context, try int) error {
+func (m *Bootstrapper) pause(ctx context.Context, try int) error {
 	m.mu.Lock()
 	woken := m.woken
 	m.mu.Unlock()

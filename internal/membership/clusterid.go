@@ -36,7 +36,7 @@ func (m *Member) SetClusterID(id []byte) error {
 		return err
 	}
 	m.config.Cluster.Store(&c)
-	signal(m.named)
+	signal(m.clusterIDSet)
 	return nil
 }
 

@@ -43,32 +43,32 @@ func oneCluster(given []string, answers []Hello) error {
 }
 
 // splitBrainCheck describes one check for a second cluster, made by a node that has data.
-type question struct {
-	peers  []string
-	counts func(Hello) bool // whether the peer's cluster conflicts with this node's, if their IDs differ
-	found  func(peers string) string
+type splitBrainCheck struct {
+	peers     []string
+	conflicts func(Hello) bool // whether the peer's cluster conflicts with this node's, if their IDs differ
+	describe  func(peers string) string
 	// override, if not nil, has the last word on whether a peer is in a second cluster.
-	answered func(peer string, h Hello, err error, second bool) bool
+	override func(peer string, h Hello, err error, second bool) bool
 }
 
 // splitBrainChecks returns the checks that a node makes before it takes part in its cluster, whose
 // members are given. The members themselves are not checked: the node has no quorum without them
 // anyway.
-func secondClusterQuestions(c Config, members []string) (questions []question) {
+func splitBrainChecks(c Config, members []string) (checks []splitBrainCheck) {
 	if isOnly(c.Address, members) {
 		// Otherwise the only member would keep running alone, and appear to have joined.
-		questions = append(questions, question{
-			peers: without(c.Join, c.Address), counts: func(h Hello) bool { return len(h.Members) > 0 },
-			found: func(peers string) string {
+		checks = append(checks, splitBrainCheck{
+			peers: without(c.Join, c.Address), conflicts: func(h Hello) bool { return len(h.Members) > 0 },
+			describe: func(peers string) string {
 				return "whose only member it is, and was told to join " + peers + ", of another cluster. " +
 					"To join that, and lose the data here, move this directory away. To keep the data here, start this node without Join (--join)"
 			},
 		})
 	}
-	strangers := slices.DeleteFunc(slices.Clone(c.Peers), func(p string) bool { return p == c.Address || slices.Contains(members, p) })
-	return append(questions, question{
-		peers: strangers, counts: func(h Hello) bool { return h.lists(c.Address) },
-		found: func(peers string) string {
+	nonMembers := slices.DeleteFunc(slices.Clone(c.Peers), func(p string) bool { return p == c.Address || slices.Contains(members, p) })
+	return append(checks, splitBrainCheck{
+		peers: nonMembers, conflicts: func(h Hello) bool { return h.lists(c.Address) },
+		describe: func(peers string) string {
 			return "and " + peers + ", which it lists in Peers, founded another cluster meanwhile that counts on this node. " +
 				"To keep the data here, stop the others, start this node, move the directories of the others away, and start them with Join: --join " + c.Address + ". " +
 				"To keep the other cluster, move this directory away, and start this node again"
@@ -82,7 +82,7 @@ func isOnly(address string, members []string) bool { return slices.Equal(members
 // RefuseSecondCluster returns an error if this node has the data of one cluster while another
 // cluster claims its address, or while it is the only member and is told to join another cluster.
 // Call it before raft starts.
-func (m *Joining) RefuseSecondCluster(ctx context.Context) error {
+func (m *Bootstrapper) RefuseSecondCluster(ctx context.Context) error {
 	if len(without(slices.Concat(m.config.Peers, m.config.Join), m.config.Address)) == 0 {
 		return nil // no peers to ask
 	}
@@ -93,18 +93,18 @@ func (m *Joining) RefuseSecondCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return m.refuseSecondCluster(ctx, secondClusterQuestions(m.config, addresses(c.Servers)))
+	return m.refuseSecondCluster(ctx, splitBrainChecks(m.config, addresses(c.Servers)))
 }
 
 // holdsCluster reports whether the node is an admitted member of a cluster at its current address.
-func (m *Joining) holdsCluster() bool { return m.Admitted() && m.movedFrom() == "" }
+func (m *Bootstrapper) holdsCluster() bool { return m.Admitted() && m.movedFrom() == "" }
 
-func (m *Joining) refuseSecondCluster(ctx context.Context, questions []question) error {
+func (m *Bootstrapper) refuseSecondCluster(ctx context.Context, checks []splitBrainCheck) error {
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
-	for _, q := range questions {
+	for _, q := range checks {
 		if others := m.inOtherCluster(ctx, q); len(others) > 0 {
-			return fmt.Errorf("%w: this node has data, of cluster %s, %s", errs.ErrPeersDisagree, m.config.Cluster.Known(), q.found(strings.Join(others, ", ")))
+			return fmt.Errorf("%w: this node has data, of cluster %s, %s", errs.ErrPeersDisagree, m.config.Cluster.Known(), q.describe(strings.Join(others, ", ")))
 		}
 	}
 	return nil
@@ -113,9 +113,9 @@ func (m *Joining) refuseSecondCluster(ctx context.Context, questions []question)
 // watchClusters periodically warns if discovery finds another cluster. On the only member of a
 // cluster, it also warns about a second cluster that would have kept the node from serving. A
 // network partition may have hidden that cluster earlier.
-func (m *Joining) watchClusters(ctx context.Context) {
-	for range syncutil.Every(ctx, claimEvery) {
-		m.warnOfStrangers(ctx)
+func (m *Bootstrapper) watchClusters(ctx context.Context) {
+	for range syncutil.Every(ctx, splitBrainInterval) {
+		m.warnOfForeignNodes(ctx)
 		if isOnly(m.config.Address, addresses(m.config.Raft.Servers())) && m.Problem() == nil {
 			if err := m.otherClusters(ctx); err != nil {
 				m.config.Node.Warn(err, "there are two clusters, which both take writes")
@@ -125,7 +125,7 @@ func (m *Joining) watchClusters(ctx context.Context) {
 }
 
 // inOtherCluster returns the peers of q that belong to a second cluster, sorted.
-func (m *Joining) inOtherCluster(ctx context.Context, q question) (others []string) {
+func (m *Bootstrapper) inOtherCluster(ctx context.Context, q splitBrainCheck) (others []string) {
 	hello := m.config.Network.HelloToStranger
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -134,14 +134,14 @@ func (m *Joining) inOtherCluster(ctx context.Context, q question) (others []stri
 			// A cluster without an ID may still turn out to be this node's cluster, so ask again. A
 			// peer that has not bootstrapped yet will not do so after this request; see ServeHello.
 			h, err := hello(ctx, peer)
-			for try := 0; err == nil && (q.counts(h) && h.Cluster.IsZero() || q.answered != nil && h.isStarting()); try++ {
+			for try := 0; err == nil && (q.conflicts(h) && h.Cluster.IsZero() || q.override != nil && h.isStarting()); try++ {
 				if err = m.config.Pause(ctx, try, nil); err == nil {
 					h, err = hello(ctx, peer)
 				}
 			}
-			second := err == nil && q.counts(h) && isForeign(h.Cluster, m.config.Cluster.Known(), m.config.Directory.Identity().RecoveredFrom)
-			if q.answered != nil {
-				second = q.answered(peer, h, err, second)
+			second := err == nil && q.conflicts(h) && isForeign(h.Cluster, m.config.Cluster.Known(), m.config.Directory.Identity().RecoveredFrom)
+			if q.override != nil {
+				second = q.override(peer, h, err, second)
 			}
 			if second {
 				mu.Lock()
@@ -163,24 +163,24 @@ func isForeign(other, own wire.ClusterID, recoveredFrom string) bool {
 
 // splitBrainInterval is the interval of watchClusters, and the minimum time between warnings that
 // another cluster lists this node's address.
-const claimEvery = time.Minute
+const splitBrainInterval = time.Minute
 
 // claimedBy is called when a peer treats this node as a member of the cluster other, whose ID may
 // still be zero. It logs a rate-limited warning. A member of this node's own cluster that sends no
 // ID has merely not received the ID yet, and is passed to watchPeersWithoutID instead.
-func (m *Joining) claimedBy(peer string, other wire.ClusterID) {
+func (m *Bootstrapper) claimedBy(peer string, other wire.ClusterID) {
 	if other.IsZero() && slices.Contains(addresses(m.config.Raft.Servers()), peer) {
 		select {
-		case m.nameless <- peer:
+		case m.peersWithoutID <- peer:
 		default: // a check is already queued; this peer will connect again
 		}
 		return
 	}
 	m.mu.Lock()
 	m.claimer = peer
-	again := m.claimed.IsZero() || time.Since(m.claimed) >= claimEvery
+	again := m.claimWarnedAt.IsZero() || time.Since(m.claimWarnedAt) >= splitBrainInterval
 	if again {
-		m.claimed = time.Now()
+		m.claimWarnedAt = time.Now()
 	}
 	m.mu.Unlock()
 	if !again {
@@ -193,5 +193,5 @@ func (m *Joining) claimedBy(peer string, other wire.ClusterID) {
 	m.config.Node.Warn(fmt.Errorf("%w: %s takes this node for a member of its cluster, %s, but the data here is of cluster %s. "+
 		"To keep the data there, and lose what is here only, move this node's directory away and start it with Join (--join %s). "+
 		"To keep the data here, remove this node there (skiff leave %s --node %s); if it finds no leader here, %s",
-		errs.ErrPeersDisagree, peer, name, m.config.Cluster.Known(), peer, m.config.Address, peer, keepAsSingle(m.config.Address)), "two clusters have this address")
+		errs.ErrPeersDisagree, peer, name, m.config.Cluster.Known(), peer, m.config.Address, peer, recoverAsSingleHint(m.config.Address)), "two clusters have this address")
 }

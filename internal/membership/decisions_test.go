@@ -76,7 +76,7 @@ func TestWantedPlace(t *testing.T) {
 		{"one that has moved", Config{}, false, addrC, voter, Place{From: addrC}, true},
 	} {
 		test.config.Address, test.want.Address = addrA, addrA
-		got, wanted := wantedPlace(test.config, test.joining, test.from, false, test.name == "a standby", test.members)
+		got, wanted := startupJoinRequest(test.config, test.joining, test.from, false, test.name == "a standby", test.members)
 		if wanted != test.wanted || wanted && got != test.want {
 			t.Errorf("%s: %+v, %v; want %+v, %v", test.name, got, wanted, test.want, test.wanted)
 		}
@@ -123,7 +123,7 @@ func TestNodesToAskForStatus(t *testing.T) {
 		{"it did until C was elected", "", []Hello{follows(addrB, addrA), follows(addrC, addrC)}, addrC},
 	} {
 		for answers := range permutations(test.answers) {
-			if got := whoKnowsStatus(addrA, test.leader, answers); got != test.want {
+			if got := statusSource(addrA, test.leader, answers); got != test.want {
 				t.Errorf("%s: %q, want %q", test.name, got, test.want)
 			}
 		}
@@ -147,7 +147,7 @@ func TestWhoAdmits(t *testing.T) {
 		{"a cluster without this node", []Hello{member(addrB, one, addrB, addrC)}, ""},
 		{"its cluster", []Hello{member("", one, threeAddrs...), member(addrC, one, threeAddrs...)}, addrC},
 	} {
-		leader, cluster, err := whoAdmits(addrA, test.answers)
+		leader, cluster, err := admittingLeader(addrA, test.answers)
 		if leader != test.want || (err == nil) != (test.want != "") || err == nil && cluster != one {
 			t.Errorf("%s: %q in %s, %v; want %q", test.name, leader, cluster, err, test.want)
 		}
@@ -207,8 +207,8 @@ func TestSecondClusterQuestions(t *testing.T) {
 	} {
 		test.config.Address = addrA
 		var refuses []string
-		for _, q := range secondClusterQuestions(test.config, test.members) {
-			if q.counts(test.answer) {
+		for _, q := range splitBrainChecks(test.config, test.members) {
+			if q.conflicts(test.answer) {
 				refuses = append(refuses, q.peers...)
 			}
 		}

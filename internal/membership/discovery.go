@@ -23,7 +23,7 @@ type Introduction struct {
 }
 
 // discoveryResult is the cached result of a discovery round.
-type found struct {
+type discoveryResult struct {
 	at    time.Time // when the round started
 	nodes []string
 	err   error // why nodes may be missing
@@ -31,10 +31,10 @@ type found struct {
 
 const (
 	// discoverInterval is how long discover caches its result.
-	lookEvery = time.Second
+	discoverInterval = time.Second
 	// maxDiscovered is the maximum number of addresses that Config.Discover may return. It exceeds
 	// the size of any cluster.
-	maxPlaces = 256
+	maxDiscovered = 256
 	// maxIntroductions limits how many discovered addresses are queried concurrently.
 	maxIntroductions = 32
 )
@@ -42,21 +42,21 @@ const (
 // discover returns the advertised addresses of the nodes that respond at the addresses from
 // Config.Discover. A discovered address is only a contact point: the node there reports its own
 // advertised address.
-func (m *Joining) discover(ctx context.Context) []string {
+func (m *Bootstrapper) discover(ctx context.Context) []string {
 	m.mu.Lock()
-	last := m.found
+	last := m.discovered
 	m.mu.Unlock()
-	if m.config.Discover == nil || time.Since(last.at) < lookEvery {
+	if m.config.Discover == nil || time.Since(last.at) < discoverInterval {
 		return last.nodes
 	}
-	now := found{at: time.Now()}
+	now := discoveryResult{at: time.Now()}
 	introductions, err := m.introductions(ctx)
-	for place, i := range introductions {
+	for addr, i := range introductions {
 		nodes := i.Members
 		if i.Address != "" {
 			nodes = []string{i.Address}
 		} else if len(nodes) == 0 {
-			nodes = []string{place}
+			nodes = []string{addr}
 		}
 		now.nodes = append(now.nodes, nodes...)
 	}
@@ -67,38 +67,38 @@ func (m *Joining) discover(ctx context.Context) []string {
 	now.nodes = without(slices.Compact(now.nodes), m.config.Address)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.found = now
+	m.discovered = now
 	return now.nodes
 }
 
 // introductions calls Config.Discover and queries each address. It returns the replies by
 // discovered address.
-func (m *Joining) introductions(ctx context.Context) (map[string]Introduction, error) {
+func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introduction, error) {
 	limited, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
-	places, err := m.config.Discover(limited)
+	addrs, err := m.config.Discover(limited)
 	cancel()
-	if len(places) == 0 {
+	if len(addrs) == 0 {
 		return nil, err
 	}
-	if len(places) > maxPlaces {
-		return nil, fmt.Errorf("%d addresses were discovered, and there can be %d", len(places), maxPlaces)
+	if len(addrs) > maxDiscovered {
+		return nil, fmt.Errorf("%d addresses were discovered, and there can be %d", len(addrs), maxDiscovered)
 	}
 	var mu sync.Mutex
 	all := map[string]Introduction{}
 	var asking errgroup.Group
 	asking.SetLimit(maxIntroductions)
-	for _, place := range places {
+	for _, addr := range addrs {
 		asking.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 			defer cancel()
-			i, err := m.config.Network.Introduce(ctx, place)
+			i, err := m.config.Network.Introduce(ctx, addr)
 			if err != nil {
-				m.config.Logger.Debug("nobody answers at a discovered address", "address", place, "err", err)
+				m.config.Logger.Debug("nobody answers at a discovered address", "address", addr, "err", err)
 				return nil
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			all[place] = i
+			all[addr] = i
 			return nil
 		})
 	}
@@ -107,7 +107,7 @@ func (m *Joining) introductions(ctx context.Context) (map[string]Introduction, e
 
 // warnOfForeignNodes warns if a node of another cluster responds at a discovered address. Any other
 // process that uses the same discovery source would end up in either cluster at random.
-func (m *Joining) warnOfStrangers(ctx context.Context) {
+func (m *Bootstrapper) warnOfForeignNodes(ctx context.Context) {
 	if m.config.Discover == nil {
 		return
 	}
@@ -115,10 +115,10 @@ func (m *Joining) warnOfStrangers(ctx context.Context) {
 	if err != nil {
 		m.config.Logger.Debug("some addresses were not discovered", "err", err)
 	}
-	for place, i := range introductions {
+	for addr, i := range introductions {
 		if own := m.config.Cluster.Known(); !i.Cluster.IsZero() && !own.IsZero() && isForeign(i.Cluster, own, m.config.Directory.Identity().RecoveredFrom) {
 			m.config.Node.Warn(fmt.Errorf("%w: %s answers there, of cluster %s, and this is cluster %s; let the source name one of them",
-				errs.ErrPeersDisagree, address.Short(place), i.Cluster, own), "the source of addresses leads to another cluster")
+				errs.ErrPeersDisagree, address.Short(addr), i.Cluster, own), "the source of addresses leads to another cluster")
 			return
 		}
 	}

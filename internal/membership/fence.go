@@ -18,10 +18,10 @@ type Fence struct {
 	changed func()
 
 	mu       sync.Mutex
-	admitted map[uint64]admittee // by log index
+	admitted map[uint64]admittedProcess // by log index
 }
 
-type admittee struct {
+type admittedProcess struct {
 	address  string
 	identity wire.Identity
 }
@@ -29,7 +29,7 @@ type admittee struct {
 // NewFence returns a Fence that calls changed whenever an admission entry is appended, before the
 // entry is stored.
 func NewFence(changed func()) *Fence {
-	return &Fence{changed: changed, admitted: map[uint64]admittee{}}
+	return &Fence{changed: changed, admitted: map[uint64]admittedProcess{}}
 }
 
 // Appending implements raftlog.Observer.
@@ -50,7 +50,7 @@ func (f *Fence) Appending(logs []*raft.Log) {
 
 // admissionIn returns the process that a log entry admits, if any. It ignores entries that fail to
 // decode: the state machine stops at such an entry.
-func admissionIn(l *raft.Log) (a admittee, ok bool) {
+func admissionIn(l *raft.Log) (a admittedProcess, ok bool) {
 	if l.Type != raft.LogCommand || !command.IsAdmit(l.Data) {
 		return a, false
 	}
@@ -58,7 +58,7 @@ func admissionIn(l *raft.Log) (a admittee, ok bool) {
 	if err != nil {
 		return a, false
 	}
-	return admittee{c.Address, wire.Identity{
+	return admittedProcess{c.Address, wire.Identity{
 		Incarnation: wire.Incarnation(c.Incarnation), Term: l.Term, Index: l.Index,
 	}}, true
 }
@@ -67,7 +67,7 @@ func admissionIn(l *raft.Log) (a admittee, ok bool) {
 func (f *Fence) Removed(first, last uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	maps.DeleteFunc(f.admitted, func(index uint64, _ admittee) bool { return first <= index && index <= last })
+	maps.DeleteFunc(f.admitted, func(index uint64, _ admittedProcess) bool { return first <= index && index <= last })
 }
 
 // latest returns the process at address whose admission entry is the latest in the log, if any.

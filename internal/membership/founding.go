@@ -21,7 +21,7 @@ type Step int
 const (
 	Wait         Step = iota // ask the peers again
 	Agree                    // store the list of initial members
-	Found                    // write the initial configuration
+	Bootstrap                // write the initial configuration
 	AskAdmission             // an established cluster lists this node
 )
 
@@ -37,7 +37,7 @@ const (
 // A node that an established cluster already lists may have lost its disk. It must be admitted,
 // because it may have voted before.
 func DecideFounding(self Hello, answers []Hello) (Step, error) {
-	agree, agreed, member, founded := 1, 1, false, false
+	agree, agreed, member, anyBootstrapped := 1, 1, false, false
 	for _, a := range answers {
 		switch {
 		case a.Established && a.lists(self.Address):
@@ -51,10 +51,10 @@ func DecideFounding(self Hello, answers []Hello) (Step, error) {
 			return Wait, fmt.Errorf("%w: %s lists %s; %s lists %s; give all the same list, and start them again", errs.ErrPeersDisagree,
 				self.Address, strings.Join(self.Initial, ", "), a.Address, strings.Join(a.Initial, ", "))
 		case a.Expect != self.Expect:
-			return Wait, unexpected(self, a)
+			return Wait, expectMismatch(self, a)
 		default:
 			agree++
-			founded = founded || len(a.Members) > 0
+			anyBootstrapped = anyBootstrapped || len(a.Members) > 0
 			if a.Agreed {
 				agreed++
 			}
@@ -66,9 +66,9 @@ func DecideFounding(self Hello, answers []Hello) (Step, error) {
 		return AskAdmission, nil
 	case self.Established || self.Waiting:
 		return Wait, nil
-	case self.Expect == 0 && agree > all/2, self.Agreed && (founded || agreed == all):
-		return Found, nil
-	case self.Expect > 0 && !self.Agreed && agree == all && !founded:
+	case self.Expect == 0 && agree > all/2, self.Agreed && (anyBootstrapped || agreed == all):
+		return Bootstrap, nil
+	case self.Expect > 0 && !self.Agreed && agree == all && !anyBootstrapped:
 		return Agree, nil
 	}
 	return Wait, nil
@@ -76,7 +76,7 @@ func DecideFounding(self Hello, answers []Hello) (Step, error) {
 
 // Bootstrapper makes this node part of a cluster. It bootstraps a new cluster with its peers, or
 // joins an existing cluster, and obtains the node's admission.
-type Joining struct {
+type Bootstrapper struct {
 	*Member
 
 	// joining means that the node must be added to an existing cluster, and will not bootstrap. A
@@ -86,37 +86,37 @@ type Joining struct {
 	list    atomic.Pointer[[]string] // see initialMembers
 	agreed  atomic.Bool              // list is stored in the data directory
 
-	role       atomic.Int32 // roleBootstrap or roleNoBootstrap; 0 until decided
-	serves     atomic.Bool  // the node serves as the only member of its cluster
-	placed     atomic.Bool  // the startup join request was granted, or none is needed
-	usedLately bool         // see campaignAlone
+	role         atomic.Int32 // roleBootstrap or roleNoBootstrap; 0 until decided
+	serves       atomic.Bool  // the node serves as the only member of its cluster
+	joinGranted  atomic.Bool  // the startup join request was granted, or none is needed
+	usedRecently bool         // see campaignAlone
 
-	notices   chan struct{} // signaled when another node reports a membership change
-	nameless  chan string   // members that lack the cluster ID; see watchPeersWithoutID
-	unclaimed time.Time     // used only by refuseClaimed
+	notices        chan struct{} // signaled when another node reports a membership change
+	peersWithoutID chan string   // members that lack the cluster ID; see watchPeersWithoutID
+	claimWaitStart time.Time     // used only by refuseClaimed
 
-	mu       sync.Mutex
-	problem  error         // why the node cannot become a member; nil if it only has to wait
-	refusal  error         // the leader's latest error for the join request
-	answers  []Hello       // the peers' latest replies; never modified in place
-	answered time.Time     // when those replies arrived
-	callers  []string      // nodes that have called Notice
-	woken    chan struct{} // closed by the next Notice
-	claimed  time.Time     // when claimedBy last warned
-	claimer  string        // the latest foreign node that treated this node as a member
-	found    found         // cached by discover
-	offered  Admission     // the latest unsolicited admission; see Offer
+	mu            sync.Mutex
+	problem       error           // why the node cannot become a member; nil if it only has to wait
+	refusal       error           // the leader's latest error for the join request
+	answers       []Hello         // the peers' latest replies; never modified in place
+	answered      time.Time       // when those replies arrived
+	notifiers     []string        // nodes that have called Notice
+	woken         chan struct{}   // closed by the next Notice
+	claimWarnedAt time.Time       // when claimedBy last warned
+	claimer       string          // the latest foreign node that treated this node as a member
+	discovered    discoveryResult // cached by discover
+	offered       Admission       // the latest unsolicited admission; see Offer
 }
 
 // A node decides only once whether it bootstraps a cluster. Other nodes may rely on that decision;
 // see ServeHello.
 const (
-	founder int32 = iota + 1
-	noFounder
+	roleBootstrap int32 = iota + 1
+	roleNoBootstrap
 )
 
 // decideRole sets the node's role unless it is already set, and returns the role.
-func (m *Joining) decideRole(role int32) int32 {
+func (m *Bootstrapper) decideRole(role int32) int32 {
 	m.role.CompareAndSwap(0, role)
 	return m.role.Load()
 }
@@ -124,16 +124,16 @@ func (m *Joining) decideRole(role int32) int32 {
 // ServeHello handles a hello request. A node with data sends its own address in from when it checks
 // whether a peer is in another cluster. If from is an initial member, this node will not bootstrap
 // after such a check, because the two nodes would end up in different clusters.
-func (m *Joining) ServeHello(from string) Hello {
-	if from != m.config.Address && slices.Contains(m.founders(), from) {
-		m.decideRole(noFounder)
+func (m *Bootstrapper) ServeHello(from string) Hello {
+	if from != m.config.Address && slices.Contains(m.initialMembers(), from) {
+		m.decideRole(roleNoBootstrap)
 	}
 	return m.Hello()
 }
 
 // form makes this node part of a cluster if it has no log, or was removed. It returns when the node
 // is admitted and has a Raft configuration, or when ctx is done.
-func (m *Joining) form(ctx context.Context) {
+func (m *Bootstrapper) form(ctx context.Context) {
 	if m.RolledBack() {
 		return // see seekReadmission
 	}
@@ -148,9 +148,9 @@ func (m *Joining) form(ctx context.Context) {
 			problem = refused
 		case next == Agree:
 			problem = m.agree()
-		case next == Found && m.decideRole(founder) == founder:
+		case next == Bootstrap && m.decideRole(roleBootstrap) == roleBootstrap:
 			m.admission.grant(storage.Position{})
-			problem = m.config.Raft.Bootstrap(ctx, m.founders())
+			problem = m.config.Raft.Bootstrap(ctx, m.initialMembers())
 		case next == AskAdmission:
 			problem = m.tryAdmission(ctx, answers)
 		}
@@ -163,13 +163,13 @@ func (m *Joining) form(ctx context.Context) {
 	m.campaignAlone()
 }
 
-func (m *Joining) formed() bool { return m.Admitted() && len(m.config.Raft.Servers()) > 0 }
+func (m *Bootstrapper) formed() bool { return m.Admitted() && len(m.config.Raft.Servers()) > 0 }
 
 // decide returns this node's next step, given the replies of its peers.
-func (m *Joining) decide(answers []Hello) (next Step, err error) {
-	if m.discoversFounders() && !m.joining.Load() {
+func (m *Bootstrapper) decide(answers []Hello) (next Step, err error) {
+	if m.discoversInitialMembers() && !m.joining.Load() {
 		c, next, err := decideDiscovered(m.Hello(), answers)
-		if list := append([]string{}, c.founders...); !m.agreed.Load() {
+		if list := append([]string{}, c.initial...); !m.agreed.Load() {
 			m.list.Store(&list)
 		}
 		if !c.joins {
@@ -177,8 +177,8 @@ func (m *Joining) decide(answers []Hello) (next Step, err error) {
 		}
 		m.join()
 	}
-	if founders := m.founders(); !m.joining.Load() { // ignore nodes that only wait to join
-		answers = slices.DeleteFunc(slices.Clone(answers), func(a Hello) bool { return !a.Established && !slices.Contains(founders, a.Address) })
+	if initial := m.initialMembers(); !m.joining.Load() { // ignore nodes that only wait to join
+		answers = slices.DeleteFunc(slices.Clone(answers), func(a Hello) bool { return !a.Established && !slices.Contains(initial, a.Address) })
 	}
 	next, err = DecideFounding(m.Hello(), answers)
 	if errors.Is(err, errs.ErrNotMember) && m.config.joins() { // the node was removed, and has since lost its data
@@ -192,7 +192,7 @@ func (m *Joining) decide(answers []Hello) (next Step, err error) {
 
 // tryAdmission requests admission, unless the node is already admitted and only lacks the log. It
 // returns only errors that waiting cannot resolve.
-func (m *Joining) tryAdmission(ctx context.Context, answers []Hello) error {
+func (m *Bootstrapper) tryAdmission(ctx context.Context, answers []Hello) error {
 	if m.Admitted() {
 		return nil
 	}
@@ -209,21 +209,21 @@ func (m *Joining) tryAdmission(ctx context.Context, answers []Hello) error {
 // InitialMembers returns the initial members of the cluster that this node bootstraps, or nil if
 // the node joins a cluster. Once the node is admitted, the result also includes the current members
 // that other initial members have reported.
-func (m *Joining) Founders() []string {
+func (m *Bootstrapper) Founders() []string {
 	if m.joining.Load() {
 		return nil
 	}
-	founders := m.founders()
+	initial := m.initialMembers()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, a := range m.answers { // a node that joined later may be the leader now
-		if m.Admitted() && a.Established && a.lists(m.config.Address) && slices.Contains(founders, a.Address) {
-			founders = slices.Concat(founders, a.Members)
+		if m.Admitted() && a.Established && a.lists(m.config.Address) && slices.Contains(initial, a.Address) {
+			initial = slices.Concat(initial, a.Members)
 		}
 	}
-	return founders
+	return initial
 }
 
 // initialMembers returns the sorted list of nodes that this node bootstraps with, itself included.
 // The list is empty, but not nil, while discovery has not found enough nodes.
-func (m *Joining) founders() []string { return *m.list.Load() }
+func (m *Bootstrapper) initialMembers() []string { return *m.list.Load() }

@@ -30,16 +30,16 @@ func TestDecideFounding(t *testing.T) {
 		want    Step
 		err     error
 	}{
-		{"one node", []string{"a"}, nil, Found, nil},
+		{"one node", []string{"a"}, nil, Bootstrap, nil},
 		{"three nodes, nobody answers", three, nil, Wait, nil},
-		{"three nodes, one answers", three, []Hello{fresh("b", three)}, Found, nil},
-		{"three nodes, both answer", three, []Hello{fresh("b", three), fresh("c", three)}, Found, nil},
+		{"three nodes, one answers", three, []Hello{fresh("b", three)}, Bootstrap, nil},
+		{"three nodes, both answer", three, []Hello{fresh("b", three), fresh("c", three)}, Bootstrap, nil},
 		{"two nodes, the other does not answer", three[:2], nil, Wait, nil},
-		{"two nodes, the other answers", three[:2], []Hello{fresh("b", three[:2])}, Found, nil},
+		{"two nodes, the other answers", three[:2], []Hello{fresh("b", three[:2])}, Bootstrap, nil},
 		{"four nodes, one answers", five[:4], []Hello{fresh("b", five[:4])}, Wait, nil},
-		{"four nodes, two answer", five[:4], []Hello{fresh("b", five[:4]), fresh("c", five[:4])}, Found, nil},
+		{"four nodes, two answer", five[:4], []Hello{fresh("b", five[:4]), fresh("c", five[:4])}, Bootstrap, nil},
 		{"five nodes, one answers", five, []Hello{fresh("b", five)}, Wait, nil},
-		{"five nodes, two answer", five, []Hello{fresh("b", five), fresh("e", five)}, Found, nil},
+		{"five nodes, two answer", five, []Hello{fresh("b", five), fresh("e", five)}, Bootstrap, nil},
 
 		{"one lists fewer", three, []Hello{fresh("b", three[:2])}, Wait, errs.ErrPeersDisagree},
 		{"one lists more", three, []Hello{fresh("b", five)}, Wait, errs.ErrPeersDisagree},
@@ -56,8 +56,8 @@ func TestDecideFounding(t *testing.T) {
 		{"it has grown since", three, []Hello{member("b", five...)}, AskAdmission, nil},
 		{"it has other initial members", three, []Hello{{Address: "b", Initial: five, Members: three, Established: true}}, AskAdmission, nil},
 
-		{"one has founded what nobody leads yet", three, []Hello{founder("b", three...)}, Found, nil},
-		{"both have", three, []Hello{founder("b", three...), founder("c", three...)}, Found, nil},
+		{"one has founded what nobody leads yet", three, []Hello{founder("b", three...)}, Bootstrap, nil},
+		{"both have", three, []Hello{founder("b", three...), founder("c", three...)}, Bootstrap, nil},
 		{"one of five has", five, []Hello{founder("b", five...)}, Wait, nil},
 		{"one has founded another", three, []Hello{founder("b", five...)}, Wait, errs.ErrPeersDisagree},
 		{"one has founded one without this node", three, []Hello{founder("b", "b", "c")}, Wait, errs.ErrNotMember},
@@ -132,7 +132,7 @@ func TestNeverTwoClusters(t *testing.T) {
 		got, err := DecideFounding(self, answers)
 		agree := !slices.ContainsFunc(answers, func(h Hello) bool { return h.Established || !slices.Equal(h.Initial, self.Initial) })
 		majority := 2*(len(answers)+1) > len(self.Initial)
-		if want := agree && majority; (got == Found) != want {
+		if want := agree && majority; (got == Bootstrap) != want {
 			t.Fatalf("got %v, %v; want a cluster: %v", got, err, want)
 		}
 		if got == AskAdmission && !slices.ContainsFunc(answers, func(h Hello) bool { return slices.Contains(h.Members, "a") }) {

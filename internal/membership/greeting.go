@@ -14,14 +14,14 @@ import (
 )
 
 // Self implements rpc.Node.
-func (m *Copies) Self() rpc.Self {
+func (m *RollbackDetector) Self() rpc.Self {
 	return rpc.Self{ClusterID: m.config.Cluster.Known(), Identity: m.Identity()}
 }
 
 // Greeting implements rpc.Node. The greeting includes the progress that this node has recorded for
 // the peer. A diverged node omits the progress, because it refers to a log that the cluster no
 // longer has.
-func (m *Copies) Greeting(peer string) wire.Greeting {
+func (m *RollbackDetector) Greeting(peer string) wire.Greeting {
 	g := wire.Greeting{Stickiness: uint64(m.config.HeartbeatTimeout), Start: m.admittedStart()}
 	if m.config.Directory.Identity().Diverged == 0 {
 		m.noteMatch(peer)
@@ -31,7 +31,7 @@ func (m *Copies) Greeting(peer string) wire.Greeting {
 }
 
 // PrefaceReceived implements rpc.Node.
-func (m *Copies) PrefaceReceived(p wire.Preface, reply wire.PrefaceReply) {
+func (m *RollbackDetector) PrefaceReceived(p wire.Preface, reply wire.PrefaceReply) {
 	switch {
 	case p.Kind != wire.KindRaft && p.Kind != wire.KindSnapshot:
 	case reply.Refused == wire.Accepted && p.Kind == wire.KindRaft:
@@ -47,7 +47,7 @@ func (m *Copies) PrefaceReceived(p wire.Preface, reply wire.PrefaceReply) {
 
 // PeerConnected implements rpc.Node. It compares this node's progress with the progress that the
 // peer has recorded for it, and records the peer's start.
-func (m *Copies) PeerConnected(peer string, is rpc.Self, g wire.Greeting, dialled bool) {
+func (m *RollbackDetector) PeerConnected(peer string, is rpc.Self, g wire.Greeting, dialled bool) {
 	if dialled {
 		m.config.Raft.Promised(peer, time.Duration(g.Stickiness))
 	}
@@ -55,27 +55,27 @@ func (m *Copies) PeerConnected(peer string, is rpc.Self, g wire.Greeting, dialle
 		return
 	}
 	if own, known := m.progressNow(); known && isBehind(own, g.Recalled) {
-		m.remind(peer)
+		m.suspectRollback(peer)
 	}
-	m.stopIfPutBack(peer, g.Recalled)
+	m.stopIfMemoryRolledBack(peer, g.Recalled)
 	if !m.Replaced(peer, is) {
-		m.remember(peer, is.Identity.Incarnation, g.Start)
+		m.recordPeerStart(peer, is.Identity.Incarnation, g.Start)
 	}
 }
 
-func (m *Copies) remember(peer string, i wire.Incarnation, s wire.Start) {
+func (m *RollbackDetector) recordPeerStart(peer string, i wire.Incarnation, s wire.Start) {
 	known := m.peers.of(peer).Incarnation
 	if s.Number > 0 && known != i && known != (wire.Incarnation{}) {
 		m.config.Raft.ForgetMatch(peer) // the match index was for another data directory
 	}
-	if m.peers.met(peer, i, s) {
-		signal(m.progress)
+	if m.peers.recordStart(peer, i, s) {
+		signal(m.saveDue)
 	}
 }
 
 // IncarnationChanged reports whether this node has recorded an incarnation other than i for the
 // peer. If so, the peer's data directory has since been lost or rolled back.
-func (m *Copies) KnewOtherThan(peer string, i wire.Incarnation) bool {
+func (m *RollbackDetector) KnewOtherThan(peer string, i wire.Incarnation) bool {
 	known := m.peers.of(peer)
 	return known.Start.Number > 0 && known.Incarnation != i
 }
@@ -85,7 +85,7 @@ func (m *Copies) KnewOtherThan(peer string, i wire.Incarnation) bool {
 //
 // It does nothing until the cluster has an ID. Until then, an initial member that loses its data
 // may bootstrap the same cluster again with a new data directory; see hasLostData.
-func (m *Copies) meetMembers(ctx context.Context) {
+func (m *RollbackDetector) collectPeerStarts(ctx context.Context) {
 	if m.config.Cluster.Known().IsZero() {
 		return
 	}
@@ -94,7 +94,7 @@ func (m *Copies) meetMembers(ctx context.Context) {
 			continue
 		}
 		if h, err := m.Joining.helloOf(ctx, peer); err == nil && h.lists(m.config.Address) {
-			m.remember(peer, h.Incarnation, h.Start)
+			m.recordPeerStart(peer, h.Incarnation, h.Start)
 		}
 	}
 }

@@ -63,7 +63,7 @@ func relate(e Entry, last uint64, have *raft.Log) Relation {
 	return Same
 }
 
-func (m *Copies) relate(e Entry) (Relation, error) {
+func (m *RollbackDetector) relate(e Entry) (Relation, error) {
 	last, err := m.lastIndex()
 	if err != nil {
 		return Unknown, err
@@ -77,7 +77,7 @@ func (m *Copies) relate(e Entry) (Relation, error) {
 }
 
 // lastApplied returns the last entry that this node has applied, or the zero Entry.
-func (m *Copies) lastApplied() (e Entry, err error) {
+func (m *RollbackDetector) lastApplied() (e Entry, err error) {
 	at, err := m.config.State.Store().Applied()
 	if err != nil || at.Index == 0 {
 		return e, err
@@ -94,7 +94,7 @@ func (m *Copies) lastApplied() (e Entry, err error) {
 
 // ServeCompare handles a request to compare e with this node's log. committed becomes
 // Comparison.Committed.
-func (m *Copies) ServeCompare(e Entry, committed bool) (c Comparison, err error) {
+func (m *RollbackDetector) ServeCompare(e Entry, committed bool) (c Comparison, err error) {
 	c.Committed = committed
 	if c.Has, err = m.relate(e); err != nil {
 		return c, err
@@ -110,7 +110,7 @@ func (m *Copies) ServeCompare(e Entry, committed bool) (c Comparison, err error)
 // The leader need not have entries of later terms: such a leader was deposed after it sent its
 // request. The error wraps consensus.ErrUnanswered if the leader does not reply, for example
 // because it runs an older version.
-func (m *Copies) MayFollow(ctx context.Context, leader string, term uint64) error {
+func (m *RollbackDetector) MayFollow(ctx context.Context, leader string, term uint64) error {
 	mine, err := m.lastApplied()
 	if err == nil && (mine.Index == 0 || mine.Term > term || !m.Admitted()) {
 		return nil
@@ -134,7 +134,7 @@ func (m *Copies) MayFollow(ctx context.Context, leader string, term uint64) erro
 
 // contradicts reports whether the peer and this node have different entries at an index that one of
 // them has applied.
-func (m *Copies) contradicts(ctx context.Context, peer string) bool {
+func (m *RollbackDetector) contradicts(ctx context.Context, peer string) bool {
 	mine, err := m.lastApplied()
 	if err != nil || mine.Index == 0 {
 		return false

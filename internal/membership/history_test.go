@@ -79,13 +79,13 @@ func TestDivergedNode(t *testing.T) {
 		w := newWorld(t)
 		w.hasLog(3)
 		m := w.open(Config{Peers: threeAddrs[1:]})
-		m.Copies.peers.met(addrB, m.Identity().Incarnation, started)
+		m.Copies.peers.recordStart(addrB, m.Identity().Incarnation, started)
 		if m.Copies.Greeting(addrB).Recalled.Start != started {
 			t.Error("it does not remember")
 		}
 		w.identity.Diverged = 3
 		m = w.open(Config{Peers: threeAddrs[1:]})
-		m.Copies.peers.met(addrB, m.Identity().Incarnation, started)
+		m.Copies.peers.recordStart(addrB, m.Identity().Incarnation, started)
 		if g := m.Copies.Greeting(addrB); m.Admitted() || g.Recalled.Start.Number > 0 || g.Start.Number > 0 {
 			t.Errorf("it is admitted: %v, and greets with %+v", m.Admitted(), g)
 		}

@@ -26,7 +26,7 @@ type Place struct {
 //   - The node is configured to join as a voter, but is a nonvoter. An earlier request may have
 //     been interrupted. This excludes standbys, which are nonvoters because of the placement
 //     policy.
-func wantedPlace(c Config, joining bool, movedFrom string, movedNonvoter, standby bool, members statemachine.Members) (Place, bool) {
+func startupJoinRequest(c Config, joining bool, movedFrom string, movedNonvoter, standby bool, members statemachine.Members) (Place, bool) {
 	if movedFrom != "" {
 		return Place{Address: c.Address, From: movedFrom, Nonvoter: movedNonvoter}, true
 	}
@@ -37,22 +37,22 @@ func wantedPlace(c Config, joining bool, movedFrom string, movedNonvoter, standb
 
 // requestJoin retries the node's join request until a leader grants it. If no request is needed at
 // startup, it waits in case the node switches to joining later.
-func (m *Joining) seekPlace(ctx context.Context) {
+func (m *Bootstrapper) requestJoin(ctx context.Context) {
 	id := m.config.Directory.Identity()
-	place, wanted := wantedPlace(m.config, m.joining.Load(), id.MovedFrom, id.MovedReplica, m.config.State.Location(m.config.Address).Standby, m.config.State.Members())
+	request, wanted := startupJoinRequest(m.config, m.joining.Load(), id.MovedFrom, id.MovedReplica, m.config.State.Location(m.config.Address).Standby, m.config.State.Members())
 	if !wanted {
-		m.setPlaced(true)
+		m.setJoinGranted(true)
 		select {
 		case <-m.joins:
-			m.setPlaced(false)
-			place = Place{Address: m.config.Address, Nonvoter: m.config.Nonvoter}
+			m.setJoinGranted(false)
+			request = Place{Address: m.config.Address, Nonvoter: m.config.Nonvoter}
 		case <-ctx.Done():
 			return
 		}
 	}
 	var reminder Reminder
 	for try := 0; ; try++ {
-		err := m.askForPlace(ctx, place)
+		err := m.sendJoinRequest(ctx, request)
 		if err != nil && (m.leaving.Load() || ctx.Err() != nil) {
 			return
 		}
@@ -61,38 +61,38 @@ func (m *Joining) seekPlace(ctx context.Context) {
 			m.refusal = err
 			m.mu.Unlock()
 			if err == nil {
-				m.setPlaced(true)
+				m.setJoinGranted(true)
 				return
 			}
 			if reminder.Due(err.Error()) {
 				m.config.Node.Warn(err, "not added to the cluster")
 			}
 		}
-		place.Again = true
+		request.Again = true
 		if m.pause(ctx, try) != nil {
 			return
 		}
 	}
 }
 
-func (m *Joining) setPlaced(placed bool) {
-	m.placed.Store(placed)
+func (m *Bootstrapper) setJoinGranted(placed bool) {
+	m.joinGranted.Store(placed)
 	m.config.Node.Changed()
 }
 
 // Incomplete returns an error while this node is not yet a full member: it is not admitted, or its
 // join request has not been granted.
-func (m *Joining) Incomplete() error {
+func (m *Bootstrapper) Incomplete() error {
 	switch {
 	case !m.Admitted():
 		return errors.New("waits until the leader admits it")
-	case !m.placed.Load():
+	case !m.joinGranted.Load():
 		return errors.New("waits for its place in the cluster, with a vote if it is to have one")
 	}
 	return nil
 }
 
-func (m *Joining) askForPlace(ctx context.Context, p Place) error {
+func (m *Bootstrapper) sendJoinRequest(ctx context.Context, p Place) error {
 	answers, refused := m.ask(ctx)
 	i := slices.IndexFunc(answers, func(h Hello) bool { return h.Leader != "" })
 	switch {

@@ -26,7 +26,7 @@ func (m *Member) SetLeaving(leaving bool) { m.leaving.Store(leaving) }
 // the last members have no quorum. LeaveOnStop therefore gives up when there has been no leader for
 // as long as an election can take.
 func (m *Member) LeaveOnStop(ctx context.Context, remove func(context.Context) error, refused error) error {
-	ctx, cancel := m.whileLed(ctx)
+	ctx, cancel := m.whileLeaderKnown(ctx)
 	defer cancel()
 	m.stopping.Store(true)
 	if err := m.recordGone(datadir.Leaving); err != nil {
@@ -45,21 +45,21 @@ func (m *Member) LeaveOnStop(ctx context.Context, remove func(context.Context) e
 }
 
 // errLeaderless is the cause with which whileLeaderKnown cancels its context.
-var errNobodyLeads = fmt.Errorf("%w for the time of an election: the others may be stopping too", errs.ErrNoLeader)
+var errLeaderless = fmt.Errorf("%w for the time of an election: the others may be stopping too", errs.ErrNoLeader)
 
 // whileLeaderKnown returns a context that is canceled when there has been no leader for as long as
 // an election can take.
-func (m *Member) whileLed(ctx context.Context) (context.Context, context.CancelFunc) {
+func (m *Member) whileLeaderKnown(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	patience := 2*m.config.HeartbeatTimeout + m.config.ElectionTimeout
+	timeout := 2*m.config.HeartbeatTimeout + m.config.ElectionTimeout
 	var watch sync.WaitGroup
 	watch.Go(func() {
 		led := time.Now()
-		for range syncutil.Every(ctx, patience/10) {
+		for range syncutil.Every(ctx, timeout/10) {
 			if m.config.Raft.Leader() != "" {
 				led = time.Now()
-			} else if time.Since(led) >= patience {
-				cancel(errNobodyLeads)
+			} else if time.Since(led) >= timeout {
+				cancel(errLeaderless)
 			}
 		}
 	})

@@ -11,11 +11,11 @@ import (
 // bootstrapLost returns an error if so many initial members lost their disks, after all had agreed
 // but before the cluster was established, that the rest has no quorum. It needs replies from all
 // initial members, because an unreachable member may have data.
-func foundingLost(self Hello, answers []Hello) error {
-	founded, lost := false, []string(nil)
+func bootstrapLost(self Hello, answers []Hello) error {
+	anyBootstrapped, lost := false, []string(nil)
 	all := append([]Hello{self}, answers...)
 	for _, h := range all {
-		founded = founded || len(h.Members) > 0
+		anyBootstrapped = anyBootstrapped || len(h.Members) > 0
 		if h.Established || !h.Cluster.IsZero() {
 			return nil
 		}
@@ -26,7 +26,7 @@ func foundingLost(self Hello, answers []Hello) error {
 	missing := slices.ContainsFunc(self.Initial, func(a string) bool {
 		return !slices.ContainsFunc(all, func(h Hello) bool { return h.Address == a })
 	})
-	if self.Expect == 0 || !founded || missing || len(lost) <= (len(self.Initial)-1)/2 {
+	if self.Expect == 0 || !anyBootstrapped || missing || len(lost) <= (len(self.Initial)-1)/2 {
 		return nil
 	}
 	return fmt.Errorf("%s have lost their disks while the cluster was founded, and there is no data yet: move away the data directories of all initial members, and start them again", strings.Join(lost, ", "))

@@ -108,7 +108,7 @@ type Raft interface {
 type Network interface {
 	Hello(ctx context.Context, peer string) (Hello, error)
 	// Introduce asks the node at a discovered address to identify itself.
-	Introduce(ctx context.Context, place string) (Introduction, error)
+	Introduce(ctx context.Context, addr string) (Introduction, error)
 	// HelloToStranger is Hello for a node that may belong to another cluster; see
 	// [Bootstrapper.ServeHello].
 	HelloToStranger(ctx context.Context, peer string) (Hello, error)
@@ -141,8 +141,8 @@ type Node interface {
 // Member manages this node's own membership, from its first start until its removal. It is safe for
 // concurrent use.
 type Member struct {
-	Joining *Joining
-	Copies  *Copies
+	Joining *Bootstrapper
+	Copies  *RollbackDetector
 
 	config    Config
 	admission *admission
@@ -152,8 +152,8 @@ type Member struct {
 	leaving     atomic.Bool // the node has asked to be removed
 	stopping    atomic.Bool // LeaveOnStop was called
 
-	applied chan struct{} // signaled when the applied membership changes
-	named   chan struct{} // signaled when the cluster ID is set
+	applied      chan struct{} // signaled when the applied membership changes
+	clusterIDSet chan struct{} // signaled when the cluster ID is set
 }
 
 // Run bootstraps or joins a cluster, and detects when the node is no longer a member. It returns
@@ -166,7 +166,7 @@ func (m *Member) Run(ctx context.Context) {
 	}
 	m.Joining.warnAlone()
 	var loops sync.WaitGroup
-	for _, loop := range []func(context.Context){m.Joining.form, m.Joining.seekPlace, m.watchStatus, m.Copies.watchReminders, m.Copies.watchRollback, m.Joining.watchClusters, m.Joining.watchNameless} {
+	for _, loop := range []func(context.Context){m.Joining.form, m.Joining.requestJoin, m.watchStatus, m.Copies.watchSuspicions, m.Copies.watchRollback, m.Joining.watchClusters, m.Joining.watchPeersWithoutID} {
 		loops.Go(func() { loop(ctx) })
 	}
 	loops.Wait()
@@ -176,13 +176,13 @@ func (m *Member) Run(ctx context.Context) {
 func (m *Member) Hello() Hello {
 	servers := m.config.Raft.Servers()
 	members := addresses(servers)
-	if len(members) == 0 && m.Joining.role.Load() == founder {
-		members = m.Joining.founders()
+	if len(members) == 0 && m.Joining.role.Load() == roleBootstrap {
+		members = m.Joining.initialMembers()
 	}
 	slices.Sort(members)
 	return Hello{
 		Address: m.config.Address, Incarnation: m.Identity().Incarnation,
-		Initial: m.Joining.founders(), Members: members, Voters: voters(servers),
+		Initial: m.Joining.initialMembers(), Members: members, Voters: voters(servers),
 		Cluster: m.config.Cluster.Known(), Established: m.Established(), Leader: m.config.Raft.Leader(),
 		Waiting: m.Waiting(), MovedFrom: m.movedFrom(), Start: m.admittedStart(),
 		Level: m.config.Level, Version: m.config.Version,
@@ -220,7 +220,7 @@ func (m *Member) IsMember() bool {
 
 // isRemovable reports whether the node has been a member under its current address. Only then can
 // its absence from the member list mean that it was removed.
-func (m *Member) settled() bool {
+func (m *Member) isRemovable() bool {
 	return m.Admitted() && len(m.config.Raft.Servers()) > 0 && m.movedFrom() == ""
 }
 
@@ -228,7 +228,7 @@ func (m *Member) settled() bool {
 // node has not moved.
 func (m *Member) movedFrom() string { return m.config.Directory.Identity().MovedFrom }
 
-func (c *Config) founders() []string {
+func (c *Config) initialMembers() []string {
 	all := append([]string{c.Address}, c.Peers...)
 	slices.Sort(all)
 	return slices.Compact(all)

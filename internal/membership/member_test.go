@@ -30,28 +30,28 @@ import (
 type world struct {
 	t *testing.T
 
-	mu       sync.Mutex
-	identity datadir.Identity
-	members  statemachine.Members
-	servers  []raft.Server
-	leader   string
-	heard    uint64 // the term of the latest request from the leader, addrB
-	commit   uint64
-	hellos   map[string]Hello // by address; other nodes are unreachable
-	status   Status
-	compared *Comparison      // every node's reply to Compare; nil: no reply
-	admitted storage.Position // the position that Admit returns; zero: the leader refuses
-	located  map[string]command.Location
-	readmits map[string]uint64 // the log index of the latest admission at an address
-	admits   int               // number of admission requests
-	refused  error             // the error for admission requests, if any
-	full     bool              // identity updates fail with a full disk
-	place    []Place           // join requests received
-	refusal  error             // the error for join requests
-	updating func()            // called before each change of identity; may be nil
-	warnings []error
-	failure  error
-	removed  bool
+	mu           sync.Mutex
+	identity     datadir.Identity
+	members      statemachine.Members
+	servers      []raft.Server
+	leader       string
+	heard        uint64 // the term of the latest request from the leader, addrB
+	commit       uint64
+	hellos       map[string]Hello // by address; other nodes are unreachable
+	status       Status
+	compared     *Comparison      // every node's reply to Compare; nil: no reply
+	admitted     storage.Position // the position that Admit returns; zero: the leader refuses
+	located      map[string]command.Location
+	readmits     map[string]uint64 // the log index of the latest admission at an address
+	admits       int               // number of admission requests
+	refused      error             // the error for admission requests, if any
+	full         bool              // identity updates fail with a full disk
+	joinRequests []Place           // join requests received
+	refusal      error             // the error for join requests
+	updating     func()            // called before each change of identity; may be nil
+	warnings     []error
+	failure      error
+	removed      bool
 
 	log   *raftlog.Log
 	state *storage.Store
@@ -238,7 +238,7 @@ func (n worldNetwork) Admit(context.Context, string, Process) (entry storage.Pos
 }
 
 func (n worldNetwork) Place(_ context.Context, _ string, p Place) error {
-	return locked(n.world, func() error { n.place = append(n.place, p); return n.refusal })
+	return locked(n.world, func() error { n.joinRequests = append(n.joinRequests, p); return n.refusal })
 }
 
 // follower returns the Hello of a member of a cluster of three, whose leader is C.
@@ -275,7 +275,7 @@ func TestSingleNodeLifecycle(t *testing.T) {
 		}},
 		{"it asks for a place", Config{Join: threeAddrs[1:2]}, func(w *world) {
 			w.hellos[addrB] = follower()
-		}, func(_ *Member, w *world) bool { return slices.Equal(w.place, []Place{{Address: addrA}}) }},
+		}, func(_ *Member, w *world) bool { return slices.Equal(w.joinRequests, []Place{{Address: addrA}}) }},
 		{"it stops when it was removed", founders, func(w *world) {
 			w.hasLog(3)
 			w.hellos[addrB], w.status = follower(), Status{Index: 20}
@@ -329,8 +329,8 @@ func TestWarningsOfRefusedNode(t *testing.T) {
 		w.hellos[addrB], w.refusal = follower(), errs.ErrPeerRefused
 		m := w.open(Config{Join: threeAddrs[1:2]})
 		w.run(m, sameReasonEvery+time.Minute)
-		if len(w.place) < 100 || len(w.warnings) != 2 || !errors.Is(m.Joining.Problem(), errs.ErrPeerRefused) {
-			t.Errorf("asked %d times, it warned %d times, the last time of %v", len(w.place), len(w.warnings), m.Joining.Problem())
+		if len(w.joinRequests) < 100 || len(w.warnings) != 2 || !errors.Is(m.Joining.Problem(), errs.ErrPeerRefused) {
+			t.Errorf("asked %d times, it warned %d times, the last time of %v", len(w.joinRequests), len(w.warnings), m.Joining.Problem())
 		}
 	})
 }
@@ -377,7 +377,7 @@ func TestOlderCopyDoesNotVote(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			m.Copies.watchReminders(ctx)
+			m.Copies.watchSuspicions(ctx)
 			if (m.Permit(&raft.AppendEntriesRequest{Term: 9}) == nil) != test.takesPart {
 				t.Errorf("%s: does it take part? %v", test.name, m.Permit(&raft.AppendEntriesRequest{Term: 9}))
 			}

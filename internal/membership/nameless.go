@@ -14,11 +14,11 @@ import (
 // watchPeersWithoutID checks members that connect to this node without the cluster ID, although a
 // leader has already set the ID. The leader normally replicates the ID to them, so the leader may
 // be unable to connect to them. It warns if such a member is unreachable from this node.
-func (m *Joining) watchNameless(ctx context.Context) {
+func (m *Bootstrapper) watchPeersWithoutID(ctx context.Context) {
 	var warned logutil.RepeatFilter
 	for {
 		select {
-		case peer := <-m.nameless:
+		case peer := <-m.peersWithoutID:
 			_, err := m.helloOf(ctx, peer)
 			if errors.Is(err, errs.ErrUnreachable) && ctx.Err() == nil && warned.First(peer, time.Hour) {
 				m.config.Node.Warn(CannotReach(peer, err), "a member cannot be reached")

@@ -27,7 +27,7 @@ import (
 // MayServeAlone returns an error if this node is the only member of its cluster, and must not serve
 // because a second cluster exists. The leader calls it before it serves. [Bootstrapper.Problem]
 // reports the same error.
-func (m *Joining) MayServeAlone(ctx context.Context) error {
+func (m *Bootstrapper) MayServeAlone(ctx context.Context) error {
 	if !isOnly(m.config.Address, addresses(m.config.Raft.Servers())) {
 		return nil
 	}
@@ -47,7 +47,7 @@ func (m *Joining) MayServeAlone(ctx context.Context) error {
 // recover' waits to be contacted by a cluster that still lists its address. A leader contacts even
 // a long-unreachable member at least once per HeartbeatTimeout, unless an earlier RPC is still
 // pending.
-func (m *Joining) claimPatience() time.Duration {
+func (m *Bootstrapper) claimWait() time.Duration {
 	return max(3*time.Second, m.config.HeartbeatTimeout+m.config.RPCTimeout)
 }
 
@@ -55,24 +55,24 @@ func (m *Joining) claimPatience() time.Duration {
 // recover', and a cluster with a leader lists this address as a member. In that case the operator
 // has reused the address by mistake, or the quorum was never lost. Once the node has served, it
 // skips this check, because a foreign cluster must not be able to stop it.
-func (m *Joining) refuseClaimed(ctx context.Context) error {
+func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 	if !m.config.Directory.Identity().Untried {
 		return nil
 	}
-	if m.unclaimed.IsZero() {
-		m.unclaimed = time.Now()
+	if m.claimWaitStart.IsZero() {
+		m.claimWaitStart = time.Now()
 	}
 	for try := 0; ; try++ {
 		m.mu.Lock()
 		peer := m.claimer
 		m.mu.Unlock()
 		if peer != "" && m.isClaimedBy(ctx, peer) {
-			m.unclaimed = time.Now() // restart the wait: the claim may lapse only for an election
+			m.claimWaitStart = time.Now() // restart the wait: the claim may lapse only for an election
 			return fmt.Errorf("%w: the data here was just restored or recovered, and %s, which has a leader, lists this address as a member of its cluster, which goes on. "+
 				"To use the data here, remove the address there (skiff leave %s --node %s), or move the data to another one: stop this node, run 'skiff relocate DIR %s=OTHER', and start it at OTHER",
 				errs.ErrPeersDisagree, peer, m.config.Address, peer, m.config.Address)
 		}
-		if time.Since(m.unclaimed) >= m.claimPatience() {
+		if time.Since(m.claimWaitStart) >= m.claimWait() {
 			return nil
 		}
 		if err := m.config.Pause(ctx, try, nil); err != nil {
@@ -83,34 +83,34 @@ func (m *Joining) refuseClaimed(ctx context.Context) error {
 
 // isClaimedBy reports whether peer, a node of another cluster, has a leader and lists this node as
 // a member.
-func (m *Joining) isClaimedBy(ctx context.Context, peer string) bool {
+func (m *Bootstrapper) isClaimedBy(ctx context.Context, peer string) bool {
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	h, err := m.config.Network.HelloToStranger(ctx, peer)
 	return err == nil && h.Leader != "" && h.lists(m.config.Address)
 }
 
-func (m *Joining) otherClusters(ctx context.Context) error {
+func (m *Bootstrapper) otherClusters(ctx context.Context) error {
 	peers := without(slices.Concat(m.config.Peers, m.discover(ctx)), m.config.Address)
 	if !m.holdsCluster() {
 		return nil
 	}
-	questions := secondClusterQuestions(m.config, addresses(m.config.Raft.Servers()))
-	return m.refuseSecondCluster(ctx, append(questions, m.onlyMemberQuestion(peers)))
+	checks := splitBrainChecks(m.config, addresses(m.config.Raft.Servers()))
+	return m.refuseSecondCluster(ctx, append(checks, m.onlyMemberCheck(peers)))
 }
 
 // onlyMemberCheck returns the additional check that the only member of a cluster makes before it
 // serves.
-func (m *Joining) onlyMemberQuestion(peers []string) question {
+func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 	self := m.config.Address
-	return question{
-		peers: peers, answered: m.yields,
-		counts: func(h Hello) bool {
+	return splitBrainCheck{
+		peers: peers, override: m.yields,
+		conflicts: func(h Hello) bool {
 			// A peer's cluster with several members also conflicts, but only if this node's data
 			// was recovered. Otherwise this node's cluster has merely shrunk.
 			return isOnly(h.Address, h.Members) || len(h.Members) > 0 && m.config.Directory.Identity().RecoveredFrom != ""
 		},
-		found: func(peers string) string {
+		describe: func(peers string) string {
 			return "whose only member it is, and each of " + peers + ", which it lists in Peers or has discovered, is in another cluster, as after 'skiff recover' on several directories, or was when it last answered. " +
 				"Keep one of them; 'skiff check' shows whose log goes furthest. " +
 				"To keep the data here, stop the others, move their directories away, and start them with Join: --join " + self + ". " +
@@ -125,7 +125,7 @@ func (m *Joining) onlyMemberQuestion(peers []string) question {
 // unreachable peer counts only if it is recorded in YieldsTo. Unless this node already serves,
 // yields adds the peer to YieldsTo when its second cluster accepts writes, and removes the peer
 // when the conflict is gone.
-func (m *Joining) yields(peer string, h Hello, err error, second bool) bool {
+func (m *Bootstrapper) yields(peer string, h Hello, err error, second bool) bool {
 	recorded := slices.Contains(strings.Fields(m.config.Directory.Identity().YieldsTo), peer)
 	if err != nil {
 		return recorded
@@ -150,8 +150,8 @@ func (m *Joining) yields(peer string, h Hello, err error, second bool) bool {
 
 // warnAlone warns at startup if the node is the only member of its cluster, although Peers lists
 // other nodes.
-func (m *Joining) warnAlone() {
-	if listed := len(m.config.founders()); listed > 1 && isOnly(m.config.Address, addresses(m.config.Raft.Servers())) {
+func (m *Bootstrapper) warnAlone() {
+	if listed := len(m.config.initialMembers()); listed > 1 && isOnly(m.config.Address, addresses(m.config.Raft.Servers())) {
 		m.config.Node.Warn(fmt.Errorf("the list of Peers (--peer) has %d nodes, but it counts only when a cluster is founded: add the others with 'skiff join', see docs/membership.md, "+
 			"or remove them from the list", listed), "this node is the only member of its cluster")
 	}

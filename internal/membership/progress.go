@@ -30,11 +30,11 @@ func isBehind(own, remembered wire.Progress) bool {
 	case remembered.Start.Number == own.Start.Number && remembered.Start != own.Start:
 		return true
 	}
-	return remembered.Start.Number > own.Start.Number || further(remembered, own)
+	return remembered.Start.Number > own.Start.Number || isAhead(remembered, own)
 }
 
 // isAhead reports whether a has a later term than b, or the same term and a higher index.
-func further(a, b wire.Progress) bool {
+func isAhead(a, b wire.Progress) bool {
 	return a.Term > b.Term || a.Term == b.Term && a.Index > b.Index
 }
 
@@ -47,7 +47,7 @@ type peerProgress struct {
 }
 
 // recordStart records a start of the node at address, and reports whether that start is new.
-func (p *peerProgress) met(address string, incarnation wire.Incarnation, s wire.Start) bool {
+func (p *peerProgress) recordStart(address string, incarnation wire.Incarnation, s wire.Start) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := p.members[address]
@@ -64,20 +64,20 @@ func (p *peerProgress) met(address string, incarnation wire.Incarnation, s wire.
 
 // recordIndex records that the node at address has durably stored the log of the given term's
 // leader up to index. It ignores nodes without a recorded start.
-func (p *peerProgress) reached(address string, term, index uint64) {
+func (p *peerProgress) recordIndex(address string, term, index uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known, met := p.members[address]
 	next := known
 	next.Term, next.Index = term, index
-	if met && further(next, known) {
+	if met && isAhead(next, known) {
 		p.set(address, next)
 	}
 }
 
 // retain deletes the records of all nodes except members. A removed member that returns is admitted
 // again.
-func (p *peerProgress) keep(members []string) {
+func (p *peerProgress) retain(members []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for address := range p.members {

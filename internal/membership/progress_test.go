@@ -33,13 +33,13 @@ func TestPeerProgress(t *testing.T) {
 	var m peerProgress
 	const a = "/ip4/10.0.0.1/tcp/9490"
 	first, second := wire.Incarnation{1}, wire.Incarnation{2}
-	m.reached(a, 9, 9) // ignored: the node has no recorded start
-	if m.met(a, first, wire.Start{}) || !m.met(a, first, wire.Start{Number: 2, Nonce: 7}) || m.met(a, first, wire.Start{Number: 2, Nonce: 8}) {
+	m.recordIndex(a, 9, 9) // ignored: the node has no recorded start
+	if m.recordStart(a, first, wire.Start{}) || !m.recordStart(a, first, wire.Start{Number: 2, Nonce: 7}) || m.recordStart(a, first, wire.Start{Number: 2, Nonce: 8}) {
 		t.Error("what is news is another thing")
 	}
-	m.reached(a, 3, 10)
-	m.reached(a, 3, 9)
-	m.reached(a, 2, 99)
+	m.recordIndex(a, 3, 10)
+	m.recordIndex(a, 3, 9)
+	m.recordIndex(a, 2, 99)
 	want := wire.Progress{Incarnation: first, Start: wire.Start{Number: 2, Nonce: 7}, Term: 3, Index: 10}
 	if got := m.of(a); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -53,11 +53,11 @@ func TestPeerProgress(t *testing.T) {
 		t.Errorf("loaded %+v, %v", loaded.of(a), err)
 	}
 	const gone = "/ip4/10.0.0.2/tcp/9490"
-	m.met(gone, first, wire.Start{Number: 1})
-	if m.keep([]string{a}); m.of(gone) != (wire.Progress{}) || m.of(a) != want {
+	m.recordStart(gone, first, wire.Start{Number: 1})
+	if m.retain([]string{a}); m.of(gone) != (wire.Progress{}) || m.of(a) != want {
 		t.Error("it keeps others than members")
 	}
-	m.met(a, second, wire.Start{Number: 1})
+	m.recordStart(a, second, wire.Start{Number: 1})
 	if got := m.of(a); got != (wire.Progress{Incarnation: second, Start: wire.Start{Number: 1}}) {
 		t.Errorf("of an emptied directory: %+v", got)
 	}

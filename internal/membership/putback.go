@@ -17,16 +17,16 @@ import (
 
 // progressReports holds the progress that each peer has reported for this process. The zero value
 // is empty. It is safe for concurrent use.
-type recalled struct {
+type progressReports struct {
 	mu sync.Mutex
 	by map[string]wire.Progress // by address
 }
 
 // note records a peer's report, and returns the most advanced of the peer's earlier reports.
-func (r *recalled) note(peer string, p wire.Progress) (before wire.Progress, known bool) {
+func (r *progressReports) note(peer string, p wire.Progress) (before wire.Progress, known bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if before, known = r.by[peer]; known && !further(p, before) {
+	if before, known = r.by[peer]; known && !isAhead(p, before) {
 		return before, known
 	}
 	if r.by == nil {
@@ -36,30 +36,30 @@ func (r *recalled) note(peer string, p wire.Progress) (before wire.Progress, kno
 	return before, known
 }
 
-var errPutBack = errors.New("this process was put back to an earlier state of its memory, as with a snapshot of its machine")
+var errMemoryRolledBack = errors.New("this process was put back to an earlier state of its memory, as with a snapshot of its machine")
 
 // stopIfMemoryRolledBack stops this node if a peer has recorded progress that this very process
 // made and has since lost.
 //
 // A report counts only if it is ahead of the peer's earlier reports. The first report can predate
 // this process, and refer to a history that a majority has since replaced.
-func (m *Copies) stopIfPutBack(peer string, remembered wire.Progress) {
-	before, known := m.recalled.note(peer, remembered)
+func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, remembered wire.Progress) {
+	before, known := m.reports.note(peer, remembered)
 	r := m.config.Raft
 	own := wire.Progress{Index: r.LastIndex()}
 	own.Term = r.CurrentTerm() // read last: a later term may have truncated the log
 	if !known || r.CommitIndex() == 0 || remembered.Incarnation != m.Identity().Incarnation || remembered.Start != m.thisStart ||
-		!further(remembered, before) || !further(remembered, own) || m.isOwnLog(remembered, own) {
+		!isAhead(remembered, before) || !isAhead(remembered, own) || m.isOwnLog(remembered, own) {
 		return
 	}
 	if m.admission.revoke(remembered.Incarnation) { // revoke immediately: the peer may be a candidate
-		m.config.Node.Fail(fmt.Errorf("%w: %s has seen entry %d of term %d in its log, which ends at %d in term %d", errPutBack, peer, remembered.Index, remembered.Term, own.Index, own.Term))
+		m.config.Node.Fail(fmt.Errorf("%w: %s has seen entry %d of term %d in its log, which ends at %d in term %d", errMemoryRolledBack, peer, remembered.Index, remembered.Term, own.Index, own.Term))
 	}
 }
 
 // isOwnLog reports whether the peer's record may refer to entries that this node wrote as the
 // leader. A candidate of version 0.3 records these entries under its own term, which this node does
 // not know yet.
-func (m *Copies) isOwnLog(remembered, own wire.Progress) bool {
+func (m *RollbackDetector) isOwnLog(remembered, own wire.Progress) bool {
 	return m.config.Raft.Leader() == m.config.Address && remembered.Term == own.Term+1 && remembered.Index <= own.Index
 }

@@ -41,7 +41,7 @@ func TestMemberThatIsPutBack(t *testing.T) {
 					Recalled: wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: r.term, Index: r.index},
 				}, false)
 			}
-			if errors.Is(w.failure, errPutBack) != test.stops || (m.Permit(&raft.AppendEntriesRequest{Term: 9}) != nil) != test.stops {
+			if errors.Is(w.failure, errMemoryRolledBack) != test.stops || (m.Permit(&raft.AppendEntriesRequest{Term: 9}) != nil) != test.stops {
 				t.Errorf("%s: it stops with %v, and takes part: %v", test.name, w.failure, m.Permit(&raft.AppendEntriesRequest{Term: 9}))
 			}
 		})
@@ -57,7 +57,7 @@ func TestProgressOfAnOldLeader(t *testing.T) {
 		w.hasLog(3)
 		w.leader, w.heard, w.commit = addrB, 1, 3
 		m := w.open(Config{Peers: threeAddrs[1:]})
-		m.Copies.peers.met(addrB, wire.Incarnation{1}, wire.Start{Number: 1})
+		m.Copies.peers.recordStart(addrB, wire.Incarnation{1}, wire.Start{Number: 1})
 		for _, term := range []uint64{1, 2} {
 			noError(t, w.log.SetTerm(term))
 			m.Copies.SaveProgress()

@@ -17,7 +17,7 @@ func isReplaced(process, admitted wire.Identity) bool {
 
 // Replaced implements rpc.Node. It reports whether the process at address has lost its data, or was
 // replaced by a newer process according to the state store or the Raft log.
-func (m *Copies) Replaced(address string, process rpc.Self) bool {
+func (m *RollbackDetector) Replaced(address string, process rpc.Self) bool {
 	admitted, known := m.admittedAt(address)
 	if later, found := m.config.Fence.latest(address); found && (!known || later.Later(admitted)) {
 		admitted, known = later, true
@@ -31,7 +31,7 @@ func (m *Copies) Replaced(address string, process rpc.Self) bool {
 // lacks entries that they had acknowledged. Once admitted, the process has the cluster ID.
 //
 // The state store cannot provide this check, because initial members have no admission entry.
-func (m *Copies) hasLostData(address string, process rpc.Self) bool {
+func (m *RollbackDetector) hasLostData(address string, process rpc.Self) bool {
 	if m.config.Cluster.Known().IsZero() || !process.ClusterID.IsZero() {
 		return false
 	}
@@ -41,12 +41,12 @@ func (m *Copies) hasLostData(address string, process rpc.Self) bool {
 
 // replacedInState is like Replaced, but considers only applied admissions. Unapplied log entries
 // may not be committed.
-func (m *Copies) replacedInState(address string, process wire.Identity) bool {
+func (m *RollbackDetector) replacedInState(address string, process wire.Identity) bool {
 	admitted, known := m.admittedAt(address)
 	return known && isReplaced(process, admitted)
 }
 
-func (m *Copies) admittedAt(address string) (wire.Identity, bool) {
+func (m *RollbackDetector) admittedAt(address string) (wire.Identity, bool) {
 	a, admitted := m.config.State.Admitted(address)
 	return wire.Identity{Incarnation: a.Incarnation, Term: a.Term, Index: a.Index}, admitted
 }
@@ -57,7 +57,7 @@ func (m *Copies) admittedAt(address string) (wire.Identity, bool) {
 //
 // me is the result of Identity from before Permit accepted the entries. The identity changes when
 // the node detects that its data directory was rolled back.
-func (m *Copies) StopIfReplaced(me wire.Identity, entries []*raft.Log) error {
+func (m *RollbackDetector) StopIfReplaced(me wire.Identity, entries []*raft.Log) error {
 	for _, l := range entries {
 		a, ok := admissionIn(l)
 		if ok && l.Index > me.Index && a.address == m.config.Address && a.identity.Incarnation != me.Incarnation && me == m.Identity() {

@@ -80,7 +80,7 @@ func TestFounderThatLostItsData(t *testing.T) {
 		m := newMember(Config{Cluster: &ClusterID{}, State: admissions{}, Fence: NewFence(func() {})})
 		m.config.Cluster.Store(&test.own)
 		if test.met != (wire.Incarnation{}) {
-			m.Copies.peers.met("a", test.met, wire.Start{Number: 1})
+			m.Copies.peers.recordStart("a", test.met, wire.Start{Number: 1})
 		}
 		process := rpc.Self{ClusterID: test.cluster, Identity: wire.Identity{Incarnation: test.process}}
 		if got := m.Copies.Replaced("a", process); got != test.replaced {

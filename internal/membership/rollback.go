@@ -12,23 +12,23 @@ import (
 
 // RollbackDetector detects members, including this node, whose disk was lost or rolled back. Such a
 // member may have forgotten votes and acknowledged entries.
-type Copies struct {
+type RollbackDetector struct {
 	*Member
-	peers    peerProgress
-	recalled recalled
+	peers   peerProgress
+	reports progressReports
 
 	// stickiness is how long after its start this node may still be bound by leader stickiness from
 	// its previous run.
 	stickiness time.Duration
 
-	progress  chan struct{} // signaled when peers should be saved
-	reminded  chan struct{} // signaled when a peer has recorded more progress than this node has
-	returning chan struct{} // signaled when the node needs readmission after a rollback
+	saveDue          chan struct{} // signaled when peers should be saved
+	suspected        chan struct{} // signaled when a peer has recorded more progress than this node has
+	needsReadmission chan struct{} // signaled when the node needs readmission after a rollback
 }
 
 // progressNow returns this node's progress. known is false before raft has started, and while the
 // disk is unreadable.
-func (m *Copies) progressNow() (p wire.Progress, known bool) {
+func (m *RollbackDetector) progressNow() (p wire.Progress, known bool) {
 	last, err := m.lastIndex()
 	term := m.config.Raft.CurrentTerm() // read last: a later term may have truncated the log
 	return wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: term, Index: last}, term > 0 && err == nil
@@ -41,23 +41,23 @@ func (m *Copies) progressNow() (p wire.Progress, known bool) {
 // an entry with the node in its current state, so it is too late. If committed entries were lost, a
 // node that applied them detects the loss when it compares its log with the leader's.
 // suspectRollback also does nothing if there are no other voters to readmit the node.
-func (m *Copies) remind(peer string) {
+func (m *RollbackDetector) suspectRollback(peer string) {
 	if m.config.Raft.CommitIndex() == 0 && m.hasOtherVoters() && m.admission.suspend(peer) {
-		signal(m.reminded)
+		signal(m.suspected)
 	}
 }
 
 // watchSuspicions resolves the suspensions from suspectRollback. If the peer has applied different
 // entries than this node, a majority has moved on without the progress that the peer recorded, and
 // the peer's report is ignored. Otherwise this node's data directory was rolled back.
-func (m *Copies) watchReminders(ctx context.Context) {
+func (m *RollbackDetector) watchSuspicions(ctx context.Context) {
 	for {
 		select {
-		case <-m.reminded:
+		case <-m.suspected:
 		case <-ctx.Done():
 			return
 		}
-		for _, peer := range m.admission.suspendedFor() {
+		for _, peer := range m.admission.suspendingPeers() {
 			if !m.contradicts(ctx, peer) && m.config.Raft.CommitIndex() == 0 {
 				m.rollBack(peer)
 			}
@@ -68,7 +68,7 @@ func (m *Copies) watchReminders(ctx context.Context) {
 
 // rollBack revokes the node's admission, as if it had lost its disk; see admission. The node keeps
 // its log and state, which are part of the cluster's committed history.
-func (m *Copies) rollBack(peer string) {
+func (m *RollbackDetector) rollBack(peer string) {
 	id := datadir.NewIdentity(m.config.Address, "")
 	if !m.admission.revoke(incarnationOf(id)) {
 		return
@@ -80,23 +80,23 @@ func (m *Copies) rollBack(peer string) {
 		m.config.Node.Fail(fmt.Errorf("record that the data directory is an older copy: %w", err))
 		return
 	}
-	signal(m.returning)
+	signal(m.needsReadmission)
 }
 
-func (m *Copies) hasOtherVoters() bool {
+func (m *RollbackDetector) hasOtherVoters() bool {
 	return len(without(voters(m.config.Raft.Servers()), m.config.Address)) > 0
 }
 
 // progressSaveInterval is how often the peers' progress is written to disk. Unsaved progress is
 // lost only if this process exits.
-const progressSaved = 10 * time.Second
+const progressSaveInterval = 10 * time.Second
 
 // watchRollback contacts the other members once, to learn the progress that they have recorded for
 // this node. It then keeps saving their progress, and gets this node readmitted if its data
 // directory was rolled back.
-func (m *Copies) watchRollback(ctx context.Context) {
+func (m *RollbackDetector) watchRollback(ctx context.Context) {
 	if m.RolledBack() {
-		signal(m.returning)
+		signal(m.needsReadmission)
 	} else if m.hasOtherVoters() {
 		_, _ = m.Joining.ask(ctx) // the handshakes carry the recorded progress
 	}
@@ -105,21 +105,21 @@ func (m *Copies) watchRollback(ctx context.Context) {
 	defer tick.Stop()
 	for {
 		select {
-		case <-m.returning:
-			m.comeBack(ctx)
+		case <-m.needsReadmission:
+			m.seekReadmission(ctx)
 		case <-bound: // the stickiness of the previous run has expired
 			err := m.config.Directory.Update(func(i *datadir.Identity) { i.Stickiness = m.config.HeartbeatTimeout })
 			if err != nil {
 				m.config.Node.Warn(err, "not recorded for how long the node follows a leader")
 			}
-		case <-m.named:
-			m.meetMembers(ctx)
-		case <-m.progress:
+		case <-m.clusterIDSet:
+			m.collectPeerStarts(ctx)
+		case <-m.saveDue:
 			m.SaveProgress()
 		case <-tick.C:
-			m.meetMembers(ctx)
+			m.collectPeerStarts(ctx)
 			m.SaveProgress()
-			tick.Reset(progressSaved)
+			tick.Reset(progressSaveInterval)
 		case <-ctx.Done():
 			return
 		}
@@ -129,7 +129,7 @@ func (m *Copies) watchRollback(ctx context.Context) {
 // keyPeers is the key of the peers' progress in the log's stable store.
 var keyPeers = []byte("Members")
 
-func (m *Copies) loadPeers() error {
+func (m *RollbackDetector) loadPeers() error {
 	saved, err := m.config.Log.Note(keyPeers)
 	if err != nil || len(saved) == 0 {
 		return err
@@ -142,19 +142,19 @@ func (m *Copies) loadPeers() error {
 
 // SaveProgress writes the other members' progress to disk. It uses the commit index for the leader,
 // and the match index for followers.
-func (m *Copies) SaveProgress() {
+func (m *RollbackDetector) SaveProgress() {
 	r := m.config.Raft
 	leader, term := r.LatestLeader()
 	committed := r.CommitIndex()
 	if leader != "" && r.CurrentTerm() == term { // read last: the leader of term may lack entries committed in a later term
-		m.peers.reached(leader, term, committed)
+		m.peers.recordIndex(leader, term, committed)
 	}
 	members := addresses(r.Servers())
 	for _, peer := range members {
 		m.noteMatch(peer)
 	}
 	if len(members) > 0 {
-		m.peers.keep(members)
+		m.peers.retain(members)
 	}
 	encoded, err := m.peers.encode()
 	if err == nil && encoded != nil {
@@ -165,14 +165,14 @@ func (m *Copies) SaveProgress() {
 	}
 }
 
-func (m *Copies) noteMatch(peer string) {
+func (m *RollbackDetector) noteMatch(peer string) {
 	term, index := m.config.Raft.Match(peer)
-	m.peers.reached(peer, term, index)
+	m.peers.recordIndex(peer, term, index)
 }
 
 // seekReadmission requests admission after a rollback. It returns when the node is readmitted, when
 // the node turns out to have been removed, or when ctx is done.
-func (m *Copies) comeBack(ctx context.Context) {
+func (m *RollbackDetector) seekReadmission(ctx context.Context) {
 	for try := 0; !m.Admitted(); try++ {
 		answers, _ := m.Joining.ask(ctx)
 		if s, err := m.statusAmong(ctx, answers, m.Identity()); err == nil && !s.Member && m.movedFrom() == "" {
@@ -198,4 +198,4 @@ func (m *Copies) comeBack(ctx context.Context) {
 }
 
 // ProgressOf returns the progress that this node has recorded for another member.
-func (m *Copies) ProgressOf(address string) wire.Progress { return m.peers.of(address) }
+func (m *RollbackDetector) ProgressOf(address string) wire.Progress { return m.peers.of(address) }

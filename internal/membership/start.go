@@ -38,14 +38,14 @@ func Open(c Config) (*Member, error) {
 		return nil, err
 	}
 	m.leaving.Store(id.Gone == datadir.Leaving)
-	m.Joining.usedLately = empty || time.Since(time.Unix(id.Used, 0)).Abs() < lately
-	m.admission = &admission{reaches: m.reaches, incarnation: incarnationOf(id)}
+	m.Joining.usedRecently = empty || time.Since(time.Unix(id.Used, 0)).Abs() < recentUseWindow
+	m.admission = &admission{logReaches: m.reaches, incarnation: incarnationOf(id)}
 	m.Copies.stickiness = id.Stickiness
 	if empty {
 		err = consensus.ForgetBootstrap(c.Log)
 	} else {
 		m.Copies.stickiness = max(m.Copies.stickiness, c.HeartbeatTimeout)
-		m.admission.silentUntil = time.Now().Add(m.Copies.stickiness)
+		m.admission.noVotesUntil = time.Now().Add(m.Copies.stickiness)
 	}
 	if !empty && !joining && !id.RolledBack && id.Diverged == 0 {
 		m.admission.grant(storage.Position{Index: id.AdmittedIndex, Term: id.AdmittedTerm})
@@ -62,9 +62,9 @@ func Open(c Config) (*Member, error) {
 }
 
 func newMember(c Config) *Member {
-	m := &Member{config: c, applied: make(chan struct{}, 1), named: make(chan struct{}, 1)}
-	m.Joining = &Joining{Member: m, joins: make(chan struct{}), notices: make(chan struct{}, 1), nameless: make(chan string, 1), woken: make(chan struct{})}
-	m.Copies = &Copies{Member: m, progress: make(chan struct{}, 1), reminded: make(chan struct{}, 1), returning: make(chan struct{}, 1)}
+	m := &Member{config: c, applied: make(chan struct{}, 1), clusterIDSet: make(chan struct{}, 1)}
+	m.Joining = &Bootstrapper{Member: m, joins: make(chan struct{}), notices: make(chan struct{}, 1), peersWithoutID: make(chan string, 1), woken: make(chan struct{})}
+	m.Copies = &RollbackDetector{Member: m, saveDue: make(chan struct{}, 1), suspected: make(chan struct{}, 1), needsReadmission: make(chan struct{}, 1)}
 	return m
 }
 

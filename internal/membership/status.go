@@ -58,7 +58,7 @@ func (m *Member) watchStatus(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if ask && m.settled() {
+		if ask && m.isRemovable() {
 			m.checkWithPeers(ctx)
 		}
 	}
@@ -90,14 +90,14 @@ func (m *Member) checkWithPeers(ctx context.Context) {
 // check stops the node if s requires that. me is the process that s refers to. check does nothing
 // if the node's identity has changed since, through a readmission or a detected rollback.
 func (m *Member) check(me wire.Identity, s Status) {
-	if why := s.expulsion(me.Index); why != nil && m.settled() && me == m.Identity() {
+	if why := s.expulsion(me.Index); why != nil && m.isRemovable() && me == m.Identity() {
 		m.Expel(why)
 	}
 }
 
 // statusAmong requests this process's status from a node that statusSource picks from the replies.
 func (m *Member) statusAmong(ctx context.Context, answers []Hello, me wire.Identity) (Status, error) {
-	peer := whoKnowsStatus(m.config.Address, m.config.Raft.Leader(), answers)
+	peer := statusSource(m.config.Address, m.config.Raft.Leader(), answers)
 	if peer == "" {
 		return Status{}, errs.ErrNoLeader
 	}
@@ -110,7 +110,7 @@ func (m *Member) statusAmong(ctx context.Context, answers []Hello, me wire.Ident
 // qualifies. Normally that is the leader that the replies name. The replies may name self although
 // this process is not the leader. The leader is then a process that replaced this process, and
 // cannot be reached from here, so statusSource returns one of its followers.
-func whoKnowsStatus(self, ownLeader string, answers []Hello) string {
+func statusSource(self, ownLeader string, answers []Hello) string {
 	follower := ""
 	for _, h := range answers {
 		switch {

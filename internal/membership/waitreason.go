@@ -17,7 +17,7 @@ import (
 )
 
 // waitState holds the facts that explain why a node is not ready.
-type situation struct {
+type waitState struct {
 	Self        Hello
 	Admitted    bool
 	RolledBack  bool     // the data directory was rolled back
@@ -35,11 +35,11 @@ type situation struct {
 }
 
 // waitingFor returns an error that names the nodes that a node is waiting for, and their problems.
-func waitingFor(s situation) error {
+func waitingFor(s waitState) error {
 	if s.Problem != nil {
 		return s.Problem
 	}
-	if lost := cmp.Or(foundingLost(s.Self, s.Answers), quorumLost(s.Self, s.Answers)); lost != nil {
+	if lost := cmp.Or(bootstrapLost(s.Self, s.Answers), quorumLost(s.Self, s.Answers)); lost != nil {
 		return lost
 	}
 	self := s.Self
@@ -57,12 +57,12 @@ func waitingFor(s situation) error {
 	case self.Waiting:
 		return s.among("waiting to be added by", s.Join, "members")
 	case s.Discovers && len(self.Initial) == 0 && len(self.Voters) == 0:
-		return s.forFounders()
+		return s.forInitialMembers()
 	case (len(self.Voters) == 0 || !s.Admitted) && self.Expect > 0 && !self.Agreed && s.Discovers:
-		return fmt.Errorf("%w; each of them has to find all others%s%s", s.among("waiting for", self.Initial, "initial members"), s.undiscovered(), hadData(self.Expect))
+		return fmt.Errorf("%w; each of them has to find all others%s%s", s.among("waiting for", self.Initial, "initial members"), s.discoveryHint(), dataLossHint(self.Expect))
 	case (len(self.Voters) == 0 || !s.Admitted) && self.Expect > 0 && !self.Agreed:
 		return fmt.Errorf("%w; all have to answer once, see Expect (--expect): at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later%s",
-			s.among("waiting for", self.Initial, "initial members"), hadData(self.Expect))
+			s.among("waiting for", self.Initial, "initial members"), dataLossHint(self.Expect))
 	case (len(self.Voters) == 0 || !s.Admitted) && self.Agreed:
 		return fmt.Errorf("%w; all have agreed to found the cluster: if one will never come, move away the data directories of the others, which have no data, and start them again",
 			s.among("waiting for", self.Initial, "initial members"))
@@ -77,7 +77,7 @@ func waitingFor(s situation) error {
 	if other := s.inOtherCluster(self.Voters); other != "" {
 		err = fmt.Errorf("%w; %s is in another cluster, which lacks the data here; to make this data the cluster again, and lose what is there only, %s; "+
 			"to join the cluster of %s, and lose what is here only, move this node's directory away and start it with Join (--join %s)",
-			err, other, keepAsSingle(address.Short(self.Address)), other, other)
+			err, other, recoverAsSingleHint(address.Short(self.Address)), other, other)
 	}
 	if self.MovedFrom != "" {
 		err = fmt.Errorf("%w; if most members have moved at once, stop all nodes and run 'skiff relocate' on each data directory", err)
@@ -87,7 +87,7 @@ func waitingFor(s situation) error {
 
 // forInitialMembers returns the error for a node that is still discovering its initial members. The
 // error lists the nodes found so far.
-func (s situation) forFounders() error {
+func (s waitState) forInitialMembers() error {
 	here, others := []string{address.Short(s.Self.Address)}, ""
 	for _, a := range s.Answers {
 		switch {
@@ -97,7 +97,7 @@ func (s situation) forFounders() error {
 			others += fmt.Sprintf("; %s only joins a cluster, since it has no --expect", address.Short(a.Address))
 		case a.Agreed:
 			others += fmt.Sprintf("; %s has agreed to found a cluster of %s: if one of these will never come, move away the data directories of the others, which have no data, and start them again",
-				address.Short(a.Address), short(a.Initial))
+				address.Short(a.Address), shortList(a.Initial))
 		case len(a.Members) > 0:
 			others += fmt.Sprintf("; %s is in a cluster without a leader", address.Short(a.Address))
 		default:
@@ -106,22 +106,22 @@ func (s situation) forFounders() error {
 	}
 	if n := s.Self.Expect; len(here) > n {
 		return fmt.Errorf("%d nodes without data are here, %s, and %d are expected to found a cluster (--expect): stop the others until it has a leader, then they join it%s%s",
-			len(here), strings.Join(here, ", "), n, others, hadData(n))
+			len(here), strings.Join(here, ", "), n, others, dataLossHint(n))
 	}
 	return fmt.Errorf("waiting until %d nodes without data find each other (--expect), or a cluster; so far: %s%s%s%s",
-		s.Self.Expect, strings.Join(here, ", "), others, s.undiscovered(), hadData(s.Self.Expect))
+		s.Self.Expect, strings.Join(here, ", "), others, s.discoveryHint(), dataLossHint(s.Self.Expect))
 }
 
 // dataLossHint returns a suffix for the errors of empty nodes that wait for initial members. If a
 // cluster has lost most of its disks, an operator may be tempted to add a spare machine. That
 // machine would complete the initial members of a second, empty cluster.
-func hadData(expect int) string {
+func dataLossHint(expect int) string {
 	return fmt.Sprintf("; if there was data before, add no spare machine: any %d nodes without data found a new, empty cluster; "+
 		"start a machine that still has the data, or run 'skiff recover' there", expect)
 }
 
 // discoveryHint returns an error suffix that describes the discovery error, or "".
-func (s situation) undiscovered() string {
+func (s waitState) discoveryHint() string {
 	if s.Undiscovers == nil {
 		return ""
 	}
@@ -130,13 +130,13 @@ func (s situation) undiscovered() string {
 
 // recoverAsSingleHint returns instructions for creating a new cluster from the data of the node at
 // address.
-func keepAsSingle(address string) string {
+func recoverAsSingleHint(address string) string {
 	return "stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join " + address + ")"
 }
 
 // among returns an error that lists which of nodes are unreachable or cannot help. what is the
 // start of the message, and kind is the plural noun for the nodes.
-func (s situation) among(what string, nodes []string, kind string) error {
+func (s waitState) among(what string, nodes []string, kind string) error {
 	var missing []string
 	for _, peer := range nodes {
 		if why := s.missing(peer); why != "" {
@@ -154,7 +154,7 @@ func (s situation) among(what string, nodes []string, kind string) error {
 
 // unheardLeader returns a peer that claims to lead a cluster that includes this node, although this
 // node knows no leader. It returns "" if there is no such peer.
-func (s situation) unheardLeader() string {
+func (s waitState) unheardLeader() string {
 	if !s.Recent || s.Self.Leader != "" || s.RolledBack {
 		return ""
 	}
@@ -167,7 +167,7 @@ func (s situation) unheardLeader() string {
 }
 
 // missing returns why a peer cannot help this node, or "" if it can.
-func (s situation) missing(peer string) string {
+func (s waitState) missing(peer string) string {
 	if peer == s.Self.Address {
 		return ""
 	}
@@ -191,7 +191,7 @@ func (s situation) missing(peer string) string {
 }
 
 // inOtherCluster returns the first of nodes that now belongs to another cluster, or "".
-func (s situation) inOtherCluster(nodes []string) string {
+func (s waitState) inOtherCluster(nodes []string) string {
 	for _, peer := range nodes {
 		if errors.Is(s.Failure(peer), rpc.ErrOtherCluster) {
 			return address.Short(peer)
@@ -223,7 +223,7 @@ func without(all []string, one string) []string {
 
 // report stores the peers' replies, and why the node cannot become a member. problem is nil if the
 // node only has to wait.
-func (m *Joining) report(problem error, answers []Hello) {
+func (m *Bootstrapper) report(problem error, answers []Hello) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.problem, m.answers, m.answered = problem, answers, time.Now()
@@ -231,7 +231,7 @@ func (m *Joining) report(problem error, answers []Hello) {
 
 // Problem returns the error that keeps the node from becoming a member, or nil if waiting may be
 // enough.
-func (m *Joining) Problem() error {
+func (m *Bootstrapper) Problem() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, temporary := errors.AsType[*dialBackError](m.refusal); m.refusal != nil && !temporary {
@@ -243,12 +243,12 @@ func (m *Joining) Problem() error {
 // WaitingFor returns an error that names the nodes that this node is waiting for before it is
 // ready, and their problems. It sends no requests. failure returns why there is no connection to a
 // peer.
-func (m *Joining) WaitingFor(readyVoters int, failure func(peer string) error) error {
+func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) error) error {
 	m.mu.Lock()
-	answers, found, refusal := m.answers, m.found, m.refusal
+	answers, found, refusal := m.answers, m.discovered, m.refusal
 	recent := time.Since(m.answered) < 4*m.config.ElectionTimeout+m.config.RPCTimeout
 	m.mu.Unlock()
-	return waitingFor(situation{
+	return waitingFor(waitState{
 		Self: m.Hello(), Admitted: m.Admitted(), RolledBack: m.RolledBack(), ReadyVoters: readyVoters,
 		Join: slices.Concat(m.config.Join, found.nodes), Discovers: m.config.Discover != nil, Undiscovers: found.err,
 		Problem: cmp.Or(m.Problem(), refusal), Answers: answers, Recent: recent, Failure: failure,

@@ -38,55 +38,55 @@ func TestWaitingFor(t *testing.T) {
 	const hadData = "if there was data before, add no spare machine: any 3 nodes without data found a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there"
 	for _, test := range []struct {
 		name string
-		s    situation
+		s    waitState
 		down map[string]error
 		want string // "…" stands for the rest
 	}{
-		{"nobody has answered", situation{Self: Hello{Address: addrA, Initial: threeAddrs}}, map[string]error{addrB: refused},
+		{"nobody has answered", waitState{Self: Hello{Address: addrA, Initial: threeAddrs}}, map[string]error{addrB: refused},
 			"waiting for 2 of 3 initial members: 10.0.0.2:9490 connection refused, 10.0.0.3:9490 has not answered yet"},
-		{"a problem is known", situation{Self: Hello{Address: addrA, Initial: threeAddrs}, Problem: errs.ErrPeersDisagree}, nil, errs.ErrPeersDisagree.Error()},
-		{"for whoever takes it in", situation{Self: Hello{Address: addrA, Waiting: true}}, nil,
+		{"a problem is known", waitState{Self: Hello{Address: addrA, Initial: threeAddrs}, Problem: errs.ErrPeersDisagree}, nil, errs.ErrPeersDisagree.Error()},
+		{"for whoever takes it in", waitState{Self: Hello{Address: addrA, Waiting: true}}, nil,
 			"waiting until a member adds this node (skiff join 10.0.0.1:9490)"},
-		{"for those that it is to join", situation{
+		{"for those that it is to join", waitState{
 			Self: Hello{Address: addrA, Waiting: true}, Join: threeAddrs[1:],
 			Answers: []Hello{{Address: addrB, Waiting: true}, {Address: addrC, Members: []string{addrC}}},
 		}, nil, "waiting to be added by 2 of 2 members: 10.0.0.2:9490 is in no cluster itself, 10.0.0.3:9490 has no leader"},
-		{"for all initial members", situation{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Answers: []Hello{{Address: addrB}}}, nil,
+		{"for all initial members", waitState{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Answers: []Hello{{Address: addrB}}}, nil,
 			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; all have to answer once, see Expect (--expect): " +
 				"at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later; " + hadData},
-		{"for other founders", situation{Self: Hello{Address: addrA, Expect: 3}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC, Waiting: true}}}, nil,
+		{"for other founders", waitState{Self: Hello{Address: addrA, Expect: 3}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC, Waiting: true}}}, nil,
 			"waiting until 3 nodes without data find each other (--expect), or a cluster; so far: 10.0.0.1:9490, 10.0.0.2:9490; 10.0.0.3:9490 only joins a cluster, since it has no --expect; " +
 				hadData},
-		{"while there are too many founders", situation{Self: Hello{Address: addrA, Expect: 2}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC}}}, nil,
+		{"while there are too many founders", waitState{Self: Hello{Address: addrA, Expect: 2}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC}}}, nil,
 			"3 nodes without data are here, 10.0.0.1:9490, 10.0.0.2:9490, 10.0.0.3:9490, and 2 are expected to found a cluster (--expect): stop the others until it has a leader, then they join it; " +
 				"if there was data before, add no spare machine: any 2 nodes without data found a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there"},
-		{"while an address has a typo", situation{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Discovers: true, Undiscovers: io.EOF, Join: threeAddrs[1:2], Answers: []Hello{{Address: addrB}}}, nil,
+		{"while an address has a typo", waitState{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Discovers: true, Undiscovers: io.EOF, Join: threeAddrs[1:2], Answers: []Hello{{Address: addrB}}}, nil,
 			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; each of them has to find all others; addresses may be missing: EOF; " + hadData},
-		{"for voters, after it has joined", situation{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil, "waiting for 3 voters, who answer: there is no leader yet"},
-		{"after founders have lost their disks", situation{
+		{"for voters, after it has joined", waitState{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil, "waiting for 3 voters, who answer: there is no leader yet"},
+		{"after founders have lost their disks", waitState{
 			Self: Hello{Address: addrA, Initial: threeAddrs, Members: threeAddrs, Voters: threeAddrs, Expect: 3, Agreed: true}, Admitted: true,
 			Answers: []Hello{{Address: addrB, Initial: threeAddrs, Expect: 3}, {Address: addrC, Initial: threeAddrs, Expect: 3}},
 		}, nil, "10.0.0.2:9490, 10.0.0.3:9490 have lost their disks while the cluster was founded, and there is no data yet…"},
-		{"for addresses", situation{Self: Hello{Address: addrA, Waiting: true}, Discovers: true, Undiscovers: io.EOF}, nil,
+		{"for addresses", waitState{Self: Hello{Address: addrA, Waiting: true}, Discovers: true, Undiscovers: io.EOF}, nil,
 			"waiting for other nodes, and their addresses are not known: EOF"},
-		{"for anybody at them", situation{Self: Hello{Address: addrA, Waiting: true}, Discovers: true}, nil,
+		{"for anybody at them", waitState{Self: Hello{Address: addrA, Waiting: true}, Discovers: true}, nil,
 			"waiting to be added by a member, and no node answers at the discovered addresses"},
-		{"for voters", situation{Self: member(Hello{}), Admitted: true}, map[string]error{
+		{"for voters", waitState{Self: member(Hello{}), Admitted: true}, map[string]error{
 			addrB: &net.DNSError{Err: "no such host"}, addrC: context.DeadlineExceeded,
 		}, "waiting for 2 of 3 voters: 10.0.0.2:9490 no such host, 10.0.0.3:9490 does not answer"},
-		{"for an election", situation{Self: member(Hello{}), Admitted: true}, nil, "waiting for 3 voters, who answer: there is no leader yet"},
-		{"for voters of another cluster", situation{Self: member(Hello{}), Admitted: true}, map[string]error{addrB: rpc.ErrOtherCluster},
+		{"for an election", waitState{Self: member(Hello{}), Admitted: true}, nil, "waiting for 3 voters, who answer: there is no leader yet"},
+		{"for voters of another cluster", waitState{Self: member(Hello{}), Admitted: true}, map[string]error{addrB: rpc.ErrOtherCluster},
 			"…; 10.0.0.2:9490 is in another cluster, which lacks the data here; to make this data the cluster again, and lose what is there only, " +
 				"stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join 10.0.0.1:9490); " +
 				"to join the cluster of 10.0.0.2:9490, and lose what is here only, move this node's directory away and start it with Join (--join 10.0.0.2:9490)"},
-		{"after it has moved", situation{Self: member(Hello{MovedFrom: "/ip4/10.0.0.9/tcp/9490"}), Admitted: true}, nil,
+		{"after it has moved", waitState{Self: member(Hello{MovedFrom: "/ip4/10.0.0.9/tcp/9490"}), Admitted: true}, nil,
 			"…if most members have moved at once, stop all nodes and run 'skiff relocate' on each data directory"},
-		{"for the leader", situation{Self: member(Hello{Leader: addrB}), Admitted: true}, nil, "waiting until the leader, 10.0.0.2:9490, is ready"},
-		{"for more voters", situation{Self: member(Hello{Leader: addrB}), Admitted: true, ReadyVoters: 3}, nil,
+		{"for the leader", waitState{Self: member(Hello{Leader: addrB}), Admitted: true}, nil, "waiting until the leader, 10.0.0.2:9490, is ready"},
+		{"for more voters", waitState{Self: member(Hello{Leader: addrB}), Admitted: true, ReadyVoters: 3}, nil,
 			"waiting until 3 voters answer the leader, 10.0.0.2:9490 (ReadyVoters)"},
-		{"as an older copy", situation{Self: member(Hello{Leader: addrB}), RolledBack: true}, map[string]error{addrB: refused},
+		{"as an older copy", waitState{Self: member(Hello{Leader: addrB}), RolledBack: true}, map[string]error{addrB: refused},
 			errs.ErrRolledBack.Error() + ": a majority of others has to readmit it; waiting for 2 of 2 voters: 10.0.0.2:9490 connection refused, 10.0.0.3:9490 has not answered yet"},
-		{"for data that is lost", situation{
+		{"for data that is lost", waitState{
 			Self: member(Hello{}), Admitted: true, Answers: []Hello{{Address: addrB}, {Address: addrC}},
 		}, nil, "2 of 3 voters (" + addrB + ", " + addrC + ") have an empty data directory or an older copy…"},
 	} {

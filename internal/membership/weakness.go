@@ -62,10 +62,10 @@ func (w *Weakness) Active() bool {
 // Check returns an error if the node must not campaign. heard is when the node last received a
 // request from a leader. A weakened node may campaign once maxLeaderless has passed since both
 // heard and Begin.
-func (w *Weakness) Check(heard time.Time, patience time.Duration) error {
+func (w *Weakness) Check(heard time.Time, maxLeaderless time.Duration) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if time.Now().Before(w.until) && min(time.Since(w.began), time.Since(heard)) < patience {
+	if time.Now().Before(w.until) && min(time.Since(w.began), time.Since(heard)) < maxLeaderless {
 		return errWeakened
 	}
 	return nil

@@ -41,7 +41,7 @@ func TestWeakness(t *testing.T) {
 // from a leader's latest request, whichever is later. The node remains weakened afterwards.
 func TestWeaknessWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const patience = time.Second
+		const maxLeaderless = time.Second
 		var w Weakness
 		w.Begin(time.Now().Add(time.Minute))
 		heard := time.Time{} // the node itself was the leader
@@ -50,14 +50,14 @@ func TestWeaknessWithoutLeader(t *testing.T) {
 			heartbeat bool
 			may       bool
 		}{
-			{after: patience - 1}, {after: 1, may: true},
-			{heartbeat: true}, {after: patience - 1}, {after: 1, may: true}, {heartbeat: true},
+			{after: maxLeaderless - 1}, {after: 1, may: true},
+			{heartbeat: true}, {after: maxLeaderless - 1}, {after: 1, may: true}, {heartbeat: true},
 		} {
 			time.Sleep(step.after)
 			if step.heartbeat {
 				heard = time.Now()
 			}
-			if err := w.Check(heard, patience); (err == nil) != step.may || !w.Active() {
+			if err := w.Check(heard, maxLeaderless); (err == nil) != step.may || !w.Active() {
 				t.Errorf("%+v: %v, active: %v", step, err, w.Active())
 			}
 		}

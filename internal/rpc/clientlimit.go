@@ -10,43 +10,43 @@ import (
 // client reconnects on demand. If no connection is idle, it rejects the new connection. It is safe
 // for concurrent use.
 type clientLimit struct {
-	max, each int // limits for the whole port, and for each node on it
+	max, perNode int // limits for the whole port, and for each node on it
 
 	mu    sync.Mutex
-	conns map[*tracked]func() time.Duration // returns the idle time; nil until the connection is served
-	all   crowd
+	conns map[*trackedConn]func() time.Duration // returns the idle time; nil until the connection is served
+	all   clientCount
 }
 
 // clientCount counts the client connections of one node, or of the whole port. It is guarded by
 // clientLimit.mu.
-type crowd struct {
-	open    int
-	refused uint64
-	busy    time.Time // when a scan last found no idle connection; scans are expensive
+type clientCount struct {
+	open       int
+	refused    uint64
+	noneIdleAt time.Time // when a scan last found no idle connection; scans are expensive
 }
 
 // minIdle is how long a connection must have been idle before it can be evicted.
 const minIdle = 200 * time.Millisecond
 
 func newClientLimit(max, each int) *clientLimit {
-	return &clientLimit{max: max, each: each, conns: map[*tracked]func() time.Duration{}}
+	return &clientLimit{max: max, perNode: each, conns: map[*trackedConn]func() time.Duration{}}
 }
 
 // admit counts a connection until leave is called. It returns false if the limit is reached and no
 // connection can be evicted.
-func (l *clientLimit) admit(t *tracked) bool {
+func (l *clientLimit) admit(t *trackedConn) bool {
 	l.mu.Lock()
 	node := &t.endpoint.clients
-	var idle *tracked
+	var idle *trackedConn
 	switch {
-	case node.open >= l.each:
+	case node.open >= l.perNode:
 		idle = l.takeIdle(t.endpoint)
 	case l.all.open >= l.max:
 		idle = l.takeIdle(nil)
 	}
 	// Each node always accepts one client, even if the clients of other nodes have used up the
 	// limit.
-	admitted := node.open == 0 || node.open < l.each && l.all.open < l.max
+	admitted := node.open == 0 || node.open < l.perNode && l.all.open < l.max
 	if admitted {
 		l.conns[t] = nil
 		node.open++
@@ -62,15 +62,15 @@ func (l *clientLimit) admit(t *tracked) bool {
 // takeIdle removes the connection that has been idle the longest from the count, and returns it for
 // the caller to close. It returns nil if no connection is idle. It considers only the connections
 // of the endpoint of, or all connections if of is nil. The caller holds the lock.
-func (l *clientLimit) takeIdle(of *Endpoint) *tracked {
+func (l *clientLimit) takeIdle(of *Endpoint) *trackedConn {
 	among := &l.all
 	if of != nil {
 		among = &of.clients
 	}
-	if time.Since(among.busy) < minIdle/2 {
+	if time.Since(among.noneIdleAt) < minIdle/2 {
 		return nil
 	}
-	var idlest *tracked
+	var idlest *trackedConn
 	longest := minIdle
 	for t, idle := range l.conns {
 		if idle == nil || of != nil && t.endpoint != of {
@@ -81,7 +81,7 @@ func (l *clientLimit) takeIdle(of *Endpoint) *tracked {
 		}
 	}
 	if idlest == nil {
-		among.busy = time.Now()
+		among.noneIdleAt = time.Now()
 		return nil
 	}
 	l.forget(idlest)
@@ -90,7 +90,7 @@ func (l *clientLimit) takeIdle(of *Endpoint) *tracked {
 
 // evictIdle closes one idle connection. It is called when the process has run out of file
 // descriptors, possibly because other parts of the process use them.
-func (l *clientLimit) makeRoom() {
+func (l *clientLimit) evictIdle() {
 	l.mu.Lock()
 	idle := l.takeIdle(nil)
 	l.mu.Unlock()
@@ -98,7 +98,7 @@ func (l *clientLimit) makeRoom() {
 }
 
 // serve registers the function that reports a connection's idle time.
-func (l *clientLimit) serve(t *tracked, idle func() time.Duration) {
+func (l *clientLimit) serve(t *trackedConn, idle func() time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, ok := l.conns[t]; ok {
@@ -107,14 +107,14 @@ func (l *clientLimit) serve(t *tracked, idle func() time.Duration) {
 }
 
 // leave stops counting a connection.
-func (l *clientLimit) leave(t *tracked) {
+func (l *clientLimit) leave(t *trackedConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.forget(t)
 }
 
 // forget is leave for a caller that holds the lock.
-func (l *clientLimit) forget(t *tracked) {
+func (l *clientLimit) forget(t *trackedConn) {
 	if _, counted := l.conns[t]; counted {
 		delete(l.conns, t)
 		t.endpoint.clients.open--

@@ -21,7 +21,7 @@ const MethodPing byte = 1
 // and for canceled requests whose handlers are still running.
 const (
 	MaxRequests   = 1000
-	firstRequests = 64 // for a client's new connection
+	initialWindow = 64 // for a client's new connection
 	maxSlotWait   = time.Second
 )
 
@@ -34,11 +34,11 @@ type Conn struct {
 	cause func(context.Context) error
 	slots chan struct{}
 
-	mu        sync.Mutex
-	shut      int       // slots that slow start has not opened yet
-	users     int       // calls in progress, plus unreleased holds
-	idleSince time.Time // when the last call or hold finished
-	retired   bool      // accepts no more calls
+	mu          sync.Mutex
+	closedSlots int       // slots that slow start has not opened yet
+	users       int       // calls in progress, plus unreleased holds
+	idleSince   time.Time // when the last call or hold finished
+	retired     bool      // accepts no more calls
 }
 
 // NewConn wraps a connection whose handshake has succeeded. window is the initial limit of requests
@@ -46,9 +46,9 @@ type Conn struct {
 func NewConn(c net.Conn, window int, cause func(context.Context) error) *Conn {
 	l := &Conn{
 		Conn: wire.NewConn(c, wire.Config{}), cause: cause, slots: make(chan struct{}, MaxRequests),
-		shut: MaxRequests - window, idleSince: time.Now(),
+		closedSlots: MaxRequests - window, idleSince: time.Now(),
 	}
-	for range l.shut {
+	for range l.closedSlots {
 		l.slots <- struct{}{}
 	}
 	return l
@@ -61,13 +61,13 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 		return nil, err
 	}
 	defer c.Release()
-	if err := c.enter(ctx); err != nil {
+	if err := c.acquireSlot(ctx); err != nil {
 		return nil, fmt.Errorf("%w: %w", wire.ErrNotSent, err)
 	}
 	defer func() { <-c.slots }()
 	reply, err := c.Conn.Call(ctx, method, payload)
 	if err == nil || Answered(err) {
-		c.widen()
+		c.growWindow()
 	}
 	if ctx.Err() == nil || !errors.Is(err, ctx.Err()) {
 		return reply, err
@@ -114,7 +114,7 @@ func (c *Conn) Usable() bool {
 // acquireSlot waits for a free slot. Normally replies grow the window. A caller that has waited for
 // a random time of up to maxSlotWait also grows it, because replies can be slow, for example while
 // there is no leader.
-func (c *Conn) enter(ctx context.Context) error {
+func (c *Conn) acquireSlot(ctx context.Context) error {
 	select {
 	case c.slots <- struct{}{}:
 		return nil
@@ -127,7 +127,7 @@ func (c *Conn) enter(ctx context.Context) error {
 		case c.slots <- struct{}{}:
 			return nil
 		case <-late.C:
-			c.widen()
+			c.growWindow()
 		case <-ctx.Done():
 			return c.cause(ctx)
 		}
@@ -135,11 +135,11 @@ func (c *Conn) enter(ctx context.Context) error {
 }
 
 // growWindow opens one more slot, up to MaxRequests.
-func (c *Conn) widen() {
+func (c *Conn) growWindow() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.shut > 0 {
-		c.shut--
+	if c.closedSlots > 0 {
+		c.closedSlots--
 		<-c.slots
 	}
 }
@@ -162,5 +162,5 @@ func (c *Conn) retire(idle time.Duration) (left time.Duration, retired bool) {
 func (c *Conn) waiting() (any bool, ended time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.slots) > c.shut, c.idleSince
+	return len(c.slots) > c.closedSlots, c.idleSince
 }

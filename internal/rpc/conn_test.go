@@ -26,20 +26,20 @@ func TestWindowOfNewConnection(t *testing.T) {
 			return nil, nil
 		}})
 		defer server.Close()
-		conn := NewConn(near, firstRequests, context.Cause)
+		conn := NewConn(near, initialWindow, context.Cause)
 		defer conn.Close()
 		var wg sync.WaitGroup
 		for range 2 * MaxRequests {
 			wg.Go(func() { _, _ = conn.Call(t.Context(), methodAny, nil) })
 		}
 		synctest.Wait()
-		if n := asked.Load(); n != firstRequests {
-			t.Errorf("%d requests come at once, want %d", n, firstRequests)
+		if n := asked.Load(); n != initialWindow {
+			t.Errorf("%d requests come at once, want %d", n, initialWindow)
 		}
 		answer <- struct{}{}
 		synctest.Wait()
-		if n := asked.Load(); n != firstRequests+2 {
-			t.Errorf("%d requests have come after an answer, want %d", n, firstRequests+2)
+		if n := asked.Load(); n != initialWindow+2 {
+			t.Errorf("%d requests have come after an answer, want %d", n, initialWindow+2)
 		}
 		time.Sleep(maxSlotWait) // no reply arrives
 		synctest.Wait()

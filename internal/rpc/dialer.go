@@ -21,7 +21,7 @@ type dialer struct {
 	timeout   time.Duration
 	self      func() Self
 	cause     func(context.Context) error
-	links     *links
+	peers     *peerTable
 	endpoint  *Endpoint // nil for a client
 	from      string    // the local address, for a node that has no Endpoint yet
 	token, as string    // client credentials; see wire.Preface
@@ -51,26 +51,26 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, d.cause(ctx))
 	}
-	d.links.dialling(to)
+	d.peers.dialling(to)
 	c, is, err := d.open(ctx, to, kind)
 	switch {
 	case err != nil && forRaft(kind) && errors.Is(err, errs.ErrPeerRefused):
 		return nil, err // the node is reachable, and may accept other connections
 	case err != nil && ctx.Err() == nil:
-		d.links.failed(to, err)
+		d.peers.failed(to, err)
 		return nil, err
 	case err != nil:
 		return nil, err // the caller canceled; the node may be fine
 	case d.endpoint == nil:
-		d.links.reached(to)
+		d.peers.reset(to)
 		return c, nil
 	}
-	peer := party{to, is, kind}
+	peer := peerInfo{to, is, kind}
 	t, err := d.endpoint.track(c, peer)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
 	}
-	if d.endpoint.outdated(peer) { // replaced since the handshake
+	if d.endpoint.isStalePeer(peer) { // replaced since the handshake
 		_ = t.Close()
 		return nil, fmt.Errorf("%w: %s: another process has just taken its place", errs.ErrPeerRefused, to)
 	}
@@ -91,7 +91,7 @@ func (d *dialer) open(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 		return nil, is, err
 	}
 	if kind == wire.KindRPC {
-		bufferLittle(c)
+		limitSendBuffer(c)
 	}
 	return c, is, nil
 }
@@ -104,7 +104,7 @@ const requestBuffer = 256 << 10
 
 // limitSendBuffer sets the send buffer of c to requestBuffer. It does nothing if the Transport's
 // connections have no such setting.
-func bufferLittle(c net.Conn) {
+func limitSendBuffer(c net.Conn) {
 	for {
 		switch layer := c.(type) {
 		case interface{ SetWriteBuffer(bytes int) error }:

@@ -29,7 +29,7 @@ type Endpoint struct {
 	port   *Port
 	group  string // the group name in the node's address, or ""
 	dialer *dialer
-	links  *links
+	peers  *peerTable
 
 	raftConns chan net.Conn // handed over by AcceptRaft
 
@@ -37,13 +37,13 @@ type Endpoint struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // counts served connections; Add is called in Port.find, or while the count is above 0
 
-	memory    *budget.Memory // budget for requests from other nodes
-	clients   crowd
-	answering atomic.Int64 // calls of answer in progress
-	warned    logutil.RepeatFilter
+	memory         *budget.Memory // budget for requests from other nodes
+	clients        clientCount
+	pendingReplies atomic.Int64 // calls of answer in progress
+	warned         logutil.RepeatFilter
 
 	mu    sync.Mutex
-	conns map[*tracked]struct{} // all open connections, for Close
+	conns map[*trackedConn]struct{} // all open connections, for Close
 }
 
 // Config configures an Endpoint. Address, Port or Listener, Transport, Timeout and Node are required.
@@ -144,14 +144,14 @@ func New(c Config) *Endpoint {
 	e := &Endpoint{
 		config:    c,
 		port:      port,
-		links:     newLinks(c.Observe),
+		peers:     newPeerTable(c.Observe),
 		raftConns: make(chan net.Conn),
 		memory:    port.memoryOfNode(),
-		conns:     map[*tracked]struct{}{},
+		conns:     map[*trackedConn]struct{}{},
 	}
 	_, e.group = address.SplitGroup(c.Address)
 	e.dialer = &dialer{
-		transport: c.Transport, security: port.config.Security, timeout: c.Timeout, self: c.Node.Self, cause: c.Cause, links: e.links, endpoint: e,
+		transport: c.Transport, security: port.config.Security, timeout: c.Timeout, self: c.Node.Self, cause: c.Cause, peers: e.peers, endpoint: e,
 	}
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	return e
@@ -195,9 +195,9 @@ func (e *Endpoint) Disconnect() {
 // whenever the result of Node.Replaced may have changed.
 func (e *Endpoint) CloseReplaced() {
 	e.mu.Lock()
-	var outdated []*tracked
+	var outdated []*trackedConn
 	for t := range e.conns {
-		if e.outdated(t.peer) {
+		if e.isStalePeer(t.peer) {
 			outdated = append(outdated, t)
 		}
 	}
@@ -237,12 +237,12 @@ func (e *Endpoint) AcceptRaft() (net.Conn, error) {
 }
 
 // handle passes an accepted connection to the service for its kind.
-func (e *Endpoint) handle(t *tracked, secured *secure.Accepted, p wire.Preface) {
-	caller := party{p.From, Self{p.ClusterID, p.Identity}, p.Kind}
+func (e *Endpoint) handle(t *trackedConn, secured *secure.Accepted, p wire.Preface) {
+	caller := peerInfo{p.From, Self{p.ClusterID, p.Identity}, p.Kind}
 	if p.Kind != wire.KindClient {
-		e.attribute(t, caller)
+		e.setPeer(t, caller)
 	}
-	if e.outdated(caller) { // replaced since the handshake
+	if e.isStalePeer(caller) { // replaced since the handshake
 		_ = t.Close()
 		return
 	}
@@ -250,7 +250,7 @@ func (e *Endpoint) handle(t *tracked, secured *secure.Accepted, p wire.Preface) 
 	case wire.KindRaft:
 		var c net.Conn = t
 		if e.config.Silence > 0 {
-			c = silenceConn{t, e.config.Silence}
+			c = readTimeoutConn{t, e.config.Silence}
 		}
 		select {
 		case e.raftConns <- c:

@@ -54,15 +54,15 @@ func forRaft(k wire.Kind) bool {
 }
 
 // listenerState is the input of checkPreface, other than the preface.
-type circumstances struct {
-	self      string         // the address of the listening node
-	clusterID wire.ClusterID // its cluster; zero while unknown
-	founders  []string       // see Config.Founders
-	replaced  bool           // a newer process has replaced the dialer
+type listenerState struct {
+	self           string         // the address of the listening node
+	clusterID      wire.ClusterID // its cluster; zero while unknown
+	initialMembers []string       // see Config.Founders
+	replaced       bool           // a newer process has replaced the dialer
 }
 
 // checkPreface decides whether a node or a client may connect. If not, text explains the refusal.
-func judge(p wire.Preface, c circumstances) (why wire.Refusal, text string) {
+func checkPreface(p wire.Preface, c listenerState) (why wire.Refusal, text string) {
 	refuse := func(why wire.Refusal, format string, args ...any) (wire.Refusal, string) {
 		return why, fmt.Sprintf(format, args...)
 	}
@@ -76,7 +76,7 @@ func judge(p wire.Preface, c circumstances) (why wire.Refusal, text string) {
 		// something to send has the ID, at least in its log. This dialer belongs to another
 		// cluster, which was just bootstrapped by members that had lost their disks.
 		return refuse(wire.RefusedCluster, "%s is in cluster %s, and %s has no cluster ID yet", c.self, mine, p.From)
-	case mine.IsZero() && c.founders != nil && !slices.Contains(c.founders, p.From) && forRaft(p.Kind):
+	case mine.IsZero() && c.initialMembers != nil && !slices.Contains(c.initialMembers, p.From) && forRaft(p.Kind):
 		return refuse(wire.RefusedCluster, "%s has not joined a cluster yet, and does not list %s in Peers", c.self, p.From)
 	case c.replaced:
 		return refuse(wire.RefusedStale, "another process has taken the place of %s", p.From)
@@ -88,13 +88,13 @@ func judge(p wire.Preface, c circumstances) (why wire.Refusal, text string) {
 
 // answer registers an inbound connection and replies to its preface. If it returns an error, it has
 // closed the connection. secured is nil without TLS.
-func (e *Endpoint) answer(c net.Conn, secured *secure.Accepted, p wire.Preface) (*tracked, error) {
-	defer e.answering.Add(-1)
-	if e.answering.Add(1) > e.port.mostAnswering() {
+func (e *Endpoint) answer(c net.Conn, secured *secure.Accepted, p wire.Preface) (*trackedConn, error) {
+	defer e.pendingReplies.Add(-1)
+	if e.pendingReplies.Add(1) > e.port.maxPendingReplies() {
 		reply := wire.PrefaceReply{Refused: wire.RefusedYet, Message: "too many connections wait for the node's answer; its disk may hang"}
 		return nil, errors.Join(fmt.Errorf("%w: %s", errs.ErrPeerRefused, reply.Message), wire.WritePrefaceReply(c, reply), c.Close())
 	}
-	t, err := e.track(c, party{})
+	t, err := e.track(c, peerInfo{})
 	if err != nil {
 		return nil, err
 	}
@@ -119,16 +119,16 @@ func (e *Endpoint) answer(c net.Conn, secured *secure.Accepted, p wire.Preface) 
 }
 
 // reply returns the reply to a preface.
-func (e *Endpoint) reply(t *tracked, p wire.Preface) wire.PrefaceReply {
+func (e *Endpoint) reply(t *trackedConn, p wire.Preface) wire.PrefaceReply {
 	self := e.config.Node.Self()
 	reply := wire.PrefaceReply{ClusterID: self.ClusterID, Identity: self.Identity}
-	var founders []string
+	var initial []string
 	if e.config.Founders != nil {
-		founders = e.config.Founders()
+		initial = e.config.Founders()
 	}
-	reply.Refused, reply.Message = judge(p, circumstances{
-		self: e.config.Address, clusterID: self.ClusterID, founders: founders,
-		replaced: e.outdated(party{p.From, Self{p.ClusterID, p.Identity}, p.Kind}),
+	reply.Refused, reply.Message = checkPreface(p, listenerState{
+		self: e.config.Address, clusterID: self.ClusterID, initialMembers: initial,
+		replaced: e.isStalePeer(peerInfo{p.From, Self{p.ClusterID, p.Identity}, p.Kind}),
 	})
 	if reply.Refused == wire.Accepted {
 		reply.Message = e.group // see introduce
@@ -185,7 +185,7 @@ func (d *dialer) introduce(ctx context.Context, c net.Conn, to string, kind wire
 		return is, fmt.Errorf("%w: %s: a version of Skiff without groups answers there", errs.ErrPeerRefused, to)
 	case d.endpoint == nil:
 		return is, d.checkCluster(to, reply.ClusterID)
-	case d.endpoint.outdated(party{to, is, kind}):
+	case d.endpoint.isStalePeer(peerInfo{to, is, kind}):
 		return is, fmt.Errorf("%w: %s: a process answers there that has not been admitted, or has been replaced", errs.ErrPeerRefused, to)
 	}
 	d.endpoint.config.Node.PeerConnected(to, is, reply.Greeting, true)

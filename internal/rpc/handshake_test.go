@@ -19,15 +19,15 @@ func TestHandshakeDecision(t *testing.T) {
 	mine, foreign, none := wire.ClusterID{1}, wire.ClusterID{2}, wire.ClusterID{}
 	raftOnly, nodes := []wire.Kind{wire.KindRaft, wire.KindSnapshot}, []wire.Kind{wire.KindRaft, wire.KindRPC, wire.KindSnapshot}
 	all := append([]wire.Kind{wire.KindClient}, nodes...)
-	member := circumstances{self: addrA, clusterID: mine}
-	replaced := circumstances{self: addrA, clusterID: mine, replaced: true}
-	founder := circumstances{self: addrA, founders: []string{addrA, addrB}}
-	joining := circumstances{self: addrA}
+	member := listenerState{self: addrA, clusterID: mine}
+	replaced := listenerState{self: addrA, clusterID: mine, replaced: true}
+	founder := listenerState{self: addrA, initialMembers: []string{addrA, addrB}}
+	joining := listenerState{self: addrA}
 	for _, test := range []struct {
 		name  string
 		kinds []wire.Kind
 		p     wire.Preface
-		c     circumstances
+		c     listenerState
 		want  wire.Refusal
 	}{
 		{"a member", nodes, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, member, wire.Accepted},
@@ -46,7 +46,7 @@ func TestHandshakeDecision(t *testing.T) {
 	} {
 		for _, kind := range test.kinds {
 			test.p.Kind = kind
-			if got, text := judge(test.p, test.c); got != test.want || (text == "") != (got == wire.Accepted) {
+			if got, text := checkPreface(test.p, test.c); got != test.want || (text == "") != (got == wire.Accepted) {
 				t.Errorf("%s, for %s: %s (%s), want %s", test.name, kind, got, text, test.want)
 			}
 		}
@@ -83,7 +83,7 @@ func TestReplacedProcessIsRefused(t *testing.T) {
 		}, echo)
 		for kind, want := range map[wire.Kind]error{wire.KindRaft: errs.ErrPeerRefused, wire.KindSnapshot: errs.ErrPeerRefused, wire.KindRPC: nil} {
 			for _, side := range []struct {
-				from *post
+				from *testPeer
 				to   string
 			}{{leader, addrB}, {old, addrA}} {
 				c, err := side.from.Dial(t.Context(), side.to, kind)
@@ -105,7 +105,7 @@ func TestCloseReplaced(t *testing.T) {
 		network := memnet.New()
 		gone := false
 		leader := newPostOf(t, network, addrA, 0, &someNode{replaced: func(string, Self) bool { return gone }}, echo)
-		newPost(t, network, addrB, 0, echo)
+		newTestPeer(t, network, addrB, 0, echo)
 		c, err := leader.Dial(t.Context(), addrB, wire.KindRaft)
 		noError(t, err)
 		defer c.Close()

@@ -22,17 +22,17 @@ import (
 // without recent reads or writes is not in use, and no request is ever interrupted. raft never
 // returns a pipeline's connection to the pool, so the pipeline's owner must send something more
 // often than the idle timeout.
-type restingConn struct {
+type idleClosingConn struct {
 	dial func() (net.Conn, error)
 	idle time.Duration
 
-	mu      sync.Mutex
-	conn    net.Conn // closed while idleClosed is set
-	resting bool
-	closed  bool
-	users   int       // calls of Read and Write in progress
-	since   time.Time // when the last call started or returned
-	timer   *time.Timer
+	mu         sync.Mutex
+	conn       net.Conn // closed while idleClosed is set
+	idleClosed bool
+	closed     bool
+	users      int       // calls of Read and Write in progress
+	since      time.Time // when the last call started or returned
+	timer      *time.Timer
 }
 
 // DialIdleClosing opens a Raft connection with dial. The connection closes itself after the
@@ -42,15 +42,15 @@ func DialResting(idle time.Duration, dial func() (net.Conn, error)) (net.Conn, e
 	if err != nil {
 		return nil, err
 	}
-	r := &restingConn{dial: dial, idle: idle, conn: c, since: time.Now()}
+	r := &idleClosingConn{dial: dial, idle: idle, conn: c, since: time.Now()}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.timer = time.AfterFunc(idle, r.rest)
+	r.timer = time.AfterFunc(idle, r.closeIfIdle)
 	return r, nil
 }
 
 // closeIfIdle closes the connection if it is idle, and otherwise schedules another check.
-func (r *restingConn) rest() {
+func (r *idleClosingConn) closeIfIdle() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch left := r.idle - time.Since(r.since); {
@@ -60,22 +60,22 @@ func (r *restingConn) rest() {
 	case left > 0:
 		r.timer.Reset(left)
 	default:
-		r.resting = true
+		r.idleClosed = true
 		_ = r.conn.Close() // it was not in use
 	}
 }
 
 // SetDeadline implements net.Conn. raft calls it at the start of a request, so it redials if
 // needed.
-func (r *restingConn) SetDeadline(t time.Time) error {
+func (r *idleClosingConn) SetDeadline(t time.Time) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.resting && !r.closed {
+	if r.idleClosed && !r.closed {
 		c, err := r.dial()
 		if err != nil {
 			return err // subsequent reads and writes fail too
 		}
-		r.conn, r.resting = c, false
+		r.conn, r.idleClosed = c, false
 		r.timer.Reset(r.idle)
 	}
 	r.since = time.Now()
@@ -83,19 +83,19 @@ func (r *restingConn) SetDeadline(t time.Time) error {
 }
 
 // SetReadDeadline implements net.Conn.
-func (r *restingConn) SetReadDeadline(t time.Time) error { return r.current().SetReadDeadline(t) }
+func (r *idleClosingConn) SetReadDeadline(t time.Time) error { return r.current().SetReadDeadline(t) }
 
 // SetWriteDeadline implements net.Conn.
-func (r *restingConn) SetWriteDeadline(t time.Time) error { return r.current().SetWriteDeadline(t) }
+func (r *idleClosingConn) SetWriteDeadline(t time.Time) error { return r.current().SetWriteDeadline(t) }
 
-func (r *restingConn) current() net.Conn {
+func (r *idleClosingConn) current() net.Conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.conn
 }
 
 // use adds more to the count of reads and writes in progress, and returns the current connection.
-func (r *restingConn) use(more int) net.Conn {
+func (r *idleClosingConn) use(more int) net.Conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.users += more
@@ -104,25 +104,25 @@ func (r *restingConn) use(more int) net.Conn {
 }
 
 // Read implements net.Conn.
-func (r *restingConn) Read(b []byte) (int, error) {
+func (r *idleClosingConn) Read(b []byte) (int, error) {
 	defer r.use(-1)
 	return r.use(1).Read(b)
 }
 
 // Write implements net.Conn.
-func (r *restingConn) Write(b []byte) (int, error) {
+func (r *idleClosingConn) Write(b []byte) (int, error) {
 	defer r.use(-1)
 	return r.use(1).Write(b)
 }
 
 // LocalAddr implements net.Conn.
-func (r *restingConn) LocalAddr() net.Addr { return r.current().LocalAddr() }
+func (r *idleClosingConn) LocalAddr() net.Addr { return r.current().LocalAddr() }
 
 // RemoteAddr implements net.Conn.
-func (r *restingConn) RemoteAddr() net.Addr { return r.current().RemoteAddr() }
+func (r *idleClosingConn) RemoteAddr() net.Addr { return r.current().RemoteAddr() }
 
 // Close implements net.Conn.
-func (r *restingConn) Close() error {
+func (r *idleClosingConn) Close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.closed = true
@@ -132,13 +132,13 @@ func (r *restingConn) Close() error {
 
 // readTimeoutConn is a connection that fails if it receives nothing for limit. Read then returns
 // io.EOF, as if the peer had closed the connection.
-type silenceConn struct {
+type readTimeoutConn struct {
 	net.Conn
 	limit time.Duration
 }
 
 // Read implements net.Conn.
-func (c silenceConn) Read(b []byte) (int, error) {
+func (c readTimeoutConn) Read(b []byte) (int, error) {
 	if err := c.SetReadDeadline(time.Now().Add(c.limit)); err != nil {
 		return 0, err
 	}

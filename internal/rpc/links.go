@@ -31,16 +31,16 @@ const (
 // peerTable tracks the connectivity to each peer: the number of open connections, of all kinds and
 // in both directions, and the dial backoff. A client uses only the backoff. It is safe for
 // concurrent use.
-type links struct {
+type peerTable struct {
 	observe func(Event) // called with the lock held
 
 	mu    sync.Mutex // also keeps the events in order
-	peers map[string]*link
+	peers map[string]*peerState
 }
 
 // peerState is the state of one peer. It is deleted when the peer has neither connections nor
 // failures.
-type link struct {
+type peerState struct {
 	open int // connections
 
 	// These fields are reset by each successful connection.
@@ -50,13 +50,13 @@ type link struct {
 	until    time.Time // earliest time of the next dial
 }
 
-func newLinks(observe func(Event)) *links {
-	return &links{observe: observe, peers: map[string]*link{}}
+func newPeerTable(observe func(Event)) *peerTable {
+	return &peerTable{observe: observe, peers: map[string]*peerState{}}
 }
 
 // Connected reports whether a connection with a peer is open.
 func (e *Endpoint) Connected(peer string) bool {
-	l := e.links
+	l := e.peers
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := l.peers[peer]
@@ -66,7 +66,7 @@ func (e *Endpoint) Connected(peer string) bool {
 // Failure returns the error of the last dial to a peer. It returns nil if that dial succeeded, or
 // if a connection is open.
 func (e *Endpoint) Failure(peer string) error {
-	l := e.links
+	l := e.peers
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if k := l.peers[peer]; k != nil && k.open == 0 {
@@ -77,7 +77,7 @@ func (e *Endpoint) Failure(peer string) error {
 
 // RetryNow clears the dial backoff for a peer.
 func (e *Endpoint) RetryNow(peer string) {
-	l := e.links
+	l := e.peers
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if k := l.peers[peer]; k != nil {
@@ -86,28 +86,28 @@ func (e *Endpoint) RetryNow(peer string) {
 }
 
 // at returns the entry of a peer; the caller holds the lock.
-func (l *links) at(peer string) *link {
+func (l *peerTable) at(peer string) *peerState {
 	k := l.peers[peer]
 	if k == nil {
-		k = &link{}
+		k = &peerState{}
 		l.peers[peer] = k
 	}
 	return k
 }
 
 // opened counts a connection.
-func (l *links) opened(peer string) {
+func (l *peerTable) opened(peer string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := l.at(peer)
-	*k = link{open: k.open + 1}
+	*k = peerState{open: k.open + 1}
 	if k.open == 1 {
 		l.observe(Event{Kind: Connected, Peer: peer})
 	}
 }
 
 // closed stops counting a connection.
-func (l *links) closed(peer string) {
+func (l *peerTable) closed(peer string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := l.at(peer)
@@ -121,7 +121,7 @@ func (l *links) closed(peer string) {
 }
 
 // dialling is called when a dial starts.
-func (l *links) dialling(peer string) {
+func (l *peerTable) dialling(peer string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if k := l.peers[peer]; k != nil && k.failure != nil {
@@ -139,7 +139,7 @@ const (
 )
 
 // failed records a failed dial, and starts the backoff.
-func (l *links) failed(peer string, err error) {
+func (l *peerTable) failed(peer string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := l.at(peer)
@@ -151,14 +151,14 @@ func (l *links) failed(peer string, err error) {
 }
 
 // reset clears a peer's state after a successful dial whose connection is not counted.
-func (l *links) reached(peer string) {
+func (l *peerTable) reset(peer string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.peers, peer)
 }
 
 // backoffError returns the last dial error while the backoff is active, and otherwise nil.
-func (l *links) tooEarly(peer string) error {
+func (l *peerTable) backoffError(peer string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if k := l.peers[peer]; k != nil && k.failure != nil && time.Now().Before(k.until) {
@@ -168,6 +168,6 @@ func (l *links) tooEarly(peer string) error {
 }
 
 // pinged reports the round-trip time of a ping.
-func (l *links) answered(peer string, d time.Duration) {
+func (l *peerTable) pinged(peer string, d time.Duration) {
 	l.observe(Event{Kind: Pinged, Peer: peer, Took: d})
 }

@@ -18,7 +18,7 @@ import (
 // callers get the dial error, which means that nothing was sent.
 func TestDialsBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := newPost(t, memnet.New(), addrA, 0, nil)
+		a := newTestPeer(t, memnet.New(), addrA, 0, nil)
 		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(time.Millisecond) {
 			if _, err := a.pool.Call(t.Context(), addrB, MethodPing, nil); !errors.Is(err, errs.ErrUnreachable) {
 				t.Fatalf("%v, want ErrUnreachable", err)
@@ -43,7 +43,7 @@ func TestDialsBackOff(t *testing.T) {
 func TestIncomingConnectionEndsBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
-		a := newPost(t, net, addrA, 0, echo)
+		a := newTestPeer(t, net, addrA, 0, echo)
 		fail := func() {
 			if _, err := a.pool.Call(t.Context(), addrB, MethodPing, nil); !errors.Is(err, errs.ErrUnreachable) {
 				t.Fatalf("%v, want ErrUnreachable", err)
@@ -54,7 +54,7 @@ func TestIncomingConnectionEndsBackoff(t *testing.T) {
 			time.Sleep(maxDialWait)
 		}
 		fail() // starts a backoff of at least half a second
-		b := newPost(t, net, addrB, 0, echo)
+		b := newTestPeer(t, net, addrB, 0, echo)
 		fail()
 		_, err := b.pool.Call(t.Context(), addrA, MethodPing, nil)
 		noError(t, err)
@@ -70,8 +70,8 @@ func TestConnectedAndDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = 10 * time.Second
 		net := memnet.New()
-		a := newPost(t, net, addrA, idle, echo)
-		b := newPost(t, net, addrB, idle, echo)
+		a := newTestPeer(t, net, addrA, idle, echo)
+		b := newTestPeer(t, net, addrB, idle, echo)
 		want := func(events ...Event) {
 			t.Helper()
 			synctest.Wait()
@@ -80,7 +80,7 @@ func TestConnectedAndDisconnected(t *testing.T) {
 				t.Errorf("told of %v, want %v", told, events)
 			}
 		}
-		call := func(from, to *post) {
+		call := func(from, to *testPeer) {
 			t.Helper()
 			_, err := from.pool.Call(t.Context(), to.Address(), MethodPing, nil)
 			noError(t, err)
@@ -107,7 +107,7 @@ func TestConnectedAndDisconnected(t *testing.T) {
 		}
 		// Connections from clients, and from nodes without an address, are not reported.
 		stranger := &dialer{
-			transport: net.Host("client"), timeout: time.Second, self: func() Self { return Self{} }, cause: context.Cause, links: newLinks(func(Event) {}),
+			transport: net.Host("client"), timeout: time.Second, self: func() Self { return Self{} }, cause: context.Cause, peers: newPeerTable(func(Event) {}),
 		}
 		for _, kind := range []wire.Kind{wire.KindClient, wire.KindRPC} {
 			c, err := stranger.dial(t.Context(), addrA, kind)
@@ -123,8 +123,8 @@ func TestConnectionWithLongRequestIsNotIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = 10 * time.Second
 		net := memnet.New()
-		a := newPost(t, net, addrA, idle, nil)
-		newPost(t, net, addrB, idle, func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+		a := newTestPeer(t, net, addrA, idle, nil)
+		newTestPeer(t, net, addrB, idle, func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
 			if method != MethodPing {
 				time.Sleep(5 * idle)
 			}
@@ -143,9 +143,9 @@ func TestIdleTimeoutLosesNoRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = 10 * time.Second
 		net := memnet.New()
-		a := newPost(t, net, addrA, idle, nil)
+		a := newTestPeer(t, net, addrA, idle, nil)
 		var served sync.Map
-		newPost(t, net, addrB, idle, func(_ context.Context, method byte, payload []byte) ([]byte, error) {
+		newTestPeer(t, net, addrB, idle, func(_ context.Context, method byte, payload []byte) ([]byte, error) {
 			if method == methodAny {
 				if _, twice := served.LoadOrStore(string(payload), true); twice {
 					t.Errorf("%q came twice", payload)
@@ -180,8 +180,8 @@ func TestIdleTimeoutLosesNoRequest(t *testing.T) {
 func TestRetiredConnectionAcceptsNoRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
-		a := newPost(t, net, addrA, 0, nil)
-		newPost(t, net, addrB, 0, echo)
+		a := newTestPeer(t, net, addrA, 0, nil)
+		newTestPeer(t, net, addrB, 0, echo)
 		conn, err := a.pool.Conn(t.Context(), addrB)
 		noError(t, err)
 		if _, retired := conn.retire(0); !retired {
@@ -199,8 +199,8 @@ func TestRetiredConnectionAcceptsNoRequests(t *testing.T) {
 func TestUnsentRequestIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
-		a := newPost(t, net, addrA, 0, nil)
-		newPost(t, net, addrB, 0, echo)
+		a := newTestPeer(t, net, addrA, 0, nil)
+		newTestPeer(t, net, addrB, 0, echo)
 		err := a.call(t.Context(), addrB, nil)
 		noError(t, err)
 		net.Cut(addrA, addrB)

@@ -53,7 +53,7 @@ func (noSession) Idle() time.Duration { return 0 }
 func (noSession) Close()              {}
 
 // testPeer is a node's network layer, without the rest of the node.
-type post struct {
+type testPeer struct {
 	*Endpoint
 	pool *Pool
 	seen memnet.DialLog
@@ -64,14 +64,14 @@ type post struct {
 
 // newTestPeer listens at addr and handles requests with serve. idle is the idle timeout of its
 // connections.
-func newPost(t *testing.T, net *memnet.Network, addr string, idle time.Duration, serve wire.Handler) *post {
+func newTestPeer(t *testing.T, net *memnet.Network, addr string, idle time.Duration, serve wire.Handler) *testPeer {
 	t.Helper()
 	return newPostOf(t, net, addr, idle, &someNode{}, serve)
 }
 
-func newPostOf(t *testing.T, network *memnet.Network, addr string, idle time.Duration, n Node, serve wire.Handler) *post {
+func newPostOf(t *testing.T, network *memnet.Network, addr string, idle time.Duration, n Node, serve wire.Handler) *testPeer {
 	t.Helper()
-	p := &post{}
+	p := &testPeer{}
 	parsed, err := address.Parse(addr)
 	noError(t, err)
 	host := network.Host(addr)
@@ -95,19 +95,19 @@ func newPostOf(t *testing.T, network *memnet.Network, addr string, idle time.Dur
 }
 
 // call sends a request other than a ping.
-func (p *post) call(ctx context.Context, to string, payload []byte) error {
+func (p *testPeer) call(ctx context.Context, to string, payload []byte) error {
 	_, err := p.pool.Call(ctx, to, methodAny, payload)
 	return err
 }
 
-func (p *post) record(e Event) {
+func (p *testPeer) record(e Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.events = append(p.events, e)
 }
 
 // reported returns the events of certain kinds, and clears all events.
-func (p *post) reported(kinds ...EventKind) (events []Event) {
+func (p *testPeer) reported(kinds ...EventKind) (events []Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, e := range p.events {

@@ -23,8 +23,8 @@ type Pool struct {
 	window int           // initial limit of requests in flight per connection
 
 	// For clients only; see idledetector.go.
-	elsewhere func() bool  // whether the client knows another node
-	givenUp   atomic.Int32 // unresponsive nodes abandoned since the last timely reply
+	knowsOtherNode func() bool  // whether the client knows another node
+	abandoned      atomic.Int32 // unresponsive nodes abandoned since the last timely reply
 
 	uses atomic.Uint64
 
@@ -32,12 +32,12 @@ type Pool struct {
 
 	mu     sync.Mutex
 	closed bool
-	nodes  map[string]*pooled
+	nodes  map[string]*poolEntry
 }
 
 // poolEntry holds the connection to one node. Its lock is held while dialing. If the dial fails,
 // callers that were waiting for the lock, or that arrive during the backoff, get the same error.
-type pooled struct {
+type poolEntry struct {
 	lock chan struct{} // a mutex whose wait can be canceled; guards conn
 	conn *Conn         // nil until a dial succeeds
 }
@@ -45,7 +45,7 @@ type pooled struct {
 // NewPool returns a Pool for requests to other nodes. idle is the idle timeout of its connections;
 // 0 means that they stay open.
 func (e *Endpoint) NewPool(idle time.Duration) *Pool {
-	return &Pool{dialer: e.dialer, kind: wire.KindRPC, idle: idle, window: MaxRequests, nodes: map[string]*pooled{}}
+	return &Pool{dialer: e.dialer, kind: wire.KindRPC, idle: idle, window: MaxRequests, nodes: map[string]*poolEntry{}}
 }
 
 // NewPoolForStrangers returns a Pool for requests to nodes that may belong to another cluster. Such
@@ -78,9 +78,9 @@ func NewClientPool(c ClientConfig) *Pool {
 	return &Pool{
 		dialer: &dialer{
 			transport: c.Transport, security: c.Security, timeout: c.Timeout, self: func() Self { return Self{ClusterID: c.ClusterID()} },
-			cause: c.Cause, links: newLinks(func(Event) {}), token: c.Token, as: c.As,
+			cause: c.Cause, peers: newPeerTable(func(Event) {}), token: c.Token, as: c.As,
 		},
-		kind: wire.KindClient, idle: c.Idle, window: firstRequests, elsewhere: c.Elsewhere, nodes: map[string]*pooled{},
+		kind: wire.KindClient, idle: c.Idle, window: initialWindow, knowsOtherNode: c.Elsewhere, nodes: map[string]*poolEntry{},
 	}
 }
 
@@ -134,7 +134,7 @@ func (p *Pool) Conn(ctx context.Context, to string) (*Conn, error) {
 	if node.conn != nil && node.conn.Usable() {
 		return node.conn, nil
 	}
-	if err := p.dialer.links.tooEarly(to); err != nil {
+	if err := p.dialer.peers.backoffError(to); err != nil {
 		return nil, err
 	}
 	node.conn, err = p.redial(ctx, to, node.conn)
@@ -142,7 +142,7 @@ func (p *Pool) Conn(ctx context.Context, to string) (*Conn, error) {
 }
 
 // node returns a node's entry.
-func (p *Pool) node(to string) (*pooled, error) {
+func (p *Pool) node(to string) (*poolEntry, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -150,7 +150,7 @@ func (p *Pool) node(to string) (*pooled, error) {
 	}
 	node := p.nodes[to]
 	if node == nil {
-		node = &pooled{lock: make(chan struct{}, 1)}
+		node = &poolEntry{lock: make(chan struct{}, 1)}
 		p.nodes[to] = node
 	}
 	return node, nil
@@ -190,7 +190,7 @@ func (p *Pool) redial(ctx context.Context, to string, old *Conn) (*Conn, error) 
 func (p *Pool) watch(to string, conn *Conn) {
 	every, alive := p.dialer.timeout, func() bool { return p.ping(to, conn) }
 	if p.kind == wire.KindClient {
-		every, alive = p.dialer.timeout/looksPerTimeout, p.newSilence(conn).look
+		every, alive = p.dialer.timeout/checksPerTimeout, p.newIdleDetector(conn).check
 	}
 	look := time.NewTicker(every)
 	defer look.Stop()
@@ -227,7 +227,7 @@ func (p *Pool) ping(to string, conn *Conn) bool {
 		late := time.Since(sent) > p.dialer.timeout*5/4
 		return conn.Err() == nil && (late || conn.Received() > received)
 	}
-	p.dialer.links.answered(to, time.Since(sent))
+	p.dialer.peers.pinged(to, time.Since(sent))
 	return true
 }
 

@@ -32,14 +32,14 @@ type Port struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // the accept loop, and one goroutine per connection until it is handed over
 
-	memory   *budget.Memory // budget for requests from other nodes
-	clients  *clientLimit
-	arriving chan struct{} // semaphore for handshakes in progress
-	nobody   *Endpoint     // does the security checks and warnings when no node matches
+	memory     *budget.Memory // budget for requests from other nodes
+	clients    *clientLimit
+	handshakes chan struct{} // semaphore for handshakes in progress
+	fallback   *Endpoint     // does the security checks and warnings when no node matches
 
-	mu    sync.Mutex
-	nodes map[string]*Endpoint  // by group name; nil while the node is starting
-	fresh map[net.Conn]struct{} // connections whose preface has not arrived
+	mu              sync.Mutex
+	nodes           map[string]*Endpoint  // by group name; nil while the node is starting
+	awaitingPreface map[net.Conn]struct{} // connections whose preface has not arrived
 }
 
 // PortConfig configures a Port. Address, Listener and Timeout are required.
@@ -81,14 +81,14 @@ func NewPort(c PortConfig) *Port {
 		each = (each + 1) / 2
 	}
 	p := &Port{
-		config:   c,
-		memory:   budget.NewMemory(nodeMemory, c.LargestRequest),
-		clients:  newClientLimit(c.MaxClients, each),
-		arriving: make(chan struct{}, descriptors.Plan().Arriving),
-		nodes:    map[string]*Endpoint{},
-		fresh:    map[net.Conn]struct{}{},
+		config:          c,
+		memory:          budget.NewMemory(nodeMemory, c.LargestRequest),
+		clients:         newClientLimit(c.MaxClients, each),
+		handshakes:      make(chan struct{}, descriptors.Plan().Arriving),
+		nodes:           map[string]*Endpoint{},
+		awaitingPreface: map[net.Conn]struct{}{},
 	}
-	p.nobody = &Endpoint{port: p, config: Config{Address: c.Address, Warn: c.Warn, Logger: c.Logger, Services: Services{
+	p.fallback = &Endpoint{port: p, config: Config{Address: c.Address, Warn: c.Warn, Logger: c.Logger, Services: Services{
 		Token: func(string) error { return nil }, Guarded: func() bool { return false },
 	}}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
@@ -111,7 +111,7 @@ func (p *Port) stop() error {
 	err := p.config.Listener.Close()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for c := range p.fresh {
+	for c := range p.awaitingPreface {
 		_ = c.Close() // the reading goroutine sees the error
 	}
 	return err
@@ -160,7 +160,7 @@ func (p *Port) acceptLoop() {
 	delay := 5 * time.Millisecond
 	for {
 		select {
-		case p.arriving <- struct{}{}:
+		case p.handshakes <- struct{}{}:
 		case <-p.ctx.Done():
 			return
 		}
@@ -173,9 +173,9 @@ func (p *Port) acceptLoop() {
 		case p.ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			return
 		}
-		<-p.arriving
+		<-p.handshakes
 		if descriptors.Exhausted(err) {
-			p.clients.makeRoom()
+			p.clients.evictIdle()
 		}
 		p.config.Warn(err, "accept failed", "again_in", delay)
 		select {
@@ -196,14 +196,14 @@ func (p *Port) handle(c net.Conn) {
 	}
 	preface, node, err := p.receive(c, secured)
 	if err != nil {
-		<-p.arriving
+		<-p.handshakes
 		p.config.Logger.Debug("connection refused", "remote", c.RemoteAddr(), "err", err)
 		_ = c.Close() // no request was accepted on it
 		return
 	}
 	defer node.wg.Done()
 	t, err := node.answer(c, secured, preface)
-	<-p.arriving
+	<-p.handshakes
 	if err == nil {
 		node.handle(t, secured, preface)
 	}
@@ -213,15 +213,15 @@ func (p *Port) handle(c net.Conn) {
 // already sent any refusal that is due. secured is nil without TLS.
 func (p *Port) receive(c net.Conn, secured *secure.Accepted) (preface wire.Preface, node *Endpoint, err error) {
 	p.mu.Lock()
-	p.fresh[c] = struct{}{}
+	p.awaitingPreface[c] = struct{}{}
 	p.mu.Unlock()
 	defer func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		delete(p.fresh, c)
+		delete(p.awaitingPreface, c)
 	}()
 	timeout := p.config.Timeout
-	if p.crowded() {
+	if p.backlogged() {
 		timeout /= 8 // other connections are waiting, and a healthy dialer sends its preface immediately
 	}
 	if err := errors.Join(p.ctx.Err(), c.SetDeadline(time.Now().Add(timeout))); err != nil {
@@ -259,7 +259,7 @@ func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Pr
 	if _, from := address.SplitGroup(preface.From); group == "" && from == "" && preface.Kind != wire.KindClient {
 		return fmt.Errorf("%w: there is no node without a group", errs.ErrPeerRefused) // no reply: older versions then treat the node as unreachable
 	}
-	reply := p.nobody.checkSecurity(c, secured, preface)
+	reply := p.fallback.checkSecurity(c, secured, preface)
 	switch {
 	case reply.Refused != wire.Accepted:
 	case starts:
@@ -289,14 +289,14 @@ func (p *Port) refuseHandshake(c net.Conn, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.ECONNRESET) {
 		return // for example a load balancer's health check
 	}
-	p.nobody.warnOnce(c, "handshake", err)
+	p.fallback.warnOnce(c, "handshake", err)
 	p.linger(c)
 }
 
 // refuseTLS refuses a TLS connection to a port without TLS. The dialer recognizes the reply; see
 // secure.ErrPlain.
 func (p *Port) refuseTLS(c net.Conn) {
-	p.nobody.warnOnce(c, "uses TLS", errors.New("it uses TLS, and this node has none"))
+	p.fallback.warnOnce(c, "uses TLS", errors.New("it uses TLS, and this node has none"))
 	if wire.WritePrefaceReply(c, wire.PrefaceReply{Refused: wire.RefusedTLS}) == nil {
 		p.linger(c)
 	}
@@ -310,7 +310,7 @@ func (p *Port) linger(below net.Conn) {
 		below = secured.Conn
 	}
 	wait := min(longest, p.config.Timeout)
-	if p.crowded() {
+	if p.backlogged() {
 		wait /= 32
 	}
 	if below.SetDeadline(time.Now().Add(wait)) == nil {
@@ -321,12 +321,12 @@ func (p *Port) linger(below net.Conn) {
 // maxPendingReplies returns how many handshakes may wait for one node's reply. A node can be slow
 // to reply, for example if its disk is hung, and must not use up the handshake slots of the other
 // nodes.
-func (p *Port) mostAnswering() int64 {
+func (p *Port) maxPendingReplies() int64 {
 	if !p.config.Shared {
 		return math.MaxInt64
 	}
-	return int64(cap(p.arriving)+1) / 2
+	return int64(cap(p.handshakes)+1) / 2
 }
 
 // backlogged reports whether more than half of the handshake slots are in use.
-func (p *Port) crowded() bool { return len(p.arriving) > cap(p.arriving)/2 }
+func (p *Port) backlogged() bool { return len(p.handshakes) > cap(p.handshakes)/2 }

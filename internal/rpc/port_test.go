@@ -96,7 +96,7 @@ func TestMemberForgetsGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
 		shared(t, network, "a")
-		member := newPost(t, network, addrB+"/http-path/a", time.Minute, echo)
+		member := newTestPeer(t, network, addrB+"/http-path/a", time.Minute, echo)
 		if err := member.call(t.Context(), addrA, nil); !errors.Is(err, errs.ErrUnreachable) || !strings.Contains(err.Error(), "HOST:PORT/GROUP") {
 			t.Error(err)
 		}
@@ -121,7 +121,7 @@ func TestPortWithHangingNode(t *testing.T) {
 		defer close(disk)
 		nodes["a"].config.Node = &hangingNode{until: disk}
 		var refused int
-		for range cap(nodes["a"].port.arriving) {
+		for range cap(nodes["a"].port.handshakes) {
 			c, err := network.Host("peer").Dial(t.Context(), multiaddr.StringCast(addrA))
 			noError(t, err)
 			defer c.Close()

@@ -18,7 +18,7 @@ import (
 
 // idleDetector measures how long a client's connection has received nothing. All its times are
 // sampled when Pool.watch calls check.
-type silence struct {
+type idleDetector struct {
 	pool *Pool
 	conn *Conn
 
@@ -30,19 +30,19 @@ type silence struct {
 }
 
 // checksPerTimeout is how often a client checks a connection per ClientConfig.Timeout.
-const looksPerTimeout = 8
+const checksPerTimeout = 8
 
-func (p *Pool) newSilence(conn *Conn) *silence {
+func (p *Pool) newIdleDetector(conn *Conn) *idleDetector {
 	now := time.Now()
-	return &silence{pool: p, conn: conn, heard: now, since: now}
+	return &idleDetector{pool: p, conn: conn, heard: now, since: now}
 }
 
 // check pings the node if needed, and reports whether the client should keep waiting for it.
-func (s *silence) look() bool {
+func (s *idleDetector) check() bool {
 	now := time.Now()
 	if received := s.conn.Received(); received != s.received {
 		if s.pinged.IsZero() || now.Sub(s.pinged) < s.pool.dialer.timeout/2 {
-			s.pool.givenUp.Store(0)
+			s.pool.abandoned.Store(0)
 		}
 		s.received, s.heard, s.pinged = received, now, time.Time{}
 	}
@@ -51,11 +51,11 @@ func (s *silence) look() bool {
 		s.ended, s.since = ended, now
 	}
 	switch {
-	case s.pinged.IsZero() && now.Sub(s.heard) >= s.enough(waiting):
+	case s.pinged.IsZero() && now.Sub(s.heard) >= s.pingDelay(waiting):
 		s.pinged = now
 		s.pool.wg.Go(s.ping)
-	case !s.pinged.IsZero() && now.Sub(s.pinged) >= s.pool.patience():
-		s.pool.givenUp.Add(1)
+	case !s.pinged.IsZero() && now.Sub(s.pinged) >= s.pool.pingTimeout():
+		s.pool.abandoned.Add(1)
 		return false
 	}
 	return true
@@ -63,7 +63,7 @@ func (s *silence) look() bool {
 
 // pingDelay returns how long the connection may receive nothing before the node is pinged. The
 // delay grows while requests stay pending at a node that replies to its pings.
-func (s *silence) enough(waiting bool) time.Duration {
+func (s *idleDetector) pingDelay(waiting bool) time.Duration {
 	timeout := s.pool.dialer.timeout
 	if !waiting {
 		return timeout
@@ -71,7 +71,7 @@ func (s *silence) enough(waiting bool) time.Duration {
 	return min(max(s.heard.Sub(s.since), timeout/4), timeout)
 }
 
-func (s *silence) ping() {
+func (s *idleDetector) ping() {
 	ctx, cancel := context.WithTimeout(context.Background(), s.pool.dialer.timeout)
 	defer cancel()
 	_ = s.conn.Ping(ctx) // check sees the reply as received bytes
@@ -79,9 +79,9 @@ func (s *silence) ping() {
 
 // pingTimeout returns how long a client waits for any data after a ping. If another node is known,
 // it starts at half of the timeout, and doubles with each abandoned node up to twice the timeout.
-func (p *Pool) patience() time.Duration {
-	if !p.elsewhere() {
+func (p *Pool) pingTimeout() time.Duration {
+	if !p.knowsOtherNode() {
 		return p.dialer.timeout
 	}
-	return p.dialer.timeout / 2 << min(p.givenUp.Load(), 2)
+	return p.dialer.timeout / 2 << min(p.abandoned.Load(), 2)
 }

@@ -37,7 +37,7 @@ func slowNode(t *testing.T, p *Pool, after time.Duration) (*Conn, *atomic.Int64)
 }
 
 func clientPool() *Pool {
-	return &Pool{dialer: &dialer{timeout: 2 * time.Second}, kind: wire.KindClient, elsewhere: func() bool { return true }}
+	return &Pool{dialer: &dialer{timeout: 2 * time.Second}, kind: wire.KindClient, knowsOtherNode: func() bool { return true }}
 }
 
 // A request to a live node may take any time, and does not cause ever more pings.
@@ -85,15 +85,15 @@ func TestNoPingDuringTraffic(t *testing.T) {
 		near, far := net.Pipe()
 		node := wire.NewConn(far, wire.Config{Handler: echo})
 		defer node.Close()
-		conn := NewConn(near, firstRequests, context.Cause)
+		conn := NewConn(near, initialWindow, context.Cause)
 		defer conn.Close()
 		p := clientPool()
-		quiet := p.newSilence(conn)
+		quiet := p.newIdleDetector(conn)
 		for range 100 {
 			_, err := conn.Call(t.Context(), methodAny, nil)
 			noError(t, err)
-			time.Sleep(p.dialer.timeout / looksPerTimeout)
-			if !quiet.look() || !quiet.pinged.IsZero() {
+			time.Sleep(p.dialer.timeout / checksPerTimeout)
+			if !quiet.check() || !quiet.pinged.IsZero() {
 				t.Fatal("it has just answered")
 			}
 		}

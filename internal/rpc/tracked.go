@@ -9,15 +9,15 @@ import (
 )
 
 // trackedConn is a connection that is registered with an Endpoint. Closing the Endpoint closes it.
-type tracked struct {
+type trackedConn struct {
 	net.Conn
 	endpoint *Endpoint
 
-	peer party // zero for a client, and until the peer is known; guarded by Endpoint.mu
+	peer peerInfo // zero for a client, and until the peer is known; guarded by Endpoint.mu
 }
 
 // peerInfo describes the node at the other end of a connection, and the kind of connection.
-type party struct {
+type peerInfo struct {
 	address string
 	self    Self
 	kind    wire.Kind
@@ -25,14 +25,14 @@ type party struct {
 
 // isStalePeer reports whether p is a Raft, snapshot or repair connection with a process that has
 // been replaced.
-func (e *Endpoint) outdated(p party) bool {
+func (e *Endpoint) isStalePeer(p peerInfo) bool {
 	return forRaft(p.kind) && e.config.Node.Replaced(p.address, p.self)
 }
 
 // track registers a connection, or closes it if the Endpoint is closed. An inbound connection is
 // registered before its peer is known.
-func (e *Endpoint) track(c net.Conn, peer party) (*tracked, error) {
-	t := &tracked{Conn: c, endpoint: e}
+func (e *Endpoint) track(c net.Conn, peer peerInfo) (*trackedConn, error) {
+	t := &trackedConn{Conn: c, endpoint: e}
 	e.mu.Lock()
 	if e.ctx.Err() != nil {
 		e.mu.Unlock()
@@ -40,23 +40,23 @@ func (e *Endpoint) track(c net.Conn, peer party) (*tracked, error) {
 	}
 	e.conns[t] = struct{}{}
 	e.mu.Unlock()
-	e.attribute(t, peer)
+	e.setPeer(t, peer)
 	return t, nil
 }
 
 // setPeer records the peer of a connection, and counts the connection in the peer table.
-func (e *Endpoint) attribute(t *tracked, peer party) {
+func (e *Endpoint) setPeer(t *trackedConn, peer peerInfo) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if _, open := e.conns[t]; open && peer.address != "" {
 		t.peer = peer
-		e.links.opened(peer.address)
+		e.peers.opened(peer.address)
 	}
 }
 
 // Read also returns io.EOF if this side closed the connection, because raft would log any other
 // error.
-func (t *tracked) Read(b []byte) (int, error) {
+func (t *trackedConn) Read(b []byte) (int, error) {
 	n, err := t.Conn.Read(b)
 	if errors.Is(err, net.ErrClosed) {
 		err = io.EOF
@@ -65,13 +65,13 @@ func (t *tracked) Read(b []byte) (int, error) {
 }
 
 // Close closes the connection and unregisters it.
-func (t *tracked) Close() error {
+func (t *trackedConn) Close() error {
 	e := t.endpoint
 	e.mu.Lock()
 	if _, open := e.conns[t]; open {
 		delete(e.conns, t)
 		if t.peer.address != "" {
-			e.links.closed(t.peer.address)
+			e.peers.closed(t.peer.address)
 		}
 	}
 	e.mu.Unlock()
@@ -81,7 +81,7 @@ func (t *tracked) Close() error {
 
 // hangUp closes only the underlying connection. The owner then gets an error and calls Close.
 // Closing can block, for example with TLS, so the caller must not hold a lock. t may be nil.
-func (t *tracked) hangUp() {
+func (t *trackedConn) hangUp() {
 	if t != nil {
 		_ = t.Conn.Close()
 	}

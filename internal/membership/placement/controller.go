@@ -39,14 +39,14 @@ type Leader interface {
 // for use. It is safe for concurrent use.
 type Controller struct {
 	mu      sync.Mutex
-	members map[string]*history
+	members map[string]*memberHistory
 	latest  []Observation
 	since   time.Time // when observation of the current voters started; zero while not observing
 	retryAt time.Time // backoff after a failed change
 }
 
 // memberHistory tracks one member's responsiveness over time.
-type history struct {
+type memberHistory struct {
 	answers bool
 	since   time.Time // when answers last changed
 	// live is a debounced copy of answers: it follows answers only after that has been unchanged
@@ -81,7 +81,7 @@ func (k *Controller) step(ctx context.Context, l Leader) (changed bool) {
 		return false
 	}
 	err := l.Apply(ctx, plan.Change)
-	k.applied(time.Now(), p, plan.Change, err)
+	k.recordResult(time.Now(), p, plan.Change, err)
 	return err == nil
 }
 
@@ -99,11 +99,11 @@ func (k *Controller) observe(now time.Time, p Policy, seen []Observation) {
 		k.since = now
 	}
 	before := k.members
-	k.members, k.latest = make(map[string]*history, len(seen)), seen
+	k.members, k.latest = make(map[string]*memberHistory, len(seen)), seen
 	for _, s := range seen {
 		h := before[s.Address]
 		if h == nil {
-			h = &history{answers: s.Answers, since: now, live: s.Voter}
+			h = &memberHistory{answers: s.Answers, since: now, live: s.Voter}
 		}
 		if h.answers != s.Answers {
 			h.answers, h.since = s.Answers, now
@@ -118,7 +118,7 @@ func (k *Controller) observe(now time.Time, p Policy, seen []Observation) {
 // recordResult records the outcome of a change. After a failure, the member that was to be promoted
 // or become the leader must be healthy for another ReplaceAfter. That gives other members a chance
 // to be chosen.
-func (k *Controller) applied(now time.Time, p Policy, c Change, err error) {
+func (k *Controller) recordResult(now time.Time, p Policy, c Change, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if err == nil {
@@ -166,7 +166,7 @@ func sameVoters(a, b []Observation) bool {
 // settleTime is how long a leader observes the voters before it makes a change. That is long enough
 // to detect all lost voters, including lagging voters: Observation.Answers can take half of
 // ReplaceAfter to become false.
-func (p Policy) settling() time.Duration { return p.ReplaceAfter * 7 / 4 }
+func (p Policy) settleTime() time.Duration { return p.ReplaceAfter * 7 / 4 }
 
 // mustWait reports whether it is too early for a change, because of settleTime or the backoff after
 // a failure.
@@ -174,7 +174,7 @@ func (k *Controller) mustWait(p Policy) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := time.Now()
-	return now.Sub(k.since) < p.settling() || now.Before(k.retryAt)
+	return now.Sub(k.since) < p.settleTime() || now.Before(k.retryAt)
 }
 
 // Plan returns the node's next change. The zero Plan means that there is nothing to do. votes maps
@@ -195,8 +195,8 @@ func (k *Controller) Plan(p Policy, votes map[string]bool) Plan {
 	if plan.Degraded == "" {
 		plan.Degraded = p.Misplaced(members)
 	}
-	if watched := now.Sub(k.since); watched < p.settling() {
-		plan.Waiting = append(plan.Waiting, fmt.Sprintf("the leader has watched the members for %v, and makes no change before %v", round(watched), p.settling()))
+	if watched := now.Sub(k.since); watched < p.settleTime() {
+		plan.Waiting = append(plan.Waiting, fmt.Sprintf("the leader has watched the members for %v, and makes no change before %v", round(watched), p.settleTime()))
 	}
 	for _, s := range k.latest {
 		h := k.members[s.Address]
@@ -218,7 +218,7 @@ func (k *Controller) hasSeen(votes map[string]bool) bool {
 }
 
 // member combines an observation with the member's history into the debounced input for Next.
-func (h *history) member(now time.Time, p Policy, s Observation) Member {
+func (h *memberHistory) member(now time.Time, p Policy, s Observation) Member {
 	held := now.Sub(h.since)
 	stable := h.answers && held >= p.ReplaceAfter
 	return Member{
@@ -230,7 +230,7 @@ func (h *history) member(now time.Time, p Policy, s Observation) Member {
 
 // unsettled describes a state of the member that has not yet lasted long enough to count. It
 // returns "" if there is no such state.
-func (h *history) unsettled(now time.Time, p Policy, s Observation) string {
+func (h *memberHistory) unsettled(now time.Time, p Policy, s Observation) string {
 	switch held := now.Sub(h.since); {
 	case h.live == h.answers && (h.live || held >= p.ReplaceAfter) || !s.Voter && !s.Standby:
 		return ""

@@ -230,19 +230,19 @@ func capacity(members []Member, inRegion, inZone int) (n int) {
 func (p Policy) pick(members []Member, n, inRegion, inZone int) (picked []Member) {
 	left := slices.Clone(members)
 	for len(picked) < n {
-		room := filter(left, func(m Member) bool {
+		eligible := filter(left, func(m Member) bool {
 			return countInDomain(picked, Region, m) < inRegion && countInDomain(picked, Zone, m) < inZone
 		})
-		if len(room) == 0 {
+		if len(eligible) == 0 {
 			break
 		}
 		if len(picked) == 0 {
-			room = p.preferred(room)
+			eligible = p.preferred(eligible)
 		}
 		// Prefer the leader and the current voters, to avoid needless changes. After that, prefer
 		// another zone in the same region, then another region (which is far away), and last the
 		// same zone.
-		next := slices.MinFunc(room, func(a, b Member) int {
+		next := slices.MinFunc(eligible, func(a, b Member) int {
 			return cmp.Or(
 				-compareBool(a.Leader, b.Leader),
 				-compareBool(a.Voter, b.Voter),

@@ -19,10 +19,10 @@ const (
 
 	// freshWait is how long a caller waits for a fresh result before it uses a cached result.
 	// Healthy name servers respond faster.
-	patience = 250 * time.Millisecond
+	freshWait = 250 * time.Millisecond
 
 	// retention is how long the result for an unused name is kept.
-	kept = time.Hour
+	retention = time.Hour
 )
 
 // Lookups resolves names, with at most one lookup in flight per name. A lookup keeps running after
@@ -60,11 +60,11 @@ func (l *Lookups[T]) Get(ctx context.Context, name string) (T, error) {
 	running, latest := l.begin(name)
 	var enough <-chan time.Time
 	if latest != nil {
-		enough = time.After(patience)
+		enough = time.After(freshWait)
 	}
 	select {
 	case <-running.done:
-		if running.err != nil && latest != nil && !isGone(running.err) {
+		if running.err != nil && latest != nil && !isNotFound(running.err) {
 			return latest.answer, nil
 		}
 		return running.answer, running.err
@@ -82,7 +82,7 @@ func (l *Lookups[T]) begin(name string) (running, latest *lookup[T]) {
 	defer l.mu.Unlock()
 	e := l.names[name]
 	if e == nil {
-		maps.DeleteFunc(l.names, func(_ string, e *entry[T]) bool { return e.running == nil && time.Since(e.used) > kept })
+		maps.DeleteFunc(l.names, func(_ string, e *entry[T]) bool { return e.running == nil && time.Since(e.used) > retention })
 		e = &entry[T]{}
 		l.names[name] = e
 	}
@@ -104,14 +104,14 @@ func (l *Lookups[T]) run(name string, e *entry[T], r *lookup[T]) {
 	switch {
 	case r.err == nil:
 		e.latest = r
-	case isGone(r.err):
+	case isNotFound(r.err):
 		e.latest = nil
 	}
 	close(r.done)
 }
 
 // isNotFound reports whether a name server replied that the name does not exist.
-func isGone(err error) bool {
+func isNotFound(err error) bool {
 	failed, ok := errors.AsType[*net.DNSError](err)
 	return ok && failed.IsNotFound
 }

@@ -51,7 +51,7 @@ func TestLateAnswer(t *testing.T) {
 			t.Errorf("after %v and %d look-ups: %q, %v", took, r.asked, answer, err)
 		}
 		r.answer = "10.0.0.2"
-		if answer, took, err := get(t, l); answer != "10.0.0.1" || err != nil || took != patience {
+		if answer, took, err := get(t, l); answer != "10.0.0.1" || err != nil || took != freshWait {
 			t.Errorf("while the name is looked up again: %q, %v after %v", answer, err, took)
 		}
 		time.Sleep(r.takes)
@@ -102,7 +102,7 @@ func TestBounds(t *testing.T) {
 			t.Error("the look-up has not ended")
 		}
 		r.takes = 0
-		time.Sleep(kept)
+		time.Sleep(retention)
 		if _, err := l.Get(t.Context(), "db-2"); err != nil || len(l.names) != 1 {
 			t.Errorf("%v; %d names are kept", err, len(l.names))
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-const patience, delay = 2 * time.Second, 50 * time.Millisecond
+const timeout, delay = 2 * time.Second, 50 * time.Millisecond
 
 // connect returns both ends of a raw connection from host a to host b, with buffers as large as
 // Linux's.
@@ -42,7 +42,7 @@ func connect(t *testing.T, n *memnet.Network) (a, b net.Conn) {
 
 func pair(t *testing.T, n *memnet.Network) (sender, receiver net.Conn) {
 	a, b := connect(t, n)
-	return flowcontrol.Sender(a, patience, delay, nil), flowcontrol.Receiver(b)
+	return flowcontrol.Sender(a, timeout, delay, nil), flowcontrol.Receiver(b)
 }
 
 // echo reads messages of a fixed size, and replies to each with its first bytes.
@@ -110,7 +110,7 @@ func TestNoTimeoutDuringProgress(t *testing.T) {
 		begun := time.Now()
 		time.AfterFunc(time.Second, func() { n.Freeze("b") })
 		_, err := s.Write(make([]byte, size))
-		if took := time.Since(begun); !errors.Is(err, os.ErrDeadlineExceeded) || took > time.Second+patience+time.Second {
+		if took := time.Since(begun); !errors.Is(err, os.ErrDeadlineExceeded) || took > time.Second+timeout+time.Second {
 			t.Errorf("%v after %v", err, took)
 		}
 	})
@@ -130,7 +130,7 @@ func TestEndOfLongTransfer(t *testing.T) {
 		n.Freeze("b")
 		begun := time.Now()
 		_, err := s.Write(make([]byte, 8<<20))
-		if took := time.Since(begun); !errors.Is(err, os.ErrDeadlineExceeded) || took > patience+time.Second {
+		if took := time.Since(begun); !errors.Is(err, os.ErrDeadlineExceeded) || took > timeout+time.Second {
 			t.Errorf("%v after %v", err, took)
 		}
 	})
@@ -237,14 +237,14 @@ func TestAnswerToHugeMessage(t *testing.T) {
 	for _, gib := range []int{3, 10} {
 		synctest.Test(t, func(t *testing.T) {
 			far := new(sink)
-			s := flowcontrol.Sender(far, patience, delay, nil)
+			s := flowcontrol.Sender(far, timeout, delay, nil)
 			for range gib << 10 {
 				if _, err := s.Write(mebibyte); err != nil {
 					t.Fatal(err)
 				}
 			}
 			_, err := s.Read(make([]byte, 1))
-			if wait := time.Until(far.deadline); err != nil || wait < patience || wait > 5*time.Minute {
+			if wait := time.Until(far.deadline); err != nil || wait < timeout || wait > 5*time.Minute {
 				t.Errorf("after %d GiB, the sender waits %v for the answer: %v", gib, wait, err)
 			}
 		})

@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	piece        = 16 << 10 // bytes
-	acknowledged = 1 << 15
-	maxFrame     = acknowledged - 1 // reply bytes, or pieces, per frame
+	pieceSize = 16 << 10 // bytes
+	ackFlag   = 1 << 15
+	maxFrame  = ackFlag - 1 // reply bytes, or pieces, per frame
 )
 
 // receiver supports one reader and several concurrent writers.
@@ -38,12 +38,12 @@ type receiver struct {
 func Receiver(c net.Conn) net.Conn { return &receiver{Conn: c} }
 
 func (r *receiver) Read(b []byte) (int, error) {
-	n, err := r.Conn.Read(b[:min(len(b), piece*maxFrame)])
+	n, err := r.Conn.Read(b[:min(len(b), pieceSize*maxFrame)])
 	r.unreported += n
-	if pieces := r.unreported / piece; pieces > 0 {
-		r.unreported %= piece
+	if pieces := r.unreported / pieceSize; pieces > 0 {
+		r.unreported %= pieceSize
 		// A write error also surfaces in the next Read or Write.
-		_ = r.frame(acknowledged|uint16(pieces), nil)
+		_ = r.frame(ackFlag|uint16(pieces), nil)
 	}
 	return n, err
 }

@@ -16,7 +16,7 @@ const (
 
 	// minDiskRate is the lowest rate, in bytes per second, at which a healthy receiver is assumed
 	// to write data to its disk.
-	slowest = 4 << 20
+	minDiskRate = 4 << 20
 
 	// maxMessage caps the message size that extends the reply timeout. It covers any Raft RPC. A
 	// snapshot can be far larger, but its receiver sends keep-alives.
@@ -31,8 +31,8 @@ var errAnswers = errors.New("the other side answers what it was not asked")
 // sender supports one reader and one writer concurrently.
 type sender struct {
 	net.Conn
-	patience, delay time.Duration
-	progress        func()
+	timeout, delay time.Duration
+	progress       func()
 
 	mu      sync.Mutex
 	changed sync.Cond // signaled after each read, successful or not
@@ -44,11 +44,11 @@ type sender struct {
 	answers bytes.Buffer  // reply bytes for Read
 
 	window   float64       // how many pieces may be in flight
-	flying   []time.Time   // send time of each unacknowledged piece
+	inFlight []time.Time   // send time of each unacknowledged piece
 	partial  int           // bytes sent since the last whole piece
-	shortest time.Duration // lowest round-trip time of a piece since inFlight was last empty
+	minRTT   time.Duration // lowest round-trip time of a piece since inFlight was last empty
 
-	message, before int // sizes of the current and the previous message, capped at maxMessage
+	message, prevMessage int // sizes of the current and the previous message, capped at maxMessage
 }
 
 // Sender wraps the end that writes large messages. Reads and writes fail if the peer neither
@@ -61,8 +61,8 @@ type sender struct {
 //
 // Deadlines have a special meaning: SetDeadline and SetWriteDeadline ignore the time, and mark the
 // start of a new message. SetReadDeadline does nothing.
-func Sender(c net.Conn, patience, delay time.Duration, progress func()) net.Conn {
-	s := &sender{Conn: c, patience: patience, delay: delay, progress: progress, window: minWindow}
+func Sender(c net.Conn, timeout, delay time.Duration, progress func()) net.Conn {
+	s := &sender{Conn: c, timeout: timeout, delay: delay, progress: progress, window: minWindow}
 	s.changed.L = &s.mu
 	return s
 }
@@ -70,7 +70,7 @@ func Sender(c net.Conn, patience, delay time.Duration, progress func()) net.Conn
 func (s *sender) SetDeadline(time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.before, s.message = s.message, 0
+	s.prevMessage, s.message = s.message, 0
 	return nil
 }
 
@@ -79,14 +79,14 @@ func (s *sender) SetReadDeadline(time.Time) error    { return nil }
 
 func (s *sender) Write(b []byte) (written int, err error) {
 	for written < len(b) {
-		room, err := s.room()
+		window, err := s.awaitWindow()
 		if err != nil {
 			return written, err
 		}
-		part := b[written:min(len(b), written+room)]
+		part := b[written:min(len(b), written+window)]
 		now := time.Now()
-		s.launch(len(part), now)
-		if err := s.Conn.SetWriteDeadline(now.Add(s.patience)); err != nil {
+		s.recordSent(len(part), now)
+		if err := s.Conn.SetWriteDeadline(now.Add(s.timeout)); err != nil {
 			return written, err
 		}
 		n, err := s.Conn.Write(part)
@@ -99,22 +99,22 @@ func (s *sender) Write(b []byte) (written int, err error) {
 }
 
 // awaitWindow waits until the window is not full, and returns how many bytes may be sent.
-func (s *sender) room() (int, error) {
+func (s *sender) awaitWindow() (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	err := s.await(func() bool { return len(s.flying) < int(s.window) })
-	return (int(s.window)-len(s.flying))*piece - s.partial, err
+	err := s.await(func() bool { return len(s.inFlight) < int(s.window) })
+	return (int(s.window)-len(s.inFlight))*pieceSize - s.partial, err
 }
 
-func (s *sender) launch(n int, now time.Time) {
+func (s *sender) recordSent(n int, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.flying) == 0 {
-		s.shortest = 0
+	if len(s.inFlight) == 0 {
+		s.minRTT = 0
 	}
 	s.message = min(s.message+n, maxMessage)
-	for s.partial += n; s.partial >= piece; s.partial -= piece {
-		s.flying = append(s.flying, now)
+	for s.partial += n; s.partial >= pieceSize; s.partial -= pieceSize {
+		s.inFlight = append(s.inFlight, now)
 	}
 }
 
@@ -149,13 +149,13 @@ func (s *sender) await(ok func() bool) error {
 
 // read reads from the connection once. It releases the lock during the read.
 func (s *sender) read() error {
-	atWork := int64(s.before) // bytes that the peer may be busy processing
-	if len(s.flying) == 0 {
+	atWork := int64(s.prevMessage) // bytes that the peer may be busy processing
+	if len(s.inFlight) == 0 {
 		atWork += int64(s.message)
 	}
-	patience := s.patience + time.Duration(atWork)*time.Second/slowest
+	timeout := s.timeout + time.Duration(atWork)*time.Second/minDiskRate
 	s.mu.Unlock()
-	err := s.Conn.SetReadDeadline(time.Now().Add(patience))
+	err := s.Conn.SetReadDeadline(time.Now().Add(timeout))
 	n := 0
 	if err == nil {
 		n, err = s.Conn.Read(s.buffer[:])
@@ -174,8 +174,8 @@ func (s *sender) parse() {
 	rest := s.input
 	for len(rest) >= 2 {
 		head := binary.BigEndian.Uint16(rest)
-		if head&acknowledged != 0 {
-			s.arrived(int(head &^ acknowledged))
+		if head&ackFlag != 0 {
+			s.onAck(int(head &^ ackFlag))
 			rest = rest[2:]
 			continue
 		}
@@ -190,20 +190,20 @@ func (s *sender) parse() {
 
 // onAck handles the acknowledgement of pieces. It steers the window so that a piece's round trip
 // takes minRTT plus delay. The window grows only while it is full.
-func (s *sender) arrived(pieces int) {
+func (s *sender) onAck(pieces int) {
 	// Heartbeats also add up to whole pieces, but do not prove that large packets get through.
-	if s.progress != nil && max(s.message, s.before) >= piece {
+	if s.progress != nil && max(s.message, s.prevMessage) >= pieceSize {
 		s.progress()
 	}
 	now := time.Now()
-	full := len(s.flying) >= int(s.window)
-	for range min(pieces, len(s.flying)) {
-		took := max(now.Sub(s.flying[0]), 1)
-		s.flying = s.flying[1:]
-		if s.shortest == 0 || took < s.shortest {
-			s.shortest = took
+	full := len(s.inFlight) >= int(s.window)
+	for range min(pieces, len(s.inFlight)) {
+		took := max(now.Sub(s.inFlight[0]), 1)
+		s.inFlight = s.inFlight[1:]
+		if s.minRTT == 0 || took < s.minRTT {
+			s.minRTT = took
 		}
-		change := min(float64(s.shortest+s.delay-took)/float64(took), 1)
+		change := min(float64(s.minRTT+s.delay-took)/float64(took), 1)
 		if change < 0 || full {
 			s.window = min(max(s.window+change, minWindow), maxWindow)
 		}

@@ -24,7 +24,7 @@ func (s *Short) Read(b []byte) (int, error) {
 			s.input, s.left = s.input[n:], s.left-n
 			return n, nil
 		case len(s.input) >= 2:
-			if head := binary.BigEndian.Uint16(s.input); head&acknowledged == 0 {
+			if head := binary.BigEndian.Uint16(s.input); head&ackFlag == 0 {
 				s.left = int(head)
 			}
 			s.input = s.input[2:]

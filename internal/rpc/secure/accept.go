@@ -77,7 +77,7 @@ func (a *Accepted) CheckMember(addr string) error {
 // Read implements net.Conn.
 func (a *Accepted) Read(b []byte) (int, error) {
 	n, err := a.above.Read(b)
-	return n, plainEnd(err)
+	return n, normalizeEOF(err)
 }
 
 // Write implements net.Conn.
@@ -85,7 +85,7 @@ func (a *Accepted) Write(b []byte) (int, error) { return a.above.Write(b) }
 
 // normalizeEOF maps io.ErrUnexpectedEOF to io.EOF, so that a closed TLS connection looks like a
 // closed plaintext connection.
-func plainEnd(err error) error {
+func normalizeEOF(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		return io.EOF
 	}

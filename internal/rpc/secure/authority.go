@@ -82,7 +82,7 @@ func subject(kind, name string) pkix.Name {
 }
 
 // clockSkew is how far new certificates are backdated, for machines whose clocks are behind.
-const clockDifference = 5 * time.Minute
+const clockSkew = 5 * time.Minute
 
 // issue generates a key and a certificate for it. If the Authority has no certificate yet, the new
 // certificate is self-signed and becomes the CA certificate.
@@ -95,7 +95,7 @@ func (a *Authority) issue(template *x509.Certificate, lifetime time.Duration) (p
 		return p, err
 	}
 	now := time.Now()
-	template.NotBefore, template.NotAfter = now.Add(-clockDifference), now.Add(lifetime)
+	template.NotBefore, template.NotAfter = now.Add(-clockSkew), now.Add(lifetime)
 	parent, signer := a.certificate, a.key
 	if parent == nil {
 		parent, signer = template, key

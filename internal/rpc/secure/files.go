@@ -13,7 +13,7 @@ import (
 )
 
 // credentials is an immutable snapshot of the certificate, key and CA files.
-type material struct {
+type credentials struct {
 	certificates []tls.Certificate // at most one
 	authorities  *x509.CertPool
 	versions     [3]version
@@ -47,7 +47,7 @@ func (c Config) versions() (v [3]version, err error) {
 }
 
 // load reads the files.
-func (c Config) load() (*material, error) {
+func (c Config) load() (*credentials, error) {
 	versions, err := c.versions() // before reading, so that a later change is noticed
 	if err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ func (c Config) load() (*material, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.CAFile, err)
 	}
-	m := &material{certificates: certificates, authorities: authorities, versions: versions}
+	m := &credentials{certificates: certificates, authorities: authorities, versions: versions}
 	if len(certificates) > 0 {
 		m.expiry = chainExpiry(certificates[0], authorities)
 	}
@@ -136,9 +136,9 @@ const checkEvery = time.Second
 // the files are being replaced, a certificate may not match its key; current then returns the
 // previous credentials. Only one caller checks the files. Other callers do not wait for it, because
 // the disk may be hung.
-func (l *Layer) current() *material {
+func (l *Layer) current() *credentials {
 	l.mu.Lock()
-	before, member := l.material, l.member
+	before, member := l.creds, l.member
 	if l.checking || time.Since(l.checked) < checkEvery {
 		l.mu.Unlock()
 		return before
@@ -152,13 +152,13 @@ func (l *Layer) current() *material {
 	defer l.mu.Unlock()
 	l.checking, l.checked, l.failure = false, time.Now(), err
 	if err == nil {
-		l.material = m
+		l.creds = m
 	}
-	return l.material
+	return l.creds
 }
 
 // reload loads the files if they have changed, and otherwise returns before.
-func (l *Layer) reload(before *material, member string) (*material, error) {
+func (l *Layer) reload(before *credentials, member string) (*credentials, error) {
 	versions, err := l.config.versions()
 	if err != nil {
 		return nil, err
@@ -215,7 +215,7 @@ func (l *Layer) Expiry() time.Time {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.material.expiry
+	return l.creds.expiry
 }
 
 // chainExpiry returns when the longest-lived chain from c to a trusted CA expires. There are

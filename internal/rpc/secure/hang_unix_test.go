@@ -29,13 +29,13 @@ func TestHangingFile(t *testing.T) {
 		t.Skip("there are no pipes here: ", err)
 	}
 	l.checked = time.Time{}
-	done := make(chan *material)
+	done := make(chan *credentials)
 	go func() { done <- l.current() }()                   // opens the pipe, and waits for a writer
 	writer, err := os.OpenFile(c.KeyFile, os.O_WRONLY, 0) // waits for that reader
 	if err != nil {
 		t.Fatal(err)
 	}
-	if l.current() != l.material { // must not wait for the blocked caller
+	if l.current() != l.creds { // must not wait for the blocked caller
 		t.Error("another content is in use")
 	}
 	if err := writer.Close(); err != nil {

@@ -37,7 +37,7 @@ type Layer struct {
 
 	mu       sync.Mutex
 	member   string // this process's member address; empty for a client
-	material *material
+	creds    *credentials
 	checked  time.Time // when the files were last checked for changes
 	checking bool      // a call of current is checking the files
 	failure  error     // the error of the last check
@@ -49,7 +49,7 @@ func New(c Config) (*Layer, error) {
 		m, err := c.load()
 		switch {
 		case err == nil:
-			return &Layer{config: c, material: m, checked: time.Now()}, nil
+			return &Layer{config: c, creds: m, checked: time.Now()}, nil
 		case try == 5:
 			return nil, fmt.Errorf("TLS: %w", err)
 		}
@@ -64,12 +64,12 @@ func (l *Layer) Identify(addr string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.member = addr
-	return l.checkMember(l.material, addr)
+	return l.checkMember(l.creds, addr)
 }
 
 // checkMember returns an error if other members would reject the certificate for the address
 // member. It ignores the certificate's expiry, which Check reports.
-func (l *Layer) checkMember(m *material, member string) error {
+func (l *Layer) checkMember(m *credentials, member string) error {
 	if member == "" || len(m.certificates) == 0 {
 		return nil
 	}
@@ -158,7 +158,7 @@ func (c *conn) Close() error { return c.below.Close() }
 
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	return n, plainEnd(err)
+	return n, normalizeEOF(err)
 }
 
 // verify returns an error unless chain is a valid certificate chain for the member at addr.

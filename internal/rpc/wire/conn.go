@@ -98,12 +98,12 @@ type Budget interface {
 	Release(n int)
 }
 
-// boundless is a Budget without a limit.
-type boundless struct{}
+// unlimitedBudget is a Budget without a limit.
+type unlimitedBudget struct{}
 
-func (boundless) Acquire(context.Context, int) error { return nil }
-func (boundless) TryAcquire(int) bool                { return true }
-func (boundless) Release(int)                        {}
+func (unlimitedBudget) Acquire(context.Context, int) error { return nil }
+func (unlimitedBudget) TryAcquire(int) bool                { return true }
+func (unlimitedBudget) Release(int)                        {}
 
 func (cfg Config) withDefaults() Config {
 	if cfg.Handler == nil {
@@ -119,7 +119,7 @@ func (cfg Config) withDefaults() Config {
 		cfg.MaxServing = defaultMaxServing
 	}
 	if cfg.Budget == nil {
-		cfg.Budget = boundless{}
+		cfg.Budget = unlimitedBudget{}
 	}
 	if cfg.Sent == nil {
 		cfg.Sent = func(byte, []byte) {}
@@ -145,9 +145,9 @@ type Conn struct {
 	// synctest bubble must stay in that bubble.
 	outcomes sync.Pool
 
-	received atomic.Int64 // bytes
-	pauses   atomic.Int64 // alive frames sent while waiting for request memory
-	signs    atomic.Int64 // alive frames received
+	received    atomic.Int64 // bytes
+	pauses      atomic.Int64 // alive frames sent while waiting for request memory
+	aliveFrames atomic.Int64 // alive frames received
 
 	mu      sync.Mutex
 	err     error                         // why the connection failed; nil while it is open
@@ -155,7 +155,7 @@ type Conn struct {
 	pending map[uint64]chan outcome       // this side's requests that wait for a reply
 	serving map[uint64]context.CancelFunc // the peer's requests being served; the value is nil while in a batch
 
-	gathered []frame // requests collected for the BatchHandler; used only by the reader
+	batch []frame // requests collected for the BatchHandler; used only by the reader
 
 	// State of large messages; see large.go.
 	asked    map[uint64]chan struct{} // this side's requests that wait for permission
@@ -298,7 +298,7 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 // lost returns the error for a call whose connection failed after its request was queued at
 // position at.
 func (c *Conn) lost(at int64) error {
-	if c.queue.mayHaveLeft(at) {
+	if c.queue.mayBeSent(at) {
 		return fmt.Errorf("%w: %w", ErrConnLost, c.Err())
 	}
 	return fmt.Errorf("%w: %w", ErrNotSent, c.Err())
@@ -342,14 +342,14 @@ func (c *Conn) readLoop() {
 	in := &inbound{c: c}
 	r := bufio.NewReaderSize(in, readBuffer)
 	for {
-		in.between()
+		in.resetFrame()
 		_, err := r.Peek(1)
-		in.begun = true
+		in.inFrame = true
 		if err == nil {
 			err = c.readNext(r)
 		}
 		if err != nil || !holdsFrame(r) {
-			c.flush()
+			c.flushBatch()
 		}
 		if err != nil {
 			c.fail(readError(err))
@@ -385,7 +385,7 @@ func (c *Conn) dispatch(f frame) error {
 	switch f.typ {
 	case frameRequest:
 		if c.cfg.Together != nil && f.method == c.cfg.TogetherMethod {
-			return c.gather(f)
+			return c.addToBatch(f)
 		}
 		return c.startServing(f, len(f.payload))
 	case frameAsk:
@@ -399,7 +399,7 @@ func (c *Conn) dispatch(f frame) error {
 	case frameLargeReply:
 		return c.expectReply(f)
 	case frameAlive:
-		c.signs.Add(1)
+		c.aliveFrames.Add(1)
 	case frameReply:
 		c.deliver(f.id, outcome{reply: f.payload})
 	case frameError:
@@ -475,10 +475,10 @@ func (c *Conn) admit(f frame, size int) error {
 	select {
 	case c.slots <- struct{}{}:
 	default:
-		c.flush()
+		c.flushBatch()
 		// Permitted large requests may hold all slots, and cannot finish until the reader
 		// continues. This wait must not count as a pause, so that ReadTimeout breaks that deadlock.
-		if err := c.patiently(func() {}, func(ctx context.Context) error {
+		if err := c.whileSendingAlive(func() {}, func(ctx context.Context) error {
 			select {
 			case c.slots <- struct{}{}:
 				return nil
@@ -492,8 +492,8 @@ func (c *Conn) admit(f frame, size int) error {
 	if f.typ == frameAsk || c.cfg.Budget.TryAcquire(size) {
 		return nil
 	}
-	c.flush()
-	return c.patiently(func() { c.pauses.Add(1) }, func(ctx context.Context) error { return c.cfg.Budget.Acquire(ctx, size) })
+	c.flushBatch()
+	return c.whileSendingAlive(func() { c.pauses.Add(1) }, func(ctx context.Context) error { return c.cfg.Budget.Acquire(ctx, size) })
 }
 
 // cancelServing cancels the handler of a request. The ID stays in use until the handler has
@@ -575,10 +575,10 @@ func (c *Conn) write(p []byte) error {
 				return err
 			}
 		}
-		signs := c.signs.Load()
+		signs := c.aliveFrames.Load()
 		n, err := c.nc.Write(p)
 		p = p[n:]
-		if err != nil && (n == 0 && signs == c.signs.Load() || !errors.Is(err, os.ErrDeadlineExceeded)) {
+		if err != nil && (n == 0 && signs == c.aliveFrames.Load() || !errors.Is(err, os.ErrDeadlineExceeded)) {
 			return err
 		}
 	}

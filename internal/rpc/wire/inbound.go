@@ -12,15 +12,15 @@ const aliveEvery = 200 * time.Millisecond
 // inbound wraps the net.Conn for the read loop. It enforces Config.IdleTimeout between frames, and
 // Config.ReadTimeout within a frame.
 type inbound struct {
-	c        *Conn
-	begun    bool      // the first byte of a frame has arrived
-	ends     time.Time // when that frame must be complete; zero if not set yet
-	deadline time.Time // the read deadline currently set on the net.Conn
-	told     time.Time // when the latest alive frame was sent
+	c             *Conn
+	inFrame       bool      // the first byte of a frame has arrived
+	frameDeadline time.Time // when that frame must be complete; zero if not set yet
+	deadline      time.Time // the read deadline currently set on the net.Conn
+	lastAlive     time.Time // when the latest alive frame was sent
 }
 
 // resetFrame records that the reader is between two frames.
-func (in *inbound) between() { in.begun, in.ends = false, time.Time{} }
+func (in *inbound) resetFrame() { in.inFrame, in.frameDeadline = false, time.Time{} }
 
 // Read implements io.Reader.
 func (in *inbound) Read(p []byte) (int, error) {
@@ -29,8 +29,8 @@ func (in *inbound) Read(p []byte) (int, error) {
 	}
 	n, err := in.c.nc.Read(p)
 	in.c.received.Add(int64(n))
-	if in.begun && err == nil {
-		in.tell()
+	if in.inFrame && err == nil {
+		in.sendAlive()
 	}
 	return n, err
 }
@@ -41,10 +41,10 @@ func (in *inbound) setDeadline() error {
 	want := in.deadline
 	idle := in.c.cfg.IdleTimeout
 	switch {
-	case in.begun && in.ends.IsZero():
-		in.ends = time.Now().Add(in.c.cfg.ReadTimeout)
-		want = in.ends
-	case in.begun:
+	case in.inFrame && in.frameDeadline.IsZero():
+		in.frameDeadline = time.Now().Add(in.c.cfg.ReadTimeout)
+		want = in.frameDeadline
+	case in.inFrame:
 	case idle == 0:
 		want = time.Time{}
 	default:
@@ -61,16 +61,16 @@ func (in *inbound) setDeadline() error {
 
 // sendAlive sends an alive frame, at most once per aliveEvery. While much of the peer's data is in
 // transit, its pings queue behind that data, so the peer has no other way to see progress.
-func (in *inbound) tell() {
-	if now := time.Now(); now.Sub(in.told) >= aliveEvery {
-		in.told = now
+func (in *inbound) sendAlive() {
+	if now := time.Now(); now.Sub(in.lastAlive) >= aliveEvery {
+		in.lastAlive = now
 		in.c.queue.putNow(frame{typ: frameAlive})
 	}
 }
 
 // whileSendingAlive calls wait, which blocks the reader, and sends alive frames until wait returns.
 // It calls onAlive after each alive frame.
-func (c *Conn) patiently(told func(), wait func(context.Context) error) error {
+func (c *Conn) whileSendingAlive(onAlive func(), wait func(context.Context) error) error {
 	waited := make(chan struct{})
 	defer close(waited)
 	c.wg.Go(func() {
@@ -80,7 +80,7 @@ func (c *Conn) patiently(told func(), wait func(context.Context) error) error {
 			select {
 			case <-ticker.C:
 				c.queue.putNow(frame{typ: frameAlive})
-				told()
+				onAlive()
 			case <-waited:
 				return
 			}

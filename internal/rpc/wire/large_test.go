@@ -331,7 +331,7 @@ func TestLargeRequestsBehindOthers(t *testing.T) {
 		bandwidth int
 	}{
 		"no room for a small one": {&busy{wait: 3 * defaultTimeout}, 1, 1e6},
-		"many on a slow link":     {boundless{}, 100, 100e3},
+		"many on a slow link":     {unlimitedBudget{}, 100, 100e3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -32,10 +32,10 @@ var errQueueClosed = errors.New("wire: connection closed")
 // have been sent: a frame that starts before handed was at least partly passed to Write, and any
 // later frame was not.
 type sendQueue struct {
-	done <-chan struct{} // closed after close; unblocks waiting calls of put
-	run  func()          // starts the writer goroutine; must not block
-	turn chan struct{}   // held by the first of the waiting senders
-	room chan struct{}   // tells that sender that bytes have been written
+	done        <-chan struct{} // closed after close; unblocks waiting calls of put
+	run         func()          // starts the writer goroutine; must not block
+	firstWaiter chan struct{}   // held by the first of the waiting senders
+	drained     chan struct{}   // tells that sender that bytes have been written
 
 	mu      sync.Mutex
 	writing bool   // the writer goroutine is running
@@ -51,10 +51,10 @@ type sendQueue struct {
 
 func newSendQueue(done <-chan struct{}, run func()) *sendQueue {
 	return &sendQueue{
-		done: done,
-		run:  run,
-		turn: make(chan struct{}, 1),
-		room: make(chan struct{}, 1),
+		done:        done,
+		run:         run,
+		firstWaiter: make(chan struct{}, 1),
+		drained:     make(chan struct{}, 1),
 	}
 }
 
@@ -62,7 +62,7 @@ func newSendQueue(done <-chan struct{}, run func()) *sendQueue {
 // wait in FIFO order. After an error the frame is not in the queue.
 func (q *sendQueue) put(ctx context.Context, f frame) (at int64, err error) {
 	q.mu.Lock()
-	if q.waiting > 0 || !q.hasRoom(f) {
+	if q.waiting > 0 || !q.fits(f) {
 		q.waiting++
 		q.mu.Unlock()
 		return q.putLater(ctx, f)
@@ -78,8 +78,8 @@ func (q *sendQueue) putLater(ctx context.Context, f frame) (at int64, err error)
 		q.mu.Unlock()
 	}()
 	select {
-	case q.turn <- struct{}{}:
-		defer func() { <-q.turn }()
+	case q.firstWaiter <- struct{}{}:
+		defer func() { <-q.firstWaiter }()
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	case <-q.done:
@@ -87,13 +87,13 @@ func (q *sendQueue) putLater(ctx context.Context, f frame) (at int64, err error)
 	}
 	for {
 		q.mu.Lock()
-		if q.hasRoom(f) {
+		if q.fits(f) {
 			defer q.mu.Unlock()
 			return q.append(f)
 		}
 		q.mu.Unlock()
 		select {
-		case <-q.room:
+		case <-q.drained:
 		case <-ctx.Done():
 			return 0, ctx.Err()
 		case <-q.done:
@@ -110,8 +110,8 @@ func (q *sendQueue) putNow(f frame) {
 	_, _ = q.append(f) // a closed queue needs no such frames
 }
 
-// hasRoom reports whether f fits. Call with mu held.
-func (q *sendQueue) hasRoom(f frame) bool {
+// fits reports whether f fits. Call with mu held.
+func (q *sendQueue) fits(f frame) bool {
 	return q.end-q.written+lengthSize+int64(f.size()) <= maxQueued
 }
 
@@ -144,7 +144,7 @@ func (q *sendQueue) next() []byte {
 	q.written = q.handed
 	if q.waiting > 0 {
 		select {
-		case q.room <- struct{}{}:
+		case q.drained <- struct{}{}:
 		default: // already signalled
 		}
 	}
@@ -186,7 +186,7 @@ func (q *sendQueue) close() {
 
 // mayBeSent reports whether any byte of the frame at the given position may have been sent. The
 // result is final once the queue is closed.
-func (q *sendQueue) mayHaveLeft(at int64) bool {
+func (q *sendQueue) mayBeSent(at int64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return at < q.handed

@@ -39,13 +39,13 @@ func TestQueueCutsLargeWrites(t *testing.T) {
 	if n := len(q.next()); n != maxWrite {
 		t.Errorf("next() returned %d bytes, want %d", n, maxWrite)
 	}
-	if !q.mayHaveLeft(first) || q.mayHaveLeft(second) {
+	if !q.mayBeSent(first) || q.mayBeSent(second) {
 		t.Error("only the first frame may have left")
 	}
 	if n := len(q.next()); n != 100 {
 		t.Errorf("next() returned %d bytes, want 100", n)
 	}
-	if !q.mayHaveLeft(second) {
+	if !q.mayBeSent(second) {
 		t.Error("the second frame may have left too")
 	}
 }
@@ -61,7 +61,7 @@ func TestQueueAfterClose(t *testing.T) {
 	if chunk := q.next(); chunk != nil {
 		t.Errorf("next() returned %d bytes", len(chunk))
 	}
-	if q.mayHaveLeft(at) {
+	if q.mayBeSent(at) {
 		t.Error("a frame that was never handed out may have left")
 	}
 }

@@ -18,34 +18,34 @@ import (
 type Together func(ctx context.Context, requests [][]byte, answer func(i int, reply []byte, err error))
 
 // maxBatch limits the size of a batch, so that a burst of requests is spread over several cores.
-const maxTogether = 16
+const maxBatch = 16
 
 // addToBatch holds a request until the next flushBatch. Like startServing, it waits for a slot and
 // for memory.
-func (c *Conn) gather(f frame) error {
+func (c *Conn) addToBatch(f frame) error {
 	if err := c.admit(f, len(f.payload)); err != nil {
 		return err
 	}
 	if err := c.reserve(f, len(f.payload), nil); err != nil {
 		return err
 	}
-	c.gathered = append(c.gathered, f)
-	if len(c.gathered) == maxTogether {
-		c.flush()
+	c.batch = append(c.batch, f)
+	if len(c.batch) == maxBatch {
+		c.flushBatch()
 	}
 	return nil
 }
 
 // flushBatch starts serving the current batch. The reader calls it before it blocks for any reason.
-func (c *Conn) flush() {
-	requests := c.gathered
-	c.gathered = nil
+func (c *Conn) flushBatch() {
+	requests := c.batch
+	c.batch = nil
 	if len(requests) > 0 {
-		c.workers.run(func() { c.serveTogether(requests) })
+		c.workers.run(func() { c.serveBatch(requests) })
 	}
 }
 
-func (c *Conn) serveTogether(requests []frame) {
+func (c *Conn) serveBatch(requests []frame) {
 	payloads := make([][]byte, len(requests))
 	for i, f := range requests {
 		payloads[i] = f.payload
