@@ -49,7 +49,7 @@ type completeness struct {
 var ErrUnanswered = errors.New("the member has not answered")
 
 // errIncomplete rejects requests from leaders and candidates that lack the entry.
-var errIncomplete = errors.New("this member has applied what the sender lacks")
+var errIncomplete = errors.New("the sender lacks entries that this member has applied")
 
 // ask queries the leader of a term, unless it has already confirmed the entry or was asked
 // recently. It returns a channel that is closed when raft may receive that leader's requests. It

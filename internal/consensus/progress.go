@@ -25,7 +25,7 @@ const (
 	stepAsideInterval = time.Minute
 )
 
-var errSteppedAside = errors.New("this leader has given way, since its entries reach no majority")
+var errSteppedAside = errors.New("this leader has stepped aside, because it cannot replicate to a majority")
 
 // ackedPieces counts the pieces of large messages that each peer has acknowledged. It shows
 // progress on a slow link, where the match index can stay unchanged for much longer than
@@ -79,7 +79,7 @@ func (r *Raft) watchProgress() {
 		switch {
 		case time.Since(steppedAside) >= stepAsideInterval && r.othersCanElect():
 			steppedAside, warned = time.Now(), time.Now()
-			r.config.Node.Warn(why, "this leader commits nothing, so another one will be elected")
+			r.config.Node.Warn(why, "this leader commits nothing; stepping aside for a new election")
 			r.config.Node.GiveWay(stepAsideInterval)
 			r.steppedAsideIn.Store(seen.term)
 		case time.Since(warned) >= stepAsideInterval:

@@ -127,4 +127,4 @@ func (t *Transport) refused(rpc raft.RPC) bool {
 // errNoTerm rejects raft's own TimeoutNow request, which carries no term. A delayed TimeoutNow
 // could get this member elected during the lease of a newer leader. Skiff uses [Transport.Campaign]
 // instead.
-var errNoTerm = errors.New("a request to stand for election without its term")
+var errNoTerm = errors.New("TimeoutNow request without a term")

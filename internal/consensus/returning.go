@@ -28,7 +28,7 @@ type deposeGuard struct {
 }
 
 // errUnproven rejects a leader of an earlier term while its proof of leadership is pending.
-var errUnproven = errors.New("this member is in a later term, and asks whether a majority follows the sender")
+var errUnproven = errors.New("this member is in a later term, and is checking whether a majority follows the sender")
 
 // mayDepose returns an error if raft must not see a leader's request yet, because raft's reply
 // could depose that leader.

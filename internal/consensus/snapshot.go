@@ -74,7 +74,7 @@ func (t *Transport) SendSnapshot(to string, s Snapshot) ([]byte, error) {
 	defer context.AfterFunc(t.ctx, func() { _ = c.Close() })()
 	token, err := s.Send(t.ctx, to, c)
 	if errors.Is(err, io.EOF) {
-		err = errors.New("the follower gave up; its log says why")
+		err = errors.New("the follower aborted the transfer; see its log for the cause")
 	}
 	return token, err
 }

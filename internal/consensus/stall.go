@@ -31,10 +31,10 @@ func maxStall(heartbeatTimeout, longest time.Duration) time.Duration {
 // stalled returns an error while this member cannot write to its log or its state.
 func (r *Raft) stalled() error {
 	if now, longest := r.stores.Log.Writing(); now > maxStall(r.config.HeartbeatTimeout, longest) {
-		return fmt.Errorf("a write to the log has not ended after %v", now.Round(time.Millisecond))
+		return fmt.Errorf("a write to the log has not completed after %v", now.Round(time.Millisecond))
 	}
 	if now, longest := r.applying.Times(); now > maxStall(r.config.HeartbeatTimeout, longest) {
-		return fmt.Errorf("a write to the state has not ended after %v", now.Round(time.Millisecond))
+		return fmt.Errorf("a write to the state has not completed after %v", now.Round(time.Millisecond))
 	}
 	return nil
 }
@@ -61,7 +61,7 @@ func (r *Raft) watchStalls() {
 	for range syncutil.Every(r.ctx, r.config.HeartbeatTimeout) {
 		err := r.stalled()
 		if err != nil && !warned {
-			r.config.Node.Warn(err, "this node hangs, so another one will be elected")
+			r.config.Node.Warn(err, "disk writes are stalled; this node will not lead until they complete")
 		}
 		warned = err != nil
 		if hangs := err != nil && r.IsLeader() && !r.IsOnlyVoter(); r.leaderStalled.Swap(hangs) != hangs {

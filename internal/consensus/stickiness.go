@@ -41,7 +41,7 @@ func (s *stickiness) recordLeader(from string, term uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if term < s.promised {
-		return fmt.Errorf("it votes in term %d, and the request is of term %d", s.promised, term)
+		return fmt.Errorf("this member is voting in term %d, and the request is from term %d", s.promised, term)
 	}
 	s.received = time.Now()
 	if term >= s.term { // a delayed request must not restore an earlier leader

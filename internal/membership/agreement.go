@@ -25,7 +25,7 @@ import (
 // agreementConflict returns the error for two nodes that agreed to different member lists, so that
 // neither cluster can be bootstrapped.
 func agreementConflict(self, other Hello) error {
-	return fmt.Errorf("%w: %s has agreed to found a cluster of %s, and %s one of %s; neither can be founded: move away the data directories of these nodes, which have no data, and start them again",
+	return fmt.Errorf("%w: %s has agreed to bootstrap a cluster of %s, and %s a cluster of %s; neither can be bootstrapped: move away the data directories of these nodes, which have no data, and start them again",
 		errs.ErrPeersDisagree, address.Short(self.Address), shortList(self.Initial), address.Short(other.Address), shortList(other.Initial))
 }
 
@@ -46,10 +46,10 @@ func (m *Bootstrapper) loadList(id datadir.Identity, empty bool) error {
 	}
 	if agreed := strings.Split(id.Founders, "\n"); !m.joining.Load() && id.Founders != "" {
 		if empty && !slices.Contains(agreed, m.config.Address) {
-			return fmt.Errorf("%w: this node has agreed to found a cluster of %s, at its former address; start it there, or move away its directory, which has no data", errs.ErrPeersDisagree, shortList(agreed))
+			return fmt.Errorf("%w: this node has agreed to bootstrap a cluster of %s, at its former address; start it there, or move away its directory, which has no data", errs.ErrPeersDisagree, shortList(agreed))
 		}
 		if empty && len(list) > 0 && !slices.Equal(list, agreed) {
-			return fmt.Errorf("%w: this node has agreed to found a cluster of %s, and Peers (--peer) names %s; give it the former list, or move away its directory, which has no data",
+			return fmt.Errorf("%w: this node has agreed to bootstrap a cluster of %s, and Peers (--peer) names %s; give it the former list, or move away its directory, which has no data",
 				errs.ErrPeersDisagree, shortList(agreed), shortList(list))
 		}
 		list = agreed
@@ -66,7 +66,7 @@ func (m *Bootstrapper) agree() error {
 		return fmt.Errorf("store the initial members: %w", err)
 	}
 	m.agreed.Store(true)
-	m.config.Logger.Info("agreed to found a cluster", "members", list)
+	m.config.Logger.Info("agreed to bootstrap a cluster", "members", list)
 	return nil
 }
 
@@ -97,7 +97,7 @@ func chooseInitialMembers(self Hello, answers []Hello) (c discoveryChoice, probl
 		case inCluster && a.lists(self.Address) && !a.Established:
 			continue // a has bootstrapped the cluster that this node agreed to
 		case inCluster && self.Agreed && !overlap(a.Members, self.Initial):
-			problem = fmt.Errorf("%w: %s belongs to a cluster of %s, and this node has agreed to found one of %s; to join the former, move away this node's directory, which has no data",
+			problem = fmt.Errorf("%w: %s belongs to a cluster of %s, and this node has agreed to bootstrap a cluster of %s; to join the existing cluster, move away this node's directory, which has no data",
 				errs.ErrPeersDisagree, address.Short(a.Address), shortList(a.Members), shortList(self.Initial))
 		case inCluster:
 			c.joins = c.joins || a.Established && a.Leader != ""
@@ -160,7 +160,7 @@ func expectMismatch(self, other Hello) error {
 		}
 		return fmt.Sprintf("%s has --expect %d", address.Short(h.Address), h.Expect)
 	}
-	return fmt.Errorf("%w: %s, and %s; give all the same, and start them again", errs.ErrPeersDisagree, expects(self), expects(other))
+	return fmt.Errorf("%w: %s, and %s; give all nodes the same --expect, and start them again", errs.ErrPeersDisagree, expects(self), expects(other))
 }
 
 // decideDiscovered is DecideBootstrap for a node that discovers its peers. Such a node may also

@@ -104,8 +104,8 @@ func TestChooseFounders(t *testing.T) {
 		{"this node has agreed", agreed(expecting("a", "a", "b", "c")), []Hello{expecting("d"), expecting("e")}, discoveryChoice{initial: list("a", "b", "c")}, ""},
 		{"one of its list is in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{others}, discoveryChoice{joins: true}, ""},
 		{"the others of its list have agreed elsewhere, and are in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{agreed(expecting("b", "b", "x", "y")), others}, discoveryChoice{joins: true}, ""},
-		{"nobody of its list is in the cluster", agreed(expecting("a", "a", "b", "c")), []Hello{others}, discoveryChoice{}, "to join the former, move away this node's directory"},
-		{"one of its list has agreed to another one", agreed(expecting("a", "a", "b", "c")), []Hello{agreed(expecting("b", "a", "b", "d"))}, discoveryChoice{}, "neither can be founded"},
+		{"nobody of its list is in the cluster", agreed(expecting("a", "a", "b", "c")), []Hello{others}, discoveryChoice{}, "to join the existing cluster, move away this node's directory"},
+		{"one of its list has agreed to another one", agreed(expecting("a", "a", "b", "c")), []Hello{agreed(expecting("b", "a", "b", "d"))}, discoveryChoice{}, "neither can be bootstrapped"},
 	} {
 		for answers := range permutations(test.answers) {
 			got, err := chooseInitialMembers(test.self, answers)

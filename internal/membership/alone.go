@@ -24,7 +24,7 @@ func (m *Bootstrapper) campaignAlone() {
 		return
 	}
 	if err := m.config.Raft.CampaignNow(); err != nil {
-		m.config.Node.Warn(err, "this node waits for an election timeout")
+		m.config.Node.Warn(err, "cannot campaign immediately; waiting for the election timeout")
 	}
 }
 
@@ -44,6 +44,6 @@ func (m *Bootstrapper) NoteUse() {
 		return
 	}
 	if err := m.config.Directory.Update(func(i *datadir.Identity) { i.Used = time.Now().Unix() }); err != nil {
-		m.config.Node.Warn(err, "the next start waits for an election timeout")
+		m.config.Node.Warn(err, "cannot record the last use of the data directory; the next start may wait for an election timeout")
 	}
 }

@@ -28,7 +28,7 @@ func (m *Bootstrapper) ask(ctx context.Context) (answers []Hello, refused error)
 			case errors.Is(err, errs.ErrPeerRefused):
 				refused = err
 			default:
-				m.config.Logger.Debug("peer does not answer", "peer", peer, "err", err)
+				m.config.Logger.Debug("hello request failed", "peer", peer, "err", err)
 			}
 		})
 	}

@@ -35,7 +35,7 @@ func oneCluster(given []string, answers []Hello) error {
 		case first.Cluster.IsZero():
 			first = a
 		case first.Cluster != a.Cluster:
-			return fmt.Errorf("%w: %s belongs to cluster %s, and %s to cluster %s; name members of one",
+			return fmt.Errorf("%w: %s belongs to cluster %s, and %s to cluster %s; list members of only one cluster",
 				errs.ErrPeersDisagree, first.Address, first.Cluster, a.Address, a.Cluster)
 		}
 	}
@@ -69,7 +69,7 @@ func splitBrainChecks(c Config, members []string) (checks []splitBrainCheck) {
 	return append(checks, splitBrainCheck{
 		peers: nonMembers, conflicts: func(h Hello) bool { return h.lists(c.Address) },
 		describe: func(peers string) string {
-			return "and " + peers + ", which it lists in Peers, founded another cluster meanwhile that counts on this node. " +
+			return "and " + peers + ", which it lists in Peers, have since bootstrapped another cluster that includes this node. " +
 				"To keep the data here, stop the others, start this node, move the directories of the others away, and start them with Join: --join " + c.Address + ". " +
 				"To keep the other cluster, move this directory away, and start this node again"
 		},
@@ -118,7 +118,7 @@ func (m *Bootstrapper) watchClusters(ctx context.Context) {
 		m.warnOfForeignNodes(ctx)
 		if isOnly(m.config.Address, addresses(m.config.Raft.Servers())) && m.Problem() == nil {
 			if err := m.otherClusters(ctx); err != nil {
-				m.config.Node.Warn(err, "there are two clusters, which both take writes")
+				m.config.Node.Warn(err, "split brain: two clusters accept writes")
 			}
 		}
 	}
@@ -186,11 +186,11 @@ func (m *Bootstrapper) claimedBy(peer string, other wire.ClusterID) {
 	if !again {
 		return
 	}
-	name := "which has no name yet"
+	name := "which has no ID yet"
 	if !other.IsZero() {
 		name = other.String()
 	}
-	m.config.Node.Warn(fmt.Errorf("%w: %s takes this node for a member of its cluster, %s, but the data here is of cluster %s. "+
+	m.config.Node.Warn(fmt.Errorf("%w: %s treats this node as a member of its cluster, %s, but the data here is of cluster %s. "+
 		"To keep the data there, and lose what is here only, move this node's directory away and start it with Join (--join %s). "+
 		"To keep the data here, remove this node there (skiff leave %s --node %s); if it finds no leader here, %s",
 		errs.ErrPeersDisagree, peer, name, m.config.Cluster.Known(), peer, m.config.Address, peer, recoverAsSingleHint(m.config.Address)), "two clusters have this address")

@@ -81,7 +81,7 @@ func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introducti
 		return nil, err
 	}
 	if len(addrs) > maxDiscovered {
-		return nil, fmt.Errorf("%d addresses were discovered, and there can be %d", len(addrs), maxDiscovered)
+		return nil, fmt.Errorf("discovery returned %d addresses; the limit is %d", len(addrs), maxDiscovered)
 	}
 	var mu sync.Mutex
 	all := map[string]Introduction{}
@@ -93,7 +93,7 @@ func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introducti
 			defer cancel()
 			i, err := m.config.Network.Introduce(ctx, addr)
 			if err != nil {
-				m.config.Logger.Debug("nobody answers at a discovered address", "address", addr, "err", err)
+				m.config.Logger.Debug("discovered address is unreachable", "address", addr, "err", err)
 				return nil
 			}
 			mu.Lock()
@@ -117,8 +117,8 @@ func (m *Bootstrapper) warnOfForeignNodes(ctx context.Context) {
 	}
 	for addr, i := range introductions {
 		if own := m.config.Cluster.Known(); !i.Cluster.IsZero() && !own.IsZero() && isForeign(i.Cluster, own, m.config.Directory.Identity().RecoveredFrom) {
-			m.config.Node.Warn(fmt.Errorf("%w: %s answers there, of cluster %s, and this is cluster %s; let the source name one of them",
-				errs.ErrPeersDisagree, address.Short(addr), i.Cluster, own), "the source of addresses leads to another cluster")
+			m.config.Node.Warn(fmt.Errorf("%w: %s belongs to cluster %s, and this is cluster %s; make discovery return only one cluster",
+				errs.ErrPeersDisagree, address.Short(addr), i.Cluster, own), "discovery returns a node of another cluster")
 			return
 		}
 	}

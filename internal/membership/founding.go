@@ -45,10 +45,10 @@ func DecideFounding(self Hello, answers []Hello) (Step, error) {
 		case self.Waiting:
 		case len(a.Members) > 0 && !a.lists(self.Address):
 			return Wait, fmt.Errorf("%w: %s belongs to a cluster of %s already; to become a member of that, start this node with Join (--join %s) instead of Peers; "+
-				"if that cluster has no data, and was founded by mistake, move the directories of all away, and give them the same Peers",
+				"if that cluster has no data, and was bootstrapped by mistake, move the data directories of all nodes away, and give them the same Peers",
 				errs.ErrNotMember, a.Address, strings.Join(a.Members, ", "), a.Address)
 		case !slices.Equal(a.Initial, self.Initial):
-			return Wait, fmt.Errorf("%w: %s lists %s; %s lists %s; give all the same list, and start them again", errs.ErrPeersDisagree,
+			return Wait, fmt.Errorf("%w: %s lists %s; %s lists %s; give all nodes the same list, and start them again", errs.ErrPeersDisagree,
 				self.Address, strings.Join(self.Initial, ", "), a.Address, strings.Join(a.Initial, ", "))
 		case a.Expect != self.Expect:
 			return Wait, expectMismatch(self, a)

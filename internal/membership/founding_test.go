@@ -146,7 +146,7 @@ func TestNeverTwoClusters(t *testing.T) {
 
 func TestDecideFoundingErrors(t *testing.T) {
 	_, err := DecideFounding(Hello{Address: "a", Initial: []string{"a", "b"}}, []Hello{{Address: "b", Initial: []string{"b", "c"}}})
-	if want := fmt.Sprintf("%v: a lists a, b; b lists b, c; give all the same list, and start them again", errs.ErrPeersDisagree); err == nil || err.Error() != want {
+	if want := fmt.Sprintf("%v: a lists a, b; b lists b, c; give all nodes the same list, and start them again", errs.ErrPeersDisagree); err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
 }

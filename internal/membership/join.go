@@ -85,9 +85,9 @@ func (m *Bootstrapper) setJoinGranted(placed bool) {
 func (m *Bootstrapper) Incomplete() error {
 	switch {
 	case !m.Admitted():
-		return errors.New("waits until the leader admits it")
+		return errors.New("waits for admission by the leader")
 	case !m.joinGranted.Load():
-		return errors.New("waits for its place in the cluster, with a vote if it is to have one")
+		return errors.New("waits for the leader to grant its join request")
 	}
 	return nil
 }

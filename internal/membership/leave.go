@@ -45,7 +45,7 @@ func (m *Member) LeaveOnStop(ctx context.Context, remove func(context.Context) e
 }
 
 // errLeaderless is the cause with which whileLeaderKnown cancels its context.
-var errLeaderless = fmt.Errorf("%w for the time of an election: the others may be stopping too", errs.ErrNoLeader)
+var errLeaderless = fmt.Errorf("%w for a full election period: the others may be stopping too", errs.ErrNoLeader)
 
 // whileLeaderKnown returns a context that is canceled when there has been no leader for as long as
 // an election can take.
@@ -73,7 +73,7 @@ func (m *Member) forgetLeaving() {
 		return
 	}
 	if err := m.recordGone(""); err != nil {
-		m.config.Node.Warn(err, "not recorded that the node stays")
+		m.config.Node.Warn(err, "cannot record that the node remains a member")
 		return
 	}
 	m.leaving.Store(false)

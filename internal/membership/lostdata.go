@@ -29,7 +29,7 @@ func bootstrapLost(self Hello, answers []Hello) error {
 	if self.Expect == 0 || !anyBootstrapped || missing || len(lost) <= (len(self.Initial)-1)/2 {
 		return nil
 	}
-	return fmt.Errorf("%s have lost their disks while the cluster was founded, and there is no data yet: move away the data directories of all initial members, and start them again", strings.Join(lost, ", "))
+	return fmt.Errorf("%s have lost their disks while the cluster was bootstrapped, and there is no data yet: move away the data directories of all initial members, and start them again", strings.Join(lost, ", "))
 }
 
 // quorumLost returns an error if so many voters have lost data that the remaining voters cannot
@@ -56,8 +56,8 @@ func quorumLost(self Hello, answers []Hello) error {
 		return nil
 	}
 	slices.Sort(lost)
-	return fmt.Errorf("%d of %d voters (%s) have an empty data directory or an older copy, which are too many for the cluster to continue by itself: "+
-		"if the latest data of one is somewhere, as on a disk that is not mounted, start it with that; otherwise stop all nodes, "+
-		"run 'skiff recover' on the data directory whose log goes furthest ('skiff check' tells), start that node, move the others' directories away, and let them join it (--join)",
+	return fmt.Errorf("%d of %d voters (%s) have an empty data directory or were rolled back, so the cluster has lost its quorum: "+
+		"if the latest data of one of them still exists, for example on an unmounted disk, start that node with it; otherwise stop all nodes, "+
+		"run 'skiff recover' on the data directory with the most recent log (see 'skiff check'), start that node, move the others' directories away, and let them join it (--join)",
 		len(lost), len(voters), strings.Join(lost, ", "))
 }

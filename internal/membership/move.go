@@ -74,7 +74,7 @@ func (m *Member) finishMove() {
 		return
 	}
 	if err := m.forgetMove(); err != nil {
-		m.config.Node.Warn(err, "not recorded that the node has moved")
+		m.config.Node.Warn(err, "cannot record that the node's address change is complete")
 	}
 }
 

@@ -68,7 +68,7 @@ func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 		m.mu.Unlock()
 		if peer != "" && m.isClaimedBy(ctx, peer) {
 			m.claimWaitStart = time.Now() // restart the wait: the claim may lapse only for an election
-			return fmt.Errorf("%w: the data here was just restored or recovered, and %s, which has a leader, lists this address as a member of its cluster, which goes on. "+
+			return fmt.Errorf("%w: the data here was just restored or recovered, and %s, which has a leader, lists this address as a member of its cluster, which is still running. "+
 				"To use the data here, remove the address there (skiff leave %s --node %s), or move the data to another one: stop this node, run 'skiff relocate DIR %s=OTHER', and start it at OTHER",
 				errs.ErrPeersDisagree, peer, m.config.Address, peer, m.config.Address)
 		}
@@ -112,10 +112,10 @@ func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 		},
 		describe: func(peers string) string {
 			return "whose only member it is, and each of " + peers + ", which it lists in Peers or has discovered, is in another cluster, as after 'skiff recover' on several directories, or was when it last answered. " +
-				"Keep one of them; 'skiff check' shows whose log goes furthest. " +
+				"Keep one of them; 'skiff check' shows which has the most recent log. " +
 				"To keep the data here, stop the others, move their directories away, and start them with Join: --join " + self + ". " +
-				"To keep another one's, move this directory away, and start this node with Join. " +
-				"If the others are lost for ever, or separate clusters on purpose, start this node without Peers (--peer) and discovery"
+				"To keep another node's data, move this directory away, and start this node with Join. " +
+				"If the others are permanently lost, or separate clusters on purpose, start this node without Peers (--peer) and discovery"
 		},
 	}
 }
@@ -143,7 +143,7 @@ func (m *Bootstrapper) yields(peer string, h Hello, err error, second bool) bool
 		i.YieldsTo = strings.Join(to, " ")
 	})
 	if err != nil {
-		m.config.Node.Warn(err, "not recorded that another node takes writes", "peer", peer)
+		m.config.Node.Warn(err, "cannot record that another cluster accepts writes", "peer", peer)
 	}
 	return second
 }
@@ -152,7 +152,7 @@ func (m *Bootstrapper) yields(peer string, h Hello, err error, second bool) bool
 // other nodes.
 func (m *Bootstrapper) warnAlone() {
 	if listed := len(m.config.initialMembers()); listed > 1 && isOnly(m.config.Address, addresses(m.config.Raft.Servers())) {
-		m.config.Node.Warn(fmt.Errorf("the list of Peers (--peer) has %d nodes, but it counts only when a cluster is founded: add the others with 'skiff join', see docs/membership.md, "+
+		m.config.Node.Warn(fmt.Errorf("the list of Peers (--peer) has %d nodes, but it is used only to bootstrap a cluster: add the others with 'skiff join', see docs/membership.md, "+
 			"or remove them from the list", listed), "this node is the only member of its cluster")
 	}
 }

@@ -36,7 +36,7 @@ func (r *progressReports) note(peer string, p wire.Progress) (before wire.Progre
 	return before, known
 }
 
-var errMemoryRolledBack = errors.New("this process was put back to an earlier state of its memory, as with a snapshot of its machine")
+var errMemoryRolledBack = errors.New("the memory of this process was rolled back, for example by restoring a VM snapshot")
 
 // stopIfMemoryRolledBack stops this node if a peer has recorded progress that this very process
 // made and has since lost.

@@ -73,11 +73,11 @@ func (m *RollbackDetector) rollBack(peer string) {
 	if !m.admission.revoke(incarnationOf(id)) {
 		return
 	}
-	m.config.Node.Warn(fmt.Errorf("%w: %s has seen a longer log of it", errs.ErrRolledBack, peer), "takes no part until it is readmitted")
+	m.config.Node.Warn(fmt.Errorf("%w: %s has recorded a longer log for this node", errs.ErrRolledBack, peer), "data directory was rolled back; not taking part in Raft until readmitted")
 	if err := m.config.Directory.Update(func(i *datadir.Identity) {
 		i.Incarnation, i.AdmittedTerm, i.AdmittedIndex, i.RolledBack = id.Incarnation, 0, 0, true
 	}); err != nil {
-		m.config.Node.Fail(fmt.Errorf("record that the data directory is an older copy: %w", err))
+		m.config.Node.Fail(fmt.Errorf("record that the data directory was rolled back: %w", err))
 		return
 	}
 	signal(m.needsReadmission)
@@ -110,7 +110,7 @@ func (m *RollbackDetector) watchRollback(ctx context.Context) {
 		case <-bound: // the stickiness of the previous run has expired
 			err := m.config.Directory.Update(func(i *datadir.Identity) { i.Stickiness = m.config.HeartbeatTimeout })
 			if err != nil {
-				m.config.Node.Warn(err, "not recorded for how long the node follows a leader")
+				m.config.Node.Warn(err, "cannot record the heartbeat timeout in the data directory")
 			}
 		case <-m.clusterIDSet:
 			m.collectPeerStarts(ctx)
@@ -135,7 +135,7 @@ func (m *RollbackDetector) loadPeers() error {
 		return err
 	}
 	if err := m.peers.decode(saved); err != nil {
-		return fmt.Errorf("%w: what the node remembers of other members: %w", errs.ErrCorrupt, err)
+		return fmt.Errorf("%w: the recorded progress of other members: %w", errs.ErrCorrupt, err)
 	}
 	return nil
 }
@@ -161,7 +161,7 @@ func (m *RollbackDetector) SaveProgress() {
 		err = m.config.Log.SetNote(keyPeers, encoded)
 	}
 	if err != nil {
-		m.config.Node.Warn(err, "not recorded how far other members are")
+		m.config.Node.Warn(err, "cannot record the progress of other members")
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 )
 
 // ErrJoinsItself means that a node without data was configured to join only itself.
-var ErrJoinsItself = errors.New("names the node itself only, which has no data; name a member of the cluster to join, or set neither Join nor Peers to found a cluster of one")
+var ErrJoinsItself = errors.New("names the node itself only, which has no data; name a member of the cluster to join, or set neither Join nor Peers to bootstrap a single-node cluster")
 
 // Open loads a node's membership state from its data directory. The Raft log and the state store
 // must be open, and raft must not have started.

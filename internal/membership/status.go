@@ -81,7 +81,7 @@ func (m *Member) checkWithPeers(ctx context.Context) {
 	me := m.Identity()
 	s, err := m.statusAmong(ctx, answers, me)
 	if err != nil {
-		m.config.Logger.Debug("cannot find out whether this is a member", "err", err)
+		m.config.Logger.Debug("cannot check whether this node is still a member", "err", err)
 		return
 	}
 	m.check(me, s)

@@ -64,7 +64,7 @@ func waitingFor(s waitState) error {
 		return fmt.Errorf("%w; all have to answer once, see Expect (--expect): at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later%s",
 			s.among("waiting for", self.Initial, "initial members"), dataLossHint(self.Expect))
 	case (len(self.Voters) == 0 || !s.Admitted) && self.Agreed:
-		return fmt.Errorf("%w; all have agreed to found the cluster: if one will never come, move away the data directories of the others, which have no data, and start them again",
+		return fmt.Errorf("%w; all have agreed to bootstrap the cluster: if one will never come, move away the data directories of the others, which have no data, and start them again",
 			s.among("waiting for", self.Initial, "initial members"))
 	case len(self.Voters) == 0 || !s.Admitted:
 		return s.among("waiting for", self.Initial, "initial members")
@@ -96,7 +96,7 @@ func (s waitState) forInitialMembers() error {
 		case a.Waiting:
 			others += fmt.Sprintf("; %s only joins a cluster, since it has no --expect", address.Short(a.Address))
 		case a.Agreed:
-			others += fmt.Sprintf("; %s has agreed to found a cluster of %s: if one of these will never come, move away the data directories of the others, which have no data, and start them again",
+			others += fmt.Sprintf("; %s has agreed to bootstrap a cluster of %s: if one of these will never come, move away the data directories of the others, which have no data, and start them again",
 				address.Short(a.Address), shortList(a.Initial))
 		case len(a.Members) > 0:
 			others += fmt.Sprintf("; %s is in a cluster without a leader", address.Short(a.Address))
@@ -105,7 +105,7 @@ func (s waitState) forInitialMembers() error {
 		}
 	}
 	if n := s.Self.Expect; len(here) > n {
-		return fmt.Errorf("%d nodes without data are here, %s, and %d are expected to found a cluster (--expect): stop the others until it has a leader, then they join it%s%s",
+		return fmt.Errorf("%d nodes without data are here, %s, and %d are expected to bootstrap a cluster (--expect): stop the others until it has a leader, then they join it%s%s",
 			len(here), strings.Join(here, ", "), n, others, dataLossHint(n))
 	}
 	return fmt.Errorf("waiting until %d nodes without data find each other (--expect), or a cluster; so far: %s%s%s%s",
@@ -116,7 +116,7 @@ func (s waitState) forInitialMembers() error {
 // cluster has lost most of its disks, an operator may be tempted to add a spare machine. That
 // machine would complete the initial members of a second, empty cluster.
 func dataLossHint(expect int) string {
-	return fmt.Sprintf("; if there was data before, add no spare machine: any %d nodes without data found a new, empty cluster; "+
+	return fmt.Sprintf("; if there was data before, add no spare machine: any %d nodes without data bootstrap a new, empty cluster; "+
 		"start a machine that still has the data, or run 'skiff recover' there", expect)
 }
 
@@ -147,7 +147,7 @@ func (s waitState) among(what string, nodes []string, kind string) error {
 		return fmt.Errorf("%s is the leader, but nothing arrives here: can the others connect to %s?", address.Short(leader), address.Short(s.Self.Address))
 	}
 	if len(missing) == 0 {
-		return fmt.Errorf("%s %d %s, who answer: there is no leader yet", what, len(nodes), kind)
+		return fmt.Errorf("%s %d %s: all are reachable, but there is no leader yet", what, len(nodes), kind)
 	}
 	return fmt.Errorf("%s %d of %d %s: %s", what, len(missing), len(nodes), kind, strings.Join(missing, ", "))
 }

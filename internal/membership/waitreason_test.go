@@ -35,7 +35,7 @@ func TestWaitingFor(t *testing.T) {
 		h.Address, h.Members, h.Voters, h.Established, h.Start = addrA, threeAddrs, threeAddrs, true, started
 		return h
 	}
-	const hadData = "if there was data before, add no spare machine: any 3 nodes without data found a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there"
+	const hadData = "if there was data before, add no spare machine: any 3 nodes without data bootstrap a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there"
 	for _, test := range []struct {
 		name string
 		s    waitState
@@ -58,15 +58,15 @@ func TestWaitingFor(t *testing.T) {
 			"waiting until 3 nodes without data find each other (--expect), or a cluster; so far: 10.0.0.1:9490, 10.0.0.2:9490; 10.0.0.3:9490 only joins a cluster, since it has no --expect; " +
 				hadData},
 		{"while there are too many founders", waitState{Self: Hello{Address: addrA, Expect: 2}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC}}}, nil,
-			"3 nodes without data are here, 10.0.0.1:9490, 10.0.0.2:9490, 10.0.0.3:9490, and 2 are expected to found a cluster (--expect): stop the others until it has a leader, then they join it; " +
-				"if there was data before, add no spare machine: any 2 nodes without data found a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there"},
+			"3 nodes without data are here, 10.0.0.1:9490, 10.0.0.2:9490, 10.0.0.3:9490, and 2 are expected to bootstrap a cluster (--expect): stop the others until it has a leader, then they join it; " +
+				"if there was data before, add no spare machine: any 2 nodes without data bootstrap a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there"},
 		{"while an address has a typo", waitState{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Discovers: true, Undiscovers: io.EOF, Join: threeAddrs[1:2], Answers: []Hello{{Address: addrB}}}, nil,
 			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; each of them has to find all others; addresses may be missing: EOF; " + hadData},
-		{"for voters, after it has joined", waitState{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil, "waiting for 3 voters, who answer: there is no leader yet"},
+		{"for voters, after it has joined", waitState{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil, "waiting for 3 voters: all are reachable, but there is no leader yet"},
 		{"after founders have lost their disks", waitState{
 			Self: Hello{Address: addrA, Initial: threeAddrs, Members: threeAddrs, Voters: threeAddrs, Expect: 3, Agreed: true}, Admitted: true,
 			Answers: []Hello{{Address: addrB, Initial: threeAddrs, Expect: 3}, {Address: addrC, Initial: threeAddrs, Expect: 3}},
-		}, nil, "10.0.0.2:9490, 10.0.0.3:9490 have lost their disks while the cluster was founded, and there is no data yet…"},
+		}, nil, "10.0.0.2:9490, 10.0.0.3:9490 have lost their disks while the cluster was bootstrapped, and there is no data yet…"},
 		{"for addresses", waitState{Self: Hello{Address: addrA, Waiting: true}, Discovers: true, Undiscovers: io.EOF}, nil,
 			"waiting for other nodes, and their addresses are not known: EOF"},
 		{"for anybody at them", waitState{Self: Hello{Address: addrA, Waiting: true}, Discovers: true}, nil,
@@ -74,7 +74,7 @@ func TestWaitingFor(t *testing.T) {
 		{"for voters", waitState{Self: member(Hello{}), Admitted: true}, map[string]error{
 			addrB: &net.DNSError{Err: "no such host"}, addrC: context.DeadlineExceeded,
 		}, "waiting for 2 of 3 voters: 10.0.0.2:9490 no such host, 10.0.0.3:9490 does not answer"},
-		{"for an election", waitState{Self: member(Hello{}), Admitted: true}, nil, "waiting for 3 voters, who answer: there is no leader yet"},
+		{"for an election", waitState{Self: member(Hello{}), Admitted: true}, nil, "waiting for 3 voters: all are reachable, but there is no leader yet"},
 		{"for voters of another cluster", waitState{Self: member(Hello{}), Admitted: true}, map[string]error{addrB: rpc.ErrOtherCluster},
 			"…; 10.0.0.2:9490 is in another cluster, which lacks the data here; to make this data the cluster again, and lose what is there only, " +
 				"stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join 10.0.0.1:9490); " +
@@ -88,7 +88,7 @@ func TestWaitingFor(t *testing.T) {
 			errs.ErrRolledBack.Error() + ": a majority of others has to readmit it; waiting for 2 of 2 voters: 10.0.0.2:9490 connection refused, 10.0.0.3:9490 has not answered yet"},
 		{"for data that is lost", waitState{
 			Self: member(Hello{}), Admitted: true, Answers: []Hello{{Address: addrB}, {Address: addrC}},
-		}, nil, "2 of 3 voters (" + addrB + ", " + addrC + ") have an empty data directory or an older copy…"},
+		}, nil, "2 of 3 voters (" + addrB + ", " + addrC + ") have an empty data directory or were rolled back…"},
 	} {
 		test.s.Failure = func(peer string) error { return test.down[peer] }
 		got := waitingFor(test.s).Error()

@@ -72,7 +72,7 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 	}
 	if d.endpoint.isStalePeer(peer) { // replaced since the handshake
 		_ = t.Close()
-		return nil, fmt.Errorf("%w: %s: another process has just taken its place", errs.ErrPeerRefused, to)
+		return nil, fmt.Errorf("%w: %s: the peer was just replaced by a newer process", errs.ErrPeerRefused, to)
 	}
 	return t, nil
 }

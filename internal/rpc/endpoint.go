@@ -270,7 +270,7 @@ func (e *Endpoint) handle(t *trackedConn, secured *secure.Accepted, p wire.Prefa
 		_ = t.Close() // the sender has its token, or will retry
 	case wire.KindRepair:
 		if err := e.config.Services.Repair(p.From, t); err != nil {
-			e.config.Warn(fmt.Errorf("to %s: %w", p.From, err), "the state was not sent for a repair")
+			e.config.Warn(fmt.Errorf("to %s: %w", p.From, err), "cannot send the state for a repair")
 		}
 		_ = t.Close() // the receiver verifies the data
 	}

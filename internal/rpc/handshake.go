@@ -79,9 +79,9 @@ func checkPreface(p wire.Preface, c listenerState) (why wire.Refusal, text strin
 	case mine.IsZero() && c.initialMembers != nil && !slices.Contains(c.initialMembers, p.From) && forRaft(p.Kind):
 		return refuse(wire.RefusedCluster, "%s has not joined a cluster yet, and does not list %s in Peers", c.self, p.From)
 	case c.replaced:
-		return refuse(wire.RefusedStale, "another process has taken the place of %s", p.From)
+		return refuse(wire.RefusedStale, "%s was replaced by a newer process", p.From)
 	case p.Kind < wire.KindRaft || p.Kind > wire.KindRepair:
-		return refuse(wire.RefusedOther, "%s knows no connections of %s", c.self, p.Kind)
+		return refuse(wire.RefusedOther, "%s does not support connections of %s", c.self, p.Kind)
 	}
 	return wire.Accepted, ""
 }
@@ -163,7 +163,7 @@ func (d *dialer) introduce(ctx context.Context, c net.Conn, to string, kind wire
 	var version wire.ErrVersion
 	switch {
 	case errors.Is(err, wire.ErrBadMagic):
-		return is, fmt.Errorf("%w: %s: something else than skiff answers there", errs.ErrPeerRefused, to)
+		return is, fmt.Errorf("%w: %s: the peer does not speak Skiff's protocol", errs.ErrPeerRefused, to)
 	case errors.As(err, &version):
 		return is, fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)
 	case err != nil && secure.Refused(err):
@@ -182,11 +182,11 @@ func (d *dialer) introduce(ctx context.Context, c net.Conn, to string, kind wire
 		return is, fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
 	case group != "" && reply.Message != group:
 		// Versions without groups accept a client for any address, but hold different data.
-		return is, fmt.Errorf("%w: %s: a version of Skiff without groups answers there", errs.ErrPeerRefused, to)
+		return is, fmt.Errorf("%w: %s: the peer runs a version of Skiff without groups", errs.ErrPeerRefused, to)
 	case d.endpoint == nil:
 		return is, d.checkCluster(to, reply.ClusterID)
 	case d.endpoint.isStalePeer(peerInfo{to, is, kind}):
-		return is, fmt.Errorf("%w: %s: a process answers there that has not been admitted, or has been replaced", errs.ErrPeerRefused, to)
+		return is, fmt.Errorf("%w: %s: peer is not admitted, or was replaced by a newer process", errs.ErrPeerRefused, to)
 	}
 	d.endpoint.config.Node.PeerConnected(to, is, reply.Greeting, true)
 	return is, nil

@@ -296,7 +296,7 @@ func (p *Port) refuseHandshake(c net.Conn, err error) {
 // refuseTLS refuses a TLS connection to a port without TLS. The dialer recognizes the reply; see
 // secure.ErrPlain.
 func (p *Port) refuseTLS(c net.Conn) {
-	p.fallback.warnOnce(c, "uses TLS", errors.New("it uses TLS, and this node has none"))
+	p.fallback.warnOnce(c, "uses TLS", errors.New("the peer uses TLS, but this node has no TLS configured"))
 	if wire.WritePrefaceReply(c, wire.PrefaceReply{Refused: wire.RefusedTLS}) == nil {
 		p.linger(c)
 	}

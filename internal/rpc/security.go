@@ -22,7 +22,7 @@ func (e *Endpoint) checkSecurity(c net.Conn, secured *secure.Accepted, p wire.Pr
 		reply.Message = e.config.Address + " accepts only connections with TLS"
 	case secured.Plain() && p.Kind != wire.KindClient && e.config.Services.Guarded():
 		reply.Refused = wire.RefusedTLS
-		reply.Message = e.config.Address + " accepts members only with TLS, since there are rights"
+		reply.Message = e.config.Address + " accepts members only with TLS, because access control is on"
 	case p.Kind == wire.KindClient && !secured.Plain() && !secured.HasCertificate():
 		reply = e.checkToken(p.Token)
 	case p.Kind != wire.KindClient:

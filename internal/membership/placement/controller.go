@@ -184,7 +184,7 @@ func (k *Controller) Plan(p Policy, votes map[string]bool) Plan {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.since.IsZero() || votes != nil && !k.hasSeen(votes) {
-		return Plan{Waiting: []string{"the leader has not looked at these members yet"}}
+		return Plan{Waiting: []string{"the leader has not observed these members yet"}}
 	}
 	now := time.Now()
 	members := make([]Member, len(k.latest))
@@ -235,9 +235,9 @@ func (h *memberHistory) unsettled(now time.Time, p Policy, s Observation) string
 	case h.live == h.answers && (h.live || held >= p.ReplaceAfter) || !s.Voter && !s.Standby:
 		return ""
 	case h.answers:
-		return fmt.Sprintf("%s answers since %v, and counts after %v", s.Address, round(held), p.ReplaceAfter)
+		return fmt.Sprintf("%s has been reachable for %v, and counts as healthy after %v", s.Address, round(held), p.ReplaceAfter)
 	default:
-		return fmt.Sprintf("%s does not answer since %v, and is lost after %v", s.Address, round(held), p.ReplaceAfter)
+		return fmt.Sprintf("%s has been unreachable for %v, and counts as lost after %v", s.Address, round(held), p.ReplaceAfter)
 	}
 }
 

@@ -110,7 +110,7 @@ func TestPlanSaysWhatItWaitsFor(t *testing.T) {
 			}
 		}
 		look := func() { k.observe(time.Now(), p, seen) }
-		check("the leader has not looked at these members yet; ")
+		check("the leader has not observed these members yet; ")
 		look()
 		time.Sleep(2 * time.Second)
 		check("the leader has watched the members for 2s, and makes no change before 8.75s; ")
@@ -119,17 +119,17 @@ func TestPlanSaysWhatItWaitsFor(t *testing.T) {
 		seen[2].Answers = false
 		look()
 		time.Sleep(time.Second)
-		check("c does not answer since 1s, and is lost after 5s; ")
+		check("c has been unreachable for 1s, and counts as lost after 5s; ")
 		time.Sleep(5 * time.Second)
 		look()
 		check("the cluster would not survive the loss of node a or b; lost voters: c")
 		seen[2].Answers = true
 		look()
-		check("c answers since 0s, and counts after 5s; the cluster would not survive the loss of node a or b; lost voters: c")
+		check("c has been reachable for 0s, and counts as healthy after 5s; the cluster would not survive the loss of node a or b; lost voters: c")
 		if plan := k.Plan(p, map[string]bool{"a": true, "b": true}); len(plan.Waiting) == 0 {
 			t.Error("a change of the membership counts at once")
 		}
 		k.forget()
-		check("the leader has not looked at these members yet; ")
+		check("the leader has not observed these members yet; ")
 	})
 }

@@ -18,7 +18,7 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-const accepted = "right are HOST:PORT, such as 127.0.0.1:9490, [::1]:9490 or db-1.example:9490, " +
+const accepted = "valid forms are HOST:PORT, such as 127.0.0.1:9490, [::1]:9490 or db-1.example:9490, " +
 	"and the multiaddrs /ip4|ip6|dns|dns4|dns6/HOST/tcp/PORT and /unix/PATH, such as /ip4/127.0.0.1/tcp/9490; " +
 	"the name of a group follows the port, as in 127.0.0.1:9490/customers or /ip4/127.0.0.1/tcp/9490/http-path/customers"
 
@@ -111,7 +111,7 @@ func fromHostPort(s string) (string, error) {
 			protocol = "ip4"
 		}
 		if ip.Zone() != "" {
-			return "", errors.New("a zone means something on one machine only")
+			return "", errors.New("an IPv6 zone is only valid on one machine")
 		}
 	} else if err := checkDNSName(host); err != nil {
 		return "", err
@@ -121,7 +121,7 @@ func fromHostPort(s string) (string, error) {
 	return "/" + protocol + "/" + host + "/tcp/" + port + group, nil
 }
 
-var errForm = errors.New("has another form")
+var errForm = errors.New("unsupported address form")
 
 // canonicalText validates the structure of m, and returns its canonical spelling.
 func canonicalText(m multiaddr.Multiaddr) (string, error) {

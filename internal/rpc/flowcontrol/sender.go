@@ -26,7 +26,7 @@ const (
 	maxAnswers = 1 << 20
 )
 
-var errAnswers = errors.New("the other side answers what it was not asked")
+var errAnswers = errors.New("the peer sent too many unsolicited replies")
 
 // sender supports one reader and one writer concurrently.
 type sender struct {

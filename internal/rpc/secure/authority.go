@@ -43,7 +43,7 @@ func LoadAuthority(p Pair) (*Authority, error) {
 	}
 	key, ok := c.PrivateKey.(crypto.Signer)
 	if !ok || !c.Leaf.IsCA {
-		return nil, fmt.Errorf("the certificate of %s is not that of an authority", c.Leaf.Subject)
+		return nil, fmt.Errorf("the certificate of %s is not a CA certificate", c.Leaf.Subject)
 	}
 	return &Authority{c.Leaf, key}, nil
 }

@@ -190,11 +190,11 @@ func (l *Layer) Check() error {
 	left, lifetime := time.Until(leaf.NotAfter), leaf.NotAfter.Sub(leaf.NotBefore)
 	if soon := min(lifetime/4, expiresSoon); left > soon {
 		if err := verifyAt(time.Now().Add(soon), certificates[0], m.authorities, "", x509.ExtKeyUsageAny); err != nil {
-			return fmt.Errorf("the certificate %s will not be accepted in %v, since an authority's ends: %w", l.config.CertFile, soon, err)
+			return fmt.Errorf("the certificate %s will not be accepted in %v, because a CA certificate expires: %w", l.config.CertFile, soon, err)
 		}
 		return nil
 	}
-	return fmt.Errorf("the certificate %s ends at %s", l.config.CertFile, leaf.NotAfter.Format(time.RFC3339))
+	return fmt.Errorf("the certificate %s expires at %s", l.config.CertFile, leaf.NotAfter.Format(time.RFC3339))
 }
 
 // Until returns when the certificate in use expires, or zero if there is no certificate.

@@ -87,7 +87,7 @@ func (l *Layer) checkMember(m *credentials, member string) error {
 			return fmt.Errorf("the certificate %s is not for server and client authentication, as a member's must be", l.config.CertFile)
 		}
 		if err != nil {
-			return fmt.Errorf("other members would not accept the certificate %s, with the authorities in %s: %w", l.config.CertFile, l.config.CAFile, err)
+			return fmt.Errorf("other members would not accept the certificate %s, with the CAs in %s: %w", l.config.CertFile, l.config.CAFile, err)
 		}
 	}
 	return nil
@@ -128,7 +128,7 @@ func (l *Layer) Client(ctx context.Context, c net.Conn, to string) (net.Conn, er
 		err = ErrPlain
 	}
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		err = fmt.Errorf("no authority in %s has signed the node's certificate: %w", l.config.CAFile, err)
+		err = fmt.Errorf("no CA in %s has signed the node's certificate: %w", l.config.CAFile, err)
 	}
 	if _, ok := errors.AsType[x509.HostnameError](err); ok && l.config.MemberName == "" {
 		err = fmt.Errorf("%w; if the address comes from a registry, set MemberName (--tls-member-name) to a name that all members' certificates have", err)

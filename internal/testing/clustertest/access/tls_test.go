@@ -63,7 +63,7 @@ func TestRefusedWithTLS(t *testing.T) {
 		},
 		{
 			"node without TLS", plain, aClient,
-			"accepts only connections without TLS", "uses TLS, and this node has none",
+			"accepts only connections without TLS", "uses TLS, but this node has no TLS configured",
 		},
 		{
 			"client of another authority", member,
@@ -435,7 +435,7 @@ func TestWarningBeforeCertificateEnds(t *testing.T) {
 		c.Nodes[0] = n
 		begun := time.Now()
 		w := (<-warnings.C).(skiff.Warning)
-		if after := time.Since(begun); !strings.Contains(w.Err.Error(), "ends at") || after < 40*time.Minute || after > 50*time.Minute {
+		if after := time.Since(begun); !strings.Contains(w.Err.Error(), "expires at") || after < 40*time.Minute || after > 50*time.Minute {
 			t.Errorf("after %v: %v", after, w.Err)
 		}
 	})

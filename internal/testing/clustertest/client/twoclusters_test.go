@@ -390,7 +390,7 @@ func TestRecoveredNodeIsLost(t *testing.T) {
 		c.Start(1)
 		_ = c.WaitProblem(1)
 		c.Kill(0)
-		if err := c.WaitProblem(1); !strings.Contains(err.Error(), "lost for ever, or separate clusters on purpose, start this node without Peers") {
+		if err := c.WaitProblem(1); !strings.Contains(err.Error(), "permanently lost, or separate clusters on purpose, start this node without Peers") {
 			t.Errorf("it does not say how to continue: %v", err)
 		}
 		peers := c.ChangeNode

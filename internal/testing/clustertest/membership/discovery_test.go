@@ -152,7 +152,7 @@ func TestSpareMachineFoundsAnew(t *testing.T) {
 			c.Wipe(i)
 			c.Start(i)
 		}
-		stays(t, c, "add no spare machine: any 3 nodes without data found a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there")
+		stays(t, c, "add no spare machine: any 3 nodes without data bootstrap a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there")
 		c.Start(3)
 		c.WantOneCluster()
 		c.Start(2)
