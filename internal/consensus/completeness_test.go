@@ -68,7 +68,7 @@ func TestLeaderAnswersLate(t *testing.T) {
 }
 
 // A query keeps running after the leader's requests have stopped waiting for its reply.
-func TestQuestionOutlastsWait(t *testing.T) {
+func TestQueryOutlastsWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newQuestioned(t)
 		w.answer("slow", errors.New("lacks entry 7"))

@@ -119,7 +119,7 @@ func TestRedundantRaftLogLines(t *testing.T) {
 	}
 	for _, msg := range slices.Sorted(maps.Keys(said)) {
 		if _, repeated := noisyMessages[msg]; !repeated && !rare[msg] && said[msg] >= hclog.Warn {
-			t.Errorf("raft says %q: is that repeated while something lasts? Then it belongs to raftRepeats, else into this test", msg)
+			t.Errorf("raft logs %q: add it to noisyMessages if it repeats during an outage, and otherwise to this test", msg)
 		}
 	}
 }

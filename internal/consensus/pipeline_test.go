@@ -61,7 +61,7 @@ func TestRefusalEndsPipeline(t *testing.T) {
 			case err := <-sent:
 				t.Logf("the next one is told: %v", err)
 			case <-testTime():
-				t.Error("who sends waits for ever")
+				t.Error("the sender blocks forever")
 			}
 		})
 	}

@@ -45,8 +45,8 @@ func TestStickiness(t *testing.T) {
 		}
 		noError(t, leader(2)) // expired makes no promise
 		for name, vote := range map[string]func() (bool, bool){
-			"the leader itself":         func() (bool, bool) { return l.consider("leader", 3, false) },
-			"whom the leader has asked": func() (bool, bool) { return l.consider("other", 3, true) },
+			"the leader itself":        func() (bool, bool) { return l.consider("leader", 3, false) },
+			"the target of a transfer": func() (bool, bool) { return l.consider("other", 3, true) },
 		} {
 			if may, promised := vote(); !may || promised {
 				t.Errorf("%s: may vote: %v, promised: %v", name, may, promised)
@@ -64,7 +64,7 @@ func TestStickiness(t *testing.T) {
 		}
 		l.releasePromise()
 		if leader(3) == nil {
-			t.Error("the answer to one vote has ended the promise for another one")
+			t.Error("the reply to one vote request released the promise for a second request")
 		}
 		l.releasePromise()
 		noError(t, leader(3)) // which raft refuses
@@ -136,7 +136,7 @@ func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 				}
 			}
 			if tr.refusesVote(&raft.RequestVoteRequest{RPCHeader: headerFrom("other"), Term: 3, LeadershipTransfer: true}) {
-				t.Errorf("%s: no vote for whom the leader has asked", when)
+				t.Errorf("%s: no vote for the target of a transfer", when)
 			}
 			if tr.refusesVote(&raft.RequestVoteRequest{RPCHeader: headerFrom("leader"), Term: 3}) {
 				t.Errorf("%s: no vote for the leader itself", when)

@@ -49,7 +49,7 @@ func TestAdmissionCheck(t *testing.T) {
 		founder := admission{logReaches: a.logReaches}
 		founder.grant(storage.Position{})
 		if err := founder.check(test.request); err != nil {
-			t.Errorf("%s: a founder: %v", test.name, err)
+			t.Errorf("%s: an initial member: %v", test.name, err)
 		}
 	}
 }
@@ -103,7 +103,7 @@ func TestNoVoteDuringPossibleLease(t *testing.T) {
 		{"a state", &raft.InstallSnapshotRequest{Term: 4}, true, true},
 		{"a vote", vote, false, true},
 		{"a vote to come", &raft.RequestPreVoteRequest{Term: 4}, false, true},
-		{"a vote for whom the leader wants", handedOver, true, true},
+		{"a vote in a leadership transfer", handedOver, true, true},
 		{"a hand-over", &raft.TimeoutNowRequest{}, true, true},
 	} {
 		for _, entry := range []storage.Position{{}, {Index: 10, Term: 3}} {
@@ -121,6 +121,6 @@ func TestNoVoteDuringPossibleLease(t *testing.T) {
 	tooEarly := admission{logReaches: logTo(9), noVotesUntil: time.Now().Add(silent)}
 	tooEarly.grant(storage.Position{Index: 10, Term: 3})
 	if tooEarly.check(handedOver) == nil {
-		t.Error("a vote for whom the leader wants is given with too short a log")
+		t.Error("a vote in a leadership transfer was granted although the log is too short")
 	}
 }

@@ -40,7 +40,7 @@ func established(h Hello) Hello {
 }
 
 // With Expect, bootstrap requires the agreement of all initial members. A majority is not enough.
-func TestDecideFoundingWithExpect(t *testing.T) {
+func TestDecideBootstrapWithExpect(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	b, c := expecting("b", three...), expecting("c", three...)
 	without := Hello{Address: "b", Initial: three}
@@ -58,8 +58,8 @@ func TestDecideFoundingWithExpect(t *testing.T) {
 		{"one has not", true, []Hello{agreed(b), c}, Wait, nil},
 		{"one that has agreed does not answer", true, []Hello{agreed(b)}, Wait, nil},
 		{"all have agreed", true, []Hello{agreed(b), agreed(c)}, Bootstrap, nil},
-		{"one has founded it, and proves that all had agreed", true, []Hello{bootstrapped(agreed(b))}, Bootstrap, nil},
-		{"one has founded it, so this node has lost its disk", false, []Hello{bootstrapped(agreed(b)), agreed(c)}, Wait, nil},
+		{"a peer has bootstrapped, and proves that all had agreed", true, []Hello{bootstrapped(agreed(b))}, Bootstrap, nil},
+		{"a peer has bootstrapped, so this node has lost its disk", false, []Hello{bootstrapped(agreed(b)), agreed(c)}, Wait, nil},
 		{"one is in the cluster", false, []Hello{established(agreed(b)), c}, AskAdmission, nil},
 		{"one expects no number", false, []Hello{without, c}, Wait, errs.ErrPeersDisagree},
 		{"one lists others", false, []Hello{expecting("b", "a", "b", "d"), c}, Wait, errs.ErrPeersDisagree},
@@ -78,7 +78,7 @@ func TestDecideFoundingWithExpect(t *testing.T) {
 }
 
 // TestChooseInitialMembers checks the decision of a node that has discovered other nodes.
-func TestChooseFounders(t *testing.T) {
+func TestChooseInitialMembers(t *testing.T) {
 	list := func(all ...string) []string { return all }
 	others := established(Hello{Address: "x", Initial: list("x", "y")})
 	for _, test := range []struct {
@@ -88,7 +88,7 @@ func TestChooseFounders(t *testing.T) {
 		want    discoveryChoice
 		err     string
 	}{
-		{"nobody", expecting("a"), nil, discoveryChoice{}, ""},
+		{"no peers", expecting("a"), nil, discoveryChoice{}, ""},
 		{"too few", expecting("a"), []Hello{expecting("b")}, discoveryChoice{}, ""},
 		{"enough", expecting("a"), []Hello{expecting("c"), expecting("b")}, discoveryChoice{initial: list("a", "b", "c")}, ""},
 		{"too many", expecting("a"), []Hello{expecting("c"), expecting("b"), expecting("d")}, discoveryChoice{}, ""},
@@ -104,7 +104,7 @@ func TestChooseFounders(t *testing.T) {
 		{"this node has agreed", agreed(expecting("a", "a", "b", "c")), []Hello{expecting("d"), expecting("e")}, discoveryChoice{initial: list("a", "b", "c")}, ""},
 		{"one of its list is in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{others}, discoveryChoice{joins: true}, ""},
 		{"the others of its list have agreed elsewhere, and are in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{agreed(expecting("b", "b", "x", "y")), others}, discoveryChoice{joins: true}, ""},
-		{"nobody of its list is in the cluster", agreed(expecting("a", "a", "b", "c")), []Hello{others}, discoveryChoice{}, "to join the existing cluster, move away this node's directory"},
+		{"no node of its list is in the cluster", agreed(expecting("a", "a", "b", "c")), []Hello{others}, discoveryChoice{}, "to join the existing cluster, move away this node's directory"},
 		{"one of its list has agreed to another one", agreed(expecting("a", "a", "b", "c")), []Hello{agreed(expecting("b", "a", "b", "d"))}, discoveryChoice{}, "neither can be bootstrapped"},
 	} {
 		for answers := range permutations(test.answers) {
@@ -212,7 +212,7 @@ func TestNeverTwoClustersWithExpect(t *testing.T) {
 // it would never bootstrap or enter the cluster.
 func TestAgreedListSurvivesError(t *testing.T) {
 	for _, founded := range []bool{false, true} {
-		t.Run(fmt.Sprint("founded by the others: ", founded), func(t *testing.T) {
+		t.Run(fmt.Sprint("bootstrapped by the others: ", founded), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				w.identity.Founders = threeAddrs[0] + "\n" + threeAddrs[1] + "\n" + threeAddrs[2]
@@ -234,7 +234,7 @@ func TestAgreedListSurvivesError(t *testing.T) {
 				w.mu.Unlock()
 				w.run(m, time.Minute)
 				if !m.Admitted() {
-					t.Errorf("founded by the others: %v; list %v, agreed %v, problem %v; waiting for: %v", founded, m.Joining.initialMembers(), m.Joining.agreed.Load(), m.Joining.Problem(),
+					t.Errorf("bootstrapped by the others: %v; list %v, agreed %v, problem %v; waiting for: %v", founded, m.Joining.initialMembers(), m.Joining.agreed.Load(), m.Joining.Problem(),
 						m.Joining.WaitingFor(0, func(string) error { return nil }))
 				}
 			})
@@ -245,10 +245,10 @@ func TestAgreedListSurvivesError(t *testing.T) {
 // A node was removed while it was down, and all other members in its log were replaced. It must
 // learn of the removal from its Peers. That also holds after a bootstrap with Expect: the stored
 // list of initial members must not hide Peers.
-func TestPeersAfterFounding(t *testing.T) {
+func TestPeersAfterBootstrap(t *testing.T) {
 	const addrD = "/ip4/10.0.0.9/tcp/9490"
 	for _, founders := range []string{"", strings.Join(threeAddrs, "\n")} {
-		t.Run("founders "+founders, func(t *testing.T) {
+		t.Run("initial members "+founders, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				w.identity.Founders = founders

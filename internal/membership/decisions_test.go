@@ -26,8 +26,8 @@ func TestDecideJoining(t *testing.T) {
 		join    []string
 		err     error
 	}{
-		{"a founder", "", true, Config{Peers: peers}, false, nil, nil},
-		{"a founder comes back", "", false, Config{Peers: peers}, false, nil, nil},
+		{"an initial member", "", true, Config{Peers: peers}, false, nil, nil},
+		{"an initial member restarts", "", false, Config{Peers: peers}, false, nil, nil},
 		{"a new node", "", true, Config{Join: join}, true, join, nil},
 		{"a new node that waits", "", true, Config{AwaitJoin: true}, true, nil, nil},
 		{"a member that has joined", "", false, Config{Join: join}, false, join, nil},
@@ -50,7 +50,7 @@ func TestDecideJoining(t *testing.T) {
 }
 
 // TestStartupJoinRequest checks the request that a starting node sends to the leader.
-func TestWantedPlace(t *testing.T) {
+func TestStartupJoinRequest(t *testing.T) {
 	join := []string{addrB}
 	members := func(self statemachine.Member) statemachine.Members {
 		return statemachine.Members{Index: 1, List: []statemachine.Member{self, {Address: addrB, Voter: true}}}
@@ -65,7 +65,7 @@ func TestWantedPlace(t *testing.T) {
 		want    Place
 		wanted  bool
 	}{
-		{"a founder", Config{}, false, "", voter, Place{}, false},
+		{"an initial member", Config{}, false, "", voter, Place{}, false},
 		{"a new node", Config{Join: join}, true, "", statemachine.Members{}, Place{}, true},
 		{"a new replica", Config{Join: join, Nonvoter: true}, true, "", statemachine.Members{}, Place{Nonvoter: true}, true},
 		{"one that waits to be taken in", Config{AwaitJoin: true}, true, "", statemachine.Members{}, Place{}, false},
@@ -102,7 +102,7 @@ func TestDecideRemoval(t *testing.T) {
 		}
 	}
 	if err := (Status{}).expulsion(0); err != nil {
-		t.Errorf("a founder that has applied nothing: %v", err)
+		t.Errorf("an initial member that has applied nothing: %v", err)
 	}
 }
 
@@ -115,8 +115,8 @@ func TestNodesToAskForStatus(t *testing.T) {
 		answers []Hello
 		want    string
 	}{
-		{"nobody answers", "", nil, ""},
-		{"nobody leads", "", []Hello{follows(addrB, "")}, ""},
+		{"no replies", "", nil, ""},
+		{"no leader", "", []Hello{follows(addrB, "")}, ""},
 		{"C leads", "", []Hello{follows(addrB, addrC)}, addrC},
 		{"A leads", addrA, []Hello{follows(addrB, addrA)}, ""},
 		{"another process leads at A's address", "", []Hello{follows(addrB, addrA)}, addrB},
@@ -131,7 +131,7 @@ func TestNodesToAskForStatus(t *testing.T) {
 }
 
 // TestAdmittingLeader checks which leader admits A, and to which cluster.
-func TestWhoAdmits(t *testing.T) {
+func TestAdmittingLeader(t *testing.T) {
 	one := wire.ClusterID{1}
 	member := func(leader string, id wire.ClusterID, members ...string) Hello {
 		return Hello{Address: addrB, Leader: leader, Cluster: id, Members: members}
@@ -141,7 +141,7 @@ func TestWhoAdmits(t *testing.T) {
 		answers []Hello
 		want    string
 	}{
-		{"nobody answers", nil, ""},
+		{"no replies", nil, ""},
 		{"a cluster without a leader", []Hello{member("", one, threeAddrs...)}, ""},
 		{"a cluster without a name", []Hello{member(addrB, wire.ClusterID{}, threeAddrs...)}, ""},
 		{"a cluster without this node", []Hello{member(addrB, one, addrB, addrC)}, ""},
@@ -187,7 +187,7 @@ func TestPeersToAsk(t *testing.T) {
 }
 
 // TestSplitBrainChecks checks which clusters prevent a node with data from starting.
-func TestSecondClusterQuestions(t *testing.T) {
+func TestSplitBrainChecks(t *testing.T) {
 	alone, three := threeAddrs[:1], threeAddrs
 	with := Hello{Members: three}
 	without := Hello{Members: threeAddrs[1:]}
@@ -199,9 +199,9 @@ func TestSecondClusterQuestions(t *testing.T) {
 		refuses []string
 	}{
 		{"its peers are in its cluster", Config{Peers: threeAddrs[1:]}, three, with, nil},
-		{"its peers have founded a cluster with it", Config{Peers: threeAddrs[1:]}, alone, with, []string{addrB, addrC}},
-		{"they have founded one without it", Config{Peers: threeAddrs[1:]}, alone, without, nil},
-		{"they have founded none", Config{Peers: threeAddrs[1:]}, alone, Hello{}, nil},
+		{"its peers have bootstrapped a cluster with it", Config{Peers: threeAddrs[1:]}, alone, with, []string{addrB, addrC}},
+		{"its peers have bootstrapped a cluster without it", Config{Peers: threeAddrs[1:]}, alone, without, nil},
+		{"its peers have not bootstrapped", Config{Peers: threeAddrs[1:]}, alone, Hello{}, nil},
 		{"it is told to join another cluster", Config{Join: threeAddrs[:2]}, alone, without, []string{addrB}},
 		{"it has joined the cluster", Config{Join: threeAddrs[1:]}, three, with, nil},
 	} {

@@ -13,7 +13,7 @@ import (
 
 // TestDecideBootstrap checks the next step of a node without a configuration, for every order of
 // its peers' replies.
-func TestDecideFounding(t *testing.T) {
+func TestDecideBootstrap(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	five := []string{"a", "b", "c", "d", "e"}
 	fresh := func(addr string, initial []string) Hello { return Hello{Address: addr, Initial: initial} }
@@ -31,7 +31,7 @@ func TestDecideFounding(t *testing.T) {
 		err     error
 	}{
 		{"one node", []string{"a"}, nil, Bootstrap, nil},
-		{"three nodes, nobody answers", three, nil, Wait, nil},
+		{"three nodes, no replies", three, nil, Wait, nil},
 		{"three nodes, one answers", three, []Hello{fresh("b", three)}, Bootstrap, nil},
 		{"three nodes, both answer", three, []Hello{fresh("b", three), fresh("c", three)}, Bootstrap, nil},
 		{"two nodes, the other does not answer", three[:2], nil, Wait, nil},
@@ -44,7 +44,7 @@ func TestDecideFounding(t *testing.T) {
 		{"one lists fewer", three, []Hello{fresh("b", three[:2])}, Wait, errs.ErrPeersDisagree},
 		{"one lists more", three, []Hello{fresh("b", five)}, Wait, errs.ErrPeersDisagree},
 		{"one lists others", three, []Hello{fresh("b", []string{"a", "b", "d"})}, Wait, errs.ErrPeersDisagree},
-		{"one lists nobody", three, []Hello{fresh("b", nil)}, Wait, errs.ErrPeersDisagree},
+		{"a peer has an empty list", three, []Hello{fresh("b", nil)}, Wait, errs.ErrPeersDisagree},
 		{"one does not list this node", three, []Hello{fresh("b", []string{"b", "c"})}, Wait, errs.ErrPeersDisagree},
 		{"one disagrees, and a majority agrees", three, []Hello{fresh("b", three), fresh("c", five)}, Wait, errs.ErrPeersDisagree},
 		{"one of five disagrees", five, []Hello{fresh("b", five), fresh("c", five), fresh("d", five), fresh("e", three)}, Wait, errs.ErrPeersDisagree},
@@ -56,12 +56,12 @@ func TestDecideFounding(t *testing.T) {
 		{"it has grown since", three, []Hello{member("b", five...)}, AskAdmission, nil},
 		{"it has other initial members", three, []Hello{{Address: "b", Initial: five, Members: three, Established: true}}, AskAdmission, nil},
 
-		{"one has founded what nobody leads yet", three, []Hello{founder("b", three...)}, Bootstrap, nil},
-		{"both have", three, []Hello{founder("b", three...), founder("c", three...)}, Bootstrap, nil},
-		{"one of five has", five, []Hello{founder("b", five...)}, Wait, nil},
-		{"one has founded another", three, []Hello{founder("b", five...)}, Wait, errs.ErrPeersDisagree},
-		{"one has founded one without this node", three, []Hello{founder("b", "b", "c")}, Wait, errs.ErrNotMember},
-		{"one has, and knows less than the other", three, []Hello{founder("b", three...), member("c", three...)}, AskAdmission, nil},
+		{"a peer has bootstrapped, no leader yet", three, []Hello{founder("b", three...)}, Bootstrap, nil},
+		{"both peers have bootstrapped", three, []Hello{founder("b", three...), founder("c", three...)}, Bootstrap, nil},
+		{"one of five has bootstrapped", five, []Hello{founder("b", five...)}, Wait, nil},
+		{"a peer has bootstrapped another cluster", three, []Hello{founder("b", five...)}, Wait, errs.ErrPeersDisagree},
+		{"a peer has bootstrapped without this node", three, []Hello{founder("b", "b", "c")}, Wait, errs.ErrNotMember},
+		{"one peer has bootstrapped, the other is established", three, []Hello{founder("b", three...), member("c", three...)}, AskAdmission, nil},
 
 		{"one is in a cluster without this node", three, []Hello{member("b", "b", "c")}, Wait, errs.ErrNotMember},
 		{"both are", three, []Hello{member("b", "b", "c"), member("c", "b", "c")}, Wait, errs.ErrNotMember},
@@ -144,7 +144,7 @@ func TestNeverTwoClusters(t *testing.T) {
 	})
 }
 
-func TestDecideFoundingErrors(t *testing.T) {
+func TestDecideBootstrapErrors(t *testing.T) {
 	_, err := DecideFounding(Hello{Address: "a", Initial: []string{"a", "b"}}, []Hello{{Address: "b", Initial: []string{"b", "c"}}})
 	if want := fmt.Sprintf("%v: a lists a, b; b lists b, c; give all nodes the same list, and start them again", errs.ErrPeersDisagree); err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
@@ -153,7 +153,7 @@ func TestDecideFoundingErrors(t *testing.T) {
 
 // A node that knows of an established cluster does not bootstrap again, even if its peers know of
 // no cluster.
-func TestDecideFoundingWithKnownCluster(t *testing.T) {
+func TestDecideBootstrapWithKnownCluster(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	self := Hello{Address: "a", Initial: three, Established: true}
 	fresh := func(addr string) Hello { return Hello{Address: addr, Initial: three} }
@@ -165,11 +165,11 @@ func TestDecideFoundingWithKnownCluster(t *testing.T) {
 		want    Step
 		err     error
 	}{
-		{"nobody answers", nil, Wait, nil},
+		{"no replies", nil, Wait, nil},
 		{"one starts too", []Hello{fresh("b")}, Wait, nil},
 		{"both start too", []Hello{fresh("b"), fresh("c")}, Wait, nil},
-		{"one has founded what nobody leads yet", []Hello{founder("b"), fresh("c")}, Wait, nil},
-		{"both have", []Hello{founder("b"), founder("c")}, Wait, nil},
+		{"a peer has bootstrapped, no leader yet", []Hello{founder("b"), fresh("c")}, Wait, nil},
+		{"both peers have bootstrapped", []Hello{founder("b"), founder("c")}, Wait, nil},
 		{"one is a member", []Hello{member, fresh("c")}, AskAdmission, nil},
 		{"one lists others", []Hello{{Address: "b", Initial: three[:2]}}, Wait, errs.ErrPeersDisagree},
 	} {

@@ -66,7 +66,7 @@ func TestMayFollow(t *testing.T) {
 			m := w.open(Config{Peers: threeAddrs[1:]})
 			err := m.Copies.MayFollow(t.Context(), addrB, test.term)
 			if (err == nil) != test.follows || errors.Is(err, consensus.ErrUnanswered) != (test.answer == nil) || w.Failed() != test.ends {
-				t.Errorf("%s: %v, and it has ended: %v", test.name, err, w.failure)
+				t.Errorf("%s: %v, node failure: %v", test.name, err, w.failure)
 			}
 		})
 	}
@@ -90,7 +90,7 @@ func TestDivergedNode(t *testing.T) {
 			t.Errorf("it is admitted: %v, and greets with %+v", m.Admitted(), g)
 		}
 		if m.Run(t.Context()); !w.Failed() {
-			t.Error("it has not ended")
+			t.Error("the node has not stopped")
 		}
 	})
 }

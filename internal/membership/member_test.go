@@ -259,10 +259,10 @@ func TestSingleNodeLifecycle(t *testing.T) {
 		given  func(w *world)
 		want   func(m *Member, w *world) bool
 	}{
-		{"it founds a cluster with a majority", founders, func(w *world) {
+		{"it bootstraps with a majority", founders, func(w *world) {
 			w.hellos[addrB] = Hello{Address: addrB, Initial: threeAddrs}
 		}, func(m *Member, w *world) bool { return m.Admitted() && len(w.servers) == 3 }},
-		{"it founds none alone", founders, func(*world) {}, func(m *Member, w *world) bool {
+		{"it does not bootstrap alone", founders, func(*world) {}, func(m *Member, w *world) bool {
 			return !m.Admitted() && len(w.servers) == 0
 		}},
 		{"with an empty disk it is admitted", founders, func(w *world) {
@@ -273,7 +273,7 @@ func TestSingleNodeLifecycle(t *testing.T) {
 		{"with its data it takes part at once", founders, func(w *world) { w.hasLog(3) }, func(m *Member, w *world) bool {
 			return m.IsMember() && m.Permit(&raft.AppendEntriesRequest{Term: 1}) == nil
 		}},
-		{"it asks for a place", Config{Join: threeAddrs[1:2]}, func(w *world) {
+		{"it sends a join request", Config{Join: threeAddrs[1:2]}, func(w *world) {
 			w.hellos[addrB] = follower()
 		}, func(_ *Member, w *world) bool { return slices.Equal(w.joinRequests, []Place{{Address: addrA}}) }},
 		{"it stops when it was removed", founders, func(w *world) {
@@ -286,7 +286,7 @@ func TestSingleNodeLifecycle(t *testing.T) {
 			w.hasLog(3)
 			w.hellos[addrB], w.status = follower(), Status{Member: true, Index: 20}
 		}, func(m *Member, w *world) bool { return m.IsMember() && w.failure == nil }},
-		{"as an older copy it is readmitted", founders, func(w *world) {
+		{"it is readmitted after a rollback", founders, func(w *world) {
 			w.hasLog(3)
 			w.identity.RolledBack = true
 			w.hellos[addrB], w.status, w.admitted = follower(), Status{Member: true, Index: 20}, storage.Position{Index: 9, Term: 2}
@@ -338,7 +338,7 @@ func TestWarningsOfRefusedNode(t *testing.T) {
 // A peer has recorded more progress for a node than the node has on disk. From then on the node
 // takes no part in Raft, unless the cluster has since committed an entry with it, there is no other
 // voter, or the peer has applied different entries.
-func TestOlderCopyDoesNotVote(t *testing.T) {
+func TestRolledBackNodeDoesNotVote(t *testing.T) {
 	for _, test := range []struct {
 		name       string
 		remembered uint64 // index
@@ -390,7 +390,7 @@ func TestOlderCopyDoesNotVote(t *testing.T) {
 
 // The cluster can permanently refuse a rolled-back node, for example because its version is too
 // old.
-func TestRefusedOlderCopy(t *testing.T) {
+func TestRefusedRolledBackNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.hasLog(3)
@@ -416,7 +416,7 @@ func TestLeaveOnStop(t *testing.T) {
 		{"agreed", addrB, nil, datadir.Left},
 		{"refused", addrB, errRefused, ""},
 		{"no answer", addrB, errs.ErrUnreachable, datadir.Leaving},
-		{"nobody leads", "", nil, datadir.Leaving},
+		{"no leader", "", nil, datadir.Leaving},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)

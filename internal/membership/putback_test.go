@@ -14,7 +14,7 @@ import (
 // A member whose memory was rolled back stops when a peer has recorded more progress for this
 // process than it has. A healthy member keeps running, whatever its peers recorded before its
 // start.
-func TestMemberThatIsPutBack(t *testing.T) {
+func TestMemoryRollback(t *testing.T) {
 	type remembered struct{ term, index uint64 }
 	for _, test := range []struct {
 		name    string

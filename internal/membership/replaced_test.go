@@ -38,7 +38,7 @@ func TestReplacedProcesses(t *testing.T) {
 		who  wire.Identity
 		want bool
 	}{
-		{"the founder", at(1, 0, 0), true},
+		{"the initial member", at(1, 0, 0), true},
 		{"one from before", at(1, 3, 9), true},
 		{"one of an earlier term, whose log was longer", at(1, 2, 99), true},
 		{"two at once", at(1, 3, 10), true},
@@ -52,7 +52,7 @@ func TestReplacedProcesses(t *testing.T) {
 				t.Errorf("%s is replaced: %v", test.name, got)
 			}
 			if m.Copies.Replaced("b", rpc.Self{Identity: test.who}) {
-				t.Errorf("%s is replaced where nobody was admitted", test.name)
+				t.Errorf("%s is replaced at an address without admissions", test.name)
 			}
 		}
 	}
@@ -60,7 +60,7 @@ func TestReplacedProcesses(t *testing.T) {
 
 // An initial member is accepted even before it has the cluster ID, but a process at its address
 // that has lost its data is not. Until the cluster has an ID, any process may bootstrap it.
-func TestFounderThatLostItsData(t *testing.T) {
+func TestInitialMemberThatLostItsData(t *testing.T) {
 	cluster, founder, empty := wire.ClusterID{1}, wire.Incarnation{1}, wire.Incarnation{2}
 	for _, test := range []struct {
 		name     string
@@ -70,9 +70,9 @@ func TestFounderThatLostItsData(t *testing.T) {
 		process  wire.Incarnation
 		replaced bool
 	}{
-		{"the founder", cluster, founder, cluster, founder, false},
-		{"the founder, before it has the ID", cluster, founder, wire.ClusterID{}, founder, false},
-		{"a founder that was not met", cluster, wire.Incarnation{}, wire.ClusterID{}, founder, false},
+		{"the initial member", cluster, founder, cluster, founder, false},
+		{"the initial member, before it has the ID", cluster, founder, wire.ClusterID{}, founder, false},
+		{"an initial member without a recorded start", cluster, wire.Incarnation{}, wire.ClusterID{}, founder, false},
 		{"a process without data", cluster, founder, wire.ClusterID{}, empty, true},
 		{"a process without data, after its admission", cluster, founder, cluster, empty, false},
 		{"a process without data, while there is no cluster", wire.ClusterID{}, founder, wire.ClusterID{}, empty, false},

@@ -42,7 +42,7 @@ func TestWaitingFor(t *testing.T) {
 		down map[string]error
 		want string // "…" stands for the rest
 	}{
-		{"nobody has answered", waitState{Self: Hello{Address: addrA, Initial: threeAddrs}}, map[string]error{addrB: refused},
+		{"no replies", waitState{Self: Hello{Address: addrA, Initial: threeAddrs}}, map[string]error{addrB: refused},
 			"waiting for 2 of 3 initial members: 10.0.0.2:9490 connection refused, 10.0.0.3:9490 has not answered yet"},
 		{"a problem is known", waitState{Self: Hello{Address: addrA, Initial: threeAddrs}, Problem: errs.ErrPeersDisagree}, nil, errs.ErrPeersDisagree.Error()},
 		{"for whoever takes it in", waitState{Self: Hello{Address: addrA, Waiting: true}}, nil,
@@ -54,16 +54,16 @@ func TestWaitingFor(t *testing.T) {
 		{"for all initial members", waitState{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Answers: []Hello{{Address: addrB}}}, nil,
 			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; all have to answer once, see Expect (--expect): " +
 				"at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later; " + hadData},
-		{"for other founders", waitState{Self: Hello{Address: addrA, Expect: 3}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC, Waiting: true}}}, nil,
+		{"for other initial members", waitState{Self: Hello{Address: addrA, Expect: 3}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC, Waiting: true}}}, nil,
 			"waiting until 3 nodes without data find each other (--expect), or a cluster; so far: 10.0.0.1:9490, 10.0.0.2:9490; 10.0.0.3:9490 only joins a cluster, since it has no --expect; " +
 				hadData},
-		{"while there are too many founders", waitState{Self: Hello{Address: addrA, Expect: 2}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC}}}, nil,
+		{"while there are too many initial members", waitState{Self: Hello{Address: addrA, Expect: 2}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC}}}, nil,
 			"3 nodes without data are here, 10.0.0.1:9490, 10.0.0.2:9490, 10.0.0.3:9490, and 2 are expected to bootstrap a cluster (--expect): stop the others until it has a leader, then they join it; " +
 				"if there was data before, add no spare machine: any 2 nodes without data bootstrap a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there"},
 		{"while an address has a typo", waitState{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Discovers: true, Undiscovers: io.EOF, Join: threeAddrs[1:2], Answers: []Hello{{Address: addrB}}}, nil,
 			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; each of them has to find all others; addresses may be missing: EOF; " + hadData},
 		{"for voters, after it has joined", waitState{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil, "waiting for 3 voters: all are reachable, but there is no leader yet"},
-		{"after founders have lost their disks", waitState{
+		{"after initial members have lost their disks", waitState{
 			Self: Hello{Address: addrA, Initial: threeAddrs, Members: threeAddrs, Voters: threeAddrs, Expect: 3, Agreed: true}, Admitted: true,
 			Answers: []Hello{{Address: addrB, Initial: threeAddrs, Expect: 3}, {Address: addrC, Initial: threeAddrs, Expect: 3}},
 		}, nil, "10.0.0.2:9490, 10.0.0.3:9490 have lost their disks while the cluster was bootstrapped, and there is no data yet…"},
@@ -84,7 +84,7 @@ func TestWaitingFor(t *testing.T) {
 		{"for the leader", waitState{Self: member(Hello{Leader: addrB}), Admitted: true}, nil, "waiting until the leader, 10.0.0.2:9490, is ready"},
 		{"for more voters", waitState{Self: member(Hello{Leader: addrB}), Admitted: true, ReadyVoters: 3}, nil,
 			"waiting until 3 voters answer the leader, 10.0.0.2:9490 (ReadyVoters)"},
-		{"as an older copy", waitState{Self: member(Hello{Leader: addrB}), RolledBack: true}, map[string]error{addrB: refused},
+		{"after a rollback", waitState{Self: member(Hello{Leader: addrB}), RolledBack: true}, map[string]error{addrB: refused},
 			errs.ErrRolledBack.Error() + ": a majority of others has to readmit it; waiting for 2 of 2 voters: 10.0.0.2:9490 connection refused, 10.0.0.3:9490 has not answered yet"},
 		{"for data that is lost", waitState{
 			Self: member(Hello{}), Admitted: true, Answers: []Hello{{Address: addrB}, {Address: addrC}},
@@ -101,7 +101,7 @@ func TestWaitingFor(t *testing.T) {
 }
 
 // The same reason is logged again after ten minutes, and a new reason after ten seconds.
-func TestReminder(t *testing.T) {
+func TestWaitLogLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Reminder
 		for _, step := range []struct {
@@ -142,12 +142,12 @@ func TestQuorumLost(t *testing.T) {
 		answers []Hello
 		lost    bool
 	}{
-		{"nobody answers", here, nil, false},
+		{"no replies", here, nil, false},
 		{"one of three", here, []Hello{has(addrB), lacks(addrC)}, false},
 		{"two of three", here, []Hello{lacks(addrB), lacks(addrC)}, true},
 		{"this node only", wiped, []Hello{has(addrB), has(addrC)}, false},
 		{"this node and another, of whose vote it hears", wiped, []Hello{has(addrB), lacks(addrC)}, true},
-		{"nobody knows who votes", wiped, []Hello{lacks(addrB), lacks(addrC)}, false},
+		{"the voters are unknown", wiped, []Hello{lacks(addrB), lacks(addrC)}, false},
 		{"two without a vote", here, []Hello{lacks("d"), lacks("e")}, false},
 		{"there is a leader", wiped, []Hello{leads, lacks(addrC)}, false},
 		{"there has been no leader", Hello{Address: addrA, Voters: threeAddrs}, []Hello{lacks(addrB), lacks(addrC)}, false},

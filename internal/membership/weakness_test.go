@@ -33,7 +33,7 @@ func TestWeakness(t *testing.T) {
 		third := w.Begin(time.Now().Add(time.Minute))
 		w.End(nil)
 		<-third
-		want("when an operator has ended it", false)
+		want("when an operator has canceled it", false)
 	})
 }
 

@@ -63,12 +63,12 @@ func TestCancelledDialFailsAlone(t *testing.T) {
 		transport, p := newDeadEnd()
 		defer p.Close()
 		hasty, cancel := context.WithCancelCause(t.Context())
-		lost := errors.New("lost patience")
+		lost := errors.New("caller canceled")
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		wg.Go(func() {
 			if _, err := p.Call(hasty, addrB, MethodPing, nil); !errors.Is(err, context.Canceled) {
-				t.Errorf("the one who gave up got %v", err)
+				t.Errorf("the canceled caller got %v", err)
 			}
 		})
 		synctest.Wait() // it dials

@@ -20,7 +20,7 @@ func TestFirst(t *testing.T) {
 		asked []int
 		takes time.Duration
 	}{
-		{"nobody is there", nil, nil, 0},
+		{"no nodes", nil, nil, 0},
 		{"the first one will do", []func(context.Context) bool{yes, yes}, []int{0}, 0},
 		{"only the last one will do", []func(context.Context) bool{no, no, yes}, []int{0, 1, 2}, 0},
 		{"none will do", []func(context.Context) bool{no, no}, []int{0, 1}, 0},

@@ -33,16 +33,16 @@ func TestHandshakeDecision(t *testing.T) {
 		{"a member", nodes, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, member, wire.Accepted},
 		{"a client that knows the cluster, by another name", []wire.Kind{wire.KindClient}, wire.Preface{To: addrB, ClusterID: mine}, member, wire.Accepted},
 		{"a client that does not yet", []wire.Kind{wire.KindClient}, wire.Preface{To: addrA}, member, wire.Accepted},
-		{"who means another node", nodes, wire.Preface{From: addrB, To: addrB, ClusterID: mine}, member, wire.RefusedAddress},
+		{"a dialer with the wrong address", nodes, wire.Preface{From: addrB, To: addrB, ClusterID: mine}, member, wire.RefusedAddress},
 		{"a member of another cluster", all, wire.Preface{From: addrB, To: addrA, ClusterID: foreign}, member, wire.RefusedCluster},
-		{"who has no cluster yet and asks", []wire.Kind{wire.KindRPC}, wire.Preface{From: addrB, To: addrA, ClusterID: none}, member, wire.Accepted},
-		{"who has no cluster and leads one", raftOnly, wire.Preface{From: addrB, To: addrA, ClusterID: none}, member, wire.RefusedCluster},
+		{"requests without a cluster ID", []wire.Kind{wire.KindRPC}, wire.Preface{From: addrB, To: addrA, ClusterID: none}, member, wire.Accepted},
+		{"Raft RPCs without a cluster ID", raftOnly, wire.Preface{From: addrB, To: addrA, ClusterID: none}, member, wire.RefusedCluster},
 		{"a process that was replaced", raftOnly, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, replaced, wire.RefusedStale},
 		{"for what is not known", []wire.Kind{0, 9}, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, member, wire.RefusedOther},
-		{"another founder", nodes, wire.Preface{From: addrB, To: addrA}, founder, wire.Accepted},
-		{"who is no founder", raftOnly, wire.Preface{From: "stranger", To: addrA, ClusterID: foreign}, founder, wire.RefusedCluster},
-		{"who is no founder and asks", []wire.Kind{wire.KindRPC, wire.KindClient}, wire.Preface{From: "stranger", To: addrA, ClusterID: foreign}, founder, wire.Accepted},
-		{"a leader, of who joins", nodes, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, joining, wire.Accepted},
+		{"another initial member", nodes, wire.Preface{From: addrB, To: addrA}, founder, wire.Accepted},
+		{"Raft RPCs from a node that is not an initial member", raftOnly, wire.Preface{From: "stranger", To: addrA, ClusterID: foreign}, founder, wire.RefusedCluster},
+		{"requests from a node that is not an initial member", []wire.Kind{wire.KindRPC, wire.KindClient}, wire.Preface{From: "stranger", To: addrA, ClusterID: foreign}, founder, wire.Accepted},
+		{"a leader that dials a joining node", nodes, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, joining, wire.Accepted},
 	} {
 		for _, kind := range test.kinds {
 			test.p.Kind = kind

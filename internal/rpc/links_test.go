@@ -40,7 +40,7 @@ func TestDialsBackOff(t *testing.T) {
 }
 
 // An inbound connection from a recovered node clears the dial backoff for that node.
-func TestIncomingConnectionEndsBackoff(t *testing.T) {
+func TestIncomingConnectionClearsBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
 		a := newTestPeer(t, net, addrA, 0, echo)

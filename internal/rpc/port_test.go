@@ -133,7 +133,7 @@ func TestPortWithHangingNode(t *testing.T) {
 			}
 		}
 		if refused == 0 {
-			t.Error("nobody was refused")
+			t.Error("no connection was refused")
 		}
 		_, err := newClient(t, network).Call(t.Context(), nodes["b"].Address(), methodAny, nil)
 		noError(t, err)

@@ -28,7 +28,7 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-func TestGroupsThatAreNone(t *testing.T) {
+func TestInvalidGroups(t *testing.T) {
 	for _, in := range []string{
 		"a:1/", "a:1/B", "a:1/-a", "a:1/a/b", "a:1/a b", "a:1/ä", "a:1/a%2fb", "a:1/" + strings.Repeat("a", 64),
 		"/dns/a/tcp/1/http-path/B", "/dns/a/tcp/1/http-path/a%2Fb", "/dns/a/tcp/1/http-path/a/http-path/b", "/dns/a/http-path/b",

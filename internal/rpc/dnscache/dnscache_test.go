@@ -99,7 +99,7 @@ func TestBounds(t *testing.T) {
 		time.Sleep(limit)
 		synctest.Wait()
 		if l.names["db-1"].running != nil {
-			t.Error("the look-up has not ended")
+			t.Error("the lookup has not timed out")
 		}
 		r.takes = 0
 		time.Sleep(retention)

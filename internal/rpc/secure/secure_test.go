@@ -67,7 +67,7 @@ func TestVerify(t *testing.T) {
 		{"another member", pair(a.Member([]string{"db-2.example"}, time.Hour)), "", false},
 		{"a client", pair(a.Client("db-1.example", time.Hour)), "", false},
 		{"a client on the same host", pair(usage(a, x509.ExtKeyUsageClientAuth)), "", false},
-		{"another authority", pair(other.Member([]string{"db-1.example"}, time.Hour)), "", false},
+		{"another CA", pair(other.Member([]string{"db-1.example"}, time.Hour)), "", false},
 		{"expired", pair(a.Member([]string{"db-1.example"}, -time.Minute)), "", false},
 		{"the name of all members", pair(a.Member([]string{"member.example"}, time.Hour)), "member.example", true},
 		{"a host instead of that name", pair(a.Member([]string{"db-1.example"}, time.Hour)), "member.example", false},
@@ -154,7 +154,7 @@ func TestReload(t *testing.T) {
 		{"the key", c.KeyFile, next.Key, "the next", false},
 		{"a certificate for another host", c.CertFile, wrong.Cert, "the next", true},
 		{"and its key", c.KeyFile, wrong.Key, "the next", true},
-		{"no authority", c.CAFile, []byte("nothing"), "the next", true},
+		{"no CA", c.CAFile, []byte("nothing"), "the next", true},
 	} {
 		if step.content != nil {
 			if err := os.WriteFile(step.file, step.content, 0o600); err != nil {
@@ -264,7 +264,7 @@ func TestCheckAuthority(t *testing.T) {
 		t.Fatal(err)
 	}
 	if l.Check() == nil {
-		t.Error("the authority ends in a minute")
+		t.Error("no error, although the CA expires in a minute")
 	}
 }
 

@@ -134,7 +134,7 @@ func TestListenFailsWhereAddressIsInUse(t *testing.T) {
 func TestErrorsNameTheAddress(t *testing.T) {
 	refused := "/unix" + filepath.Join(t.TempDir(), "nobody.sock")
 	if _, err := (Transport{}).Dial(t.Context(), mustMultiaddr(t, refused)); err == nil || !strings.Contains(err.Error(), refused) {
-		t.Errorf("Dial where nobody listens: %v, want the address in it", err)
+		t.Errorf("Dial without a listener: %v, want the address in it", err)
 	}
 	for _, address := range []multiaddr.Multiaddr{nil, mustMultiaddr(t, "/ip4/127.0.0.1/udp/1"), mustMultiaddr(t, "/ip4/127.0.0.1")} {
 		if l, err := (Transport{}).Listen(t.Context(), address); err == nil {

@@ -177,7 +177,7 @@ func (f *full) Acquire(ctx context.Context, _ int) error { <-ctx.Done(); return 
 
 // A large request is not sent until the budget has memory for it. It does not block other requests,
 // and has definitely not been served if its sender cancels.
-func TestLargeRequestWaitsForRoom(t *testing.T) {
+func TestLargeRequestWaitsForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := new(full)
 		c, peer := connPair(t, Config{}, Config{Handler: echo, Budget: held})
@@ -193,7 +193,7 @@ func TestLargeRequestWaitsForRoom(t *testing.T) {
 			t.Error(err)
 		}
 		if n := peer.Received(); n > 100 {
-			t.Errorf("%d bytes have come of a request that has no room", n)
+			t.Errorf("received %d bytes of a request that has no memory yet", n)
 		}
 		if err := <-done; !errors.Is(err, ErrNotSent) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Call: %v, want %v and %v", err, ErrNotSent, context.DeadlineExceeded)
@@ -206,7 +206,7 @@ func TestLargeRequestWaitsForRoom(t *testing.T) {
 }
 
 // A small request also waits for memory, and the receiver sends alive frames during the wait.
-func TestSmallRequestWaitsForRoom(t *testing.T) {
+func TestSmallRequestWaitsForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := connPair(t, Config{}, Config{Handler: echo, Budget: new(noRoom)})
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -225,7 +225,7 @@ type noRoom struct{ full }
 func (*noRoom) TryAcquire(int) bool { return false }
 
 // If the caller cancels, the rest of a large reply is not sent.
-func TestCancelEndsALargeReply(t *testing.T) {
+func TestCancelStopsLargeReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sent := make(chan int, 1)
 		c, _ := slowPair(t, Config{}, Config{Sent: func(_ byte, reply []byte) { sent <- len(reply) }, Handler: func(context.Context, byte, []byte) ([]byte, error) {
@@ -330,8 +330,8 @@ func TestLargeRequestsBehindOthers(t *testing.T) {
 		before    int
 		bandwidth int
 	}{
-		"no room for a small one": {&busy{wait: 3 * defaultTimeout}, 1, 1e6},
-		"many on a slow link":     {unlimitedBudget{}, 100, 100e3},
+		"no memory for a small request": {&busy{wait: 3 * defaultTimeout}, 1, 1e6},
+		"many on a slow link":           {unlimitedBudget{}, 100, 100e3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 // Requests that arrive in one read are served as a batch. Requests that the BatchHandler skips go
 // to Handler, unless their caller has canceled them.
-func TestRequestsServedTogether(t *testing.T) {
+func TestRequestsServedAsBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const get = 7
 		memory := &counted{}
