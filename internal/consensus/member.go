@@ -49,11 +49,11 @@ func (m member) MayWait(peer raft.ServerID, term uint64) bool {
 // prevent the election of another leader, and raft sends heartbeats even if it cannot read its log.
 // Without heartbeats, raft steps down after its lease timeout, and the waiting callers get a reply.
 //
-// MayLead also returns an error if this member has stepped down, or leads a different term. Shortly
-// after such a change, raft keeps sending heartbeats. It also keeps sending entries to a removed or
-// unresponsive member, up to an index that it chose earlier. It reads these entries from the log,
-// which a new leader may have overwritten by then. A follower could assemble pieces of the two logs
-// into a log that no leader ever had.
+// MayLead also returns an error if this member has stepped down, or leads a different term. For a
+// short time after such a change, raft keeps sending heartbeats. It also keeps sending entries to a
+// removed or unresponsive member, up to an index that it chose earlier. It reads these entries from
+// the log, which a new leader may have overwritten by then. A follower could assemble pieces of the
+// two logs into a log that no leader ever had.
 //
 // The transport calls MayLead after raft has read the entries. If this member still leads the term
 // at that point, no other leader has written to the log.
