@@ -61,11 +61,11 @@ func raftMessages(t *testing.T) map[string]hclog.Level {
 	return messages
 }
 
-// Repeated messages are recognized by their text, so another version of raft may need another list.
-// Errors that are not in it are rare, and each of them is logged.
+// Noisy messages are recognized by their text, so a new version of raft may need a new list. Errors
+// that are not in the list are rare, and are always logged.
 func TestRedundantRaftLogLines(t *testing.T) {
 	said := raftMessages(t)
-	for msg := range raftRepeats {
+	for msg := range noisyMessages {
 		if said[msg] == 0 {
 			t.Errorf("raft does not say %q any more", msg)
 		}
@@ -118,8 +118,8 @@ func TestRedundantRaftLogLines(t *testing.T) {
 		rare[msg] = true
 	}
 	for _, msg := range slices.Sorted(maps.Keys(said)) {
-		if _, repeated := raftRepeats[msg]; !repeated && !rare[msg] && said[msg] >= hclog.Warn {
-			t.Errorf("raft says %q: is that repeated while something lasts? Then it belongs to raftRepeats, else into this test", msg)
+		if _, repeated := noisyMessages[msg]; !repeated && !rare[msg] && said[msg] >= hclog.Warn {
+			t.Errorf("raft logs %q: add it to noisyMessages if it repeats during an outage, and otherwise to this test", msg)
 		}
 	}
 }

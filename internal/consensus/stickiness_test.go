@@ -18,8 +18,8 @@ import (
 func TestStickiness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &stickiness{timeout: time.Second}
-		// leaves reports whether it votes for another candidate, and checks that it has made a
-		// promise if so.
+		// leaves reports whether the node votes for another candidate and, if so, checks that it
+		// has made a promise.
 		leaves := func(term uint64) bool {
 			t.Helper()
 			may, promised := l.consider("other", term, false)
@@ -29,24 +29,24 @@ func TestStickiness(t *testing.T) {
 			return may
 		}
 		leader := func(term uint64) error { return l.recordLeader("leader", term) }
-		if !l.over() || !leaves(2) {
+		if !l.expired() || !leaves(2) {
 			t.Error("it waits for a leader from which it has received nothing")
 		}
-		l.settled()
+		l.releasePromise()
 		noError(t, leader(2))
 		time.Sleep(l.timeout - 1)
-		if l.over() || leaves(3) {
+		if l.expired() || leaves(3) {
 			t.Error("it leaves before the timeout")
 		}
 		noError(t, leader(2)) // it has promised nothing
 		time.Sleep(l.timeout)
-		if !l.over() {
+		if !l.expired() {
 			t.Error("its stickiness has no end")
 		}
-		noError(t, leader(2)) // over makes no promise
+		noError(t, leader(2)) // expired makes no promise
 		for name, vote := range map[string]func() (bool, bool){
-			"the leader itself":         func() (bool, bool) { return l.consider("leader", 3, false) },
-			"whom the leader has asked": func() (bool, bool) { return l.consider("other", 3, true) },
+			"the leader itself":        func() (bool, bool) { return l.consider("leader", 3, false) },
+			"the target of a transfer": func() (bool, bool) { return l.consider("other", 3, true) },
 		} {
 			if may, promised := vote(); !may || promised {
 				t.Errorf("%s: may vote: %v, promised: %v", name, may, promised)
@@ -59,14 +59,14 @@ func TestStickiness(t *testing.T) {
 		if leader(3) == nil {
 			t.Error("it follows one of an earlier term than it votes in")
 		}
-		if !leaves(4) { // another one asks in the same term
+		if !leaves(4) { // a second candidate asks in the same term
 			t.Fatal("it does not leave")
 		}
-		l.settled()
+		l.releasePromise()
 		if leader(3) == nil {
-			t.Error("the answer to one vote has ended the promise for another one")
+			t.Error("the reply to one vote request released the promise for a second request")
 		}
-		l.settled()
+		l.releasePromise()
 		noError(t, leader(3)) // which raft refuses
 	})
 }
@@ -98,7 +98,7 @@ func newFollower(t *testing.T) *Transport {
 func headerFrom(address string) raft.RPCHeader { return raft.RPCHeader{Addr: []byte(address)} }
 
 // refusesVote reports whether the transport rejects a vote request. raft, which knows no leader
-// here, would grant it.
+// here, would grant the vote.
 func (t *Transport) refusesVote(request any) bool {
 	answers := make(chan raft.RPCResponse, 1)
 	rpc, may := t.considerVote(raft.RPC{Command: request, RespChan: answers}, "")
@@ -114,13 +114,13 @@ func (t *Transport) refusesVote(request any) bool {
 	return false
 }
 
-// keepsBack reports whether a vote request to others is not sent.
-func (t *Transport) keepsBack(r *raft.RequestVoteRequest) bool {
+// suppressesVote reports whether the transport refuses to send a vote request.
+func (t *Transport) suppressesVote(r *raft.RequestVoteRequest) bool {
 	return errors.Is(t.RequestVote("other", "other", r, new(raft.RequestVoteResponse)), errSticky)
 }
 
-// raft answers a leader's heartbeats while its main goroutine decides to stand for election. From
-// then on it has no leader, and grants votes to others. Here it never has one.
+// raft replies to a leader's heartbeats while its main goroutine decides to campaign. From then on
+// it has no leader, and grants votes to other candidates. In this test, raft never has a leader.
 func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newFollower(t)
@@ -129,14 +129,14 @@ func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 			for name, got := range map[string]bool{
 				"vote":     tr.refusesVote(&raft.RequestVoteRequest{RPCHeader: headerFrom("other"), Term: 3}),
 				"pre-vote": tr.refusesVote(&raft.RequestPreVoteRequest{RPCHeader: headerFrom("other"), Term: 3}),
-				"stand":    tr.keepsBack(&raft.RequestVoteRequest{Term: 3}),
+				"stand":    tr.suppressesVote(&raft.RequestVoteRequest{Term: 3}),
 			} {
 				if got != sticky {
 					t.Errorf("%s: %s refused: %v", when, name, got)
 				}
 			}
 			if tr.refusesVote(&raft.RequestVoteRequest{RPCHeader: headerFrom("other"), Term: 3, LeadershipTransfer: true}) {
-				t.Errorf("%s: no vote for whom the leader has asked", when)
+				t.Errorf("%s: no vote for the target of a transfer", when)
 			}
 			if tr.refusesVote(&raft.RequestVoteRequest{RPCHeader: headerFrom("leader"), Term: 3}) {
 				t.Errorf("%s: no vote for the leader itself", when)
@@ -151,7 +151,7 @@ func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 		check("after a HeartbeatTimeout", false)
 		noError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("old"), Term: 1}))
 		check("after a request of a replaced leader", false)
-		noError(t, tr.stickiness.recordLeader("old", 1)) // it arrived before the first one of the new leader
+		noError(t, tr.stickiness.recordLeader("old", 1)) // it arrived before the new leader's first request
 		if leader, term := tr.LatestLeader(); leader != "leader" || term != 2 {
 			t.Errorf("the latest leader is %s, of term %d", leader, term)
 		}
@@ -166,11 +166,11 @@ func TestLeadershipTransferFlagIsForOneTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newFollower(t)
 		noError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("leader"), Term: 2}))
-		tr.handedOver.Store(2)
-		if tr.keepsBack(&raft.RequestVoteRequest{Term: 3, LeadershipTransfer: true}) {
+		tr.transferTerm.Store(2)
+		if tr.suppressesVote(&raft.RequestVoteRequest{Term: 3, LeadershipTransfer: true}) {
 			t.Error("it cannot take over")
 		}
-		if !tr.keepsBack(&raft.RequestVoteRequest{Term: 4, LeadershipTransfer: true}) {
+		if !tr.suppressesVote(&raft.RequestVoteRequest{Term: 4, LeadershipTransfer: true}) {
 			t.Error("the mark is for later terms too")
 		}
 	})

@@ -38,7 +38,7 @@ func TestAdmissionCheck(t *testing.T) {
 		{"a hand-over, with too short a log", timeoutNow, 9, false},
 		{"a hand-over", timeoutNow, 10, true},
 	} {
-		a := admission{reaches: logTo(test.last)}
+		a := admission{logReaches: logTo(test.last)}
 		if a.check(test.request) == nil {
 			t.Errorf("%s: seen before it was admitted", test.name)
 		}
@@ -46,10 +46,10 @@ func TestAdmissionCheck(t *testing.T) {
 		if err := a.check(test.request); (err == nil) != test.ok {
 			t.Errorf("%s: %v, want it seen: %v", test.name, err, test.ok)
 		}
-		founder := admission{reaches: a.reaches}
+		founder := admission{logReaches: a.logReaches}
 		founder.grant(storage.Position{})
 		if err := founder.check(test.request); err != nil {
-			t.Errorf("%s: a founder: %v", test.name, err)
+			t.Errorf("%s: an initial member: %v", test.name, err)
 		}
 	}
 }
@@ -59,7 +59,7 @@ func TestLogReachesAdmission(t *testing.T) {
 	for _, test := range []struct {
 		name  string
 		last  uint64
-		terms map[uint64]uint64 // of the entries that are not compacted
+		terms map[uint64]uint64 // terms of the entries that are not compacted
 		can   bool
 	}{
 		{name: "an empty log"},
@@ -82,14 +82,14 @@ func TestLogReachesAdmission(t *testing.T) {
 	}
 }
 
-// logTo returns admission.reaches for a log that ends at last.
+// logTo returns an admission.logReaches for a log whose last index is last.
 func logTo(last uint64) func(storage.Position) bool {
 	return func(p storage.Position) bool { return last >= p.Index }
 }
 
-// A restarted node has forgotten which leader it had answered last. That leader may still rely on
-// its lease, so no other one may be elected until the lease has expired, except by a leadership
-// transfer.
+// A restarted node has forgotten which leader it last replied to. That leader may still rely on its
+// lease. Until the lease expires, the node must not help elect another leader, except in a
+// leadership transfer.
 func TestNoVoteDuringPossibleLease(t *testing.T) {
 	const silent = time.Hour
 	vote := &raft.RequestVoteRequest{Term: 4}
@@ -97,30 +97,30 @@ func TestNoVoteDuringPossibleLease(t *testing.T) {
 	for _, test := range []struct {
 		name          string
 		request       any
-		within, after bool // whether raft sees it
+		within, after bool // whether raft receives the request
 	}{
 		{"entries", &raft.AppendEntriesRequest{Term: 4}, true, true},
 		{"a state", &raft.InstallSnapshotRequest{Term: 4}, true, true},
 		{"a vote", vote, false, true},
 		{"a vote to come", &raft.RequestPreVoteRequest{Term: 4}, false, true},
-		{"a vote for whom the leader wants", handedOver, true, true},
+		{"a vote in a leadership transfer", handedOver, true, true},
 		{"a hand-over", &raft.TimeoutNowRequest{}, true, true},
 	} {
 		for _, entry := range []storage.Position{{}, {Index: 10, Term: 3}} {
-			a := admission{reaches: logTo(10), silentUntil: time.Now().Add(silent)}
+			a := admission{logReaches: logTo(10), noVotesUntil: time.Now().Add(silent)}
 			a.grant(entry)
 			if err := a.check(test.request); (err == nil) != test.within {
 				t.Errorf("%s, after the start: %v, want it seen: %v", test.name, err, test.within)
 			}
-			a.silentUntil = time.Now()
+			a.noVotesUntil = time.Now()
 			if err := a.check(test.request); (err == nil) != test.after {
 				t.Errorf("%s, later: %v, want it seen: %v", test.name, err, test.after)
 			}
 		}
 	}
-	tooEarly := admission{reaches: logTo(9), silentUntil: time.Now().Add(silent)}
+	tooEarly := admission{logReaches: logTo(9), noVotesUntil: time.Now().Add(silent)}
 	tooEarly.grant(storage.Position{Index: 10, Term: 3})
 	if tooEarly.check(handedOver) == nil {
-		t.Error("a vote for whom the leader wants is given with too short a log")
+		t.Error("a vote in a leadership transfer was granted although the log is too short")
 	}
 }

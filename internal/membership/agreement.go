@@ -10,24 +10,26 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// A majority of the initial members is enough to found a cluster. It is also what is left if a majority of an old cluster
-// has lost its disks while the others are down: that would begin anew, and empty. With Config.Expect, a cluster is founded
-// in two steps instead, which old members cannot repeat:
+// By default, a majority of the initial members is enough to bootstrap a cluster. That is unsafe if
+// a majority of an existing cluster loses its disks while the other members are down: the wiped
+// nodes would bootstrap a new, empty cluster. With Config.Expect, bootstrap takes two phases
+// instead, which members of an existing cluster cannot repeat:
+//  1. Agree. Once all initial members have reported the same member list and no data, each of them
+//     stores the list in its data directory. A node never agrees to a second list.
+//  2. Bootstrap. Once all have stored the list, they bootstrap the cluster. A node that has
+//     bootstrapped is proof that all agreed, so the rest may bootstrap even if some nodes are down
+//     by then.
 //
-//  1. When all initial members have reported the same list, and that they have no data, each stores the list in its data
-//     directory. It never agrees to another one.
-//  2. When all have stored it, they found the cluster. A node that has founded it proves that to the others, who may found
-//     it even if some of the rest are down by then.
-//
-// So N nodes without data are needed for each cluster of N initial members.
+// Each cluster of N initial members therefore needs N nodes without data.
 
-// agreedElsewhere means that nodes have agreed to found different clusters, so that neither can be founded.
-func agreedElsewhere(self, other Hello) error {
-	return fmt.Errorf("%w: %s has agreed to found a cluster of %s, and %s one of %s; neither can be founded: move away the data directories of these nodes, which have no data, and start them again",
-		errs.ErrPeersDisagree, address.Short(self.Address), short(self.Initial), address.Short(other.Address), short(other.Initial))
+// agreementConflict returns the error for two nodes that agreed to different member lists, so that
+// neither cluster can be bootstrapped.
+func agreementConflict(self, other Hello) error {
+	return fmt.Errorf("%w: %s has agreed to bootstrap a cluster of %s, and %s a cluster of %s; neither can be bootstrapped: move away the data directories of these nodes, which have no data, and start them again",
+		errs.ErrPeersDisagree, address.Short(self.Address), shortList(self.Initial), address.Short(other.Address), shortList(other.Initial))
 }
 
-func short(addresses []string) string {
+func shortList(addresses []string) string {
 	all := make([]string, len(addresses))
 	for i, a := range addresses {
 		all[i] = address.Short(a)
@@ -35,19 +37,20 @@ func short(addresses []string) string {
 	return strings.Join(all, ", ")
 }
 
-// loadList sets the list of founders to the one that the node has agreed to, or else to that in its configuration.
-func (m *Joining) loadList(id datadir.Identity, empty bool) error {
-	list := m.config.founders()
-	if m.discoversFounders() {
+// loadList sets the initial members: the list that the node has agreed to, if any, or else the
+// configured list. empty means that the node has neither a log nor a state.
+func (m *Bootstrapper) loadList(id datadir.Identity, empty bool) error {
+	list := m.config.initialMembers()
+	if m.discoversInitialMembers() {
 		list = []string{}
 	}
 	if agreed := strings.Split(id.Founders, "\n"); !m.joining.Load() && id.Founders != "" {
 		if empty && !slices.Contains(agreed, m.config.Address) {
-			return fmt.Errorf("%w: this node has agreed to found a cluster of %s, at its former address; start it there, or move away its directory, which has no data", errs.ErrPeersDisagree, short(agreed))
+			return fmt.Errorf("%w: this node has agreed to bootstrap a cluster of %s, at its former address; start it there, or move away its directory, which has no data", errs.ErrPeersDisagree, shortList(agreed))
 		}
 		if empty && len(list) > 0 && !slices.Equal(list, agreed) {
-			return fmt.Errorf("%w: this node has agreed to found a cluster of %s, and Peers (--peer) names %s; give it the former list, or move away its directory, which has no data",
-				errs.ErrPeersDisagree, short(agreed), short(list))
+			return fmt.Errorf("%w: this node has agreed to bootstrap a cluster of %s, and Peers (--peer) names %s; give it the former list, or move away its directory, which has no data",
+				errs.ErrPeersDisagree, shortList(agreed), shortList(list))
 		}
 		list = agreed
 		m.agreed.Store(true)
@@ -56,61 +59,63 @@ func (m *Joining) loadList(id datadir.Identity, empty bool) error {
 	return nil
 }
 
-// agree stores the list of founders, to which all of them have agreed.
-func (m *Joining) agree() error {
-	list := m.founders()
+// agree durably stores the list of initial members, after all of them have reported the same list.
+func (m *Bootstrapper) agree() error {
+	list := m.initialMembers()
 	if err := m.config.Directory.Update(func(i *datadir.Identity) { i.Founders = strings.Join(list, "\n") }); err != nil {
 		return fmt.Errorf("store the initial members: %w", err)
 	}
 	m.agreed.Store(true)
-	m.config.Logger.Info("agreed to found a cluster", "members", list)
+	m.config.Logger.Info("agreed to bootstrap a cluster", "members", list)
 	return nil
 }
 
-// discoversFounders reports whether the node looks for others with which it founds a cluster.
-func (m *Joining) discoversFounders() bool {
+// discoversInitialMembers reports whether the node finds the other initial members through
+// Config.Discover.
+func (m *Bootstrapper) discoversInitialMembers() bool {
 	return m.config.Expect > 0 && len(m.config.Peers) == 0 && m.config.Discover != nil
 }
 
-// choice is what a node can do that has discovered others.
-type choice struct {
-	joins    bool     // there is a cluster, which it joins
-	founders []string // with which it can found one; nil if it has to wait
+// discoveryChoice is the decision of a node that has discovered other nodes.
+type discoveryChoice struct {
+	joins   bool     // a cluster exists, and the node joins it
+	initial []string // the initial members to bootstrap with; nil if the node must wait
 }
 
-// chooseFounders returns what a node does that can join a cluster, or found one together with others that it has
-// discovered. An error says why it can do neither.
-func chooseFounders(self Hello, answers []Hello) (c choice, problem error) {
-	empty, promised, elsewhere := []string{self.Address}, false, false
-	var conflict error // of others, which matters if there is no other list
+// chooseInitialMembers decides whether a node joins an existing cluster, bootstraps a cluster with
+// the nodes that it discovered, or waits. An error describes a conflict that prevents both joining
+// and bootstrapping.
+func chooseInitialMembers(self Hello, answers []Hello) (c discoveryChoice, problem error) {
+	empty, agreedElsewhere, clusterExists := []string{self.Address}, false, false
+	var conflict error // between other nodes; matters only if no other list is usable
 	if self.Agreed {
-		c.founders = self.Initial
+		c.initial = self.Initial
 	}
 	for _, a := range answers {
 		inCluster := len(a.Members) > 0 || !a.Cluster.IsZero()
 		switch {
 		case inCluster && a.lists(self.Address) && !a.Established:
-			continue // it has founded the cluster to which this node has agreed
+			continue // a has bootstrapped the cluster that this node agreed to
 		case inCluster && self.Agreed && !overlap(a.Members, self.Initial):
-			problem = fmt.Errorf("%w: %s belongs to a cluster of %s, and this node has agreed to found one of %s; to join the former, move away this node's directory, which has no data",
-				errs.ErrPeersDisagree, address.Short(a.Address), short(a.Members), short(self.Initial))
+			problem = fmt.Errorf("%w: %s belongs to a cluster of %s, and this node has agreed to bootstrap a cluster of %s; to join the existing cluster, move away this node's directory, which has no data",
+				errs.ErrPeersDisagree, address.Short(a.Address), shortList(a.Members), shortList(self.Initial))
 		case inCluster:
 			c.joins = c.joins || a.Established && a.Leader != ""
-			elsewhere = true // without a leader, it is founded soon, or has one again
+			clusterExists = true // a leaderless cluster will soon finish its bootstrap or its election
 			continue
 		case a.Waiting:
 			continue
 		case a.Expect != self.Expect:
-			problem = unexpected(self, a)
+			problem = expectMismatch(self, a)
 		case a.Agreed && !slices.Contains(a.Initial, self.Address):
-			promised = true
+			agreedElsewhere = true
 		case a.Agreed && self.Agreed && slices.Contains(self.Initial, a.Address) && !slices.Equal(a.Initial, self.Initial):
-			problem = agreedElsewhere(self, a)
+			problem = agreementConflict(self, a)
 		case a.Agreed && !self.Agreed:
-			if other := agreesToAnother(a.Initial, answers); other != nil {
-				conflict = agreedElsewhere(a, *other)
-			} else if c.founders == nil || slices.Compare(a.Initial, c.founders) < 0 {
-				c.founders = a.Initial
+			if other := findConflictingAgreement(a.Initial, answers); other != nil {
+				conflict = agreementConflict(a, *other)
+			} else if c.initial == nil || slices.Compare(a.Initial, c.initial) < 0 {
+				c.initial = a.Initial
 			}
 		}
 		empty = append(empty, a.Address)
@@ -118,23 +123,23 @@ func chooseFounders(self Hello, answers []Hello) (c choice, problem error) {
 	slices.Sort(empty)
 	switch {
 	case c.joins:
-		return choice{joins: true}, nil
+		return discoveryChoice{joins: true}, nil
 	case problem != nil:
-		return choice{}, problem
-	case elsewhere:
-		return choice{}, nil
-	case c.founders != nil:
+		return discoveryChoice{}, problem
+	case clusterExists:
+		return discoveryChoice{}, nil
+	case c.initial != nil:
 		return c, nil
 	case conflict != nil:
-		return choice{}, conflict
-	case len(empty) == self.Expect && !promised:
-		return choice{founders: empty}, nil
+		return discoveryChoice{}, conflict
+	case len(empty) == self.Expect && !agreedElsewhere:
+		return discoveryChoice{initial: empty}, nil
 	}
-	return choice{}, nil // see situation.forFounders
+	return discoveryChoice{}, nil // see waitState.forInitialMembers
 }
 
-// agreesToAnother returns a node in a list that has agreed to another one, nil if there is none.
-func agreesToAnother(list []string, answers []Hello) *Hello {
+// findConflictingAgreement returns a node in list that has agreed to a different list, or nil.
+func findConflictingAgreement(list []string, answers []Hello) *Hello {
 	for _, a := range answers {
 		if a.Agreed && slices.Contains(list, a.Address) && !slices.Equal(a.Initial, list) {
 			return &a
@@ -147,32 +152,33 @@ func overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(one string) bool { return slices.Contains(b, one) })
 }
 
-// unexpected means that two nodes wait for different numbers of others.
-func unexpected(self, other Hello) error {
+// expectMismatch returns the error for two nodes with different values of Expect.
+func expectMismatch(self, other Hello) error {
 	expects := func(h Hello) string {
 		if h.Expect == 0 {
 			return address.Short(h.Address) + " has no --expect"
 		}
 		return fmt.Sprintf("%s has --expect %d", address.Short(h.Address), h.Expect)
 	}
-	return fmt.Errorf("%w: %s, and %s; give all the same, and start them again", errs.ErrPeersDisagree, expects(self), expects(other))
+	return fmt.Errorf("%w: %s, and %s; give all nodes the same --expect, and start them again", errs.ErrPeersDisagree, expects(self), expects(other))
 }
 
-// decideDiscovered is DecideFounding for a node that discovers the others, and can also join a cluster.
-func decideDiscovered(self Hello, answers []Hello) (c choice, next Step, err error) {
-	c, err = chooseFounders(self, answers)
-	if err != nil || c.founders == nil {
+// decideDiscovered is DecideBootstrap for a node that discovers its peers. Such a node may also
+// join an existing cluster.
+func decideDiscovered(self Hello, answers []Hello) (c discoveryChoice, next Step, err error) {
+	c, err = chooseInitialMembers(self, answers)
+	if err != nil || c.initial == nil {
 		return c, Wait, err
 	}
-	self.Initial = c.founders
+	self.Initial = c.initial
 	next, err = DecideFounding(self, slices.DeleteFunc(slices.Clone(answers), func(a Hello) bool {
-		return !slices.Contains(c.founders, a.Address) || len(a.Members) == 0 && !slices.Equal(a.Initial, c.founders)
+		return !slices.Contains(c.initial, a.Address) || len(a.Members) == 0 && !slices.Equal(a.Initial, c.initial)
 	}))
 	return c, next, err
 }
 
-// join makes a node join a cluster that could have founded one.
-func (m *Joining) join() {
+// join switches a node that could have bootstrapped a cluster to joining an existing cluster.
+func (m *Bootstrapper) join() {
 	if m.joining.CompareAndSwap(false, true) {
 		close(m.joins)
 		m.config.Node.Changed()

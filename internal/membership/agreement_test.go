@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// expecting returns what a node without data says that waits for three nodes.
+// expecting returns the Hello of a node without data that has Expect set to 3.
 func expecting(addr string, list ...string) Hello {
 	return Hello{Address: addr, Initial: list, Expect: 3}
 }
@@ -27,26 +27,26 @@ func agreed(h Hello) Hello {
 	return h
 }
 
-// founded returns the Hello of a node that has written the list to its log.
-func founded(h Hello) Hello {
+// bootstrapped returns the Hello of a node that has written its initial members to its log.
+func bootstrapped(h Hello) Hello {
 	h.Members = h.Initial
 	return h
 }
 
 func established(h Hello) Hello {
-	h = founded(h)
+	h = bootstrapped(h)
 	h.Established, h.Cluster, h.Leader = true, wire.ClusterID{1}, h.Address
 	return h
 }
 
-// With Expect, a cluster is founded when all of the list have agreed to that, and not by a majority.
-func TestDecideFoundingWithExpect(t *testing.T) {
+// With Expect, bootstrap requires the agreement of all initial members. A majority is not enough.
+func TestDecideBootstrapWithExpect(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	b, c := expecting("b", three...), expecting("c", three...)
 	without := Hello{Address: "b", Initial: three}
 	for _, test := range []struct {
 		name    string
-		agreed  bool // node a, which decides
+		agreed  bool // of node a, which decides
 		answers []Hello
 		want    Step
 		err     error
@@ -57,9 +57,9 @@ func TestDecideFoundingWithExpect(t *testing.T) {
 		{"only this node has agreed", true, []Hello{b, c}, Wait, nil},
 		{"one has not", true, []Hello{agreed(b), c}, Wait, nil},
 		{"one that has agreed does not answer", true, []Hello{agreed(b)}, Wait, nil},
-		{"all have agreed", true, []Hello{agreed(b), agreed(c)}, Found, nil},
-		{"one has founded it, and proves that all had agreed", true, []Hello{founded(agreed(b))}, Found, nil},
-		{"one has founded it, so this node has lost its disk", false, []Hello{founded(agreed(b)), agreed(c)}, Wait, nil},
+		{"all have agreed", true, []Hello{agreed(b), agreed(c)}, Bootstrap, nil},
+		{"a peer has bootstrapped, and proves that all had agreed", true, []Hello{bootstrapped(agreed(b))}, Bootstrap, nil},
+		{"a peer has bootstrapped, so this node has lost its disk", false, []Hello{bootstrapped(agreed(b)), agreed(c)}, Wait, nil},
 		{"one is in the cluster", false, []Hello{established(agreed(b)), c}, AskAdmission, nil},
 		{"one expects no number", false, []Hello{without, c}, Wait, errs.ErrPeersDisagree},
 		{"one lists others", false, []Hello{expecting("b", "a", "b", "d"), c}, Wait, errs.ErrPeersDisagree},
@@ -77,39 +77,39 @@ func TestDecideFoundingWithExpect(t *testing.T) {
 	}
 }
 
-// What a node does that has discovered others.
-func TestChooseFounders(t *testing.T) {
+// TestChooseInitialMembers checks the decision of a node that has discovered other nodes.
+func TestChooseInitialMembers(t *testing.T) {
 	list := func(all ...string) []string { return all }
 	others := established(Hello{Address: "x", Initial: list("x", "y")})
 	for _, test := range []struct {
 		name    string
 		self    Hello
 		answers []Hello
-		want    choice
+		want    discoveryChoice
 		err     string
 	}{
-		{"nobody", expecting("a"), nil, choice{}, ""},
-		{"too few", expecting("a"), []Hello{expecting("b")}, choice{}, ""},
-		{"enough", expecting("a"), []Hello{expecting("c"), expecting("b")}, choice{founders: list("a", "b", "c")}, ""},
-		{"too many", expecting("a"), []Hello{expecting("c"), expecting("b"), expecting("d")}, choice{}, ""},
-		{"some only join", expecting("a"), []Hello{expecting("b"), {Address: "c", Waiting: true}}, choice{}, ""},
-		{"a cluster", expecting("a"), []Hello{expecting("b"), expecting("c"), others}, choice{joins: true}, ""},
-		{"a cluster without a leader", expecting("a"), []Hello{expecting("b"), expecting("c"), founded(expecting("x", "x", "y", "z"))}, choice{}, ""},
-		{"a cluster that lists this node", expecting("a"), []Hello{established(expecting("b", "a", "b", "c"))}, choice{joins: true}, ""},
-		{"another number", expecting("a"), []Hello{{Address: "b", Expect: 5}}, choice{}, "a has --expect 3, and b has --expect 5"},
-		{"no number", expecting("a"), []Hello{{Address: "b"}}, choice{}, "b has no --expect"},
+		{"no peers", expecting("a"), nil, discoveryChoice{}, ""},
+		{"too few", expecting("a"), []Hello{expecting("b")}, discoveryChoice{}, ""},
+		{"enough", expecting("a"), []Hello{expecting("c"), expecting("b")}, discoveryChoice{initial: list("a", "b", "c")}, ""},
+		{"too many", expecting("a"), []Hello{expecting("c"), expecting("b"), expecting("d")}, discoveryChoice{}, ""},
+		{"some only join", expecting("a"), []Hello{expecting("b"), {Address: "c", Waiting: true}}, discoveryChoice{}, ""},
+		{"a cluster", expecting("a"), []Hello{expecting("b"), expecting("c"), others}, discoveryChoice{joins: true}, ""},
+		{"a cluster without a leader", expecting("a"), []Hello{expecting("b"), expecting("c"), bootstrapped(expecting("x", "x", "y", "z"))}, discoveryChoice{}, ""},
+		{"a cluster that lists this node", expecting("a"), []Hello{established(expecting("b", "a", "b", "c"))}, discoveryChoice{joins: true}, ""},
+		{"another number", expecting("a"), []Hello{{Address: "b", Expect: 5}}, discoveryChoice{}, "a has --expect 3, and b has --expect 5"},
+		{"no number", expecting("a"), []Hello{{Address: "b"}}, discoveryChoice{}, "b has no --expect"},
 
-		{"others have agreed with this node", expecting("a"), []Hello{agreed(expecting("b", "a", "b", "c")), expecting("d"), expecting("c")}, choice{founders: list("a", "b", "c")}, ""},
-		{"others have agreed without this node", expecting("a"), []Hello{agreed(expecting("b", "b", "c", "d")), expecting("e")}, choice{}, ""},
-		{"this node has agreed", agreed(expecting("a", "a", "b", "c")), []Hello{expecting("d"), expecting("e")}, choice{founders: list("a", "b", "c")}, ""},
-		{"one of its list is in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{others}, choice{joins: true}, ""},
-		{"the others of its list have agreed elsewhere, and are in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{agreed(expecting("b", "b", "x", "y")), others}, choice{joins: true}, ""},
-		{"nobody of its list is in the cluster", agreed(expecting("a", "a", "b", "c")), []Hello{others}, choice{}, "to join the former, move away this node's directory"},
-		{"one of its list has agreed to another one", agreed(expecting("a", "a", "b", "c")), []Hello{agreed(expecting("b", "a", "b", "d"))}, choice{}, "neither can be founded"},
+		{"others have agreed with this node", expecting("a"), []Hello{agreed(expecting("b", "a", "b", "c")), expecting("d"), expecting("c")}, discoveryChoice{initial: list("a", "b", "c")}, ""},
+		{"others have agreed without this node", expecting("a"), []Hello{agreed(expecting("b", "b", "c", "d")), expecting("e")}, discoveryChoice{}, ""},
+		{"this node has agreed", agreed(expecting("a", "a", "b", "c")), []Hello{expecting("d"), expecting("e")}, discoveryChoice{initial: list("a", "b", "c")}, ""},
+		{"one of its list is in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{others}, discoveryChoice{joins: true}, ""},
+		{"the others of its list have agreed elsewhere, and are in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{agreed(expecting("b", "b", "x", "y")), others}, discoveryChoice{joins: true}, ""},
+		{"no node of its list is in the cluster", agreed(expecting("a", "a", "b", "c")), []Hello{others}, discoveryChoice{}, "to join the existing cluster, move away this node's directory"},
+		{"one of its list has agreed to another one", agreed(expecting("a", "a", "b", "c")), []Hello{agreed(expecting("b", "a", "b", "d"))}, discoveryChoice{}, "neither can be bootstrapped"},
 	} {
 		for answers := range permutations(test.answers) {
-			got, err := chooseFounders(test.self, answers)
-			if got.joins != test.want.joins || !slices.Equal(got.founders, test.want.founders) || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
+			got, err := chooseInitialMembers(test.self, answers)
+			if got.joins != test.want.joins || !slices.Equal(got.initial, test.want.initial) || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
 				t.Errorf("%s: %+v, %v; want %+v, %s", test.name, got, err, test.want, test.err)
 			}
 		}
@@ -122,32 +122,32 @@ type simulated struct {
 	joined bool
 }
 
-// decide lets a node ask some others, and do what it decides.
+// decide makes the node act on the replies of some of its peers.
 func (f *simulated) decide(discovers bool, answers []Hello) {
 	if f.joined || len(f.Members) > 0 {
 		return
 	}
 	next, _ := DecideFounding(f.Hello, answers)
 	if discovers {
-		var c choice
+		var c discoveryChoice
 		c, next, _ = decideDiscovered(f.Hello, answers)
 		if f.joined = c.joins; f.joined {
 			return
 		}
-		f.Initial = c.founders
+		f.Initial = c.initial
 	}
 	switch next {
 	case Agree:
 		f.Agreed = true
-	case Found:
+	case Bootstrap:
 		f.Members = f.Initial
 	case AskAdmission:
 		f.joined = true
 	}
 }
 
-// Whoever reaches whom, and whoever loses its disk: while fewer than 2N nodes start without data, no cluster of N begins anew
-// beside another one.
+// Under any connectivity and any disk losses, a second cluster of N nodes is never bootstrapped, as
+// long as fewer than 2N nodes start without data.
 func TestNeverTwoClustersWithExpect(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const expect = 3
@@ -175,7 +175,7 @@ func TestNeverTwoClustersWithExpect(t *testing.T) {
 			case what == 0 && starts < 2*expect-1:
 				nodes[name] = fresh(name)
 				starts++
-			case what == 1: // those that are reached elect a leader, if they are a majority
+			case what == 1: // the reachable nodes elect a leader, if they are a majority
 				var voters []*simulated
 				continues := false
 				for _, other := range reached {
@@ -208,10 +208,11 @@ func TestNeverTwoClustersWithExpect(t *testing.T) {
 	})
 }
 
-// After one answer that is an error, a node that has agreed forgets its list, and never founds or enters the cluster.
+// Regression test: a node that has agreed must keep its list after one conflicting reply. Otherwise
+// it would never bootstrap or enter the cluster.
 func TestAgreedListSurvivesError(t *testing.T) {
 	for _, founded := range []bool{false, true} {
-		t.Run(fmt.Sprint("founded by the others: ", founded), func(t *testing.T) {
+		t.Run(fmt.Sprint("bootstrapped by the others: ", founded), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				w.identity.Founders = threeAddrs[0] + "\n" + threeAddrs[1] + "\n" + threeAddrs[2]
@@ -222,7 +223,7 @@ func TestAgreedListSurvivesError(t *testing.T) {
 				m := w.open(Config{Expect: 3, Discover: func(context.Context) ([]string, error) { return places, nil }})
 				w.run(m, 5*time.Second)
 				w.mu.Lock()
-				delete(w.hellos, "10.0.0.9:1") // the operator has corrected that
+				delete(w.hellos, "10.0.0.9:1") // the operator has fixed the conflict
 				w.hellos[addrC] = c
 				if founded {
 					h := established(b)
@@ -233,7 +234,7 @@ func TestAgreedListSurvivesError(t *testing.T) {
 				w.mu.Unlock()
 				w.run(m, time.Minute)
 				if !m.Admitted() {
-					t.Errorf("founded by the others: %v; list %v, agreed %v, problem %v; waiting for: %v", founded, m.Joining.founders(), m.Joining.agreed.Load(), m.Joining.Problem(),
+					t.Errorf("bootstrapped by the others: %v; list %v, agreed %v, problem %v; waiting for: %v", founded, m.Joining.initialMembers(), m.Joining.agreed.Load(), m.Joining.Problem(),
 						m.Joining.WaitingFor(0, func(string) error { return nil }))
 				}
 			})
@@ -241,12 +242,13 @@ func TestAgreedListSurvivesError(t *testing.T) {
 	}
 }
 
-// A node was removed while it was down, and the others of its log were replaced. It learns that from those in its Peers, but not if
-// it was founded with Expect: then the list in its directory hides Peers for ever.
-func TestPeersAfterFounding(t *testing.T) {
+// A node was removed while it was down, and all other members in its log were replaced. It must
+// learn of the removal from its Peers. That also holds after a bootstrap with Expect: the stored
+// list of initial members must not hide Peers.
+func TestPeersAfterBootstrap(t *testing.T) {
 	const addrD = "/ip4/10.0.0.9/tcp/9490"
 	for _, founders := range []string{"", strings.Join(threeAddrs, "\n")} {
-		t.Run("founders "+founders, func(t *testing.T) {
+		t.Run("initial members "+founders, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				w.identity.Founders = founders

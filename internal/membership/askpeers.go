@@ -9,13 +9,14 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// ask sends a hello request to all nodes that may know this one's cluster, concurrently. It returns
-// the answers that arrive within RPCTimeout, and the error of a node that refused. If the answers
-// come from several clusters, it returns only an error.
-func (m *Joining) ask(ctx context.Context) (answers []Hello, refused error) {
+// ask concurrently sends a hello request to all nodes that may know this node's cluster. It returns
+// the replies that arrive within RPCTimeout, and the error of a node that refused, if any. If this
+// node has no cluster ID yet and the seed nodes belong to different clusters, ask returns only an
+// error.
+func (m *Bootstrapper) ask(ctx context.Context) (answers []Hello, refused error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	given := m.given(ctx)
+	given := m.seeds(ctx)
 	for _, peer := range m.peersToAsk(given) {
 		wg.Go(func() {
 			h, err := m.helloOf(ctx, peer)
@@ -27,7 +28,7 @@ func (m *Joining) ask(ctx context.Context) (answers []Hello, refused error) {
 			case errors.Is(err, errs.ErrPeerRefused):
 				refused = err
 			default:
-				m.config.Logger.Debug("peer does not answer", "peer", peer, "err", err)
+				m.config.Logger.Debug("hello request failed", "peer", peer, "err", err)
 			}
 		})
 	}
@@ -40,55 +41,58 @@ func (m *Joining) ask(ctx context.Context) (answers []Hello, refused error) {
 	return answers, refused
 }
 
-func (m *Joining) helloOf(ctx context.Context, peer string) (Hello, error) {
+func (m *Bootstrapper) helloOf(ctx context.Context, peer string) (Hello, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	return m.config.Network.Hello(ctx, peer)
 }
 
-// given returns the nodes that the configuration names, or leads to.
-func (m *Joining) given(ctx context.Context) []string {
+// seeds returns the addresses of the initial members, Peers and Join. Until the node is admitted,
+// it adds the discovered nodes.
+func (m *Bootstrapper) seeds(ctx context.Context) []string {
 	var found []string
 	if !m.Admitted() {
 		found = m.discover(ctx)
 	}
-	return slices.Concat(m.founders(), m.config.Peers, m.config.Join, found)
+	return slices.Concat(m.initialMembers(), m.config.Peers, m.config.Join, found)
 }
 
-func (m *Joining) peersToAsk(given []string) []string {
+func (m *Bootstrapper) peersToAsk(given []string) []string {
 	if !m.Admitted() && !m.joining.Load() && !m.RolledBack() {
 		return peersToAsk(m.config.Address, given, nil)
 	}
 	m.mu.Lock()
-	callers := slices.Clone(m.callers)
+	callers := slices.Clone(m.notifiers)
 	m.mu.Unlock()
 	return peersToAsk(m.config.Address, given, append(callers, addresses(m.config.Raft.Servers())...))
 }
 
-// peersToAsk returns the nodes that may know a node's cluster: those from its configuration, and
-// others that it has found. For a node that founds a cluster, found must be empty: an unknown node
-// that connects may belong to another cluster, which has or had a member at this address.
+// peersToAsk returns the nodes that may know the cluster of the node at self: the seed nodes
+// (given), and nodes that it learned of in other ways (found). For a node that bootstraps a
+// cluster, found must be empty: an unknown node that connects may belong to another cluster, which
+// has or had a member at this address.
 func peersToAsk(self string, given, found []string) []string {
 	all := slices.Concat(given, found)
 	slices.Sort(all)
 	return without(slices.Compact(all), self)
 }
 
-// Notice is called when another node reports that this one's membership has changed.
-func (m *Joining) Notice(from string) {
+// Notice is called when the node at from reports that this node's membership has changed. It wakes
+// the retry loops, which then also ask that node.
+func (m *Bootstrapper) Notice(from string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	const enough = 16
-	if !slices.Contains(m.callers, from) && len(m.callers) < enough {
-		m.callers = append(m.callers, from)
+	if !slices.Contains(m.notifiers, from) && len(m.notifiers) < enough {
+		m.notifiers = append(m.notifiers, from)
 	}
 	close(m.woken)
 	m.woken = make(chan struct{})
 	signal(m.notices)
 }
 
-// pause waits before another attempt, at most until the next notice.
-func (m *Joining) pause(ctx context.Context, try int) error {
+// pause waits before a retry. A call of Notice cuts the wait short.
+func (m *Bootstrapper) pause(ctx context.Context, try int) error {
 	m.mu.Lock()
 	woken := m.woken
 	m.mu.Unlock()

@@ -26,8 +26,8 @@ func TestDecideJoining(t *testing.T) {
 		join    []string
 		err     error
 	}{
-		{"a founder", "", true, Config{Peers: peers}, false, nil, nil},
-		{"a founder comes back", "", false, Config{Peers: peers}, false, nil, nil},
+		{"an initial member", "", true, Config{Peers: peers}, false, nil, nil},
+		{"an initial member restarts", "", false, Config{Peers: peers}, false, nil, nil},
 		{"a new node", "", true, Config{Join: join}, true, join, nil},
 		{"a new node that waits", "", true, Config{AwaitJoin: true}, true, nil, nil},
 		{"a member that has joined", "", false, Config{Join: join}, false, join, nil},
@@ -49,8 +49,8 @@ func TestDecideJoining(t *testing.T) {
 	}
 }
 
-// TestWantedPlace checks what a node requests from a leader when it starts.
-func TestWantedPlace(t *testing.T) {
+// TestStartupJoinRequest checks the request that a starting node sends to the leader.
+func TestStartupJoinRequest(t *testing.T) {
 	join := []string{addrB}
 	members := func(self statemachine.Member) statemachine.Members {
 		return statemachine.Members{Index: 1, List: []statemachine.Member{self, {Address: addrB, Voter: true}}}
@@ -65,7 +65,7 @@ func TestWantedPlace(t *testing.T) {
 		want    Place
 		wanted  bool
 	}{
-		{"a founder", Config{}, false, "", voter, Place{}, false},
+		{"an initial member", Config{}, false, "", voter, Place{}, false},
 		{"a new node", Config{Join: join}, true, "", statemachine.Members{}, Place{}, true},
 		{"a new replica", Config{Join: join, Nonvoter: true}, true, "", statemachine.Members{}, Place{Nonvoter: true}, true},
 		{"one that waits to be taken in", Config{AwaitJoin: true}, true, "", statemachine.Members{}, Place{}, false},
@@ -76,7 +76,7 @@ func TestWantedPlace(t *testing.T) {
 		{"one that has moved", Config{}, false, addrC, voter, Place{From: addrC}, true},
 	} {
 		test.config.Address, test.want.Address = addrA, addrA
-		got, wanted := wantedPlace(test.config, test.joining, test.from, false, test.name == "a standby", test.members)
+		got, wanted := startupJoinRequest(test.config, test.joining, test.from, false, test.name == "a standby", test.members)
 		if wanted != test.wanted || wanted && got != test.want {
 			t.Errorf("%s: %+v, %v; want %+v, %v", test.name, got, wanted, test.want, test.wanted)
 		}
@@ -102,7 +102,7 @@ func TestDecideRemoval(t *testing.T) {
 		}
 	}
 	if err := (Status{}).expulsion(0); err != nil {
-		t.Errorf("a founder that has applied nothing: %v", err)
+		t.Errorf("an initial member that has applied nothing: %v", err)
 	}
 }
 
@@ -111,27 +111,27 @@ func TestNodesToAskForStatus(t *testing.T) {
 	follows := func(addr, leader string) Hello { return Hello{Address: addr, Leader: leader} }
 	for _, test := range []struct {
 		name    string
-		leader  string // as A knows
+		leader  string // the leader according to A
 		answers []Hello
 		want    string
 	}{
-		{"nobody answers", "", nil, ""},
-		{"nobody leads", "", []Hello{follows(addrB, "")}, ""},
+		{"no replies", "", nil, ""},
+		{"no leader", "", []Hello{follows(addrB, "")}, ""},
 		{"C leads", "", []Hello{follows(addrB, addrC)}, addrC},
 		{"A leads", addrA, []Hello{follows(addrB, addrA)}, ""},
 		{"another process leads at A's address", "", []Hello{follows(addrB, addrA)}, addrB},
 		{"it did until C was elected", "", []Hello{follows(addrB, addrA), follows(addrC, addrC)}, addrC},
 	} {
 		for answers := range permutations(test.answers) {
-			if got := whoKnowsStatus(addrA, test.leader, answers); got != test.want {
+			if got := statusSource(addrA, test.leader, answers); got != test.want {
 				t.Errorf("%s: %q, want %q", test.name, got, test.want)
 			}
 		}
 	}
 }
 
-// TestWhoAdmits checks which leader admits A, and to which cluster.
-func TestWhoAdmits(t *testing.T) {
+// TestAdmittingLeader checks which leader admits A, and to which cluster.
+func TestAdmittingLeader(t *testing.T) {
 	one := wire.ClusterID{1}
 	member := func(leader string, id wire.ClusterID, members ...string) Hello {
 		return Hello{Address: addrB, Leader: leader, Cluster: id, Members: members}
@@ -141,20 +141,20 @@ func TestWhoAdmits(t *testing.T) {
 		answers []Hello
 		want    string
 	}{
-		{"nobody answers", nil, ""},
+		{"no replies", nil, ""},
 		{"a cluster without a leader", []Hello{member("", one, threeAddrs...)}, ""},
 		{"a cluster without a name", []Hello{member(addrB, wire.ClusterID{}, threeAddrs...)}, ""},
 		{"a cluster without this node", []Hello{member(addrB, one, addrB, addrC)}, ""},
 		{"its cluster", []Hello{member("", one, threeAddrs...), member(addrC, one, threeAddrs...)}, addrC},
 	} {
-		leader, cluster, err := whoAdmits(addrA, test.answers)
+		leader, cluster, err := admittingLeader(addrA, test.answers)
 		if leader != test.want || (err == nil) != (test.want != "") || err == nil && cluster != one {
 			t.Errorf("%s: %q in %s, %v; want %q", test.name, leader, cluster, err, test.want)
 		}
 	}
 }
 
-// The only voter changes its address itself, all other nodes ask a leader.
+// The only voter changes its own address. All other nodes ask a leader.
 func TestMoveOnlyVoter(t *testing.T) {
 	server := func(addr string, s raft.ServerSuffrage) raft.Server {
 		return raft.Server{ID: raft.ServerID(addr), Address: raft.ServerAddress(addr), Suffrage: s}
@@ -186,8 +186,8 @@ func TestPeersToAsk(t *testing.T) {
 	}
 }
 
-// TestSecondClusterQuestions checks which clusters prevent a node with data from starting.
-func TestSecondClusterQuestions(t *testing.T) {
+// TestSplitBrainChecks checks which clusters prevent a node with data from starting.
+func TestSplitBrainChecks(t *testing.T) {
 	alone, three := threeAddrs[:1], threeAddrs
 	with := Hello{Members: three}
 	without := Hello{Members: threeAddrs[1:]}
@@ -195,20 +195,20 @@ func TestSecondClusterQuestions(t *testing.T) {
 		name    string
 		config  Config
 		members []string
-		answer  Hello // of each that is asked
+		answer  Hello // the reply of every peer
 		refuses []string
 	}{
 		{"its peers are in its cluster", Config{Peers: threeAddrs[1:]}, three, with, nil},
-		{"its peers have founded a cluster with it", Config{Peers: threeAddrs[1:]}, alone, with, []string{addrB, addrC}},
-		{"they have founded one without it", Config{Peers: threeAddrs[1:]}, alone, without, nil},
-		{"they have founded none", Config{Peers: threeAddrs[1:]}, alone, Hello{}, nil},
+		{"its peers have bootstrapped a cluster with it", Config{Peers: threeAddrs[1:]}, alone, with, []string{addrB, addrC}},
+		{"its peers have bootstrapped a cluster without it", Config{Peers: threeAddrs[1:]}, alone, without, nil},
+		{"its peers have not bootstrapped", Config{Peers: threeAddrs[1:]}, alone, Hello{}, nil},
 		{"it is told to join another cluster", Config{Join: threeAddrs[:2]}, alone, without, []string{addrB}},
 		{"it has joined the cluster", Config{Join: threeAddrs[1:]}, three, with, nil},
 	} {
 		test.config.Address = addrA
 		var refuses []string
-		for _, q := range secondClusterQuestions(test.config, test.members) {
-			if q.counts(test.answer) {
+		for _, q := range splitBrainChecks(test.config, test.members) {
+			if q.conflicts(test.answer) {
 				refuses = append(refuses, q.peers...)
 			}
 		}

@@ -15,96 +15,99 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Introduction is what the node at a place that was discovered says about itself.
+// Introduction is the self-description of the node at a discovered address.
 type Introduction struct {
-	Address string // its own; "" if it runs version 0.1, which does not say so
+	Address string // the node's advertised address; "" for version 0.1, which does not report it
 	Cluster wire.ClusterID
 	Members []string
 }
 
-// found is what a node's source of addresses has led to.
-type found struct {
-	at    time.Time // of the latest look
+// discoveryResult is the cached result of a discovery round.
+type discoveryResult struct {
+	at    time.Time // when the round started
 	nodes []string
-	err   error // why nothing was found
+	err   error // why nodes may be missing
 }
 
 const (
-	// lookEvery is the shortest interval at which a node asks its source of addresses.
-	lookEvery = time.Second
-	// maxPlaces is the number of addresses that a source may return, above that of any cluster.
-	maxPlaces = 256
-	// maxIntroductions is how many places are asked at a time.
+	// discoverInterval is how long discover caches its result.
+	discoverInterval = time.Second
+	// maxDiscovered is the maximum number of addresses that Config.Discover may return. It exceeds
+	// the size of any cluster.
+	maxDiscovered = 256
+	// maxIntroductions limits how many discovered addresses are queried concurrently.
 	maxIntroductions = 32
 )
 
-// discover returns the nodes that answer at the addresses from Config.Discover. Such an address is only a place to ask:
-// the node there says its own one.
-func (m *Joining) discover(ctx context.Context) []string {
+// discover returns the advertised addresses of the nodes that respond at the addresses from
+// Config.Discover. A discovered address is only a contact point: the node there reports its own
+// advertised address.
+func (m *Bootstrapper) discover(ctx context.Context) []string {
 	m.mu.Lock()
-	last := m.found
+	last := m.discovered
 	m.mu.Unlock()
-	if m.config.Discover == nil || time.Since(last.at) < lookEvery {
+	if m.config.Discover == nil || time.Since(last.at) < discoverInterval {
 		return last.nodes
 	}
-	now := found{at: time.Now()}
+	now := discoveryResult{at: time.Now()}
 	introductions, err := m.introductions(ctx)
-	for place, i := range introductions {
+	for addr, i := range introductions {
 		nodes := i.Members
 		if i.Address != "" {
 			nodes = []string{i.Address}
 		} else if len(nodes) == 0 {
-			nodes = []string{place}
+			nodes = []string{addr}
 		}
 		now.nodes = append(now.nodes, nodes...)
 	}
 	if now.err = err; err != nil && len(now.nodes) == 0 {
-		now.nodes = last.nodes // they may still be right
+		now.nodes = last.nodes // the previous result may still be valid
 	}
 	slices.Sort(now.nodes)
 	now.nodes = without(slices.Compact(now.nodes), m.config.Address)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.found = now
+	m.discovered = now
 	return now.nodes
 }
 
-// introductions returns what answers at the discovered places.
-func (m *Joining) introductions(ctx context.Context) (map[string]Introduction, error) {
+// introductions calls Config.Discover and queries each address. It returns the replies by
+// discovered address.
+func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introduction, error) {
 	limited, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
-	places, err := m.config.Discover(limited)
+	addrs, err := m.config.Discover(limited)
 	cancel()
-	if len(places) == 0 {
+	if len(addrs) == 0 {
 		return nil, err
 	}
-	if len(places) > maxPlaces {
-		return nil, fmt.Errorf("%d addresses were discovered, and there can be %d", len(places), maxPlaces)
+	if len(addrs) > maxDiscovered {
+		return nil, fmt.Errorf("discovery returned %d addresses; the limit is %d", len(addrs), maxDiscovered)
 	}
 	var mu sync.Mutex
 	all := map[string]Introduction{}
 	var asking errgroup.Group
 	asking.SetLimit(maxIntroductions)
-	for _, place := range places {
+	for _, addr := range addrs {
 		asking.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 			defer cancel()
-			i, err := m.config.Network.Introduce(ctx, place)
+			i, err := m.config.Network.Introduce(ctx, addr)
 			if err != nil {
-				m.config.Logger.Debug("nobody answers at a discovered address", "address", place, "err", err)
+				m.config.Logger.Debug("discovered address is unreachable", "address", addr, "err", err)
 				return nil
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			all[place] = i
+			all[addr] = i
 			return nil
 		})
 	}
 	return all, errors.Join(asking.Wait(), err)
 }
 
-// warnOfStrangers warns if nodes of another cluster answer at the discovered places: somebody who uses them as well finds
-// one of the two by chance.
-func (m *Joining) warnOfStrangers(ctx context.Context) {
+// warnOfForeignNodes warns if a node of another cluster responds at a discovered address. Any other
+// process that uses the same discovery source would end up in either cluster at random.
+func (m *Bootstrapper) warnOfForeignNodes(ctx context.Context) {
 	if m.config.Discover == nil {
 		return
 	}
@@ -112,10 +115,10 @@ func (m *Joining) warnOfStrangers(ctx context.Context) {
 	if err != nil {
 		m.config.Logger.Debug("some addresses were not discovered", "err", err)
 	}
-	for place, i := range introductions {
+	for addr, i := range introductions {
 		if own := m.config.Cluster.Known(); !i.Cluster.IsZero() && !own.IsZero() && isForeign(i.Cluster, own, m.config.Directory.Identity().RecoveredFrom) {
-			m.config.Node.Warn(fmt.Errorf("%w: %s answers there, of cluster %s, and this is cluster %s; let the source name one of them",
-				errs.ErrPeersDisagree, address.Short(place), i.Cluster, own), "the source of addresses leads to another cluster")
+			m.config.Node.Warn(fmt.Errorf("%w: %s belongs to cluster %s, and this is cluster %s; make discovery return only one cluster",
+				errs.ErrPeersDisagree, address.Short(addr), i.Cluster, own), "discovery returns a node of another cluster")
 			return
 		}
 	}

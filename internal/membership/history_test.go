@@ -40,14 +40,14 @@ func TestRelate(t *testing.T) {
 	}
 }
 
-// A node follows only leaders that have what it has applied. It stops only if one that lacks it has
-// a majority.
+// A node follows only leaders that have its last applied entry. It stops only if a leader that
+// lacks the entry has a majority.
 func TestMayFollow(t *testing.T) {
 	for _, test := range []struct {
 		name          string
 		answer        *Comparison
 		follows, ends bool
-		term          uint64 // the leader's; that of the entry is 1
+		term          uint64 // the leader's term; the entry's term is 1
 	}{
 		{"it has the entry", &Comparison{Has: Same, Committed: true}, true, false, 1},
 		{"it has compacted the entry", &Comparison{Has: Unknown, Committed: true}, true, false, 1},
@@ -66,30 +66,31 @@ func TestMayFollow(t *testing.T) {
 			m := w.open(Config{Peers: threeAddrs[1:]})
 			err := m.Copies.MayFollow(t.Context(), addrB, test.term)
 			if (err == nil) != test.follows || errors.Is(err, consensus.ErrUnanswered) != (test.answer == nil) || w.Failed() != test.ends {
-				t.Errorf("%s: %v, and it has ended: %v", test.name, err, w.failure)
+				t.Errorf("%s: %v, node failure: %v", test.name, err, w.failure)
 			}
 		})
 	}
 }
 
-// A node that has diverged takes no part after a restart, and reminds nobody.
+// After a restart, a diverged node takes no part in Raft, and reports no recorded progress to its
+// peers.
 func TestDivergedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.hasLog(3)
 		m := w.open(Config{Peers: threeAddrs[1:]})
-		m.Copies.peers.met(addrB, m.Identity().Incarnation, started)
+		m.Copies.peers.recordStart(addrB, m.Identity().Incarnation, started)
 		if m.Copies.Greeting(addrB).Recalled.Start != started {
 			t.Error("it does not remember")
 		}
 		w.identity.Diverged = 3
 		m = w.open(Config{Peers: threeAddrs[1:]})
-		m.Copies.peers.met(addrB, m.Identity().Incarnation, started)
+		m.Copies.peers.recordStart(addrB, m.Identity().Incarnation, started)
 		if g := m.Copies.Greeting(addrB); m.Admitted() || g.Recalled.Start.Number > 0 || g.Start.Number > 0 {
 			t.Errorf("it is admitted: %v, and greets with %+v", m.Admitted(), g)
 		}
 		if m.Run(t.Context()); !w.Failed() {
-			t.Error("it has not ended")
+			t.Error("the node has not stopped")
 		}
 	})
 }

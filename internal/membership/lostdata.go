@@ -8,13 +8,14 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// foundingLost returns an error if founders have lost their disks after all had agreed, and before there was a cluster. It
-// needs the answers of all: one that is missing may have data.
-func foundingLost(self Hello, answers []Hello) error {
-	founded, lost := false, []string(nil)
+// bootstrapLost returns an error if so many initial members lost their disks, after all had agreed
+// but before the cluster was established, that the rest has no quorum. It needs replies from all
+// initial members, because an unreachable member may have data.
+func bootstrapLost(self Hello, answers []Hello) error {
+	anyBootstrapped, lost := false, []string(nil)
 	all := append([]Hello{self}, answers...)
 	for _, h := range all {
-		founded = founded || len(h.Members) > 0
+		anyBootstrapped = anyBootstrapped || len(h.Members) > 0
 		if h.Established || !h.Cluster.IsZero() {
 			return nil
 		}
@@ -25,17 +26,18 @@ func foundingLost(self Hello, answers []Hello) error {
 	missing := slices.ContainsFunc(self.Initial, func(a string) bool {
 		return !slices.ContainsFunc(all, func(h Hello) bool { return h.Address == a })
 	})
-	if self.Expect == 0 || !founded || missing || len(lost) <= (len(self.Initial)-1)/2 {
+	if self.Expect == 0 || !anyBootstrapped || missing || len(lost) <= (len(self.Initial)-1)/2 {
 		return nil
 	}
-	return fmt.Errorf("%s have lost their disks while the cluster was founded, and there is no data yet: move away the data directories of all initial members, and start them again", strings.Join(lost, ", "))
+	return fmt.Errorf("%s have lost their disks while the cluster was bootstrapped, and there is no data yet: move away the data directories of all initial members, and start them again", strings.Join(lost, ", "))
 }
 
-// quorumLost returns an error if so many voters have lost data that the others cannot elect a
-// leader, which could readmit them. This is a permanent loss of quorum, and an operator has to
-// decide which data to keep. quorumLost considers this node and those that have answered.
+// quorumLost returns an error if so many voters have lost data that the remaining voters cannot
+// elect a leader to readmit them. This loss of quorum is permanent, and an operator must decide
+// which data to keep. quorumLost considers only this node and the peers that have replied.
 //
-// Before the first leader there is no data to lose, and while there is a leader there is a quorum.
+// It returns nil before the first election, when there is no data to lose, and while any node knows
+// a leader.
 func quorumLost(self Hello, answers []Hello) error {
 	voters, lost := self.Voters, []string(nil)
 	for _, h := range append([]Hello{self}, answers...) {
@@ -54,8 +56,8 @@ func quorumLost(self Hello, answers []Hello) error {
 		return nil
 	}
 	slices.Sort(lost)
-	return fmt.Errorf("%d of %d voters (%s) have an empty data directory or an older copy, which are too many for the cluster to continue by itself: "+
-		"if the latest data of one is somewhere, as on a disk that is not mounted, start it with that; otherwise stop all nodes, "+
-		"run 'skiff recover' on the data directory whose log goes furthest ('skiff check' tells), start that node, move the others' directories away, and let them join it (--join)",
+	return fmt.Errorf("%d of %d voters (%s) have an empty data directory or were rolled back, so the cluster has lost its quorum: "+
+		"if the latest data of one of them still exists, for example on an unmounted disk, start that node with it; otherwise stop all nodes, "+
+		"run 'skiff recover' on the data directory with the most recent log (see 'skiff check'), start that node, move the others' directories away, and let them join it (--join)",
 		len(lost), len(voters), strings.Join(lost, ", "))
 }

@@ -25,33 +25,33 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// world simulates everything around a Member: raft, network and disk. Its fields are the answers of
-// these parts; a test changes them under the lock.
+// world fakes the dependencies of a Member: raft, network and disk. Its fields hold their canned
+// responses. A test changes the fields with the lock held.
 type world struct {
 	t *testing.T
 
-	mu       sync.Mutex
-	identity datadir.Identity
-	members  statemachine.Members
-	servers  []raft.Server
-	leader   string
-	heard    uint64 // the term of the latest request of a leader, which is addrB
-	commit   uint64
-	hellos   map[string]Hello // by address; others do not answer
-	status   Status
-	compared *Comparison      // the answer of each node that is asked for an entry; nil: no answer
-	admitted storage.Position // where a leader admits the node; zero: it refuses
-	located  map[string]command.Location
-	readmits map[string]uint64 // the log index of the latest admission at an address
-	admits   int               // how often it was asked to
-	refused  error             // the leader's answer to that, if it is an error
-	full     bool              // changes of identity fail with a full disk
-	place    []Place           // requested places
-	refusal  error             // the answer to that
-	updating func()            // called before each change of identity; may be nil
-	warnings []error
-	failure  error
-	removed  bool
+	mu           sync.Mutex
+	identity     datadir.Identity
+	members      statemachine.Members
+	servers      []raft.Server
+	leader       string
+	heard        uint64 // the term of the latest request from the leader, addrB
+	commit       uint64
+	hellos       map[string]Hello // by address; other nodes are unreachable
+	status       Status
+	compared     *Comparison      // every node's reply to Compare; nil: no reply
+	admitted     storage.Position // the position that Admit returns; zero: the leader refuses
+	located      map[string]command.Location
+	readmits     map[string]uint64 // the log index of the latest admission at an address
+	admits       int               // number of admission requests
+	refused      error             // the error for admission requests, if any
+	full         bool              // identity updates fail with a full disk
+	joinRequests []Place           // join requests received
+	refusal      error             // the error for join requests
+	updating     func()            // called before each change of identity; may be nil
+	warnings     []error
+	failure      error
+	removed      bool
 
 	log   *raftlog.Log
 	state *storage.Store
@@ -66,12 +66,12 @@ func newWorld(t *testing.T) *world {
 	noError(t, err)
 	t.Cleanup(func() {
 		noError(t, errors.Join(w.log.Close(), w.state.Close()))
-		time.Sleep(2 * time.Second) // a goroutine of goleveldb's ends later
+		time.Sleep(2 * time.Second) // a goleveldb goroutine exits late
 	})
 	return w
 }
 
-// apply makes the state that of the log up to an index.
+// apply advances the applied state to index.
 func (w *world) apply(index uint64) {
 	w.t.Helper()
 	var b storage.Batch
@@ -79,7 +79,7 @@ func (w *world) apply(index uint64) {
 	noError(w.t, w.state.Write(&b))
 }
 
-// hasLog creates a log that ends at an index.
+// hasLog creates a log whose last index is last.
 func (w *world) hasLog(last uint64) {
 	w.t.Helper()
 	for i := uint64(1); i <= last; i++ {
@@ -238,7 +238,7 @@ func (n worldNetwork) Admit(context.Context, string, Process) (entry storage.Pos
 }
 
 func (n worldNetwork) Place(_ context.Context, _ string, p Place) error {
-	return locked(n.world, func() error { n.place = append(n.place, p); return n.refusal })
+	return locked(n.world, func() error { n.joinRequests = append(n.joinRequests, p); return n.refusal })
 }
 
 // follower returns the Hello of a member of a cluster of three, whose leader is C.
@@ -249,8 +249,8 @@ func follower() Hello {
 	}
 }
 
-// TestSingleNodeLifecycle checks what a node does after its start, depending on its data and on the
-// answers of its peers.
+// TestSingleNodeLifecycle checks a node's behavior after its start, depending on its data and on
+// its peers' replies.
 func TestSingleNodeLifecycle(t *testing.T) {
 	founders := Config{Peers: threeAddrs[1:]}
 	for _, test := range []struct {
@@ -259,10 +259,10 @@ func TestSingleNodeLifecycle(t *testing.T) {
 		given  func(w *world)
 		want   func(m *Member, w *world) bool
 	}{
-		{"it founds a cluster with a majority", founders, func(w *world) {
+		{"it bootstraps with a majority", founders, func(w *world) {
 			w.hellos[addrB] = Hello{Address: addrB, Initial: threeAddrs}
 		}, func(m *Member, w *world) bool { return m.Admitted() && len(w.servers) == 3 }},
-		{"it founds none alone", founders, func(*world) {}, func(m *Member, w *world) bool {
+		{"it does not bootstrap alone", founders, func(*world) {}, func(m *Member, w *world) bool {
 			return !m.Admitted() && len(w.servers) == 0
 		}},
 		{"with an empty disk it is admitted", founders, func(w *world) {
@@ -273,9 +273,9 @@ func TestSingleNodeLifecycle(t *testing.T) {
 		{"with its data it takes part at once", founders, func(w *world) { w.hasLog(3) }, func(m *Member, w *world) bool {
 			return m.IsMember() && m.Permit(&raft.AppendEntriesRequest{Term: 1}) == nil
 		}},
-		{"it asks for a place", Config{Join: threeAddrs[1:2]}, func(w *world) {
+		{"it sends a join request", Config{Join: threeAddrs[1:2]}, func(w *world) {
 			w.hellos[addrB] = follower()
-		}, func(_ *Member, w *world) bool { return slices.Equal(w.place, []Place{{Address: addrA}}) }},
+		}, func(_ *Member, w *world) bool { return slices.Equal(w.joinRequests, []Place{{Address: addrA}}) }},
 		{"it stops when it was removed", founders, func(w *world) {
 			w.hasLog(3)
 			w.hellos[addrB], w.status = follower(), Status{Index: 20}
@@ -286,7 +286,7 @@ func TestSingleNodeLifecycle(t *testing.T) {
 			w.hasLog(3)
 			w.hellos[addrB], w.status = follower(), Status{Member: true, Index: 20}
 		}, func(m *Member, w *world) bool { return m.IsMember() && w.failure == nil }},
-		{"as an older copy it is readmitted", founders, func(w *world) {
+		{"it is readmitted after a rollback", founders, func(w *world) {
 			w.hasLog(3)
 			w.identity.RolledBack = true
 			w.hellos[addrB], w.status, w.admitted = follower(), Status{Member: true, Index: 20}, storage.Position{Index: 9, Term: 2}
@@ -308,7 +308,7 @@ func TestSingleNodeLifecycle(t *testing.T) {
 	}
 }
 
-// A node that cannot record its admission stops, and does not request another one.
+// A node that cannot record its admission stops, and does not request admission again.
 func TestFailedWriteOfAdmission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -322,24 +322,23 @@ func TestFailedWriteOfAdmission(t *testing.T) {
 	})
 }
 
-// A cluster may refuse a node permanently. The node continues to ask, and logs a warning now and
-// then.
+// A cluster may refuse a node permanently. The node keeps asking, and rate-limits its warnings.
 func TestWarningsOfRefusedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.hellos[addrB], w.refusal = follower(), errs.ErrPeerRefused
 		m := w.open(Config{Join: threeAddrs[1:2]})
 		w.run(m, sameReasonEvery+time.Minute)
-		if len(w.place) < 100 || len(w.warnings) != 2 || !errors.Is(m.Joining.Problem(), errs.ErrPeerRefused) {
-			t.Errorf("asked %d times, it warned %d times, the last time of %v", len(w.place), len(w.warnings), m.Joining.Problem())
+		if len(w.joinRequests) < 100 || len(w.warnings) != 2 || !errors.Is(m.Joining.Problem(), errs.ErrPeerRefused) {
+			t.Errorf("asked %d times, it warned %d times, the last time of %v", len(w.joinRequests), len(w.warnings), m.Joining.Problem())
 		}
 	})
 }
 
-// A peer has recorded more progress for a node than that has on its disk. From then on the node
-// takes no part in raft, unless the cluster has committed an entry with it since, or has no other
-// voter, or the peer has applied other entries.
-func TestOlderCopyDoesNotVote(t *testing.T) {
+// A peer has recorded more progress for a node than the node has on disk. From then on the node
+// takes no part in Raft, unless the cluster has since committed an entry with it, there is no other
+// voter, or the peer has applied different entries.
+func TestRolledBackNodeDoesNotVote(t *testing.T) {
 	for _, test := range []struct {
 		name       string
 		remembered uint64 // index
@@ -365,7 +364,7 @@ func TestOlderCopyDoesNotVote(t *testing.T) {
 			w.commit, w.servers, w.identity.ClusterID = test.committed, serversOf(test.servers...), wire.ClusterID{1}.String()
 			m := w.open(Config{Peers: threeAddrs[1:]})
 			before := m.Identity()
-			w.updating = func() { // which can take long on a slow disk
+			w.updating = func() { // the update can be slow on a slow disk
 				if m.Admitted() || m.Identity().Incarnation == before.Incarnation {
 					t.Errorf("%s: it could be readmitted as what it was", test.name)
 				}
@@ -378,7 +377,7 @@ func TestOlderCopyDoesNotVote(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			m.Copies.watchReminders(ctx)
+			m.Copies.watchSuspicions(ctx)
 			if (m.Permit(&raft.AppendEntriesRequest{Term: 9}) == nil) != test.takesPart {
 				t.Errorf("%s: does it take part? %v", test.name, m.Permit(&raft.AppendEntriesRequest{Term: 9}))
 			}
@@ -389,8 +388,9 @@ func TestOlderCopyDoesNotVote(t *testing.T) {
 	}
 }
 
-// The cluster can refuse an older copy permanently, for example because its version is too old.
-func TestRefusedOlderCopy(t *testing.T) {
+// The cluster can permanently refuse a rolled-back node, for example because its version is too
+// old.
+func TestRefusedRolledBackNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.hasLog(3)
@@ -416,7 +416,7 @@ func TestLeaveOnStop(t *testing.T) {
 		{"agreed", addrB, nil, datadir.Left},
 		{"refused", addrB, errRefused, ""},
 		{"no answer", addrB, errs.ErrUnreachable, datadir.Leaving},
-		{"nobody leads", "", nil, datadir.Leaving},
+		{"no leader", "", nil, datadir.Leaving},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)

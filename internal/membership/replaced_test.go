@@ -24,8 +24,8 @@ func (a admissions) Admitted(address string) (statemachine.Admission, bool) {
 	return admitted, known
 }
 
-// The process that was admitted last at an address replaces the others. A node that is behind may
-// not know the latest one, and accepts it.
+// The most recently admitted process at an address replaces the earlier processes. A lagging node
+// may not know of the latest admission, and still accepts that process.
 func TestReplacedProcesses(t *testing.T) {
 	at := func(incarnation byte, term, index uint64) wire.Identity {
 		return wire.Identity{Incarnation: wire.Incarnation{incarnation}, Term: term, Index: index}
@@ -38,7 +38,7 @@ func TestReplacedProcesses(t *testing.T) {
 		who  wire.Identity
 		want bool
 	}{
-		{"the founder", at(1, 0, 0), true},
+		{"the initial member", at(1, 0, 0), true},
 		{"one from before", at(1, 3, 9), true},
 		{"one of an earlier term, whose log was longer", at(1, 2, 99), true},
 		{"two at once", at(1, 3, 10), true},
@@ -52,15 +52,15 @@ func TestReplacedProcesses(t *testing.T) {
 				t.Errorf("%s is replaced: %v", test.name, got)
 			}
 			if m.Copies.Replaced("b", rpc.Self{Identity: test.who}) {
-				t.Errorf("%s is replaced where nobody was admitted", test.name)
+				t.Errorf("%s is replaced at an address without admissions", test.name)
 			}
 		}
 	}
 }
 
-// A founder of the cluster counts, also before it has the cluster's ID, but not a process at its
-// address that has lost its data. Before the cluster has an ID, any process may found it.
-func TestFounderThatLostItsData(t *testing.T) {
+// An initial member is accepted even before it has the cluster ID, but a process at its address
+// that has lost its data is not. Until the cluster has an ID, any process may bootstrap it.
+func TestInitialMemberThatLostItsData(t *testing.T) {
 	cluster, founder, empty := wire.ClusterID{1}, wire.Incarnation{1}, wire.Incarnation{2}
 	for _, test := range []struct {
 		name     string
@@ -70,9 +70,9 @@ func TestFounderThatLostItsData(t *testing.T) {
 		process  wire.Incarnation
 		replaced bool
 	}{
-		{"the founder", cluster, founder, cluster, founder, false},
-		{"the founder, before it has the ID", cluster, founder, wire.ClusterID{}, founder, false},
-		{"a founder that was not met", cluster, wire.Incarnation{}, wire.ClusterID{}, founder, false},
+		{"the initial member", cluster, founder, cluster, founder, false},
+		{"the initial member, before it has the ID", cluster, founder, wire.ClusterID{}, founder, false},
+		{"an initial member without a recorded start", cluster, wire.Incarnation{}, wire.ClusterID{}, founder, false},
 		{"a process without data", cluster, founder, wire.ClusterID{}, empty, true},
 		{"a process without data, after its admission", cluster, founder, cluster, empty, false},
 		{"a process without data, while there is no cluster", wire.ClusterID{}, founder, wire.ClusterID{}, empty, false},
@@ -80,7 +80,7 @@ func TestFounderThatLostItsData(t *testing.T) {
 		m := newMember(Config{Cluster: &ClusterID{}, State: admissions{}, Fence: NewFence(func() {})})
 		m.config.Cluster.Store(&test.own)
 		if test.met != (wire.Incarnation{}) {
-			m.Copies.peers.met("a", test.met, wire.Start{Number: 1})
+			m.Copies.peers.recordStart("a", test.met, wire.Start{Number: 1})
 		}
 		process := rpc.Self{ClusterID: test.cluster, Identity: wire.Identity{Incarnation: test.process}}
 		if got := m.Copies.Replaced("a", process); got != test.replaced {

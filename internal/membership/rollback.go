@@ -10,53 +10,54 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// Copies notices that this node, or another member, has lost its disk or has an older copy of it, and what that means for
-// votes and acknowledgements.
-type Copies struct {
+// RollbackDetector detects members, including this node, whose disk was lost or rolled back. Such a
+// member may have forgotten votes and acknowledged entries.
+type RollbackDetector struct {
 	*Member
-	peers    peerProgress
-	recalled recalled
+	peers   peerProgress
+	reports progressReports
 
-	// stickiness is how long after its start this node may still be bound by earlier promises.
+	// stickiness is how long after its start this node may still be bound by leader stickiness from
+	// its previous run.
 	stickiness time.Duration
 
-	progress  chan struct{} // has a token when peers should be saved
-	reminded  chan struct{} // has a token when a peer has recorded more progress than this node has
-	returning chan struct{} // has a token when the data directory turned out to be an older copy
+	saveDue          chan struct{} // signaled when peers should be saved
+	suspected        chan struct{} // signaled when a peer has recorded more progress than this node has
+	needsReadmission chan struct{} // signaled when the node needs readmission after a rollback
 }
 
-// progressNow returns this node's progress. It is unknown before raft has started, and while the
-// disk cannot be read.
-func (m *Copies) progressNow() (p wire.Progress, known bool) {
+// progressNow returns this node's progress. known is false before raft has started, and while the
+// disk is unreadable.
+func (m *RollbackDetector) progressNow() (p wire.Progress, known bool) {
 	last, err := m.lastIndex()
-	term := m.config.Raft.CurrentTerm() // read last: in a later term the log may have become shorter
+	term := m.config.Raft.CurrentTerm() // read last: a later term may have truncated the log
 	return wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: term, Index: last}, term > 0 && err == nil
 }
 
-// remind is called when a peer has recorded more progress for this node than it has on its disk. The
-// node takes no part in raft until watchReminders has found out why.
+// suspectRollback is called when a peer has recorded more progress for this node than the node has
+// on disk. It keeps the node out of Raft until watchSuspicions has found the cause.
 //
-// remind does nothing after a majority has committed an entry with this node in its present state.
-// It is too late then: if committed entries were lost, a node that has applied them detects that
-// when it meets the leader. It also does nothing without other voters, which would have to readmit
-// the node.
-func (m *Copies) remind(peer string) {
+// It does nothing once the node has seen a commit since its start. By then a majority has committed
+// an entry with the node in its current state, so it is too late. If committed entries were lost, a
+// node that applied them detects the loss when it compares its log with the leader's.
+// suspectRollback also does nothing if there are no other voters to readmit the node.
+func (m *RollbackDetector) suspectRollback(peer string) {
 	if m.config.Raft.CommitIndex() == 0 && m.hasOtherVoters() && m.admission.suspend(peer) {
-		signal(m.reminded)
+		signal(m.suspected)
 	}
 }
 
-// watchReminders decides what reminders mean. If the peer has applied other entries than this node,
-// a majority has continued without the progress that the peer remembers, and the reminder is
-// ignored. Otherwise the data directory is an older copy.
-func (m *Copies) watchReminders(ctx context.Context) {
+// watchSuspicions resolves the suspensions from suspectRollback. If the peer has applied different
+// entries than this node, a majority has moved on without the progress that the peer recorded, and
+// the peer's report is ignored. Otherwise this node's data directory was rolled back.
+func (m *RollbackDetector) watchSuspicions(ctx context.Context) {
 	for {
 		select {
-		case <-m.reminded:
+		case <-m.suspected:
 		case <-ctx.Done():
 			return
 		}
-		for _, peer := range m.admission.suspendedFor() {
+		for _, peer := range m.admission.suspendingPeers() {
 			if !m.contradicts(ctx, peer) && m.config.Raft.CommitIndex() == 0 {
 				m.rollBack(peer)
 			}
@@ -65,59 +66,60 @@ func (m *Copies) watchReminders(ctx context.Context) {
 	}
 }
 
-// rollBack treats the node like one that has lost its disk, see admission, except that it keeps its
-// log and its state, which are part of what the cluster has committed.
-func (m *Copies) rollBack(peer string) {
+// rollBack revokes the node's admission, as if it had lost its disk; see admission. The node keeps
+// its log and state, which are part of the cluster's committed history.
+func (m *RollbackDetector) rollBack(peer string) {
 	id := datadir.NewIdentity(m.config.Address, "")
 	if !m.admission.revoke(incarnationOf(id)) {
 		return
 	}
-	m.config.Node.Warn(fmt.Errorf("%w: %s has seen a longer log of it", errs.ErrRolledBack, peer), "takes no part until it is readmitted")
+	m.config.Node.Warn(fmt.Errorf("%w: %s has recorded a longer log for this node", errs.ErrRolledBack, peer), "data directory was rolled back; not taking part in Raft until readmitted")
 	if err := m.config.Directory.Update(func(i *datadir.Identity) {
 		i.Incarnation, i.AdmittedTerm, i.AdmittedIndex, i.RolledBack = id.Incarnation, 0, 0, true
 	}); err != nil {
-		m.config.Node.Fail(fmt.Errorf("record that the data directory is an older copy: %w", err))
+		m.config.Node.Fail(fmt.Errorf("record that the data directory was rolled back: %w", err))
 		return
 	}
-	signal(m.returning)
+	signal(m.needsReadmission)
 }
 
-func (m *Copies) hasOtherVoters() bool {
+func (m *RollbackDetector) hasOtherVoters() bool {
 	return len(without(voters(m.config.Raft.Servers()), m.config.Address)) > 0
 }
 
-// progressSaved is the interval at which the progress of peers is written to the disk. Unsaved
-// progress is lost only if this process ends.
-const progressSaved = 10 * time.Second
+// progressSaveInterval is how often the peers' progress is written to disk. Unsaved progress is
+// lost only if this process exits.
+const progressSaveInterval = 10 * time.Second
 
-// watchRollback asks the other members once for the progress that they have recorded for this node,
-// records theirs, and has the node readmitted if its directory is an older copy.
-func (m *Copies) watchRollback(ctx context.Context) {
+// watchRollback contacts the other members once, to learn the progress that they have recorded for
+// this node. It then keeps saving their progress, and gets this node readmitted if its data
+// directory was rolled back.
+func (m *RollbackDetector) watchRollback(ctx context.Context) {
 	if m.RolledBack() {
-		signal(m.returning)
+		signal(m.needsReadmission)
 	} else if m.hasOtherVoters() {
-		_, _ = m.Joining.ask(ctx) // their greetings have it
+		_, _ = m.Joining.ask(ctx) // the handshakes carry the recorded progress
 	}
 	bound := time.After(m.stickiness)
 	tick := time.NewTimer(time.Second)
 	defer tick.Stop()
 	for {
 		select {
-		case <-m.returning:
-			m.comeBack(ctx)
-		case <-bound: // promises from before the start have expired
+		case <-m.needsReadmission:
+			m.seekReadmission(ctx)
+		case <-bound: // the stickiness of the previous run has expired
 			err := m.config.Directory.Update(func(i *datadir.Identity) { i.Stickiness = m.config.HeartbeatTimeout })
 			if err != nil {
-				m.config.Node.Warn(err, "not recorded for how long the node follows a leader")
+				m.config.Node.Warn(err, "cannot record the heartbeat timeout in the data directory")
 			}
-		case <-m.named:
-			m.meetMembers(ctx)
-		case <-m.progress:
+		case <-m.clusterIDSet:
+			m.collectPeerStarts(ctx)
+		case <-m.saveDue:
 			m.SaveProgress()
 		case <-tick.C:
-			m.meetMembers(ctx)
+			m.collectPeerStarts(ctx)
 			m.SaveProgress()
-			tick.Reset(progressSaved)
+			tick.Reset(progressSaveInterval)
 		case <-ctx.Done():
 			return
 		}
@@ -127,50 +129,50 @@ func (m *Copies) watchRollback(ctx context.Context) {
 // keyPeers is the key of the peers' progress in the log's stable store.
 var keyPeers = []byte("Members")
 
-func (m *Copies) loadPeers() error {
+func (m *RollbackDetector) loadPeers() error {
 	saved, err := m.config.Log.Note(keyPeers)
 	if err != nil || len(saved) == 0 {
 		return err
 	}
 	if err := m.peers.decode(saved); err != nil {
-		return fmt.Errorf("%w: what the node remembers of other members: %w", errs.ErrCorrupt, err)
+		return fmt.Errorf("%w: the recorded progress of other members: %w", errs.ErrCorrupt, err)
 	}
 	return nil
 }
 
-// SaveProgress writes the progress of the other members to the disk: the commit index of the
-// leader, and the match index of followers.
-func (m *Copies) SaveProgress() {
+// SaveProgress writes the other members' progress to disk. It uses the commit index for the leader,
+// and the match index for followers.
+func (m *RollbackDetector) SaveProgress() {
 	r := m.config.Raft
 	leader, term := r.LatestLeader()
 	committed := r.CommitIndex()
-	if leader != "" && r.CurrentTerm() == term { // read last: the leader of term may lack what is committed in a later one
-		m.peers.reached(leader, term, committed)
+	if leader != "" && r.CurrentTerm() == term { // read last: the leader of term may lack entries committed in a later term
+		m.peers.recordIndex(leader, term, committed)
 	}
 	members := addresses(r.Servers())
 	for _, peer := range members {
 		m.noteMatch(peer)
 	}
 	if len(members) > 0 {
-		m.peers.keep(members)
+		m.peers.retain(members)
 	}
 	encoded, err := m.peers.encode()
 	if err == nil && encoded != nil {
 		err = m.config.Log.SetNote(keyPeers, encoded)
 	}
 	if err != nil {
-		m.config.Node.Warn(err, "not recorded how far other members are")
+		m.config.Node.Warn(err, "cannot record the progress of other members")
 	}
 }
 
-func (m *Copies) noteMatch(peer string) {
+func (m *RollbackDetector) noteMatch(peer string) {
 	term, index := m.config.Raft.Match(peer)
-	m.peers.reached(peer, term, index)
+	m.peers.recordIndex(peer, term, index)
 }
 
-// comeBack has the node readmitted. It returns when that is done, or when the node turns out to be
-// no longer a member.
-func (m *Copies) comeBack(ctx context.Context) {
+// seekReadmission requests admission after a rollback. It returns when the node is readmitted, when
+// the node turns out to have been removed, or when ctx is done.
+func (m *RollbackDetector) seekReadmission(ctx context.Context) {
 	for try := 0; !m.Admitted(); try++ {
 		answers, _ := m.Joining.ask(ctx)
 		if s, err := m.statusAmong(ctx, answers, m.Identity()); err == nil && !s.Member && m.movedFrom() == "" {
@@ -195,5 +197,5 @@ func (m *Copies) comeBack(ctx context.Context) {
 	m.Joining.report(nil, nil)
 }
 
-// ProgressOf returns what this node has recorded of another member.
-func (m *Copies) ProgressOf(address string) wire.Progress { return m.peers.of(address) }
+// ProgressOf returns the progress that this node has recorded for another member.
+func (m *RollbackDetector) ProgressOf(address string) wire.Progress { return m.peers.of(address) }

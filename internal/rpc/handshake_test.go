@@ -19,34 +19,34 @@ func TestHandshakeDecision(t *testing.T) {
 	mine, foreign, none := wire.ClusterID{1}, wire.ClusterID{2}, wire.ClusterID{}
 	raftOnly, nodes := []wire.Kind{wire.KindRaft, wire.KindSnapshot}, []wire.Kind{wire.KindRaft, wire.KindRPC, wire.KindSnapshot}
 	all := append([]wire.Kind{wire.KindClient}, nodes...)
-	member := circumstances{self: addrA, clusterID: mine}
-	replaced := circumstances{self: addrA, clusterID: mine, replaced: true}
-	founder := circumstances{self: addrA, founders: []string{addrA, addrB}}
-	joining := circumstances{self: addrA}
+	member := listenerState{self: addrA, clusterID: mine}
+	replaced := listenerState{self: addrA, clusterID: mine, replaced: true}
+	founder := listenerState{self: addrA, initialMembers: []string{addrA, addrB}}
+	joining := listenerState{self: addrA}
 	for _, test := range []struct {
 		name  string
 		kinds []wire.Kind
 		p     wire.Preface
-		c     circumstances
+		c     listenerState
 		want  wire.Refusal
 	}{
 		{"a member", nodes, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, member, wire.Accepted},
 		{"a client that knows the cluster, by another name", []wire.Kind{wire.KindClient}, wire.Preface{To: addrB, ClusterID: mine}, member, wire.Accepted},
 		{"a client that does not yet", []wire.Kind{wire.KindClient}, wire.Preface{To: addrA}, member, wire.Accepted},
-		{"who means another node", nodes, wire.Preface{From: addrB, To: addrB, ClusterID: mine}, member, wire.RefusedAddress},
+		{"a dialer with the wrong address", nodes, wire.Preface{From: addrB, To: addrB, ClusterID: mine}, member, wire.RefusedAddress},
 		{"a member of another cluster", all, wire.Preface{From: addrB, To: addrA, ClusterID: foreign}, member, wire.RefusedCluster},
-		{"who has no cluster yet and asks", []wire.Kind{wire.KindRPC}, wire.Preface{From: addrB, To: addrA, ClusterID: none}, member, wire.Accepted},
-		{"who has no cluster and leads one", raftOnly, wire.Preface{From: addrB, To: addrA, ClusterID: none}, member, wire.RefusedCluster},
+		{"requests without a cluster ID", []wire.Kind{wire.KindRPC}, wire.Preface{From: addrB, To: addrA, ClusterID: none}, member, wire.Accepted},
+		{"Raft RPCs without a cluster ID", raftOnly, wire.Preface{From: addrB, To: addrA, ClusterID: none}, member, wire.RefusedCluster},
 		{"a process that was replaced", raftOnly, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, replaced, wire.RefusedStale},
 		{"for what is not known", []wire.Kind{0, 9}, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, member, wire.RefusedOther},
-		{"another founder", nodes, wire.Preface{From: addrB, To: addrA}, founder, wire.Accepted},
-		{"who is no founder", raftOnly, wire.Preface{From: "stranger", To: addrA, ClusterID: foreign}, founder, wire.RefusedCluster},
-		{"who is no founder and asks", []wire.Kind{wire.KindRPC, wire.KindClient}, wire.Preface{From: "stranger", To: addrA, ClusterID: foreign}, founder, wire.Accepted},
-		{"a leader, of who joins", nodes, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, joining, wire.Accepted},
+		{"another initial member", nodes, wire.Preface{From: addrB, To: addrA}, founder, wire.Accepted},
+		{"Raft RPCs from a node that is not an initial member", raftOnly, wire.Preface{From: "stranger", To: addrA, ClusterID: foreign}, founder, wire.RefusedCluster},
+		{"requests from a node that is not an initial member", []wire.Kind{wire.KindRPC, wire.KindClient}, wire.Preface{From: "stranger", To: addrA, ClusterID: foreign}, founder, wire.Accepted},
+		{"a leader that dials a joining node", nodes, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, joining, wire.Accepted},
 	} {
 		for _, kind := range test.kinds {
 			test.p.Kind = kind
-			if got, text := judge(test.p, test.c); got != test.want || (text == "") != (got == wire.Accepted) {
+			if got, text := checkPreface(test.p, test.c); got != test.want || (text == "") != (got == wire.Accepted) {
 				t.Errorf("%s, for %s: %s (%s), want %s", test.name, kind, got, text, test.want)
 			}
 		}
@@ -70,8 +70,8 @@ func TestOtherVersionIsRefused(t *testing.T) {
 	})
 }
 
-// A leader opens no connections for raft or snapshots to an older process at a member's address,
-// and accepts none from it. Requests between them are still possible.
+// A leader neither opens nor accepts Raft or snapshot connections with a replaced process. Requests
+// between the two still work.
 func TestReplacedProcessIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		id := wire.ClusterID{1}
@@ -83,7 +83,7 @@ func TestReplacedProcessIsRefused(t *testing.T) {
 		}, echo)
 		for kind, want := range map[wire.Kind]error{wire.KindRaft: errs.ErrPeerRefused, wire.KindSnapshot: errs.ErrPeerRefused, wire.KindRPC: nil} {
 			for _, side := range []struct {
-				from *post
+				from *testPeer
 				to   string
 			}{{leader, addrB}, {old, addrA}} {
 				c, err := side.from.Dial(t.Context(), side.to, kind)
@@ -98,14 +98,14 @@ func TestReplacedProcessIsRefused(t *testing.T) {
 	})
 }
 
-// When a process was replaced, its connections for raft are closed. Those for requests stay open,
-// so that it can find out that it was replaced.
+// When a process is replaced, its Raft connections are closed. Its request connections stay open,
+// so that it can learn of the replacement.
 func TestCloseReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
 		gone := false
 		leader := newPostOf(t, network, addrA, 0, &someNode{replaced: func(string, Self) bool { return gone }}, echo)
-		newPost(t, network, addrB, 0, echo)
+		newTestPeer(t, network, addrB, 0, echo)
 		c, err := leader.Dial(t.Context(), addrB, wire.KindRaft)
 		noError(t, err)
 		defer c.Close()

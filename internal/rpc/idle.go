@@ -9,47 +9,48 @@ import (
 	"time"
 )
 
-// Between nodes, the side that has opened a connection closes it when it is idle. The other side
-// closes it only after a much longer silence, when the opener must be gone. If it closed the
-// connection first, the next request would be lost.
+// Between nodes, the dialer closes a connection when it is idle. The listener closes it only after
+// a much longer idle time, when the dialer must be gone. If the listener closed the connection
+// first, the next request would be lost.
 
-// restingConn is a connection of raft. raft keeps unused connections in a pool. restingConn closes
-// one that is idle there for long, and dials again for the next request.
+// idleClosingConn is an outbound Raft connection. raft keeps unused connections in a pool
+// indefinitely. idleClosingConn closes the underlying connection when it is idle, and redials for
+// the next request.
 //
-// raft sets the deadline for both directions when it begins a request on a pooled connection, and
-// only then. It reads the answer as soon as it has written the request. So a connection without
-// reads and writes for a while is not in use, and no request is ever interrupted. raft never
-// returns the connection of a pipeline to the pool. Its owner must send something on it more often
-// than it may be idle.
-type restingConn struct {
+// This relies on raft's behavior. raft calls SetDeadline when, and only when, it starts a request
+// on a pooled connection. It reads the reply right after it writes the request. So a connection
+// without recent reads or writes is not in use, and no request is ever interrupted. raft never
+// returns a pipeline's connection to the pool, so the pipeline's owner must send something more
+// often than the idle timeout.
+type idleClosingConn struct {
 	dial func() (net.Conn, error)
 	idle time.Duration
 
-	mu      sync.Mutex
-	conn    net.Conn // closed while resting
-	resting bool
-	closed  bool
-	users   int       // current calls of Read and Write
-	since   time.Time // when the latest of them began or ended
-	timer   *time.Timer
+	mu         sync.Mutex
+	conn       net.Conn // closed while idleClosed is set
+	idleClosed bool
+	closed     bool
+	users      int       // calls of Read and Write in progress
+	since      time.Time // when the last call started or returned
+	timer      *time.Timer
 }
 
-// DialResting connects with dial for raft. It closes the connection when it has been idle for this
-// long, and dials again when raft begins a request on it.
+// DialIdleClosing opens a Raft connection with dial. The connection closes itself after the
+// duration idle without traffic, and redials when raft starts the next request.
 func DialResting(idle time.Duration, dial func() (net.Conn, error)) (net.Conn, error) {
 	c, err := dial()
 	if err != nil {
 		return nil, err
 	}
-	r := &restingConn{dial: dial, idle: idle, conn: c, since: time.Now()}
+	r := &idleClosingConn{dial: dial, idle: idle, conn: c, since: time.Now()}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.timer = time.AfterFunc(idle, r.rest)
+	r.timer = time.AfterFunc(idle, r.closeIfIdle)
 	return r, nil
 }
 
-// rest closes the connection if it is idle, and otherwise checks again later.
-func (r *restingConn) rest() {
+// closeIfIdle closes the connection if it is idle, and otherwise schedules another check.
+func (r *idleClosingConn) closeIfIdle() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch left := r.idle - time.Since(r.since); {
@@ -59,21 +60,22 @@ func (r *restingConn) rest() {
 	case left > 0:
 		r.timer.Reset(left)
 	default:
-		r.resting = true
+		r.idleClosed = true
 		_ = r.conn.Close() // it was not in use
 	}
 }
 
-// SetDeadline implements net.Conn. raft calls it when it begins a request.
-func (r *restingConn) SetDeadline(t time.Time) error {
+// SetDeadline implements net.Conn. raft calls it at the start of a request, so it redials if
+// needed.
+func (r *idleClosingConn) SetDeadline(t time.Time) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.resting && !r.closed {
+	if r.idleClosed && !r.closed {
 		c, err := r.dial()
 		if err != nil {
-			return err // and what follows fails
+			return err // subsequent reads and writes fail too
 		}
-		r.conn, r.resting = c, false
+		r.conn, r.idleClosed = c, false
 		r.timer.Reset(r.idle)
 	}
 	r.since = time.Now()
@@ -81,19 +83,19 @@ func (r *restingConn) SetDeadline(t time.Time) error {
 }
 
 // SetReadDeadline implements net.Conn.
-func (r *restingConn) SetReadDeadline(t time.Time) error { return r.current().SetReadDeadline(t) }
+func (r *idleClosingConn) SetReadDeadline(t time.Time) error { return r.current().SetReadDeadline(t) }
 
 // SetWriteDeadline implements net.Conn.
-func (r *restingConn) SetWriteDeadline(t time.Time) error { return r.current().SetWriteDeadline(t) }
+func (r *idleClosingConn) SetWriteDeadline(t time.Time) error { return r.current().SetWriteDeadline(t) }
 
-func (r *restingConn) current() net.Conn {
+func (r *idleClosingConn) current() net.Conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.conn
 }
 
-// use counts the current reads and writes.
-func (r *restingConn) use(more int) net.Conn {
+// use adds more to the count of reads and writes in progress, and returns the current connection.
+func (r *idleClosingConn) use(more int) net.Conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.users += more
@@ -102,25 +104,25 @@ func (r *restingConn) use(more int) net.Conn {
 }
 
 // Read implements net.Conn.
-func (r *restingConn) Read(b []byte) (int, error) {
+func (r *idleClosingConn) Read(b []byte) (int, error) {
 	defer r.use(-1)
 	return r.use(1).Read(b)
 }
 
 // Write implements net.Conn.
-func (r *restingConn) Write(b []byte) (int, error) {
+func (r *idleClosingConn) Write(b []byte) (int, error) {
 	defer r.use(-1)
 	return r.use(1).Write(b)
 }
 
 // LocalAddr implements net.Conn.
-func (r *restingConn) LocalAddr() net.Addr { return r.current().LocalAddr() }
+func (r *idleClosingConn) LocalAddr() net.Addr { return r.current().LocalAddr() }
 
 // RemoteAddr implements net.Conn.
-func (r *restingConn) RemoteAddr() net.Addr { return r.current().RemoteAddr() }
+func (r *idleClosingConn) RemoteAddr() net.Addr { return r.current().RemoteAddr() }
 
 // Close implements net.Conn.
-func (r *restingConn) Close() error {
+func (r *idleClosingConn) Close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.closed = true
@@ -128,15 +130,15 @@ func (r *restingConn) Close() error {
 	return r.conn.Close()
 }
 
-// silenceConn ends a connection that receives nothing for limit. Read then returns io.EOF, as if
-// the other side had closed it.
-type silenceConn struct {
+// readTimeoutConn is a connection that fails if it receives nothing for limit. Read then returns
+// io.EOF, as if the peer had closed the connection.
+type readTimeoutConn struct {
 	net.Conn
 	limit time.Duration
 }
 
 // Read implements net.Conn.
-func (c silenceConn) Read(b []byte) (int, error) {
+func (c readTimeoutConn) Read(b []byte) (int, error) {
 	if err := c.SetReadDeadline(time.Now().Add(c.limit)); err != nil {
 		return 0, err
 	}

@@ -28,13 +28,13 @@ const (
 	addrA = "/ip4/10.0.0.1/tcp/9490"
 	addrB = "/ip4/10.0.0.2/tcp/9490"
 
-	methodAny byte = 10 // any but a ping
+	methodAny byte = 10 // any method except MethodPing
 )
 
 // someNode is a Node with a fixed identity and empty greetings.
 type someNode struct {
 	self     Self
-	replaced func(address string, is Self) bool // nil: nobody
+	replaced func(address string, is Self) bool // nil: no process is replaced
 }
 
 func (n *someNode) Self() Self                                      { return n.self }
@@ -52,8 +52,8 @@ type noSession struct{}
 func (noSession) Idle() time.Duration { return 0 }
 func (noSession) Close()              {}
 
-// post has a node's connections without the node.
-type post struct {
+// testPeer is a node's network layer, without the rest of the node.
+type testPeer struct {
 	*Endpoint
 	pool *Pool
 	seen memnet.DialLog
@@ -62,15 +62,16 @@ type post struct {
 	events []Event
 }
 
-// newPost listens at addr and answers requests with serve. Its connections are closed after idle.
-func newPost(t *testing.T, net *memnet.Network, addr string, idle time.Duration, serve wire.Handler) *post {
+// newTestPeer listens at addr and handles requests with serve. idle is the idle timeout of its
+// connections.
+func newTestPeer(t *testing.T, net *memnet.Network, addr string, idle time.Duration, serve wire.Handler) *testPeer {
 	t.Helper()
 	return newPostOf(t, net, addr, idle, &someNode{}, serve)
 }
 
-func newPostOf(t *testing.T, network *memnet.Network, addr string, idle time.Duration, n Node, serve wire.Handler) *post {
+func newPostOf(t *testing.T, network *memnet.Network, addr string, idle time.Duration, n Node, serve wire.Handler) *testPeer {
 	t.Helper()
-	p := &post{}
+	p := &testPeer{}
 	parsed, err := address.Parse(addr)
 	noError(t, err)
 	host := network.Host(addr)
@@ -94,19 +95,19 @@ func newPostOf(t *testing.T, network *memnet.Network, addr string, idle time.Dur
 }
 
 // call sends a request other than a ping.
-func (p *post) call(ctx context.Context, to string, payload []byte) error {
+func (p *testPeer) call(ctx context.Context, to string, payload []byte) error {
 	_, err := p.pool.Call(ctx, to, methodAny, payload)
 	return err
 }
 
-func (p *post) record(e Event) {
+func (p *testPeer) record(e Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.events = append(p.events, e)
 }
 
 // reported returns the events of certain kinds, and clears all events.
-func (p *post) reported(kinds ...EventKind) (events []Event) {
+func (p *testPeer) reported(kinds ...EventKind) (events []Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, e := range p.events {

@@ -46,8 +46,9 @@ func (s *simulated) of(address string) *Observation {
 	return &s.members[slices.IndexFunc(s.members, func(m Observation) bool { return m.Address == address })]
 }
 
-// keep runs a Controller for a cluster with the voters a, b and c and the standbys d and e. a leads. Every second of the
-// script is a letter, the member that does not answer, or a dot.
+// keep runs a Controller for a cluster with the voters a, b and c and the standbys d and e. a is
+// the leader. Each character of script is one second: a letter names the unresponsive member, and a
+// dot means that all members respond.
 func keep(t *testing.T, s *simulated, script string) (changes string) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -95,7 +96,7 @@ func TestController(t *testing.T) {
 	}
 }
 
-// What the leader retryAt for is in the plan, and it is empty when all is well.
+// The plan lists the conditions that the leader is waiting for, and is empty when all is well.
 func TestPlanSaysWhatItWaitsFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var k Controller
@@ -109,7 +110,7 @@ func TestPlanSaysWhatItWaitsFor(t *testing.T) {
 			}
 		}
 		look := func() { k.observe(time.Now(), p, seen) }
-		check("the leader has not looked at these members yet; ")
+		check("the leader has not observed these members yet; ")
 		look()
 		time.Sleep(2 * time.Second)
 		check("the leader has watched the members for 2s, and makes no change before 8.75s; ")
@@ -118,17 +119,17 @@ func TestPlanSaysWhatItWaitsFor(t *testing.T) {
 		seen[2].Answers = false
 		look()
 		time.Sleep(time.Second)
-		check("c does not answer since 1s, and is lost after 5s; ")
+		check("c has been unreachable for 1s, and counts as lost after 5s; ")
 		time.Sleep(5 * time.Second)
 		look()
 		check("the cluster would not survive the loss of node a or b; lost voters: c")
 		seen[2].Answers = true
 		look()
-		check("c answers since 0s, and counts after 5s; the cluster would not survive the loss of node a or b; lost voters: c")
+		check("c has been reachable for 0s, and counts as healthy after 5s; the cluster would not survive the loss of node a or b; lost voters: c")
 		if plan := k.Plan(p, map[string]bool{"a": true, "b": true}); len(plan.Waiting) == 0 {
 			t.Error("a change of the membership counts at once")
 		}
 		k.forget()
-		check("the leader has not looked at these members yet; ")
+		check("the leader has not observed these members yet; ")
 	})
 }

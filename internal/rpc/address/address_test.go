@@ -55,16 +55,16 @@ func TestCanonicalRefuses(t *testing.T) {
 		{"a b:9490", "not a host name"},
 		{"a/tcp/1:9490", "not a host name"},
 		{"/ip4/localhost/tcp/9490", "ip4"},
-		{"/ip4/127.0.0.1", "another form"},
-		{"/ip4/127.0.0.1/udp/9490", "another form"},
-		{"/ip4/127.0.0.1/tcp/9490/ws", "another form"},
+		{"/ip4/127.0.0.1", "unsupported address form"},
+		{"/ip4/127.0.0.1/udp/9490", "unsupported address form"},
+		{"/ip4/127.0.0.1/tcp/9490/ws", "unsupported address form"},
 		{"/ip4/127.0.0.1/tcp/65536", "port"},
 		{"/ip4/127.0.0.1/tcp/0", "port 0"},
 		{"/ip4/0.0.0.0/tcp/9490", "every interface"},
 		{"/ip6/::/tcp/9490", "every interface"},
 		{"/ip6/::ffff:10.0.0.1/tcp/1", "write /ip4/10.0.0.1"},
-		{"/ip6zone/eth0/ip6/fe80::1/tcp/1", "another form"},
-		{"/tcp/9490", "another form"},
+		{"/ip6zone/eth0/ip6/fe80::1/tcp/1", "unsupported address form"},
+		{"/tcp/9490", "unsupported address form"},
 		{"/dns4/a b/tcp/1", "not a host name"},
 		{"/dns4/host:80/tcp/1", "not a host name"},
 		{"/dns4/a..b/tcp/1", "not a host name"},
@@ -94,7 +94,7 @@ func TestErrorShowsWhatIsAccepted(t *testing.T) {
 	}
 }
 
-// A node may listen on what nobody can dial.
+// A listen address need not be dialable.
 func TestParseAllowsListenAddresses(t *testing.T) {
 	for _, in := range []string{"/ip4/127.0.0.1/tcp/0", "/ip4/0.0.0.0/tcp/9490", "/ip6/::/tcp/0"} {
 		m, err := Parse(in)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// While the disk with the certificates hangs, connections use the earlier ones.
+// While the disk with the certificates is hung, connections use the previous certificates.
 func TestHangingFile(t *testing.T) {
 	dir := t.TempDir()
 	a := newAuthority(t, dir)
@@ -29,13 +29,13 @@ func TestHangingFile(t *testing.T) {
 		t.Skip("there are no pipes here: ", err)
 	}
 	l.checked = time.Time{}
-	done := make(chan *material)
+	done := make(chan *credentials)
 	go func() { done <- l.current() }()                   // opens the pipe, and waits for a writer
 	writer, err := os.OpenFile(c.KeyFile, os.O_WRONLY, 0) // waits for that reader
 	if err != nil {
 		t.Fatal(err)
 	}
-	if l.current() != l.material { // would wait with the other one
+	if l.current() != l.creds { // must not wait for the blocked caller
 		t.Error("another content is in use")
 	}
 	if err := writer.Close(); err != nil {

@@ -37,7 +37,8 @@ func newAuthority(t *testing.T, dir string) *Authority {
 	return a
 }
 
-// Only a certificate that would do for a server at a member's address is that of the member.
+// A certificate identifies a member only if it is a valid server certificate for the member's
+// address.
 func TestVerify(t *testing.T) {
 	dir := t.TempDir()
 	a, other := newAuthority(t, t.TempDir()), (*Authority)(nil)
@@ -66,7 +67,7 @@ func TestVerify(t *testing.T) {
 		{"another member", pair(a.Member([]string{"db-2.example"}, time.Hour)), "", false},
 		{"a client", pair(a.Client("db-1.example", time.Hour)), "", false},
 		{"a client on the same host", pair(usage(a, x509.ExtKeyUsageClientAuth)), "", false},
-		{"another authority", pair(other.Member([]string{"db-1.example"}, time.Hour)), "", false},
+		{"another CA", pair(other.Member([]string{"db-1.example"}, time.Hour)), "", false},
 		{"expired", pair(a.Member([]string{"db-1.example"}, -time.Minute)), "", false},
 		{"the name of all members", pair(a.Member([]string{"member.example"}, time.Hour)), "member.example", true},
 		{"a host instead of that name", pair(a.Member([]string{"db-1.example"}, time.Hour)), "member.example", false},
@@ -111,7 +112,7 @@ func TestByteOrderMark(t *testing.T) {
 	}
 }
 
-// While files are replaced, the earlier ones stay in use.
+// While the files are being replaced, the previous certificates stay in use.
 func TestReload(t *testing.T) {
 	dir := t.TempDir()
 	a := newAuthority(t, dir)
@@ -153,7 +154,7 @@ func TestReload(t *testing.T) {
 		{"the key", c.KeyFile, next.Key, "the next", false},
 		{"a certificate for another host", c.CertFile, wrong.Cert, "the next", true},
 		{"and its key", c.KeyFile, wrong.Key, "the next", true},
-		{"no authority", c.CAFile, []byte("nothing"), "the next", true},
+		{"no CA", c.CAFile, []byte("nothing"), "the next", true},
 	} {
 		if step.content != nil {
 			if err := os.WriteFile(step.file, step.content, 0o600); err != nil {
@@ -212,7 +213,7 @@ func FuzzHandshake(f *testing.F) {
 	})
 }
 
-// A damaged authority among several is an error, and not left out in silence.
+// One damaged CA certificate among several is an error. It is not silently skipped.
 func TestDamagedAuthority(t *testing.T) { synctest.Test(t, testDamagedAuthority) }
 
 func testDamagedAuthority(t *testing.T) {
@@ -243,7 +244,7 @@ func testDamagedAuthority(t *testing.T) {
 	}
 }
 
-// Check also notices that an authority ends before the certificate does.
+// Check also detects a CA that expires before the certificate does.
 func TestCheckAuthority(t *testing.T) {
 	dir := t.TempDir()
 	a, ca, err := NewAuthority("short", time.Minute)
@@ -263,11 +264,12 @@ func TestCheckAuthority(t *testing.T) {
 		t.Fatal(err)
 	}
 	if l.Check() == nil {
-		t.Error("the authority ends in a minute")
+		t.Error("no error, although the CA expires in a minute")
 	}
 }
 
-// The subject of a certificate is never its issuer, also where an authority has the name of a host: OpenSSL would take it for self-signed.
+// A certificate's subject never equals its issuer, even if the CA is named like a host. OpenSSL
+// would treat such a certificate as self-signed.
 func TestSubjectIsNotTheIssuer(t *testing.T) {
 	a, _, err := NewAuthority("skiff", time.Hour)
 	if err != nil {

@@ -155,7 +155,7 @@ func TestSpareMachineBootstrapsNewCluster(t *testing.T) {
 			c.Wipe(i)
 			c.Start(i)
 		}
-		wantNotReady(t, c, "add no spare machine: any 3 nodes without data found a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there")
+		wantNotReady(t, c, "add no spare machine: any 3 nodes without data bootstrap a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there")
 		c.Start(3)
 		c.WantOneCluster()
 		c.Start(2)

@@ -14,11 +14,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// A node that does not answer is dialled about once a second, at varying intervals, however often
-// callers need it. All of them get the failure, which means that nothing was sent.
+// An unreachable node is dialed about once a second, with jitter, however many calls are made. All
+// callers get the dial error, which means that nothing was sent.
 func TestDialsBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := newPost(t, memnet.New(), addrA, 0, nil)
+		a := newTestPeer(t, memnet.New(), addrA, 0, nil)
 		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(time.Millisecond) {
 			if _, err := a.pool.Call(t.Context(), addrB, MethodPing, nil); !errors.Is(err, errs.ErrUnreachable) {
 				t.Fatalf("%v, want ErrUnreachable", err)
@@ -39,11 +39,11 @@ func TestDialsBackOff(t *testing.T) {
 	})
 }
 
-// A node that comes back is dialled as soon as it has connected from its side.
-func TestIncomingConnectionEndsBackoff(t *testing.T) {
+// An inbound connection from a recovered node clears the dial backoff for that node.
+func TestIncomingConnectionClearsBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
-		a := newPost(t, net, addrA, 0, echo)
+		a := newTestPeer(t, net, addrA, 0, echo)
 		fail := func() {
 			if _, err := a.pool.Call(t.Context(), addrB, MethodPing, nil); !errors.Is(err, errs.ErrUnreachable) {
 				t.Fatalf("%v, want ErrUnreachable", err)
@@ -53,8 +53,8 @@ func TestIncomingConnectionEndsBackoff(t *testing.T) {
 			fail()
 			time.Sleep(maxDialWait)
 		}
-		fail() // so there is a wait from now on, of half a second at least
-		b := newPost(t, net, addrB, 0, echo)
+		fail() // starts a backoff of at least half a second
+		b := newTestPeer(t, net, addrB, 0, echo)
 		fail()
 		_, err := b.pool.Call(t.Context(), addrA, MethodPing, nil)
 		noError(t, err)
@@ -64,14 +64,14 @@ func TestIncomingConnectionEndsBackoff(t *testing.T) {
 	})
 }
 
-// Each peer is reported as connected once and as disconnected once, no matter how many connections
-// there are, which side has opened them, and why they end.
+// Each peer is reported as connected once and as disconnected once, regardless of the number of
+// connections, their direction, and why they are closed.
 func TestConnectedAndDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = 10 * time.Second
 		net := memnet.New()
-		a := newPost(t, net, addrA, idle, echo)
-		b := newPost(t, net, addrB, idle, echo)
+		a := newTestPeer(t, net, addrA, idle, echo)
+		b := newTestPeer(t, net, addrB, idle, echo)
 		want := func(events ...Event) {
 			t.Helper()
 			synctest.Wait()
@@ -80,7 +80,7 @@ func TestConnectedAndDisconnected(t *testing.T) {
 				t.Errorf("told of %v, want %v", told, events)
 			}
 		}
-		call := func(from, to *post) {
+		call := func(from, to *testPeer) {
 			t.Helper()
 			_, err := from.pool.Call(t.Context(), to.Address(), MethodPing, nil)
 			noError(t, err)
@@ -94,7 +94,7 @@ func TestConnectedAndDisconnected(t *testing.T) {
 			if !a.Connected(addrB) || a.Connections() != 2 {
 				t.Errorf("%d connections are open", a.Connections())
 			}
-			time.Sleep(idle * 3 / 4) // the first one is closed
+			time.Sleep(idle * 3 / 4) // the first connection is closed
 			want()
 			if !a.Connected(addrB) || a.Connections() != 1 {
 				t.Errorf("%d connections are open", a.Connections())
@@ -107,7 +107,7 @@ func TestConnectedAndDisconnected(t *testing.T) {
 		}
 		// Connections from clients, and from nodes without an address, are not reported.
 		stranger := &dialer{
-			transport: net.Host("client"), timeout: time.Second, self: func() Self { return Self{} }, cause: context.Cause, links: newLinks(func(Event) {}),
+			transport: net.Host("client"), timeout: time.Second, self: func() Self { return Self{} }, cause: context.Cause, peers: newPeerTable(func(Event) {}),
 		}
 		for _, kind := range []wire.Kind{wire.KindClient, wire.KindRPC} {
 			c, err := stranger.dial(t.Context(), addrA, kind)
@@ -123,8 +123,8 @@ func TestConnectionWithLongRequestIsNotIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = 10 * time.Second
 		net := memnet.New()
-		a := newPost(t, net, addrA, idle, nil)
-		newPost(t, net, addrB, idle, func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+		a := newTestPeer(t, net, addrA, idle, nil)
+		newTestPeer(t, net, addrB, idle, func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
 			if method != MethodPing {
 				time.Sleep(5 * idle)
 			}
@@ -138,14 +138,14 @@ func TestConnectionWithLongRequestIsNotIdle(t *testing.T) {
 	})
 }
 
-// A call at the moment when the connection is closed as idle is still served, exactly once.
+// A call that races with the idle timeout is still served, exactly once.
 func TestIdleTimeoutLosesNoRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = 10 * time.Second
 		net := memnet.New()
-		a := newPost(t, net, addrA, idle, nil)
+		a := newTestPeer(t, net, addrA, idle, nil)
 		var served sync.Map
-		newPost(t, net, addrB, idle, func(_ context.Context, method byte, payload []byte) ([]byte, error) {
+		newTestPeer(t, net, addrB, idle, func(_ context.Context, method byte, payload []byte) ([]byte, error) {
 			if method == methodAny {
 				if _, twice := served.LoadOrStore(string(payload), true); twice {
 					t.Errorf("%q came twice", payload)
@@ -175,13 +175,13 @@ func TestIdleTimeoutLosesNoRequest(t *testing.T) {
 	})
 }
 
-// Between the decision to close an idle connection and the closing, it takes no
-// requests: they would be sent, and lost.
+// A connection that is about to be closed as idle accepts no requests, because they would be sent
+// and then lost.
 func TestRetiredConnectionAcceptsNoRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
-		a := newPost(t, net, addrA, 0, nil)
-		newPost(t, net, addrB, 0, echo)
+		a := newTestPeer(t, net, addrA, 0, nil)
+		newTestPeer(t, net, addrB, 0, echo)
 		conn, err := a.pool.Conn(t.Context(), addrB)
 		noError(t, err)
 		if _, retired := conn.retire(0); !retired {
@@ -195,12 +195,12 @@ func TestRetiredConnectionAcceptsNoRequests(t *testing.T) {
 	})
 }
 
-// A request that has certainly not been sent when its connection ends is sent on the next one.
+// A request that was definitely not sent when its connection failed is retried on a new connection.
 func TestUnsentRequestIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
-		a := newPost(t, net, addrA, 0, nil)
-		newPost(t, net, addrB, 0, echo)
+		a := newTestPeer(t, net, addrA, 0, nil)
+		newTestPeer(t, net, addrB, 0, echo)
 		err := a.call(t.Context(), addrB, nil)
 		noError(t, err)
 		net.Cut(addrA, addrB)

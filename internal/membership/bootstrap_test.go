@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// TestDecideFounding checks the next step of a node without a configuration, for the answers
-// of its peers in every order.
-func TestDecideFounding(t *testing.T) {
+// TestDecideBootstrap checks the next step of a node without a configuration, for every order of
+// its peers' replies.
+func TestDecideBootstrap(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	five := []string{"a", "b", "c", "d", "e"}
 	fresh := func(addr string, initial []string) Hello { return Hello{Address: addr, Initial: initial} }
@@ -30,21 +30,21 @@ func TestDecideFounding(t *testing.T) {
 		want    Step
 		err     error
 	}{
-		{"one node", []string{"a"}, nil, Found, nil},
-		{"three nodes, nobody answers", three, nil, Wait, nil},
-		{"three nodes, one answers", three, []Hello{fresh("b", three)}, Found, nil},
-		{"three nodes, both answer", three, []Hello{fresh("b", three), fresh("c", three)}, Found, nil},
+		{"one node", []string{"a"}, nil, Bootstrap, nil},
+		{"three nodes, no replies", three, nil, Wait, nil},
+		{"three nodes, one answers", three, []Hello{fresh("b", three)}, Bootstrap, nil},
+		{"three nodes, both answer", three, []Hello{fresh("b", three), fresh("c", three)}, Bootstrap, nil},
 		{"two nodes, the other does not answer", three[:2], nil, Wait, nil},
-		{"two nodes, the other answers", three[:2], []Hello{fresh("b", three[:2])}, Found, nil},
+		{"two nodes, the other answers", three[:2], []Hello{fresh("b", three[:2])}, Bootstrap, nil},
 		{"four nodes, one answers", five[:4], []Hello{fresh("b", five[:4])}, Wait, nil},
-		{"four nodes, two answer", five[:4], []Hello{fresh("b", five[:4]), fresh("c", five[:4])}, Found, nil},
+		{"four nodes, two answer", five[:4], []Hello{fresh("b", five[:4]), fresh("c", five[:4])}, Bootstrap, nil},
 		{"five nodes, one answers", five, []Hello{fresh("b", five)}, Wait, nil},
-		{"five nodes, two answer", five, []Hello{fresh("b", five), fresh("e", five)}, Found, nil},
+		{"five nodes, two answer", five, []Hello{fresh("b", five), fresh("e", five)}, Bootstrap, nil},
 
 		{"one lists fewer", three, []Hello{fresh("b", three[:2])}, Wait, errs.ErrPeersDisagree},
 		{"one lists more", three, []Hello{fresh("b", five)}, Wait, errs.ErrPeersDisagree},
 		{"one lists others", three, []Hello{fresh("b", []string{"a", "b", "d"})}, Wait, errs.ErrPeersDisagree},
-		{"one lists nobody", three, []Hello{fresh("b", nil)}, Wait, errs.ErrPeersDisagree},
+		{"a peer has an empty list", three, []Hello{fresh("b", nil)}, Wait, errs.ErrPeersDisagree},
 		{"one does not list this node", three, []Hello{fresh("b", []string{"b", "c"})}, Wait, errs.ErrPeersDisagree},
 		{"one disagrees, and a majority agrees", three, []Hello{fresh("b", three), fresh("c", five)}, Wait, errs.ErrPeersDisagree},
 		{"one of five disagrees", five, []Hello{fresh("b", five), fresh("c", five), fresh("d", five), fresh("e", three)}, Wait, errs.ErrPeersDisagree},
@@ -56,12 +56,12 @@ func TestDecideFounding(t *testing.T) {
 		{"it has grown since", three, []Hello{member("b", five...)}, AskAdmission, nil},
 		{"it has other initial members", three, []Hello{{Address: "b", Initial: five, Members: three, Established: true}}, AskAdmission, nil},
 
-		{"one has founded what nobody leads yet", three, []Hello{founder("b", three...)}, Found, nil},
-		{"both have", three, []Hello{founder("b", three...), founder("c", three...)}, Found, nil},
-		{"one of five has", five, []Hello{founder("b", five...)}, Wait, nil},
-		{"one has founded another", three, []Hello{founder("b", five...)}, Wait, errs.ErrPeersDisagree},
-		{"one has founded one without this node", three, []Hello{founder("b", "b", "c")}, Wait, errs.ErrNotMember},
-		{"one has, and knows less than the other", three, []Hello{founder("b", three...), member("c", three...)}, AskAdmission, nil},
+		{"a peer has bootstrapped, no leader yet", three, []Hello{founder("b", three...)}, Bootstrap, nil},
+		{"both peers have bootstrapped", three, []Hello{founder("b", three...), founder("c", three...)}, Bootstrap, nil},
+		{"one of five has bootstrapped", five, []Hello{founder("b", five...)}, Wait, nil},
+		{"a peer has bootstrapped another cluster", three, []Hello{founder("b", five...)}, Wait, errs.ErrPeersDisagree},
+		{"a peer has bootstrapped without this node", three, []Hello{founder("b", "b", "c")}, Wait, errs.ErrNotMember},
+		{"one peer has bootstrapped, the other is established", three, []Hello{founder("b", three...), member("c", three...)}, AskAdmission, nil},
 
 		{"one is in a cluster without this node", three, []Hello{member("b", "b", "c")}, Wait, errs.ErrNotMember},
 		{"both are", three, []Hello{member("b", "b", "c"), member("c", "b", "c")}, Wait, errs.ErrNotMember},
@@ -96,9 +96,9 @@ func permutations[T any](all []T) func(func([]T) bool) {
 	}
 }
 
-// For any answers of the peers, a cluster is formed only if all that have answered have the same
-// list, none of them is in a cluster, and together with this node they are a majority of the list.
-// Two such majorities have a node in common, so there are never two clusters.
+// For any replies, a node bootstraps only if all replying peers have the same list, none of them is
+// in a cluster, and together with the node they are a majority of the list. Two such majorities
+// share a node, so there are never two clusters.
 func TestNeverTwoClusters(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		names := []string{"a", "b", "c", "d", "e"}
@@ -132,7 +132,7 @@ func TestNeverTwoClusters(t *testing.T) {
 		got, err := DecideFounding(self, answers)
 		agree := !slices.ContainsFunc(answers, func(h Hello) bool { return h.Established || !slices.Equal(h.Initial, self.Initial) })
 		majority := 2*(len(answers)+1) > len(self.Initial)
-		if want := agree && majority; (got == Found) != want {
+		if want := agree && majority; (got == Bootstrap) != want {
 			t.Fatalf("got %v, %v; want a cluster: %v", got, err, want)
 		}
 		if got == AskAdmission && !slices.ContainsFunc(answers, func(h Hello) bool { return slices.Contains(h.Members, "a") }) {
@@ -144,16 +144,16 @@ func TestNeverTwoClusters(t *testing.T) {
 	})
 }
 
-func TestDecideFoundingErrors(t *testing.T) {
+func TestDecideBootstrapErrors(t *testing.T) {
 	_, err := DecideFounding(Hello{Address: "a", Initial: []string{"a", "b"}}, []Hello{{Address: "b", Initial: []string{"b", "c"}}})
-	if want := fmt.Sprintf("%v: a lists a, b; b lists b, c; give all the same list, and start them again", errs.ErrPeersDisagree); err == nil || err.Error() != want {
+	if want := fmt.Sprintf("%v: a lists a, b; b lists b, c; give all nodes the same list, and start them again", errs.ErrPeersDisagree); err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
 }
 
-// A node that knows of an established cluster does not found it again, even if its peers know of
-// none.
-func TestDecideFoundingWithKnownCluster(t *testing.T) {
+// A node that knows of an established cluster does not bootstrap again, even if its peers know of
+// no cluster.
+func TestDecideBootstrapWithKnownCluster(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	self := Hello{Address: "a", Initial: three, Established: true}
 	fresh := func(addr string) Hello { return Hello{Address: addr, Initial: three} }
@@ -165,11 +165,11 @@ func TestDecideFoundingWithKnownCluster(t *testing.T) {
 		want    Step
 		err     error
 	}{
-		{"nobody answers", nil, Wait, nil},
+		{"no replies", nil, Wait, nil},
 		{"one starts too", []Hello{fresh("b")}, Wait, nil},
 		{"both start too", []Hello{fresh("b"), fresh("c")}, Wait, nil},
-		{"one has founded what nobody leads yet", []Hello{founder("b"), fresh("c")}, Wait, nil},
-		{"both have", []Hello{founder("b"), founder("c")}, Wait, nil},
+		{"a peer has bootstrapped, no leader yet", []Hello{founder("b"), fresh("c")}, Wait, nil},
+		{"both peers have bootstrapped", []Hello{founder("b"), founder("c")}, Wait, nil},
 		{"one is a member", []Hello{member, fresh("c")}, AskAdmission, nil},
 		{"one lists others", []Hello{{Address: "b", Initial: three[:2]}}, Wait, errs.ErrPeersDisagree},
 	} {

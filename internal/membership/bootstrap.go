@@ -1,0 +1,229 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/storage"
+)
+
+// Step is the next action of a node that has no Raft configuration.
+type Step int
+
+// The results of DecideBootstrap.
+const (
+	Wait         Step = iota // ask the peers again
+	Agree                    // store the list of initial members
+	Bootstrap                // write the initial configuration
+	AskAdmission             // an established cluster lists this node
+)
+
+// DecideBootstrap returns the next step of a node that has no Raft configuration, given the replies
+// of its peers. An error describes a problem that an operator must correct.
+//
+// All initial members write the same configuration as their first log entry, so they form one
+// cluster regardless of which node goes first. A node bootstraps only if a majority of its list,
+// itself included, has reported the same list, and no reply comes from an established cluster. Any
+// two such majorities share a node, so they cannot bootstrap two clusters. With Hello.Expect, all
+// initial members must reply, and must agree first; see agreement.go.
+//
+// A node that an established cluster already lists may have lost its disk. It must be admitted,
+// because it may have voted before.
+func DecideFounding(self Hello, answers []Hello) (Step, error) {
+	agree, agreed, member, anyBootstrapped := 1, 1, false, false
+	for _, a := range answers {
+		switch {
+		case a.Established && a.lists(self.Address):
+			member = true
+		case self.Waiting:
+		case len(a.Members) > 0 && !a.lists(self.Address):
+			return Wait, fmt.Errorf("%w: %s belongs to a cluster of %s already; to become a member of that, start this node with Join (--join %s) instead of Peers; "+
+				"if that cluster has no data, and was bootstrapped by mistake, move the data directories of all nodes away, and give them the same Peers",
+				errs.ErrNotMember, a.Address, strings.Join(a.Members, ", "), a.Address)
+		case !slices.Equal(a.Initial, self.Initial):
+			return Wait, fmt.Errorf("%w: %s lists %s; %s lists %s; give all nodes the same list, and start them again", errs.ErrPeersDisagree,
+				self.Address, strings.Join(self.Initial, ", "), a.Address, strings.Join(a.Initial, ", "))
+		case a.Expect != self.Expect:
+			return Wait, expectMismatch(self, a)
+		default:
+			agree++
+			anyBootstrapped = anyBootstrapped || len(a.Members) > 0
+			if a.Agreed {
+				agreed++
+			}
+		}
+	}
+	all := len(self.Initial)
+	switch {
+	case member:
+		return AskAdmission, nil
+	case self.Established || self.Waiting:
+		return Wait, nil
+	case self.Expect == 0 && agree > all/2, self.Agreed && (anyBootstrapped || agreed == all):
+		return Bootstrap, nil
+	case self.Expect > 0 && !self.Agreed && agree == all && !anyBootstrapped:
+		return Agree, nil
+	}
+	return Wait, nil
+}
+
+// Bootstrapper makes this node part of a cluster. It bootstraps a new cluster with its peers, or
+// joins an existing cluster, and obtains the node's admission.
+type Bootstrapper struct {
+	*Member
+
+	// joining means that the node must be added to an existing cluster, and will not bootstrap. A
+	// node that could do either sets it later, when it finds a cluster.
+	joining atomic.Bool
+	joins   chan struct{}            // closed when the node switches to joining
+	list    atomic.Pointer[[]string] // see initialMembers
+	agreed  atomic.Bool              // list is stored in the data directory
+
+	role         atomic.Int32 // roleBootstrap or roleNoBootstrap; 0 until decided
+	serves       atomic.Bool  // the node serves as the only member of its cluster
+	joinGranted  atomic.Bool  // the startup join request was granted, or none is needed
+	usedRecently bool         // see campaignAlone
+
+	notices        chan struct{} // signaled when another node reports a membership change
+	peersWithoutID chan string   // members that lack the cluster ID; see watchPeersWithoutID
+	claimWaitStart time.Time     // used only by refuseClaimed
+
+	mu            sync.Mutex
+	problem       error           // why the node cannot become a member; nil if it only has to wait
+	refusal       error           // the leader's latest error for the join request
+	answers       []Hello         // the peers' latest replies; never modified in place
+	answered      time.Time       // when those replies arrived
+	notifiers     []string        // nodes that have called Notice
+	woken         chan struct{}   // closed by the next Notice
+	claimWarnedAt time.Time       // when claimedBy last warned
+	claimer       string          // the latest foreign node that treated this node as a member
+	discovered    discoveryResult // cached by discover
+	offered       Admission       // the latest unsolicited admission; see Offer
+}
+
+// A node decides only once whether it bootstraps a cluster. Other nodes may rely on that decision;
+// see ServeHello.
+const (
+	roleBootstrap int32 = iota + 1
+	roleNoBootstrap
+)
+
+// decideRole sets the node's role unless it is already set, and returns the role.
+func (m *Bootstrapper) decideRole(role int32) int32 {
+	m.role.CompareAndSwap(0, role)
+	return m.role.Load()
+}
+
+// ServeHello handles a hello request. A node with data sends its own address in from when it checks
+// whether a peer is in another cluster. If from is an initial member, this node will not bootstrap
+// after such a check, because the two nodes would end up in different clusters.
+func (m *Bootstrapper) ServeHello(from string) Hello {
+	if from != m.config.Address && slices.Contains(m.initialMembers(), from) {
+		m.decideRole(roleNoBootstrap)
+	}
+	return m.Hello()
+}
+
+// form makes this node part of a cluster if it has no log, or was removed. It returns when the node
+// is admitted and has a Raft configuration, or when ctx is done.
+func (m *Bootstrapper) form(ctx context.Context) {
+	if m.RolledBack() {
+		return // see seekReadmission
+	}
+	for try := 0; !m.formed(); try++ {
+		answers, refused := m.ask(ctx)
+		if slices.ContainsFunc(answers, func(h Hello) bool { return h.Established && (m.config.Discover == nil || h.lists(m.config.Address)) }) {
+			m.established.Store(true)
+		}
+		next, problem := m.decide(answers)
+		switch {
+		case next == Wait && problem == nil && len(answers) == 0:
+			problem = refused
+		case next == Agree:
+			problem = m.agree()
+		case next == Bootstrap && m.decideRole(roleBootstrap) == roleBootstrap:
+			m.admission.grant(storage.Position{})
+			problem = m.config.Raft.Bootstrap(ctx, m.initialMembers())
+		case next == AskAdmission:
+			problem = m.tryAdmission(ctx, answers)
+		}
+		m.report(problem, answers)
+		if !m.formed() && m.pause(ctx, try) != nil {
+			return
+		}
+	}
+	m.report(nil, nil) // replies from before the cluster was formed are outdated
+	m.campaignAlone()
+}
+
+func (m *Bootstrapper) formed() bool { return m.Admitted() && len(m.config.Raft.Servers()) > 0 }
+
+// decide returns this node's next step, given the replies of its peers.
+func (m *Bootstrapper) decide(answers []Hello) (next Step, err error) {
+	if m.discoversInitialMembers() && !m.joining.Load() {
+		c, next, err := decideDiscovered(m.Hello(), answers)
+		if list := append([]string{}, c.initial...); !m.agreed.Load() {
+			m.list.Store(&list)
+		}
+		if !c.joins {
+			return next, err
+		}
+		m.join()
+	}
+	if initial := m.initialMembers(); !m.joining.Load() { // ignore nodes that only wait to join
+		answers = slices.DeleteFunc(slices.Clone(answers), func(a Hello) bool { return !a.Established && !slices.Contains(initial, a.Address) })
+	}
+	next, err = DecideFounding(m.Hello(), answers)
+	if errors.Is(err, errs.ErrNotMember) && m.config.joins() { // the node was removed, and has since lost its data
+		if slices.ContainsFunc(answers, func(a Hello) bool { return a.Established && a.Leader != "" }) {
+			m.join()
+		}
+		return Wait, nil
+	}
+	return next, err
+}
+
+// tryAdmission requests admission, unless the node is already admitted and only lacks the log. It
+// returns only errors that waiting cannot resolve.
+func (m *Bootstrapper) tryAdmission(ctx context.Context, answers []Hello) error {
+	if m.Admitted() {
+		return nil
+	}
+	err := m.seekAdmission(ctx, answers)
+	if errors.Is(err, errs.ErrPeerRefused) {
+		return err
+	}
+	if err != nil {
+		m.config.Logger.Debug("waiting to be admitted", "err", err)
+	}
+	return nil
+}
+
+// InitialMembers returns the initial members of the cluster that this node bootstraps, or nil if
+// the node joins a cluster. Once the node is admitted, the result also includes the current members
+// that other initial members have reported.
+func (m *Bootstrapper) Founders() []string {
+	if m.joining.Load() {
+		return nil
+	}
+	initial := m.initialMembers()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, a := range m.answers { // a node that joined later may be the leader now
+		if m.Admitted() && a.Established && a.lists(m.config.Address) && slices.Contains(initial, a.Address) {
+			initial = slices.Concat(initial, a.Members)
+		}
+	}
+	return initial
+}
+
+// initialMembers returns the sorted list of nodes that this node bootstraps with, itself included.
+// The list is empty, but not nil, while discovery has not found enough nodes.
+func (m *Bootstrapper) initialMembers() []string { return *m.list.Load() }

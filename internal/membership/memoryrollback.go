@@ -1,0 +1,65 @@
+package membership
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/skiffdb/skiff/internal/rpc/wire"
+)
+
+// Restoring a VM snapshot rolls back a member's memory together with its disk. The process keeps
+// running, but has forgotten its later votes and acknowledged entries. There is no restart, so the
+// start number cannot reveal the rollback as it does for a restored disk (see progress.go). But
+// connections do not survive the restore, and peers report the member's recorded progress in the
+// next handshake. A member that finds itself behind that progress stops. Its next start treats the
+// data directory as rolled back.
+
+// progressReports holds the progress that each peer has reported for this process. The zero value
+// is empty. It is safe for concurrent use.
+type progressReports struct {
+	mu sync.Mutex
+	by map[string]wire.Progress // by address
+}
+
+// note records a peer's report, and returns the most advanced of the peer's earlier reports.
+func (r *progressReports) note(peer string, p wire.Progress) (before wire.Progress, known bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if before, known = r.by[peer]; known && !isAhead(p, before) {
+		return before, known
+	}
+	if r.by == nil {
+		r.by = map[string]wire.Progress{}
+	}
+	r.by[peer] = p
+	return before, known
+}
+
+var errMemoryRolledBack = errors.New("the memory of this process was rolled back, for example by restoring a VM snapshot")
+
+// stopIfMemoryRolledBack stops this node if a peer has recorded progress that this very process
+// made and has since lost.
+//
+// A report counts only if it is ahead of the peer's earlier reports. The first report can predate
+// this process, and refer to a history that a majority has since replaced.
+func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, remembered wire.Progress) {
+	before, known := m.reports.note(peer, remembered)
+	r := m.config.Raft
+	own := wire.Progress{Index: r.LastIndex()}
+	own.Term = r.CurrentTerm() // read last: a later term may have truncated the log
+	if !known || r.CommitIndex() == 0 || remembered.Incarnation != m.Identity().Incarnation || remembered.Start != m.thisStart ||
+		!isAhead(remembered, before) || !isAhead(remembered, own) || m.isOwnLog(remembered, own) {
+		return
+	}
+	if m.admission.revoke(remembered.Incarnation) { // revoke immediately: the peer may be a candidate
+		m.config.Node.Fail(fmt.Errorf("%w: %s has seen entry %d of term %d in its log, which ends at %d in term %d", errMemoryRolledBack, peer, remembered.Index, remembered.Term, own.Index, own.Term))
+	}
+}
+
+// isOwnLog reports whether the peer's record may refer to entries that this node wrote as the
+// leader. A candidate of version 0.3 records these entries under its own term, which this node does
+// not know yet.
+func (m *RollbackDetector) isOwnLog(remembered, own wire.Progress) bool {
+	return m.config.Raft.Leader() == m.config.Address && remembered.Term == own.Term+1 && remembered.Index <= own.Index
+}

@@ -1,0 +1,87 @@
+package rpc
+
+import (
+	"context"
+	"time"
+)
+
+// A client can fail over to another node, so it does not wait long for a node that is frozen or
+// disconnected. If a request is pending and nothing at all has arrived for a short time, the client
+// pings the node. If still nothing arrives, it closes the connection. The pending requests fail,
+// and are retried on the next node.
+//
+// A slow node must not be mistaken for a dead node. Any received byte proves that the node is
+// alive: part of a large value, or an alive frame, which a node sends while it receives a large
+// request or is too busy to read. After abandoning a node, the client gives the other nodes more
+// time, until one of them replies promptly. If all nodes are slow, or the client itself is,
+// switching between nodes only makes things worse.
+
+// idleDetector measures how long a client's connection has received nothing. All its times are
+// sampled when Pool.watch calls check.
+type idleDetector struct {
+	pool *Pool
+	conn *Conn
+
+	received int64     // bytes received so far
+	heard    time.Time // when received last grew
+	pinged   time.Time // when the node was pinged; zero if not since heard
+	ended    time.Time // when the last call finished; see Conn.waiting
+	since    time.Time // since when requests have been pending without any finishing
+}
+
+// checksPerTimeout is how often a client checks a connection per ClientConfig.Timeout.
+const checksPerTimeout = 8
+
+func (p *Pool) newIdleDetector(conn *Conn) *idleDetector {
+	now := time.Now()
+	return &idleDetector{pool: p, conn: conn, heard: now, since: now}
+}
+
+// check pings the node if needed, and reports whether the client should keep waiting for it.
+func (s *idleDetector) check() bool {
+	now := time.Now()
+	if received := s.conn.Received(); received != s.received {
+		if s.pinged.IsZero() || now.Sub(s.pinged) < s.pool.dialer.timeout/2 {
+			s.pool.abandoned.Store(0)
+		}
+		s.received, s.heard, s.pinged = received, now, time.Time{}
+	}
+	waiting, ended := s.conn.waiting()
+	if !waiting || ended != s.ended {
+		s.ended, s.since = ended, now
+	}
+	switch {
+	case s.pinged.IsZero() && now.Sub(s.heard) >= s.pingDelay(waiting):
+		s.pinged = now
+		s.pool.wg.Go(s.ping)
+	case !s.pinged.IsZero() && now.Sub(s.pinged) >= s.pool.pingTimeout():
+		s.pool.abandoned.Add(1)
+		return false
+	}
+	return true
+}
+
+// pingDelay returns how long the connection may receive nothing before the node is pinged. The
+// delay grows while requests stay pending at a node that replies to its pings.
+func (s *idleDetector) pingDelay(waiting bool) time.Duration {
+	timeout := s.pool.dialer.timeout
+	if !waiting {
+		return timeout
+	}
+	return min(max(s.heard.Sub(s.since), timeout/4), timeout)
+}
+
+func (s *idleDetector) ping() {
+	ctx, cancel := context.WithTimeout(context.Background(), s.pool.dialer.timeout)
+	defer cancel()
+	_ = s.conn.Ping(ctx) // check sees the reply as received bytes
+}
+
+// pingTimeout returns how long a client waits for any data after a ping. If another node is known,
+// it starts at half of the timeout, and doubles with each abandoned node up to twice the timeout.
+func (p *Pool) pingTimeout() time.Duration {
+	if !p.knowsOtherNode() {
+		return p.dialer.timeout
+	}
+	return p.dialer.timeout / 2 << min(p.abandoned.Load(), 2)
+}
