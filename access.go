@@ -11,53 +11,61 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Rights are what a role may do. The zero value means nothing.
+// Rights are the permissions of a role. The zero value permits nothing.
 type Rights struct {
-	// Read and Write are prefixes of keys; an empty one means all keys. A condition of a write, and
-	// what a transaction has read, need the right to read.
+	// Read and Write list the key prefixes that the role may read and write. An empty prefix
+	// matches all keys. The conditions of a write and the reads of a transaction require read
+	// permission.
 	Read, Write [][]byte
-	// Create are prefixes of keys that the role may add, without the right to read, change or delete any: by
-	// [DB.Append], by [DB.PutIfAbsent], and by a [DB.WriteIf] that has [IfAbsent] for each key that it puts. Write
-	// includes it. Keys with a lease or a TTL need Write, since they end. The right needs feature level 5, see [LevelError].
+	// Create lists key prefixes under which the role may add keys, but not read, overwrite or
+	// delete them (write-once). It permits [DB.Append], [DB.PutIfAbsent], and a [DB.WriteIf] with
+	// an [IfAbsent] condition for each key that it puts. Write implies Create. Keys with a lease or
+	// a TTL require Write, because they are eventually deleted. Create requires feature level 5;
+	// see [LevelError].
 	Create [][]byte
-	// Administer is the right to change the membership, the leader and the rights of roles, to see
-	// and compact what is on a node's disk, and to use the keys of extensions, except those called user/….
+	// Administer is the admin permission. It allows changing the membership, the leader and the
+	// permissions of roles, inspecting and compacting a node's disk, and using the keys of
+	// extensions, except for extensions named user/….
 	Administer bool
 }
 
-// Role is a name with rights, see [Cluster.Grant].
+// Role is a named set of permissions; see [Cluster.Grant].
 type Role struct {
 	Name string
 	Rights
-	Tokens int // the number of its access tokens
+	Tokens int // number of access tokens
 }
 
-// Grant gives rights to a role, in addition to those that it has. A client has the role whose name is
-// the common name in its certificate, or that of its access token ([Cluster.NewToken]). Members, and
-// all processes with a member's certificate, may do everything.
+// Grant adds permissions to a role. A client's role is the common name in its certificate, or the
+// role of its access token ([Cluster.NewToken]). Members, and all processes with a member's
+// certificate, have full access.
 //
-// Until a role has the right to administer, every client may do everything, and only a member can call
-// Grant: so first prepare the roles of all clients, and then name the administrator. That needs TLS on
-// all members. From then on there always is one. Rights are a part of the replicated state: a change
-// takes effect at its place in the log, for writes, and for reads of the state from there on.
+// Access control turns on when the first role gets the admin permission. Until then, every client
+// has full access, and only a member can call Grant. So first set up the roles of all clients, and
+// grant the admin permission last. This requires TLS on all members. From then on, the cluster
+// always has at least one admin.
+//
+// Permissions are part of the replicated state. A change applies to all writes after its log index,
+// and to all reads of the state from that index on.
 func (c Cluster) Grant(ctx context.Context, role string, r Rights) error {
 	return c.changeRights(ctx, "grant", changesOf(access.Grant, role, r))
 }
 
-// Revoke takes rights from a role. Those that the role does not have are ignored. Taking the last right
-// to administer the cluster fails with [ErrRejected].
+// Revoke removes permissions from a role. It ignores permissions that the role does not have.
+// Revoking the permission of the last admin fails with [ErrRejected].
 func (c Cluster) Revoke(ctx context.Context, role string, r Rights) error {
 	return c.changeRights(ctx, "revoke", changesOf(access.Revoke, role, r))
 }
 
-// RemoveRole removes a role with its access tokens. Removing the last administrator fails with
+// RemoveRole removes a role and its access tokens. Removing the last admin fails with
 // [ErrRejected].
 func (c Cluster) RemoveRole(ctx context.Context, role string) error {
 	return c.changeRights(ctx, "remove role", []access.Change{{Op: access.Remove, Role: role}})
 }
 
-// NewToken returns a new access token, with which a client without a certificate has a role, see
-// [DialOptions.Token]. The cluster stores only a hash of it. The role must have a right already.
+// NewToken creates an access token for a role. A client can authenticate with it instead of a
+// certificate; see [DialOptions.Token]. The cluster stores only a hash of the token. The role must
+// already have at least one permission.
 func (c Cluster) NewToken(ctx context.Context, role string) (string, error) {
 	token := rand.Text() + rand.Text()
 	change := access.Change{Op: access.AddToken, Role: role, Token: access.HashToken(token)}
@@ -67,13 +75,13 @@ func (c Cluster) NewToken(ctx context.Context, role string) (string, error) {
 	return token, nil
 }
 
-// RevokeTokens makes all access tokens of a role invalid.
+// RevokeTokens revokes all access tokens of a role.
 func (c Cluster) RevokeTokens(ctx context.Context, role string) error {
 	return c.changeRights(ctx, "revoke access tokens", []access.Change{{Op: access.RemoveTokens, Role: role}})
 }
 
-// Roles returns all roles, in the order of their names. Like all changes of rights, it needs the right to
-// administer; otherwise the error is [ErrDenied].
+// Roles returns all roles, sorted by name. Like all changes to permissions, it requires the admin
+// permission; otherwise the error is [ErrDenied].
 func (c Cluster) Roles(ctx context.Context) ([]Role, error) {
 	if err := c.db.ok(); err != nil {
 		return nil, err
@@ -118,25 +126,26 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 	return c.db.wrap(ctx, op, err)
 }
 
-// As returns a handle that may do only what this handle and a role may both do, for code that serves
-// others. A role that does not exist may do nothing. Close and SetReadOnly of the handle need the
-// right to administer, since they affect all handles that share its connection.
+// As returns a handle that acts as the given role, for code that serves requests on behalf of
+// others. The new handle has only the permissions that both db and the role have. An unknown role
+// has no permissions. Close and SetReadOnly on the handle require the admin permission, because
+// they affect all handles that share its connection.
 //
-// Each role needs a connection of its own for a client ([Dial]), and a writer's session in the
-// cluster.
+// Each role uses its own writer session in the cluster. On a client ([Dial]), each role also uses
+// its own connection.
 func (db *DB) As(role string) *DB {
 	view := *db
 	view.backend, view.limited = db.backend.as(role), true
 	return &view
 }
 
-// AsToken returns a handle as [DB.As] does, with the rights of an access token ([Cluster.NewToken]), for code that serves
-// callers who send one. The error is [ErrDenied] if no role has the token, also while the cluster does not check rights yet.
-// Another error means that the token could not be checked, for example because there is no leader. It is safe for concurrent
-// use.
+// AsToken is like [DB.As], but uses the permissions of an access token ([Cluster.NewToken]). It is
+// for code that serves callers that present a token. The error is [ErrDenied] if the token belongs
+// to no role, even while access control is off. Any other error means that the token could not be
+// checked, for example because there is no leader. AsToken is safe for concurrent use.
 //
-// The token can be revoked later, so call AsToken again from time to time for a caller that stays. For a client ([Dial]), the
-// node has to be of version 0.7.0 or later: earlier ones check nothing.
+// A token can be revoked later, so call AsToken again periodically for a long-lived caller. On a
+// client ([Dial]), the node must run version 0.7.0 or later; older nodes do not check the token.
 func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 	if err := db.ok(); err != nil {
 		return nil, err
@@ -148,7 +157,8 @@ func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 	return db.As(access.RoleOfToken(hash)), nil
 }
 
-// mayAffectOthers returns an error if a handle for a role may not do what affects other handles.
+// mayAffectOthers returns an error if the handle comes from As and lacks the admin permission. It
+// guards operations that affect other handles.
 func (db *DB) mayAffectOthers() error {
 	if !db.limited {
 		return nil
@@ -157,8 +167,8 @@ func (db *DB) mayAffectOthers() error {
 	return err
 }
 
-// requireTLS returns an error unless all members require TLS. Otherwise somebody could connect as a
-// member, and rights would protect nothing.
+// requireTLS returns an error unless all members require TLS. Otherwise any process could connect
+// as a member and bypass access control.
 func (n *Node) requireTLS(ctx context.Context) error {
 	peers, err := n.memberPeers(ctx)
 	if err != nil {
@@ -175,8 +185,8 @@ func (n *Node) requireTLS(ctx context.Context) error {
 	return nil
 }
 
-// watchAdministrator gives the role in Options.Administrator the right to administer, if this node
-// leads a cluster without any rights.
+// grantInitialAdmin grants the admin permission to Options.Administrator when this node leads. It
+// retries until access control is on or the node stops.
 func (n *Node) watchAdministrator() {
 	if n.options.Administrator == "" {
 		return
@@ -200,12 +210,13 @@ func (n *Node) watchAdministrator() {
 	}
 }
 
-// repeatDenied is the interval at which the log repeats that a client was denied something.
+// deniedLogInterval is the minimum time between two log records about denied requests from the same
+// caller.
 const repeatDenied = time.Minute
 
-// denied logs what a caller was denied.
+// logDenied logs a denied request, rate-limited per caller.
 func (n *Node) denied(c access.Caller, err error) {
-	if n.seen.First("denied "+c.String(), repeatDenied) { // one line for all invented tokens
+	if n.seen.First("denied "+c.String(), repeatDenied) { // all unknown tokens count as one caller
 		n.logger.Warn("denied", "caller", c.String(), "err", err)
 	}
 }

@@ -16,11 +16,11 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// Checksum is a hash of a node's state: keys, values, their versions, and writers' sessions. Nodes
-// that have applied the same log up to the same index have the same checksum.
+// Checksum is a hash of a node's state: keys, values, versions and writer sessions. Nodes that have
+// applied the same log up to the same index have the same checksum.
 type Checksum struct {
 	Address string
-	Index   uint64 // the last log entry in the state
+	Index   uint64 // the last applied log entry
 	Sum     [32]byte
 }
 
@@ -36,17 +36,17 @@ func (c Checksum) MarshalJSON() ([]byte, error) {
 	}{c.Address, c.Index, c.String()})
 }
 
-// RangeHash is a hash of keys and their values, without their versions. It is the same in all databases
-// with the same content.
+// RangeHash is a hash of keys and values, without versions. Databases with the same content have
+// the same hash.
 type RangeHash struct {
 	Keys, Bytes int64
 	Sum         [32]byte
-	Next        []byte // the first key of the range that is not in the hash; nil if there is none
+	Next        []byte // the first key that was not hashed; nil if the range is complete
 }
 
-// HashRange hashes the keys in a range and their values, from its beginning up to about size bytes, 8 MiB
-// at most. keys must have a Start with at least trim bytes, which all keys in the range begin with; they are
-// left out of the hash.
+// HashRange hashes the keys and values in a range, from its start up to about size bytes, at most 8
+// MiB. The first trim bytes of each key are excluded from the hash. keys.Start must have at least
+// trim bytes, and all keys in the range must share that prefix.
 func (s *Snapshot) HashRange(ctx context.Context, keys util.Range, trim int, size int64) (RangeHash, error) {
 	if err := s.ok(); err != nil {
 		return RangeHash{}, err
@@ -62,7 +62,8 @@ func (s *Snapshot) HashRange(ctx context.Context, keys util.Range, trim int, siz
 	return RangeHash(h), nil
 }
 
-// HashPairs is [Snapshot.HashRange] for the pairs of an iterator, such as one of a goleveldb.
+// HashPairs is like [Snapshot.HashRange], but hashes the pairs of any iterator, such as a goleveldb
+// iterator.
 func HashPairs(it iterator.Iterator, trim int, size int64) (RangeHash, error) {
 	h, err := rangehash.Of(context.Background(), it, trim, size)
 	return RangeHash(h), err
@@ -75,7 +76,7 @@ func (n *Node) Checksum(ctx context.Context) (Checksum, error) {
 	return c, n.wrapNil(ctx, "checksum", err)
 }
 
-// checksum hashes the state at a log index, see viewAt, or the current one if index is 0.
+// checksum hashes the state at a log index (see viewAt), or the current state if index is 0.
 func (n *Node) checksum(ctx context.Context, index uint64) (Checksum, error) {
 	c := Checksum{Address: n.address}
 	open := n.viewNow

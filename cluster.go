@@ -17,8 +17,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Cluster returns and changes the membership and the leader of a [DB]'s cluster, from a node or a
-// client. It is safe for concurrent use.
+// Cluster is the administration API of a [DB]'s cluster: membership, leadership, placement,
+// permissions and backups. It works on a node and on a client. It is safe for concurrent use.
 type Cluster struct {
 	db *DB
 }
@@ -26,7 +26,8 @@ type Cluster struct {
 // Cluster returns the cluster that the database belongs to.
 func (db *DB) Cluster() Cluster { return Cluster{db} }
 
-// Limits returns the sizes of writes that both the node and this handle allow. Its other fields are zero.
+// Limits returns the effective size limits for writes: the lower of the node's and this handle's
+// limits. All other fields are zero.
 func (c Cluster) Limits(ctx context.Context) (Limits, error) {
 	if err := c.db.ok(); err != nil {
 		return Limits{}, err
@@ -39,22 +40,23 @@ func (c Cluster) Limits(ctx context.Context) (Limits, error) {
 	}, c.db.wrap(ctx, "get limits", err)
 }
 
-// Join is [Node.Join].
+// Join adds a node to the cluster; see [Node.Join].
 func (c Cluster) Join(ctx context.Context, address string, options ...JoinOption) error {
 	return c.do(ctx, "join "+address, joinChange(address, options))
 }
 
-// Leave is [Node.Leave].
+// Leave removes a member from the cluster; see [Node.Leave].
 func (c Cluster) Leave(ctx context.Context, address string, options ...LeaveOption) error {
 	return c.do(ctx, "leave "+address, leaveChange(address, options))
 }
 
-// TransferLeadership is [Node.TransferLeadership].
+// TransferLeadership makes the voter at address the leader; see [Node.TransferLeadership].
 func (c Cluster) TransferLeadership(ctx context.Context, address string) error {
 	return c.do(ctx, "transfer leadership", membership.Change{Op: membership.OpTransfer, Address: address})
 }
 
-// Weaken is [Node.Weaken], for the node at address. It can still become the leader if no other node does.
+// Weaken keeps the node at address from becoming the leader for the duration d; see [Node.Weaken].
+// The node can still become the leader if no other node does.
 func (c Cluster) Weaken(ctx context.Context, address string, d time.Duration) error {
 	if d < 0 {
 		return &OptionError{"d", fmt.Sprintf("%v is negative", d)}
@@ -62,14 +64,15 @@ func (c Cluster) Weaken(ctx context.Context, address string, d time.Duration) er
 	return c.do(ctx, "weaken "+address, membership.Change{Op: membership.OpWeaken, Address: address, For: d})
 }
 
-// WaitFor is [Node.WaitFor], on the node that serves this handle.
+// WaitFor calls [Node.WaitFor] on the node that serves this handle.
 func (c Cluster) WaitFor(ctx context.Context, address string) error {
 	return c.do(ctx, "wait for "+address, membership.Change{Op: membership.OpWaitFor, Address: address})
 }
 
-// Peers is [Node.Peers], of the node that serves this handle. A node has no member list before the
-// cluster is bootstrapped, or while it receives its first snapshot. A client ([Dial]) then asks its
-// other nodes and the leader. The result is never empty: without a list the error is [ErrNotMember].
+// Peers calls [Node.Peers] on the node that serves this handle. A node has no member list before
+// the cluster is bootstrapped, or while it receives its first snapshot. A client ([Dial]) then asks
+// its other nodes and the leader. The result is never empty: without a list the error is
+// [ErrNotMember].
 func (c Cluster) Peers(ctx context.Context) ([]MemberStatus, error) {
 	if err := c.db.ok(); err != nil {
 		return nil, err
@@ -81,7 +84,8 @@ func (c Cluster) Peers(ctx context.Context) ([]MemberStatus, error) {
 	return peers, c.db.wrap(ctx, "list peers", err)
 }
 
-// askPeers returns the members, from another node if the one in use does not list itself yet.
+// askPeers returns the members. A client switches to another node if its current node does not list
+// itself as a member yet.
 func (db *DB) askPeers(ctx context.Context) ([]MemberStatus, error) {
 	peers, err := requestPeers.at(ctx, db.backend, nil)
 	listed := slices.ContainsFunc(peers, func(p MemberStatus) bool { return p.Self })
@@ -91,7 +95,8 @@ func (db *DB) askPeers(ctx context.Context) ([]MemberStatus, error) {
 	return peers, err
 }
 
-// noMembersError says why the node in use has no member list, if the node still answers.
+// noMembersError returns the error for a node without a member list. It includes the node's own
+// explanation if the node still responds.
 func (db *DB) noMembersError(ctx context.Context) error {
 	why := ""
 	if stats, err := requestStats.at(ctx, db.backend, nil); err == nil && stats.WaitingFor != "" {
@@ -119,53 +124,54 @@ func (c Cluster) do(ctx context.Context, op string, ch membership.Change) error 
 type MemberStatus struct {
 	Address string `json:"address"`
 	Voter   bool   `json:"voter"`
-	Standby bool   `json:"standby,omitempty"` // the cluster's [Placement] may give it a vote
-	Self    bool   `json:"self"`              // the node that was asked
-	// Role is the state that the member itself reports. Two members can report that they lead, in
-	// different terms, while one of them is cut off from the majority. It is empty if the
-	// member does not answer.
+	Standby bool   `json:"standby,omitempty"` // a nonvoter that the [Placement] policy may promote
+	Self    bool   `json:"self"`              // true for the node that was asked
+	// Role is the state that the member itself reports, or empty if it is unreachable. Two members
+	// can both report that they lead, in different terms, while one of them is partitioned from the
+	// majority.
 	Role State `json:"role"`
 
-	Connected bool   `json:"connected"`       // whether it has answered
-	Error     string `json:"error,omitempty"` // of the request for its status
+	Connected bool   `json:"connected"`       // whether the member responded
+	Error     string `json:"error,omitempty"` // the error of the status request
 
 	// LastContact is the time since the last contact between the leader and the member, as measured
 	// by the leader, or by the member if there is no leader. It is 0 for the leader itself, and -1
 	// if unknown.
 	LastContact time.Duration `json:"last_contact"`
-	// Lag is the number of log entries by which the member is behind the leader, and LagBytes their
-	// size. They are -1 if unknown, because there is no leader or the member does not answer.
-	// LagBytes is also unknown if the node that was asked has not written all of these entries
-	// itself since it started.
+	// Lag is the number of log entries by which the member trails the leader, and LagBytes is their
+	// size. Both are -1 if there is no leader or the member is unreachable. LagBytes is also -1
+	// unless the node that was asked has itself written all these entries since it started.
 	Lag      int64 `json:"lag"`
 	LagBytes int64 `json:"lag_bytes"`
-	// Latency is the time that the member took to answer, 0 for the node itself.
+	// Latency is the round-trip time of the status request, or 0 for the node itself.
 	Latency time.Duration `json:"latency"`
 	Version string        `json:"version"`
 
-	// Region and Zone are those that the member has reported last, also if it is down.
+	// Region and Zone are the values that the member last reported. They are set even if it is
+	// down.
 	Region string            `json:"region,omitempty"`
 	Zone   string            `json:"zone,omitempty"`
-	Tags   map[string]string `json:"tags,omitempty"` // nil if the member does not answer
+	Tags   map[string]string `json:"tags,omitempty"` // nil if the member is unreachable
 
-	Stats *Stats `json:"stats,omitempty"` // nil if the member does not answer
+	Stats *Stats `json:"stats,omitempty"` // nil if the member is unreachable
 
-	// VotePending is why a member that has joined on startup, and answers, has no vote yet, and what to do about it. See
-	// [Options].Join.
+	// VotePending explains why a reachable member that joined on startup has not been promoted to
+	// voter yet, and how to fix that. See [Options.Join].
 	VotePending string `json:"vote_pending,omitempty"`
 }
 
-// status is a node's reply to another node that asks for its health.
+// status is a node's reply to a health request from another node.
 type status struct {
 	Stats Stats
-	// LastContact is the time since the last contact with the leader, -1 if there was none.
+	// LastContact is the time since the last contact with the leader, or -1 if there was no
+	// contact.
 	LastContact time.Duration
-	// Contacts is set on a leader. It has, for each other member, the time since the latest request
-	// that the member has answered was sent.
+	// Contacts is set on a leader. It maps each other member to the age of the newest request that
+	// the member has acknowledged, measured from when the request was sent.
 	Contacts map[string]time.Duration
 }
 
-// status returns the node's health. The caller has registered an operation, see begin.
+// status returns the node's health. The caller must have registered an operation with n.life.
 func (n *Node) status() *status {
 	s := &status{Stats: n.Stats(), LastContact: -1}
 	switch heard := n.raft.LastContact(); {
@@ -178,17 +184,17 @@ func (n *Node) status() *status {
 	return s
 }
 
-// statusAnswer is a member's status, or the error of the request for it.
+// statusAnswer is the result of one status request.
 type statusAnswer struct {
 	member  Member
-	status  *status // nil if there is none
+	status  *status // nil if the request failed
 	err     error
 	latency time.Duration
 }
 
-// Peers lists the members and their health. It asks all of them at the same time, and returns when
-// all have answered or [Timing.RPCTimeout] is over. The list is the membership in this node's own
-// log, so Peers works without a leader. It is empty on a node that is not a member yet.
+// Peers returns the members and their health. It queries all members in parallel, and returns when
+// all have responded or [Timing.RPCTimeout] has passed. The list is the membership in this node's
+// own log, so Peers works without a leader. It is empty on a node that is not a member yet.
 func (n *Node) Peers(ctx context.Context) ([]MemberStatus, error) {
 	peers, err := n.memberPeers(ctx)
 	return peers, n.wrapNil(ctx, "list peers", err)
@@ -213,7 +219,7 @@ func (n *Node) memberPeers(ctx context.Context) ([]MemberStatus, error) {
 	return peers, nil
 }
 
-// askMembers asks all of them at the same time.
+// askMembers requests the status of the members in parallel.
 func (n *Node) askMembers(ctx context.Context, members []Member) []statusAnswer {
 	answers := make([]statusAnswer, len(members))
 	var wg sync.WaitGroup
@@ -247,7 +253,7 @@ func (n *Node) askStatus(ctx context.Context, m Member) statusAnswer {
 	return a
 }
 
-// describePeers combines the answers of all members. The sizes of entries come from log.
+// describePeers converts the status replies of all members. It uses log to compute LagBytes.
 func describePeers(answers []statusAnswer, log *raftlog.Log) []MemberStatus {
 	leader := leading(answers)
 	peers := make([]MemberStatus, len(answers))
@@ -271,7 +277,7 @@ func describePeers(answers []statusAnswer, log *raftlog.Log) []MemberStatus {
 	return peers
 }
 
-// leading returns the status of the leader with the highest term, nil if there is none.
+// leaderStatus returns the status of the leader with the highest term, or nil if no member leads.
 func leading(answers []statusAnswer) (leader *status) {
 	for _, a := range answers {
 		if a.status == nil || a.status.Stats.State != StateLeader {
@@ -284,7 +290,8 @@ func leading(answers []statusAnswer) (leader *status) {
 	return leader
 }
 
-// fail records the error of a request. A node that answers with an error is connected.
+// fail records the error of a status request. A node that replied with an error counts as
+// connected.
 func (p *MemberStatus) fail(err error) {
 	p.Connected = rpc.Answered(err)
 	err = protocol.DecodeError(err)
@@ -297,7 +304,8 @@ func (p *MemberStatus) fail(err error) {
 	}
 }
 
-// setLocation sets where the member runs: as it reports itself, or as the replicated state has it.
+// setLocation sets the member's region, zone, tags and standby flag. It prefers the member's own
+// report to the location in the replicated state.
 func (p *MemberStatus) setLocation(known command.Location) {
 	p.Region, p.Zone, p.Standby = known.Region, known.Zone, known.Standby && !p.Voter
 	if p.Stats != nil {
@@ -305,8 +313,8 @@ func (p *MemberStatus) setLocation(known command.Location) {
 	}
 }
 
-// compare sets how far the member is behind the leader. They were not asked at exactly the same
-// time, so the member can seem to be ahead.
+// compare sets the member's lag behind the leader. The two were not queried at exactly the same
+// time, so the member can appear to be ahead; the lag is then 0.
 func (p *MemberStatus) compare(leader *status, log *raftlog.Log) {
 	if contact, ok := leader.Contacts[p.Address]; ok {
 		p.LastContact = contact

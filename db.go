@@ -25,42 +25,41 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// DB is the replicated database, with the methods of *leveldb.DB. New code uses [DB.Get],
-// [DB.Put], [DB.Delete], [DB.Write] and [DB.NewIterator], and [DB.Update] for what reads and
-// writes.
+// DB is a handle to the replicated database, with the methods of *leveldb.DB. Get one from
+// [Node.DB] or [Dial]. Most code needs only [DB.Get], [DB.Put], [DB.Delete], [DB.Write] and
+// [DB.NewIterator], plus [DB.Update] for read-modify-write transactions.
 //
-// Ownership of slices, empty keys, iterators and errors are as in goleveldb. In addition:
+// Slice ownership, empty keys, iterators and errors work as in goleveldb. In addition:
+//   - A write that returns nil is on disk at a majority of the voters, so opt.WriteOptions.Sync has
+//     no effect. A write that returns an error was not applied, unless the error matches
+//     [ErrUnknownOutcome] or [ErrNotEverywhere].
+//   - Reads are linearizable on every node by default; see [DB.WithConsistency].
+//   - Methods without a context parameter time out after [Options.RequestTimeout], or use the
+//     context set by [DB.WithContext]. Methods with a context parameter use only that context. If
+//     it has no deadline, they block until there is a leader.
+//   - A leaked iterator, snapshot or transaction is released after it has been garbage collected.
+//     Each node or client logs one warning about leaks.
 //
-//   - A write that returned nil is on disk at a majority of the voters, so opt.WriteOptions.Sync
-//     has no effect. A write that returned an error was not applied, unless
-//     errors.Is(err, [ErrUnknownOutcome]).
-//   - Reads are linearizable on every node, see [DB.WithConsistency].
-//   - Methods without a context time out after [Options.RequestTimeout], or when the context given
-//     to [DB.WithContext] ends. Methods with a context use only that one: without a deadline they
-//     wait until there is a leader.
-//   - An iterator, snapshot or transaction that the caller forgets to release is released after it
-//     has been garbage collected, with one warning per node or client.
-//
-// A DB is safe for concurrent use. [DB.WithContext] and [DB.WithConsistency] return handles that
-// share its connection: closing one of them closes all.
+// A DB is safe for concurrent use. Methods such as [DB.WithContext] and [DB.WithConsistency] return
+// derived handles that share its connection. Closing any of these handles closes all of them.
 type DB struct {
 	backend     backend
 	space       keyspace.Space
 	handle      *handle
-	ctx         context.Context // nil: each call gets its deadline from handle.deadlines
+	ctx         context.Context // nil: calls get their deadlines from handle.deadlines
 	consistency Consistency
 	limits      session.Limits
 	levels      command.Levels
-	commit      *commitGoal // nil: a quorum is enough
-	applied     func()      // with commit: called when a write is applied, before it is there; may be nil
+	commit      *commitGoal // nil means CommitQuorum
+	applied     func()      // optional; called once a write is applied, before waiting for commit
 	background  bool        // see InBackground
-	lease       leaseholder // nil: what is written stays; see WithTTL
-	while       []Condition // of all writes, see While
-	limited     bool        // made by As
-	owner       backend     // the one to close
+	lease       leaseholder // nil: written keys do not expire; see WithTTL
+	while       []Condition // added to every write; see While
+	limited     bool        // true for handles returned by As
+	owner       backend     // the original backend, unchanged by As; Close closes it
 }
 
-// handle is shared by a DB and the handles derived from it.
+// handle is the state shared by a DB and the handles derived from it.
 type handle struct {
 	*source
 	open      context.Context // canceled by Close
@@ -70,10 +69,10 @@ type handle struct {
 	deadlines *syncutil.Deadlines
 	crowds    txn.Crowds
 	own       txn.OwnWrites
-	level     atomic.Uint64 // a feature level that the cluster has reached
+	level     atomic.Uint64 // cached lower bound of the cluster's feature level
 }
 
-// source is shared by all handles of one node, or of one client.
+// sharedState is the state shared by all DBs of one node, or of one client.
 type source struct {
 	warn     func(err error, msg string, args ...any)
 	expiring ends // see WithTTL
@@ -82,8 +81,8 @@ type source struct {
 	warnedOfIn atomic.Bool // see Tx.warnIgnoredOptions
 }
 
-// newSource returns the source of a node or client. background runs a function in a goroutine that
-// ends with the node or client, and for which it waits.
+// newSharedState returns the shared state for a node or client. background must run its argument in
+// a goroutine that the node or client cancels, and waits for, when it shuts down.
 func newSource(warn func(error, string, ...any), background func(func(context.Context))) *source {
 	return &source{
 		warn:     warn,
@@ -98,9 +97,9 @@ func newDB(b backend, s *source, o Options) *DB {
 	return &DB{backend: b, owner: b, space: keyspace.Users, handle: h, limits: o.limits(), levels: o.levels}
 }
 
-// WithContext returns a handle whose calls end with ctx instead of after
-// [Options.RequestTimeout]. Methods that take a context of their own ignore it. Iterators,
-// snapshots and transactions opened through the handle use ctx for all their calls.
+// WithContext returns a handle whose calls use ctx instead of timing out after
+// [Options.RequestTimeout]. Methods that take their own context ignore ctx. Iterators, snapshots
+// and transactions opened through the handle use ctx for all their calls.
 func (db *DB) WithContext(ctx context.Context) *DB {
 	view := *db
 	view.ctx = ctx
@@ -115,14 +114,16 @@ func (db *DB) WithConsistency(c Consistency) *DB {
 	return &view
 }
 
-// InBackground returns a handle whose writes let others go first, for large amounts of data that can wait,
-// such as imports and first copies. While others write, the leader takes one command of all such handles at a
-// time, with as many writes as are waiting in a program, and then leaves nine tenths of the time to the others.
-// If nobody else writes, these writes are as fast as others.
+// InBackground returns a handle whose writes have low priority. Use it for bulk data that can wait,
+// such as imports and initial syncs. While there are normal writes, the leader admits one
+// background command at a time, and then reserves nine tenths of the time for normal writes. A
+// command batches the background writes that are queued in one process. Without normal writes,
+// background writes run at full speed.
 //
-// A write can wait for long, so give it a context with [DB.WithContext]: without one it fails after
-// [Options.RequestTimeout]. What has to keep up with the writes of others does not belong here, since it would
-// fall behind. Reads are not affected, and a leader of version 0.1 makes no difference between writes.
+// A background write can be delayed for a long time, so set a context with [DB.WithContext];
+// otherwise the write fails after [Options.RequestTimeout]. Do not use InBackground for work that
+// must keep up with normal writes, because it would fall behind. Reads are not affected. A leader
+// that runs version 0.1 ignores the priority.
 func (db *DB) InBackground() *DB {
 	view := *db
 	view.background = true
@@ -154,8 +155,8 @@ func (db *DB) writable() error {
 	return nil
 }
 
-// wrap adds the operation and the node to an error. Errors of goleveldb stay as they are. ctx is the
-// caller's context, nil if there is none.
+// wrap adds the operation and the node's address to an error. It returns goleveldb's errors
+// unchanged. ctx is the caller's context, and may be nil.
 func (db *DB) wrap(ctx context.Context, op string, err error) error {
 	return wrapError(ctx, op, db.backend.Node(), err)
 }
@@ -168,13 +169,13 @@ func wrapError(ctx context.Context, op, node string, err error) error {
 		return err
 	}
 	if innerError(err) != nil {
-		err = errs.Foreign(err) // the context has ended with the error of another operation
+		err = errs.Foreign(err) // the context's cause is the error of another operation
 	}
 	return &Error{Op: op, Node: node, Err: errs.MatchContext(ctx, err), Token: Token(session.TokenOf(err))}
 }
 
-// innerError returns the first *Error in a tree of errors, nil if there is none. Unlike errors.As, it
-// does not find those in causes which belong to another operation, since they have no Unwrap.
+// innerError returns the first *Error in an error tree, or nil. Unlike errors.As, it skips causes
+// that belong to another operation (errs.Foreign), because those have no Unwrap method.
 func innerError(err error) *Error {
 	switch e := err.(type) { //nolint:errorlint // it unwraps by itself
 	case *Error:
@@ -222,7 +223,7 @@ func (db *DB) Delete(key []byte, wo *opt.WriteOptions) error {
 	return db.write("delete", command.Write{Ops: []command.Op{{Key: db.space.Name(key), Kind: command.OpDelete}}})
 }
 
-// Write applies a batch atomically: no reader on any node sees a part of it.
+// Write applies a batch atomically: no reader on any node sees a partial batch.
 func (db *DB) Write(batch *leveldb.Batch, wo *opt.WriteOptions) error {
 	if batch == nil || batch.Len() == 0 {
 		return db.ok()
@@ -234,7 +235,7 @@ func (db *DB) Write(batch *leveldb.Batch, wo *opt.WriteOptions) error {
 	return db.write("write", command.Write{Ops: ops})
 }
 
-// opsOf returns the operations of a batch of keys in a space. The batch may be nil.
+// opsOf converts a batch, which may be nil, into operations on a key space.
 func opsOf(batch *leveldb.Batch, space keyspace.Space) ([]command.Op, error) {
 	if batch == nil {
 		return nil, nil
@@ -248,7 +249,7 @@ func opsOf(batch *leveldb.Batch, space keyspace.Space) ([]command.Op, error) {
 type opCollector struct {
 	space keyspace.Space
 	ops   []command.Op
-	names []byte // the latest ones, in one piece of memory
+	names []byte // buffer that backs the prefixed keys, to save allocations
 }
 
 func (c *opCollector) Put(key, value []byte) {
@@ -271,7 +272,8 @@ func (db *DB) write(op string, w command.Write) error {
 	return err
 }
 
-// propose applies a write.
+// propose submits a write with the handle's options, and waits for its result. op names the
+// operation in errors.
 func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
 	if db.lease != nil {
 		return db.proposeLeased(ctx, op, w)
@@ -306,26 +308,26 @@ func (db *DB) tooLarge(op string, err error) error {
 	return &Error{Op: op, Node: db.backend.Node(), Kind: ErrTooLarge, Err: err}
 }
 
-// NewIterator returns an iterator over the keys in slice, or over all keys if it is nil, in a
-// snapshot of the database. The caller must release it. If the snapshot could not be opened, the
-// iterator is empty and its Error method returns why.
+// NewIterator returns an iterator over the keys in slice, or over all keys if slice is nil. The
+// iterator reads a consistent snapshot of the database. The caller must release it. If the snapshot
+// cannot be opened, the iterator is empty and its Error method returns the reason.
 func (db *DB) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	v, err := db.openView()
 	if err != nil {
 		return iterator.NewEmptyIterator(db.wrap(db.ctx, "iterate", err))
 	}
-	defer v.Release() // the iterator keeps it open
+	defer v.Release() // the iterator holds its own reference
 	return db.newIterator(db.space, v.Iterator(db.callContext, db.space.Range(slice), ro), true)
 }
 
-// NewKeyIterator is [DB.NewIterator] without values: its Value method returns nil. A client does not receive them, so it
-// walks over the keys of large values as fast as over others.
+// NewKeyIterator is like [DB.NewIterator], but returns keys only: the iterator's Value method
+// returns nil. Values are not sent to a client, so they cost no network transfer.
 func (db *DB) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	v, err := db.openView()
 	if err != nil {
 		return iterator.NewEmptyIterator(db.wrap(db.ctx, "iterate", err))
 	}
-	defer v.Release() // the iterator keeps it open
+	defer v.Release() // the iterator holds its own reference
 	return db.newIterator(db.space, v.Keys(db.callContext, db.space.Range(slice), ro), true).withoutValues()
 }
 
@@ -348,8 +350,8 @@ func (db *DB) GetSnapshot() (*Snapshot, error) {
 	return &Snapshot{db, v, life}, nil
 }
 
-// GetProperty returns a property of the goleveldb of the node that serves this handle, such as
-// "leveldb.stats". The names are goleveldb's.
+// GetProperty returns a goleveldb property, such as "leveldb.stats", from the node that serves this
+// handle.
 func (db *DB) GetProperty(name string) (value string, err error) {
 	if err := db.ok(); err != nil {
 		return "", err
@@ -359,7 +361,7 @@ func (db *DB) GetProperty(name string) (value string, err error) {
 	return value, db.wrap(ctx, "get property", err)
 }
 
-// Stats fills s with statistics of the goleveldb of the node that serves this handle.
+// Stats fills s with goleveldb's statistics from the node that serves this handle.
 func (db *DB) Stats(s *leveldb.DBStats) error {
 	if err := db.ok(); err != nil {
 		return err
@@ -372,8 +374,8 @@ func (db *DB) Stats(s *leveldb.DBStats) error {
 	return db.wrap(ctx, "get statistics", err)
 }
 
-// SizeOf estimates the size of ranges of keys, in bytes on the disk of the node that serves this
-// handle. Recent writes, which are not in a table yet, are not counted.
+// SizeOf estimates how many bytes each key range occupies on the disk of the node that serves this
+// handle. Recent writes that are not yet flushed to an SSTable are not counted.
 func (db *DB) SizeOf(ranges []util.Range) (leveldb.Sizes, error) {
 	if err := db.ok(); err != nil {
 		return nil, err
@@ -398,8 +400,8 @@ func (db *DB) CompactRange(r util.Range) error {
 	return db.wrap(ctx, "compact", err)
 }
 
-// SetReadOnly makes writes and compactions through this handle, and through those that share its
-// connection, fail with leveldb.ErrReadOnly from now on.
+// SetReadOnly makes all later writes and compactions fail with leveldb.ErrReadOnly. It affects this
+// handle and all handles that share its connection.
 func (db *DB) SetReadOnly() error {
 	if err := db.writable(); err != nil {
 		return err
@@ -411,7 +413,7 @@ func (db *DB) SetReadOnly() error {
 	return nil
 }
 
-// Close closes this handle and those that share its connection. Their watches end with
+// Close closes this handle and all handles that share its connection. Their watches fail with
 // leveldb.ErrClosed. Their leases and locks are no longer renewed, and expire. Close does not stop
 // the node. A second Close returns leveldb.ErrClosed.
 func (db *DB) Close() error {
@@ -437,15 +439,15 @@ func (db *DB) NodeStats(ctx context.Context) (Stats, error) {
 	return s, db.wrap(ctx, "get node statistics", err)
 }
 
-// Checksum is [Node.Checksum] of the node that serves this handle.
+// Checksum returns [Node.Checksum] of the node that serves this handle.
 func (db *DB) Checksum(ctx context.Context) (Checksum, error) {
 	return db.ChecksumAt(ctx, 0)
 }
 
 // ChecksumAt returns the checksum of the state at a future log index. Use it to compare nodes while
-// writes continue: ask all of them for the same index, a little ahead of the current one. If the
-// node has already passed the index, or does not reach it within [Timing.RPCTimeout], the checksum
-// is that of the current state. [Checksum.Index] is the actual index.
+// writes continue: ask all nodes for the same index, slightly ahead of the current index. If the
+// node has already passed the index, or does not reach it within [Timing.RPCTimeout], ChecksumAt
+// hashes the current state instead. [Checksum.Index] reports the index that was used.
 func (db *DB) ChecksumAt(ctx context.Context, index uint64) (Checksum, error) {
 	if err := db.ok(); err != nil {
 		return Checksum{}, err
@@ -454,16 +456,16 @@ func (db *DB) ChecksumAt(ctx context.Context, index uint64) (Checksum, error) {
 	return c, db.wrap(ctx, "checksum", err)
 }
 
-// Snapshot is the database at one log index, with the methods of *leveldb.Snapshot. It is safe for
-// concurrent use.
+// Snapshot is a read-only view of the database at one log index, with the methods of
+// *leveldb.Snapshot. It is safe for concurrent use.
 type Snapshot struct {
 	db   *DB
 	view database.View
 	life *snapshotLife
 }
 
-// snapshotLife is shared by the handles of a snapshot. The view is released when it becomes
-// unreachable, so methods keep their receiver alive while they use the view.
+// snapshotState is shared by all handles of a snapshot. When it becomes unreachable, the leak
+// tracker releases the view. Methods therefore call runtime.KeepAlive while they use the view.
 type snapshotLife struct {
 	released atomic.Bool
 	guard    guard
@@ -512,7 +514,7 @@ func (s *Snapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.
 	return s.db.newIterator(s.db.space, s.view.Iterator(s.db.callContext, s.db.space.Range(slice), ro), true)
 }
 
-// NewKeyIterator is [Snapshot.NewIterator] without values, see [DB.NewKeyIterator].
+// NewKeyIterator is like [Snapshot.NewIterator], but returns keys only; see [DB.NewKeyIterator].
 func (s *Snapshot) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	if err := s.ok(); err != nil {
 		return iterator.NewEmptyIterator(err)
@@ -522,7 +524,7 @@ func (s *Snapshot) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterat
 }
 
 // Version returns the index of the last log entry that the snapshot includes. No key in the
-// snapshot has a greater version, and every later write has.
+// snapshot has a greater version. Every later write has a greater version.
 func (s *Snapshot) Version() (uint64, error) {
 	if err := s.ok(); err != nil {
 		return 0, err
@@ -532,8 +534,8 @@ func (s *Snapshot) Version() (uint64, error) {
 	return version, s.db.wrap(s.db.ctx, "get version of snapshot", err)
 }
 
-// GetVersioned is [DB.GetVersioned] for the snapshot. Use it to read several keys consistently,
-// and then write on the condition that some of them are unchanged, see [IfVersion].
+// GetVersioned is like [DB.GetVersioned], but reads the snapshot. Use it to read several keys
+// consistently, and then write only if some of them are unchanged; see [IfVersion].
 func (s *Snapshot) GetVersioned(ctx context.Context, key []byte) (value []byte, version uint64, err error) {
 	if err := s.ok(); err != nil {
 		return nil, 0, err
@@ -543,9 +545,9 @@ func (s *Snapshot) GetVersioned(ctx context.Context, key []byte) (value []byte, 
 	return value, version, s.db.wrap(ctx, "get from snapshot", err)
 }
 
-// ScanVersioned returns the keys in slice, or all keys if it is nil, in ascending order. Each
-// [Change] has the key, its value and its version; the caller owns the slices. An error ends the
-// sequence.
+// ScanVersioned iterates over the keys in slice, or over all keys if slice is nil, in ascending
+// order. Each [Change] holds a key, its value and its version. The caller owns the slices. The
+// iteration stops after an error.
 func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		if err := s.ok(); err != nil {
@@ -567,9 +569,9 @@ func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Se
 	}
 }
 
-// Cursor returns the place of the snapshot in the cluster's history. A [DB.Watch] after it returns what has
-// changed since. It has no hash, see [Cursor], if the node no longer has that part of the history, or if the caller
-// may not read all keys.
+// Cursor returns the snapshot's position in the change feed. A [DB.Watch] that resumes [After] the
+// cursor returns all changes since the snapshot. The cursor lacks its hash (see [Cursor]) if the
+// node no longer has that part of the history, or if the caller may not read all keys.
 func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 	if err := s.ok(); err != nil {
 		return "", err
@@ -594,8 +596,8 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 	return cursorAt(hex.EncodeToString(cluster[:])+":", at), nil
 }
 
-// Release closes the snapshot, whose other methods return leveldb.ErrSnapshotReleased from then on.
-// It may be called more than once.
+// Release releases the snapshot. Later reads return leveldb.ErrSnapshotReleased. Release may be
+// called more than once.
 func (s *Snapshot) Release() {
 	if s.life.released.CompareAndSwap(false, true) {
 		s.life.guard.stop()
@@ -604,32 +606,35 @@ func (s *Snapshot) Release() {
 	runtime.KeepAlive(s)
 }
 
-// Consistency is the guarantee of a read, see [DB.WithConsistency].
+// Consistency is the consistency level of reads; see [DB.WithConsistency].
 type Consistency uint8
 
 const (
 	// LinearizableReads see every write that was acknowledged, or seen by another linearizable
-	// read, anywhere in the cluster before the read began. This is the default. The node asks the
-	// leader for a read index (Ongaro's thesis, section 6.4), and then reads its own data. The
-	// leader proves its leadership by a round of messages to a majority, which all waiting reads
+	// read, anywhere in the cluster before the read started. This is the default. The node gets a
+	// read index from the leader (Ongaro's thesis, section 6.4), and then reads its local data. The
+	// leader confirms its leadership with one round trip to a majority, which all waiting reads
 	// share.
 	LinearizableReads Consistency = iota
 
-	// LeaseReads rely on the leader's lease instead of a round of messages: after heartbeats that a
-	// majority has answered, the leader assumes for [Timing.LeaderLease] that no other leader was
-	// elected. (The lease is shorter if a follower has a shorter HeartbeatTimeout.) The guarantee
-	// is the same as long as clocks run at the same rate. A read can be stale if, within one
-	// HeartbeatTimeout, the leader's clock falls behind by more than HeartbeatTimeout-LeaderLease.
-	// That happens when a virtual machine is paused together with its monotonic clock, or when the
-	// leader is suspended for that long after it has read its clock and before it answers.
+	// LeaseReads skip that round trip and rely on the leader lease. After a majority has
+	// acknowledged a heartbeat, the leader assumes for [Timing.LeaderLease] that no other leader
+	// was elected. (The lease is shorter if a follower has a shorter HeartbeatTimeout.)
+	//
+	// Lease reads are linearizable as long as clocks run at the same rate. A read can be stale if,
+	// within one HeartbeatTimeout, the leader's clock falls behind by more than
+	// HeartbeatTimeout-LeaderLease. That can happen when a virtual machine is paused together with
+	// its monotonic clock, or when the leader is suspended for that long between reading its clock
+	// and replying.
 	LeaseReads
 
-	// StaleReads see the state of the node that serves the handle, without any message, and also
-	// without a leader. The state is a prefix of the committed log: batches are whole, nothing is
-	// undone, and it never goes back while the node runs. After a crash or a repair, the node can
-	// serve an older state until it has caught up. A follower usually has a write 10 ms after the
-	// leader, and with many members 3 ms for each of them. But its state can be arbitrarily old if
-	// the node is partitioned.
+	// StaleReads read the local state of the node that serves the handle. They contact no other
+	// node, and work without a leader. The state is a prefix of the committed log: batches are
+	// atomic, no write is undone, and the state never moves backwards while the node runs. After a
+	// crash or a repair, the node can serve an older state until it has caught up.
+	//
+	// A follower usually applies a write 10 ms after the leader; in large clusters the delay is 3
+	// ms per member. A partitioned node can be arbitrarily far behind.
 	StaleReads
 )
 
@@ -645,8 +650,9 @@ func (c Consistency) String() string {
 	return fmt.Sprintf("Consistency(%d)", uint8(c))
 }
 
-// ReadConsensus returns when this node has applied everything that was acknowledged anywhere in the
-// cluster before the call. Later [StaleReads] on this node see all of it.
+// ReadConsensus is a read barrier. It blocks until this node has applied every write that was
+// acknowledged anywhere in the cluster before the call. Later [StaleReads] on this node see all
+// these writes.
 func (n *Node) ReadConsensus(ctx context.Context) error {
 	err := n.database.Await(ctx, protocol.LinearizableReads)
 	return n.wrapNil(ctx, "read consensus", err)

@@ -19,45 +19,48 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
-// backend serves a DB: a node in this process, or a connection to one. It returns errors of
-// goleveldb unwrapped. Keys are names, see package keyspace. The consistency of a read is a byte(Consistency).
+// backend executes the operations of a DB. [local] uses a node in this process, and [remote] a
+// client connection. goleveldb's errors are returned unwrapped. Keys include their key space prefix
+// (package keyspace calls them names). Consistency arguments are byte(Consistency).
 type backend interface {
 	Node() string
 	Get(ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions) (value []byte, version uint64, err error)
 	Has(ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions) (bool, error)
 	View(ctx context.Context, consistency byte) (database.View, error)
-	// AwaitView is View for transactions, which wait if a client has too many views open.
+	// AwaitView is like View, but blocks while a client has too many open views. Transactions use
+	// it.
 	AwaitView(ctx context.Context, consistency byte) (database.View, error)
 	ClusterID(ctx context.Context) (wire.ClusterID, error)
-	// TimeOf returns when a version was written, in microseconds since 1970.
+	// TimeOf returns when a version was written, in Unix microseconds.
 	TimeOf(ctx context.Context, consistency byte, version uint64) (int64, error)
 	Write(ctx context.Context, w *session.Write) (session.Receipt, error)
 	Resolve(ctx context.Context, token session.Token) (session.Receipt, error)
-	// TakeTurn blocks until no other caller has the turn at a key. EndTurn ends the turn.
+	// TakeTurn waits in the per-key queue until the caller is first. EndTurn leaves the queue.
 	TakeTurn(ctx context.Context, key []byte) (id uint64, err error)
 	EndTurn(ctx context.Context, id uint64)
 	Property(ctx context.Context, name string) (string, error)
-	// CheckToken returns ErrDenied unless a role has an access token.
+	// CheckToken returns ErrDenied unless the access token belongs to a role.
 	CheckToken(ctx context.Context, hash access.Token) error
 
 	watch(r protocol.WatchRequest) watch
 	checksum(ctx context.Context, index uint64) (Checksum, error)
 	admin(ctx context.Context, c membership.Change) error
-	// ask sends a request in msgpack, and decodes the reply. On a node in this process it calls here instead, see [request].
+	// call sends a msgpack-encoded request and decodes the reply. The local backend skips the
+	// encoding and runs the function here instead; see [request].
 	ask(ctx context.Context, method byte, request, reply any, here func(*local) error) error
 	as(role string) backend
 	close() error
 }
 
-// watch returns the changes of some names. The methods of backend's are not called concurrently.
+// watch is a backend's stream of changes to some key ranges. It is not safe for concurrent use.
 type watch interface {
 	Begin(ctx context.Context, after feed.Place, now bool) (feed.Place, error)
 	Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 	Close()
 }
 
-// A request is what a caller can ask of any node: the method of a node in this process answers it, or that of the
-// node at the other end of a connection.
+// request is a typed RPC that works with both backends. The local backend calls the handler
+// directly. The remote backend sends the method number and the argument to its node.
 type request[Q, R any] struct {
 	method byte
 	answer func(*local, context.Context, Q) (R, error)
@@ -84,7 +87,7 @@ var (
 	requestPeers = newRequest(protocol.MethodPeers, protocol.Asked((*local).memberPeers))
 )
 
-// at sends the request to the node of a backend.
+// send executes the request on the backend's node.
 func (r request[Q, R]) at(ctx context.Context, b backend, q Q) (reply R, err error) {
 	err = b.ask(ctx, r.method, q, &reply, func(l *local) (err error) {
 		reply, err = r.answer(l, ctx, q)
@@ -93,7 +96,8 @@ func (r request[Q, R]) at(ctx context.Context, b backend, q Q) (reply R, err err
 	return reply, err
 }
 
-// local implements backend on a node in this process. It adds what the node knows beside its database.
+// local implements backend for a node in this process. It extends the database handle with
+// node-level operations: statistics, peers, checksums and administration.
 type local struct {
 	*database.Handle
 	n *Node
@@ -180,7 +184,7 @@ func (r *remote) close() error {
 	return nil
 }
 
-// view is a backend's view whose iterators return public errors.
+// view wraps a backend's read view, so that its iterators return errors of type [*Error].
 type view struct{ database.View }
 
 func openView(ctx context.Context, b backend, c Consistency) (database.View, error) {

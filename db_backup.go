@@ -20,20 +20,23 @@ import (
 // BackupReport describes a backup.
 type BackupReport struct {
 	ClusterID string    `json:"cluster_id"` // hexadecimal
-	Version   uint64    `json:"version"`    // the backup has all writes up to this one, and none after it
+	Version   uint64    `json:"version"`    // the backup includes exactly the writes up to this version
 	Time      time.Time `json:"time"`       // when the backup was made
-	Keys      uint64    `json:"keys"`       // without those of extensions
+	Keys      uint64    `json:"keys"`       // number of keys, excluding extension keys
 }
 
-// Backup writes a backup of the whole cluster to w: the state at one moment, which includes everything acknowledged before the
-// call, with versions, rights, the placement policy, and the data of extensions such as mirrors and links. Writes go on
-// meanwhile. Package backup verifies and restores what it has written.
+// Backup streams a point-in-time backup of the whole cluster to w. The backup includes every write
+// acknowledged before the call. It also includes versions, permissions, the placement policy, and
+// the data of extensions such as mirrors and links. Backup does not block writes. Use package
+// backup to verify and restore the result.
 //
-// The node that serves this handle is read as fast as w takes the data, so a slow writer limits the load. The call needs memory
-// for a few MiB, or the largest value. It needs the right to administer the cluster.
+// Backup reads from the node that serves this handle only as fast as w accepts data, so a slow
+// writer limits the load. It needs a few MiB of memory, or enough for the largest value. It
+// requires the admin permission.
 //
-// After an error, what w has is no backup. If the node stops, the error is [ErrViewLost]: call Backup again, with an empty
-// file. It is [ErrUnsupported] if the node's version cannot make backups.
+// After an error, the data written to w is not a valid backup. If the node stops, the error is
+// [ErrViewLost]; call Backup again with an empty file. The error is [ErrUnsupported] if the node's
+// version cannot make backups.
 func (c Cluster) Backup(ctx context.Context, w io.Writer) (BackupReport, error) {
 	if err := c.db.ok(); err != nil {
 		return BackupReport{}, err
@@ -64,19 +67,21 @@ func (c Cluster) backup(ctx context.Context, w io.Writer) (r BackupReport, err e
 	return r, nil
 }
 
-// keepOpen reads a name from a view now and then until stop is called, so that the node does not close the view as idle.
+// keepViewOpen periodically reads the key name from a view, so that the node does not close the
+// view as idle. It runs until stop is called.
 func keepOpen(ctx context.Context, v database.View, name []byte) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var reading sync.WaitGroup
 	reading.Go(func() {
 		for range syncutil.Every(ctx, client.RenewView) {
-			_, _ = v.Has(ctx, name, nil) // the next read returns the error
+			_, _ = v.Has(ctx, name, nil) // the caller's next read reports any error
 		}
 	})
 	return func() { cancel(); reading.Wait() }
 }
 
-// supportsBackups adds ErrUnsupported to the answer of a node of commit d00be48 or before.
+// explainUnsupportedBackup turns the "unknown method" reply of an old node (commit d00be48 or
+// earlier) into ErrUnsupported. It returns other errors unchanged.
 func supportsBackups(err error) error {
 	if err != nil && !errors.Is(err, errs.ErrViewLost) && strings.HasSuffix(err.Error(), fmt.Sprintf("method %d", protocol.MethodBackup)) {
 		return fmt.Errorf("%w: the node runs a version that cannot make backups; upgrade it, or use another node", ErrUnsupported)

@@ -15,19 +15,21 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// CommitLevel says which members must have a write before it returns, see [DB.WithCommit].
+// CommitLevel sets which members must acknowledge a write before the write returns; see
+// [DB.WithCommit].
 type CommitLevel int
 
 const (
 	// CommitQuorum is the default: a majority of the voters has the write on disk.
 	CommitQuorum CommitLevel = 0
-	// CommitAll means that every voter has applied the write. The voters are those of the membership at
-	// the write's place in the log.
+	// CommitAll waits until every voter has applied the write. It uses the membership at the
+	// write's log index.
 	CommitAll CommitLevel = -1
 )
 
-// CommitZones means that members in n zones have applied the write, see [Options.Zone]. n is from 1 to 32,767.
-// The voters at the write's place in the log count, and named members; members without a zone do not.
+// CommitZones returns a level that waits until members in n different zones have applied the write;
+// see [Options.Zone]. n must be from 1 to 32,767. The level counts the voters at the write's log
+// index and the members passed to [DB.WithCommit]. Members without a zone do not count.
 func CommitZones(n int) CommitLevel {
 	if n < 1 || n > maxPlaces {
 		return invalidLevel
@@ -35,8 +37,8 @@ func CommitZones(n int) CommitLevel {
 	return CommitLevel(n)
 }
 
-// CommitRegions means that members in n regions have applied the write, as [CommitZones] does for zones, see
-// [Options.Region]. It needs feature level 5, see [LevelError].
+// CommitRegions is like [CommitZones], but counts regions; see [Options.Region]. It requires
+// feature level 5; see [LevelError].
 func CommitRegions(n int) CommitLevel {
 	if n < 1 || n > maxPlaces {
 		return invalidLevel
@@ -44,22 +46,23 @@ func CommitRegions(n int) CommitLevel {
 	return CommitLevel(n << regionShift)
 }
 
-// A CommitLevel has the number of zones in its lower bits, and that of regions above them.
+// A positive CommitLevel stores the number of zones in its low 16 bits, and the number of regions
+// in the bits above.
 const (
 	regionShift              = 16
-	maxPlaces                = 1<<15 - 1 // so that a CommitLevel of regions is an int of 32 bits
+	maxPlaces                = 1<<15 - 1 // keeps a CommitLevel of regions within a 32-bit int
 	invalidLevel CommitLevel = -2
 )
 
-// WithCommit returns a handle whose writes wait until they have reached a level, and until the members at
-// the given addresses have applied them, whether these vote or not. Standbys and read replicas count only
-// if they are named.
+// WithCommit returns a handle whose writes wait until they have reached commit level c. They also
+// wait until the members at the given addresses, voters or not, have applied them. Standbys and
+// read replicas count only if they are listed in members.
 //
-// Before a write, the handle checks that the required members can be reached. If not, it writes nothing
-// and returns [ErrNotApplied], or [ErrUnknownOutcome] for a write with [WithToken]. If the write is applied
-// but does not reach the level before its context ends, the error is [ErrNotEverywhere]: do not repeat the
-// write. A [*CommitError] names the missing members. Invalid arguments make each write fail with
-// [ErrRejected] and an [*OptionError].
+// Before each write, the handle checks that the required members are reachable. If they are not, it
+// writes nothing and returns [ErrNotApplied], or [ErrUnknownOutcome] for a write with [WithToken].
+// If the write is applied but its context is done before it reaches the level, the error is
+// [ErrNotEverywhere]; do not repeat the write. A [*CommitError] lists the missing members. Invalid
+// arguments make every write fail with [ErrRejected] and an [*OptionError].
 func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 	view := *db
 	view.commit = nil
@@ -88,9 +91,9 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 	return &view
 }
 
-// CommitError names the members because of which a write did not reach the level of [DB.WithCommit].
+// CommitError lists the members that kept a write from reaching the level set by [DB.WithCommit].
 type CommitError struct {
-	Missing []string // their addresses
+	Missing []string // addresses of the members
 	Reason  string
 }
 
@@ -105,26 +108,26 @@ func (e *CommitError) Error() string {
 	return e.Reason + ": " + strings.Join(short, ", ")
 }
 
-// commitGoal is how far the writes of a handle have to get.
+// commitGoal is the parsed form of the arguments of [DB.WithCommit].
 type commitGoal struct {
 	reach.Goal
 	invalid error
-	// asking bounds how many writes ask at the same time who has them. Each request waits at a node, and a client's
-	// connection begins with room for 64.
+	// querySlots is a semaphore that limits concurrent replication queries. Each query is a long
+	// poll, and a client's connection initially allows only 64 requests in flight.
 	asking chan struct{}
 }
 
-// maxAsking is the capacity of commitGoal.asking.
+// maxCommitQueries is the capacity of commitGoal.querySlots.
 const maxAsking = 16
 
-// writeWithCommit applies a write, and returns when it has got far enough.
+// writeWithCommit applies a write, and waits until it has reached the handle's commit level.
 func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Receipt, error) {
 	if err := db.commit.invalid; err != nil {
 		return session.Receipt{}, withCause(ErrRejected, err)
 	}
 	needed, err := db.checkReachable(ctx)
 	switch {
-	case err != nil && w.Token != nil: // it may have been applied before
+	case err != nil && w.Token != nil: // an earlier attempt may have been applied
 		return session.Receipt{}, session.UnknownOutcome(*w.Token, err)
 	case errors.Is(err, ErrUnsupported):
 		return session.Receipt{}, err
@@ -151,9 +154,10 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 	return r, nil
 }
 
-// checkReachable returns the members that writes have to get to, and an error if one of them is known to be away.
+// checkReachable returns the members that must apply a write. It fails if the commit level cannot
+// be met, for example because one of these members is known to be unreachable.
 func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
-	if db.commit.Regions > 0 { // members of earlier versions would ignore them
+	if db.commit.Regions > 0 { // older members would ignore the regions
 		if err := db.require(ctx, command.LevelRegions); err != nil {
 			return nil, err
 		}
@@ -168,8 +172,9 @@ func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
 	return nil, fmt.Errorf("%w: %w", ErrUnreachable, &CommitError{able.Missing, "needed, and does not answer"})
 }
 
-// awaitGoal returns when a version has got far enough. It polls, so that the error
-// can list the members that lack the version when ctx ends. Before the first answer, nobody counts as having the write.
+// awaitGoal waits until a version has reached the commit level. It polls, so that the error can
+// list the members that still lack the version when ctx expires. Until the first reply, all needed
+// members count as missing.
 func (db *DB) awaitGoal(ctx context.Context, version uint64, needed []string) error {
 	missing := &CommitError{needed, "missing at"}
 	for try := 0; ; try++ {
@@ -191,11 +196,12 @@ func (db *DB) awaitGoal(ctx context.Context, version uint64, needed []string) er
 		case ctx.Err() == nil:
 			return fmt.Errorf("%w: %w", err, missing)
 		}
-		_ = (session.RetryPolicy{Wait: wait / 64}).Pause(ctx, try, nil) // ctx is looked at above
+		_ = (session.RetryPolicy{Wait: wait / 64}).Pause(ctx, try, nil) // the next iteration checks ctx
 	}
 }
 
-// ask asks who lacks a version, or who cannot be reached if that is 0.
+// query asks the node which required members lack a version. With version 0, it asks which are
+// unreachable.
 func (g *commitGoal) ask(ctx context.Context, b backend, version uint64, wait time.Duration) (reach.Reply, error) {
 	select {
 	case g.asking <- struct{}{}:
@@ -206,8 +212,8 @@ func (g *commitGoal) ask(ctx context.Context, b backend, version uint64, wait ti
 	return requestReached.at(ctx, b, reach.Request{Goal: g.Goal, Version: version, Wait: wait})
 }
 
-// stillMissing drops members that an earlier reply reported as done. Close to the deadline, a member may be missing only
-// because it had no time to answer.
+// stillMissing returns the members that both replies report as missing, or now if there are no such
+// members. Close to the deadline, a member may be reported only because it had no time to respond.
 func stillMissing(before, now []string) []string {
 	still := slices.DeleteFunc(slices.Clone(now), func(m string) bool { return !slices.Contains(before, m) })
 	if len(still) == 0 {

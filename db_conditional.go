@@ -13,12 +13,12 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Condition is a condition of a write, see [DB.WriteIf].
+// Condition is a precondition of a write; see [DB.WriteIf].
 type Condition struct {
-	condition command.Condition // its keys have no key space yet
-	once      bool              // made by WithToken; condition is empty then
+	condition command.Condition // its key has no key space prefix yet
+	once      bool              // set by WithToken, which leaves condition empty
 	token     Token
-	also      *part // made by DB.Also; condition is empty then
+	also      *part // set by DB.Also, which leaves condition empty
 }
 
 // IfAbsent holds if key does not exist.
@@ -40,9 +40,10 @@ func IfVersion(key []byte, version uint64) Condition {
 	return Condition{condition: command.Condition{Kind: command.CondVersion, Key: slices.Clone(key), Version: version}}
 }
 
-// GetVersioned returns the value of key and its version, which is the index of the log entry that
-// wrote it. Each write of a key increases its version, also after a deletion. If the key does not
-// exist, the error is leveldb.ErrNotFound and the version 0. The caller owns the value.
+// GetVersioned returns the value of key and its version. The version is the index of the log entry
+// that last wrote the key. Every write increases a key's version, even if the key was deleted in
+// between. If the key does not exist, the error is leveldb.ErrNotFound and the version is 0. The
+// caller owns the value.
 func (db *DB) GetVersioned(ctx context.Context, key []byte) (value []byte, version uint64, err error) {
 	if err := db.ok(); err != nil {
 		return nil, 0, err
@@ -54,9 +55,9 @@ func (db *DB) GetVersioned(ctx context.Context, key []byte) (value []byte, versi
 	return value, version, db.wrap(ctx, "get", err)
 }
 
-// TimeOf returns when a version was written, see [DB.GetVersioned], by the clocks of a majority of
-// the voters. The result is up to a second too early, and for older versions up to a thirtieth of
-// their age. If the version does not exist, or its time is unknown, the error is
+// TimeOf returns when a version (see [DB.GetVersioned]) was written, according to the clocks of a
+// majority of the voters. The result can be up to a second too early, or for older versions up to a
+// thirtieth of their age. If the version does not exist or its time is unknown, the error is
 // leveldb.ErrNotFound.
 func (db *DB) TimeOf(ctx context.Context, version uint64) (time.Time, error) {
 	if err := db.ok(); err != nil {
@@ -71,10 +72,10 @@ func (db *DB) TimeOf(ctx context.Context, version uint64) (time.Time, error) {
 
 // WriteIf applies a batch atomically if all conditions hold. Otherwise it applies nothing and
 // returns [ErrConflict]. The conditions are checked when the log entry is applied, so no other
-// write comes between the check and the batch. A nil or empty batch only checks the conditions.
+// write can come between the check and the batch. A nil or empty batch only checks the conditions.
 //
-// The returned version is that of all written keys. No other write of these keys has the same one.
-// With [WithToken], that is only so if the first write under the token returned a version too.
+// WriteIf returns the new version of the written keys. No other write to these keys has the same
+// version. With [WithToken], this holds only if the token's original write also returned a version.
 func (db *DB) WriteIf(ctx context.Context, batch *leveldb.Batch, conditions ...Condition) (version uint64, err error) {
 	ops, err := opsOf(batch, db.space)
 	if err != nil {
@@ -83,19 +84,20 @@ func (db *DB) WriteIf(ctx context.Context, batch *leveldb.Batch, conditions ...C
 	return db.writeIf(ctx, "write", ops, conditions...)
 }
 
-// While returns a handle whose every write has a further condition, for example that a lock is still held, see
-// [github.com/skiffdb/skiff/lock.Lock.Condition]. That includes the writes of transactions, and of handles that are made from
-// this one. If the condition does not hold, the error is [ErrConditionEnded], and [DB.Update] does not retry.
+// While returns a handle that adds condition c to every write. Use it for fencing, for example to
+// write only while a lock is held; see [github.com/skiffdb/skiff/lock.Lock.Condition]. The
+// condition also applies to transactions and to derived handles. If it does not hold, the write
+// fails with [ErrConditionEnded], and [DB.Update] does not retry.
 //
-// The condition is about keys in the key space of db. With that of [WithToken], or with a batch of [DB.Also], each write
-// fails with [ErrRejected].
+// The condition refers to keys in the key space of db. If c comes from [WithToken], or carries a
+// batch from [DB.Also], every write fails with [ErrRejected].
 func (db *DB) While(c Condition) *DB {
 	view := *db
 	view.while = append(slices.Clone(db.while), db.Also(nil, c))
 	return &view
 }
 
-// proposeWhile applies a write if the conditions of the handle hold, too.
+// proposeWhile proposes a write with the handle's [DB.While] conditions added.
 func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
 	var own conditionalWrite
 	err := own.add(db.space, db.while)
@@ -106,7 +108,8 @@ func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (se
 		return session.Receipt{}, db.wrap(ctx, op, err)
 	}
 	own.Conditions = distinct(own.Conditions)
-	// The first condition that does not hold is reported. So a conflict of a transaction cannot hide that one of these has ended.
+	// The state machine reports the first condition that fails. The While conditions go first, so
+	// that a transaction conflict cannot mask their failure.
 	write := session.NewWrite(command.Write{Conditions: slices.Concat(own.Conditions, w.Conditions), Ops: w.Ops})
 	write.Versioned, write.Keep, write.Token, write.Background = w.Versioned, w.Keep, w.Token, w.Background
 	plain := *db
@@ -119,8 +122,8 @@ func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (se
 	return r, err
 }
 
-// distinct removes repeated conditions. The handles of one transaction often share one, and a write
-// may compare each key's value only once.
+// distinct removes duplicate conditions. The handles in one transaction often share a condition,
+// and a write may compare each key's value only once.
 func distinct(conditions []command.Condition) []command.Condition {
 	type identity struct {
 		kind       command.ConditionKind
@@ -136,7 +139,7 @@ func distinct(conditions []command.Condition) []command.Condition {
 	})
 }
 
-// PutIfAbsent sets the value of key if it does not exist, and returns its version. If it exists,
+// PutIfAbsent creates key with the given value, and returns its version. If the key already exists,
 // the error is [ErrConflict].
 func (db *DB) PutIfAbsent(ctx context.Context, key, value []byte) (version uint64, err error) {
 	return db.writeIf(ctx, "put", []command.Op{{Key: db.space.Name(key), Value: value}}, IfAbsent(key))
@@ -148,13 +151,13 @@ func (db *DB) CompareAndSwap(ctx context.Context, key []byte, version uint64, va
 	return db.writeIf(ctx, "compare and swap", []command.Op{{Key: db.space.Name(key), Value: value}}, IfVersion(key, version))
 }
 
-// Append stores value under a new unique key, and returns the key: prefix, followed by 20
-// characters from 0 to 9 and a to v. The order of the keys is that of the log: a call that begins
-// after another one has returned, on any node, gets a greater key. So an iterator that starts after
-// the last key seen returns everything appended since.
+// Append stores value under a new unique key, and returns that key. The key is prefix followed by
+// 20 characters from 0-9 and a-v. Keys sort in log order: a call that starts after another call has
+// returned, on any node, gets a greater key. An iterator that starts after the last key seen
+// therefore returns everything appended since.
 //
-// After [ErrUnknownOutcome], [DB.Resolve] returns whether the value was appended, but not its key.
-// To find it then, store an id in the value.
+// After [ErrUnknownOutcome], [DB.Resolve] reports whether the value was appended, but not its key.
+// To be able to find the value in that case, include an ID in it.
 func (db *DB) Append(ctx context.Context, prefix, value []byte) (key []byte, err error) {
 	w := command.Write{Ops: []command.Op{{Kind: command.OpAppend, Key: db.space.Name(prefix), Value: value}}}
 	r, err := db.propose(ctx, "append", session.NewWrite(w))
@@ -164,7 +167,7 @@ func (db *DB) Append(ctx context.Context, prefix, value []byte) (key []byte, err
 	return append(slices.Clone(prefix), command.AppendSuffix(r.Version, r.Seq)...), err
 }
 
-// writeIf applies operations whose keys include the key space.
+// writeIf proposes a conditional write. The keys of ops must already have their key space prefix.
 func (db *DB) writeIf(ctx context.Context, op string, ops []command.Op, conditions ...Condition) (uint64, error) {
 	w := conditionalWrite{Write: command.Write{Ops: ops}}
 	if err := w.add(db.space, conditions); err != nil {
@@ -176,13 +179,14 @@ func (db *DB) writeIf(ctx context.Context, op string, ops []command.Op, conditio
 	return r.Version, err
 }
 
-// conditionalWrite is a batch with its conditions, and the token of [WithToken].
+// conditionalWrite collects the operations and conditions of a write, and its [WithToken] token.
 type conditionalWrite struct {
 	command.Write
 	token *session.Token
 }
 
-// add adds conditions on keys in a key space, and the batches of [DB.Also] among them.
+// add adds conditions on keys in space. It expands conditions from [DB.Also] into their batches and
+// nested conditions.
 func (w *conditionalWrite) add(space keyspace.Space, conditions []Condition) error {
 	for _, c := range conditions {
 		switch {
@@ -214,38 +218,42 @@ func (w *conditionalWrite) addPart(p *part) error {
 	return w.add(p.space, p.conditions)
 }
 
-// Token names a write whose result did not arrive. It comes with the [Error]. It can be stored, and
-// used by any process and through any node, with [DB.Resolve] or [WithToken]. It is valid for this
-// write only, not for others of the same writer.
+// Token identifies a write whose outcome is unknown; see [Error.Token]. Pass it to [DB.Resolve] to
+// learn the outcome, or to [WithToken] to retry safely. A token can be stored, and used by any
+// process through any node. It is valid for that one write only.
 //
-// Resolve a token soon. Each node and each client that writes has a session, with the results of its
-// writes. The cluster has places for 65,536 sessions. It ends a session after a million log entries
-// without a write of it. When more than half of the places are taken, it also ends those that were
-// silent for ten minutes, and when more than nine tenths are, for one minute. Within a session it
-// remembers unknown results for ten minutes, and those of the last 64 groups of writes. After that,
-// and if the session was ended, the error is [ErrSessionExpired].
+// Resolve a token soon. Each node or client that writes has a session in the cluster, which stores
+// write results for deduplication. The cluster holds up to 65,536 sessions, and expires a session
+// in these cases:
+//   - The session has not written during the last million log entries.
+//   - The session table is more than half full, and the session has been idle for ten minutes.
+//   - The session table is more than 90% full, and the session has been idle for one minute.
+//
+// A session keeps the results of writes with an unknown outcome for ten minutes, and the results of
+// its last 64 groups of writes. Once the result or its session has expired, the error is
+// [ErrSessionExpired].
 type Token string
 
-// WithToken repeats a write with an unknown result, at most once: if a write was already applied or
-// rejected under the token, by any process, its result is returned, and this one has no effect,
-// even if it differs.
+// WithToken makes a write an idempotent retry of the write that token identifies. If any process
+// has already had a write applied or rejected under the token, the retry returns that result. The
+// retry then has no effect, even if its content differs.
 //
-// If the result is unknown again, the error has the same token. With [ErrSessionExpired], this
-// write is not applied, and the result of the first one stays unknown. If [DB.Resolve] has returned
-// [ErrNotApplied] for the token, the token is used up, and the error is [ErrRejected]. Other errors
-// that imply ErrRejected, such as [ErrTooLarge], are about this write alone.
+// If the outcome is unknown again, the error carries the same token. With [ErrSessionExpired], the
+// retry is not applied, and the outcome of the original write stays unknown. If [DB.Resolve] has
+// returned [ErrNotApplied] for the token, the token is spent, and the error is [ErrRejected]. Other
+// errors that imply ErrRejected, such as [ErrTooLarge], refer to the retry only.
 func WithToken(token Token) Condition { return Condition{once: true, token: token} }
 
-// Resolve returns the result of a write that failed with [ErrUnknownOutcome]. A nil error means
-// that it was applied, at the version that is returned. [ErrConflict] means that a condition did
-// not hold, or that the transaction had a conflict. [ErrNotApplied] means that it was not applied
-// and never will be, even if it is still in transit.
+// Resolve returns the outcome of a write that failed with [ErrUnknownOutcome]:
+//   - nil: the write was applied, at the returned version.
+//   - [ErrConflict]: a condition did not hold, or the transaction had a conflict.
+//   - [ErrNotApplied]: the write was not applied and never will be, even if it is still in flight.
+//   - [ErrUnknownOutcome]: the outcome is still unknown. Either ctx is done, or the result has
+//     expired, in which case the error also matches [ErrSessionExpired].
 //
-// [ErrUnknownOutcome] means that the result is still not known: ctx has ended, or the result is
-// forgotten, and the error is also [ErrSessionExpired]. A malformed token, or one of another
-// cluster, gives none of these errors.
+// A malformed token, or a token from another cluster, returns an error that matches none of these.
 //
-// The version is unique for each key if the write was made by [DB.WriteIf], [DB.PutIfAbsent] or
+// The version is unique per key if the write came from [DB.WriteIf], [DB.PutIfAbsent] or
 // [DB.CompareAndSwap].
 func (db *DB) Resolve(ctx context.Context, token Token) (version uint64, err error) {
 	if err := db.ok(); err != nil {

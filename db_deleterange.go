@@ -11,28 +11,32 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// deletedAtOnce is the size in bytes of the batches for many keys. Smaller ones hold up others for less time.
+// deleteBatchSize is the batch size in bytes for ranges that need several batches. Smaller batches
+// delay other writes less.
 const deletedAtOnce = 1 << 20
 
-// deletedOnFullDisks is that size if a larger batch does not fit on the disks.
+// fullDiskDeleteBatchSize is the fallback batch size after a batch has failed with ErrNoSpace.
 const deletedOnFullDisks = 64 << 10
 
-// DeleteRange deletes the keys in a range; nil means all keys. It returns how many keys are gone, also with an error: the
-// same call again deletes the rest. If the deletions fit into one batch (see [Limits]) and on the disks, they are atomic. Otherwise they are
-// several batches in the order of the keys, written [DB.InBackground], and keys that others write meanwhile may stay or
-// go. Nodes keep the space until they compact it, see [DB.CompactRange].
+// DeleteRange deletes the keys in a range; nil means all keys. It returns the number of deleted
+// keys, even with an error. Repeat the call to delete the rest.
+//
+// The deletion is atomic if it fits into one batch (see [Limits]) and the disks have space for that
+// batch. Otherwise DeleteRange writes several low-priority batches ([DB.InBackground]) in key
+// order, and keys that are written concurrently may or may not be deleted. Nodes reclaim the disk
+// space when they compact; see [DB.CompactRange].
 func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64, err error) {
 	db = db.WithContext(ctx)
 	var rest util.Range
 	if keys != nil {
 		rest = *keys
 	}
-	limits, err := db.Cluster().Limits(ctx) // those of the node can be lower
+	limits, err := db.Cluster().Limits(ctx) // the node's limits can be lower than the handle's
 	if err != nil {
 		return 0, err
 	}
 	if _, ttl := db.lease.(expiring); ttl {
-		db.lease = nil // a deletion has nothing to expire
+		db.lease = nil // deletions need no TTL
 	}
 	most := min(db.limits.Batch, limits.MaxBatchSize) - db.overhead()
 	batch, next, err := db.deletions(rest, most)
@@ -57,10 +61,11 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 	return deleted, err
 }
 
-// overhead returns how many bytes of [Limits.MaxBatchSize] the handle itself adds to each write.
+// overhead returns how many bytes the handle's conditions and lease add to each write. They count
+// towards [Limits.MaxBatchSize].
 func (db *DB) overhead() int {
 	var w conditionalWrite
-	_ = w.add(db.space, db.while) // the write returns the error
+	_ = w.add(db.space, db.while) // the write itself reports any error
 	if db.lease != nil {
 		w.Ops = []command.Op{{Key: db.space.Name(nil)}}
 		return session.Size(attach(session.NewWrite(w.Write), []attachment{{ops: w.Ops}}).Write)
@@ -68,8 +73,8 @@ func (db *DB) overhead() int {
 	return session.Size(w.Write)
 }
 
-// deletions returns a batch that deletes the first keys in a range: one, and as many more as fit into a size. next is the
-// first key that did not fit, nil if all did.
+// deletions returns a batch that deletes the first keys of a range: as many as fit into size bytes,
+// but at least one. next is the first key that did not fit, or nil if all keys did.
 func (db *DB) deletions(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
 	for {
 		batch, next, err = db.readDeletions(keys, size)
@@ -79,8 +84,8 @@ func (db *DB) deletions(keys util.Range, size int) (batch *leveldb.Batch, next [
 	}
 }
 
-// lostNode reports whether a view has ended with its node, so that one on another node can replace it. It returns false if the
-// client has too many open.
+// isNodeLost reports whether a read view was lost together with its node, so that the caller can
+// open a new view on another node. It returns false if the client has too many open views.
 func lostNode(err error) bool { return errors.Is(err, ErrViewLost) && !errors.Is(err, ErrRejected) }
 
 func (db *DB) readDeletions(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {

@@ -9,21 +9,22 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// dbIterator is the iterator that callers get.
+// dbIterator is the iterator that DB, Snapshot and Transaction return.
 //
-// Its cleanup can run as soon as it is unreachable, also during its last call. So each method uses
-// the receiver after the call of keys. Slices from Key and Value stay valid after the cleanup:
-// they are copies that nothing reuses.
+// The leak tracker can release it as soon as it is unreachable, even during its last method call.
+// Each method therefore keeps the receiver alive until its call on keys has returned. Slices from
+// Key and Value stay valid after the release, because they are copies that are never reused.
 type dbIterator struct {
 	keys     *keyspace.Iterator
 	db       *DB
-	keysOnly bool // hides values, which local iterators and those of older nodes have
+	keysOnly bool // hides values, which local iterators and older nodes still return
 	guard    guard
 	failures *uncheckedErrors // nil outside a transaction
 }
 
-// newIterator returns an iterator over the keys of a space. It is released when it becomes
-// unreachable, unless its transaction does that.
+// newIterator wraps an iterator over prefixed keys, and strips the key space prefix. If guarded is
+// set, the leak tracker releases the iterator when it becomes unreachable. Iterators of [DB.Update]
+// and [DB.View] need no guard, because their transaction releases them.
 func (db *DB) newIterator(space keyspace.Space, names iterator.Iterator, guarded bool) *dbIterator {
 	it := &dbIterator{keys: space.Iterator(names), db: db}
 	if guarded {

@@ -11,22 +11,23 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// reapEvery is the longest time for which a leak stays open after the garbage collector found it.
+// reapEvery is the interval at which leaks found by the garbage collector are released.
 const reapEvery = 2 * time.Second
 
-// leaks releases the iterators, snapshots and transactions of a node or client that callers have
-// dropped without releasing them, as goleveldb's finalizers do.
+// leakTracker releases the iterators, snapshots and transactions that callers of a node or client
+// have dropped without releasing them. It corresponds to goleveldb's finalizers.
 //
-// A cleanup only queues the leak. The release can block, and it uses timers and channels, which the
-// runtime's goroutine must not touch if they belong to a bubble of testing/synctest.
+// A runtime cleanup only queues the leak; the release happens on another goroutine. A release can
+// block, and it uses timers and channels, which the runtime's cleanup goroutine must not touch if
+// they belong to a synctest bubble.
 type leaks struct {
 	warn       func(err error, msg string, args ...any)
 	background func(func(context.Context))
 	start      sync.Once
 	warned     atomic.Bool
 
-	// The runtime holds a cleanup until it has run. Cleanups refer to dropped alone, so that they
-	// do not keep a stopped node in memory.
+	// dropped is allocated separately, and is all that cleanups refer to. The runtime retains a
+	// cleanup until it has run, so a reference to the tracker would keep a stopped node in memory.
 	dropped *droppedIDs
 
 	mu     sync.Mutex
@@ -39,7 +40,7 @@ type leak struct {
 	release func()
 }
 
-// droppedIDs has the guards whose holders the garbage collector has found unreachable.
+// droppedIDs queues the IDs of guards whose holders have been garbage collected.
 type droppedIDs struct {
 	mu  sync.Mutex
 	ids []uint64
@@ -58,21 +59,21 @@ func (d *droppedIDs) take() (ids []uint64) {
 	return ids
 }
 
-// guard is the registration of one cleanup. Its zero value has none.
+// leakGuard is the registration of one object with a leakTracker. The zero value guards nothing.
 type guard struct {
 	leaks   *leaks
 	id      uint64
 	cleanup runtime.Cleanup
 }
 
-// guardAgainstLeak calls release after holder has become unreachable, unless the guard is stopped
-// before. release must not refer to holder.
+// guardAgainstLeak arranges for release to be called once holder is unreachable, unless the guard
+// is stopped first. release must not refer to holder. what describes the object in the warning.
 func guardAgainstLeak[T any](l *leaks, holder *T, what string, release func()) guard {
 	l.start.Do(func() {
 		l.dropped, l.open = new(droppedIDs), map[uint64]leak{}
 		l.background(l.run)
 	})
-	l.reap() // so that a client's leaks do not use up its limit between two ticks
+	l.reap() // keeps leaks from exhausting a client's view limit between two ticks
 	l.mu.Lock()
 	l.lastID++
 	id := l.lastID

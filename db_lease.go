@@ -17,18 +17,22 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// closingTime is how long Close continues after its context has ended.
+// leaseCloseGrace is how long [Lease.Close] keeps trying after its context is done.
 const closingTime = 2 * time.Second
 
-// minTTL is the shortest time of a lease. An election can take as long, and nothing is renewed meanwhile.
+// minTTL is the minimum TTL of a lease. An election can take this long, and leases cannot be
+// renewed during an election.
 const minTTL = time.Second
 
-// Lease lets keys live as long as a process does. The process keeps it alive in the background. When the process has ended, or
-// cannot reach the cluster any more, the lease ends after its time, and the cluster deletes the keys that were written through
-// [Lease.DB]. Each deletion is like that by [DB.Delete]. A key that was then written in another way stays.
+// Lease ties the lifetime of keys to a process, like an etcd lease with keep-alive. The process
+// renews the lease in the background. If the process exits or cannot reach the cluster, the lease
+// expires after its TTL, and the cluster deletes the keys that were written through [Lease.DB].
+// These deletions behave like [DB.Delete]. A key that was later overwritten without the lease is
+// not deleted.
 //
-// A lease never ends before its time, also if wall clocks are changed. It can end later: a new leader does not know exactly how much
-// time is left, and adds up to a minute, or a tenth of the lease's time if that is more.
+// A lease never expires early, even if wall clocks are changed. It can expire late: a new leader
+// does not know the exact remaining time, and adds up to a minute or a tenth of the TTL, whichever
+// is more.
 //
 // A Lease is safe for concurrent use. The caller must close it.
 type Lease struct {
@@ -36,16 +40,18 @@ type Lease struct {
 	id      uint64
 	ttl     time.Duration
 	ctx     context.Context
-	end     context.CancelCauseFunc // ends ctx
-	expiry  *time.Timer             // ends ctx when the lease may end
-	stop    context.CancelFunc      // ends the renewals
+	end     context.CancelCauseFunc // cancels ctx
+	expiry  *time.Timer             // cancels ctx shortly before the lease can expire
+	stop    context.CancelFunc      // stops the keep-alive goroutine
 	renewal sync.WaitGroup
 }
 
-// NewLease begins a lease and keeps it alive until [Lease.Close]. ttl is how long it lasts without the process, at least a second.
-// A short one ends soon after its holder, and also if there is no leader for that long. ctx is for the call only.
+// NewLease grants a lease and keeps it alive until [Lease.Close]. ttl is how long the lease
+// survives without a renewal, at least one second. A short TTL detects a dead holder quickly, but
+// the lease is also lost if there is no leader for that long. ctx applies to this call only.
 //
-// A cluster has at most 262,144 leases, and 65,536 more of at most a minute; then the error is [ErrTooManyLeases]. Leases need feature level 4, see [LevelError].
+// A cluster holds at most 262,144 leases, plus 65,536 with a TTL of up to a minute. Beyond that,
+// the error is [ErrTooManyLeases]. Leases require feature level 4; see [LevelError].
 func (db *DB) NewLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	sent := time.Now()
 	granted, err := db.grant(ctx, lease.Request{TTL: ttl})
@@ -55,8 +61,8 @@ func (db *DB) NewLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	return db.keep(granted.ID, ttl, sent), nil
 }
 
-// AppendLeased is [DB.Append] under a lease of its own, as by [DB.NewLease]. That takes one write, or two if access control is on and the
-// caller is no administrator.
+// AppendLeased combines [DB.NewLease] and [DB.Append]: it appends a key that is attached to a new
+// lease. This takes one write, or two if access control is enabled and the caller is not an admin.
 func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value []byte) (l *Lease, key []byte, err error) {
 	ops := []command.Op{{Kind: command.OpAppend, Key: db.space.Name(prefix), Value: value}}
 	sent, id := time.Now(), lease.NewID(ops[0].Key, value)
@@ -70,7 +76,7 @@ func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value
 	granted, err := db.grant(ctx, q)
 	if err != nil {
 		if len(q.Name) > 0 && !errors.Is(err, ErrRejected) {
-			_ = db.keep(id, ttl, sent).Close(ctx) // the leader may have begun it
+			_ = db.keep(id, ttl, sent).Close(ctx) // the leader may have granted it
 		}
 		return nil, nil, err
 	}
@@ -86,7 +92,8 @@ func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value
 	return l, key, nil
 }
 
-// keep keeps a lease alive that was granted by the reply to a request sent then.
+// startKeepAlive returns a Lease for a granted ID, and starts renewing it. sent is when the grant
+// request was sent.
 func (db *DB) keep(id uint64, ttl time.Duration, sent time.Time) *Lease {
 	base := *db
 	base.lease = nil
@@ -124,8 +131,9 @@ func (db *DB) grant(ctx context.Context, q lease.Request) (lease.Lease, error) {
 	return reply.Lease, db.wrap(ctx, "begin lease", err)
 }
 
-// validUntil returns until when the holder may rely on the lease if it was confirmed by the reply to a request sent then. The
-// leader counts the whole time, and from later on. The difference leaves time for what the holder does at the end.
+// validUntil returns how long the holder may rely on the lease after a successful grant or renewal
+// whose request was sent at the given time. The leader counts the full TTL, from a later moment.
+// The margin of a tenth gives the holder time to stop its work.
 func (l *Lease) validUntil(sent time.Time) time.Time { return sent.Add(l.ttl - l.ttl/10) }
 
 func (l *Lease) keepAlive(ctx context.Context) {
@@ -147,33 +155,38 @@ func (l *Lease) keepAlive(ctx context.Context) {
 			l.end(ErrLeaseEnded)
 			return
 		case errors.Is(err, leveldb.ErrClosed), errors.Is(err, ErrNotRunning):
-			return // l.expiry ends it
+			return // l.expiry will cancel l.ctx
 		default:
 			wait = every / 10
 		}
 	}
 }
 
-// DB returns a handle whose writes live as long as the lease: they fail with [ErrLeaseEnded] when it has ended, and its end deletes
-// the keys that were written, as long as they were not written again in another way. Each key counts twice towards
+// DB returns a handle whose writes are attached to the lease. When the lease expires or is revoked,
+// the cluster deletes the written keys, except for keys that were since overwritten without the
+// lease. Later writes fail with [ErrLeaseEnded]. Each key counts twice towards
 // [Limits.MaxBatchSize].
 func (l *Lease) DB() *DB { return l.db.Leases().DB(l.id) }
 
-// Context returns a context that ends before the lease does, or when the lease is closed. Its cause is [ErrLeaseEnded].
+// Context returns a context that is canceled before the lease expires, or when the lease is closed.
+// Its cause is [ErrLeaseEnded].
 //
-// It ends too late in two cases: if another process ends the lease with [Leases.End], and if this process is paused, for example
-// because its machine is suspended. So a write that must not happen after the end of the lease needs a condition, see
+// The cancellation comes too late in two cases: if another process revokes the lease with
+// [Leases.End], and if this process is paused, for example because its machine is suspended. A
+// write that must not happen after the lease is lost therefore needs a fencing condition; see
 // [github.com/skiffdb/skiff/lock.Lock.Condition].
 func (l *Lease) Context() context.Context { return l.ctx }
 
-// ID returns the number of the lease, below 2^53, by which any process can use it, see [DB.Leases]. It is a secret: clients need
-// no other right to renew or end the lease.
+// ID returns the lease's ID, which is below 2^53. Any process can use the lease by its ID; see
+// [DB.Leases]. Treat the ID as a secret: a client needs no other permission to renew or revoke the
+// lease.
 func (l *Lease) ID() uint64 { return l.id }
 
-// Close ends the lease. When it returns nil, the keys are deleted. After an error, the lease ends by itself after its time. It may be
-// called more than once.
+// Close revokes the lease. If it returns nil, the lease's keys have been deleted. After an error,
+// the lease expires after its TTL. Close may be called more than once.
 //
-// If ctx has ended, as when a program stops, Close still tries for up to two seconds. It never takes longer than the lease.
+// If ctx is done, as is common during shutdown, Close still tries for up to two seconds. It never
+// takes longer than the TTL.
 func (l *Lease) Close(ctx context.Context) error {
 	l.stop()
 	l.renewal.Wait()
@@ -189,41 +202,42 @@ func (l *Lease) Close(ctx context.Context) error {
 	return err
 }
 
-// leaseholder has the lease for the writes of a handle.
+// leaseProvider supplies the lease to which a handle's writes are attached.
 type leaseholder interface {
-	// current returns the lease for a write that begins now.
+	// current returns the lease for a write that starts now.
 	current(ctx context.Context) (id uint64, err error)
-	// another makes current return another lease than one that has ended, or returns [ErrLeaseEnded].
+	// replace discards a lease that no longer exists, so that current returns a different lease. It
+	// returns [ErrLeaseEnded] if the provider cannot switch leases.
 	another(ctx context.Context, ended uint64) error
 }
 
-// given is a leaseholder with one lease.
+// fixedLease is a leaseProvider that always returns the same lease ID.
 type given uint64
 
 func (g given) current(context.Context) (uint64, error) { return uint64(g), nil }
 func (given) another(context.Context, uint64) error     { return ErrLeaseEnded }
 
-// leasedOps are the operations of a write whose keys live as long as a holder's lease.
+// leasedOps is the subset of a write's operations whose keys get their lease from one provider.
 type leasedOps struct {
 	holder leaseholder
 	ops    []command.Op
 }
 
-// attachment is the operations of a write whose keys are attached to one lease.
+// attachment is the subset of a write's operations whose keys are attached to one lease ID.
 type attachment struct {
 	lease uint64
 	ops   []command.Op
 }
 
-// proposeLeased applies a write whose keys live as long as the handle's lease.
+// proposeLeased proposes a write whose keys are all attached to the handle's lease.
 func (db *DB) proposeLeased(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
 	plain := *db
 	plain.lease = nil
 	return plain.proposeAttached(ctx, op, w, []leasedOps{{db.lease, w.Ops}})
 }
 
-// proposeAttached applies a write, and attaches some of its keys to leases. It retries if a lease
-// has expired that its holder can replace. db has no lease of its own.
+// proposeAttached proposes a write, and attaches the keys in leased to their leases. If a lease has
+// expired and its provider can replace it, the write is retried. db.lease must be nil.
 func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, leased []leasedOps) (session.Receipt, error) {
 	if len(leased) == 0 {
 		return db.propose(ctx, op, w)
@@ -264,8 +278,8 @@ func currentLeases(ctx context.Context, leased []leasedOps) ([]attachment, error
 	return attachments, nil
 }
 
-// attach returns a write that also attaches keys to leases, if none of these has expired. Several
-// attachments may have the same lease.
+// attach returns a copy of w that also attaches keys to leases, on the condition that all these
+// leases still exist. Several attachments may use the same lease.
 func attach(w *session.Write, attachments []attachment) *session.Write {
 	leased := command.Write{Conditions: slices.Clip(w.Conditions), Ops: slices.Clip(w.Ops)}
 	checked, used := map[uint64]bool{}, map[uint64]bool{}
@@ -274,7 +288,7 @@ func attach(w *session.Write, attachments []attachment) *session.Write {
 			checked[a.lease] = true
 			leased.Conditions = append(leased.Conditions, command.Condition{Kind: command.CondPresent, Key: keyspace.Lease(a.lease)})
 		}
-		for _, op := range a.ops { // what is deleted has no attachment any more
+		for _, op := range a.ops { // deleting a key also deletes its attachment
 			leased.Ops = append(leased.Ops, command.Op{Kind: op.Kind, Key: keyspace.Attachment(a.lease, op.Key)})
 		}
 		if len(a.ops) > 0 && !used[a.lease] {
@@ -283,57 +297,60 @@ func attach(w *session.Write, attachments []attachment) *session.Write {
 		}
 	}
 	write := session.NewWrite(leased)
-	write.Versioned = true // an attachment is about the version that this write gives its keys, and no other one
+	write.Versioned = true // an attachment is valid only for the key version that this write creates
 	write.Keep, write.Token, write.Background = w.Keep, w.Token, w.Background
 	return write
 }
 
-// Leases uses leases by their ids, from any process. It is safe for concurrent use.
+// Leases manages leases by ID, from any process. It is safe for concurrent use.
 type Leases struct{ db *DB }
 
-// Leases returns the leases of the database's cluster.
+// Leases returns the API for managing the cluster's leases by ID.
 func (db *DB) Leases() Leases { return Leases{db} }
 
-// LeaseStatus is a lease as the leader sees it.
+// LeaseStatus is the leader's view of a lease.
 type LeaseStatus struct {
 	ID   uint64        `json:"id"`
-	TTL  time.Duration `json:"ttl"`           // in nanoseconds in JSON, as is Left
-	Left time.Duration `json:"left"`          // until its end, if nobody renews it
-	Key  string        `json:"key,omitempty"` // a description of its first key; only from [Leases.All]
+	TTL  time.Duration `json:"ttl"`           // nanoseconds in JSON, like Left
+	Left time.Duration `json:"left"`          // time until it expires, unless it is renewed
+	Key  string        `json:"key,omitempty"` // describes its first key; set only by [Leases.All]
 
 	// MoreKeys means that Key is not the only key that was written under the lease. It is set only
 	// by [Leases.All], and not by nodes of version 0.7.0 or earlier.
 	MoreKeys bool `json:"more_keys,omitempty"`
 }
 
-// DB returns a handle whose writes live as long as a lease, see [Lease.DB].
+// DB returns a handle whose writes are attached to the lease with the given ID; see [Lease.DB].
 func (l Leases) DB(id uint64) *DB {
 	view := *l.db
 	view.lease = given(id)
 	return &view
 }
 
-// Grant begins a lease that is not renewed in the background, unlike [DB.NewLease].
+// Grant creates a lease. Unlike [DB.NewLease], it does not renew the lease in the background.
 func (l Leases) Grant(ctx context.Context, ttl time.Duration) (LeaseStatus, error) {
 	granted, err := l.db.grant(ctx, lease.Request{TTL: ttl})
 	return statusOf(granted), err
 }
 
-// Renew gives a lease its whole time again. The error is [ErrLeaseEnded] if it has ended.
+// Renew restarts the TTL of a lease. The error is [ErrLeaseEnded] if the lease has expired or was
+// revoked.
 func (l Leases) Renew(ctx context.Context, id uint64) (LeaseStatus, error) {
 	return l.ask(ctx, "renew lease", lease.Request{Op: lease.Renew, ID: id})
 }
 
-// Status returns what is left of a lease. The error is [ErrLeaseEnded] if it has ended.
+// Status returns the TTL and the remaining time of a lease. The error is [ErrLeaseEnded] if the
+// lease has expired or was revoked.
 func (l Leases) Status(ctx context.Context, id uint64) (LeaseStatus, error) {
 	return l.ask(ctx, "get lease", lease.Request{Op: lease.Look, ID: id})
 }
 
-// End ends a lease and deletes its keys, see [Lease.Close]. Its holder notices that when it renews the lease the next time, after a
-// third of its time at the latest. The error is [ErrLeaseEnded] if it has ended already.
+// End revokes a lease and deletes its keys, like [Lease.Close]. The holder notices at its next
+// renewal, within a third of the TTL. The error is [ErrLeaseEnded] if the lease has already expired
+// or was revoked.
 //
-// Keys of [DB.WithTTL] share leases, so End can delete keys of other writers. To remove one key,
-// use [DB.Delete].
+// Keys written with [DB.WithTTL] share leases, so End can delete other writers' keys. To remove one
+// key, use [DB.Delete].
 func (l Leases) End(ctx context.Context, id uint64) error {
 	_, err := l.ask(ctx, "end lease", lease.Request{Op: lease.End, ID: id})
 	return err
@@ -358,8 +375,8 @@ func statusOf(l lease.Lease) LeaseStatus {
 	return s
 }
 
-// All returns all leases in the order of their ids, and ends after an error. A client needs the right to administer: who knows an
-// id may use the lease.
+// All iterates over all leases in ID order, and stops after an error. A client needs the admin
+// permission, because a lease's ID is enough to use the lease.
 func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 	return func(yield func(LeaseStatus, error) bool) {
 		var after uint64

@@ -21,33 +21,34 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// Transaction has the methods of *leveldb.Transaction. New code uses [DB.Update], which retries
-// after a conflict.
+// Transaction is an explicit transaction with the methods of *leveldb.Transaction. New code should
+// use [DB.Update], which retries after a conflict.
 //
-// Unlike goleveldb's, a Transaction takes no lock. It reads a snapshot from the time when it was
-// opened, with its own writes on top, and applies its writes atomically at Commit. Commit fails
-// with [ErrConflict] if a key that the transaction has read, or any key in a range that its
-// iterators have covered, was written or deleted since; that makes transactions serializable. A
+// Unlike in goleveldb, a Transaction takes no lock. It reads from a snapshot taken when it was
+// opened, and sees its own writes. Commit applies the writes atomically. Commit fails with
+// [ErrConflict] if a key that the transaction has read, or any key in a range that it has iterated
+// over, was written or deleted after the snapshot. This makes transactions serializable. A
 // Transaction is safe for concurrent use.
 type Transaction struct {
-	db      *DB // has begun the transaction
+	db      *DB // the handle that opened the transaction
 	space   keyspace.Space
-	options *DB // of writes through this handle: db, or that of Tx.WithDB
+	options *DB // supplies the write options: db, or the argument of Tx.WithDB
 	*sharedTxn
 }
 
-// sharedTxn is shared by the handles of a transaction. That of OpenTransaction is discarded when
-// it becomes unreachable, so methods keep their receiver alive while they use txn.
+// sharedTxn is the state shared by all handles of a transaction. For OpenTransaction, the leak
+// tracker discards the transaction when sharedTxn becomes unreachable. Methods therefore call
+// runtime.KeepAlive while they use txn.
 type sharedTxn struct {
 	txn      *txn.Transaction
 	commit   *commitOptions
-	managed  bool // by Update or View, which also release its iterators
+	managed  bool // run by Update or View, which also release its iterators
 	guard    guard
 	failures uncheckedErrors
 }
 
-// uncheckedErrors has the errors of a transaction's iterators whose Error method was not called
-// after they failed. The caller has taken such a failure for the end of the range.
+// uncheckedErrors tracks a transaction's iterators that failed without the caller calling Error
+// afterwards. Such a caller has mistaken the failure for the end of the range.
 type uncheckedErrors struct {
 	mu     sync.Mutex
 	failed map[*keyspace.Iterator]error
@@ -71,7 +72,7 @@ func (u *uncheckedErrors) checked(it *keyspace.Iterator) {
 	delete(u.failed, it)
 }
 
-// err returns one of the errors, nil if there is none.
+// err returns any one of the unchecked errors, or nil.
 func (u *uncheckedErrors) err() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -96,7 +97,8 @@ func (db *DB) OpenTransaction() (*Transaction, error) {
 }
 
 func (db *DB) newTransaction(v txn.View, maxReadSet int) *Transaction {
-	// Not a part of sharedTxn: txn refers to it, and must not keep a leaked transaction reachable.
+	// options is allocated separately from sharedTxn. txn refers to options, and a pointer into
+	// sharedTxn would keep a leaked transaction reachable.
 	options := &commitOptions{commit: db.commit}
 	shared := &sharedTxn{txn: txn.New(committer{transactor{db}, options}, v, maxReadSet), commit: options}
 	return &Transaction{db, db.space, db, shared}
@@ -120,22 +122,22 @@ func (tr *Transaction) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 	return err == nil, tr.db.wrap(tr.db.ctx, "has in transaction", err)
 }
 
-// NewIterator returns an iterator over the keys in slice, or over all keys if it is nil, as the
-// transaction sees them now. It does not see later writes, also not those of the transaction. The
-// range that it has covered becomes a part of the read set. The caller must release it. It stays
-// valid after the end of the transaction, as in goleveldb.
+// NewIterator returns an iterator over the keys in slice, or over all keys if slice is nil. The
+// iterator sees the transaction's current state, but no later writes, not even the transaction's
+// own. The range that it visits is added to the read set. The caller must release it. As in
+// goleveldb, it stays valid after Commit or Discard.
 func (tr *Transaction) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	it := tr.db.newIterator(tr.space, tr.txn.NewIterator(tr.space.Range(slice), ro), !tr.managed)
 	it.failures = &tr.failures
 	return it
 }
 
-// Put sets the value of key. Only the transaction sees it before the commit.
+// Put sets the value of key. Until the commit, the write is visible only within the transaction.
 func (tr *Transaction) Put(key, value []byte, wo *opt.WriteOptions) error {
 	return tr.write(command.Op{Key: tr.space.Name(key), Value: value})
 }
 
-// Delete removes key. Only the transaction sees it before the commit.
+// Delete removes key. Until the commit, the deletion is visible only within the transaction.
 func (tr *Transaction) Delete(key []byte, wo *opt.WriteOptions) error {
 	return tr.write(command.Op{Key: tr.space.Name(key), Kind: command.OpDelete})
 }
@@ -143,7 +145,7 @@ func (tr *Transaction) Delete(key []byte, wo *opt.WriteOptions) error {
 // Write adds a batch to the transaction.
 func (tr *Transaction) Write(b *leveldb.Batch, wo *opt.WriteOptions) error {
 	if b == nil || b.Len() == 0 {
-		return nil // even after the end, as in goleveldb
+		return nil // even after Commit or Discard, as in goleveldb
 	}
 	ops, err := opsOf(b, tr.space)
 	if err != nil {
@@ -160,10 +162,12 @@ func (tr *Transaction) write(ops ...command.Op) error {
 	return tr.db.wrap(tr.db.ctx, "write in transaction", tr.commit.write(tr, ops))
 }
 
-// Commit applies the transaction's writes atomically and ends it, whatever the result. It returns
-// [ErrConflict] if something that the transaction has read was changed since, [ErrTooLarge] if the
-// read set is larger than [Limits.MaxReadSet], and [ErrNotApplied] if a read has failed; without
-// writes, only if that was an iterator whose Error was not called afterwards. Other errors are those of [DB.Write].
+// Commit applies the transaction's writes atomically. The transaction is finished afterwards,
+// whatever the result. In addition to the errors of [DB.Write], Commit returns:
+//   - [ErrConflict] if data that the transaction read has changed since.
+//   - [ErrTooLarge] if the read set exceeds [Limits.MaxReadSet].
+//   - [ErrNotApplied] if a read failed. In a transaction without writes, only a failed iterator
+//     counts, and only if its Error method was not called afterwards.
 func (tr *Transaction) Commit() error {
 	if err := tr.db.ok(); err != nil {
 		return err
@@ -181,15 +185,14 @@ func (tr *Transaction) Commit() error {
 	return tr.db.wrap(tr.db.ctx, "commit", err)
 }
 
-// Discard ends the transaction without applying anything. It may be called more than once, and
-// after Commit.
+// Discard aborts the transaction. It may be called more than once, and after Commit.
 func (tr *Transaction) Discard() {
 	tr.guard.stop()
 	tr.txn.Discard()
 	runtime.KeepAlive(tr)
 }
 
-// transactor gives transactions what they need of a DB.
+// transactor adapts a DB to the interfaces of package txn.
 type transactor struct{ db *DB }
 
 func (t transactor) Context() context.Context { return t.db.callContext() }
@@ -199,7 +202,7 @@ func (t transactor) View(ctx context.Context) (txn.View, error) {
 	return awaitView(ctx, t.db.backend, LinearizableReads)
 }
 
-// commitOp is the operation of a transaction's write, in errors.
+// commitOp is the [Error.Op] of a transaction's commit.
 const commitOp = "commit"
 
 func (t transactor) Wrap(op string, err error) error { return t.db.wrap(t.db.ctx, op, err) }
@@ -210,9 +213,9 @@ func (t transactor) TakeTurn(ctx context.Context, name []byte) (id uint64, err e
 
 func (t transactor) EndTurn(ctx context.Context, id uint64) { t.db.backend.EndTurn(ctx, id) }
 
-// Tx is the transaction that [DB.Update] and [DB.View] pass to their function. It reads a snapshot
-// of the database, with its own writes on top. It is safe for concurrent use. After the function
-// has returned, its methods return [ErrTransactionDone].
+// Tx is the transaction that [DB.Update] and [DB.View] pass to their callback. It reads from a
+// snapshot of the database, and sees its own writes. It is safe for concurrent use. After the
+// callback has returned, its methods return [ErrTransactionDone].
 type Tx struct {
 	tr       *Transaction
 	readOnly bool
@@ -224,10 +227,10 @@ func (tx *Tx) Get(key []byte) ([]byte, error) { return tx.tr.Get(key, nil) }
 // Has reports whether key exists.
 func (tx *Tx) Has(key []byte) (bool, error) { return tx.tr.Has(key, nil) }
 
-// NewIterator returns an iterator over the keys in slice, or over all keys if it is nil, as the
-// transaction sees them now. It does not see later writes, also not those of the transaction, so a
-// loop may write while it iterates. Release it after use; it ends with the transaction at the
-// latest.
+// NewIterator returns an iterator over the keys in slice, or over all keys if slice is nil. The
+// iterator sees the transaction's current state, but no later writes, not even the transaction's
+// own. A loop may therefore write while it iterates. Release the iterator after use; otherwise it
+// is released when the callback returns.
 func (tx *Tx) NewIterator(slice *util.Range) iterator.Iterator { return tx.tr.NewIterator(slice, nil) }
 
 // Put sets the value of key. In a [DB.View] the error is leveldb.ErrReadOnly.
@@ -246,38 +249,45 @@ func (tx *Tx) Delete(key []byte) error {
 	return tx.tr.Delete(key, nil)
 }
 
-// Update runs fn in a read-write transaction and commits it. Transactions are strictly
-// serializable: the result is as if they had run one after the other, and a transaction that begins
-// after another has returned comes after it. With [StaleReads] (see [DB.WithConsistency]) that
-// still holds, but fn may read old data, and is then retried; a transaction that writes nothing is
-// only as recent as a stale read.
+// Update runs fn in a read-write transaction and commits it. On a conflict, it calls fn again in a
+// new transaction, until ctx is done. It also retries if a client loses its node. fn must therefore
+// have no side effects except through tx.
 //
-// Update uses optimistic concurrency control, without locks. The transaction records which keys fn
-// reads, and which ranges its iterators cover, up to [Limits.MaxReadSet]. The commit is one log
-// entry. When a node applies it, it checks that nothing in the read set has changed. On a conflict
-// nothing is applied, and Update retries fn in a new transaction until ctx ends. It also retries
-// when a client has lost the node that served it. So fn must have no side effects but through tx. If it
-// writes through db what it has read, it conflicts with itself each time. A slow fn can also starve
-// while faster writers keep changing what it reads. A warning and the error at the end of ctx name
-// both causes.
+// # Isolation
 //
-// Transactions that conflict on the same key, or on the first key of the same range, are retried
-// one after the other, in the order of their arrival. Each takes as long as a read and a commit, so
-// a key allows a few hundred of them per second on a fast network. For counters with more
-// increments, use one key per process and sum them up when reading, or write events with
-// [DB.Append] and let one process count them.
+// Transactions are strictly serializable: the result is as if they had run one at a time, and a
+// transaction that starts after another has returned is ordered after it. This also holds with
+// [StaleReads] (see [DB.WithConsistency]): if fn reads outdated data, it is retried. The exception
+// is a transaction that writes nothing, which is only as fresh as a stale read.
 //
-// If fn returns nil although an iterator has failed, and has not called its Error method
-// afterwards, the error is [ErrNotApplied] with the iterator's.
+// Update uses optimistic concurrency control, without locks. The transaction records the keys and
+// ranges that fn reads, up to [Limits.MaxReadSet]. The commit is one log entry, which is applied
+// only if nothing in this read set has changed. A transaction that writes nothing needs no read
+// set, and may read any amount of data.
 //
-// A client can have 1,024 snapshots, iterators and transactions open. Beyond that, Update waits
-// while others keep closing. If none closes for [DialOptions.RequestTimeout], it fails.
+// # Contention
+//
+// If fn reads a key through tx and writes it through db, it conflicts with itself on every attempt.
+// A slow fn can also starve while faster writers keep changing the keys that it reads. Update
+// reports both causes in a warning, and in the error that it returns when ctx is done.
+//
+// Transactions that conflict on the same key, or on the first key of the same range, queue up and
+// retry in arrival order. Each takes one read and one commit, so a hot key allows a few hundred
+// transactions per second on a fast network. For a busier counter, use one key per process and sum
+// the keys when reading, or write events with [DB.Append] and let one process count them.
+//
+// A client can have 1,024 open snapshots, iterators and transactions. At that limit, Update waits
+// for a free slot. It fails if no slot is freed for [DialOptions.RequestTimeout].
+//
+// # Errors
 //
 // If fn returns an error, nothing is applied, and Update returns that error unchanged. If fn
-// panics, nothing is applied, and the panic continues. If ctx ends after a conflict, the error is
-// [ErrConflict] with the cause of the end. Other errors are those of [DB.Write]. After
-// [ErrUnknownOutcome] Update does not retry; [DB.Resolve] returns whether the last attempt was
-// applied. A transaction that writes nothing has no read set, and may read any amount of data.
+// panics, nothing is applied, and the panic propagates. If an iterator failed and fn returns nil
+// without having called its Error method since, Update returns [ErrNotApplied] with the iterator's
+// error. If ctx is done after a conflict, the error is [ErrConflict] with the context's cause.
+//
+// Other errors are the same as for [DB.Write]. Update does not retry after [ErrUnknownOutcome];
+// [DB.Resolve] reports whether the last attempt was applied.
 func (db *DB) Update(ctx context.Context, fn func(tx *Tx) error) error {
 	if err := db.writable(); err != nil {
 		return err
@@ -285,36 +295,37 @@ func (db *DB) Update(ctx context.Context, fn func(tx *Tx) error) error {
 	return db.run(ctx, attempts{op: "update", fn: fn})
 }
 
-// View runs fn in a read-only transaction, which reads one snapshot of the database. It retries fn,
-// until ctx ends, when a client has lost the node that served it. It returns an error of fn
-// unchanged. If fn returns nil without having called Error on an iterator that has failed, View
-// returns the iterator's error. A client with too many open transactions waits as in [DB.Update].
+// View runs fn in a read-only transaction on one snapshot of the database. If a client loses its
+// node, View calls fn again, until ctx is done. An error from fn is returned unchanged. If an
+// iterator failed and fn returns nil without having called its Error method, View returns the
+// iterator's error. A client with too many open transactions waits, as in [DB.Update].
 func (db *DB) View(ctx context.Context, fn func(tx *Tx) error) error {
 	return db.run(ctx, attempts{op: "view", readOnly: true, fn: fn})
 }
 
-// attempts runs the transactions of one Update or View, until one of them succeeds.
+// txnRunner holds the retry state of one call of Update or View.
 type attempts struct {
 	db       *DB
 	op       string
 	readOnly bool
 	fn       func(*Tx) error
 
-	failed int   // number of attempts that have to be repeated
-	reason error // of the last one: ErrConflict or ErrViewLost
+	failed int   // number of attempts that needed a retry
+	reason error // why the last attempt failed: ErrConflict or ErrViewLost
 	turn   txn.Turn
 	own    txn.OwnConflicts
 }
 
-// conflictRetry begins with about the duration of a commit, and grows to that of a dozen.
+// conflictRetry is the backoff after a conflict. It starts at about the duration of one commit, and
+// grows to about a dozen.
 var conflictRetry = session.RetryPolicy{Wait: 4 * time.Millisecond}
 
-// run makes attempts until one of them needs no repetition, or ctx ends.
+// run calls a.fn in new transactions until an attempt needs no retry, or ctx is done.
 func (db *DB) run(ctx context.Context, a attempts) error {
 	a.db = db.WithContext(ctx)
 	a.turn = txn.NewTurn(transactor{a.db}, &db.handle.crowds)
 	defer a.turn.End()
-	a.db.applied = a.turn.End // others need not wait until the commit is everywhere
+	a.db.applied = a.turn.End // the per-key queue need not wait for the commit level
 	for ; ; a.failed++ {
 		again, err := a.attempt()
 		if !again {
@@ -326,7 +337,7 @@ func (db *DB) run(ctx context.Context, a attempts) error {
 			if !hadTurn {
 				continue
 			}
-			wait = 0 // another transaction ignored the turn, or the read was stale
+			wait = 0 // another transaction bypassed the queue, or the read was stale
 		}
 		if conflictRetry.Pause(a.db.ctx, wait, nil) != nil {
 			return a.gaveUp()
@@ -334,20 +345,21 @@ func (db *DB) run(ctx context.Context, a attempts) error {
 	}
 }
 
-// attempt runs fn in a transaction. It returns again if the transaction has to be repeated.
+// attempt runs fn in one transaction, and commits it unless it is read-only. again reports whether
+// the transaction must be retried.
 func (a *attempts) attempt() (again bool, err error) {
 	tx, err := a.begin()
 	if err != nil {
 		return false, a.unlessGivenUp(err)
 	}
-	defer tx.tr.txn.Close() // also iterators that fn has not released
+	defer tx.tr.txn.Close() // also releases iterators that fn has left open
 	written, err := a.call(tx)
 	lost := tx.tr.txn.LostView()
 	switch {
-	case lost != nil: // whatever fn returned
+	case lost != nil: // retry regardless of fn's result
 		return true, lost
 	case err != nil && a.own.Err() != nil:
-		return false, a.unlessGivenUp(err) // most of the time passes in such a function, and it ends with ctx
+		return false, a.unlessGivenUp(err) // a self-conflicting fn is likely to be running when ctx expires
 	case err != nil:
 		return false, err
 	case a.readOnly:
@@ -366,8 +378,9 @@ func (a *attempts) attempt() (again bool, err error) {
 	return false, a.unlessGivenUp(err)
 }
 
-// call runs fn. After a conflict, it also returns what was written through the DB meanwhile. Others may have committed something, too;
-// during a turn that is rare.
+// call runs fn. On a retry, it also records the keys that were written through the DB while fn ran,
+// to detect an fn that conflicts with itself. Commits of other transactions are recorded only while
+// this transaction is first in the per-key queue, when they rarely come from other callers.
 func (a *attempts) call(tx *Tx) (written *txn.OwnWatch, err error) {
 	written = &txn.OwnWatch{Commits: a.turn.Held()}
 	if a.failed > 0 && !a.readOnly {
@@ -380,7 +393,7 @@ func (a *attempts) call(tx *Tx) (written *txn.OwnWatch, err error) {
 func (a *attempts) begin() (*Tx, error) {
 	maxReadSet := a.db.limits.Reads
 	if a.readOnly {
-		maxReadSet = 0 // nothing will be checked
+		maxReadSet = 0 // a read-only transaction needs no read set
 	}
 	if err := a.db.ok(); err != nil {
 		return nil, err
@@ -397,8 +410,8 @@ func (a *attempts) begin() (*Tx, error) {
 	return nil, a.db.wrap(a.db.ctx, a.op, err)
 }
 
-// unlessGivenUp returns err. If err only says that ctx has ended, and an earlier attempt failed, it
-// returns the reason of that instead.
+// explainContextError replaces a plain context error with the reason why the previous attempt
+// failed. It returns other errors, and all errors of the first attempt, unchanged.
 func (a *attempts) unlessGivenUp(err error) error {
 	if a.failed > 0 && a.db.ctx.Err() != nil && errors.Is(err, contextError(a.db.ctx)) && !errors.Is(err, ErrUnknownOutcome) && !errors.Is(err, ErrNotEverywhere) {
 		return a.gaveUp()
@@ -406,7 +419,8 @@ func (a *attempts) unlessGivenUp(err error) error {
 	return err
 }
 
-// gaveUp returns the error of the last attempt, with the reason why there is no further one.
+// gaveUp returns the error for a call whose context is done. It combines the reason why the last
+// attempt failed with the context's cause.
 func (a *attempts) gaveUp() error {
 	cause := errs.Foreign(fmt.Errorf("given up: %w", contextError(a.db.ctx)))
 	if own := a.own.Err(); own != nil {

@@ -8,22 +8,22 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/lease"
 )
 
-// WithTTL returns a handle whose writes expire: the cluster deletes their keys after ttl, which is
-// at least a second. The TTL counts from each write. A key can live up to a tenth longer, plus what
-// a new leader adds, see [Lease].
+// WithTTL returns a handle whose writes expire: the cluster deletes each written key ttl after the
+// write. ttl must be at least one second. A key can outlive its TTL by a tenth, and by more after
+// an election; see [Lease].
 //
 // Each write through the handle restarts the TTL of its keys. Any write without a TTL, also in
 // [DB.Update], removes the key's TTL.
 //
-// Writes that expire at about the same time share a lease, if they go through one node or one
-// client. Each key counts twice towards [Limits.MaxBatchSize].
+// Writes through one node or client share a lease if they expire at about the same time. Each key
+// counts twice towards [Limits.MaxBatchSize].
 func (db *DB) WithTTL(ttl time.Duration) *DB {
 	view := *db
 	view.lease = expiring{db, ttl}
 	return &view
 }
 
-// expiring is the leaseholder of WithTTL.
+// ttlLease is the leaseProvider of WithTTL. It takes its leases from the ttlLeasePool.
 type expiring struct {
 	db  *DB
 	ttl time.Duration
@@ -37,23 +37,28 @@ func (e expiring) another(ctx context.Context, ended uint64) error {
 	return e.db.handle.expiring.forget(ctx, ended)
 }
 
-// ends has the leases of the writes with a TTL that were made through one node or client, by their ends.
+// ttlLeasePool caches the leases of one node or client, so that writes with similar expiry times
+// share a lease.
 type ends struct {
-	using  chan struct{} // has an element while somebody uses the leases
+	using  chan struct{} // guards leases; a channel, so that waiting can be canceled
 	leases []ending
 }
 
-// ending is a lease that ends at a time or later.
+// pooledLease is a lease in the pool, with its earliest possible expiry time.
 type ending struct {
 	id uint64
 	at time.Time
 }
 
-// maxEnds bounds the leases that a node or client remembers. A few hundred are enough for all times up to a century.
+// maxPooledLeases bounds the size of the pool. A few hundred leases cover all TTLs up to a century.
 const maxEnds = 1 << 10
 
-// lease returns one that lasts for a time that begins now, and at most a tenth longer. Where there is none, it begins one that
-// lasts half a tenth longer. So writes until midnight need a few leases, though each of them has less time.
+// lease returns the ID of a lease that expires between ttl and 1.1*ttl from now. If the pool has no
+// such lease, it grants a new lease for 1.05*ttl.
+//
+// For example, a write with a TTL of 100 s grants a lease for 105 s, which writes with the same TTL
+// reuse for the next 5 s. Writes that all expire at midnight also need only a few leases, although
+// each write has a shorter TTL than the previous write.
 func (e *ends) lease(ctx context.Context, db *DB, ttl time.Duration) (uint64, error) {
 	if err := checkTTL(ttl); err != nil {
 		return 0, err
@@ -67,13 +72,13 @@ func (e *ends) lease(ctx context.Context, db *DB, ttl time.Duration) (uint64, er
 	first, last := now.Add(ttl), now.Add(ttl+ttl/10)
 	e.leases = slices.DeleteFunc(e.leases, func(l ending) bool { return l.at.Before(now) })
 	if i := slices.IndexFunc(e.leases, func(l ending) bool {
-		// If this machine was suspended, only the wall clock counts that time.
+		// Check the wall clock too: the monotonic clock stops while the machine is suspended.
 		return !l.at.Before(first) && !l.at.Round(0).Before(first.Round(0)) && !l.at.After(last)
 	}); i >= 0 {
 		return e.leases[i].id, nil
 	}
 	anybody := *db
-	anybody.ctx, anybody.lease, anybody.backend, anybody.limited = nil, nil, db.owner, false // every caller that may write may begin leases
+	anybody.ctx, anybody.lease, anybody.backend, anybody.limited = nil, nil, db.owner, false // any writer may grant leases
 	whole := min(ttl+ttl/20, lease.MaxTTL)
 	granted, err := anybody.grant(ctx, lease.Request{TTL: whole})
 	if err != nil {
@@ -86,7 +91,7 @@ func (e *ends) lease(ctx context.Context, db *DB, ttl time.Duration) (uint64, er
 	return granted.ID, nil
 }
 
-// forget makes writes use another lease than one that was ended before its time.
+// forget removes a lease that was revoked or has expired, so that writes use a different lease.
 func (e *ends) forget(ctx context.Context, id uint64) error {
 	leave, err := e.enter(ctx)
 	if err != nil {
@@ -97,7 +102,7 @@ func (e *ends) forget(ctx context.Context, id uint64) error {
 	return nil
 }
 
-// enter waits until no other caller uses the leases. The caller must call leave.
+// lock acquires the pool's lock, or fails when ctx is done. The caller must call unlock.
 func (e *ends) enter(ctx context.Context) (leave func(), err error) {
 	select {
 	case e.using <- struct{}{}:

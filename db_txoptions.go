@@ -12,22 +12,22 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// WithDB returns a handle of the same transaction that uses the options of db, so that one
-// transaction can write keys with different lifetimes:
+// WithDB returns a handle to the same transaction that uses the options of db. For example, one
+// transaction can then write keys with different TTLs.
 //
-//   - Keys are in db's key space, see [DB.Extension].
-//   - Written keys get db's TTL or lease. If db has neither, they do not expire, whatever handle
-//     began the transaction. The last write of a key decides.
-//   - A write adds db's conditions ([DB.While]) and commit level ([DB.WithCommit]) to the commit. If
-//     the commit already has another level, the write fails with [ErrRejected].
+//   - Keys are in the key space of db; see [DB.Extension].
+//   - Written keys get the TTL or lease of db. If db has neither, they do not expire, regardless of
+//     the handle that started the transaction. The last write of a key decides.
+//   - A write adds the conditions ([DB.While]) and the commit level ([DB.WithCommit]) of db to the
+//     commit. If the commit already has a different level, the write fails with [ErrRejected].
 //
-// The role, the conditions and the commit level of the handle that began the transaction still
-// apply, and the commit fails if its [Lease] has expired. That handle also sets the context, the read
-// consistency and the priority ([DB.InBackground]).
+// The role, the conditions and the commit level of the handle that started the transaction still
+// apply, and the commit fails if that handle's [Lease] has expired. That handle also sets the
+// context, the read consistency and the priority ([DB.InBackground]).
 //
-// A transaction has one connection and one identity. So the error is [ErrRejected] if db is of
-// another node or another call of [Dial], or if it has a role ([DB.As]) that is not the
-// transaction's.
+// A transaction has one connection and one identity. WithDB therefore returns [ErrRejected] if db
+// comes from another node or another call of [Dial], or if db has a role ([DB.As]) that differs
+// from the transaction's role.
 func (tx *Tx) WithDB(db *DB) (*Tx, error) {
 	if err := db.ok(); err != nil {
 		return nil, err
@@ -38,9 +38,9 @@ func (tx *Tx) WithDB(db *DB) (*Tx, error) {
 	return &Tx{&Transaction{tx.tr.db, db.space, db, tx.tr.sharedTxn}, tx.readOnly}, nil
 }
 
-// checkSameCaller returns an error unless other may do everything that a transaction of db may.
-// Different connections are refused even to one cluster: a client does not know its certificate's
-// or token's role, so it cannot compare them.
+// checkSameCaller returns an error unless other has at least the permissions of db. Handles with
+// different connections are refused even if they reach the same cluster: a client does not know the
+// role of its certificate or token, so it cannot compare roles.
 func (db *DB) checkSameCaller(other *DB) error {
 	switch {
 	case other.handle.source != db.handle.source:
@@ -51,7 +51,7 @@ func (db *DB) checkSameCaller(other *DB) error {
 	return nil
 }
 
-// sameRole compares two backends of one node or one client.
+// sameRole reports whether two backends of the same node or client have the same role.
 func sameRole(a, b backend) bool {
 	switch a := a.(type) {
 	case *local:
@@ -59,21 +59,22 @@ func sameRole(a, b backend) bool {
 		return ok && *a.Handle == *b.Handle
 	case *remote:
 		b, ok := b.(*remote)
-		return ok && a.Client == b.Client // there is one for each role
+		return ok && a.Client == b.Client // each role has its own Client
 	}
 	return false
 }
 
-// commitOptions is what writes through [Tx.WithDB] add to the commit of a transaction.
+// commitOptions collects the leases, conditions and commit level that writes through [Tx.WithDB]
+// add to a transaction's commit.
 type commitOptions struct {
 	mu     sync.Mutex             // held during each write, so that leases matches the write set
-	leases map[string]leaseholder // by name, of keys whose last write was through WithDB; nil: no expiry
+	leases map[string]leaseholder // by prefixed key, if last written through WithDB; nil: no expiry
 	while  []Condition
-	added  map[*part]bool // the conditions in while
+	added  map[*part]bool // the conditions that are already in while
 	commit *commitGoal
 }
 
-// write adds operations to a transaction, with the options of the handle that makes them.
+// write adds operations to a transaction, and records the options of the writing handle.
 func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -118,8 +119,8 @@ func sameGoal(a, b *commitGoal) bool {
 	return a == b || a.invalid == nil && b.invalid == nil && reflect.DeepEqual(a.Goal, b.Goal)
 }
 
-// apply returns the handle for the commit, and the operations for each lease. db has begun the
-// transaction.
+// apply returns a handle with the merged options for the commit, and groups the operations by
+// lease. db is the handle that started the transaction.
 func (o *commitOptions) apply(db *DB, ops []command.Op) (*DB, []leasedOps) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -128,7 +129,7 @@ func (o *commitOptions) apply(db *DB, ops []command.Op) (*DB, []leasedOps) {
 
 	var leased []leasedOps
 	index := map[leaseholder]int{}
-	if _, fences := db.lease.(given); fences { // also if no key is attached to it
+	if _, fences := db.lease.(given); fences { // fences the commit even if no key is attached to it
 		leased, index[db.lease] = append(leased, leasedOps{holder: db.lease}), 0
 	}
 	for _, op := range ops {
@@ -149,7 +150,7 @@ func (o *commitOptions) apply(db *DB, ops []command.Op) (*DB, []leasedOps) {
 	return &merged, leased
 }
 
-// committer is the database of one transaction.
+// committer adapts a DB for one transaction. It adds the transaction's commitOptions to the commit.
 type committer struct {
 	transactor
 	options *commitOptions
@@ -178,7 +179,7 @@ func (tx *Tx) warnIgnoredOptions(db *DB, table string) {
 	}
 }
 
-// ignoredOption names an option in which tx differs from db, or returns nil.
+// ignoredOption returns an error that describes an option of db that tx does not apply, or nil.
 func (tx *Tx) ignoredOption(db *DB) error {
 	if err := tx.tr.db.checkSameCaller(db); err != nil {
 		return err

@@ -22,51 +22,60 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Commit is what one log entry has changed in the keys of a [DB.Watch].
+// Commit is one event of a [DB.Watch]. It is one of these:
+//   - The changes that one log entry made to the watched keys.
+//   - A progress notification, which has no changes. It confirms that the watch has returned all
+//     changes up to Version.
+//   - A chunk of a snapshot of the watched keys; see Copy.
 type Commit struct {
-	// Version is the version of all keys that were changed, see [IfVersion].
+	// Version is the index of the log entry, which is the new version of all changed keys; see
+	// [IfVersion].
 	Version uint64
-	// Changes are in the order in which they were applied. There are none in a progress mark: the watch
-	// has returned everything up to Version.
+	// Changes are in the order in which they were applied. A progress notification has no changes.
 	Changes []Change
-	// Time is when the entry was written, by the cluster's clock. It is zero in a progress mark.
+	// Time is when the entry was written, by the cluster's clock. It is zero in a progress
+	// notification.
 	Time time.Time
-	// Cursor continues the watch after this commit, see [After]. It is empty within a copy of [WithState].
+	// Cursor resumes the watch after this commit; see [After]. It is empty during the initial
+	// snapshot of [WithState].
 	Cursor Cursor
 
-	// Copy means that the changes are a part of the copy that [WithState] asks for. All parts have the
-	// same Version. If it changes, the copy has begun again: forget the earlier parts. Then the first part
-	// is empty. The progress mark that follows ends the copy. [WithResync] says what Copy means there.
+	// Copy is set if the changes are a chunk of the initial snapshot that [WithState] requests. All
+	// chunks have the same Version. If Version changes, the snapshot has restarted with an empty
+	// chunk, and the caller must discard the earlier chunks. The next progress notification marks
+	// the end of the snapshot. [WithResync] uses Copy slightly differently; see there.
 	Copy bool
-	// Covers is set in the parts of a copy that [WithResync] returns: the range of keys that the part has all of.
+	// Covers is set in the snapshot chunks of [WithResync]. The chunk contains all existing keys in
+	// this range.
 	Covers *util.Range
-	// Stale is set in a progress mark if the cluster may have changed more since, because the node
-	// reaches no leader. The watch continues by itself.
+	// Stale is set in a progress notification if the node cannot reach a leader, so that the
+	// cluster may have newer changes. The watch resumes automatically.
 	Stale bool
 }
 
 // Change is a write to one key.
 type Change struct {
 	Key, Value []byte
-	Version    uint64 // the Version of the commit, in a copy that of the key
+	Version    uint64 // the commit's Version; in a snapshot, the key's own version
 	Deleted    bool
 
-	// Previous is the value that the key had before, and PreviousVersion its version, 0 if the key did not
-	// exist. They are set if the watch was asked for them, see [WithPrevious]. The value is nil if it was
-	// among more than 16 MiB that one log entry has overwritten.
+	// Previous and PreviousVersion are the key's value and version before the change. They are set
+	// only with [WithPrevious]. PreviousVersion is 0 if the key did not exist. Previous can be nil
+	// if one log entry overwrote more than 16 MiB of values.
 	Previous        []byte
 	PreviousVersion uint64
 }
 
-// Cursor is a place in the history of a cluster, as text: its id, a version, and a hash of the last write. It is
-// valid on all nodes, also after restarts. If an older copy of the cluster's data was put back, and other writes have
-// followed, a watch after it ends with [ErrCursor]. Within a copy of [WithResync], a cursor also has the next key.
+// Cursor is a position in a cluster's change feed, as text. It consists of the cluster ID, a
+// version, and a hash of the last write. During a snapshot of [WithResync], it also holds the next
+// key. A cursor is valid on all nodes, and across restarts. If the cluster was rolled back and has
+// accepted other writes since, resuming fails with [ErrCursor].
 //
-// While a member runs version 0.1, which cannot read the hash, cursors have none. Then a watch does not notice other
-// writes with the same versions.
+// While any member runs version 0.1, which cannot read the hash, cursors have no hash. A watch then
+// cannot detect that a rollback has reused versions for other writes.
 type Cursor string
 
-// cursorAt returns the cursor after a place in the history. prefix is the cluster's id, and a colon.
+// cursorAt formats a feed position as a cursor. prefix is the cluster ID followed by a colon.
 func cursorAt(prefix string, at feed.Place) Cursor {
 	text := make([]byte, 0, len(prefix)+40)
 	text = strconv.AppendUint(append(text, prefix...), at.Index, 10)
@@ -76,7 +85,8 @@ func cursorAt(prefix string, at feed.Place) Cursor {
 	return Cursor(text)
 }
 
-// place returns the place of a cursor, which must be of a cluster.
+// position parses the cursor. It returns ErrCursor if the cursor is malformed, belongs to another
+// cluster, or points into a resync snapshot.
 func (c Cursor) place(cluster wire.ClusterID) (at feed.Place, err error) {
 	id, rest, ok := strings.Cut(string(c), ":")
 	version, hash, hashed := strings.Cut(rest, ":")
@@ -96,13 +106,14 @@ func (c Cursor) place(cluster wire.ClusterID) (at feed.Place, err error) {
 	return at, nil
 }
 
-// ErrCursor means that a [Cursor] is of another cluster, or of a history that this cluster does not have.
-// What was received before may be wrong: begin again [WithState], or use [WithResync].
+// ErrCursor means that a [Cursor] is malformed, or belongs to another cluster or to a history that
+// this cluster does not have. Data received earlier may be wrong. Start over with [WithState], or
+// use [WithResync].
 var ErrCursor = feed.ErrUnknownVersion
 
-// ErrCompacted means that no reachable member has the changes after a [Cursor] any more. The text names the
-// oldest version that is left. Begin again [WithState], or use [WithResync]. See [Storage.TrailingLogs] for how many
-// are kept.
+// ErrCompacted means that no reachable member still has the changes after a [Cursor]. The message
+// includes the oldest available version. Start over with [WithState], or use [WithResync].
+// [Storage.TrailingLogs] sets how much history is retained.
 var ErrCompacted = feed.ErrCompacted
 
 // WatchOption is an option of [DB.Watch].
@@ -117,30 +128,32 @@ type watchOptions struct {
 	previous bool
 }
 
-// After continues a watch after a commit. An empty cursor has no effect.
+// After resumes a watch after the commit with cursor c. An empty cursor has no effect.
 func After(c Cursor) WatchOption { return func(o *watchOptions) { o.cursor = c } }
 
-// WithState begins a watch with a consistent copy of its keys, see [Commit.Copy]. With [After] it has no
-// effect unless the cursor is empty.
+// WithState starts a watch with an initial snapshot: a consistent copy of all watched keys, in
+// chunks; see [Commit.Copy]. It has no effect if [After] sets a non-empty cursor.
 //
-// The loop can take up to an hour for each part of the copy. Changes that are made meanwhile wait in this process, up
-// to 64 MiB, and then in the log. If the log no longer has them when the loop needs them, the watch ends with
-// [ErrRejected].
+// The caller's loop may take up to an hour for each chunk. Concurrent changes are buffered in this
+// process, up to 64 MiB, and further changes are read from the Raft log later. If the loop is so
+// slow that the log is truncated first, the watch fails with [ErrRejected].
 func WithState() WatchOption { return func(o *watchOptions) { o.state = true } }
 
-// AndRange adds keys to a watch. A commit has the changes in all its ranges. There can be 64 ranges.
+// AndRange adds another key range to a watch. Each commit contains the changes in all ranges. A
+// watch can have up to 64 ranges.
 func AndRange(keys *util.Range) WatchOption {
 	return func(o *watchOptions) { o.ranges = append(o.ranges, keys) }
 }
 
-// WithPrevious returns each change with the value before. The cluster has to keep them for all keys of the
-// watch, see [Cluster.KeepPrevious]; otherwise the watch ends with [ErrRejected], and with [ErrCompacted] for
-// changes from before.
+// WithPrevious includes the previous value in each change. The cluster must retain previous values
+// for all watched keys; see [Cluster.KeepPrevious]. Otherwise the watch fails with [ErrRejected].
+// It fails with [ErrCompacted] for changes from before the retention was enabled.
 func WithPrevious() WatchOption { return func(o *watchOptions) { o.previous = true } }
 
-// KeepPrevious sets the keys for which the cluster keeps previous values from now on: those that begin with
-// one of the prefixes. It replaces the earlier prefixes; without any, the cluster keeps none. Each write to
-// these keys then reads the value before. Up to 64 MiB are kept, the latest ones.
+// KeepPrevious makes the cluster retain previous values from now on for keys with the given
+// prefixes; see [WithPrevious]. Each call replaces the earlier prefixes, and a call without
+// prefixes disables retention. Every write to these keys must then read the old value first. The
+// most recent 64 MiB of previous values are retained.
 func (c Cluster) KeepPrevious(ctx context.Context, prefixes ...[]byte) error {
 	if err := c.db.ok(); err != nil {
 		return err
@@ -158,17 +171,18 @@ const (
 	defaultProgress = 10 * time.Second
 )
 
-// ProgressEvery sets the time without changes after which a watch returns a progress mark. Default 10 s,
-// at least 100 ms. If it is 10 s or longer, a node with more than 5,000 watches may take up to 30 s.
+// ProgressEvery sets how long a watch may be idle before it returns a progress notification.
+// Default 10 s, at least 100 ms. On a node with more than 5,000 watches, an interval of 10 s or
+// more may be extended up to 30 s.
 func ProgressEvery(d time.Duration) WatchOption { return func(o *watchOptions) { o.progress = d } }
 
-// Watch returns all changes of the keys in a range, in order; nil means all keys. Each [Commit] has
-// everything that one log entry has changed there. Each arrives whole and exactly once, even if nodes
-// fail:
+// Watch returns the change feed of a key range, in log order; nil means all keys. Each [Commit]
+// contains all changes that one log entry made in the range. Each commit is delivered whole and
+// exactly once, even if nodes fail:
 //
 //	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte("flags/")), skiff.After(cursor)) {
 //		if err != nil {
-//			return err // the loop has ended
+//			return err // the watch has stopped
 //		}
 //		for _, c := range commit.Changes {
 //			fmt.Printf("%s is %s\n", c.Key, c.Value)
@@ -176,12 +190,13 @@ func ProgressEvery(d time.Duration) WatchOption { return func(o *watchOptions) {
 //		cursor = commit.Cursor
 //	}
 //
-// Without [After], the watch begins when the loop does. First comes a progress mark with the version from
-// which it runs. The loop ends with an error when ctx ends, the node stops, the right to read is lost, or
-// the history was [ErrCompacted]. A lost node is no error for a client: it continues at another one.
+// Without [After], the watch starts when the loop does. The first commit is a progress notification
+// with the starting version. The watch fails when ctx is done, the node stops, the caller loses its
+// read permission, or the history was truncated ([ErrCompacted]). A client that loses its node
+// resumes on another node without an error.
 //
-// The history is the raft log. A watch that is slower than the writes holds nothing up, and continues from
-// the log. The consistency of db has no effect.
+// The history is the Raft log. A slow watch never blocks writes; it catches up from the log. The
+// read consistency of db has no effect.
 func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOption) iter.Seq2[Commit, error] {
 	o := watchOptions{ranges: []*util.Range{keys}, progress: defaultProgress}
 	for _, option := range options {
@@ -201,24 +216,24 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 		case ctx.Err() == context.DeadlineExceeded && errors.Is(err, ErrNoLeader):
 			yield(Commit{}, db.wrap(ctx, "watch", withCause(ErrNoLeader, contextError(ctx))))
 		case ctx.Err() != nil:
-			yield(Commit{}, db.wrap(ctx, "watch", contextError(ctx))) // whatever was tried meanwhile
+			yield(Commit{}, db.wrap(ctx, "watch", contextError(ctx))) // drops the errors of earlier retries
 		default:
 			yield(Commit{}, db.wrap(ctx, "watch", cmp.Or(db.ok(), err)))
 		}
 	}
 }
 
-// errLeft means that the caller has left the loop.
+// errLoopExited means that the caller has broken out of its range loop.
 var errLeft = errors.New("loop left")
 
-// watching is a loop over a Watch.
+// watchLoop is the state of one range loop over [DB.Watch].
 type watching struct {
 	db      *DB
 	options watchOptions
-	ranges  []util.Range // of names
+	ranges  []util.Range // with the key space prefix
 	yield   func(Commit, error) bool
-	prefix  string // of cursors
-	latest  int64  // time of a commit
+	prefix  string // cursor prefix: the cluster ID and a colon
+	latest  int64  // highest commit time so far, in Unix microseconds
 }
 
 func (w *watching) run(ctx context.Context) (err error) {
@@ -248,7 +263,8 @@ func (w *watching) run(ctx context.Context) (err error) {
 	return w.runAfter(ctx, after, now)
 }
 
-// runAfter passes all changes after a place in the history, or from now on, to the loop.
+// runAfter delivers a progress notification, and then all changes after the given position. If now
+// is set, it starts at the current position instead.
 func (w *watching) runAfter(ctx context.Context, after feed.Place, now bool) error {
 	changes, after, err := w.begin(ctx, after, now)
 	if err != nil {
@@ -261,7 +277,7 @@ func (w *watching) runAfter(ctx context.Context, after feed.Place, now bool) err
 	return w.follow(ctx, changes)
 }
 
-// begin returns a watch that has begun, and where.
+// begin opens a backend watch, and returns it with its starting position.
 func (w *watching) begin(ctx context.Context, after feed.Place, now bool) (watch, feed.Place, error) {
 	changes := w.db.backend.watch(protocol.WatchRequest{Ranges: w.ranges, Progress: w.options.progress, Previous: w.options.previous})
 	after, err := changes.Begin(ctx, after, now)
@@ -271,7 +287,7 @@ func (w *watching) begin(ctx context.Context, after feed.Place, now bool) (watch
 	return changes, after, err
 }
 
-// follow passes all commits to the loop.
+// follow delivers commits from a backend watch until an error occurs.
 func (w *watching) follow(ctx context.Context, changes watch) error {
 	for {
 		c, stale, err := changes.Next(ctx)
@@ -284,7 +300,7 @@ func (w *watching) follow(ctx context.Context, changes watch) error {
 	}
 }
 
-// pass passes a commit to the loop.
+// deliver yields a commit to the caller's loop.
 func (w *watching) pass(c Commit) error {
 	if err := w.db.ok(); err != nil {
 		return err
@@ -295,16 +311,17 @@ func (w *watching) pass(c Commit) error {
 	return nil
 }
 
-// commit returns a commit as the loop gets it.
+// commit converts a feed commit to the public type.
 func (w *watching) commit(c feed.Commit, stale bool) Commit {
 	commit := Commit{Version: c.Index, Stale: stale, Cursor: cursorAt(w.prefix, c.Place())}
 	if len(c.Changes) > 0 {
-		if w.latest = max(w.latest, c.Time); w.latest > 0 { // as in the state, whose time never goes back
+		if w.latest = max(w.latest, c.Time); w.latest > 0 { // monotonic, like the state machine's time
 			commit.Time = time.UnixMicro(w.latest)
 		}
 		commit.Changes = make([]Change, len(c.Changes))
 		for i, ch := range c.Changes {
-			// The caller may change the slices. Those of the feed are shared with the log and with other watches.
+			// Copy the slices, because the caller may modify them. The feed shares its slices with
+			// the log and with other watches.
 			commit.Changes[i] = Change{Key: bytes.Clone(w.db.space.Key(ch.Name)), Value: bytes.Clone(ch.Value), Version: c.Index, Deleted: ch.Deleted}
 			if w.options.previous {
 				commit.Changes[i].Previous, commit.Changes[i].PreviousVersion = bytes.Clone(ch.Previous), ch.PreviousVersion
@@ -314,8 +331,8 @@ func (w *watching) commit(c feed.Commit, stale bool) Commit {
 	return commit
 }
 
-// runWithState passes a copy of the state to the loop, then what has changed meanwhile, and then all later
-// changes.
+// runWithState delivers the initial snapshot, then the changes that were buffered during the
+// snapshot, and then all later changes.
 func (w *watching) runWithState(ctx context.Context) error {
 	g, err := w.copyState(ctx)
 	if err != nil {
@@ -340,8 +357,9 @@ func (w *watching) runWithState(ctx context.Context) error {
 	return w.follow(ctx, changes)
 }
 
-// copyState passes a copy of the state to the loop, and the progress mark that ends it. It returns what gathers
-// the changes from there on. If the node that has the state is lost, it begins again.
+// copyState delivers the initial snapshot and the progress notification that completes it. It
+// returns the buffer with the changes since the snapshot. If the serving node is lost, the snapshot
+// starts over.
 func (w *watching) copyState(ctx context.Context) (*gathering, error) {
 	for again := false; ; again = true {
 		g, err := w.copyView(ctx, again)
@@ -367,7 +385,7 @@ func (w *watching) copyView(ctx context.Context, again bool) (copied *gathering,
 	}
 	g := w.gather(ctx, changes, at)
 	defer g.endUnless(&copied)
-	if again { // there may be no keys any more
+	if again { // signals the restart even if the new snapshot has no keys
 		err = w.pass(Commit{Version: version, Copy: true})
 	}
 	for i := 0; i < len(w.ranges) && err == nil; i++ {
@@ -382,18 +400,19 @@ func (w *watching) copyView(ctx context.Context, again bool) (copied *gathering,
 	return g, nil
 }
 
-// maxGathered is how many bytes of changes wait in this process while the loop is busy with a copy. Further ones
-// wait in the log, as long as it has them.
+// maxBufferedBytes bounds the changes that are buffered while the caller processes a snapshot.
+// Further changes are read from the Raft log later, if it still has them.
 const maxGathered = 64 << 20
 
-// gathering receives changes while the loop is busy with a copy.
+// changeBuffer receives changes in the background while the caller processes a snapshot.
 type gathering struct {
 	queue  *backlog.Queue[Commit]
 	cancel context.CancelFunc
 	ended  chan struct{}
 
-	// Valid when ended is closed: up to where the queue has had all changes, and why there are no more, nil after
-	// end. full is set if changes have had to wait in the log.
+	// These fields are valid once done is closed. All changes up to reached were queued. err is why
+	// the buffer stopped, or nil if it was canceled. full is set if the queue ever ran out of
+	// space.
 	reached feed.Place
 	err     error
 	full    bool
@@ -418,7 +437,7 @@ func (g *gathering) run(ctx context.Context, w *watching, changes watch) error {
 		if err != nil {
 			return err
 		}
-		if len(c.Changes) > 0 { // marks would be old when the loop gets them
+		if len(c.Changes) > 0 { // progress notifications would be outdated on delivery
 			commit := w.commit(c, false)
 			g.full = g.full || !g.queue.HasRoom(commit)
 			if err := g.queue.Put(ctx, commit); err != nil {
@@ -429,7 +448,8 @@ func (g *gathering) run(ctx context.Context, w *watching, changes watch) error {
 	}
 }
 
-// passTo passes what was gathered until pass has caught up, which ends the gathering.
+// drainTo delivers buffered commits until the queue is empty. It then stops the buffer, and
+// delivers any commits that arrived before the buffer stopped.
 func (g *gathering) passTo(pass func(Commit) error) error {
 	for over := false; !over; {
 		commits := g.queue.TakeAll()
@@ -446,8 +466,9 @@ func (g *gathering) passTo(pass func(Commit) error) error {
 	return g.err
 }
 
-// explain returns another error for ErrCompacted if the loop has been too slow: after that one, callers begin
-// again, which would never end. With that error, the gathering has ended.
+// explain replaces ErrCompacted with ErrRejected if the buffer overflowed because the caller was
+// too slow. Callers respond to ErrCompacted by starting over, which would loop forever. If err is
+// ErrCompacted, the buffer must have stopped.
 func (g *gathering) explain(err error) error {
 	if errors.Is(err, ErrCompacted) && g.full {
 		return withCause(ErrRejected, fmt.Errorf("the loop was too slow for the copy: more than %d MiB of changes came meanwhile, and the log does not have all of them any more", maxGathered>>20))
@@ -455,14 +476,14 @@ func (g *gathering) explain(err error) error {
 	return err
 }
 
-// end ends the gathering. What is in the queue stays.
+// stop stops buffering, and waits for the goroutine. Queued commits remain available.
 func (g *gathering) end() {
 	g.cancel()
 	<-g.ended
 }
 
-// endUnless ends the gathering unless the function that defers this returns it. That covers a panic
-// in the caller's loop.
+// stopUnless stops the buffer unless the deferring function returns it. This also covers a panic in
+// the caller's loop.
 func (g *gathering) endUnless(returned **gathering) {
 	if *returned == nil {
 		g.end()
@@ -476,7 +497,8 @@ func sizeOfCommit(c Commit) (n int) {
 	return n
 }
 
-// A part of a copy has at most this many keys, or bytes, and the loop this much time for it.
+// Limits for one snapshot chunk: its number of keys, its approximate size in bytes, and the time
+// that the caller may take to process it.
 const (
 	copyKeys  = 1000
 	copyBytes = 1 << 20
@@ -500,7 +522,8 @@ func (w *watching) copyRange(ctx context.Context, v database.View, names *util.R
 	}
 }
 
-// readPart returns the next keys of an iterator, as many as a part of a copy has. It is valid if the part is full.
+// readChunk reads the next snapshot chunk from an iterator. The iterator remains valid only if the
+// chunk is full.
 func (w *watching) readPart(it txn.VersionedIterator) (part []Change) {
 	for size := 0; len(part) < copyKeys && size < copyBytes && it.Next(); {
 		key, value := append([]byte{}, w.db.space.Key(it.Key())...), append([]byte{}, it.Value()...)
@@ -510,7 +533,8 @@ func (w *watching) readPart(it txn.VersionedIterator) (part []Change) {
 	return part
 }
 
-// passPart passes a part of a copy to the loop. Meanwhile it reads a name from the view, which it may read, to keep that open.
+// deliverChunk delivers a snapshot chunk, and keeps the view open while the caller processes it.
+// name is any key that the caller has permission to read.
 func (w *watching) passPart(ctx context.Context, v database.View, part Commit, name []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, copyTime)
 	defer cancel()

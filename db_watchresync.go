@@ -17,24 +17,29 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// WithResync makes a watch continue after a gap in the history. If the cursor is empty, or if the watch would otherwise
-// end with [ErrCompacted] or [ErrCursor], it returns a copy of its keys, and then all changes after the copy.
+// WithResync makes a watch recover from gaps in the history. If the cursor is empty, or if the
+// watch would otherwise fail with [ErrCompacted] or [ErrCursor], the watch returns a snapshot of
+// the watched keys, followed by all later changes.
 //
-// The copy comes in parts, in the order of the keys. [Commit.Covers] is the range of a part. A key in this range that is
-// not in the part does not exist in the cluster. So a program can treat all commits alike: delete its keys in Covers,
-// apply the changes, and store the cursor.
+// The snapshot arrives in chunks, in key order. [Commit.Covers] is the key range of a chunk. Any
+// key in that range that the chunk lacks does not exist in the cluster. A program can therefore
+// handle all commits alike: delete its local keys in Covers, apply the changes, and store the
+// cursor.
 //
-// A part has up to 1,000 keys, and about 1 MiB. The first one begins where the keys of the watch begin. Later parts can
-// have later versions. Between them come the changes of the keys that were copied before. All these commits have
-// [Commit.Copy] set. From the first one without it on, the program has what the cluster had at one version.
+// A chunk has up to 1,000 keys and about 1 MiB. The first chunk starts at the start of the watched
+// range. Later chunks can have later versions, and changes to keys in earlier chunks arrive between
+// them. All these commits have [Commit.Copy] set. From the first commit without Copy on, the
+// program's data is consistent with one version of the cluster.
 //
-// The cursor of a commit within a copy continues the copy there. That needs this option, and the same keys. If the
-// changes since then are not available, the copy begins again with the first key. This also happens if the loop is so
-// slow with one part that more than 64 MiB of changes wait, and the log no longer has the others. When that has
-// happened to three copies in a row, the watch ends with [ErrRejected].
+// A cursor from within a snapshot resumes that snapshot. This requires WithResync and the same key
+// ranges. If the changes since the cursor are no longer available, the snapshot restarts at the
+// first key. It also restarts if the caller takes so long for one chunk that more than 64 MiB of
+// changes pile up, and the Raft log no longer has the rest. After three such restarts in a row, the
+// watch fails with [ErrRejected].
 func WithResync() WatchOption { return func(o *watchOptions) { o.resync = true } }
 
-// runWithResync passes all changes after the cursor to the loop, and a copy of the state where there is a gap.
+// runWithResync delivers all changes after the cursor, and a snapshot wherever the history has a
+// gap.
 func (w *watching) runWithResync(ctx context.Context, cluster wire.ClusterID) error {
 	w.ranges = inOrder(w.ranges)
 	r := &resync{watching: w}
@@ -49,22 +54,27 @@ func (w *watching) runWithResync(ctx context.Context, cluster wire.ClusterID) er
 	return err
 }
 
-// resync is a watch that copies its keys. The loop has all keys before next, as they were at one place in the
-// history. A cursor within a copy has just these two.
+// resync is the state of a resumable snapshot. Invariant: the caller has received all keys before
+// next, as of the feed position at. A cursor within a snapshot encodes exactly these two values.
+//
+// For example, a view at version 10 delivers the keys a to f before its time is up. The next view
+// is at version 15. The resync first delivers the changes to a to f from versions 11 to 15, and
+// then continues at g with the new view.
 type resync struct {
 	*watching
 	at   feed.Place
-	next []byte // a name, nil before the copy begins
+	next []byte // with the key space prefix; nil before the snapshot starts
 
-	gathered *gathering // the latest one of the copy
-	slow     int        // copies since the last complete one that the loop was too slow for
+	gathered *gathering // the snapshot's most recent buffer
+	slow     int        // consecutive snapshots that failed because the caller was too slow
 }
 
-// maxSlow is how many copies in a row may fail because the loop is too slow. Otherwise it could get copies for ever, and
-// never a complete one.
+// maxSlowSnapshots is how many consecutive snapshots may fail because the caller is too slow.
+// Without a limit, the snapshot could restart forever and never complete.
 const maxSlow = 3
 
-// mayRepeat returns nil if the copy may begin again after an error, and otherwise why the watch ends.
+// mayRepeat returns nil if the snapshot may restart after err. Otherwise it returns the error with
+// which the watch fails.
 func (r *resync) mayRepeat(err error) error {
 	g := r.gathered
 	switch r.gathered = nil; {
@@ -78,7 +88,7 @@ func (r *resync) mayRepeat(err error) error {
 	return nil
 }
 
-// resume continues after the cursor.
+// resume continues from the cursor, which may be empty or point into a snapshot.
 func (r *resync) resume(ctx context.Context, cluster wire.ClusterID) error {
 	if r.options.cursor == "" {
 		return r.run(ctx)
@@ -95,7 +105,7 @@ func (r *resync) resume(ctx context.Context, cluster wire.ClusterID) error {
 	return r.run(ctx)
 }
 
-// run passes the rest of the copy to the loop, and then all changes.
+// run delivers the rest of the snapshot, and then all later changes.
 func (r *resync) run(ctx context.Context) error {
 	for !r.complete() {
 		if err := r.copyMore(ctx); err != nil {
@@ -114,7 +124,8 @@ func (r *resync) complete() bool {
 	return r.next != nil && bytes.Compare(r.next, r.ranges[len(r.ranges)-1].Limit) >= 0
 }
 
-// copyMore passes parts of the copy, all from one view, and then what has changed meanwhile.
+// copyMore delivers chunks from one read view, and then the changes that were buffered during that
+// time.
 func (r *resync) copyMore(ctx context.Context) error {
 	g, err := r.copyParts(ctx)
 	if err != nil {
@@ -133,8 +144,8 @@ func (r *resync) copyMore(ctx context.Context) error {
 	return nil
 }
 
-// copyParts brings the earlier parts to the version of a view, and passes more parts from there. It returns what gathers
-// the changes after that version.
+// copyChunks opens a read view, brings the keys delivered so far up to the view's version, and
+// delivers more chunks from the view. It returns the buffer with the changes after that version.
 func (r *resync) copyParts(ctx context.Context) (copied *gathering, err error) {
 	v, err := openView(ctx, r.db.backend, LinearizableReads)
 	if err != nil {
@@ -156,13 +167,13 @@ func (r *resync) copyParts(ctx context.Context) (copied *gathering, err error) {
 	g := r.gather(ctx, changes, at)
 	defer g.endUnless(&copied)
 	r.gathered = g
-	if err := r.passParts(ctx, v); err != nil && !lostNode(err) { // the next view goes on
+	if err := r.passParts(ctx, v); err != nil && !lostNode(err) { // the next view continues
 		return nil, err
 	}
 	return g, nil
 }
 
-// catchUp passes what has changed in the earlier parts, up to a version.
+// catchUp delivers the changes to already delivered keys, up to a version.
 func (r *resync) catchUp(ctx context.Context, version uint64) error {
 	if r.next == nil {
 		return nil
@@ -188,7 +199,8 @@ func (r *resync) catchUp(ctx context.Context, version uint64) error {
 	return nil
 }
 
-// passChanges passes what a commit has changed in the keys that were copied. The others are still to come.
+// deliverChanges delivers a commit's changes to keys that the snapshot has already covered. It
+// drops changes to other keys, because later chunks will include them.
 func (r *resync) passChanges(c Commit) error {
 	if !r.complete() {
 		next := r.db.space.Key(r.next)
@@ -201,16 +213,16 @@ func (r *resync) passChanges(c Commit) error {
 	return r.pass(c)
 }
 
-// viewTime bounds the time for which a copy uses one view. What changes meanwhile waits in memory and in the log, which
-// do not have room for all that changes during a large copy.
+// viewTime limits how long a snapshot uses one read view. Concurrent changes are held in memory and
+// in the Raft log, which cannot hold all changes made during a large snapshot.
 const viewTime = 10 * time.Second
 
-// passParts passes parts from a view until its time is over, but at least one.
+// deliverChunks delivers chunks from a view until the snapshot is complete or viewTime has passed.
 func (r *resync) passParts(ctx context.Context, v database.View) error {
 	end := time.Now().Add(viewTime)
 	for _, names := range r.ranges {
 		if bytes.Compare(names.Limit, r.next) <= 0 {
-			continue // it was copied
+			continue // already delivered
 		}
 		if bytes.Compare(names.Start, r.next) < 0 {
 			names.Start = r.next
@@ -247,21 +259,21 @@ func (r *resync) passRange(ctx context.Context, v database.View, names util.Rang
 	return ctx.Err()
 }
 
-// mark returns a progress mark for the place of the copy.
+// progress returns a progress notification for the snapshot's current feed position.
 func (r *resync) mark() Commit {
 	return r.commit(feed.Commit{Index: r.at.Index, Hash: r.at.Hash}, false)
 }
 
-// keys returns the range of the keys whose names are in a range.
+// keys strips the key space prefix from a range.
 func (r *resync) keys(names util.Range) *util.Range {
 	keys := &util.Range{Start: bytes.Clone(r.db.space.Key(names.Start))}
-	if r.db.space.Has(names.Limit) { // otherwise the space ends there
+	if r.db.space.Has(names.Limit) { // otherwise the range extends to the end of the key space
 		keys.Limit = bytes.Clone(r.db.space.Key(names.Limit))
 	}
 	return keys
 }
 
-// inOrder returns ranges of names in their order, as one where they touch.
+// mergeRanges sorts ranges, and merges ranges that overlap or are adjacent.
 func inOrder(ranges []util.Range) (ordered []util.Range) {
 	ranges = slices.SortedFunc(slices.Values(ranges), func(a, b util.Range) int { return bytes.Compare(a.Start, b.Start) })
 	for _, r := range ranges {
@@ -275,16 +287,17 @@ func inOrder(ranges []util.Range) (ordered []util.Range) {
 	return ordered
 }
 
-// withNext returns the cursor within a copy that has all keys before next: a fourth field, which is base64, since a
-// cursor is text, and short enough for an environment variable.
+// withNext returns a cursor within a snapshot that has delivered all keys before next. It appends
+// next as a fourth field. The field is base64-encoded, because a cursor must be text, and short
+// enough for an environment variable.
 func (c Cursor) withNext(next []byte) Cursor {
 	if strings.Count(string(c), ":") < 2 {
-		c += ":0" // no hash is known
+		c += ":0" // placeholder for an unknown hash
 	}
 	return c + ":" + Cursor(base64.RawURLEncoding.EncodeToString(next))
 }
 
-// cutNext is the inverse of withNext. within is false if the cursor is not within a copy.
+// cutNext is the inverse of withNext. within is false if the cursor does not point into a snapshot.
 func (c Cursor) cutNext() (at Cursor, next []byte, within bool) {
 	i := strings.LastIndexByte(string(c), ':')
 	next, err := base64.RawURLEncoding.DecodeString(string(c[i+1:]))

@@ -1,6 +1,7 @@
 package skiff
 
-// Programs for commit 12eff52 use these names. CHANGELOG.md has a table of what else has moved since.
+// These aliases keep programs written for commit 12eff52 compiling. CHANGELOG.md lists the other
+// API changes since then.
 
 const (
 	// Deprecated: use [LinearizableReads].

@@ -12,68 +12,70 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// DialOptions configures a client. Fields without a comment are as in [Options], and the zero value
-// of each field means the default there.
+// DialOptions configures a client. Fields without a comment mean the same as in [Options]. The zero
+// value of each field selects the same default as there.
 type DialOptions struct {
-	// Discover finds nodes, in addition to the addresses that Dial gets, which may then be none. The client also asks
-	// it whenever none of the members that it knows answers.
+	// Discover finds nodes in addition to the addresses passed to Dial, which may then be empty.
+	// The client also calls it whenever all known members are unreachable.
 	Discover Discoverer
 
 	Transport Transport
-	TLS       *TLS // CertFile and KeyFile can be empty with a Token
+	TLS       *TLS // CertFile and KeyFile may be empty if Token is set
 
-	// Token is an access token, with which a client has a role without a certificate, see
-	// [Cluster.NewToken]. It needs TLS.
+	// Token is an access token, which authenticates the client as a role without a certificate; see
+	// [Cluster.NewToken]. It requires TLS.
 	Token string
 
-	// RPCTimeout is as in [Options]. If a node has not answered a request for about as long, the
-	// client uses another one.
+	// RPCTimeout is as in [Options]. If a node does not respond to a request for about this long,
+	// the client fails over to another node.
 	RPCTimeout time.Duration
 
-	// RequestTimeout is as in [Options]. Dial also waits about this long for a node that starts or is silent.
+	// RequestTimeout is as in [Options]. Dial also waits about this long for a node that is
+	// starting or unresponsive.
 	RequestTimeout time.Duration
 
-	RetryWait  time.Duration // doubles up to 4 times itself only, since clients do not notice elections
+	RetryWait  time.Duration // doubles only up to 4 times this value, because clients do not see elections
 	RetryCount int
 
-	// InactivityTimeout is the time after which an idle connection is closed. It is opened again
-	// when needed. Connections with open snapshots, iterators or transactions are not idle.
+	// InactivityTimeout is the time after which an idle connection is closed. It is reopened on
+	// demand. Connections with open snapshots, iterators or transactions are not idle.
 	InactivityTimeout time.Duration
 
-	// Pin makes the client use only the given addresses. It does not learn those of other members,
-	// and sends writes through the node in use instead of directly to the leader. Use it if the
-	// members' own addresses cannot be reached, or to inspect one node.
+	// Pin restricts the client to the given addresses. It does not learn the addresses of other
+	// members, and sends writes through its current node instead of directly to the leader. Use it
+	// if the members' advertised addresses are unreachable, or to inspect one node.
 	Pin bool
 
 	MaxKeySize, MaxValueSize, MaxBatchSize, MaxReadSet int
 
-	// Logger gets warnings about how the client is used. Default: none.
+	// Logger receives warnings about API misuse, such as leaked iterators. Default: no logging.
 	Logger *slog.Logger
 }
 
-// Dial connects to a cluster from a process that is not a member. It needs the address of one live
-// node, from which it learns the others; later it follows changes of the membership. Dial tries the
-// addresses in order, each a moment after the one before, and uses the first node that answers. If that
-// node has no member list yet, as while it receives its first snapshot, Dial prefers another
-// address or the leader.
+// Dial connects to a cluster as a client, from a process that is not a member. It needs the address
+// of one live node. The client learns the other members from that node, and follows membership
+// changes. Dial tries the addresses in order, with a short delay between attempts, and uses the
+// first node that responds. If that node has no member list yet, for example while it receives its
+// first snapshot, Dial prefers another address or the leader.
 //
-// Reads go to the connected node. Writes go to the leader, or to the connected node if the leader's
-// address cannot be reached. If a node is lost, does not answer, has no leader for about the time
-// of an election, or lags far behind, the client switches to another node and retries its requests
-// there. A write is still applied at most once.
+// Reads go to the connected node. Writes go to the leader, or to the connected node if the leader
+// is unreachable. The client fails over to another node, and retries its requests there, if its
+// node is lost, is unresponsive, has no leader for about the duration of an election, or lags far
+// behind. A write is still applied at most once.
 //
-// Snapshots, iterators and transactions live on one node. If that node is lost or stops, they fail
-// with [ErrViewLost]; open new ones, as [DB.Update] and [DB.View] do by themselves. They also fail
-// after they have been idle for the node's [Timing.ViewTimeout], 5 minutes by default. An iterator fetches up to 1 MiB
-// of pairs at a time, and in a long scan the next ones while the caller works.
+// Snapshots, iterators and transactions are bound to one node. If that node is lost or stops, they
+// fail with [ErrViewLost] and must be reopened; [DB.Update] and [DB.View] do that automatically.
+// They also fail after they have been idle for the node's [Timing.ViewTimeout], 5 minutes by
+// default. An iterator fetches up to 1 MiB of pairs at a time, and prefetches during long scans.
 //
-// While nobody listens at an address, its name is unknown, or the node starts or is silent, Dial tries again, so that a program can be
-// started before its database. It does so until ctx ends, but makes no attempt after
-// [DialOptions.RequestTimeout]. If a node refuses the client, as one with other certificates does, or a process
-// has no node of the group, Dial fails at once.
+// Dial retries while an address has no listener, its name does not resolve, or the node is starting
+// or unresponsive, so a program can start before its database. It retries until ctx is done, but
+// starts no new attempt after [DialOptions.RequestTimeout]. Dial fails immediately if a node
+// rejects the client, for example because of its certificate, or if the process at an address has
+// no node of the group.
 //
-// ctx bounds the first connection only. If no node can be used, the error has the reason for each
-// address. The caller must close the DB.
+// ctx applies to the initial connection only. If no node is usable, the error lists the reason for
+// each address. The caller must close the DB.
 func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 	opts, canonical, err := o.complete(addresses)
 	if err != nil {
@@ -99,7 +101,8 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 	return newDB(&remote{c}, newSource(warn, c.Go), opts), nil
 }
 
-// complete checks the options by the rules for a node's Options, and adds the defaults.
+// complete converts the options to a node's Options, fills in the defaults, and validates them. It
+// also returns the canonical addresses without duplicates.
 func (o DialOptions) complete(addresses []string) (Options, []string, error) {
 	opts := Options{
 		InMemory: true, Peers: addresses, Transport: o.Transport, TLS: o.TLS,
@@ -136,7 +139,7 @@ func (o DialOptions) complete(addresses []string) (Options, []string, error) {
 	}
 	opts.Peers = canonical
 	if o.Token != "" && o.TLS.CertFile == "" && o.TLS.KeyFile == "" {
-		opts.TLS = nil // a valid one for a client
+		opts.TLS = nil // skips TLS.validate: a client with a token needs no certificate
 	}
 	err := opts.validate()
 	opts.TLS = o.TLS

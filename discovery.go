@@ -13,19 +13,22 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Discoverer returns addresses of nodes, so that they need not be configured. Package discover has implementations for DNS, files and
-// the local network, and for functions.
+// Discoverer finds the addresses of nodes, so that they need not be configured. Package discover
+// has implementations for DNS, files and the local network, and an adapter for functions.
 type Discoverer interface {
-	// Discover returns addresses at which nodes may answer, in the forms that [New] takes. The node that
-	// answers returns its own address and the members, so the result may be incomplete or outdated. Discover is called
-	// repeatedly, by one goroutine at a time for each node or client, and must return when ctx ends.
+	// Discover returns candidate node addresses, in the forms that [New] accepts. The result may be
+	// incomplete or outdated, because any node that responds reports its own address and the member
+	// list. Each node or client calls Discover repeatedly, from one goroutine at a time. Discover
+	// must return when ctx is done.
 	//
-	// A Discoverer can also have a method CheckTLS(*TLS) error, which New and Dial call with their options. It returns an
-	// error if certificates could not prove the identity of the nodes at the addresses.
+	// A Discoverer may also implement CheckTLS(*TLS) error, which New and Dial call with their TLS
+	// options. It returns an error if certificates could not prove the identity of nodes at the
+	// discovered addresses.
 	Discover(ctx context.Context) ([]string, error)
 }
 
-// checkDiscoverer returns an error if a Discoverer does not go with the options for TLS, which may be nil.
+// checkDiscoverer returns an error if a Discoverer is incompatible with the TLS options, which may
+// be nil.
 func checkDiscoverer(d Discoverer, t *TLS) error {
 	if c, ok := d.(interface{ CheckTLS(*TLS) error }); ok {
 		if err := c.CheckTLS(t); err != nil {
@@ -35,9 +38,11 @@ func checkDiscoverer(d Discoverer, t *TLS) error {
 	return nil
 }
 
-// placesFrom returns what finds the canonical addresses of nodes in a group, nil if there is no Discoverer. With an error, it can
-// return those that are valid. Another group has another database. An address without a group goes with any, since a cluster
-// can move into a group node by node.
+// addressFinder wraps a Discoverer in a function that returns canonical addresses in the group own.
+// It returns nil if d is nil. The function can return the valid addresses together with an error.
+//
+// An address in another group is an error, because that group is a different database. An address
+// without a group matches any group, because a cluster can move into a group node by node.
 func placesFrom(d Discoverer, own string) func(context.Context) ([]string, error) {
 	if d == nil {
 		return nil
@@ -62,7 +67,7 @@ func placesFrom(d Discoverer, own string) func(context.Context) ([]string, error
 			case group != wanted:
 				err = fmt.Errorf("%s is not of the group %s, so it has another database", address.Short(canonical), wanted)
 				if own == "" {
-					return nil, err // either could be meant
+					return nil, err // ambiguous: either group could be meant
 				}
 				continue
 			}
@@ -72,8 +77,9 @@ func placesFrom(d Discoverer, own string) func(context.Context) ([]string, error
 	}
 }
 
-// discover calls a Discoverer, which belongs to the host program: if that hangs, discover returns without it, and does not call
-// it again before it has returned. calling has room for one element.
+// discover calls a Discoverer, which is application code and may hang. discover returns when ctx is
+// done even if the call is still running. calling is a semaphore of capacity 1 that prevents a
+// second call until the first has returned.
 func discover(ctx context.Context, d Discoverer, calling chan struct{}) ([]string, error) {
 	select {
 	case calling <- struct{}{}:
@@ -98,8 +104,8 @@ func discover(ctx context.Context, d Discoverer, calling chan struct{}) ([]strin
 	}
 }
 
-// Introduce implements membership.Network. It asks like a client: a node would refuse another one that does not know its
-// address.
+// Introduce implements membership.Network. It connects as a client, because a node refuses node
+// connections from peers that do not know its advertised address.
 func (m memberNetwork) Introduce(ctx context.Context, place string) (i membership.Introduction, err error) {
 	asker := rpc.NewClientPool(rpc.ClientConfig{
 		Transport: m.n.options.Transport, Security: m.n.security, Timeout: m.n.options.RPCTimeout, Cause: contextError,
@@ -120,8 +126,9 @@ func (m memberNetwork) Introduce(ctx context.Context, place string) (i membershi
 	return membership.Introduction{Address: v.Node, Cluster: v.ClusterID, Members: v.Members}, nil
 }
 
-// checkRole completes the options of the node at an address, which are valid by themselves. With both Peers and a cluster
-// to join, those in Peers found it, and others join.
+// resolveBootstrap decides whether the node at addr bootstraps or joins, and checks the options
+// against that choice. The options must already be validated. If both Peers and a cluster to join
+// are set, only nodes listed in Peers bootstrap; for all other nodes it clears Peers and Expect.
 func (o *Options) checkRole(addr string) error {
 	peers := slices.DeleteFunc(slices.Clone(o.Peers), func(p string) bool { return p == addr })
 	switch listed := len(peers) < len(o.Peers); {

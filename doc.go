@@ -7,7 +7,7 @@
 //		Peers:  []string{"10.0.0.1:9490", "10.0.0.2:9490", "10.0.0.3:9490"}, // the same on each node
 //		Logger: slog.Default(),
 //	})
-//	err = node.Start(ctx)     // listens, and has loaded its data
+//	err = node.Start(ctx)     // loads the data and starts listening
 //	defer node.Stop(ctx)
 //	err = node.WaitReady(ctx) // the cluster has quorum
 //	db := node.DB()
@@ -40,18 +40,18 @@
 // node; [DB.WithConsistency] chooses weaker reads. Transactions are serializable. A write is applied
 // at most once. [Guarantees] has the details and the limits.
 //
-// The error of a write says whether the write was applied: it is [ErrNotApplied], [ErrRejected],
+// A failed write reports whether it was applied. Its error matches [ErrNotApplied], [ErrRejected],
 // [ErrUnknownOutcome] or, only with [DB.WithCommit], [ErrNotEverywhere].
 //
 // # Other packages
 //
 //   - [github.com/skiffdb/skiff/table] stores Go values under typed keys, with atomic updates.
 //   - [github.com/skiffdb/skiff/leveldb] replaces goleveldb by changing an import line.
-//   - [github.com/skiffdb/skiff/lock] has locks, semaphores and leader election.
+//   - [github.com/skiffdb/skiff/lock] provides locks, semaphores and leader election.
 //   - [github.com/skiffdb/skiff/cache] keeps a range of keys in memory, updated by a watch.
 //   - [github.com/skiffdb/skiff/web] serves other languages over HTTP.
 //   - [github.com/skiffdb/skiff/mirror] replicates asynchronously to another cluster.
-//   - [github.com/skiffdb/skiff/link] has active-active replication between clusters.
+//   - [github.com/skiffdb/skiff/link] provides active-active replication between clusters.
 //   - [github.com/skiffdb/skiff/outbox] stores events while offline, and forwards them.
 //   - [github.com/skiffdb/skiff/backup] restores backups.
 //   - [github.com/skiffdb/skiff/discover] finds nodes by DNS and other sources.
@@ -72,12 +72,12 @@
 //   - Back up and repair: [BackupReport], [CheckReport], [Problem], [RecoverReport], [RelocateReport].
 //   - Errors: [Error], [OptionError], [LevelError], [CommitError].
 //   - Events: [Event], [EventInfo], [EventKind], [Subscription].
-//   - Events of a node: [Started], [Stopped], [Ready], [NotReady], [StateChanged], [NewLeader],
+//   - Node events: [Started], [Stopped], [Ready], [NotReady], [StateChanged], [NewLeader],
 //     [Leading], [Weakened], [Warning], [SlowRequest], [LevelRaised].
-//   - Events of disks: [DiskLow], [Damaged], [Repairable], [Repaired].
-//   - Events of members: [Joined], [Left], [Removed], [Promoted], [Demoted], [Readmitted], [Placed],
+//   - Disk events: [DiskLow], [Damaged], [Repairable], [Repaired].
+//   - Member events: [Joined], [Left], [Removed], [Promoted], [Demoted], [Readmitted], [Placed],
 //     [Connected], [Disconnected], [Reconnecting], [PeerFailed], [RPCLatency].
-//   - Events of Raft snapshots: [SnapshotTaken], [SnapshotReceived], [TransferProgress].
+//   - Raft snapshot events: [SnapshotTaken], [SnapshotReceived], [TransferProgress].
 //   - Statistics: [Stats], [ReadStats], [ReadCounts], [WriteStats], [ClientStats], [ViewStats],
 //     [OpenViews], [Latency], [Latencies], [Histogram], [RequestTimes], [LatestSlowRequest],
 //     [SnapshotTransfer].
@@ -87,9 +87,10 @@
 //
 //   - A [Snapshot] is a read-only view of the database. [Node.Snapshot] takes a Raft snapshot, which
 //     lets the node truncate its log.
-//   - A [Commit] is what a watch returns. A [CommitLevel] says how far a write must replicate.
+//   - A [Commit] is a set of changes from a watch. A [CommitLevel] sets which members must
+//     acknowledge a write.
 //   - A [Token] identifies a write with an unknown outcome. An access token authenticates a client.
-//   - [Tx] is the transaction of [DB.Update]. [Transaction] has goleveldb's shape, for existing code.
+//   - [Tx] is the transaction of [DB.Update]. [Transaction] has goleveldb's API, for existing code.
 //   - A [Network] shares one port among groups. A [Transport] opens listeners and connections.
 //
 // [manual]: https://github.com/skiffdb/skiff/tree/main/docs

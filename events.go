@@ -11,7 +11,7 @@ import (
 // EventKind names a type of [Event].
 type EventKind string
 
-// The kinds of events. Each has an event type of the same name.
+// The event kinds. Each constant corresponds to the event type with the same name.
 const (
 	KindStarted          EventKind = "started"
 	KindStopped          EventKind = "stopped"
@@ -45,11 +45,11 @@ const (
 	KindRepaired         EventKind = "repaired"
 )
 
-// Event is something that has happened on a node. The types in this file implement it:
-// [Started], [Stopped], [Warning], …
+// Event is a notification from a node; see [Node.Subscribe]. Use a type switch to get the concrete
+// type, such as [Started], [Stopped] or [Warning].
 type Event interface {
 	Kind() EventKind
-	// Info returns when, where and in which term it happened.
+	// Info returns the event's time, node and term.
 	Info() EventInfo
 
 	stamped(EventInfo) Event
@@ -59,97 +59,100 @@ type Event interface {
 type EventInfo struct {
 	Time time.Time
 	Node string // the address of the node that reports the event
-	Term uint64 // raft's term at that time
+	Term uint64 // the node's Raft term at that time
 }
 
 // Info implements [Event].
 func (i EventInfo) Info() EventInfo { return i }
 
-// Events in the life of a node.
+// Lifecycle events.
 type (
-	// Started: the node listens and has loaded its state. It is the first event; events
-	// from the start itself follow it.
+	// Started reports that the node has loaded its state and is listening. It is the first event;
+	// events that occurred during startup are delivered after it.
 	Started struct{ EventInfo }
 
-	// Stopped: the node has stopped and closed its files, for whatever reason, including a
+	// Stopped reports that the node has stopped and closed its files, for any reason, including a
 	// failed Start. It is the last event.
 	Stopped struct{ EventInfo }
 
-	// Warning: something is wrong. The node keeps running, unless Err is an [ErrFailed].
+	// Warning reports a problem. The node keeps running, unless Err matches [ErrFailed] or
+	// [ErrNodeReplaced].
 	Warning struct {
 		EventInfo
 		Err error
 	}
 
-	// StateChanged: the node's state has changed, if only for a moment. Old is always the New
-	// of the event before. The first one leads from StateStopped to StateFollower or
-	// StateWaiting, the last one to StateStopped, StateFailed or StateRemoved.
+	// StateChanged reports every change of the node's [State], however brief. Old always equals New
+	// of the previous event. The first event goes from StateStopped to StateFollower or
+	// StateWaiting. The last event goes to StateStopped, StateFailed or StateRemoved.
 	StateChanged struct {
 		EventInfo
 		Old, New State
 	}
 
-	// Leading: this node is the leader and has applied everything that earlier leaders had
+	// Leading reports that this node is the leader and has applied everything that earlier leaders
 	// acknowledged.
 	Leading struct{ EventInfo }
 
-	// NewLeader: the node follows another leader than before, or leads itself. While there is
-	// no leader for longer than an election takes, the node is [NotReady].
+	// NewLeader reports a different leader than before, which may be this node. If there is no
+	// leader for longer than an election takes, the node emits [NotReady].
 	NewLeader struct {
 		EventInfo
 		Leader string
 	}
 
-	// Ready: the node is ready, see [Node.WaitReady].
+	// Ready reports that the node has become ready; see [Node.WaitReady].
 	Ready struct{ EventInfo }
 
-	// NotReady: the node is no longer ready. It stops, its disk has hung for 10 s, or for [Timing.ElectionTimeout] there was no leader, or it had to catch up
-	// with a new one. Ready and NotReady alternate, Ready first.
+	// NotReady reports that the node is no longer ready. The node is stopping, or its disk has hung
+	// for 10 s, or it has spent [Timing.ElectionTimeout] without a leader or catching up with a new
+	// leader. Ready and NotReady alternate, starting with Ready.
 	NotReady struct{ EventInfo }
 
-	// Weakened: the node will not become leader before Until, unless there is none for a while, see
-	// [Node.Weaken].
+	// Weakened reports that the node will not become the leader before Until, unless the cluster
+	// stays without a leader; see [Node.Weaken].
 	Weakened struct {
 		EventInfo
 		Until time.Time
 	}
 
-	// Removed: the node is no longer a member ([ErrNodeRemoved]), or another process has taken
-	// its place ([ErrNodeReplaced]). It has stopped itself.
+	// Removed reports that the node is no longer a member ([ErrNodeRemoved]), or that another
+	// process has replaced it ([ErrNodeReplaced]). The node has stopped itself.
 	Removed struct{ EventInfo }
 )
 
-// LevelRaised: the cluster's feature level has risen, since all members support Level. What is new
-// at that level can be used, and members of older versions can no longer start.
+// LevelRaised reports that the cluster's feature level has risen, because all members support
+// Level. The features of that level are now available, and members that run older versions can no
+// longer start.
 type LevelRaised struct {
 	EventInfo
 	Level uint64
 }
 
-// Events of connections between nodes.
+// Events about connections between nodes.
 type (
-	// Connected: there is a first connection with Peer. Either node may have opened it.
+	// Connected reports the first open connection with Peer. Either node may have opened it.
 	Connected struct {
 		EventInfo
 		Peer string
 	}
 
-	// Disconnected: the last connection with Peer is closed, possibly because it was idle
-	// ([Timing.InactivityTimeout]).
+	// Disconnected reports that the last connection with Peer was closed, possibly because it was
+	// idle ([Timing.InactivityTimeout]).
 	Disconnected struct {
 		EventInfo
 		Peer string
 	}
 
-	// Reconnecting: the node tries again to connect to Peer. Try counts the attempts since
-	// the last connection, from 1.
+	// Reconnecting reports a new attempt to connect to Peer. Try counts the attempts since the last
+	// connection, starting at 1.
 	Reconnecting struct {
 		EventInfo
 		Peer string
 		Try  int
 	}
 
-	// PeerFailed: the node could not connect to Peer. Err is [ErrUnreachable] or
+	// PeerFailed reports that the node could not connect to Peer. Err is [ErrUnreachable] or
 	// [ErrPeerRefused].
 	PeerFailed struct {
 		EventInfo
@@ -157,8 +160,8 @@ type (
 		Err  error
 	}
 
-	// RPCLatency: Peer has answered a ping after Duration. The node pings from time to time
-	// over each connection for requests that is in use.
+	// RPCLatency reports the round-trip time of a ping to Peer. The node pings periodically on each
+	// RPC connection that is in use.
 	RPCLatency struct {
 		EventInfo
 		Peer     string
@@ -166,36 +169,36 @@ type (
 	}
 )
 
-// Changes of the membership. Each node reports them when it applies them.
+// Membership events. Each node reports a membership change when it applies the change.
 type (
-	// Joined: Peer has become a member. A new node that applies the log from its beginning
-	// reports all earlier changes too.
+	// Joined reports that Peer has become a member. A new node that replays the log from the start
+	// also reports all earlier changes.
 	Joined struct {
 		EventInfo
 		Peer  string
 		Voter bool
 	}
 
-	// Left: Peer is no longer a member.
+	// Left reports that Peer is no longer a member.
 	Left struct {
 		EventInfo
 		Peer string
 	}
 
-	// Promoted: Peer, a nonvoter so far, has become a voter.
+	// Promoted reports that Peer has changed from nonvoter to voter.
 	Promoted struct {
 		EventInfo
 		Peer string
 	}
 
-	// Demoted: Peer, a voter so far, has become a nonvoter.
+	// Demoted reports that Peer has changed from voter to nonvoter.
 	Demoted struct {
 		EventInfo
 		Peer string
 	}
 
-	// Placed: this node, the leader, has made a change by the cluster's [Placement]. See
-	// [PlacementPlan] for Change.
+	// Placed reports that this node, as the leader, has made a change to enforce the [Placement]
+	// policy. See [PlacementPlan] for the values of Change.
 	Placed struct {
 		EventInfo
 		Peer   string
@@ -203,30 +206,30 @@ type (
 		Reason string
 	}
 
-	// Readmitted: Peer has restarted with an empty data directory, and was admitted again.
-	// The cluster no longer counts on its earlier votes and acknowledgements, and sends it all
-	// data. An initial member that first starts after the bootstrap is admitted in the same way.
+	// Readmitted reports that Peer has restarted with an empty data directory and was admitted
+	// again. The cluster disregards its earlier votes and acknowledgements, and sends it all data.
+	// An initial member that first starts after the bootstrap is admitted in the same way.
 	Readmitted struct {
 		EventInfo
 		Peer string
-		// HadData means that this node knew Peer with earlier data, which Peer has lost. It is
-		// false for an initial member that starts late, and in the event of Peer itself.
+		// HadData is true if this node knew that Peer had data before, which Peer has now lost. It
+		// is false for an initial member that starts late, and in the event that Peer itself emits.
 		HadData bool
 	}
 )
 
-// Events of snapshots.
+// Raft snapshot events.
 type (
-	// SnapshotTaken: the state is durable up to Index, so that the log before it can be
-	// removed.
+	// SnapshotTaken reports that the state is durable up to Index, so the log can be truncated up
+	// to there.
 	SnapshotTaken struct {
 		EventInfo
 		Index    uint64
-		Duration time.Duration // of making it durable
+		Duration time.Duration // time taken to sync the state
 	}
 
-	// TransferProgress: a snapshot is sent to Peer, or received from Peer because this node's log
-	// was too far behind. It comes about once per MiB.
+	// TransferProgress reports the progress of a snapshot transfer to or from Peer, about once per
+	// MiB. A node receives a snapshot if its log is too far behind.
 	TransferProgress struct {
 		EventInfo
 		Peer      string
@@ -236,7 +239,7 @@ type (
 		Total     int64  // estimated
 	}
 
-	// SnapshotReceived: a snapshot from Peer has replaced this node's state.
+	// SnapshotReceived reports that a snapshot from Peer has replaced this node's state.
 	SnapshotReceived struct {
 		EventInfo
 		Peer  string
@@ -244,40 +247,44 @@ type (
 	}
 )
 
-// SlowRequest: a read or write through this node has taken [Timing.SlowRequest] or more. There are a few such events a
-// minute at most.
+// SlowRequest reports that a read or write through this node took [Timing.SlowRequest] or longer.
+// There are at most a few of these events per minute.
 type SlowRequest struct {
 	EventInfo
 	Times  RequestTimes
-	Others uint64 // further slow requests since the event before
+	Others uint64 // slow requests that were not reported since the previous event
 }
 
-// DiskLow: the node's free disk space has fallen below twice its reserve, see [Storage.DiskReserve].
-// Both are in bytes.
+// DiskLow reports that the node's free disk space has fallen below twice its reserve; see
+// [Storage.DiskReserve]. Free and Reserve are in bytes.
 type DiskLow struct {
 	EventInfo
 	Free, Reserve int64
 }
 
-// Events of damage to the state. Only a start repairs it, so a program restarts its node after
-// Repairable, and after the node has stopped with [ErrCorrupt] and [Stats.Damage].
+// Events about corruption of the state store. The repair happens only at startup. A program should
+// therefore restart its node after Repairable, and after the node has stopped with [ErrCorrupt] and
+// a non-empty [Stats.Damage].
 type (
-	// Damaged: a read, a write or the scrub has found damage in this node's state. Err is an
-	// [ErrCorrupt] that names the file. The node records it in its data directory. It stops if it cannot
-	// apply writes any more. Otherwise it stays ready, and weakens itself if there are other voters.
+	// Damaged reports that a read, a write or the scrub has found corruption in this node's state
+	// store. Err is an [ErrCorrupt] that names the file. The node records the corruption in its
+	// data directory. It stops if it can no longer apply writes. Otherwise it stays ready, and
+	// avoids leadership ([Node.Weaken]) if there are other voters.
 	Damaged struct {
 		EventInfo
 		Err error
 	}
 
-	// Repairable: a restart would repair this damaged node now. Source has a healthy state, and the other
-	// voters have quorum without this node. The event repeats every minute.
+	// Repairable reports that a restart would now repair this node's corrupt state store. Source
+	// has a healthy state, and the other voters have quorum without this node. The event repeats
+	// every minute.
 	Repairable struct {
 		EventInfo
 		Source string
 	}
 
-	// Repaired: [Node.Start] has replaced the damaged state with that of Source.
+	// Repaired reports that [Node.Start] has replaced the corrupt state store with a copy from
+	// Source.
 	Repaired struct {
 		EventInfo
 		Source string
@@ -359,10 +366,10 @@ type Subscription struct {
 	from   *events
 }
 
-// Subscribe delivers events of the given kinds, or of all kinds if none is given, until the
-// subscription is closed or the node has stopped. The node never waits for a subscriber: while
-// buffer events are waiting to be received, further events are dropped and counted, see
-// [Subscription.Missed]. Subscribe before [Node.Start] to get all events.
+// Subscribe delivers events of the given kinds, or all events if no kind is given, until the
+// subscription is closed or the node has stopped. buffer is the capacity of the channel. The node
+// never blocks on a subscriber: while the channel is full, events are dropped and counted; see
+// [Subscription.Missed]. Subscribe before [Node.Start] to receive all events.
 func (n *Node) Subscribe(buffer int, kinds ...EventKind) *Subscription {
 	return n.events.subscribe(buffer, kinds)
 }
@@ -370,7 +377,7 @@ func (n *Node) Subscribe(buffer int, kinds ...EventKind) *Subscription {
 // Missed returns the number of events that were dropped because the buffer was full.
 func (s *Subscription) Missed() uint64 { return s.missed.Load() }
 
-// Close ends the subscription. It may be called more than once.
+// Close cancels the subscription and closes C. It may be called more than once.
 func (s *Subscription) Close() { s.from.end(s) }
 
 // events delivers the node's events to its subscribers. It is safe for concurrent use.
@@ -404,7 +411,8 @@ func (e *events) end(s *Subscription) {
 	}
 }
 
-// open delivers first, and then the events that were emitted while the node started.
+// open starts the delivery. It delivers the event first, followed by the events that were queued
+// during startup.
 func (e *events) open(first Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -444,11 +452,11 @@ func (e *events) deliver(event Event) {
 	}
 }
 
-// close delivers the last event and ends all subscriptions.
+// close delivers the last event and closes all subscriptions.
 func (e *events) close(last Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.deliverEarly() // there are some only if the start has failed
+	e.deliverEarly() // non-empty only if Start has failed
 	e.deliver(last)
 	for _, s := range e.subs {
 		close(s.c)

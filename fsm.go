@@ -19,14 +19,14 @@ import (
 // from one goroutine. The other methods are safe for concurrent use.
 type fsm struct {
 	*statemachine.Machine
-	ctx       context.Context // ends all waiting
+	ctx       context.Context // the node's context; cancels all waits
 	snapshots *snapshotStore
-	lately    *latency.History // nil without a node
-	leads     func() bool      // nil without a node
+	lately    *latency.History // nil in offline tools
+	leads     func() bool      // nil in offline tools
 
-	longestPause time.Duration // between writes, while compactions fall behind
+	longestPause time.Duration // maximum backpressure delay while compactions are behind
 
-	entries []statemachine.Entry // memory for ApplyBatch
+	entries []statemachine.Entry // buffer reused by ApplyBatch
 }
 
 // newStateMachine returns a state machine that decodes raft's configurations and reports the errors
@@ -69,7 +69,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 		f.entries = append(f.entries, e)
 	}
 	results, err := f.Machine.Apply(f.entries)
-	clear(f.entries) // releases the data
+	clear(f.entries) // lets the entries' data be garbage collected
 	f.Store().Pace(f.ctx, f.leads != nil && f.leads(), f.longestPause)
 	if f.lately != nil && len(logs) > 0 {
 		f.lately.Applied(logs[0].Index, logs[len(logs)-1].Index, logs[0].AppendedAt, begun)
@@ -85,13 +85,14 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	return f.snapshots.take(), nil
 }
 
-// Restore implements raft.FSM. It replaces the state by a snapshot that was received before.
+// Restore implements raft.FSM. It replaces the state with a snapshot that was already received.
+// raft passes only the token that identifies the snapshot.
 func (f *fsm) Restore(token io.ReadCloser) error {
 	return errors.Join(f.snapshots.restore(token), token.Close())
 }
 
-// waitApplied waits until the entry at index is applied. It returns an error if ctx or the node
-// ends first.
+// waitApplied waits until the entry at index is applied. It fails if ctx is done or the node stops
+// first.
 func (f *fsm) waitApplied(ctx context.Context, index uint64) error {
 	for f.Applied() < index {
 		select {
@@ -105,8 +106,8 @@ func (f *fsm) waitApplied(ctx context.Context, index uint64) error {
 	return nil
 }
 
-// machineError adds to an error of the state machine the kind that callers check, and how to repair
-// the node.
+// machineError converts a state machine error so that it matches the public sentinel errors and
+// includes repair advice.
 func machineError(err error) error {
 	if d, ok := errors.AsType[*statemachine.DivergedError](err); ok {
 		return &divergedError{d.Index}

@@ -24,46 +24,48 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// Network is a port that several nodes of a process share. Each of them belongs to another group: a cluster of its own,
-// with its own members, leader, data and rights. Other nodes of a group run in other processes, on ports that they share
-// with other groups or have for themselves.
+// Network lets several nodes in one process share a port (multi-Raft). Each node belongs to a
+// different group: an independent cluster with its own members, leader, data and permissions. The
+// other members of a group run in other processes, on shared or dedicated ports.
 //
-// The nodes share the listener, the certificate, and the bounds for clients, of which one node can use at most half. A
-// connection belongs to one group. Network is safe for concurrent use.
+// The nodes share the listener, the certificate, and the client limits, of which one node can use
+// at most half. Each connection belongs to one group. A Network is safe for concurrent use.
 type Network struct {
 	address  string // without a group
 	options  NetworkOptions
 	logger   *slog.Logger
-	lines    *logutil.AsyncHandler // the handler of logger
+	lines    *logutil.AsyncHandler // backs logger
 	security *secure.Layer         // nil without TLS
-	bound    net.Addr              // where it listens
+	bound    net.Addr              // the listener's address
 	port     *rpc.Port
 	memory   *server.Shared
 
 	mu     sync.Mutex
 	closed bool
-	nodes  map[string]*Node // those that run, by their addresses
+	nodes  map[string]*Node // the running nodes, by address
 }
 
-// NetworkOptions configures a [Network]. Fields are as in [Options], and the zero value of each field means the default
-// there. MaxClients and ClientMemory are for all nodes together.
+// NetworkOptions configures a [Network]. The fields and their defaults are the same as in
+// [Options]. MaxClients and ClientMemory apply to all nodes together.
 type NetworkOptions struct {
 	Listen       []string
 	TLS          *TLS
 	Transport    Transport
-	Logger       *slog.Logger // for what belongs to no node, such as a refused connection
+	Logger       *slog.Logger // for records that belong to no node, such as a refused connection
 	MaxClients   int
 	ClientMemory int64
 }
 
-// defaultPort is the port of a Network whose address has none.
+// defaultPort is used if the address of a Network has no port.
 const defaultPort = "9163"
 
-// NewNetwork listens at an address, by which other nodes and clients reach this process. It is host:port or a multiaddr,
-// as for [New], and the port is 9163 if there is none. Connections are refused until nodes with [Options.Network] run.
-// The caller must close the Network after its nodes have stopped.
+// NewNetwork listens at addr, where other nodes and clients reach this process. The address is
+// host:port or a multiaddr, as for [New]. The port defaults to 9163. Connections are refused until
+// nodes with [Options.Network] are running. The caller must close the Network after its nodes have
+// stopped.
 //
-// The error is an [*OptionError] that names the invalid option, or an [*Error] if the port cannot be opened.
+// The error is an [*OptionError] that names the invalid option, or an [*Error] if the port cannot
+// be opened.
 func NewNetwork(addr string, o NetworkOptions) (*Network, error) {
 	canonical, err := address.Canonical(address.WithPort(addr, defaultPort))
 	if err != nil {
@@ -98,12 +100,14 @@ func NewNetwork(addr string, o NetworkOptions) (*Network, error) {
 	return n, nil
 }
 
-// Address returns the address of a group's node in this process, for [New]. Other nodes and clients use the same one. A
-// name has up to 63 lower-case letters, digits, '-', '_' and '.', and begins with a letter or digit. The node without a
-// group has the name "": only that one can be reached by versions of Skiff without groups.
+// Address returns the address of this process's node in a group. Pass it to [New]; other nodes and
+// clients dial the same address. A group name has up to 63 lower-case letters, digits, '-', '_' and
+// '.', and starts with a letter or digit. The name "" means no group. Versions of Skiff without
+// groups can reach only that node.
 func (n *Network) Address(group string) string { return address.WithGroup(n.address, group) }
 
-// Close closes the port. While nodes use it, Close changes nothing and returns an error that names them.
+// Close closes the port. If nodes are still using it, Close does nothing and returns an error that
+// lists them.
 func (n *Network) Close() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -127,7 +131,8 @@ func (o *Options) descriptors() int {
 	return descriptors.Always + max(o.StateOptions.OpenFilesCacheCapacity, 0)
 }
 
-// enter registers a node that starts. It returns an error if the process cannot have enough open files for one more.
+// register adds a starting node. It fails if the Network is closed, the address is taken, or the
+// process's open file limit is too low for another node.
 func (n *Network) enter(node *Node) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -150,7 +155,8 @@ func (n *Network) enter(node *Node) error {
 	return nil
 }
 
-// leave is the inverse of enter, for a node that has closed its connections. It does nothing if enter has failed.
+// unregister removes a node that has closed its connections. It does nothing if register has
+// failed.
 func (n *Network) leave(node *Node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -161,7 +167,8 @@ func (n *Network) leave(node *Node) {
 	}
 }
 
-// onNetwork returns the options of a node with what belongs to its Network.
+// onNetwork returns a node's options with the settings of its Network filled in, if it has a
+// Network.
 func (o Options) onNetwork(addr string) (Options, error) {
 	if o.Network == nil {
 		return o, nil
@@ -194,8 +201,9 @@ func (o Options) onNetwork(addr string) (Options, error) {
 	return o, nil
 }
 
-// checkGroup returns an error if the node in a group has members of another one in its options. It would join their
-// cluster, and its clients would get other data. Only a node that moves may still name its former group.
+// checkGroup returns an error if Peers or Join lists a member of a different group. The node would
+// join that group's cluster, and its clients would see the wrong data. A node with MovedFrom is
+// exempt, because it may still refer to its former group.
 func (o *Options) checkGroup(addr string) error {
 	_, own := address.SplitGroup(addr)
 	if own == "" || o.MovedFrom != "" {
@@ -214,7 +222,8 @@ func (o *Options) checkGroup(addr string) error {
 	return nil
 }
 
-// smallState returns the options for the state of a node that is one of many in its process.
+// smallState returns the default state store options for a node that shares its process with other
+// nodes.
 func smallState() *opt.Options {
 	o := storage.Defaults()
 	o.WriteBuffer, o.BlockCacheCapacity = 1<<20, 8<<20

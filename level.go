@@ -14,23 +14,26 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// The feature level is a number in the replicated state. A new version of Skiff writes new kinds of
-// log entries only when the cluster has reached their level, so that members with an older version
-// never receive an entry that they cannot apply. internal/statemachine/command has the table of levels.
+// The feature level is a number in the replicated state, comparable to etcd's cluster version. A
+// new version of Skiff writes new kinds of log entries only after the cluster has reached their
+// level, so older members never receive an entry that they cannot apply.
+// internal/statemachine/command defines the levels.
 //
-// When all members have answered, the leader raises the level to the highest one that all of them
-// support. The level never falls: a node that does not support it does not start, and cannot join.
-// A new cluster starts at the highest level that the initial members which are up support, at least
-// a majority, so that new features work at once. The others are then treated like nodes that join.
+// Once all members have responded, the leader raises the level to the highest level that all of
+// them support. The level never decreases: a node that does not support it cannot start or join. A
+// new cluster starts at the highest level supported by the initial members that are up (at least a
+// majority), so that new features work immediately. The remaining initial members are then treated
+// like joining nodes.
 
-// LevelError is the [ErrUnsupported] of a feature that needs a higher feature level than the
-// cluster has.
+// LevelError is an [ErrUnsupported] that reports a feature which needs a higher feature level than
+// the cluster has. The feature level is the cluster-wide version: the leader raises it
+// automatically once all members support the higher level.
 type LevelError struct {
 	Level   uint64 // the level that the feature needs
 	Since   string // the first version of Skiff that supports it
 	Current uint64 // the cluster's level
-	// Behind are the members that do not support Level, and those that do not answer. The level
-	// rises when they run Since or later.
+	// Behind lists the members that do not support Level or are unreachable. The level rises once
+	// they all run version Since or later.
 	Behind []MemberStatus
 }
 
@@ -48,9 +51,9 @@ func (e *LevelError) Error() string {
 
 func (e *LevelError) Unwrap() error { return ErrUnsupported }
 
-// require returns when the cluster has reached a feature level. Each feature that needs a level
-// calls it before it writes. The error is a [*LevelError] if some members do not support the level,
-// or do not answer.
+// require waits until the cluster has reached a feature level. Every feature that needs a level
+// calls it before writing. The error is a [*LevelError] if some members do not support the level or
+// are unreachable.
 func (db *DB) require(ctx context.Context, level uint64) error {
 	for try := 0; db.handle.level.Load() < level; try++ {
 		current, behind, err := db.askLevel(ctx, level)
@@ -63,7 +66,7 @@ func (db *DB) require(ctx context.Context, level uint64) error {
 		case len(behind) > 0:
 			return &LevelError{level, db.levels[level-1].Since, current, behind}
 		}
-		// All members support it, so the leader will raise it soon.
+		// All members support the level, so the leader will raise it soon.
 		if stop := (session.RetryPolicy{Wait: 20 * time.Millisecond}).Pause(ctx, try, nil); stop != nil {
 			return withCause(ErrNotApplied, fmt.Errorf("%w: waiting for feature level %d", stop, level))
 		}
@@ -71,8 +74,8 @@ func (db *DB) require(ctx context.Context, level uint64) error {
 	return nil
 }
 
-// askLevel returns the cluster's feature level and, if that is below level, the members that
-// prevent a higher one.
+// askLevel returns the cluster's feature level. If the serving node reports less than level, it
+// also returns the members that block the upgrade.
 func (db *DB) askLevel(ctx context.Context, level uint64) (current uint64, behind []MemberStatus, err error) {
 	stats, err := requestStats.at(ctx, db.backend, nil)
 	if err != nil || stats.FeatureLevel >= level {
@@ -107,9 +110,9 @@ func (n *Node) watchLevel() {
 	}
 }
 
-// raiseLevel raises the feature level, on the leader, to the highest one that all members support
-// which answer. It fails if fewer than enough answer, and does nothing if the membership has
-// changed meanwhile.
+// raiseLevel runs on the leader. It raises the feature level to the highest level that all
+// responding members support. It fails if fewer than enough members respond, and does nothing if
+// the membership changes during the call.
 func (n *Node) raiseLevel(ctx context.Context, members []Member, enough int) error {
 	lowest, answered := n.options.levels.Latest().Number, 0
 	if n.fsm.Level() >= lowest {
@@ -139,14 +142,14 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, enough int) err
 	return err
 }
 
-// levelRisen is called by the state machine, and must not block.
+// levelRaised is called by the state machine, and must not block.
 func (n *Node) levelRisen(level uint64) {
 	n.logger.Info("the feature level has risen", "level", level, "brings", n.options.levels[level-1].Brings)
 	n.emit(LevelRaised{Level: level})
 }
 
-// refuseOutdated returns an error if a node does not support the cluster's feature level, or if other members may be too
-// old to connect to it.
+// refuseOutdated returns an error if a joining node does not support the cluster's feature level,
+// or if the node is in a group and other members may be too old to connect to it.
 func (n *Node) refuseOutdated(h membership.Hello) error {
 	level := n.fsm.Level()
 	if _, group := address.SplitGroup(h.Address); group != "" && level < command.LevelGroups {

@@ -14,32 +14,33 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// JoinOption changes what [Node.Join] does.
+// JoinOption is an option of [Node.Join].
 type JoinOption uint8
 
-// AsNonvoter makes the new member a read replica. It has all data and serves reads and writes, but
-// does not vote and does not count for a majority.
+// AsNonvoter makes the new member a read replica. A read replica holds all data and serves reads
+// and writes, but does not vote and does not count towards the quorum.
 const AsNonvoter JoinOption = 1
 
-// LeaveOption changes what [Node.Leave] does.
+// LeaveOption is an option of [Node.Leave].
 type LeaveOption uint8
 
 // ForceLeave removes a voter even if the remaining live voters have no quorum. The cluster then has
 // no leader, and the removal is not complete, until other voters come back.
 const ForceLeave LeaveOption = 1
 
-// Join adds the running node at address to the cluster. It can be called on any member. The node
-// must have been started with [Options.AwaitJoin] or [Options.Join], and without data.
+// Join adds the running node at address to the cluster. It can be called on any member. The new
+// node must have been started without data, and with [Options.AwaitJoin] or [Options.Join].
 //
-// The node first becomes a nonvoter and gets the data. When it has caught up, it becomes a voter,
-// and Join returns. With [AsNonvoter], Join returns when the node has caught up. A node has caught
-// up when it applies, within one ElectionTimeout, what the leader had at the start of a round
-// (Ongaro's thesis, section 4.2.1). If ctx ends earlier, the node stays a nonvoter: call Join again
-// to continue, or Leave to undo it.
+// The node first becomes a nonvoter and receives the data. Once it has caught up, it is promoted to
+// voter, and Join returns. With [AsNonvoter], Join returns as soon as the node has caught up.
+// Catch-up runs in rounds (Ongaro's thesis, section 4.2.1): it is complete when the node needs less
+// than one ElectionTimeout to apply all entries that the leader had at the start of a round. If ctx
+// is done first, the node stays a nonvoter. Call Join again to continue, or Leave to remove it.
 //
-// Joining a voter again changes nothing. Joining a nonvoter makes it a voter, unless [AsNonvoter]
-// is given. The error is [ErrUnreachable] if no node answers at address, and [ErrPeerRefused] if
-// the node belongs to another cluster or is about to bootstrap one; then nothing has changed.
+// Joining an existing voter has no effect. Joining an existing nonvoter promotes it, unless
+// [AsNonvoter] is given. The error is [ErrUnreachable] if no node responds at address, and
+// [ErrPeerRefused] if the node belongs to another cluster or is about to bootstrap one. In both
+// cases the membership is unchanged.
 func (n *Node) Join(ctx context.Context, address string, options ...JoinOption) error {
 	return n.changeMembership(ctx, "join", joinChange(address, options))
 }
@@ -69,7 +70,7 @@ func (n *Node) leave(ctx context.Context, c membership.Change) error {
 	if self {
 		switch err := n.life.Begin(); {
 		case errors.Is(err, ErrNodeRemoved):
-			return nil // it is done
+			return nil // already removed
 		case err != nil: // a node that was not started has no membership
 			return n.wrap("leave "+c.Address, nil, err)
 		}
@@ -78,7 +79,7 @@ func (n *Node) leave(ctx context.Context, c membership.Change) error {
 	}
 	err = n.changeMembership(ctx, "leave", c)
 	if self && errors.Is(n.life.Failure(), ErrNodeRemoved) {
-		return nil // it has heard of it before the answer came
+		return nil // the node learned of its removal before the reply arrived
 	}
 	switch {
 	case self && err == nil:
@@ -89,7 +90,7 @@ func (n *Node) leave(ctx context.Context, c membership.Change) error {
 	return err
 }
 
-// WaitFor returns when this node and the member at address have applied everything that was
+// WaitFor blocks until both this node and the member at address have applied every write that was
 // acknowledged anywhere in the cluster before the call.
 func (n *Node) WaitFor(ctx context.Context, address string) error {
 	err := n.waitFor(ctx, address)
@@ -117,7 +118,8 @@ func (n *Node) servers() []raft.Server {
 // members returns the addresses in the latest configuration in this node's log.
 func (n *Node) members() []string { return consensus.Addresses(n.servers()) }
 
-// changeMembership has the leader make a change, and retries until one has answered or ctx ends.
+// changeMembership sends a change to the leader, and retries until a leader has replied or ctx is
+// done.
 func (n *Node) changeMembership(ctx context.Context, op string, c membership.Change) (err error) {
 	defer matchContext(ctx, &err)
 	if c.Address != "" || c.Op != membership.OpTransfer {
@@ -131,7 +133,7 @@ func (n *Node) changeMembership(ctx context.Context, op string, c membership.Cha
 		return n.wrap(op, nil, err)
 	}
 	defer done()
-	if n.options.AwaitJoin && n.State() == StateWaiting { // nobody else would end this call
+	if n.options.AwaitJoin && n.State() == StateWaiting { // the call would otherwise block indefinitely
 		return n.wrap(op, ErrNotMember, fmt.Errorf("%w here: this node waits itself until a member adds it; call the method on a member", ErrNoLeader))
 	}
 	if err := n.admin.Do(ctx, c); err != nil {
@@ -140,7 +142,7 @@ func (n *Node) changeMembership(ctx context.Context, op string, c membership.Cha
 	return nil
 }
 
-// administer does what a client asks for.
+// administer executes an administrative request from [Cluster].
 func (n *Node) administer(ctx context.Context, c membership.Change) error {
 	switch c.Op {
 	case membership.OpJoin:

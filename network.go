@@ -18,35 +18,38 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/sockets"
 )
 
-// TLS encrypts connections, and admits only nodes and clients with a certificate of a trusted
-// authority. Without it, everybody who can reach a node can read, write and remove members. The
-// files are in PEM format, and are read again when they change.
+// TLS configures mutual TLS. It encrypts connections, and accepts only nodes and clients with a
+// certificate from a trusted certificate authority (CA). Without TLS, any process that can reach a
+// node can read, write and remove members. The files are in PEM format, and are reloaded when they
+// change.
 //
-// A member's certificate is for server and client authentication, and valid for the host of the
-// member's address. A client's certificate is for client authentication only. It opens connections
-// for clients, and no others. "skiff cert" makes both kinds. A process with a server's certificate of a
-// trusted authority can become a member, so use an authority for the cluster alone, or MemberName.
+// A member's certificate must allow server and client authentication, and be valid for the host in
+// the member's address. A client's certificate allows client authentication only, and cannot be
+// used to connect as a member. "skiff cert" creates both kinds. Any process with a server
+// certificate from a trusted CA can become a member, so use a dedicated CA for the cluster, or set
+// MemberName.
 //
-// To replace an authority, first add the new one to CAFile on all nodes and clients. To add TLS to
-// a running cluster, restart its nodes one by one with AllowPlain, and then again without it.
+// To rotate the CA, first add the new CA to CAFile on all nodes and clients. To enable TLS on a
+// running cluster, do one rolling restart with AllowPlain, and a second without it.
 type TLS struct {
-	CertFile, KeyFile string // the certificate of this node or client, with its key
-	CAFile            string // the certificates of all trusted authorities
+	CertFile, KeyFile string // the certificate and private key of this node or client
+	CAFile            string // the certificates of all trusted CAs
 
-	// MemberName is a name for which the certificates of all members are valid. If it is empty, each
-	// is valid for the host of its member's address. Use the same on all nodes and clients.
+	// MemberName is a host name for which every member's certificate must be valid. If it is empty,
+	// each certificate must be valid for the host in its member's address. Use the same value on
+	// all nodes and clients.
 	MemberName string
 
-	// AllowPlain accepts connections without TLS, too. A node or client with AllowPlain tries TLS
-	// first, and connects without it to nodes that have none. [Stats.TLS] shows which members
-	// still do so. The repair of a damaged state never falls back to plaintext.
+	// AllowPlain also accepts plaintext connections. A node or client with AllowPlain tries TLS
+	// first, and falls back to plaintext for nodes without TLS. [Stats.TLS] shows which members
+	// still allow plaintext. The repair of a corrupt state store never falls back to plaintext.
 	AllowPlain bool
 }
 
-// TLSMode is whether a node uses [TLS].
+// TLSMode describes whether a node uses [TLS].
 type TLSMode string
 
-// The modes, in the order in which a running cluster gets TLS.
+// The TLS modes, in the order in which a running cluster migrates to TLS.
 const (
 	TLSNone     TLSMode = "none"
 	TLSOptional TLSMode = "optional" // see [TLS.AllowPlain]
@@ -63,7 +66,7 @@ func (t *TLS) mode() TLSMode {
 	return TLSRequired
 }
 
-// layer reads the files. It returns nil for a nil TLS.
+// layer loads the certificate files. It returns nil if t is nil.
 func (t *TLS) layer() (*secure.Layer, error) {
 	if t == nil {
 		return nil, nil
@@ -87,16 +90,17 @@ func (t *TLS) validate() error {
 // instead of TCP and unix sockets. Both methods may be called concurrently. [TLS] works with any
 // transport.
 type Transport interface {
-	// Listen opens a listener. The context bounds the call, not the listener's life.
+	// Listen opens a listener. ctx applies to the call only, not to the listener's lifetime.
 	Listen(ctx context.Context, address multiaddr.Multiaddr) (net.Listener, error)
 
-	// Dial opens a connection. It must resolve a DNS name on each call, since a node may return
-	// with another IP address. The context bounds the call, not the connection's life.
+	// Dial opens a connection. It must resolve DNS names on every call, because a node may come
+	// back with a different IP address. ctx applies to the call only, not to the connection's
+	// lifetime.
 	Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn, error)
 }
 
-// listen creates everything that connects the node with others, and opens its listener unless the node has a Network. It
-// accepts no connection before serve.
+// listen creates the node's RPC endpoint and connection pool. It opens a listener unless the node
+// has a Network. No connection is accepted until serve is called.
 func (n *Node) listen(ctx context.Context) (err error) {
 	config := rpc.Config{
 		Address: n.address, Transport: n.options.Transport,
@@ -121,7 +125,8 @@ func (n *Node) listen(ctx context.Context) (err error) {
 	return nil
 }
 
-// listen reads the certificate of the member at an address, and opens its listener. The result is nil without TLS.
+// listen loads the certificate for the member at addr, and opens its listener. The returned Layer
+// is nil without TLS.
 func (o *Options) listen(ctx context.Context, addr string, logger *slog.Logger) (*secure.Layer, net.Listener, error) {
 	security, err := o.TLS.layer()
 	if err != nil {
@@ -144,8 +149,10 @@ func (o *Options) listen(ctx context.Context, addr string, logger *slog.Logger) 
 	return security, l, nil
 }
 
-// warnIfLocal warns if the node listens at its host name, this name leads to the loopback interface only, and the node needs other
-// machines. Debian and Ubuntu have such a name in /etc/hosts. The node must not listen on more by itself: without TLS, that opens it.
+// warnIfLocal warns if the node listens on a host name that resolves to a loopback address,
+// although it has peers on other machines. Debian and Ubuntu map the host name to a loopback
+// address in /etc/hosts. The node must not widen its listen address automatically, because that
+// would expose a node without TLS.
 func (n *Node) warnIfLocal(bound net.Addr) {
 	tcp, ok := bound.(*net.TCPAddr)
 	host, o := address.Host(n.address), n.options
@@ -164,16 +171,17 @@ func (n *Node) warnIfLocal(bound net.Addr) {
 // serve accepts connections, and starts the background work. Requests fail with ErrNotRunning until the node has started.
 func (n *Node) serve(context.Context) error {
 	n.network.Serve()
-	n.watch() // only now: a leader that is asked for a place connects to this node before it answers
+	n.watch() // must follow Serve: the leader dials back before it answers a join request
 	return nil
 }
 
-// certificateCheck is the interval at which a node checks its own certificate. A Warning is repeated
-// after a day.
+// certificateCheck is the interval at which a node checks its own certificate. The same Warning is
+// repeated once a day.
 const certificateCheck = 30 * time.Second
 
-// watchCertificates emits a Warning before the node's certificate ends, or if changed files cannot be
-// used. It also ends what the certificate of a former member or a revoked access token was allowed.
+// watchCertificates emits a Warning before the node's certificate expires, or if changed
+// certificate files cannot be loaded. It also disconnects clients that authenticated with a former
+// member's certificate or a revoked access token.
 func (n *Node) watchCertificates() {
 	if n.security == nil {
 		return
@@ -199,13 +207,13 @@ func (n *Node) watchCertificates() {
 	}
 }
 
-// raftIdle returns the time after which an idle connection of raft is closed. A request may take
-// RPCTimeout.
+// raftIdle returns the idle timeout of Raft connections. It is at least RPCTimeout, because a
+// request may take that long.
 func (n *Node) raftIdle() time.Duration {
 	return max(n.options.InactivityTimeout, n.options.RPCTimeout)
 }
 
-// emitConnection emits the event for a change of a connection.
+// emitConnection converts a connection event of package rpc to a public event, and emits it.
 func (n *Node) emitConnection(e rpc.Event) {
 	switch e.Kind {
 	case rpc.Connected:

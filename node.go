@@ -36,26 +36,25 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Node is one member of a cluster, in this process. Most programs use [Node.Start],
-// [Node.WaitReady], [Node.DB] and [Node.Stop]; the other methods are for operating a
-// cluster.
+// Node is a cluster member that runs in this process. Most programs need only [Node.Start],
+// [Node.WaitReady], [Node.DB] and [Node.Stop]. The other methods are for operating a cluster.
 //
-// A node can be started only once. To restart it, create a new one with the same options. It is
-// safe for concurrent use.
+// A node can be started only once. To restart it, create a new Node with the same options. A Node
+// is safe for concurrent use.
 type Node struct {
 	address string
 	options Options
 	made    time.Time
 	logger  *slog.Logger
-	lines   *logutil.AsyncHandler // the handler of logger; it never blocks on that of Options.Logger
+	lines   *logutil.AsyncHandler // backs logger; never blocks on Options.Logger
 
 	life    *lifecycle.Life
-	failing sync.WaitGroup // the goroutine that acts on a failure; it waits for life.Tasks
+	failing sync.WaitGroup // runs watchFailure, which cannot be in life.Tasks because it waits for them
 
 	raft     *consensus.Raft // started by Start
-	services rpc.Services    // for incoming connections
+	services rpc.Services    // handlers for incoming connections
 
-	// Start sets these before the phase is running.
+	// Start sets these fields before the node enters the running phase.
 	volume    disk.Volume
 	states    storage.Root
 	log       *raftlog.Log
@@ -70,7 +69,7 @@ type Node struct {
 	replica   *replica.Replica
 	admin     *admin.Leader
 
-	database *database.Database // gets its parts by Start
+	database *database.Database // Start sets its Parts
 	handles  *source
 
 	cluster    membership.ClusterID
@@ -79,24 +78,26 @@ type Node struct {
 	reports    *stateReports
 	readiness  *readiness
 	events     events
-	placed     atomic.Uint64        // changes by the placement policy
-	seen       logutil.RepeatFilter // limits how often the log has the same trouble
-	lately     latency.History      // for the times of slow requests
+	placed     atomic.Uint64        // number of changes made by the placement policy
+	seen       logutil.RepeatFilter // rate-limits repeated log messages
+	lately     latency.History      // for the latency breakdown of slow requests
 	latestSlow atomic.Pointer[slowRequest]
-	moreSlow   atomic.Uint64  // those that were not reported since the latest
-	clients    *server.Server // serves them
-	distrust   chan struct{}  // has a token when clients may have lost what they are trusted for
-	wall       func() int64   // this machine's clock
-	time       *clock.Cluster // the cluster's time, for the stamps of commands
+	moreSlow   atomic.Uint64  // slow requests suppressed since the last report
+	clients    *server.Server // serves client connections
+	distrust   chan struct{}  // signaled when clients' credentials may have become invalid
+	wall       func() int64   // this machine's wall clock
+	time       *clock.Cluster // cluster time, used to timestamp commands
 	damage     *damageMonitor
 }
 
-// New returns a node that other nodes reach at addr. That is host:port, such as "10.0.0.1:9490" or
-// "db-1.example:9490", or a multiaddr, such as "/ip4/10.0.0.1/tcp/9490", which is what
-// [Node.Address] returns. All functions accept both forms. The name of a group follows the port, as in
-// "10.0.0.1:9490/customers" or "/ip4/10.0.0.1/tcp/9490/http-path/customers", see [Network].
+// New returns a node that other nodes reach at addr. The address is either host:port, such as
+// "10.0.0.1:9490" or "db-1.example:9490", or a multiaddr, such as "/ip4/10.0.0.1/tcp/9490". All
+// functions accept both forms; [Node.Address] returns the multiaddr. A group name may follow the
+// port, as in "10.0.0.1:9490/customers" or "/ip4/10.0.0.1/tcp/9490/http-path/customers"; see
+// [Network].
 //
-// New opens no file and no connection. Its error is an [*OptionError] that names the invalid option.
+// New opens no files and no connections. Its error is an [*OptionError] that names the invalid
+// option.
 func New(addr string, o Options) (*Node, error) {
 	canonical, err := address.Canonical(addr)
 	if err != nil {
@@ -141,7 +142,7 @@ func New(addr string, o Options) (*Node, error) {
 	return n, nil
 }
 
-// newDatabase returns the part of the node that serves reads, writes and watches.
+// newDatabase creates the component that serves reads, writes and watches.
 func (n *Node) newDatabase() *database.Database {
 	return database.New(database.Config{
 		Address: n.address, Life: n.life, Limits: n.options.limits(), RPCTimeout: n.options.RPCTimeout, TLS: n.options.TLS != nil,
@@ -154,7 +155,7 @@ func (n *Node) newDatabase() *database.Database {
 	})
 }
 
-// newReplica returns the part of the node that reads and writes through the leader.
+// newReplica creates the component that routes reads and writes through the leader.
 func (n *Node) newReplica() *replica.Replica {
 	o := n.options
 	return replica.New(n.life.Context, &n.life.Tasks, replica.Config{
@@ -169,12 +170,12 @@ func (n *Node) newReplica() *replica.Replica {
 // Address returns the node's canonical address.
 func (n *Node) Address() string { return n.address }
 
-// Start opens the data directory, loads the state, listens, and starts raft. It does not wait for a
-// leader; [Node.WaitReady] does. If it fails, it closes everything that it has opened. ctx applies
-// to the start only.
+// Start opens the data directory, loads the state, starts listening, and starts Raft. It does not
+// wait for a leader; use [Node.WaitReady] for that. If Start fails, it closes everything that it
+// has opened. ctx applies to the startup only.
 //
-// If the state is damaged, Start first replaces it with that of another member, see [Damaged]. That
-// takes as long as a snapshot transfer.
+// If the state store is corrupt, Start first replaces it with a copy from another member; see
+// [Damaged]. That takes as long as a snapshot transfer.
 func (n *Node) Start(ctx context.Context) (err error) {
 	defer matchContext(ctx, &err)
 	if !n.life.Change(lifecycle.Created, lifecycle.Starting) {
@@ -226,7 +227,7 @@ func (n *Node) start(ctx context.Context) error {
 	return nil
 }
 
-// parts returns what a test can use of a node that has started.
+// parts exposes the components of a started node to tests.
 func (n *Node) parts() testhook.Parts {
 	return testhook.Parts{
 		Raft: n.raft, Replica: n.replica, Machine: n.fsm.Machine, Log: n.log, Feed: n.database.Feed, Transfers: n.snapshots.transfers,
@@ -235,8 +236,8 @@ func (n *Node) parts() testhook.Parts {
 	}
 }
 
-// disk returns where the node stores its data: in the disk that a test has put into the context of
-// Start, or as set in the options.
+// disk returns the node's storage: a disk that a test has injected through the context of Start, or
+// otherwise the storage that the options select.
 func (n *Node) disk(ctx context.Context) disk.Disk {
 	given := disk.From(ctx)
 	switch {
@@ -282,7 +283,8 @@ func (n *Node) openState(ctx context.Context) (err error) {
 	return n.volume.SyncNames()
 }
 
-// loadState opens the current state and the log, and checks that they fit together.
+// loadState opens the current state store and the Raft log, and checks that there is no gap between
+// them.
 func (n *Node) loadState() error {
 	store, err := storage.OpenCurrent(n.states, n.options.StateOptions)
 	if err != nil {
@@ -308,7 +310,7 @@ func (n *Node) loadState() error {
 	n.fsm = &fsm{
 		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, lately: &n.lately,
 		leads:        n.raft.IsLeader,
-		longestPause: min(2*n.options.HeartbeatTimeout, time.Second), // a leader that applies nothing for twice as long counts as hanging
+		longestPause: min(2*n.options.HeartbeatTimeout, time.Second), // a leader that applies nothing for twice as long counts as hung
 	}
 	if err := disk.CheckContinuity(store, n.log); err != nil {
 		return fmt.Errorf("%s: %w", n.options.Dir, err)
@@ -331,7 +333,7 @@ func (n *Node) openLog() (err error) {
 	return err
 }
 
-// watch starts the node's background goroutines.
+// startBackground starts the node's background goroutines.
 func (n *Node) watch() {
 	n.life.Tasks.Go(n.replica.Run)
 	n.life.Tasks.Go(n.watchReady)
@@ -348,8 +350,8 @@ func (n *Node) watch() {
 	n.life.Tasks.Go(n.watchAdministrator)
 }
 
-// DB returns a new handle for the replicated database, which uses this node. Closing it affects
-// neither other handles nor the node.
+// DB returns a new handle to the replicated database, served by this node. Closing the handle
+// affects neither the node nor handles from other calls of DB.
 func (n *Node) DB() *DB {
 	return newDB(&local{n.database.As("", &n.database.ProcessViews), n}, n.handles, n.options)
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// stateDamage is damage that was found in a state.
+// stateDamage describes corruption that was found in a state store.
 type stateDamage struct {
-	state string // the name of the state
+	state string // the name of the state store; see storage.Store.Name
 	err   error
 }
 
@@ -30,12 +30,12 @@ const (
 	// damageReminder is the interval at which a damaged node repeats [Repairable], and at which a
 	// damaged leader tries to transfer its leadership.
 	damageReminder = time.Minute
-	// The wait before the tables are verified again doubles from firstRecheck to lastRecheck.
+	// The delay between verifications of the tables doubles from firstRecheck to lastRecheck.
 	firstRecheck, lastRecheck = time.Second, time.Hour
 )
 
-// damageMonitor tracks damage in a node's state, and acts on it while the node runs. The repair
-// itself happens at the next start, see node_repair.go. It is safe for concurrent use.
+// damageMonitor tracks corruption in a node's state store, and reacts to it while the node runs.
+// The repair itself happens at the next start; see node_repair.go. It is safe for concurrent use.
 type damageMonitor struct {
 	node *Node
 
@@ -51,8 +51,8 @@ func newDamageMonitor(n *Node) *damageMonitor {
 
 // report is called for each read or write that finds damage. It does not block.
 //
-// Damage that may clear is replaced by each new report. So a verification that began before the
-// report cannot clear it, and a checksum error makes it permanent.
+// Each new report replaces damage that may clear (see mayClear). A verification that started before
+// the report therefore cannot clear the damage, and a checksum error makes it permanent.
 func (m *damageMonitor) report(state string, err error) {
 	next := &stateDamage{state, err}
 	for !m.current.CompareAndSwap(nil, next) {
@@ -115,9 +115,10 @@ func (m *damageMonitor) run() {
 	}
 }
 
-// recheck clears damage that may clear, once all tables verify and no new damage was reported
-// meanwhile. Otherwise a short outage of shared storage would mark all replicas as damaged, and
-// each would wait for a healthy source forever. It returns when ctx is done.
+// recheck periodically verifies all tables, and clears transient damage if they are intact and no
+// new damage was reported during the check. Otherwise a short outage of shared storage would mark
+// all replicas as damaged, and each would wait forever for a healthy source. It returns when ctx is
+// done.
 func (m *damageMonitor) recheck(ctx context.Context) {
 	for wait := firstRecheck; ; wait = min(2*wait, lastRecheck) {
 		select {
@@ -174,12 +175,12 @@ func (m *damageMonitor) weaken(ctx context.Context) {
 // repairPlan decides when a running node asks for the restart that repairs it.
 type repairPlan struct {
 	node     *Node
-	yielding time.Time // since when only other damaged nodes are in the way; zero if they are not
-	obstacle string    // the latest one that was logged
+	yielding time.Time // when the other voters were first seen to have quorum; zero if they lack it
+	obstacle string    // the last logged reason for postponing the repair
 }
 
-// maxYield is how long a damaged node lets others go first. They may never restart: their repairs
-// may be used up, or their program may ignore Repairable.
+// maxYield is how long a damaged node lets other damaged nodes restart first. They may never
+// restart: they may have reached their repair limit, or their program may ignore Repairable.
 const maxYield = 2 * damageReminder
 
 // source returns a member from which a restart would repair this node now. Otherwise it returns "",
@@ -217,16 +218,16 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 		}
 		if free, known := n.states.Free(); known && m.Stats.StateSize > free {
 			err = errors.New("the disk has no space for a second copy of the state")
-		} else if conn, refused := n.network.Dial(ctx, m.Address, wire.KindRepair); refused == nil { // earlier versions refuse
-			_ = conn.Close() // nothing was requested
+		} else if conn, refused := n.network.Dial(ctx, m.Address, wire.KindRepair); refused == nil { // older versions refuse
+			_ = conn.Close() // only a probe
 			return m.Address, nil
 		}
 	}
 	return "", err
 }
 
-// checkQuorum returns an error unless the other voters have quorum while this node restarts. Damaged
-// nodes go in the order of their addresses, so that two do not count on each other.
+// checkQuorum returns an error unless the other voters keep quorum while this node restarts.
+// Damaged nodes restart in address order, so that two of them do not rely on each other for quorum.
 func (p *repairPlan) checkQuorum(members []MemberStatus) error {
 	voters, ready, first := 0, 0, 0
 	for _, m := range members {

@@ -9,7 +9,8 @@ import (
 	"github.com/skiffdb/skiff/internal/node/diskspace"
 )
 
-// diskInterval is how often a node checks its free space if no leader asks for it.
+// diskInterval is how often a node checks its free space, in addition to the checks that the leader
+// requests.
 const diskInterval = 10 * time.Second
 
 // spaceMonitor reports a node's free disk space, warns when it is low, and truncates the log when
@@ -47,15 +48,16 @@ func (m *spaceMonitor) report() diskspace.Report {
 		Free: free, Reserve: diskspace.Reserve(step, state.DiskUsage()),
 		Floor: diskspace.Floor(step, state.Unflushed()), Compaction: state.CompactionSpace(),
 	}
-	if own := n.options.DiskReserve; own > 0 { // a small reserve must still leave room for deletions
+	if own := n.options.DiskReserve; own > 0 { // a small reserve must still leave space for deletions
 		r.Reserve, r.Floor = own, min(r.Floor, own/2)
 		r.Compaction = min(r.Compaction, own*3/4-r.Floor)
 	}
 	return m.share.Total(r)
 }
 
-// check is report, and acts on the result. It warns when the free space has fallen below twice the
-// reserve, and again only after there was three times the reserve: compactions make both fluctuate.
+// check is like report, but also warns and triggers log truncation. It warns when the free space
+// falls below twice the reserve. It warns again only after the free space has recovered to three
+// times the reserve, because compactions make both values fluctuate.
 func (m *spaceMonitor) check() diskspace.Report {
 	r := m.report()
 	switch {
@@ -91,14 +93,14 @@ func (m *spaceMonitor) run() {
 	}
 }
 
-// minHistory is how many bytes of the log stay on a full disk, for watches that are a little behind.
+// minHistory is how many bytes of the log are kept on a full disk, for watches that lag slightly.
 const minHistory = 1 << 20
 
 // truncateLog removes the oldest log entries to get back above the reserve. Deletions grow the log,
 // and the normal retention could be larger than the disk.
 //
-// It keeps the entries that reachable members lack. Their disks are probably full too, and have no
-// room for the second copy of the state that a snapshot transfer needs.
+// It keeps the entries that reachable members lack. Their disks are probably full too, without
+// space for the second copy of the state that a snapshot transfer needs.
 func (m *spaceMonitor) truncateLog(ctx context.Context) {
 	n, r := m.node, m.report()
 	// Files are removed whole, so a small deficit needs a larger step to free anything.

@@ -8,7 +8,8 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 )
 
-// watchHungDisk makes the node not ready while its disk hangs, and tells the leader.
+// watchHungDisk polls for a hung disk. It triggers a readiness check when the disk hangs or
+// recovers, and keeps notifying the leader while the disk hangs.
 func (n *Node) watchHungDisk() {
 	wasHung := false
 	for range syncutil.Every(n.life.Context, consensus.HungInterval) {
@@ -18,7 +19,7 @@ func (n *Node) watchHungDisk() {
 		}
 		if leader := n.leader(); hung && leader != "" && leader != n.address {
 			ctx, cancel := context.WithTimeout(n.life.Context, consensus.HungInterval)
-			_, _ = n.peers.Call(ctx, leader, protocol.MethodHung, []byte(n.address)) // earlier versions do not know it
+			_, _ = n.peers.Call(ctx, leader, protocol.MethodHung, []byte(n.address)) // older versions lack this method
 			cancel()
 		}
 		wasHung = hung

@@ -15,7 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// Leader returns the address of the leader, or "" if this node knows none.
+// Leader returns the address of the leader, or "" if this node knows no leader.
 func (n *Node) Leader() string {
 	if n.life.Begin() != nil {
 		return ""
@@ -26,26 +26,30 @@ func (n *Node) Leader() string {
 
 func (n *Node) leader() string { return n.raft.Leader() }
 
-// TransferLeadership makes the voter at address the leader. It can be called on any member. An
-// empty address means the voter that has answered the leader last. It returns when the voter leads.
-// Writes wait meanwhile.
+// TransferLeadership makes the voter at address the leader, and returns once that voter leads. It
+// can be called on any member. An empty address selects the voter that responded to the leader most
+// recently. Writes wait during the transfer.
 //
-// The error is [ErrNotMember] if address is not a voter; [ErrQuorum] if there is no other voter;
-// [ErrUnreachable] if the voter does not answer; [ErrPeerRefused] if it refuses, for example
-// because it is weakened, or if another one was elected; and [ErrNoLeader] if there was no leader
-// before ctx ended.
+// The possible errors are:
+//   - [ErrNotMember] if address is not a voter.
+//   - [ErrQuorum] if there is no other voter.
+//   - [ErrUnreachable] if the voter does not respond.
+//   - [ErrPeerRefused] if the voter refuses, for example because it is weakened, or if a different
+//     node was elected.
+//   - [ErrNoLeader] if there was no leader before ctx was done.
 func (n *Node) TransferLeadership(ctx context.Context, address string) error {
 	return n.changeMembership(ctx, "transfer leadership", membership.Change{Op: membership.OpTransfer, Address: address})
 }
 
-// serveStandNow starts an election because the leader of a term transfers its leadership.
+// serveCampaign starts an election at the request of a leader that transfers its leadership, like
+// Raft's TimeoutNow. The payload is the leader's term.
 func (n *Node) serveStandNow(ctx context.Context, payload []byte) ([]byte, error) {
 	if len(payload) != 8 {
 		return nil, protocol.ErrMalformed
 	}
 	if n.member.Leaving() {
-		// Otherwise two nodes that leave at the same time could pass leadership back and forth.
-		// So the leader leaves last.
+		// A leaving node refuses, so the leader leaves last. Otherwise two nodes that leave at the
+		// same time could pass leadership back and forth.
 		return nil, fmt.Errorf("%w: %s is leaving", ErrPeerRefused, n.address)
 	}
 	err := n.raft.Transport.Campaign(ctx, binary.BigEndian.Uint64(payload))
@@ -58,22 +62,26 @@ func (n *Node) serveStandNow(ctx context.Context, payload []byte) ([]byte, error
 	return nil, err
 }
 
-// weakenedPatience is how many election timeouts a weakened node leaves to the others to elect a leader.
+// weakenedElectionDelay is how many election timeouts a weakened node waits for the other nodes to
+// elect a leader before it campaigns itself.
 const weakenedPatience = 4
 
-// Weaken keeps this node from becoming the leader for the time d, or until another leader is
-// elected after Weaken has returned. The node starts no election, and accepts no transfer of
-// leadership. It still votes and serves requests. If it leads, it first transfers its leadership,
-// and Weaken returns when another node leads. Meanwhile its state is [StateWeakened]; the event is
-// [Weakened].
+// Weaken keeps this node from becoming the leader, for example before maintenance. The effect lasts
+// for the duration d, or until a different leader is elected after Weaken has returned. A weakened
+// node starts no elections and refuses leadership transfers, but still votes and serves requests.
+// If the node leads, Weaken first transfers its leadership, and returns once another node leads.
+// The node emits [Weakened], and its state is [StateWeakened].
 //
-// A weakened node does not leave the cluster without a leader: it stands for election after it has
-// received nothing from a leader for four times [Timing.ElectionTimeout]. So all followers can be
-// weakened, and the leader can fail.
+// A weakened node does not leave the cluster without a leader: it campaigns after four times
+// [Timing.ElectionTimeout] without contact with a leader. It is therefore safe to weaken all
+// followers, even if the leader then fails.
 //
-// Another call replaces the time of an earlier one; a d of 0 ends it. The error is [ErrQuorum] for
-// the only voter, [ErrNotMember], [ErrNoLeader] if the node could not find out whether it is a
-// member before ctx ended, [*OptionError] for a negative d, or that of [Node.TransferLeadership].
+// A later call replaces the duration, and a d of 0 cancels the effect. In addition to the errors of
+// [Node.TransferLeadership], Weaken returns:
+//   - [ErrQuorum] if this node is the only voter.
+//   - [ErrNotMember] if this node is not a member.
+//   - [ErrNoLeader] if ctx was done before the node could determine whether it is a member.
+//   - An [*OptionError] if d is negative.
 func (n *Node) Weaken(ctx context.Context, d time.Duration) error {
 	return n.wrapNil(ctx, "weaken", n.weaken(ctx, d))
 }
@@ -113,8 +121,8 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// awaitMembership returns nil if the node is a member. The node may have a leader and not have
-// received the membership yet, so it catches up first.
+// awaitMembership returns nil if the node is a member. A node can have a leader before it has
+// received the membership, so it catches up before it reports ErrNotMember.
 func (n *Node) awaitMembership(ctx context.Context) error {
 	if n.member.IsMember() {
 		return nil
@@ -130,7 +138,8 @@ func (n *Node) awaitMembership(ctx context.Context) error {
 	return nil
 }
 
-// watchWeakness ends a weakness when it is over.
+// watchWeakness clears the weakened state at the time until, or when a node other than leader and
+// this node is elected. It returns early if ended is closed.
 func (n *Node) watchWeakness(leader string, until time.Time, ended <-chan struct{}) {
 	defer n.reports.stateChanged()
 	timer := time.NewTimer(time.Until(until))
@@ -152,7 +161,7 @@ func (n *Node) watchWeakness(leader string, until time.Time, ended <-chan struct
 	}
 }
 
-// weakenAt weakens the node at address, this one or another.
+// weakenAt weakens the node at addr, which may be this node.
 func (n *Node) weakenAt(ctx context.Context, addr string, d time.Duration) (err error) {
 	defer matchContext(ctx, &err)
 	peer, err := address.Canonical(addr)
@@ -167,7 +176,7 @@ func (n *Node) weakenAt(ctx context.Context, addr string, d time.Duration) (err 
 		return n.wrap("weaken "+peer, nil, err)
 	}
 	defer done()
-	ms := uint64((max(d, 0) + time.Millisecond - 1).Milliseconds()) // 0 would end it
+	ms := uint64((max(d, 0) + time.Millisecond - 1).Milliseconds()) // rounds up, because 0 cancels
 	return n.wrapNil(context.Background(), "weaken "+peer, n.replica.Tell(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms)))
 }
 

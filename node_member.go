@@ -23,8 +23,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// openMembership creates the membership.Member, which decides to which cluster this node belongs.
-// Log and state must be open. Raft starts later.
+// openMembership creates the membership.Member, which determines the cluster that this node belongs
+// to. The log and the state store must be open. Raft starts later.
 func (n *Node) openMembership() (err error) {
 	o := n.options
 	_, group := address.SplitGroup(n.address)
@@ -86,15 +86,15 @@ func (m memberNetwork) HelloToStranger(ctx context.Context, peer string) (member
 	return hello(ctx, strangers, peer, m.n.address)
 }
 
-// hello requests the Hello of a node. from is empty, unless this node has data and checks whether
-// peer is in another cluster: then it is this node's address, see membership.Joining.ServeHello.
+// hello requests a node's Hello. from is normally empty. It is this node's address if this node has
+// data and checks whether peer is in another cluster; see [membership.Joining.ServeHello].
 func hello(ctx context.Context, peers *rpc.Pool, peer, from string) (h membership.Hello, err error) {
 	reply, err := peers.Call(ctx, peer, protocol.MethodHello, []byte(from))
 	if err != nil {
 		return h, protocol.DecodeError(err)
 	}
 	err = msgpackutil.Unmarshal(reply, &h)
-	h.Address = peer // the address that was dialled, not what the reply claims
+	h.Address = peer // trust the dialed address, not the reply
 	return h, err
 }
 
@@ -148,26 +148,26 @@ func (m *memberNode) Diverged(index uint64) { _ = m.n.stopDiverged(index) }
 func (m *memberNode) Fail(err error)        { m.n.life.Fail(err) }
 func (m *memberNode) Failed() bool          { return m.n.life.Failure() != nil }
 
-// refuseSecondCluster returns an error if this node has data of one cluster, and its peers are in
-// another one.
+// refuseSecondCluster returns an error if this node has data from one cluster while its peers are
+// in a different cluster.
 func (n *Node) refuseSecondCluster(ctx context.Context) error {
 	return n.member.Joining.RefuseSecondCluster(ctx)
 }
 
-// helloNow requests the Hello of a node at once, also if earlier connections to it have failed.
+// helloNow requests a node's Hello immediately, bypassing the reconnect backoff.
 func (n *Node) helloNow(ctx context.Context, peer string) (membership.Hello, error) {
 	n.network.RetryNow(peer)
 	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout)
 	defer cancel()
 	h, err := hello(ctx, n.peers, peer, "")
-	if errors.Is(err, wire.ErrConnLost) { // with an earlier process there
+	if errors.Is(err, wire.ErrConnLost) { // the connection may have been to a previous process
 		h, err = hello(ctx, n.peers, peer, "")
 	}
 	return h, err
 }
 
-// permit returns an error if raft must not receive a request or, if it is for votes, must not send
-// it.
+// permit returns an error if an incoming Raft request must be withheld from raft, or if an outgoing
+// vote request must not be sent.
 func (n *Node) permit(request any) error {
 	me := n.member.Identity()
 	if err := n.member.Permit(request); err != nil {
@@ -179,10 +179,11 @@ func (n *Node) permit(request any) error {
 	return nil
 }
 
-// knownClusterID returns the id of the cluster, zero while it is not known.
+// knownClusterID returns the cluster ID, or zero while it is unknown.
 func (n *Node) knownClusterID() wire.ClusterID { return n.cluster.Known() }
 
-// clusterNamed is called by the state machine when an entry has set the cluster's id.
+// clusterIDApplied is called by the state machine when it applies the entry that sets the cluster
+// ID.
 func (n *Node) clusterNamed(id []byte) error { return n.member.SetClusterID(id) }
 
 // membershipChanged is called by the state machine, and must not block.
@@ -197,7 +198,8 @@ func (n *Node) membershipChanged(changes []statemachine.MemberChange) {
 	n.member.Applied()
 }
 
-// recheckClients makes the node check which clients it still trusts. The state machine calls it, so it must not block.
+// recheckClients triggers a check of the connected clients' credentials. The state machine calls
+// it, so it must not block.
 func (n *Node) recheckClients() {
 	select {
 	case n.distrust <- struct{}{}:
@@ -221,8 +223,8 @@ func (n *Node) membershipEvent(c statemachine.MemberChange) Event {
 	}
 }
 
-// mayServeStale returns an error while the node waits to join. It may still have the data from
-// before it was removed.
+// mayServeStale refuses stale reads while the node waits to join, because it may still have data
+// from before it was removed.
 func (n *Node) mayServeStale() error {
 	if n.member.Waiting() {
 		return fmt.Errorf("%w: it waits to join a cluster", ErrNotMember)

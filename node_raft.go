@@ -26,7 +26,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// newRaft creates the node's raft member. startRaft starts it.
+// newRaft creates the node's Raft instance. startRaft starts it.
 func (n *Node) newRaft() *consensus.Raft {
 	o := n.options
 	return consensus.New(n.life.Context, consensus.Config{
@@ -56,7 +56,7 @@ func (n *Node) startRaft(context.Context) error {
 	return err
 }
 
-// newAdmin returns the part of the node that changes the cluster.
+// newAdmin creates the component that executes membership and leadership changes.
 func (n *Node) newAdmin() *admin.Leader {
 	o := n.options
 	return admin.New(admin.Config{
@@ -70,7 +70,7 @@ func (n *Node) newAdmin() *admin.Leader {
 	})
 }
 
-// nameCluster sets the initial feature level and the id of a new cluster.
+// initCluster proposes the initial feature level and a random ID for a new cluster.
 func (n *Node) nameCluster(ctx context.Context) error {
 	members := n.memberList()
 	if err := n.raiseLevel(ctx, members, len(members)/2+1); err != nil {
@@ -82,7 +82,7 @@ func (n *Node) nameCluster(ctx context.Context) error {
 	return err
 }
 
-// raftNode implements consensus.Node: what raft needs from the node.
+// raftNode implements consensus.Node, the callbacks from the Raft layer to the node.
 type raftNode struct{ n *Node }
 
 func (r raftNode) Permit(request any) error { return r.n.permit(request) }
@@ -119,7 +119,7 @@ func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) 
 
 func (r raftNode) StateChanged(s raft.RaftState) {
 	r.n.reports.stateChanged(s)
-	r.n.lately.Leader(r.n.raft.Leader() != "") // raft reports no change of the leader when this node loses its leadership
+	r.n.lately.Leader(r.n.raft.Leader() != "") // raft reports no leader change when this node steps down
 	r.n.readiness.checkSoon()
 }
 
@@ -130,7 +130,8 @@ func (r raftNode) LeaderChanged(leader string) {
 	r.n.readiness.checkSoon()
 }
 
-// Prepare sets the id of a new cluster. It fails while there are two clusters of one node.
+// Prepare runs on a new leader before it serves. It initializes a new cluster, and fails while this
+// node is a single-node cluster in a split brain.
 func (r raftNode) Prepare(ctx context.Context) error {
 	if r.n.knownClusterID().IsZero() {
 		if err := r.n.nameCluster(ctx); err != nil {
@@ -142,7 +143,7 @@ func (r raftNode) Prepare(ctx context.Context) error {
 
 func (r raftNode) Leading(term uint64) {
 	r.n.logger.Info("leading", "term", term)
-	r.n.emit(Leading{}) // before Ready
+	r.n.emit(Leading{}) // must precede Ready
 }
 
 func (r raftNode) GiveWay(d time.Duration) {
@@ -156,15 +157,15 @@ func (r raftNode) Warn(err error, msg string, args ...any) { r.n.warn(err, msg, 
 
 // raftNetwork implements consensus.Network with the node's connections.
 //
-// raft's timeout for a request does not depend on its size, and raft sends a request again that has
-// timed out. So these connections ignore that timeout, and fail only when a message makes no
-// progress, see internal/rpc/flowcontrol.
+// raft's request timeout does not scale with the request size, and raft resends a request that has
+// timed out. These connections therefore ignore raft's timeout, and fail only when a message makes
+// no progress; see internal/rpc/flowcontrol.
 type raftNetwork struct {
 	network  *rpc.Endpoint
-	progress func(to string) // a member has acknowledged a part of a message
+	progress func(to string) // called when a member acknowledges part of a message
 	timeout  time.Duration   // for the dial, and for a message that makes no progress
 	idle     time.Duration   // time after which an idle connection is closed; 0: never
-	delay    time.Duration   // maximum delay of heartbeats by log entries on the same link
+	delay    time.Duration   // how long log entries may delay heartbeats on the same link
 }
 
 func (r raftNetwork) Accept() (net.Conn, error) {
@@ -198,7 +199,8 @@ func (r raftNetwork) DialSnapshot(ctx context.Context, to string) (net.Conn, err
 	return r.open(ctx, to, wire.KindSnapshot, snapshot.StallTimeout)
 }
 
-// open connects to a node for large messages.
+// open dials a flow-controlled connection for large messages. The connection fails if a message
+// makes no progress for stallTimeout.
 func (r raftNetwork) open(ctx context.Context, to string, kind wire.Kind, patience time.Duration) (net.Conn, error) {
 	c, err := r.network.Dial(ctx, to, kind)
 	if err != nil {
@@ -219,8 +221,8 @@ func decodeMembers(data []byte) ([]statemachine.Member, error) {
 	return members, err
 }
 
-// committed returns the index up to which this node knows that the log is committed: it has applied
-// these entries, or is about to. No leader may have other entries there.
+// committed returns the highest index that this node knows to be committed, because it has applied
+// the entry or is about to. No leader may have different entries up to this index.
 func (n *Node) committed() uint64 { return max(n.fsm.Applied(), n.raft.AppliedIndex()) }
 
 // stopDiverged stops the node because it has applied an entry, at index or before, that a majority
@@ -231,8 +233,8 @@ func (n *Node) stopDiverged(index uint64) error {
 	return err
 }
 
-// recordDivergence makes a node that has stopped with ErrDiverged take no part in the cluster when it
-// is restarted.
+// recordDivergence persists an ErrDiverged failure, so that the node does not rejoin the cluster
+// after a restart.
 func (n *Node) recordDivergence(failure error) {
 	if d, ok := errors.AsType[*divergedError](failure); ok {
 		if err := n.volume.Update(func(i *datadir.Identity) { i.Diverged = d.index }); err != nil {
@@ -241,8 +243,10 @@ func (n *Node) recordDivergence(failure error) {
 	}
 }
 
-// mayTruncate returns an error for the removal of committed entries. The cluster may have lost them,
-// and continued with others; the leader says so when it is asked, see [membership.Copies.MayFollow].
+// mayTruncate refuses to truncate the log from index first on if that would remove committed
+// entries. A leader can request this if the cluster has lost these entries and continued with
+// different entries. The node detects that case by querying the leader; see
+// [membership.Copies.MayFollow].
 func (n *Node) mayTruncate(first uint64) error {
 	if first <= n.committed() {
 		return fmt.Errorf("log entry %d is committed, and the leader has another one", first)
@@ -250,8 +254,9 @@ func (n *Node) mayTruncate(first uint64) error {
 	return nil
 }
 
-// checkBase does the same for a request whose entries follow the snapshot at which this node's log
-// begins, if the leader has another entry there. raft would ask for earlier ones again and again.
+// checkBase applies mayTruncate to an AppendEntries request whose previous entry conflicts with the
+// snapshot at which this node's log starts. Without this check, raft would request earlier entries
+// forever.
 func (n *Node) checkBase(r *raft.AppendEntriesRequest) error {
 	if r.Term >= n.raft.CurrentTerm() && n.log.ContradictsBase(r.PrevLogEntry, r.PrevLogTerm) {
 		return n.mayTruncate(r.PrevLogEntry)

@@ -17,31 +17,31 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// readiness is whether the cluster can be used from this node, as reported by the events Ready and
-// NotReady. It is safe for concurrent use.
+// readiness tracks whether the cluster is usable from this node, and emits Ready and NotReady. It
+// is safe for concurrent use.
 type readiness struct {
-	ctx    context.Context // of the node
+	ctx    context.Context // the node's context
 	emit   func(Event)
-	checks *syncutil.Coalescer[struct{}] // each runs once for all callers that wait
-	due    chan struct{}                 // has a token when watchReady should check again
+	checks *syncutil.Coalescer[struct{}] // concurrent callers share one check
+	due    chan struct{}                 // signaled when watchReady should check again
 
-	grace time.Duration // how long the leader may take to change hands
+	grace time.Duration // how long a leader change may take before NotReady is emitted
 
 	mu    sync.Mutex
-	is    bool      // as reported last
-	since time.Time // since when the leader changes hands; zero while it does not
+	is    bool      // the last reported readiness
+	since time.Time // start of the current leader change; zero if there is no change
 
-	pace pace // of catching up
+	pace pace // estimates the remaining catch-up time
 }
 
-// incompleteError means that the cluster has quorum, and that this node has to catch up, or waits for its
-// vote.
+// incompleteError means that the cluster has quorum, but this node still has to catch up or is
+// waiting for promotion to voter.
 type incompleteError struct{ error }
 
 func (e *incompleteError) Unwrap() error { return e.error }
 
-// newReadiness returns the readiness of a node. reason returns why the cluster is not ready, nil if it is. A node that was ready stays so
-// for the time grace while the leader changes hands.
+// newReadiness returns a node's readiness tracker. reason returns why the node is not ready, or nil
+// if it is ready. During a leader change, a ready node stays ready for the duration grace.
 func newReadiness(l *lifecycle.Life, grace time.Duration, reason func(context.Context) error, emit func(Event)) *readiness {
 	r := &readiness{ctx: l.Context, grace: grace, emit: emit, due: make(chan struct{}, 1)}
 	r.checks = syncutil.NewCoalescer(l.Context, &l.Tasks, contextError, func(ctx context.Context) (struct{}, error) {
@@ -52,7 +52,7 @@ func newReadiness(l *lifecycle.Life, grace time.Duration, reason func(context.Co
 	return r
 }
 
-// check returns nil if the cluster is ready. It emits an event if that has changed.
+// check returns nil if the node is ready. It emits an event if the readiness has changed.
 func (r *readiness) check(ctx context.Context) error {
 	_, err := r.checks.Do(ctx)
 	return err
@@ -66,7 +66,8 @@ func (r *readiness) checkSoon() {
 	}
 }
 
-// report is called with why the cluster is not ready, nil if it is.
+// report records the result of a check, and emits an event if the readiness has changed. reason is
+// nil if the node is ready.
 func (r *readiness) report(reason error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,30 +88,35 @@ func (r *readiness) report(reason error) {
 	}
 }
 
-// changesHands reports whether a node that was ready can be so again in a moment: there is no leader, the new one is not ready, or
-// this node lacks its latest entries.
+// isLeaderChange reports whether reason is a normal, brief effect of a leader change: there is no
+// leader, the new leader is not ready, or this node lacks its latest entries.
 func changesHands(reason error) bool {
 	_, behind := errors.AsType[*replica.Behind](reason)
 	return behind || errors.Is(reason, ErrNoLeader)
 }
 
-// reported returns what was reported last.
+// reported returns the last reported readiness.
 func (r *readiness) reported() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.is
 }
 
-// WaitReady waits until the node is ready: the cluster has quorum, [Options.ReadyVoters] voters are
-// alive, and the node is a complete member. It has applied what its leader had committed when the node
-// began to follow it, and has its vote, unless it joins on startup and has to wait for that, see [Options.Join]. So when the voters
-// of a cluster are restarted one after the other, the next one can be stopped when WaitReady returns nil.
+// WaitReady blocks until the node is ready, which means all of the following:
+//   - The cluster has quorum, and [Options.ReadyVoters] voters are alive.
+//   - The node has applied all entries that were committed when it started to follow its leader.
+//   - A node that is meant to be a voter has its vote. The exception is a node that joins on
+//     startup and whose promotion is deferred; see [Options.Join].
 //
-// It returns an error when ctx ends, or when this node cannot become a member (see [ErrPeersDisagree],
-// [ErrNotMember]). The error lists the nodes that it waits for. A [Warning] does so too, about a
-// second after the start, and again when the reason changes. If ctx ends while the cluster has quorum,
-// and the node only has to catch up, WaitReady emits a Warning and returns nil: the database works, and
-// a program that gave up would begin again at its next start.
+// In a rolling restart, it is therefore safe to stop the next voter once WaitReady returns nil.
+//
+// WaitReady returns an error when ctx is done, or when this node cannot become a member (see
+// [ErrPeersDisagree], [ErrNotMember]). The error lists the nodes that it is waiting for. A
+// [Warning] lists them too, about a second after the start and whenever the reason changes.
+//
+// If ctx is done while the cluster has quorum and the node only has to catch up, WaitReady emits a
+// Warning and returns nil. The database works in that case, and a program that exited would have to
+// start catching up again.
 func (n *Node) WaitReady(ctx context.Context) (err error) {
 	defer matchContext(ctx, &err)
 	ctx, done, err := n.life.Enter(ctx)
@@ -118,7 +124,7 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 		return n.wrap("wait until ready", nil, err)
 	}
 	defer done()
-	var incomplete *incompleteError // the latest reason
+	var incomplete *incompleteError // the most recent reason, if it is of this type
 	late := ctx.Err() != nil
 	for try := 0; ; try++ {
 		changed := n.replica.LeaderChanged()
@@ -151,8 +157,8 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 	}
 }
 
-// watchReady emits Ready and NotReady. Raft reports changes of the leader; how many voters the
-// leader reaches is asked regularly, if ReadyVoters is set.
+// watchReady runs the checks that emit Ready and NotReady. Leader changes trigger a check. If
+// ReadyVoters is set, it also polls how many voters the leader reaches.
 func (n *Node) watchReady() {
 	var tick <-chan time.Time
 	if n.options.ReadyVoters > 0 {
@@ -167,7 +173,7 @@ func (n *Node) watchReady() {
 		select {
 		case <-n.readiness.due:
 			pause = firstReadyPause
-		case <-changed: // or this leader has become ready
+		case <-changed: // also fires when this node becomes ready to lead
 			pause = firstReadyPause
 		case <-tick:
 		case <-again:
@@ -179,7 +185,7 @@ func (n *Node) watchReady() {
 		err := n.readiness.check(n.life.Context)
 		if _, incomplete := errors.AsType[*incompleteError](err); incomplete {
 			again = time.After(n.options.HeartbeatTimeout / 10)
-			n.agreesWithLeader(n.life.Context) // a node whose history differs may never catch up
+			n.agreesWithLeader(n.life.Context) // a diverged node may never catch up
 		} else if err != nil || !n.agreesWithLeader(n.life.Context) {
 			again = time.After(min(pause, n.options.HeartbeatTimeout))
 			pause = min(2*pause, n.options.HeartbeatTimeout)
@@ -187,21 +193,23 @@ func (n *Node) watchReady() {
 	}
 }
 
-// firstReadyPause is how long a node waits before it asks again after a change of the leader, which may not be ready for its first
-// requests. The pause doubles up to HeartbeatTimeout.
+// firstReadyPause is the initial backoff between readiness checks after a leader change, because
+// the new leader may not be ready for the first requests. The backoff doubles up to
+// HeartbeatTimeout.
 const firstReadyPause = 2 * time.Millisecond
 
-// agreesWithLeader compares the history of this node's state with the leader's, and reports whether
-// that was possible: a leader answers only after it has proved its leadership. If the histories
-// differ, the node stops, see [ErrDiverged]. So an idle node notices it too.
+// agreesWithLeader compares this node's history with the leader's by requesting a read index, so
+// that even an idle node detects divergence. If the histories differ, the node stops; see
+// [ErrDiverged]. The result reports whether the comparison was possible: a leader replies only
+// after it has confirmed its leadership.
 func (n *Node) agreesWithLeader(ctx context.Context) bool {
 	index, err := n.replica.TryReadIndex(ctx, replica.ByHeartbeats)
 	if err != nil || n.fsm.Applied() >= index {
 		return err == nil
 	}
 	if n.raft.AppliedIndex() >= index {
-		// The leader has a write at this index, and this node has another kind of entry there, of
-		// the same term. So the term had two leaders.
+		// The leader has a write at this index. If this node has a different kind of entry there,
+		// in the same term, the term had two leaders.
 		if write, err := n.log.ForState(index); err == nil && !write {
 			_ = n.stopDiverged(index)
 		}
@@ -209,9 +217,9 @@ func (n *Node) agreesWithLeader(ctx context.Context) bool {
 	return false
 }
 
-// notReady returns why this node is not ready, nil if it is; see [Node.WaitReady]. The cluster has quorum
-// if this node has a leader: raft drops a leader that sends no heartbeats, and a leader without a quorum
-// steps down. ReadyVoters can require more.
+// notReady returns why this node is not ready, or nil if it is ready; see [Node.WaitReady]. Having
+// a leader implies quorum: raft forgets a leader that sends no heartbeats, and a leader without
+// quorum steps down. ReadyVoters can require more than a quorum.
 func (n *Node) notReady(ctx context.Context) error {
 	if err := n.raft.Hung(); err != nil {
 		return err
@@ -246,7 +254,7 @@ func (n *Node) notReady(ctx context.Context) error {
 	return err
 }
 
-// askReach asks another node, the leader, how many voters it reaches.
+// askReach asks the leader, which is another node, how many voters it reaches.
 func (n *Node) askReach(ctx context.Context, leader string) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout)
 	defer cancel()
@@ -265,8 +273,8 @@ func (n *Node) serveReach(context.Context, []byte) ([]byte, error) {
 	return binary.BigEndian.AppendUint32(nil, uint32(reached)), err
 }
 
-// waitingFor returns why this node is not ready: how far it has caught up, or the nodes that it waits
-// for, with the last known reasons. It sends no request.
+// waitingFor explains why this node is not ready. It reports either the catch-up progress, or the
+// nodes that this node is waiting for with their last known errors. It sends no requests.
 func (n *Node) waitingFor() error {
 	if err := n.raft.Hung(); err != nil {
 		return err
@@ -284,8 +292,8 @@ func (n *Node) waitingFor() error {
 	return n.member.Joining.WaitingFor(n.options.ReadyVoters, n.network.Failure)
 }
 
-// catchUpProgress returns how far this node has caught up, and how long the rest will take; "" if nothing
-// is known to be missing.
+// catchUpProgress describes the catch-up progress and the estimated remaining time. It returns ""
+// if the node is not known to be behind.
 func (n *Node) catchUpProgress() string {
 	behind := n.replica.Behind()
 	if behind == nil {
@@ -301,15 +309,16 @@ func (n *Node) catchUpProgress() string {
 	return fmt.Sprintf("it has applied %d of %d log entries%s", done, total, n.readiness.pace.left(int64(done), int64(total)))
 }
 
-// pace estimates how long something takes from how fast it went so far. The zero value is ready for use. It is
-// safe for concurrent use.
+// etaEstimator estimates the remaining time of a task from its average rate so far. The zero value
+// is ready for use. It is safe for concurrent use.
 type pace struct {
 	mu          sync.Mutex
 	since       time.Time
 	from, total int64
 }
 
-// left returns the estimate as text to append; "" while it is not known. Another total is something else.
+// left returns the estimate as a suffix for a progress message, or "" while there is no estimate. A
+// different total counts as a new task, and resets the estimator.
 func (p *pace) left(done, total int64) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

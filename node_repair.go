@@ -19,7 +19,7 @@ import (
 // repairBackoff is how long a node waits after a failed repair before it asks for another restart.
 const repairBackoff = time.Hour
 
-// recordedDamage is damage that an earlier run of the node has found.
+// recordedDamage is corruption that an earlier run of the node recorded in the data directory.
 type recordedDamage string
 
 var errRecorded = errors.New("found by an earlier run")
@@ -27,8 +27,8 @@ var errRecorded = errors.New("found by an earlier run")
 func (d recordedDamage) Error() string   { return string(d) }
 func (d recordedDamage) Unwrap() []error { return []error{storage.ErrCorrupt, errRecorded} }
 
-// loadOrRepairState is loadState, and replaces a damaged state by that of another member. If that
-// fails, it warns, and the result is that of loadState.
+// loadOrRepairState calls loadState, and replaces a corrupt state store with a copy from another
+// member. If no copy can be fetched, it warns and returns the result of loadState.
 func (n *Node) loadOrRepairState(ctx context.Context) error {
 	loadErr := n.loadState()
 	damage := n.damageAtStart(loadErr)
@@ -40,7 +40,7 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 			return errors.Join(loadErr, err)
 		}
 	}
-	if deadline, ok := ctx.Deadline(); ok && loadErr == nil { // the node can start without a repair
+	if deadline, ok := ctx.Deadline(); ok && loadErr == nil { // leave time to start without a repair
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 		defer cancel()
@@ -63,7 +63,7 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 	}
 	if n.fsm != nil {
 		n.fsm.Store().OnDamage(nil)
-		_ = n.fsm.Store().Close() // it is removed next
+		_ = n.fsm.Store().Close() // the old store is about to be removed
 		n.fsm, n.snapshots = nil, nil
 	}
 	n.damage.current.Store(nil)
@@ -72,8 +72,9 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 	return n.loadState()
 }
 
-// damageAtStart returns what calls for a repair, given the result of loadState, or nil. Damage to the
-// log, the vote or the identity does not: only a readmission makes up for that.
+// damageAtStart returns the corruption that needs a repair, or nil. loadErr is the result of
+// loadState. Corruption of the log, the vote or the identity is not repaired here, because it
+// requires a readmission.
 func (n *Node) damageAtStart(loadErr error) *stateDamage {
 	state := ""
 	if n.fsm != nil {
@@ -110,7 +111,7 @@ func (n *Node) newRepair() *repair.Repair {
 	return r
 }
 
-// dialForRepair connects to a member before this node has a network of its own.
+// dialForRepair connects to a member during startup, before this node has its own RPC endpoint.
 func (n *Node) dialForRepair(ctx context.Context, to string) (net.Conn, error) {
 	self, err := membership.SelfOf(n.volume.Identity())
 	if err != nil {
@@ -125,7 +126,7 @@ func (n *Node) dialForRepair(ctx context.Context, to string) (net.Conn, error) {
 	return d.Dial(ctx, to, wire.KindRepair)
 }
 
-// serveRepair sends this node's state to a member that repairs its own.
+// serveRepair sends this node's state to a member that is repairing its state store.
 func (n *Node) serveRepair(from string, c net.Conn) error {
 	if err := n.life.Begin(); err != nil {
 		return err

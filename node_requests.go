@@ -33,7 +33,8 @@ func (n *Node) serveNode(ctx context.Context, method byte, payload []byte) ([]by
 	return reply, protocol.EncodeError(err)
 }
 
-// nodeRequests are those of other nodes, beside [replica.Requests].
+// nodeRequests maps the methods that other nodes can call to their handlers. [replica.Requests] has
+// the remaining methods.
 var nodeRequests = protocol.Table[*Node]{
 	protocol.MethodPing:     func(*Node, context.Context, []byte) ([]byte, error) { return nil, nil },
 	protocol.MethodHello:    (*Node).serveHello,
@@ -107,7 +108,7 @@ func (n *Node) clusterView() (v protocol.ClusterView) {
 	return v
 }
 
-// newServer returns what serves the clients of this node.
+// newServer creates the server for client connections.
 func (n *Node) newServer() *server.Server {
 	var shared *server.Shared
 	if network := n.options.Network; network != nil {
@@ -120,7 +121,7 @@ func (n *Node) newServer() *server.Server {
 			return n.life.BeginRequest(replica.ForClient(ctx), longPoll)
 		},
 		Database: func(c access.Caller) server.Database { return n.database.As(c, &n.database.ClientViews) },
-		// Start sets replica and fsm.
+		// These are closures because Start sets n.replica and n.fsm later.
 		Admits: func(t access.Token) bool {
 			rights := n.fsm.Rights()
 			return rights.On() || rights.HasToken(t)
@@ -133,11 +134,12 @@ func (n *Node) newServer() *server.Server {
 	})
 }
 
-// maxClientMessage is the size of the largest request or reply. A commit that a watch returns has the values of one
-// batch, and up to 16 MiB of previous ones.
+// maxClientMessage is the size of the largest request or reply. The largest is a watch commit, with
+// the values of one batch plus up to 16 MiB of previous values.
 const maxClientMessage = maxBatchSizeLimit*9/8 + 20<<20
 
-// clientRequests are those about the node, beside those about its database.
+// clientRequests maps node-level client methods to their handlers. Package database handles the
+// data methods.
 var clientRequests = protocol.Table[*local]{
 	protocol.MethodCluster:  (*local).serveCluster,
 	protocol.MethodStats:    protocol.Typed(protocol.Asked((*local).nodeStats)),
@@ -166,7 +168,7 @@ func (l *local) serveAdmin(ctx context.Context, c membership.Change) error {
 	return withoutOp(l.admin(ctx, c))
 }
 
-// withoutOp returns the cause of an *Error, without the operation. The client adds that itself.
+// withoutOp strips the operation from an *Error, because the client adds its own.
 func withoutOp(err error) error {
 	e := innerError(err)
 	switch {

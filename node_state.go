@@ -9,16 +9,16 @@ import (
 	"github.com/skiffdb/skiff/internal/consensus"
 )
 
-// State is what a node is doing.
+// State is a node's Raft role or lifecycle state.
 type State string
 
-// The states of a node, all of which are in States.
+// The states of a node. [States] returns all of them.
 const (
 	StateFollower  State = "follower"
 	StateCandidate State = "candidate"
 	StateLeader    State = "leader"
-	StateWaiting   State = "waiting"  // to join a cluster, see Options.Join and Options.AwaitJoin
-	StateWeakened  State = "weakened" // will not become leader for a while, see Node.Weaken
+	StateWaiting   State = "waiting"  // waiting to join or to be readmitted; see Options.Join, ErrRolledBack
+	StateWeakened  State = "weakened" // temporarily avoids leadership; see Node.Weaken
 	StateStopped   State = "stopped"  // not started, or stopped
 	StateRemoved   State = "removed"  // stopped itself, see ErrNodeRemoved and ErrNodeReplaced
 	StateFailed    State = "failed"   // stopped itself, see ErrFailed
@@ -31,7 +31,7 @@ func States() []State {
 	}
 }
 
-// State returns what the node is doing.
+// State returns the node's current state.
 func (n *Node) State() State {
 	if failure := n.life.Failure(); failure != nil {
 		return stateAfter(failure)
@@ -43,8 +43,8 @@ func (n *Node) State() State {
 	return n.stateOf(n.raft.State())
 }
 
-// stateOf returns the node's state while raft is in state s. A node that has stopped or failed
-// stays so.
+// stateOf maps the Raft state s to the node's state. Stopped and failed are final, and take
+// precedence.
 func (n *Node) stateOf(s raft.RaftState) State {
 	switch failure := n.life.Failure(); {
 	case failure != nil:
@@ -75,29 +75,29 @@ func stateAfter(failure error) State {
 	return StateRemoved
 }
 
-// stateReports is the state and the leader that the node has reported last. Reports have no
-// gaps: Old of each StateChanged is New of the one before, and the two differ. It is safe for
-// concurrent use.
+// stateReporter emits StateChanged and NewLeader, without duplicates. The StateChanged events form
+// a chain: Old always equals New of the previous event, and differs from its own New. It is safe
+// for concurrent use.
 type stateReports struct {
 	raft    *consensus.Raft
-	stateOf func(raft.RaftState) State // the node's state while raft is in one
+	stateOf func(raft.RaftState) State // maps a Raft state to the node's state
 	emit    func(Event)
 	// onLeader is called once for each new leader, before its event.
 	onLeader func(leader string)
 
 	mu     sync.Mutex
-	state  State  // reported last; empty before raft has started
-	leader string // reported last; empty if there was none yet
+	state  State  // last reported; empty before raft has started
+	leader string // last reported; empty before the first leader
 }
 
-// stateChanged reports the states that raft was in, and then the current one, since two
-// observations may arrive in the wrong order. Whatever else changes the result of stateOf has to
-// call it too.
+// stateChanged reports the observed Raft states, and then the current state, because two
+// observations may arrive out of order. Any other code that changes the result of stateOf must call
+// it too.
 func (r *stateReports) stateChanged(seen ...raft.RaftState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.raft.Started() {
-		return // raft reports its first state when it has
+		return // raft reports its first state once it has started
 	}
 	if r.state == "" {
 		r.state = StateStopped
@@ -110,8 +110,8 @@ func (r *stateReports) stateChanged(seen ...raft.RaftState) {
 	}
 }
 
-// leaderChanged reports the leaders that raft had, and then the current one. The loss of a leader
-// is reported by NotReady.
+// leaderChanged reports the observed leaders, and then the current leader. The loss of a leader is
+// reported by NotReady instead.
 func (r *stateReports) leaderChanged(seen ...string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -124,7 +124,7 @@ func (r *stateReports) leaderChanged(seen ...string) {
 	}
 }
 
-// logLeader logs the leader of a follower, which raft does not. A leader logs its own election.
+// logLeader logs a follower's new leader, which raft does not do. A leader logs its own election.
 func (n *Node) logLeader(leader string) {
 	if leader != n.address {
 		n.logger.Info("following a new leader", "leader", leader, "term", n.raft.CurrentTerm())

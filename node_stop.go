@@ -11,17 +11,17 @@ import (
 	"github.com/skiffdb/skiff/internal/node/lifecycle"
 )
 
-// Stop stops the node. As long as ctx allows, a leader first transfers its leadership, the state is
-// synced so that the next start is fast, and running operations can finish. If ctx has already
-// ended, Stop only closes everything. The node stays a member of the cluster (unlike after
-// [Node.Leave]), and can be started again with its data directory. The node's handles return
-// [ErrNotRunning] from then on. Stop may be called more than once; each call returns when the node
-// has stopped.
+// Stop shuts the node down gracefully. As long as ctx allows, a leader transfers its leadership,
+// the state is synced to speed up the next start, and in-flight operations can finish. If ctx is
+// already done, Stop skips these steps and closes everything. Afterwards the node's handles return
+// [ErrNotRunning]. Unlike after [Node.Leave], the node stays a member, and a new Node can be
+// started with its data directory. Stop may be called more than once; each call returns when the
+// node has stopped.
 //
-// If a disk or the [Transport] hangs, Stop returns [ErrStopping] when ctx ends, but not earlier
-// than after five seconds. The error names what hangs. The node continues to stop in the
-// background, and the data directory stays locked until then; another call of Stop waits for it. It
-// is also safe to end the process.
+// If a disk or the [Transport] hangs, Stop returns [ErrStopping] once ctx is done and at least five
+// seconds have passed. The error names the hung component. The shutdown continues in the
+// background, and the data directory stays locked until it completes. Call Stop again to wait for
+// that. It is also safe to exit the process.
 func (n *Node) Stop(ctx context.Context) error {
 	least := time.Now().Add(closeTime)
 	switch n.life.BeginStop() {
@@ -41,14 +41,16 @@ func (n *Node) Stop(ctx context.Context) error {
 	return result
 }
 
-// closeTime is the least time that Stop waits for everything to close.
+// minStopWait is the minimum time that Stop waits for all components to close, even if its context
+// is done.
 const closeTime = 5 * time.Second
 
-// stop is Stop without a limit: it returns when everything is closed.
+// stop performs the shutdown for Stop. It returns only when everything is closed, regardless of
+// ctx.
 func (n *Node) stop(ctx context.Context) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/4)) // the rest is for close
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/4)) // reserves a quarter of the time for close
 		defer cancel()
 	}
 	n.prepareToStop(ctx)
@@ -60,11 +62,12 @@ func (n *Node) stop(ctx context.Context) {
 	n.life.Close(err)
 }
 
-// prepareToStop does what needs a running node.
+// prepareToStop performs the shutdown steps that need a running node: leaving the cluster, or else
+// transferring leadership, saving membership progress and taking a snapshot.
 func (n *Node) prepareToStop(ctx context.Context) {
 	ctx, done, err := n.life.Enter(ctx)
 	if err != nil {
-		return // it has failed
+		return // the node has already failed
 	}
 	defer done()
 	switch {
@@ -77,7 +80,7 @@ func (n *Node) prepareToStop(ctx context.Context) {
 	n.admin.GiveUp(ctx)
 	if ctx.Err() == nil {
 		saved := make(chan struct{})
-		n.life.Tasks.Go(func() { defer close(saved); n.member.Copies.SaveProgress(); n.member.Joining.NoteUse() }) // emit their own Warnings
+		n.life.Tasks.Go(func() { defer close(saved); n.member.Copies.SaveProgress(); n.member.Joining.NoteUse() }) // both emit a Warning if they fail
 		select {
 		case <-saved:
 		case <-ctx.Done():
@@ -86,7 +89,7 @@ func (n *Node) prepareToStop(ctx context.Context) {
 	n.markForNextStart(ctx)
 }
 
-// leaveForGood removes the node from the cluster, and reports whether that was committed.
+// leaveOnStop removes the node from the cluster, and reports whether the removal was committed.
 func (n *Node) leaveForGood(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, n.options.RequestTimeout)
 	defer cancel()
@@ -99,7 +102,7 @@ func (n *Node) leaveForGood(ctx context.Context) bool {
 	return err == nil
 }
 
-// markForNextStart takes a snapshot, so that the next start does not have to replay the log.
+// snapshotBeforeStop takes a snapshot, so that the next start does not have to replay the log.
 func (n *Node) markForNextStart(ctx context.Context) {
 	if ctx.Err() != nil || n.options.InMemory {
 		return
@@ -111,12 +114,12 @@ func (n *Node) markForNextStart(ctx context.Context) {
 	}
 }
 
-// close closes the parts that were started, each before those that it needs.
+// close closes the components that were started, each before its dependencies.
 func (n *Node) close() error {
 	n.life.End(ErrNotRunning)
 	n.failing.Wait()
-	// Interrupting the connections makes a leader step down, so that proposals which its followers
-	// would acknowledge late, or never, end with an error.
+	// Interrupting the connections makes a leader step down. That fails proposals which its
+	// followers would acknowledge late, or never.
 	defer time.AfterFunc(n.options.HeartbeatTimeout, n.raft.Transport.Interrupt).Stop()
 	n.quiesce()
 	var errs []error
@@ -147,7 +150,8 @@ func (n *Node) close() error {
 	return errors.Join(errs...)
 }
 
-// quiesce waits for all callers of raft. The node's context has ended.
+// quiesce waits until all callers of raft have returned. The node's context must already be
+// canceled.
 func (n *Node) quiesce() {
 	n.life.AwaitOperations()
 	if n.replica != nil {
@@ -158,13 +162,13 @@ func (n *Node) quiesce() {
 
 // reportFailure emits the events of a failure.
 func (n *Node) reportFailure(err error) {
-	if !errors.Is(err, ErrNodeRemoved) { // there is an event Removed for it
-		n.emit(Warning{Err: kindOf(err)}) // before the change of the state
+	if !errors.Is(err, ErrNodeRemoved) { // reported by the Removed event
+		n.emit(Warning{Err: kindOf(err)}) // must precede StateChanged
 	}
 	n.reports.stateChanged()
 }
 
-// kindOf wraps a failure in ErrFailed, unless it is the removal of the node.
+// classifyFailure wraps a failure in ErrFailed, unless the node was removed or replaced.
 func kindOf(failure error) error {
 	if errors.Is(failure, ErrNodeRemoved) || errors.Is(failure, ErrNodeReplaced) {
 		return failure
@@ -172,8 +176,8 @@ func kindOf(failure error) error {
 	return fmt.Errorf("%w: %w", ErrFailed, failure)
 }
 
-// failMuted is [lifecycle.Life.Fail] for an error that also ends a goroutine of raft, possibly its main one. Then
-// raft no longer answers.
+// failMuted is like [lifecycle.Life.Fail], for an error that also terminates one of raft's
+// goroutines, possibly the main goroutine. raft may then stop responding to calls.
 func (n *Node) failMuted(err error) {
 	n.life.Fail(err)
 	n.raft.Mute()
@@ -193,20 +197,20 @@ func (n *Node) watchFailure() {
 	case <-n.life.Context.Done():
 	}
 	select {
-	case <-n.raft.Muted(): // its callers would wait until raft is shut down
+	case <-n.raft.Muted(): // quiesce would block, because raft's callers wait until it shuts down
 	default:
 		if n.life.Failure() == nil {
 			return
 		}
 		n.quiesce()
 	}
-	n.raft.BeginShutdown() // close waits for it
+	n.raft.BeginShutdown() // close waits for the shutdown
 }
 
 // Done returns a channel that is closed when the node stops or fails. [Node.Err] then returns the
 // reason.
 func (n *Node) Done() <-chan struct{} { return n.life.Context.Done() }
 
-// Err returns nil before Done is closed, and afterwards [ErrNotRunning], [ErrFailed] with its
+// Err returns nil until Done is closed. Afterwards it returns [ErrNotRunning], [ErrFailed] with its
 // cause, [ErrNodeRemoved] or [ErrNodeReplaced].
 func (n *Node) Err() error { return context.Cause(n.life.Context) }

@@ -14,46 +14,49 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// CheckReport is the result of [Check]. Fields that could not be read are zero, and Problems says
-// why.
+// CheckReport is the result of [Check]. Fields that could not be read are zero, and Problems lists
+// the reasons.
 type CheckReport struct {
 	Dir string `json:"dir"`
 
-	Format      int      `json:"format"` // below 3: the next start upgrades it
+	Format      int      `json:"format"` // if below 3, the next start upgrades the directory
 	Address     string   `json:"address"`
 	ClusterID   string   `json:"cluster_id"` // hexadecimal; empty while not known
 	Incarnation string   `json:"incarnation"`
 	LogStore    LogStore `json:"log_store"`
 
 	Term          uint64 `json:"term"`
-	AppliedIndex  uint64 `json:"applied_index"` // the last entry in the state
+	AppliedIndex  uint64 `json:"applied_index"` // the last entry applied to the state
 	AppliedTerm   uint64 `json:"applied_term"`
 	SnapshotIndex uint64 `json:"snapshot_index"` // the last entry covered by a snapshot
 	LogFirst      uint64 `json:"log_first"`      // 0 if the log is empty
 	LogLast       uint64 `json:"log_last"`
-	LogLastTerm   uint64 `json:"log_last_term"` // of the entry at LogLast
+	LogLastTerm   uint64 `json:"log_last_term"` // the term of the entry at LogLast
 
 	Keys uint64 `json:"keys"`
-	// Sum is what [Checksum.String] gives for the state; empty if it cannot be read.
+	// Sum is the checksum of the state, formatted like [Checksum.String]. It is empty if the state
+	// cannot be read.
 	Sum string `json:"sum"`
 
-	Problems []Problem `json:"problems"` // empty if the directory has none
+	Problems []Problem `json:"problems"` // empty if the directory is healthy
 }
 
 // Problem is one problem in a data directory.
 type Problem struct {
-	File string `json:"file"` // or directory
+	File string `json:"file"` // the affected file or directory
 	Text string `json:"text"`
-	// Repairable means that the next start repairs the problem from the log. A power loss leaves
-	// such problems.
+	// Repairable means that the next start repairs the problem by replaying the log. Such problems
+	// are normal after a power loss.
 	Repairable bool `json:"repairable"`
 	// Recovering means that a [Recover] or [Relocate] was interrupted. Run it again.
 	Recovering bool `json:"recovering,omitempty"`
-	// InState means that a file of the state is damaged. The running node repairs that from another
-	// member once it has found the damage itself, which [DB.Checksum] makes it do. See [Damaged].
+	// InState means that a file of the state store is corrupt. A running node repairs that from
+	// another member once it has detected the corruption itself, which [DB.Checksum] triggers. See
+	// [Damaged].
 	//
-	// If none of the three is set, the node cannot repair itself. If the other members have a leader,
-	// move the directory away and restart the node. Otherwise keep it, and restore a backup.
+	// If Repairable, Recovering and InState are all false, the node cannot repair itself. If the
+	// other members have a leader, move the directory away and restart the node. Otherwise keep the
+	// directory, and restore a backup.
 	InState bool `json:"in_state,omitempty"`
 }
 
@@ -71,12 +74,14 @@ func (p Problem) String() string {
 	return fmt.Sprintf("%s: %s; %s", p.File, p.Text, errs.RepairAdvice)
 }
 
-// Check verifies the data directory of a node that is not running. It reads all files and changes
-// nothing. No node can start in the directory meanwhile.
+// Check verifies the data directory of a stopped node. It reads all files and changes nothing. No
+// node can start in the directory while Check runs.
 //
-// Damage is reported in Problems, not as an error. Errors are [ErrInUse], [ErrMismatch] if dir is
-// not a data directory or has another format, [ErrOutdated] if this version does not support its
-// feature level, and the error of ctx.
+// Corruption is reported in Problems, not as an error. The possible errors are:
+//   - [ErrInUse].
+//   - [ErrMismatch] if dir is not a data directory or has a different format.
+//   - [ErrOutdated] if this version does not support the directory's feature level.
+//   - The error of ctx.
 func Check(ctx context.Context, dir string) (_ CheckReport, err error) {
 	defer matchContext(ctx, &err)
 	r, err := offline.Check(ctx, dir)
@@ -97,50 +102,50 @@ func Check(ctx context.Context, dir string) (_ CheckReport, err error) {
 // RecoverReport is the result of [Recover].
 type RecoverReport struct {
 	Dir     string `json:"dir"`
-	Address string `json:"address"` // of the node, the only member now
+	Address string `json:"address"` // the node's address; it is now the only member
 
-	ClusterID    string   `json:"cluster_id"`     // new, hexadecimal
+	ClusterID    string   `json:"cluster_id"`     // the new ID, in hexadecimal
 	OldClusterID string   `json:"old_cluster_id"` // empty if it was not known
-	OldMembers   []string `json:"old_members"`    // the node included, unless it had been removed
+	OldMembers   []string `json:"old_members"`    // includes this node, unless it had been removed
 
-	// LastIndex and LastTerm are those of the last log entry in the directory. Everything that the
-	// old cluster acknowledged after it is lost.
+	// LastIndex and LastTerm identify the last log entry in the directory. Any later writes that
+	// the old cluster acknowledged are lost.
 	LastIndex uint64 `json:"last_index"`
 	LastTerm  uint64 `json:"last_term"`
-	// AppliedIndex is the last log entry that the state had before.
+	// AppliedIndex is the last log entry that was applied before the recovery.
 	AppliedIndex uint64 `json:"applied_index"`
 	// Unapplied is the number of log entries that Recover has applied to the state. The old cluster
 	// may not have committed them.
 	Unapplied uint64 `json:"unapplied"`
 }
 
-// Recover turns the data directory of a member into that of a new cluster with one node. Use it
-// only after a permanent loss of quorum, because it gives up guarantees:
+// Recover converts a member's data directory into a new single-node cluster, like etcd's
+// --force-new-cluster. Use it only after a permanent loss of quorum, because it gives up
+// guarantees:
+//   - Acknowledged writes that are not in this directory are lost. If several directories survive,
+//     compare their last entries ([CheckReport.LogLast], or AppliedIndex if the log is empty).
+//     Recover the directory with the highest term, and among those the highest index. It contains
+//     every acknowledged write that any of them has.
+//   - All entries in the log are applied, including entries that were never committed. A write that
+//     failed, or whose outcome is unknown, may appear.
+//   - The new cluster has a new ID. Members of the old cluster can join it only with empty data
+//     directories. If a majority of them restarts with their old directories, the old cluster keeps
+//     running next to the new cluster.
+//   - To prevent split brain, the node does not become ready at its first start if the old cluster
+//     has a leader and still lists the node; see [ErrPeersDisagree].
+//   - If several directories are recovered, each becomes a separate cluster. Their nodes do not
+//     become ready once they have detected each other; see [ErrPeersDisagree].
 //
-//   - Writes that the old cluster acknowledged, but that are not in this directory, are lost. If
-//     several directories are left, compare their last entries ([CheckReport].LogLast, or
-//     AppliedIndex if the log is empty), and recover the one with the highest term, and among those
-//     the highest index. It has every acknowledged write that any of them has.
-//   - All entries in the log are applied, including those that were never committed. A write that
-//     failed, or whose result is unknown, may appear.
-//   - The new cluster has a new id. Members of the old cluster can join it only with empty data
-//     directories. If a majority of them is restarted with the old ones, the old cluster continues
-//     beside the new one.
-//   - If the old cluster has a leader, and lists the node, the node does not become ready at its first start, see
-//     [ErrPeersDisagree].
-//   - If several directories are recovered, each one is a cluster of its own. Their nodes do not
-//     become ready beside each other, see [ErrPeersDisagree].
+// The node must be stopped; start it as usual afterwards. Copy the directory first, because Recover
+// cannot be undone. Recover verifies the whole directory before it changes anything.
 //
-// The node must not be running; start it as usual afterwards. Copy the directory first, because
-// Recover cannot be undone. It verifies the whole directory before it changes anything.
+// If Recover is interrupted by a crash, an error or ctx, the directory is either unchanged, or
+// nodes refuse to start in it ([ErrRecovering]). Run Recover again to finish; it returns the same
+// report. Running Recover on a fully recovered directory creates yet another new cluster.
 //
-// If Recover is interrupted, by a crash, an error or the end of ctx, the directory is either
-// unchanged, or no node starts there ([ErrRecovering]). Run Recover again to complete it; the
-// report is the same. On a directory that was recovered completely, it creates another new cluster.
-//
-// Errors are [ErrInUse]; [ErrMismatch] if dir is not a data directory or has another format;
-// [ErrCorrupt]; and [ErrNotMember] if there is neither log nor state, or the node was never a
-// member.
+// The possible errors are [ErrInUse]; [ErrMismatch] if dir is not a data directory or has a
+// different format; [ErrCorrupt]; and [ErrNotMember] if there is neither a log nor a state, or the
+// node was never a member.
 func Recover(ctx context.Context, dir string) (RecoverReport, error) {
 	address, done, err := offline.Recover(ctx, dir, newRaftFSM)
 	if err != nil {
@@ -166,28 +171,29 @@ func newRaftFSM(store *storage.Store) (raft.FSM, error) {
 // RelocateReport is the result of [Relocate].
 type RelocateReport struct {
 	Dir       string   `json:"dir"`
-	Address   string   `json:"address"`    // of the node now
-	Members   []string `json:"members"`    // now, the node included
-	ClusterID string   `json:"cluster_id"` // now, hexadecimal
+	Address   string   `json:"address"`    // the node's new address
+	Members   []string `json:"members"`    // the new member addresses, including this node
+	ClusterID string   `json:"cluster_id"` // the new ID, in hexadecimal
 }
 
-// Relocate changes the addresses of members while all nodes are stopped. moves maps old addresses
-// to new ones. Run it with the same moves on the data directory of every member, also of those that
-// keep their address, and then start the nodes at their new addresses. It is for the case that so
-// many members move at once that there is no quorum. To move a single member while the others run,
+// Relocate changes member addresses offline, while all nodes are stopped. Use it when so many
+// members move at once that there would be no quorum. To move a single member while the others run,
 // use [Options.MovedFrom].
 //
-// All data is kept. Members may swap addresses, and the opposite moves undo a relocation. The
-// cluster gets a new id, so a node whose directory was left out cannot connect to the others, and
-// earlier tokens ([Error.Token]) are refused.
+// moves maps old addresses to new addresses. Run Relocate with the same moves on every member's
+// data directory, including members that keep their address. Then start the nodes at their new
+// addresses.
 //
-// If Relocate is interrupted, by a crash, an error or the end of ctx, the directory is either
-// unchanged, or no node starts there ([ErrRecovering]). Run Relocate again with the same moves to
-// complete it.
+// All data is kept. Members may swap addresses, and the reverse moves undo a relocation. The
+// cluster gets a new ID, so a node whose directory was skipped cannot connect to the others, and
+// earlier write tokens ([Error.Token]) are refused.
 //
-// Errors are [ErrInUse]; [ErrMismatch] if dir is not a data directory or has another format;
-// [ErrCorrupt]; [ErrNotMember] if the node or an old address is not a member; and an [*OptionError]
-// if the moves are invalid.
+// If Relocate is interrupted by a crash, an error or ctx, the directory is either unchanged, or
+// nodes refuse to start in it ([ErrRecovering]). Run Relocate again with the same moves to finish.
+//
+// The possible errors are [ErrInUse]; [ErrMismatch] if dir is not a data directory or has a
+// different format; [ErrCorrupt]; [ErrNotMember] if the node or an old address is not a member; and
+// an [*OptionError] if the moves are invalid.
 func Relocate(ctx context.Context, dir string, moves map[string]string) (RelocateReport, error) {
 	m, err := offline.ParseMoves(moves)
 	var done datadir.Relocation
@@ -200,7 +206,8 @@ func Relocate(ctx context.Context, dir string, moves map[string]string) (Relocat
 	return RelocateReport{Dir: dir, Address: done.Address, Members: done.Members, ClusterID: done.ClusterID}, nil
 }
 
-// offlineError adds the kind that callers check.
+// offlineError converts an error of package offline to an *Error that matches the public sentinel
+// errors.
 func offlineError(ctx context.Context, op string, err error) error {
 	var notMember *offline.NotMemberError
 	var moves *offline.MovesError

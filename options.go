@@ -21,7 +21,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// LogStore is the format of the raft log on disk.
+// LogStore is the on-disk format of the Raft log.
 type LogStore string
 
 const (
@@ -32,7 +32,8 @@ const (
 	LogStoreBolt LogStore = "bolt"
 )
 
-// Bounds of options. Each node of a cluster has to accept what any other one sends.
+// Bounds for option values. The maximums are fixed, because every node must accept the largest
+// message that any other node can send.
 const (
 	maxBatchSizeLimit = 32 << 20
 	maxReadSetLimit   = 32 << 20
@@ -41,89 +42,98 @@ const (
 	minViewTimeout    = 3 * client.RenewView
 )
 
-// Options configures a [Node]. Dir (or InMemory) is required, and Peers or Join in a cluster of
-// more than one node. The zero value of each other field means its default. Options that few
-// programs need are in [Timing], [Limits] and [Storage].
+// Options configures a [Node]. Dir (or InMemory) is required. A cluster of more than one node also
+// needs Peers or Join. The zero value of every other field selects its default. Rarely needed
+// options are grouped in [Timing], [Limits] and [Storage].
 //
-// Peers has to be the same on all initial members, and InactivityTimeout should be on all nodes.
-// Everything else can differ between members, and be changed node by node.
+// Peers must be the same on all initial members, and InactivityTimeout should be the same on all
+// nodes. All other options can differ between members, and can be changed in a rolling restart.
 type Options struct {
-	// Dir is the data directory. It is created if missing, and locked while the node runs. It
-	// belongs to one address, one cluster and one log store from then on.
+	// Dir is the data directory. It is created if it is missing, and locked while the node runs.
+	// After the first start, it is bound to one address, one cluster and one log store.
 	Dir string
 
-	// InMemory stores log and state in memory only. The node loses them at Stop. When it is
-	// restarted, the other members admit it again, as one that has lost its disk, and send it the
-	// state. If a majority is stopped at the same time, all data is lost; then stop all nodes
-	// before you start a new cluster.
+	// InMemory keeps the log and the state in memory only, so the node loses them at Stop. After a
+	// restart, the other members readmit it like a node that has lost its disk, and send it the
+	// state. If a majority is stopped at the same time, all data is lost. In that case, stop all
+	// nodes before you start a new cluster.
 	InMemory bool
 
-	// Peers lists the addresses of the initial members. All of them must list the same ones; the
-	// node's own address may be in the list or not. Empty means a cluster of one node. Peers is
-	// used at the first start only; later the stored membership counts. But a node with
-	// data does not start if its Peers have bootstrapped another cluster without it
-	// ([ErrPeersDisagree]).
+	// Peers lists the addresses of the initial members, which bootstrap the cluster. All initial
+	// members must list the same addresses, with or without their own. An empty list means a
+	// single-node cluster. Peers is used at the first start only; afterwards the stored membership
+	// applies. However, a node with data refuses to start if its Peers have bootstrapped another
+	// cluster without it ([ErrPeersDisagree]).
 	Peers []string
 
-	// Join lists one or more members of an existing cluster; the node's own address is ignored. A
-	// node without data asks them to add it, until they have. A node with data ignores Join, unless
-	// it was removed from its cluster or has left it: then it joins again. So to remove a member
-	// for good, also stop whatever would restart it. With both Peers and Join, nodes in Peers found the
-	// cluster, and all others join it, so that one configuration serves all of them. Then Peers has to
-	// name the node itself if it founds.
+	// Join lists one or more members of an existing cluster. The node's own address is ignored. A
+	// node without data keeps asking these members to add it until that succeeds. A node with data
+	// ignores Join, unless it was removed or has left, in which case it rejoins. To remove a member
+	// permanently, therefore also make sure that it is not restarted.
 	//
-	// The node gets a vote at once if all voters answer, or if those that do would be a majority with one voter more.
-	// Otherwise it is a read replica until then, so that nodes that join and vanish do not cost the quorum. Remove voters
-	// that are gone for good with [Node.Leave]. A node that waits for its vote and is silent for a day is removed.
-	// A cluster of one node gives the first one that joins a vote in any case. If either of the two is lost, so is the quorum.
+	// If both Peers and Join are set, the nodes in Peers bootstrap the cluster and all other nodes
+	// join it, so that all nodes can share one configuration. A bootstrap node must then list
+	// itself in Peers.
+	//
+	// A joining node becomes a voter immediately if all voters are reachable, or if the reachable
+	// voters would still be a majority of the enlarged set of voters. Otherwise it stays a read
+	// replica until that holds, so that nodes that join and then disappear cannot cost the quorum.
+	// Use [Node.Leave] to remove voters that are permanently gone. A node that is waiting for
+	// promotion is removed after it has been unreachable for a day. A single-node cluster always
+	// promotes the first node that joins; losing either of the two nodes then loses the quorum.
 	Join []string
 
-	// Discover finds members of the cluster to join, in addition to those in Join. The node asks it until it is
-	// a member, and then once a minute, to warn if another cluster answers there.
+	// Discover finds members of the cluster to join, in addition to the addresses in Join. The node
+	// polls it until the node is a member. Afterwards it polls once a minute, and warns if it finds
+	// a different cluster.
 	Discover Discoverer
 
-	// Expect is the number of nodes, this one included, that have to answer once before they found a cluster
-	// together. Without it, a majority of Peers is enough. That is dangerous where disks can be
-	// lost: if a majority has lost its disks, and the others are down, it looks like a first start, and the majority
-	// founds a new, empty cluster. With Peers, Expect is their number. Without Peers, the node founds a cluster with
-	// nodes that Discover finds, if there are Expect of them without data, and none in a cluster. All have to have
-	// the same number.
+	// Expect is the number of nodes, including this node, that must each respond once before they
+	// bootstrap a cluster. Without Expect, a majority of Peers is enough. That is dangerous where
+	// disks can be lost: if a majority has lost its disks while the other nodes are down, it looks
+	// like a first start, and the majority bootstraps a new, empty cluster.
+	//
+	// With Peers, Expect must be the number of initial members. Without Peers, the node bootstraps
+	// a cluster with the nodes that Discover finds, once there are Expect nodes without data and no
+	// node is in a cluster. All nodes must use the same value.
 	Expect int
 
-	// AwaitJoin makes a node without data, or one that was removed from its cluster, wait until a
-	// member adds it with [Node.Join]. AwaitJoin and Peers exclude each other.
+	// AwaitJoin makes a node without data, or a node that was removed from its cluster, wait until
+	// a member adds it with [Node.Join]. AwaitJoin and Peers are mutually exclusive.
 	AwaitJoin bool
 
-	// Nonvoter makes a node that joins on startup a read replica. It has all data and serves reads
-	// and writes, but does not vote and does not count for a majority.
+	// Nonvoter makes a node that joins on startup a read replica. A read replica holds all data and
+	// serves reads and writes, but does not vote and does not count towards the quorum.
 	Nonvoter bool
 
-	// Region and Zone name where the node runs, for the cluster's [Placement]: what can fail at once, such
-	// as a rack, a data centre or a provider's availability zone. Zones belong to regions: equal names in
-	// two regions are two zones. They may change at each start. Each name has at most 64 bytes, without
-	// slashes, commas or white space.
+	// Region and Zone name the node's failure domains, such as a rack, a data centre or an
+	// availability zone. The cluster's [Placement] uses them. Zones are scoped by region: the same
+	// zone name in two regions means two zones. Both may change at each start. Each name has at
+	// most 64 bytes, without slashes, commas or white space.
 	Region, Zone string
 
-	// Tags are facts about the node for other programs, such as the URL of its web interface.
-	// [Node.Peers] returns them. All names and values together have at most 4 KiB.
+	// Tags are metadata about the node for other programs, such as the URL of its web UI.
+	// [Node.Peers] returns them. All names and values together are limited to 4 KiB.
 	Tags map[string]string
 
-	// LeaveOnStop makes Stop remove the node from the cluster first. If that is refused (see
-	// [Node.Leave]), fails, or takes longer than Stop's context allows, the node stops as a member,
-	// and emits a [Warning]. After a restart it asks the members in Join, or Peers, to add it
-	// again. After [Repairable] the node does not leave, so that its restart can repair it.
+	// LeaveOnStop makes Stop remove the node from the cluster first. If the removal is refused (see
+	// [Node.Leave]), fails, or takes longer than Stop's context allows, the node stays a member and
+	// emits a [Warning]. After a restart, the node asks the members in Join or Peers to add it
+	// again. A node that has emitted [Repairable] does not leave, so that the restart can repair
+	// it.
 	LeaveOnStop bool
 
-	// MovedFrom is the node's previous address. Set it when the node starts under a new address
-	// with its old data directory. The cluster then replaces the old address in its membership,
-	// which needs a leader, unless the node is the only voter. If a majority has new addresses, use
-	// [Relocate]. MovedFrom may stay set afterwards, as long as the data directory is kept. A node
-	// that returns to its old address names the one that it had in between.
+	// MovedFrom is the node's previous address. Set it when the node starts at a new address with
+	// its old data directory. The cluster then replaces the old address in its membership. That
+	// requires a leader, unless the node is the only voter. If a majority has new addresses, use
+	// [Relocate] instead. MovedFrom may stay set for as long as the data directory is kept. To move
+	// a node back to its original address, set MovedFrom to the address that it had in between.
 	MovedFrom string
 
-	// Network is the port of a node that shares it with other nodes in this process. The node's address is
-	// [Network.Address]. Listen, TLS, Transport, MaxClients and ClientMemory are set there, and must be
-	// empty here. Such a node is one of many, so StateOptions have smaller defaults.
+	// Network lets the node share a port with other nodes in this process. The node's address must
+	// come from [Network.Address]. Listen, TLS, Transport, MaxClients and ClientMemory are set on
+	// the Network, and must be empty here. StateOptions has smaller defaults, because the process
+	// runs several nodes.
 	Network *Network
 
 	// Listen lists the addresses to listen on, if they differ from the node's address, which the
@@ -131,125 +141,128 @@ type Options struct {
 	// address.
 	Listen []string
 
-	// TLS encrypts all connections and admits only processes with a certificate. Without it,
-	// everybody who can reach the node can read, write and remove members.
+	// TLS enables mutual TLS on all connections. Without it, any process that can reach the node
+	// can read, write and remove members.
 	TLS *TLS
 
-	// Administrator is the role that may administer a cluster without any rights, see
-	// [Cluster.Grant]. It has no effect once there are rights.
+	// Administrator is the role that gets the admin permission if the cluster has no admin yet.
+	// That turns on access control; see [Cluster.Grant]. The option has no effect once access
+	// control is on.
 	Administrator string
 
 	// Transport opens listeners and connections. Default: TCP and unix sockets.
 	Transport Transport
 
-	// Logger gets the log records of the node and of raft. Its handler runs on a goroutine of its
-	// own, so it cannot block the node: up to 1024 records wait for it, further ones are dropped
-	// and counted in [Stats.LogDropped]. Only the handler's Enabled method is called directly.
-	// Default: no logging.
+	// Logger receives the log records of the node and of raft. Its handler runs on a separate
+	// goroutine, so it cannot block the node. Up to 1024 records are queued; further records are
+	// dropped and counted in [Stats.LogDropped]. Only the handler's Enabled method is called
+	// synchronously. Default: no logging.
 	Logger *slog.Logger
 
-	// RequestTimeout bounds each call of a [DB] method that takes no context, unless
-	// [DB.WithContext] has set one. Default 10 s, which is long enough for several elections.
+	// RequestTimeout is the timeout of [DB] methods that take no context, unless [DB.WithContext]
+	// has set a context. Default 10 s, which is long enough for several elections.
 	RequestTimeout time.Duration
 
 	// ReadyVoters is the number of voters, including the leader, that must be alive before this
-	// node reports the cluster as ready ([Node.WaitReady], [Ready]). A voter is alive if it has
-	// answered a heartbeat within HeartbeatTimeout. A node that waits for its vote, see Join, counts as a
-	// voter here, though not for a majority. Reads and writes do not wait for ReadyVoters. If the number is greater than that of all
-	// voters, the cluster is never ready. Default: a majority, which is always required.
+	// node reports that it is ready ([Node.WaitReady], [Ready]). A voter is alive if it has
+	// acknowledged a heartbeat within HeartbeatTimeout. A node that is waiting for promotion (see
+	// Join) counts here, but not towards the quorum. Reads and writes do not wait for ReadyVoters.
+	// If the value exceeds the number of voters, the node is never ready. Default: a majority,
+	// which is always required.
 	ReadyVoters int
 
 	Timing
 	Limits
 	Storage
 
-	levels command.Levels // tests play other versions of Skiff
+	levels command.Levels // lets tests simulate other versions of Skiff
 }
 
-// Timing has the timeouts in [Options].
+// Timing groups the timeouts in [Options].
 type Timing struct {
-	// HeartbeatTimeout is the time without a heartbeat from the leader after which a follower
-	// starts an election. The actual timeout is random, between one and three times this value. The
-	// leader sends a heartbeat about every third of LeaderLease. The default of 500 ms replaces a
-	// lost leader in less than a second in most cases, and tolerates scheduling delays of 100 ms.
-	// Use more between regions, or with little CPU; see docs/operations.md.
+	// HeartbeatTimeout is how long a follower waits without a heartbeat from the leader before it
+	// starts an election. The actual timeout is randomized between one and three times this value.
+	// The leader sends heartbeats at intervals of about a third of LeaderLease. The default of 500
+	// ms usually replaces a lost leader in less than a second, and tolerates scheduling delays of
+	// 100 ms. Increase it for clusters that span regions or suffer CPU throttling; see
+	// docs/operations.md.
 	//
-	// It can be changed node by node. A node that restarts with a shorter timeout does not vote
-	// before the longer one has passed.
+	// It can be changed in a rolling restart. A node that restarts with a shorter timeout does not
+	// vote until its previous timeout has passed.
 	HeartbeatTimeout time.Duration
 
 	// ElectionTimeout is the time that a candidate waits for votes before it starts another
 	// election. It is at least HeartbeatTimeout, which is the default.
 	ElectionTimeout time.Duration
 
-	// LeaderLease is the time after a heartbeat answered by a majority during which [LeaseReads]
-	// rely on the absence of another leader. It is at most HeartbeatTimeout, after which a leader
-	// without a majority steps down. Default: four fifths of HeartbeatTimeout.
+	// LeaderLease is how long [LeaseReads] assume that there is no other leader after a majority
+	// has acknowledged a heartbeat. It is at most HeartbeatTimeout, after which a leader without a
+	// majority steps down. Default: four fifths of HeartbeatTimeout.
 	LeaderLease time.Duration
 
-	// RPCTimeout bounds a request between nodes, including the dial, and the time that a connection
-	// may make no progress. Default 2 s.
+	// RPCTimeout is the timeout of a request between nodes, including the dial. It also limits how
+	// long a connection may make no progress. Default 2 s.
 	RPCTimeout time.Duration
 
-	// RetryWait is the first delay before a request is retried because there is no leader or a node
-	// did not answer. It doubles with each retry, up to 16 times itself, with jitter. The election
-	// of a leader ends it early. Default 20 ms.
+	// RetryWait is the initial backoff before a request is retried because there is no leader or a
+	// node did not respond. It doubles with each retry, up to 16 times this value, with jitter. The
+	// election of a leader cuts the wait short. Default 20 ms.
 	RetryWait time.Duration
 
-	// RetryCount is the maximum number of retries. Default 0: no limit but the context. Retries are
-	// safe, since each write is applied at most once.
+	// RetryCount is the maximum number of retries. Default 0: retry until the context is done.
+	// Retries are safe, because each write is applied at most once.
 	RetryCount int
 
 	// InactivityTimeout is the time after which an idle connection between nodes is closed. It is
-	// opened again when needed. Raft's connections stay open for at least RPCTimeout. Use the same
-	// value on all nodes: the other side takes a connection for dead after twice its own value
-	// without traffic. That is also so for connections from clients, see [DialOptions]. Default 30
-	// s.
+	// reopened on demand. Raft's connections stay open for at least RPCTimeout. Use the same value
+	// on all nodes: a node considers a connection dead after twice its own value without traffic.
+	// This also applies to connections from clients; see [DialOptions]. Default 30 s.
 	InactivityTimeout time.Duration
 
 	// ViewTimeout is the time after which this node closes an idle snapshot, iterator or
-	// transaction of a client ([Dial]). The client then gets [ErrViewLost]. Open ones keep
-	// overwritten data on disk, and a client may forget to release them. Those of callers in this
-	// process never time out; see [Stats.Views]. Default 5 min, at least 30 s.
+	// transaction of a client ([Dial]). The client then gets [ErrViewLost]. The timeout exists
+	// because open views keep overwritten data on disk, and a client may leak them. Views opened in
+	// the node's own process never time out; see [Stats.Views]. Default 5 min, at least 30 s.
 	ViewTimeout time.Duration
 
-	// SlowRequest is how long a read or write may take before the node reports it, with a warning in the log and the event
-	// [SlowRequest], a few times a minute at most. Writes that let others go first, such as those of a mirror, do not
-	// count. Default 1 s; negative: none.
+	// SlowRequest is the latency threshold above which the node reports a read or write, with a
+	// warning in the log and a [SlowRequest] event. There are at most a few reports per minute.
+	// Low-priority writes ([DB.InBackground]), which mirrors also use, are not reported. Default 1
+	// s; a negative value disables the reports.
 	SlowRequest time.Duration
 }
 
-// Limits has the bounds in [Options] for writes and for clients. Each node and client checks the
-// limits of writes that it was given itself; use the same ones everywhere.
+// Limits groups the limits on writes and clients in [Options]. Each node and client enforces its
+// own write limits, so use the same values everywhere.
 type Limits struct {
 	// MaxKeySize, MaxValueSize and MaxBatchSize are the maximum sizes of a key, a value and a batch
-	// in bytes. The size of a batch is that of its keys and values, plus 16 for each pair. Larger
-	// writes fail with [ErrTooLarge] before anything is sent. The defaults are 64 KiB, 8 MiB and 16
-	// MiB. A batch is one log entry, and delays other writes while it is sent: 16 MiB take 3 s at
-	// 50 Mbit/s. MaxBatchSize is at most 32 MiB, and the others at most MaxBatchSize.
+	// in bytes. The size of a batch is the sum of its keys and values, plus 16 bytes per pair.
+	// Larger writes fail with [ErrTooLarge] before anything is sent. The defaults are 64 KiB, 8 MiB
+	// and 16 MiB. A batch is one log entry, and delays other writes while it is replicated: 16 MiB
+	// take 3 s at 50 Mbit/s. MaxBatchSize is at most 32 MiB, and the other two are at most
+	// MaxBatchSize.
 	MaxKeySize, MaxValueSize, MaxBatchSize int
 
-	// MaxReadSet is the maximum size of a transaction's read set in bytes, if the transaction also
-	// writes. Each key that was read counts its length plus 16, and so does each end of a range
-	// that an iterator has read. The commit of a larger one fails with [ErrTooLarge]. Conditions of
-	// a write count in the same way. Read sets and conditions also count towards MaxBatchSize. All
-	// nodes check them when they apply the write, which delays other writes. Default 1 MiB, at most
-	// 32 MiB.
+	// MaxReadSet is the maximum size in bytes of the read set of a transaction that writes. Each
+	// key read, and each bound of a range scanned, counts as its length plus 16. A commit with a
+	// larger read set fails with [ErrTooLarge]. The conditions of a write are counted in the same
+	// way. Read sets and conditions also count towards MaxBatchSize. Every node validates them when
+	// it applies the write, which delays other writes. Default 1 MiB, at most 32 MiB.
 	MaxReadSet int
 
-	// MaxClients is the maximum number of connections from clients. A client has one connection
-	// with each node that it uses. When the maximum is reached, a new connection replaces the one
-	// that has been idle longest, which reconnects by itself when needed. If none is idle, the new
-	// connection is refused. Default: half of the process's limit of open files, less 40, at most
-	// 16,384. Use less if the program needs many files itself, or runs several nodes.
+	// MaxClients is the maximum number of client connections. A client has one connection to each
+	// node that it uses. At the limit, a new connection evicts the connection that has been idle
+	// longest, whose client reconnects on demand. If no connection is idle, the new connection is
+	// refused. Default: half of the process's open file limit, minus 40, at most 16,384. Use a
+	// lower value if the program opens many files itself, or runs several nodes.
 	MaxClients int
 
-	// ClientMemory is the maximum size in bytes of all requests from clients, and replies to them,
-	// in this node's memory. Further requests wait. One connection may use an eighth of it, or one
-	// batch and one value if that is more. Small requests do not wait for large ones. One request
-	// of up to 4 KiB per connection neither waits nor counts. A value takes about three times its
-	// size while it is read or written, so plan for three times ClientMemory, in addition to what
-	// StateOptions allow. Default 256 MiB, at least 16 MiB.
+	// ClientMemory is the memory budget in bytes for all client requests and replies on this node.
+	// Requests beyond the budget wait (backpressure). One connection may use an eighth of the
+	// budget, or one batch plus one value if that is more. Small requests do not wait behind large
+	// requests. One request of up to 4 KiB per connection is exempt from the budget. A value takes
+	// about three times its size while it is read or written, so plan for three times ClientMemory,
+	// in addition to the memory that StateOptions allows. Default 256 MiB, at least 16 MiB.
 	ClientMemory int64
 
 	// MaxAppendEntries is the maximum number of log entries in one message to a follower. An entry
@@ -257,78 +270,97 @@ type Limits struct {
 	MaxAppendEntries int
 }
 
-// Storage has the settings in [Options] for the log, the state and snapshots.
+// Storage groups the settings in [Options] for the Raft log, the state store (the goleveldb that
+// holds the data) and snapshots.
 type Storage struct {
-	// LogStore is the format of the raft log in a new data directory. An existing directory keeps
-	// its format; another value is an error. Default: the format of the directory, LogStoreWAL for
-	// a new one.
+	// LogStore is the format of the Raft log in a new data directory. An existing directory keeps
+	// its format, and a different value is an error. Default: the directory's format, or
+	// LogStoreWAL for a new directory.
 	LogStore LogStore
 
-	// StateOptions are goleveldb's options for the state. Skiff depends on some of them: Comparer
-	// must be nil; ErrorIfExist, ErrorIfMissing, ReadOnly and NoSync must be false;
-	// BlockCacheEvictRemoved, DisableLargeBatchTransaction, MaxManifestFileSize and Strict are
-	// overwritten; WriteL0PauseTrigger is at least CompactionL0Trigger.
+	// StateOptions are the goleveldb options for the state store. Skiff restricts some of them:
+	//   - Comparer must be nil.
+	//   - ErrorIfExist, ErrorIfMissing, ReadOnly and NoSync must be false.
+	//   - BlockCacheEvictRemoved, DisableLargeBatchTransaction, MaxManifestFileSize and Strict are
+	//     overridden.
+	//   - WriteL0PauseTrigger is at least CompactionL0Trigger.
 	//
-	// If StateOptions is nil, Skiff uses a bloom filter of 10 bits per key, a
-	// WriteBuffer of 8 MiB, a BlockCacheCapacity of 32 MiB, a BlockSize of 16 KiB, a
-	// CompactionTableSize of 8 MiB, a CompactionTotalSize of 6.4 MiB, which is 64 MiB for level 1,
-	// 8, 32 and 48 tables for CompactionL0Trigger, WriteL0SlowdownTrigger and WriteL0PauseTrigger,
-	// DisableBufferPool, and goleveldb's defaults for the rest. Otherwise goleveldb's defaults apply
-	// to all fields that are not set. From WriteL0SlowdownTrigger tables on, a leader delays writes by
-	// more with each table, so that they need not stop; followers begin half-way to WriteL0PauseTrigger. A
-	// node with a Network instead has a WriteBuffer of 1 MiB, a BlockCacheCapacity of 8 MiB, and 8 MiB for
-	// level 1 in tables of 1 MiB. If it gets many writes, set the values above. OpenFilesCacheCapacity is
-	// 16 to 500, by the process's limit of open files; the node does not start if all nodes of the Network
-	// together may need too many.
+	// If StateOptions is not nil, its unset fields get goleveldb's defaults. If it is nil, Skiff
+	// uses these values, and goleveldb's defaults for the rest:
+	//
+	//	Filter                  bloom filter, 10 bits per key
+	//	WriteBuffer             8 MiB
+	//	BlockCacheCapacity      32 MiB
+	//	BlockSize               16 KiB
+	//	CompactionTableSize     8 MiB
+	//	CompactionTotalSize     6.4 MiB (64 MiB for level 1)
+	//	CompactionL0Trigger     8 tables
+	//	WriteL0SlowdownTrigger  32 tables
+	//	WriteL0PauseTrigger     48 tables
+	//	DisableBufferPool       true
+	//
+	// From WriteL0SlowdownTrigger tables on, a leader applies backpressure that grows with each
+	// table, to avoid a write stall. Followers start halfway between that value and
+	// WriteL0PauseTrigger.
+	//
+	// A node with a Network has smaller defaults: a WriteBuffer of 1 MiB, a BlockCacheCapacity of 8
+	// MiB, and 8 MiB for level 1 in tables of 1 MiB. If such a node gets many writes, set the
+	// values above. Its OpenFilesCacheCapacity defaults to between 16 and 500, depending on the
+	// process's open file limit. The node does not start if all nodes of the Network together may
+	// need too many open files.
 	StateOptions *opt.Options
 
-	// A snapshot syncs the state and truncates the log. It copies no data. SnapshotThreshold is the
-	// number of log entries after which the node takes one, SnapshotInterval the interval at which
-	// it checks that (the actual interval is random between one and two times this value), and
-	// SnapshotBytes the growth of the log in bytes after which it takes one at once. Defaults 8192,
-	// 10 s and 64 MiB.
+	// SnapshotThreshold, SnapshotInterval and SnapshotBytes control Raft snapshots. A snapshot
+	// syncs the state store and truncates the log; it copies no data. The node takes a snapshot
+	// after SnapshotThreshold log entries. It checks that every SnapshotInterval, randomized
+	// between one and two times the value. It also takes a snapshot as soon as the log has grown by
+	// SnapshotBytes. Defaults 8192, 10 s and 64 MiB.
 	SnapshotThreshold uint64
 	SnapshotInterval  time.Duration
 	SnapshotBytes     int64
 
 	// TrailingLogs is the number of log entries that are kept after a snapshot, so that a follower
-	// that was away for a while catches up from the log and needs no snapshot transfer.
-	// TrailingBytes bounds their size in bytes; the last entry is always kept. During a snapshot
-	// transfer the leader also keeps the entries that the follower will need next, up to 16 times
-	// TrailingBytes. Defaults 10240 and 64 MiB.
+	// that was down briefly can catch up without a snapshot transfer. TrailingBytes limits their
+	// total size; the last entry is always kept. During a snapshot transfer, the leader also keeps
+	// the entries that the follower will need next, up to 16 times TrailingBytes. Defaults 10240
+	// and 64 MiB.
 	//
-	// The same entries are the history for [DB.Watch]. TrailingTime also keeps those that are younger,
-	// as far as TrailingBytes allow; those from before a restart count from there. Default 0.
+	// These entries are also the history for [DB.Watch]. TrailingTime additionally keeps entries
+	// younger than the given age, within TrailingBytes. For entries from before a restart, the age
+	// counts from the restart. Default 0.
 	TrailingLogs  uint64
 	TrailingBytes int64
 	TrailingTime  time.Duration
 
-	// DiskReserve is the free space in bytes that this node keeps for compactions and for its log. The
-	// leader refuses writes that add data, with [ErrNoSpace], unless a majority of the voters has more
-	// than its reserve. Below twice the reserve, the node emits [DiskLow]. Default: the size of the next
-	// log segment, plus twice the size of the state up to 256 MiB. Negative: none, and the node stops
-	// when its disk is full. There is none either where the free space is unknown: with InMemory, and on
-	// systems other than Linux.
+	// DiskReserve is the free space in bytes that this node reserves for compactions and for its
+	// log. Unless a majority of the voters have more free space than their reserve, the leader
+	// refuses writes that add data, with [ErrNoSpace]. Below twice the reserve, the node emits
+	// [DiskLow]. Below the reserve, it truncates its log regardless of TrailingLogs, TrailingBytes
+	// and TrailingTime. The reserves of nodes in one process on one file system add up.
 	//
-	// Nodes of one process on one file system add up their reserves. Below the reserve, a node
-	// truncates its log regardless of TrailingLogs, TrailingBytes and TrailingTime.
+	// Default: the size of the next log segment, plus twice the size of the state store up to 256
+	// MiB. A negative value disables the reserve, so the node stops when its disk is full. The
+	// reserve is also disabled where the free space is unknown: with InMemory, and on systems other
+	// than Linux.
 	DiskReserve int64
 
-	// ScrubInterval is about how often the node reads each table of its state in the background, to find
-	// damage while other members have good copies, see [Damaged]. It reads one table at a time, at 8 MiB
-	// per second, and keeps its position across restarts. Default 7 days, at least a second; negative:
-	// never.
+	// ScrubInterval is roughly how often the node verifies each SSTable of its state store in the
+	// background. The scrub finds corruption while other members still have good copies; see
+	// [Damaged]. It reads one table at a time, at 8 MiB per second, and keeps its position across
+	// restarts. Default 7 days, at least a second; a negative value disables the scrub.
 	ScrubInterval time.Duration
 
 	// TransferChunkSize is the size in bytes of the checksummed chunks of a snapshot transfer.
-	// Default 1 MiB, at most 16 MiB. TransferRate is the maximum rate, in bytes per second, of all
-	// snapshot transfers from this node together. Default 64 MiB, which leaves a leader most of its
-	// disk's bandwidth and half of a network of 1 Gbit/s; at least 64 KiB.
+	// Default 1 MiB, at most 16 MiB.
+	//
+	// TransferRate limits the combined rate of all outgoing snapshot transfers, in bytes per
+	// second. The default of 64 MiB leaves a leader most of its disk bandwidth and half of a 1
+	// Gbit/s network. The minimum is 64 KiB.
 	TransferChunkSize int
 	TransferRate      int64
 }
 
-// withDefaults returns a copy with the default of each field that is not set.
+// withDefaults returns a copy in which all unset fields have their defaults.
 func (o Options) withDefaults(addr string) Options {
 	if len(o.Listen) == 0 {
 		port, _ := address.SplitGroup(addr)
@@ -378,7 +410,8 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// validate checks options that have their defaults, and makes addresses canonical.
+// validate checks the options and canonicalizes their addresses. Defaults must already be filled
+// in.
 func (o *Options) validate() error {
 	for _, check := range []func() error{
 		o.validateStorage, o.validateAddresses, o.validateTimes, o.validateSizes, o.TLS.validate,
@@ -452,7 +485,8 @@ func (o *Options) validateAddresses() error {
 	return nil
 }
 
-// maxTags is the maximum size of all tags in bytes. Each status of a node contains them.
+// maxTags is the maximum total size of the tags in bytes. Every status reply of the node includes
+// them.
 const maxTags = 4 << 10
 
 func (o *Options) validatePlace() error {
@@ -473,9 +507,9 @@ func (o *Options) validatePlace() error {
 	return nil
 }
 
-// canonicalList makes addresses canonical, and skips empty items between them. Duplicates are an error,
-// because another address is probably missing. So is a list of empty items: a node that is meant to have
-// peers must not found a cluster of one.
+// canonicalList canonicalizes a list of addresses, and drops empty items. A duplicate is an error,
+// because another address is probably missing. A list with only empty items is also an error: a
+// node that is meant to have peers must not bootstrap a single-node cluster.
 func canonicalList(field string, list *[]string, parse func(string) (string, error)) error {
 	all := make([]string, 0, len(*list))
 	for i, a := range *list {
@@ -498,7 +532,8 @@ func canonicalList(field string, list *[]string, parse func(string) (string, err
 	return nil
 }
 
-// canonicalListen allows what can only be listened on.
+// canonicalListen canonicalizes a listen address. Unlike address.Canonical, it accepts addresses
+// that cannot be dialed, such as wildcards.
 func canonicalListen(a string) (string, error) {
 	m, err := address.Parse(a)
 	if err != nil {

@@ -18,77 +18,82 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// What a [Placement] can survive the loss of, see Placement.Survive.
+// The failure domains for [Placement.Survive].
 const (
 	SurviveNode   = placement.Node
 	SurviveZone   = placement.Zone
 	SurviveRegion = placement.Region
 )
 
-// Placement is the policy by which a cluster chooses its voters and its leader. The leader carries it
-// out: it replaces lost voters with standbys, and spreads the voters over zones and regions
-// ([Options.Zone]). Standbys are all members without a vote, except those that joined as read replicas
+// Placement is the policy by which a cluster chooses its voters and its leader. The leader enforces
+// it: it replaces lost voters with standbys, and spreads the voters across zones and regions
+// ([Options.Zone]). Standbys are all nonvoters, except for members that joined as read replicas
 // ([AsNonvoter]).
 //
-// The leader makes one change at a time. It replaces a live voter by promoting a standby first, and a
-// lost voter by demoting it first. It never demotes a voter if the remaining live voters would lose
-// quorum. A lost voter without a standby keeps its vote, so that it counts again when it is back.
+// The leader makes one change at a time. To replace a live voter, it promotes a standby first. To
+// replace a lost voter, it demotes that voter first. It never demotes a voter if the remaining live
+// voters would lose quorum. If there is no standby, a lost voter keeps its vote, so that it counts
+// again when it comes back.
 type Placement struct {
-	// Voters is the number of voters, at least three. With fewer members, the leader chooses the number
-	// that tolerates the most failures: three for four members in three zones.
+	// Voters is the target number of voters, at least three. With fewer members, the leader chooses
+	// the number that tolerates the most failures, such as three voters for four members in three
+	// zones.
 	Voters int `json:"voters"`
 
-	// Survive is what the cluster should survive the loss of: [SurviveNode], the default,
-	// [SurviveZone], or [SurviveRegion]. As far as the members allow, the loss of any one zone or region
-	// then leaves a majority of the voters.
+	// Survive is the failure domain whose loss the cluster should survive: [SurviveNode] (the
+	// default), [SurviveZone] or [SurviveRegion]. As far as the members allow, a majority of the
+	// voters then remains after the loss of any one zone or region.
 	Survive string `json:"survive"`
 
-	// Prefer lists the regions where the leader should be, the best first. The leadership returns to a
-	// region when a voter there has answered for the time ReplaceAfter.
+	// Prefer lists the preferred regions for the leader, best first. Leadership returns to a region
+	// once a voter there has been reachable for ReplaceAfter.
 	Prefer []string `json:"prefer,omitempty"`
 
-	// ReplaceAfter is how long a member must be unreachable, or far behind the leader, before it is replaced. A
-	// member that returns must answer for as long before it can get a vote. A new leader makes no change
-	// for nearly twice this time. The leader also waits so long after somebody else has changed the voters. Default
-	// 10 s; the leader uses at least four times its HeartbeatTimeout.
+	// ReplaceAfter is how long a member must be unreachable, or far behind the leader, before it is
+	// replaced. A member that comes back must be reachable for the same time before it can be
+	// promoted. A new leader makes no changes for nearly twice this time. The leader also waits
+	// this long after the voters were changed outside the policy. Default 10 s; the leader uses at
+	// least four times its HeartbeatTimeout.
 	ReplaceAfter time.Duration `json:"replace_after"`
 
-	// RemoveAfter is how long a member must be unreachable before the leader removes it. Voters without a
-	// replacement stay. The time starts again with each new leader. At least one minute, and at least
-	// ReplaceAfter. Default 0: never.
+	// RemoveAfter is how long a member must be unreachable before the leader removes it. Voters
+	// without a replacement are not removed. The timer restarts with each new leader. The value
+	// must be at least one minute, and at least ReplaceAfter. Default 0: never.
 	RemoveAfter time.Duration `json:"remove_after,omitempty"`
 }
 
-// PlacementPlan is the next change that the leader will make by the cluster's [Placement], and what is
-// wrong with the present voters. The policy is fulfilled if no field except Lost is set.
+// PlacementPlan describes the leader's next change under the [Placement] policy, and any violations
+// of the policy. The policy is satisfied if all fields except Lost are empty.
 type PlacementPlan struct {
-	// Change is "promote", "demote", "transfer" (the leadership to that member), "remove", or empty.
+	// Change is "promote", "demote", "transfer" (of leadership to the member), "remove", or empty.
 	Change  string `json:"change,omitempty"`
-	Address string `json:"address,omitempty"` // of the member to be changed
+	Address string `json:"address,omitempty"` // the member to be changed
 	Reason  string `json:"reason,omitempty"`
 
-	// Degraded is why the policy is not fulfilled: a loss that would cost the quorum, too few voters, a
-	// member without a zone or region, or a preferred region without members. Empty if it is.
+	// Degraded explains why the policy is not satisfied: a single failure would cost the quorum,
+	// there are too few voters, a member has no zone or region, or a preferred region has no
+	// members. It is empty if the policy is satisfied.
 	Degraded string `json:"degraded,omitempty"`
 
-	// Waiting has what the leader waits for before it counts a member as lost, or as back.
+	// Waiting lists the timeouts that the leader is waiting out before it considers a member lost
+	// or recovered.
 	Waiting []string `json:"waiting,omitempty"`
 
-	// Lost are the members that have not answered for the time [Placement].ReplaceAfter. If Degraded is empty,
-	// others have taken their place.
+	// Lost lists the members that have been unreachable for [Placement.ReplaceAfter]. If Degraded
+	// is empty, other members have replaced them.
 	Lost []string `json:"lost,omitempty"`
 }
 
-// The key of the policy. Only administrators can write the keys of extensions.
+// The policy is stored under an extension key, which only admins can write.
 const (
 	placementExtension = keyspace.PlacementExtension
 	placementKey       = "policy"
 )
 
-// SetPlacement sets the policy by which the cluster places its voters. The zero Placement ends it: the
-// members then keep the votes that they have. A policy that no members could fulfil is refused with an
-// [*OptionError]. One that these members cannot fulfil is carried out as far as possible; see
-// [Cluster.PlacementPlan].
+// SetPlacement sets the cluster's placement policy. The zero Placement removes the policy, and
+// leaves the current voters unchanged. A policy that no set of members could satisfy is refused
+// with an [*OptionError]. A policy that the current members cannot satisfy is enforced as far as
+// possible; see [Cluster.PlacementPlan].
 func (c Cluster) SetPlacement(ctx context.Context, p Placement) error {
 	db, batch := c.db.Extension(placementExtension), new(leveldb.Batch)
 	if p.Voters == 0 && p.Survive == "" && len(p.Prefer) == 0 && p.ReplaceAfter == 0 && p.RemoveAfter == 0 {
@@ -109,7 +114,7 @@ func (c Cluster) SetPlacement(ctx context.Context, p Placement) error {
 	return err
 }
 
-// Placement returns the policy by which the cluster places its voters, the zero value if there is none.
+// Placement returns the cluster's placement policy, or the zero value if no policy is set.
 func (c Cluster) Placement(ctx context.Context) (Placement, error) {
 	encoded, _, err := c.db.Extension(placementExtension).GetVersioned(ctx, []byte(placementKey))
 	if err == leveldb.ErrNotFound {
@@ -132,11 +137,11 @@ func decodePlacement(encoded []byte) (p Placement, err error) {
 	return p, nil
 }
 
-// PlacementPlan returns the leader's next change and the state of the policy, or the zero value if there
-// is no policy. It waits for a leader until ctx ends, and then returns [ErrNoLeader].
+// PlacementPlan returns the leader's next change and the state of the policy, or the zero value if
+// there is no policy. It waits for a leader, and returns [ErrNoLeader] if ctx is done first.
 func (c Cluster) PlacementPlan(ctx context.Context) (PlacementPlan, error) {
 	for try := 0; ; try++ {
-		// A client goes to a node that has a leader, if its own has none.
+		// This read also makes a client fail over if its node has no leader.
 		if p, err := c.Placement(ctx); err != nil || p.Voters == 0 {
 			return PlacementPlan{}, err
 		}
@@ -154,7 +159,8 @@ func (c Cluster) PlacementPlan(ctx context.Context) (PlacementPlan, error) {
 	}
 }
 
-// noteSilent adds the members that have not answered now, if the leader does not know it yet.
+// addUnresponsive adds members to Waiting that did not respond to the status request, unless the
+// leader's plan already lists them.
 func (p *PlacementPlan) noteSilent(peers []MemberStatus) {
 	for _, m := range peers {
 		known := slices.Contains(p.Lost, m.Address) || slices.ContainsFunc(p.Waiting, func(w string) bool { return strings.HasPrefix(w, m.Address+" ") })
@@ -164,7 +170,8 @@ func (p *PlacementPlan) noteSilent(peers []MemberStatus) {
 	}
 }
 
-// leadersPlan returns the plan of the leader with the highest term, nil if there is none.
+// leadersPlan returns the plan of the leader with the highest term, or nil if no member reports a
+// plan.
 func leadersPlan(peers []MemberStatus) (plan *PlacementPlan) {
 	term := uint64(0)
 	for _, p := range peers {
@@ -175,7 +182,8 @@ func leadersPlan(peers []MemberStatus) (plan *PlacementPlan) {
 	return plan
 }
 
-// placementPolicy returns the policy in the state of this node.
+// placementPolicy reads the policy from this node's local state. An invalid policy is logged and
+// ignored.
 func (n *Node) placementPolicy() (p placement.Policy, set bool) {
 	encoded, _, err := n.fsm.Get(keyspace.Extension(placementExtension).Name([]byte(placementKey)), nil)
 	if err == leveldb.ErrNotFound || errors.Is(err, leveldb.ErrClosed) {
@@ -195,7 +203,8 @@ func (n *Node) placementPolicy() (p placement.Policy, set bool) {
 	return placement.Policy(policy), true
 }
 
-// placementPlan returns what this node would do next, nil if it does not lead or there is no policy.
+// placementPlan returns this node's next placement change, or nil if it does not lead or there is
+// no policy.
 func (n *Node) placementPlan() *PlacementPlan {
 	if !n.raft.IsLeader() {
 		return nil
@@ -212,23 +221,24 @@ func (n *Node) placementPlan() *PlacementPlan {
 	return &PlacementPlan{Change: string(p.Kind), Address: p.Address, Reason: p.Reason, Degraded: p.Degraded, Waiting: p.Waiting, Lost: p.Lost}
 }
 
-// placedBy counts and reports a change by the policy.
+// reportPlacement counts a change made by the placement policy, and emits Placed.
 func (n *Node) placedBy(c placement.Change) {
 	n.placed.Add(1)
 	n.emit(Placed{Peer: c.Address, Change: string(c.Kind), Reason: c.Reason})
 }
 
-// newcomersKey is the key of the list of members that wait for a vote, beside the placement policy. To the state machine it is
-// a key like others, so that all versions store it.
+// pendingVotersKey is the key of the list of members that are waiting for promotion to voter. It is
+// in the same extension as the placement policy. The state machine treats it as an ordinary key, so
+// all versions can store it.
 const newcomersKey = "newcomers"
 
-// newcomers returns the list in the state of this node.
+// pendingVoters reads the list of pending voters from this node's local state.
 func (n *Node) newcomers() map[string]uint64 {
 	stored, _, err := n.fsm.Get(keyspace.Extension(placementExtension).Name([]byte(newcomersKey)), nil)
 	return n.decodeNewcomers(stored, err)
 }
 
-// updateNewcomers changes the list.
+// updatePendingVoters changes the list of pending voters in a transaction.
 func (n *Node) updateNewcomers(ctx context.Context, change func(all map[string]uint64)) error {
 	return n.DB().Extension(placementExtension).Update(ctx, func(tx *Tx) error {
 		stored, err := tx.Get([]byte(newcomersKey))
@@ -245,7 +255,8 @@ func (n *Node) updateNewcomers(ctx context.Context, change func(all map[string]u
 	})
 }
 
-// decodeNewcomers returns the list that was read with an error. A list that cannot be read counts as empty.
+// decodePendingVoters decodes the result of reading the list. A missing or unreadable list counts
+// as empty. The result is never nil.
 func (n *Node) decodeNewcomers(stored []byte, err error) map[string]uint64 {
 	var all map[string]uint64
 	if err == nil {
@@ -260,7 +271,7 @@ func (n *Node) decodeNewcomers(stored []byte, err error) map[string]uint64 {
 	return all
 }
 
-// explainNewcomers sets VotePending of those that answer.
+// explainPendingVoters sets VotePending for each reachable member that is waiting for promotion.
 func (n *Node) explainNewcomers(peers []MemberStatus) {
 	newcomers, silent := n.admin.Waiting(), []string(nil)
 	for _, p := range peers {
@@ -275,8 +286,8 @@ func (n *Node) explainNewcomers(peers []MemberStatus) {
 	}
 }
 
-// reached returns how many voters answer this node, the leader, for Options.ReadyVoters. A member that waits for its vote
-// counts: the node is there.
+// reachedVoters returns how many voters this node, as the leader, can reach. It is compared with
+// Options.ReadyVoters. Pending voters count too, because they are running.
 func (n *Node) reached() (int, error) {
 	servers, newcomers := slices.Clone(n.servers()), n.admin.Waiting()
 	for i, s := range servers {

@@ -20,8 +20,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// Snapshot syncs the state to disk and truncates the log, except for the last
-// [Storage.TrailingLogs] entries. It copies no data. The node also takes snapshots by itself.
+// Snapshot takes a Raft snapshot: it syncs the state store to disk and truncates the log, except
+// for the last [Storage.TrailingLogs] entries. It copies no data. The node also takes snapshots
+// automatically.
 func (n *Node) Snapshot(ctx context.Context) (err error) {
 	defer matchContext(ctx, &err)
 	ctx, done, err := n.life.Enter(ctx)
@@ -32,8 +33,8 @@ func (n *Node) Snapshot(ctx context.Context) (err error) {
 	return n.wrapNil(context.Background(), "snapshot", n.raft.Snapshot(ctx))
 }
 
-// SnapshotTransfer is a running transfer of a snapshot from the leader to a follower that needs
-// entries which are no longer in the leader's log.
+// SnapshotTransfer describes a snapshot transfer in progress. The leader sends a snapshot to a
+// follower that needs entries which are no longer in the leader's log.
 type SnapshotTransfer struct {
 	Peer      string `json:"peer"`      // the other node
 	Receiving bool   `json:"receiving"` // false: sending
@@ -51,8 +52,8 @@ func (n *Node) snapshotTransfers() []SnapshotTransfer {
 	return transfers
 }
 
-// receiveSnapshot handles a connection with a snapshot transfer, which the node's [rpc.Endpoint] has accepted. It refuses all but
-// the leader's.
+// receiveSnapshot handles a snapshot transfer connection that the node's [rpc.Endpoint] has
+// accepted. It refuses all senders except the current leader.
 func (n *Node) receiveSnapshot(from string, c net.Conn) error {
 	if leader := n.leader(); from == "" || from != leader {
 		return fmt.Errorf("%w: %s sends a snapshot, and the leader is %q", ErrPeerRefused, from, leader)
@@ -60,16 +61,16 @@ func (n *Node) receiveSnapshot(from string, c net.Conn) error {
 	return n.snapshots.transfers.Receive(from, flowcontrol.Receiver(flowcontrol.WithTimeout(c, snapshot.StallTimeout)))
 }
 
-// snapshotStore implements raft.SnapshotStore. The state machine itself is on disk, so a snapshot
-// is only a marker in it, see internal/node/snapshot. List returns only the snapshot of the current
-// state. A received snapshot is not in it before it is restored.
+// snapshotStore implements raft.SnapshotStore. The state machine is already on disk, so a snapshot
+// is only a marker in the state store; see internal/node/snapshot. List returns only the marker of
+// the current state. A received snapshot is not listed until it is restored.
 type snapshotStore struct {
 	machine   *statemachine.Machine
 	transfers *snapshot.Transfers
 	emit      func(Event)
 
 	mu       sync.Mutex
-	accepted map[string][]byte // tokens of received snapshots, by the ids that raft uses
+	accepted map[string][]byte // tokens of received snapshots, by raft's snapshot ID
 }
 
 // newSnapshotStore returns the store for the snapshots of c.Machine.
@@ -92,7 +93,7 @@ func (s *snapshotStore) take() markerSnapshot {
 	return markerSnapshot{store: s.machine.Store(), applied: s.machine.Applied(), emit: s.emit}
 }
 
-// Persist syncs the state to disk and writes the marker. Entries may be applied meanwhile; the
+// Persist syncs the state to disk and writes the marker. Entries may be applied concurrently; the
 // marker does not cover them.
 func (m markerSnapshot) Persist(to raft.SnapshotSink) error {
 	s, ok := to.(*sink)
@@ -179,9 +180,10 @@ func snapshotMeta(id string, m storage.Marker) (*raft.SnapshotMeta, error) {
 	}, nil
 }
 
-// Open implements raft.SnapshotStore. On a follower that has received a snapshot it returns the
-// token, on a leader the snapshot to send. That is a new snapshot with its own metadata, not the
-// one that List has returned: the newer it is, the fewer log entries the follower needs after it.
+// Open implements raft.SnapshotStore. On a follower that has received a snapshot, it returns the
+// snapshot's token. On a leader, it returns the snapshot to send. That is a fresh snapshot with its
+// own metadata, not the snapshot that List returned: the newer the snapshot, the fewer log entries
+// the follower needs afterwards.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	s.mu.Lock()
 	token, accepted := s.accepted[id]
@@ -212,7 +214,7 @@ func (outgoing) Read([]byte) (int, error) {
 // TakeHold implements consensus.Snapshot.
 func (o outgoing) TakeHold() consensus.Hold { return o.Outgoing.TakeHold() }
 
-// restore replaces the state by a received snapshot. raft calls it on its FSM goroutine, for which
+// restore replaces the state with a received snapshot. raft calls it on its FSM goroutine, while
 // its main goroutine waits.
 func (s *snapshotStore) restore(r io.Reader) error {
 	token, err := io.ReadAll(io.LimitReader(r, consensus.MaxToken+1))

@@ -18,22 +18,23 @@ import (
 // Version is the version of this library.
 const Version = "0.9.0"
 
-// Stats has the figures of one node at one moment. Indices are those of the raft log. Durations are
-// in nanoseconds in JSON.
+// Stats is a point-in-time view of one node's status and metrics. Indices refer to the Raft log.
+// Durations are in nanoseconds in JSON.
 type Stats struct {
 	Address   string `json:"address"`
 	ClusterID string `json:"cluster_id"` // hexadecimal; empty while not known
 	State     State  `json:"state"`
-	Ready     bool   `json:"ready"` // whether the last event was Ready, not NotReady
-	// WaitingFor names the nodes that a node which is not ready waits for, and the reason.
+	Ready     bool   `json:"ready"` // whether the last readiness event was Ready
+	// WaitingFor explains why the node is not ready, and names the nodes that it is waiting for.
 	WaitingFor string   `json:"waiting_for,omitempty"`
 	Term       uint64   `json:"term"`
-	Leader     string   `json:"leader"` // empty if none is known
-	Peers      []Member `json:"peers"`  // all members, with this one; see [Node.Peers] for their health
+	Leader     string   `json:"leader"` // empty if unknown
+	Peers      []Member `json:"peers"`  // all members, including this node; [Node.Peers] adds their health
 
-	// FeatureLevel is the cluster's, which rises when SupportedLevel has risen on all members.
+	// FeatureLevel is the cluster's feature level. It rises once SupportedLevel has risen on all
+	// members; see [LevelError].
 	FeatureLevel   uint64 `json:"feature_level"`
-	SupportedLevel uint64 `json:"supported_level"` // the highest one that this version supports
+	SupportedLevel uint64 `json:"supported_level"` // the highest level that this version supports
 
 	LastIndex     uint64 `json:"last_index"`     // the last log entry
 	CommitIndex   uint64 `json:"commit_index"`   // the last entry known to be committed
@@ -41,46 +42,47 @@ type Stats struct {
 	SnapshotIndex uint64 `json:"snapshot_index"` // the last entry in a snapshot
 	SnapshotTerm  uint64 `json:"snapshot_term"`  // the term of that entry
 
-	LogStore LogStore `json:"log_store"` // or "memory"
+	LogStore LogStore `json:"log_store"` // "memory" with [Options.InMemory]
 	// LogSize is the size of the log's files in bytes. They do not shrink with the log: bbolt
 	// keeps free pages for later entries, and the WAL allocates whole segments in advance. For a
 	// log in memory it is the size of the entries.
 	LogSize   int64 `json:"log_size"`
-	StateSize int64 `json:"state_size"` // bytes of the state's tables on disk
-	// DiskFree is the free space on the disk of the data directory in bytes. It is 0 if that is unknown: with
-	// [Options.InMemory], on systems other than Linux, and from members before version 0.7.
+	StateSize int64 `json:"state_size"` // size of the state store's SSTables in bytes
+	// DiskFree is the free space in bytes on the data directory's disk. It is 0 if unknown: with
+	// [Options.InMemory], on systems other than Linux, and for members older than version 0.7.
 	DiskFree int64 `json:"disk_free"`
-	// DiskSize is the used plus the free space on that disk in bytes. It is 0 if that is unknown, as
-	// from members before version 0.8.
+	// DiskSize is the used plus the free space on that disk in bytes. It is 0 if unknown, for
+	// example for members older than version 0.8.
 	DiskSize int64 `json:"disk_size"`
-	// DiskReserve is the free space in bytes below which this node counts as full, see
-	// [Storage.DiskReserve]. It is 0 if the node keeps none.
+	// DiskReserve is the free space in bytes below which this node counts as full; see
+	// [Storage.DiskReserve]. It is 0 if the reserve is disabled.
 	DiskReserve int64 `json:"disk_reserve"`
 
-	// Damage describes the damage that the node has found in its state, see [Damaged]. It is empty if
-	// none is known.
+	// Damage describes corruption that the node has found in its state store; see [Damaged]. It is
+	// empty if no corruption is known.
 	Damage string `json:"damage,omitempty"`
 
 	Writes WriteStats `json:"writes"`
 	Reads  ReadStats  `json:"reads"`
 
-	SlowRequest *LatestSlowRequest `json:"slow_request,omitempty"` // nil if there was none
+	SlowRequest *LatestSlowRequest `json:"slow_request,omitempty"` // nil if no request was slow
 
 	Views ViewStats `json:"views"`
 
-	Watches int `json:"watches"` // open ones, with those of clients, see [DB.Watch]
+	Watches int `json:"watches"` // open watches, including clients' watches; see [DB.Watch]
 
 	Region string            `json:"region,omitempty"` // [Options.Region]
 	Zone   string            `json:"zone,omitempty"`   // [Options.Zone]
 	Tags   map[string]string `json:"tags,omitempty"`   // [Options.Tags]
 
-	// Placement is what this node will do next by the cluster's [Placement], nil unless it leads and there
-	// is one. Placed is the number of changes that it has made by the policy.
+	// Placement is this node's next step under the [Placement] policy. It is nil unless the node
+	// leads and a policy is set. Placed counts the changes that this node has made under the
+	// policy.
 	Placement *PlacementPlan `json:"placement,omitempty"`
 	Placed    uint64         `json:"placed"`
 
 	TLS               TLSMode            `json:"tls"`
-	Connections       int                `json:"connections"` // open to or from nodes and clients
+	Connections       int                `json:"connections"` // open connections with nodes and clients
 	Clients           ClientStats        `json:"clients"`
 	SnapshotTransfers []SnapshotTransfer `json:"snapshot_transfers"` // snapshots being sent or received
 
@@ -89,8 +91,9 @@ type Stats struct {
 	// TLS, and from members before version 0.8.
 	CertificateExpiry time.Time `json:"certificate_expiry,omitzero"`
 
-	// ReachedVoters is the number of voters that have answered this leader within [Timing.HeartbeatTimeout], with itself.
-	// Voters whose disks hang do not count. It is 0 on other nodes.
+	// ReachedVoters is the number of voters, including this leader, that have responded within
+	// [Timing.HeartbeatTimeout]. Voters with a hung disk do not count. It is 0 on nodes that do not
+	// lead.
 	ReachedVoters int `json:"reached_voters"`
 
 	// LogDropped is the number of log records that were dropped because [Options.Logger] was too
@@ -102,12 +105,12 @@ type Stats struct {
 	GoVersion string        `json:"go_version"`
 }
 
-// ClientStats is the load that clients put on a node. Its bounds are [Limits.MaxClients] and
-// [Limits.ClientMemory].
+// ClientStats describes the load from clients on a node. [Limits.MaxClients] and
+// [Limits.ClientMemory] limit that load.
 type ClientStats struct {
 	Connections int    `json:"connections"` // open now
 	Refused     uint64 `json:"refused"`     // connections refused since the start
-	Denied      uint64 `json:"denied"`      // reads and writes without the right to them, see ErrDenied
+	Denied      uint64 `json:"denied"`      // reads and writes that failed with ErrDenied
 	Memory      int64  `json:"memory"`      // bytes of requests and replies in memory
 }
 
@@ -117,8 +120,8 @@ type Member struct {
 	Voter   bool   `json:"voter"`
 }
 
-// ViewStats counts the open snapshots, iterators and transactions at a node. As long as one is
-// open, data that was overwritten or deleted since stays on disk.
+// ViewStats counts the open snapshots, iterators and transactions on a node. Each open view keeps
+// data on disk that was overwritten or deleted after the view was opened.
 type ViewStats struct {
 	Process OpenViews `json:"process"` // opened in the node's process
 	Clients OpenViews `json:"clients"` // opened by clients, see [Timing.ViewTimeout]
@@ -128,7 +131,7 @@ type ViewStats struct {
 // counted separately.
 type OpenViews struct {
 	Open   int           `json:"open"`
-	Oldest time.Duration `json:"oldest"` // age of the oldest one
+	Oldest time.Duration `json:"oldest"` // age of the oldest open view
 }
 
 func viewStatsOf(d *database.Database) (s ViewStats) {
@@ -137,7 +140,7 @@ func viewStatsOf(d *database.Database) (s ViewStats) {
 	return s
 }
 
-// Term returns raft's current term, or 0 if the node is not running.
+// Term returns the current Raft term, or 0 if the node is not running.
 func (n *Node) Term() uint64 {
 	if n.life.Begin() != nil {
 		return 0
@@ -146,8 +149,8 @@ func (n *Node) Term() uint64 {
 	return n.raft.CurrentTerm()
 }
 
-// Stats returns the node's figures. It does not block. For a node that is not running, only figures
-// that need neither log nor state are set, such as the address and the counters.
+// Stats returns the node's status and metrics. It does not block. If the node is not running, only
+// fields that need neither the log nor the state are set, such as the address and the counters.
 func (n *Node) Stats() Stats {
 	s := Stats{
 		Address: n.address, State: n.State(), LogStore: n.options.LogStore,
@@ -195,7 +198,7 @@ func (n *Node) Stats() Stats {
 	s.Clients.Connections, s.Clients.Refused = n.network.Clients()
 	s.Clients.Memory = n.clients.MemoryHeld()
 	s.SnapshotTransfers = n.snapshotTransfers()
-	_ = n.fsm.Read(func(st *storage.Store) error { // on an error the figures stay zero
+	_ = n.fsm.Read(func(st *storage.Store) error { // on an error the fields stay zero
 		m, err := st.Marker()
 		s.SnapshotIndex, s.SnapshotTerm = m.Index, m.Term
 		s.StateSize = st.Size()
@@ -221,9 +224,9 @@ func goVersion() string {
 	return ""
 }
 
-// WriteStats counts the writes through a node since it was created, by callers in its process and
-// by clients. Each put, delete, batch and commit counts as one. Retries of clients count again;
-// writes that are too large do not count.
+// WriteStats counts the writes through a node since it was created, from its own process and from
+// clients. Each put, delete, batch and commit counts as one write. A client's retries count again.
+// Writes that are too large do not count.
 type WriteStats struct {
 	OK         uint64 `json:"ok"`          // applied
 	Conflict   uint64 `json:"conflict"`    // rejected with [ErrConflict]
@@ -233,9 +236,9 @@ type WriteStats struct {
 	Latency Latency `json:"latency"` // of writes that were applied or rejected
 }
 
-// ReadStats counts the reads at a node since it was created, by callers in its process and by
-// clients. Get, Has, and opening a snapshot or an iterator count as one each. Reads from a snapshot
-// or iterator do not count.
+// ReadStats counts the reads on a node since it was created, from its own process and from clients.
+// Get, Has, and opening a snapshot or an iterator count as one read each. Reads from a snapshot or
+// iterator do not count.
 type ReadStats struct {
 	Linearizable ReadCounts `json:"linearizable"`
 	Lease        ReadCounts `json:"lease"`
@@ -259,12 +262,13 @@ func (s ReadStats) Total() ReadCounts {
 	}
 }
 
-// Latency is the duration of operations at a node, in nanoseconds in JSON. The quantiles cover
-// about the last minute. They are up to 6% too high, and 0 if there was no operation.
+// Latency summarizes the latency of operations on a node, in nanoseconds in JSON. The quantiles
+// cover roughly the last minute. They can be up to 6% too high, and are 0 if there were no
+// operations.
 type Latency struct {
 	P50 time.Duration `json:"p50"`
 	P99 time.Duration `json:"p99"`
-	Sum time.Duration `json:"sum"` // of all operations since the node was created
+	Sum time.Duration `json:"sum"` // total over all operations since the node was created
 }
 
 func writeStatsOf(c *database.Counters) WriteStats {
@@ -290,19 +294,20 @@ func latencyOf(w *latency.Window) Latency {
 	return Latency{P50: q[0], P99: q[1], Sum: w.Sum()}
 }
 
-// Latencies has how long the operations of a node took since it was created. Histograms of several nodes can be added up,
-// which the quantiles in [Stats] cannot.
+// Latencies holds a node's latency histograms since it was created. Unlike the quantiles in
+// [Stats], histograms can be aggregated across nodes.
 type Latencies struct {
-	Writes   Histogram // that were applied or rejected, see [WriteStats]
-	Reads    Histogram // that did not fail, see [ReadStats]
-	LogSyncs Histogram // of the disk, for one or more log entries each
+	Writes   Histogram // writes that were applied or rejected; see [WriteStats]
+	Reads    Histogram // successful reads; see [ReadStats]
+	LogSyncs Histogram // disk syncs of the Raft log, each for one or more entries
 }
 
 // Histogram counts operations by their duration.
 type Histogram struct {
 	Count uint64
 	Sum   time.Duration
-	// Within has, for some durations from 100 µs to 10 s, the number of operations that took no longer.
+	// Within holds the cumulative buckets. It maps upper bounds from 100 µs to 10 s to the number
+	// of operations that took at most that long.
 	Within map[time.Duration]uint64
 }
 
@@ -330,28 +335,29 @@ func histogramOf(h *latency.Histogram) Histogram {
 // slowRequestInterval is the shortest time between two reports of slow requests.
 const slowRequestInterval = 20 * time.Second
 
-// RequestTimes is where the time of a slow read or write went. The parts add up to Total.
+// RequestTimes is the latency breakdown of a slow read or write. The parts add up to Total.
 type RequestTimes struct {
 	Request string        `json:"request"` // "read" or "write"
 	Total   time.Duration `json:"total"`
 	Leader  time.Duration `json:"leader"` // waiting for a leader
-	// Queue is the time behind other requests, before the write was in the leader's log. For a read it is all that is not
-	// in Leader.
+	// Queue is the time that a write waited behind other requests before it reached the leader's
+	// log. For a read, it is all time not counted in Leader.
 	Queue time.Duration `json:"queue"`
-	// Commit is the time from there until the write was committed. On a node that does not lead, it can contain the time
-	// in the leader's queue.
+	// Commit is the time from the append to the leader's log until the write was committed. On a
+	// follower, it can include time in the leader's queue.
 	Commit time.Duration `json:"commit"`
 	Apply  time.Duration `json:"apply"`           // applying the write to the state
-	Error  string        `json:"error,omitempty"` // of a request that failed
+	Error  string        `json:"error,omitempty"` // set if the request failed
 }
 
-// LatestSlowRequest is the slow request that a node has reported last, see [Timing.SlowRequest]. Only the event has its Error.
+// LatestSlowRequest is the last slow request that a node has reported; see [Timing.SlowRequest].
+// Its Error field is always empty; the [SlowRequest] event includes the error.
 type LatestSlowRequest struct {
 	RequestTimes
-	Ago time.Duration `json:"ago"` // how long ago it ended
+	Ago time.Duration `json:"ago"` // time since the request finished
 }
 
-// slowRequest is one that was reported.
+// slowRequest is a reported slow request and the time at which it finished.
 type slowRequest struct {
 	RequestTimes
 	ended time.Time
@@ -365,7 +371,8 @@ func (o *Options) slowAfter() time.Duration {
 	return o.SlowRequest
 }
 
-// slow reports a slow request, unless another one was reported a moment ago.
+// reportSlow logs a slow request and emits SlowRequest. Within slowRequestInterval of the previous
+// report, it only counts the request.
 func (n *Node) slow(r database.SlowRequest) {
 	if !n.seen.First("slow request", slowRequestInterval) {
 		n.moreSlow.Add(1)
@@ -386,12 +393,12 @@ func (n *Node) slow(r database.SlowRequest) {
 	}
 	log.Warn("slow request")
 	shown := times
-	shown.Error = "" // it can name a key, and each role may see the node's Stats
+	shown.Error = "" // the error can contain a key, and every role may read Stats
 	n.latestSlow.Store(&slowRequest{shown, time.Now()})
 	n.emit(SlowRequest{Times: times, Others: others})
 }
 
-// latestSlowRequest returns nil if there was none.
+// latestSlowRequest returns the last reported slow request, or nil.
 func (n *Node) latestSlowRequest() *LatestSlowRequest {
 	latest := n.latestSlow.Load()
 	if latest == nil {
