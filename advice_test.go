@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// A node cannot know whether its directory is the last copy of the data. So messages, help texts and
-// docs advise to move a directory away, never to destroy it.
+// A node cannot know whether its directory is the last copy of the data. Messages, help texts and
+// docs must therefore advise moving a directory away, never deleting it.
 func TestNoAdviceToDeleteADirectory(t *testing.T) {
 	advice := regexp.MustCompile(`(?i)\b(delete|empty|wipe|erase) (the|its|their|this)( node's)?( data)? director(y|ies)`)
 	skipped := []string{".git", "testdata", "test", "bench", "CHANGELOG.md"}

@@ -17,9 +17,9 @@ func TestFollowerCommitsOnlyMatchingEntries(t *testing.T) {
 		name     string
 		matching uint64      // the follower's log matches up to here, and is stale after it
 		install  uint64      // index of a snapshot that is then installed; 0: none
-		prev     uint64      // the request: the previous entry,
-		entries  []*raft.Log // the entries,
-		commit   uint64      // and the leader's commit index
+		prev     uint64      // the request's previous index
+		entries  []*raft.Log // the request's entries
+		commit   uint64      // the leader's commit index in the request
 		want     uint64
 	}{
 		{"no entries, after an installed state", 5, 10, 10, nil, 12, 10},

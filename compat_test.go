@@ -25,8 +25,8 @@ var (
 	_ clustertest.LevelTransaction = (*skiff.Transaction)(nil)
 )
 
-// TestMethodsOfGoleveldb compares the method sets with those of the linked goleveldb. It fails if a
-// new version has more methods.
+// TestMethodsOfGoleveldb checks that Skiff's types have all methods of the linked goleveldb, with
+// the same signatures. It fails if a new goleveldb version adds methods.
 func TestMethodsOfGoleveldb(t *testing.T) {
 	for _, pair := range []struct{ theirs, ours reflect.Type }{
 		{reflect.TypeFor[*leveldb.DB](), reflect.TypeFor[*skiff.DB]()},
@@ -44,7 +44,8 @@ func TestMethodsOfGoleveldb(t *testing.T) {
 	}
 }
 
-// signature returns the type of a method, with goleveldb's types replaced by those of this package.
+// signature returns a method's type as a string, normalized so that corresponding types of
+// goleveldb and Skiff compare equal.
 func signature(m reflect.Method) string {
 	return strings.NewReplacer(
 		"*leveldb.DB,", "*skiff.DB,", "*leveldb.DB)", "*skiff.DB)",
@@ -53,7 +54,7 @@ func signature(m reflect.Method) string {
 	).Replace(m.Type.String())
 }
 
-// A program with the names of commit 12eff52 compiles, and does the same.
+// A program that uses the names from commit 12eff52 still compiles and behaves the same.
 func TestDeprecatedNames(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)

@@ -35,7 +35,7 @@ import (
 // logKinds lists the log stores; "" is in memory.
 var logKinds = []LogStore{LogStoreBolt, LogStoreWAL, ""}
 
-// keepOne keeps one log entry after a snapshot, as raft does by default.
+// keepOne is a retention policy that keeps one log entry after a snapshot.
 var keepOne = raftlog.Retention{Entries: 1, Bytes: 1 << 30, Grown: 1 << 30}
 
 // memoryLog returns an empty log in memory.
@@ -43,7 +43,7 @@ func memoryLog() *raftlog.Log {
 	return logOver(raft.NewInmemStore(), raftlog.Config{Retention: keepOne})
 }
 
-// logOver returns a log in memory, with a given store for the entries.
+// logOver returns an in-memory Raft log that keeps its entries in the given store.
 func logOver(store raft.LogStore, c raftlog.Config) *raftlog.Log {
 	log, err := raftlog.Open(func() (*raftlog.Stores, error) {
 		s := raftlog.MemoryStores()
@@ -56,7 +56,7 @@ func logOver(store raft.LogStore, c raftlog.Config) *raftlog.Log {
 	return log
 }
 
-// openLogIn opens a log, in dir unless it is in memory.
+// openLogIn opens a Raft log of the given kind in dir. The kind "" is in memory, and ignores dir.
 func openLogIn(t *testing.T, dir string, kind LogStore) *raftlog.Log {
 	t.Helper()
 	log, err := raftlog.Open(func() (*raftlog.Stores, error) {
@@ -74,14 +74,15 @@ func openLogIn(t *testing.T, dir string, kind LogStore) *raftlog.Log {
 	return log
 }
 
-// theMembers are the members of a small cluster with one real node.
+// The members of a two-node cluster: a real node, and a peer that the test simulates.
 const (
 	realNode     = "/ip4/10.0.0.1/tcp/9490"
 	scriptedNode = "/ip4/10.0.0.2/tcp/9490"
 )
 
-// agreed returns the entries of the leader's log: a configuration, a session, and one put per
-// further entry. The first five entries are of term 1, the others of term 5.
+// agreed returns the entry at an index of the leader's log. The log has a configuration, a session
+// registration, and then one put per entry. The first five entries are from term 1, the rest from
+// term 5.
 func agreed(index uint64) *raft.Log {
 	l := &raft.Log{Index: index, Term: 5, Type: raft.LogCommand}
 	if index <= 5 {
@@ -101,7 +102,7 @@ func agreed(index uint64) *raft.Log {
 	return l
 }
 
-// stale returns an entry of a leader of term 4, which was never committed.
+// stale returns an uncommitted entry from a deposed leader of term 4.
 func stale(index uint64) *raft.Log {
 	l := writeEntry(index, 2, index, 0, ops(putOp(fmt.Sprintf("%02d", index), "stale")))
 	l.Term = 4
@@ -116,7 +117,7 @@ func history(of func(uint64) *raft.Log, first, last uint64) []*raft.Log {
 	return logs
 }
 
-// endpoint is a node's connection to the network.
+// endpoint is a test node's RPC endpoint and Raft transport.
 type endpoint struct {
 	network   *rpc.Endpoint
 	transport *consensus.Transport
@@ -167,7 +168,7 @@ func (u damagedLog) GetLog(index uint64, l *raft.Log) error {
 	return u.LogStore.GetLog(index, l)
 }
 
-// raft panics if it cannot read an entry when it starts.
+// raft panics if it cannot read an entry at startup. The node must return ErrCorrupt instead.
 func TestStartWithGapInLog(t *testing.T) {
 	mem := raft.NewInmemStore()
 	logtest.Fill(t, mem, logtest.Span{1, 9, 1})
@@ -195,7 +196,7 @@ func (bareMember) MayLead(uint64) error                            { return nil 
 func (bareMember) MayWait(raft.ServerID, uint64) bool              { return false }
 func (bareMember) MayFollow(context.Context, string, uint64) error { return nil }
 
-// bareLog is a log whose entries are stored at once.
+// bareLog is a log that reports all entries as durable immediately.
 type bareLog struct{ *raftlog.Log }
 
 func (bareLog) AwaitStored(<-chan struct{}, uint64) error { return nil }
@@ -207,7 +208,7 @@ func newBareTransport(n raftNetwork, log *raftlog.Log) *consensus.Transport {
 	}, n, bareLog{log})
 }
 
-// follower is a node with a real raft. The test plays all its peers.
+// follower is a node with a real raft instance. The test simulates all its peers.
 type follower struct {
 	*endpoint
 	net  *memnet.Network
@@ -226,7 +227,7 @@ func newFollower(t *testing.T, net *memnet.Network, kind LogStore) *follower {
 	return f
 }
 
-// open does what Node.Start does.
+// open performs the same steps as Node.Start.
 func (f *follower) open(t *testing.T) {
 	t.Helper()
 	root := ""
@@ -263,7 +264,7 @@ func (f *follower) restart(t *testing.T, s *scripted) {
 	f.open(t)
 }
 
-// newRaft starts raft like consensus.Raft, without the additions of that.
+// newRaft starts a plain hashicorp/raft instance, without the safeguards that consensus.Raft adds.
 func newRaft(c *raft.Config, f *fsm, log *raftlog.Log, snapshots *snapshotStore, t raft.Transport) (r *raft.Raft, err error) {
 	return r, log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
 		r, err = raft.NewRaft(c, f, entries, stable, snapshots, t)
@@ -281,7 +282,7 @@ func quietConfig() *raft.Config {
 	return c
 }
 
-// scripted is a leader that the test plays.
+// scriptedLeader is a leader that the test simulates.
 type scripted struct {
 	*endpoint
 	m *machine
@@ -444,8 +445,8 @@ func (f *follower) check(t *testing.T, last uint64) {
 
 var errBadDisk = logtest.ErrBadDisk
 
-// When a term cannot be stored, raft stops, answers no request, and can be shut down. The same
-// holds if it fails during the start.
+// If the term cannot be stored, raft stops, acknowledges no request, and can still be shut down.
+// The same holds if the write fails during startup.
 func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 	for _, atStart := range []bool{false, true} {
 		t.Run(fmt.Sprintf("at start %v", atStart), func(t *testing.T) {
@@ -500,8 +501,8 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 	}
 }
 
-// wantCorrupt checks that an error is ErrCorrupt, names the damage, and says how to repair the
-// node.
+// wantCorrupt checks that err is ErrCorrupt, and that its message contains what and the repair
+// advice.
 func wantCorrupt(t *testing.T, err error, what string) {
 	t.Helper()
 	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), errs.RepairAdvice) {

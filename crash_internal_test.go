@@ -21,11 +21,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A node runs on a crashDisk, which records each change. Afterwards the tests simulate a crash at
-// each moment of that run, with each kind of loss. A node that starts on the result must have
-// everything that the first one had promised.
+// These tests run a node on a crashDisk, which records every disk change. They then simulate a
+// crash at each point of that recording, with each kind of data loss. A node that restarts on the
+// resulting disk must still have everything that the original node had acknowledged.
 
-// check compares a node after its start with what it had promised.
+// check verifies a restarted node against the promise that held at the time of the crash.
 func (n *crashNode) check(t *testing.T, l *life, p promise) {
 	t.Helper()
 	states, err := n.root.List()
@@ -56,7 +56,7 @@ func (n *crashNode) check(t *testing.T, l *life, p promise) {
 	n.checkLog(t, l, p, max(applied.Index, marker.Index))
 }
 
-// checkLog checks the log. The state has all entries up to reach.
+// checkLog verifies the Raft log. The state store covers all entries up to the index reach.
 func (n *crashNode) checkLog(t *testing.T, l *life, p promise, reach uint64) {
 	t.Helper()
 	var first, last uint64
@@ -88,7 +88,7 @@ func (n *crashNode) checkLog(t *testing.T, l *life, p promise, reach uint64) {
 	}
 }
 
-// crashed is a simulated crash.
+// crashCase is one simulated crash: a point in a recording, a kind of loss, and the resulting disk.
 type crashed struct {
 	life   *life
 	moment int
@@ -122,8 +122,8 @@ func (l *life) crashes(r *rand.Rand, chosen []bool, fn func(*crashed) bool) {
 	}
 }
 
-// choose returns the moments to test: before and after each critical change, or the given part of
-// these, and about n others.
+// choose selects the crash points to test. It selects the fraction part of the points next to a
+// critical change, and about n points at random.
 func (l *life) choose(r *rand.Rand, part float64, n int) []bool {
 	changes := l.disk.changes
 	chosen := make([]bool, len(changes)+1)
@@ -134,7 +134,7 @@ func (l *life) choose(r *rand.Rand, part float64, n int) []bool {
 	return chosen
 }
 
-// coverage counts crashes, and what the next start found.
+// coverage counts the simulated crashes, and the situations that the restarts encountered.
 type coverage struct {
 	moments, crashes, again        int
 	empty, behind, others, settled int
@@ -146,7 +146,7 @@ func (c *coverage) String() string {
 		c.moments, len(simdisk.Losses), c.crashes, c.again, c.empty, c.behind, c.others, c.settled)
 }
 
-// found records what a start found.
+// found records the situation that a restart encountered.
 func (c *coverage) found(t *testing.T, left *diskImage, n *crashNode, p promise) {
 	t.Helper()
 	last, err := n.log.LastIndex()
@@ -166,10 +166,11 @@ func (c *coverage) found(t *testing.T, left *diskImage, n *crashNode, p promise)
 	}
 }
 
-// goOn runs a node further after a restart.
+// continuation runs more operations on a node after its restart.
 type goOn func(*testing.T, *rand.Rand, *life, *crashNode)
 
-// restart starts a node on the disk after a crash, checks it, and runs it further.
+// restart starts a node on the crashed disk, checks it, and runs a continuation. It returns the
+// recording of that run.
 func (c *crashed) restart(t *testing.T, cover *coverage, on goOn) *life {
 	t.Helper()
 	defer func() {
@@ -199,7 +200,8 @@ func (c *crashed) restart(t *testing.T, cover *coverage, on goOn) *life {
 	return next
 }
 
-// followOn returns a goOn for a follower, which receives entries from the next leader.
+// continueAsFollower returns a continuation in which the node receives entries from the next
+// leader.
 func followOn(leader *machine) goOn {
 	return func(t *testing.T, r *rand.Rand, l *life, n *crashNode) {
 		t.Helper()
@@ -224,8 +226,8 @@ func followOn(leader *machine) goOn {
 	}
 }
 
-// catchUp does what raft does on a leader: it looks for the last entry that matches the follower's
-// log, and sends those after it, all committed.
+// catchUp imitates a Raft leader: it probes for the last entry that matches the follower's log, and
+// sends all later entries as committed.
 func (n *crashNode) catchUp(t *testing.T, s *crashLeader, last uint64) {
 	t.Helper()
 	marker, err := n.fsm.Store().Marker()
@@ -246,7 +248,7 @@ func (n *crashNode) catchUp(t *testing.T, s *crashLeader, last uint64) {
 	}
 }
 
-// leadOn is the goOn of a leader, which writes again.
+// continueAsLeader is a continuation in which the node is elected and writes again.
 func leadOn(t *testing.T, r *rand.Rand, l *life, n *crashNode) {
 	t.Helper()
 	n.start(t, memnet.New(), crashConfig())
@@ -269,15 +271,15 @@ func (n *crashNode) checkNow(t *testing.T, l *life, last uint64) {
 	n.checkLog(t, l, promise{upto: last}, last)
 }
 
-// crashEffort is the number of crashes to test.
+// crashEffort sets how many crashes to simulate.
 type crashEffort struct {
-	part   float64 // part of the critical moments
-	others int     // number of other moments
-	again  int     // one in this many crashes is followed by others in the next run
+	part   float64 // fraction of the critical crash points
+	others int     // number of other crash points
+	again  int     // one in this many crashes is followed by further crashes in the next run
 }
 
-// crashRand returns the random choices, with the seed SKIFF_TEST_SEED if set. The moments
-// themselves differ from run to run, because goleveldb compacts in the background.
+// crashRand returns the random source, seeded with SKIFF_TEST_SEED if that is set. The recordings
+// still differ between runs, because goleveldb compacts in the background.
 func crashRand(t *testing.T) *rand.Rand {
 	t.Helper()
 	seed := uint64(1)
@@ -288,8 +290,8 @@ func crashRand(t *testing.T) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 2))
 }
 
-// newCrashEffort returns a sample, which takes seconds, or with SKIFF_TEST_LONG all moments, which
-// take minutes. With the race detector the sample is small: it looks at the code, and not at the moments.
+// newCrashEffort selects a sample of crash points, which takes seconds. The sample is larger in
+// deep mode. With SKIFF_TEST_LONG it selects all points, which takes minutes.
 func newCrashEffort() crashEffort {
 	switch {
 	case os.Getenv("SKIFF_TEST_LONG") != "":
@@ -300,9 +302,8 @@ func newCrashEffort() crashEffort {
 	return crashEffort{part: 0.05, others: 10, again: 60}
 }
 
-// After a crash at any moment, the node starts. Its state is the result of a prefix of the
-// committed entries, its log has all further ones that it had acknowledged, and it continues to
-// work.
+// A node restarts after a crash at any point. Its state is the result of a prefix of the committed
+// entries, its log has all later entries that it had acknowledged, and it continues to work.
 func TestCrashAtEveryPoint(t *testing.T) {
 	t.Parallel()
 	leader := leaderAt(t, 160)
@@ -325,7 +326,8 @@ func TestCrashAtEveryPoint(t *testing.T) {
 	}
 }
 
-// crashAnywhere simulates crashes at many moments of a run, and at some of the runs that follow.
+// crashAnywhere simulates crashes at many points of a recording, and again during some of the runs
+// after the restart.
 func (l *life) crashAnywhere(t *testing.T, on goOn) {
 	t.Helper()
 	r := crashRand(t)
@@ -354,7 +356,7 @@ func (l *life) crashAnywhere(t *testing.T, on goOn) {
 	}
 }
 
-// imageAt returns the disk at a moment.
+// imageAt returns the disk image after the given number of changes.
 func (l *life) imageAt(moment int) *diskImage {
 	i := l.disk.start.clone()
 	for _, c := range l.disk.changes[:moment] {
@@ -363,16 +365,16 @@ func (l *life) imageAt(moment int) *diskImage {
 	return i
 }
 
-// withStatesOf returns the disk with the states of another moment, but its own log.
+// withStatesOf returns a disk image with the log of i and the state stores of other.
 func (i *diskImage) withStatesOf(other *diskImage) *diskImage {
 	c := other.clone()
 	c.log, c.stable = slices.Clip(i.log), maps.Clone(i.stable)
 	return c
 }
 
-// The state may be older than the log, because it is from a backup or the disk has lost synced
-// data. The log then brings it up to date, if it reaches back far enough. Otherwise the node
-// returns an error with the reason, and changes nothing.
+// The state store may be older than the log, because it was restored from a backup or the disk has
+// lost synced data. If the log reaches back far enough, replaying it updates the state. Otherwise
+// the node returns an error with the reason, and changes nothing.
 func TestStateBehindLog(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
@@ -409,7 +411,8 @@ func TestStateBehindLog(t *testing.T) {
 	})
 }
 
-// stateOn returns the index of the current state on an image, and that of its marker.
+// stateOn returns the snapshot marker's index and the applied index of an image's current state
+// store.
 func (l *life) stateOn(t *testing.T, i *diskImage) (marker, applied uint64) {
 	t.Helper()
 	s, err := storage.OpenCurrent(newCrashDisk(i), l.options)
@@ -422,7 +425,8 @@ func (l *life) stateOn(t *testing.T, i *diskImage) (marker, applied uint64) {
 	return m.Index, a.Index
 }
 
-// A follower whose state is refused deletes its data, and gets a snapshot transfer.
+// A follower refuses to start if its state store and log do not match. On an empty disk, it
+// recovers through a snapshot transfer.
 func TestFollowerWithStateBehindLogStartsOver(t *testing.T) {
 	t.Parallel()
 	l := followerLife(t, onDisk, manyJournals())
@@ -476,7 +480,8 @@ func TestFollowerWithStateBehindLogStartsOver(t *testing.T) {
 	}
 }
 
-// A node in memory takes snapshots, truncates its log and gets snapshot transfers like any other.
+// An in-memory node takes snapshots, truncates its log and receives snapshot transfers like a node
+// on disk.
 func TestCrashTestsWithNodeInMemory(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
@@ -486,7 +491,7 @@ func TestCrashTestsWithNodeInMemory(t *testing.T) {
 	})
 }
 
-// The disks in memory behave like a directory.
+// The simulated disks behave like a real directory.
 func TestDiskInMemoryMatchesDirectory(t *testing.T) {
 	t.Parallel()
 	onDir, err := storage.NewDirRoot(t.TempDir())

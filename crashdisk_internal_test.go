@@ -20,44 +20,45 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 )
 
-// crashDisk stores the states, the log, the term and the vote of a node in memory. It records all
-// changes in one order, so that tests can simulate a crash at any moment afterwards.
+// crashDisk is an in-memory disk for a node's state stores, log, term and vote. It records all
+// changes in a single sequence, so that tests can later simulate a crash at any point.
 //
-// simdisk.Loss defines what is left after a crash. Log, term and vote are synced at each change, as
-// in bbolt and raft-wal.
+// simdisk.Loss defines which data survives a crash. The log, term and vote are synced at each
+// change, as in bbolt and raft-wal.
 //
-// It implements storage.Root with the same steps as the implementation for a directory.
+// crashDisk implements storage.Root with the same steps as the implementation for a real directory.
 type crashDisk struct {
 	mu      sync.Mutex
-	image   *diskImage // as the node sees it
-	start   *diskImage // before the first of changes
+	image   *diskImage // the current content, as the node sees it
+	start   *diskImage // the content before the first recorded change
 	changes []diskChange
-	inode   int                  // the last one in use
-	open    map[string]bool      // open states
-	stored  map[uint64]*raft.Log // the latest entry at each index, also if it was removed
+	inode   int                  // the highest inode number in use
+	open    map[string]bool      // the open state stores
+	stored  map[uint64]*raft.Log // the latest entry at each index, even if it was deleted
 }
 
 // diskChange is one step from one image to the next.
 type diskChange struct {
 	what string
-	turn bool // a critical change: the next start finds something else after it
+	turn bool // changes what the next start finds, so crashes around it matter most
 	do   func(*diskImage)
 }
 
 // fileNames maps the names of goleveldb's files to inodes.
 type fileNames = simdisk.Directory[leveldb.FileDesc, int]
 
-// diskImage is the content of the disk, with what would be left after a crash.
+// diskImage is the content of the disk. It tracks which data is synced, and so would survive a
+// crash.
 type diskImage struct {
-	states simdisk.Directory[string, int] // directories, and the file CURRENT
+	states simdisk.Directory[string, int] // the state store directories, and the CURRENT file
 	dirs   map[int]*fileNames
 	files  map[int]*simdisk.File
-	log    []*raft.Log // not changed in place
+	log    []*raft.Log // never modified in place
 	stable map[string]string
 }
 
-// metaName is the name of goleveldb's own CURRENT file. Its inode is the number of the manifest in
-// it plus one.
+// metaName stands for goleveldb's own CURRENT file. Instead of an inode, it maps to the manifest's
+// number plus one.
 var metaName leveldb.FileDesc
 
 func newDiskImage() *diskImage {
@@ -81,7 +82,7 @@ func (i *diskImage) clone() *diskImage {
 	return c
 }
 
-// current returns the name of the current state, empty if there is none.
+// current returns the name of the current state store, or "".
 func (i *diskImage) current() string {
 	f := i.files[i.states.Now[storage.CurrentFile]]
 	if f == nil {
@@ -132,7 +133,7 @@ func (d *crashDisk) do(what string, change func(*diskImage)) {
 	d.record(diskChange{what: what, do: change})
 }
 
-// turn is do for a critical change.
+// doCritical is like do, but marks the change as critical.
 func (d *crashDisk) turn(what string, change func(*diskImage)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -152,7 +153,7 @@ func (d *crashDisk) moment() int {
 	return len(d.changes)
 }
 
-// look calls fn with the current image.
+// inspect calls fn with the current image, while holding the lock.
 func (d *crashDisk) look(fn func(*diskImage)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -268,9 +269,9 @@ func (f *diskFiles) SyncNames() error {
 	return nil
 }
 
-// The rest implements goleveldb's Storage.
+// The following methods implement goleveldb's Storage.
 
-func (f *diskFiles) Lock() (leveldb.Locker, error) { return nopLocker{}, nil } // Open does
+func (f *diskFiles) Lock() (leveldb.Locker, error) { return nopLocker{}, nil } // crashDisk.Open enforces exclusive access
 
 type nopLocker struct{}
 
@@ -288,7 +289,7 @@ func (f *diskFiles) Close() error {
 	return nil
 }
 
-// SetMeta renames a file that was written and synced, and syncs its name.
+// SetMeta simulates renaming a synced file to CURRENT, and syncing the directory.
 func (f *diskFiles) SetMeta(fd leveldb.FileDesc) error {
 	f.do("set "+fd.String(), func(_ *diskImage, names *fileNames) { names.Change(metaName, int(fd.Num)+1) })
 	return f.SyncNames()
@@ -388,7 +389,7 @@ func (w *diskWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Sync does what goleveldb does: it also syncs the directory after a manifest.
+// Sync syncs the file. Like goleveldb, it also syncs the directory after a manifest.
 func (w *diskWriter) Sync() error {
 	w.do("sync", (*simdisk.File).Sync)
 	if w.fd.Type == leveldb.TypeManifest {
@@ -410,7 +411,7 @@ func (d *crashDisk) stores() (*raftlog.Stores, error) {
 // diskLog implements raft.LogStore. Like raft-wal it has no gaps.
 type diskLog struct{ d *crashDisk }
 
-// entry returns the entry at an index, nil if there is none.
+// entry returns the entry at an index, or nil.
 func (i *diskImage) entry(index uint64) *raft.Log {
 	if len(i.log) == 0 || index < i.log[0].Index || index-i.log[0].Index >= uint64(len(i.log)) {
 		return nil

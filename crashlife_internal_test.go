@@ -24,27 +24,28 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// promise is what other nodes may rely on from a moment on.
+// promise describes the log entries that a node has acknowledged at a point in a recording. They
+// must survive any later crash.
 type promise struct {
 	moment int
-	upto   uint64 // all entries up to this one are in the state or in the log,
-	stale  uint64 // and those from this index on are stale; 0: none
+	upto   uint64 // all entries up to this index are in the state store or the log
+	stale  uint64 // first index of entries from a deposed leader; 0 if there are no such entries
 }
 
-// life is a run of a node, with its promises.
+// recording is one run of a node: its disk changes and its promises.
 type life struct {
 	disk     *crashDisk
-	options  *opt.Options // of the state
+	options  *opt.Options // for the state store
 	promises []promise
 
-	// agreed returns the committed entries, and stale those that another leader had put into the
-	// log instead; nil if there were none.
+	// agreed returns the committed entry at an index. stale returns the uncommitted entry that a
+	// deposed leader wrote at that index; it is nil in runs without stale entries.
 	agreed, stale func(index uint64) *raft.Log
 
 	images map[uint64][]string // the expected state by log index
 }
 
-// vow records a promise. It holds until the next one.
+// addPromise records a promise at the current point. It replaces the previous promise.
 func (l *life) vow(upto, stale uint64) {
 	l.promises = append(l.promises, promise{l.disk.moment(), upto, stale})
 }
@@ -56,7 +57,7 @@ func (l *life) latest() promise {
 	return l.promises[len(l.promises)-1]
 }
 
-// promised returns the promise at a moment.
+// promised returns the promise that held at a point in the recording.
 func (l *life) promised(moment int) (p promise) {
 	for _, next := range l.promises {
 		if next.moment > moment {
@@ -166,7 +167,7 @@ func replicaHead(applied storage.Position, config uint64, cluster []byte) string
 	return fmt.Sprintf("at %d of term %d, configuration %d, cluster %x", applied.Index, applied.Term, config, cluster)
 }
 
-// listState lists the content of a state in the format of an expectedState.
+// listState lists the content of a state store in the format of expectedState.list.
 func listState(t *testing.T, s *storage.Store) []string {
 	t.Helper()
 	applied, err := s.Applied()
@@ -226,7 +227,7 @@ func (n *crashNode) fail(err error) {
 	n.failures = append(n.failures, err)
 }
 
-// openCrashNode does what Node.openState does, with the states in root.
+// openCrashNode performs the same steps as Node.openState, with the state stores in root.
 func openCrashNode(d *crashDisk, root storage.Root, o *opt.Options) (*crashNode, error) {
 	n := &crashNode{disk: d, root: root}
 	store, err := storage.OpenCurrent(root, o)
@@ -259,7 +260,7 @@ func openCrashNode(d *crashDisk, root storage.Root, o *opt.Options) (*crashNode,
 	return n, nil
 }
 
-// start does what Node.startRaft does.
+// start performs the same steps as Node.startRaft.
 func (n *crashNode) start(t *testing.T, net *memnet.Network, c *raft.Config) {
 	t.Helper()
 	n.endpoint = newEndpoint(t, net, realNode, &machine{fsm: n.fsm, log: n.log})
@@ -288,8 +289,8 @@ func (n *crashNode) snapshot(t *testing.T) {
 	noError(t, n.raft.Snapshot().Error())
 }
 
-// waitApplied waits until the state has applied the entries up to an index. It skips those at the
-// end that raft does not pass to the state machine.
+// waitApplied waits until the state machine has applied the entries up to an index. It ignores
+// trailing no-op and barrier entries, which raft does not pass to the state machine.
 func (n *crashNode) waitApplied(t *testing.T, l *life, index uint64) {
 	t.Helper()
 	for reaches := l.agreed(index); reaches.Type == raft.LogNoop || reaches.Type == raft.LogBarrier; reaches = l.agreed(index) {
@@ -308,7 +309,8 @@ func crashConfig() *raft.Config {
 	return c
 }
 
-// manyJournals returns options for a new journal every few entries, and for many compactions.
+// manyJournals returns goleveldb options that rotate the journal every few entries, and compact
+// often.
 func manyJournals() *opt.Options {
 	return &opt.Options{
 		WriteBuffer: 4 << 10, CompactionTableSize: 4 << 10, CompactionL0Trigger: 2,
@@ -321,8 +323,8 @@ func largeJournals() *opt.Options {
 	return &opt.Options{WriteBuffer: 100 << 10, CompactionL0Trigger: 2, Compression: opt.NoCompression, DisableBufferPool: true}
 }
 
-// crashWrite returns a write of three keys: a unique one, one that other writes overwrite, and one
-// that the next write deletes. Some writes are larger than a journal.
+// crashWrite returns a write that puts three keys: a unique key, a key that other writes overwrite,
+// and a key that the next write deletes. Some writes are larger than a journal.
 func crashWrite(session, number uint64, mark string, size int) []byte {
 	if number%45 == 0 {
 		size = 6 << 10
@@ -337,7 +339,8 @@ func crashWrite(session, number uint64, mark string, size int) []byte {
 	)).Data
 }
 
-// agreedAt returns the committed entries for a follower, in three terms.
+// agreedAt returns the committed entry at an index for the follower tests. The log spans three
+// terms.
 func agreedAt(index uint64) *raft.Log {
 	l := &raft.Log{Index: index, Term: 7, Type: raft.LogCommand}
 	switch {
@@ -361,7 +364,7 @@ func agreedAt(index uint64) *raft.Log {
 	return l
 }
 
-// staleAt returns an entry of a leader in between, which was never committed.
+// staleAt returns an uncommitted entry from a leader of an intermediate term.
 func staleAt(index uint64) *raft.Log {
 	l := &raft.Log{Index: index, Term: 4, Type: raft.LogCommand, Data: crashWrite(2, index, "stale ", 300)}
 	if index > 100 {
@@ -370,7 +373,7 @@ func staleAt(index uint64) *raft.Log {
 	return l
 }
 
-// crashLeader is a leader that the test plays.
+// crashLeader is a leader that the test simulates.
 type crashLeader struct {
 	*endpoint
 	m    *machine
@@ -432,7 +435,7 @@ func (s *crashLeader) sendState(t *testing.T) {
 	}
 }
 
-// sendInVain transfers a snapshot, but does not let raft restore it.
+// sendWithoutRestore transfers a snapshot, but never asks raft to install it.
 func (s *crashLeader) sendInVain(t *testing.T) {
 	t.Helper()
 	out, err := s.m.snapshots.transfers.Open()
@@ -441,15 +444,15 @@ func (s *crashLeader) sendInVain(t *testing.T) {
 	noError(t, errors.Join(err, out.Close()))
 }
 
-// fed is a run of a follower, with its leader.
+// followerRun drives a follower from a simulated leader, and records the run.
 type fed struct {
 	*life
 	*crashNode
 	leader *crashLeader
 }
 
-// feed sends the entries from first to last, a few at a time. All but the latest two are known to
-// be committed; at the end, those up to commit are.
+// feed sends the entries from first to last, three at a time. The commit index trails by two
+// entries, and equals commit in the last request.
 func (f *fed) feed(t *testing.T, first, last, commit uint64) {
 	t.Helper()
 	for at := first; at <= last; at += 3 {
@@ -470,7 +473,7 @@ func (f *fed) feed(t *testing.T, first, last, commit uint64) {
 	f.waitApplied(t, f.life, commit)
 }
 
-// mislead sends stale entries after a committed one.
+// sendStale sends stale entries that follow a committed entry.
 func (f *fed) mislead(t *testing.T, first, last uint64) {
 	t.Helper()
 	if !f.leader.send(t, agreedAt(first-1), first-1, history(staleAt, first, last)...).Success {
@@ -487,7 +490,8 @@ func snapshotIDs(list []*raft.SnapshotMeta) (ids []string) {
 	return ids
 }
 
-// sendStateAt sends a snapshot at an index, after one that is transferred but not restored.
+// sendStateAt installs a snapshot at an index. It first transfers a snapshot that is never
+// restored.
 func (f *fed) sendStateAt(t *testing.T, index uint64) {
 	t.Helper()
 	applied, err := f.leader.m.Store().Applied()
@@ -530,8 +534,8 @@ func (f *fed) awaitRemovals(t *testing.T) {
 	}
 }
 
-// followerLife runs a follower that receives entries, falls behind and gets snapshot transfers,
-// with different ends of its log.
+// recordFollower records a follower that receives entries, falls behind and receives snapshots. Its
+// log ends at a different position relative to each snapshot.
 func followerLife(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *life {
 	t.Helper()
 	net := memnet.New()
@@ -549,10 +553,10 @@ func followerLife(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Optio
 	f.feed(t, 61, 80, 80)
 	f.snapshot(t)
 	f.feed(t, 81, 90, 84)
-	f.sendStateAt(t, 95) // and again
+	f.sendStateAt(t, 95) // the log ends before the snapshot again
 	f.feed(t, 96, 100, 100)
 	f.mislead(t, 101, 120)
-	f.sendStateAt(t, 110) // the log has another entry at this index, and continues (issue 697)
+	f.sendStateAt(t, 110) // the log conflicts at this index, and continues (hashicorp/raft issue 697)
 	f.feed(t, 111, 130, 128)
 	f.snapshot(t)
 	f.feed(t, 131, 136, 132)
@@ -565,15 +569,15 @@ func followerLife(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Optio
 	return l
 }
 
-// led is a run of a node that leads a cluster of its own.
+// leaderRun drives the leader of a single-node cluster, and records the run.
 type led struct {
 	*life
 	*crashNode
 	session, number uint64
-	size            int // of a value
+	size            int // value size in bytes
 }
 
-// lead makes the node the leader, and bootstraps the cluster if there is none.
+// lead makes the node the leader. It bootstraps the cluster if necessary.
 func (n *crashNode) lead(t *testing.T) {
 	t.Helper()
 	if len(n.raft.GetConfiguration().Configuration().Servers) == 0 {
@@ -592,7 +596,7 @@ func (l *led) propose(data []byte) raft.ApplyFuture {
 	return l.raft.ApplyLog(raft.Log{Data: data}, 5*time.Minute)
 }
 
-// write makes n concurrent writes, and calls meanwhile before it waits for them.
+// write starts n concurrent writes, calls during, and then waits for the writes.
 func (l *led) write(t *testing.T, n int, meanwhile func()) {
 	t.Helper()
 	var futures []raft.ApplyFuture
@@ -619,7 +623,7 @@ func (l *led) begin(t *testing.T) {
 	l.vow(l.session, 0)
 }
 
-// leaderLife runs a leader that applies entries and takes snapshots at the same time.
+// recordLeader records a leader that applies entries and takes snapshots concurrently.
 func leaderLife(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *life {
 	t.Helper()
 	l := ledLife(newCrashDisk(newDiskImage()), o, func(uint64) *raft.Log { return nil })
@@ -645,11 +649,11 @@ func leaderLife(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options
 	return l
 }
 
-// onDisk returns the root for the states of a node that may crash.
+// onDisk puts a node's state stores on the crashDisk itself.
 func onDisk(d *crashDisk) storage.Root { return d }
 
-// ledLife returns a life whose committed entries are those in the log. before returns the ones from
-// before that.
+// newLeaderRecording returns a recording whose committed entries are the entries written to the
+// disk's log. before supplies the entries of earlier runs.
 func ledLife(d *crashDisk, o *opt.Options, before func(uint64) *raft.Log) *life {
 	return &life{disk: d, options: o, agreed: func(index uint64) *raft.Log {
 		d.mu.Lock()

@@ -43,7 +43,7 @@ func allocated(fn func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// messages returns one of each msgpack message between nodes and clients.
+// messages returns samples of the msgpack messages that nodes and clients exchange.
 func messages() []any {
 	member := membership.Process{Address: "/ip4/10.0.0.1/tcp/9490", Identity: wire.Identity{Term: 2, Index: 7}, Cluster: wire.ClusterID{1}}
 	stats := Stats{Address: "a", Peers: []Member{{"a", true}}, SnapshotTransfers: []SnapshotTransfer{{Peer: "b"}}, Uptime: time.Second}
@@ -60,7 +60,7 @@ func messages() []any {
 	}
 }
 
-// Whatever is stored as the placement policy, a node uses it only if it can be fulfilled.
+// decodePlacement accepts only satisfiable policies, whatever bytes are stored.
 func FuzzPlacement(f *testing.F) {
 	f.Add([]byte(`{"voters":5,"survive":"zone","prefer":["eu"],"replace_after":10000000000}`))
 	f.Add([]byte(`{"voters":-1}`))
@@ -83,7 +83,7 @@ func FuzzMessages(f *testing.F) {
 			m := reflect.New(kind).Interface()
 			var err error
 			used := allocated(func() { err = msgpackutil.Unmarshal(b, m) })
-			if used > 64<<10+2000*uint64(len(b)) { // a Peer can have an encoding of one byte
+			if used > 64<<10+2000*uint64(len(b)) { // a large struct can be encoded in one byte
 				t.Errorf("%v: %d bytes were allocated for %d", kind, used, len(b))
 			}
 			if err != nil {
@@ -122,7 +122,7 @@ func FuzzDecodeConfiguration(f *testing.F) {
 	})
 }
 
-// panics counts the recovered panics that a node logs.
+// panicLogHandler is a slog.Handler that reports the recovered panics that a node logs.
 type panics struct {
 	slog.Handler
 	seen chan string
@@ -200,8 +200,7 @@ func FuzzServe(f *testing.F) {
 	})
 }
 
-// No input makes raft's transport panic, or the code that handles the requests which it passes to
-// raft. Those are valid.
+// No input makes the Raft transport panic, and the transport passes only valid requests to raft.
 func FuzzRaftRequest(f *testing.F) {
 	const self = "/ip4/10.0.0.1/tcp/9490"
 	arriving := make(arrivals)
@@ -214,7 +213,7 @@ func FuzzRaftRequest(f *testing.F) {
 		_ = n.Close()
 		_ = transport.Close()
 	})
-	seen := make(chan any, 1<<16) // more than an input can have
+	seen := make(chan any, 1<<16) // more than one input can contain
 	go func() {
 		for {
 			select {
@@ -259,7 +258,7 @@ func FuzzRaftRequest(f *testing.F) {
 	})
 }
 
-// arrivals is a listener that returns the connections from a test.
+// chanListener is a listener that accepts the connections sent on the channel.
 type arrivals chan net.Conn
 
 func (a arrivals) Accept() (net.Conn, error) {
@@ -292,7 +291,7 @@ func mustMarshal(v any) []byte {
 	return b
 }
 
-// shout writes b to a connection, ignores all replies, and closes it.
+// writeAndClose writes b to a connection, discards all replies, and closes the connection.
 func shout(c net.Conn, b []byte) {
 	var wg sync.WaitGroup
 	wg.Go(func() { _, _ = io.Copy(io.Discard, c) })

@@ -16,7 +16,7 @@ import (
 	"testing"
 )
 
-// docs/internals/architecture.md lists each source file of this package and each package of the
+// docs/internals/architecture.md lists each source file of the root package and each package of the
 // command. Each path that it names exists.
 func TestArchitectureIsComplete(t *testing.T) {
 	page, err := os.ReadFile("docs/internals/architecture.md")
@@ -51,7 +51,8 @@ func TestArchitectureIsComplete(t *testing.T) {
 	}
 }
 
-// The functions in docs/internals/architecture.md, by which a reader follows a Put or an election, are in the files beside them.
+// Each function in the walkthrough tables of docs/internals/architecture.md is declared in the file
+// that its row names.
 func TestArchitectureNamesFunctions(t *testing.T) {
 	page, err := os.ReadFile("docs/internals/architecture.md")
 	if err != nil {
@@ -113,11 +114,11 @@ func TestDocLinks(t *testing.T) {
 	for _, path := range goList(t, "./...") {
 		packages[path], comments[path] = parseDocs(t, path)
 	}
-	quoted := regexp.MustCompile(`"[^"\n]*"`) // an example such as "[WARN] text" is no link
+	quoted := regexp.MustCompile(`"[^"\n]*"`) // quoted text such as "[WARN] text" is not a link
 	links := 0
 	for path, pkg := range packages {
 		parser := pkg.Parser()
-		parser.LookupSym = func(string, string) bool { return true } // so that dead links are links, too
+		parser.LookupSym = func(string, string) bool { return true } // so that dead links are parsed as links too
 		printer := comment.Printer{DocLinkURL: func(link *comment.DocLink) string {
 			links++
 			target, known := packages[cmp.Or(link.ImportPath, path)]

@@ -23,8 +23,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// A write may need several attempts. The kind of error of one attempt, such as ErrNotApplied, must
-// not become that of the write. Its cause is kept.
+// A write may need several attempts. The outcome of one attempt, such as ErrNotApplied, must not
+// leak into the outcome of the whole write. The attempt's cause is kept.
 func TestErrorKindOfAttemptIsNotThatOfWrite(t *testing.T) {
 	kinds := []error{ErrNotApplied, ErrUnknownOutcome, ErrRejected}
 	for _, attempt := range []error{
@@ -54,7 +54,8 @@ func TestErrorKindOfAttemptIsNotThatOfWrite(t *testing.T) {
 	}
 }
 
-// losing is a backend whose writes have conflicts, or whose views are lost, while the context ends.
+// conflictingBackend is a backend whose reads fail, and whose writes cancel the caller's context
+// and return a conflict.
 type losing struct {
 	unreadable
 	end func()
@@ -65,8 +66,8 @@ func (b *losing) Write(context.Context, *session.Write) (session.Receipt, error)
 	return session.Receipt{}, ErrConflict
 }
 
-// When the context of an Update ends, the error has the kind of its last attempt, and not that of
-// another write whose error is the cause of the context.
+// When the context of an Update is canceled, the error has the outcome of the last attempt. This
+// holds even if the context's cause is the error of another write.
 func TestUpdateErrorHasOneKind(t *testing.T) {
 	o := Options{}.withDefaults("/ip4/127.0.0.1/tcp/1")
 	for _, cause := range []error{
@@ -99,8 +100,8 @@ func TestUpdateErrorHasOneKind(t *testing.T) {
 	}
 }
 
-// A read whose context has the error of a write as its cause does not match the kinds of that
-// write.
+// If a read's context is canceled with the error of a write, the read's error does not match that
+// write's outcome.
 func TestReadErrorHidesKindsOfItsContext(t *testing.T) {
 	cause := &Error{Op: "put", Node: "another", Kind: ErrUnknownOutcome, Token: "its token", Err: ErrNoLeader}
 	err := wrapError(t.Context(), "get", "node", gaveUp(cause, ErrUnreachable))
@@ -113,7 +114,7 @@ func TestReadErrorHidesKindsOfItsContext(t *testing.T) {
 	}
 }
 
-// The cause of a context is not the result of a request.
+// A context's cause is never mistaken for the reply to a request.
 func TestContextErrorIsNotAReply(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(leveldb.ErrNotFound)
@@ -142,8 +143,8 @@ func TestContextErrorIsNotAReply(t *testing.T) {
 	}
 }
 
-// endedCall returns the error of a request whose context ends before it is sent, or while it waits
-// for the reply.
+// canceledCall returns the error of a request whose context is canceled before it is sent, or while
+// it waits for the reply.
 func endedCall(t *testing.T, cause error, sent bool) error {
 	t.Helper()
 	near, far := net.Pipe()
@@ -163,8 +164,8 @@ func endedCall(t *testing.T, cause error, sent bool) error {
 	return err
 }
 
-// If the leader stops or changes, the node that has sent it a request returns ErrNoLeader, not
-// ErrNotRunning or context.Canceled.
+// If the leader has stopped, a node that forwarded a request to it returns ErrNoLeader. It must not
+// return errors such as ErrNotRunning, which would describe the forwarding node.
 func TestStoppedLeaderGivesErrNoLeader(t *testing.T) {
 	for _, end := range []error{ErrNotRunning, ErrFailed, ErrNodeRemoved, ErrNodeReplaced} {
 		for _, answer := range []error{withCause(ErrNotApplied, end), end} {
@@ -191,8 +192,8 @@ func TestFailedNodeGivesErrFailedToClients(t *testing.T) {
 	}
 }
 
-// TestErrorHasNoTokenOfItsContext ends the context of a write with the error of another one,
-// as errgroup does. The other write's token must not be found in the error.
+// A write's context is canceled with the error of another write, as errgroup does. errors.As must
+// not find the other write's token.
 func TestErrorHasNoTokenOfItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(wrapError(t.Context(), "put", "another", session.UnknownOutcome("its token", &net.OpError{Op: "read", Err: syscall.ECONNRESET})))
@@ -205,7 +206,7 @@ func TestErrorHasNoTokenOfItsContext(t *testing.T) {
 	}
 }
 
-// unreadable is a backend whose reads fail and whose writes succeed.
+// unreadableBackend is a backend whose reads fail and whose writes succeed.
 type unreadable struct {
 	backend
 	err     error

@@ -14,7 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// kindsOf returns the kinds of all events until the subscription ends.
+// kindsOf returns the kinds of all events until the subscription is closed.
 func kindsOf(s *Subscription) (kinds []EventKind) {
 	for e := range s.C {
 		kinds = append(kinds, e.Kind())
@@ -22,8 +22,8 @@ func kindsOf(s *Subscription) (kinds []EventKind) {
 	return kinds
 }
 
-// A subscription gets the events of its kinds in order, as far as there is room in its buffer. The
-// first event of a node comes first, whatever was emitted before it, and the last one last.
+// A subscription receives the events of its kinds in order, as far as its buffer allows. Started is
+// always first, even if other events were emitted before it, and Stopped is always last.
 func TestSubscriptions(t *testing.T) {
 	t.Parallel()
 	const early, started, ready, notReady, stopped = KindWarning, KindStarted, KindReady, KindNotReady, KindStopped
@@ -62,7 +62,7 @@ func TestSubscriptions(t *testing.T) {
 			e.emit(NotReady{})
 			e.emit(Ready{})
 			e.close(Stopped{})
-			e.emit(Ready{}) // dropped, after the end
+			e.emit(Ready{}) // dropped, because it comes after close
 			for when, s := range map[string]*Subscription{"before": before, "starting": starting} {
 				if got := kindsOf(s); !slices.Equal(got, test.want) || s.Missed() != test.missed {
 					t.Errorf("%s: got %v and missed %d, want %v and %d", when, got, s.Missed(), test.want, test.missed)
@@ -73,8 +73,8 @@ func TestSubscriptions(t *testing.T) {
 	}
 }
 
-// A subscription ends when it is closed, which can be repeated, or when its node stops. Events that
-// were delivered before can still be received.
+// A subscription's channel is closed by Close, which can be repeated, or when its node stops.
+// Events that were already delivered can still be received.
 func TestSubscriptionEnds(t *testing.T) {
 	t.Parallel()
 	var e events
@@ -103,8 +103,8 @@ func TestSubscriptionEnds(t *testing.T) {
 	}
 }
 
-// Many goroutines emit events while subscribers come and go, some of them slow or blocked. None
-// waits for another one. Each event is delivered or counted as missed, and the events of one
+// Many goroutines emit events while subscribers come and go, some of them slow or blocked. No
+// subscriber blocks an emitter. Each event is delivered or counted as missed, and the events of one
 // goroutine stay in order.
 func TestConcurrentSubscribers(t *testing.T) {
 	t.Parallel()
@@ -158,7 +158,8 @@ func TestConcurrentSubscribers(t *testing.T) {
 	}
 }
 
-// A node whose start fails after raft has started emits the events of both, and Stopped.
+// If Start fails after raft has started, the node still emits the state changes of both the start
+// and the shutdown, followed by Stopped.
 func TestEventsOfFailedStart(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
@@ -192,8 +193,8 @@ func TestEventsOfFailedStart(t *testing.T) {
 	})
 }
 
-// A state that lasts only for a moment is reported. One that is reported late is followed by the
-// current one. No state is reported twice in a row.
+// Even a very brief state is reported. A state that is reported late is followed by the current
+// state. No state is reported twice in a row.
 func TestStateChangedEventsHaveNoGaps(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// startExample starts a cluster of one, in memory, on a unix socket.
+// startExample starts an in-memory single-node cluster on a unix socket.
 func startExample(ctx context.Context) (node *skiff.Node, stop func()) {
 	dir, err := os.MkdirTemp("", "skiff")
 	if err != nil {
@@ -138,7 +138,7 @@ func ExampleDB_Update() {
 	// Output: <nil>, 30 <nil>
 }
 
-// All reads of a View are from one snapshot, whatever is written meanwhile.
+// All reads in a View see one snapshot, regardless of concurrent writes.
 func ExampleDB_View() {
 	ctx := context.Background()
 	node, stop := startExample(ctx)
@@ -204,8 +204,8 @@ func ExampleDB_OpenTransaction() {
 	// Output: 3 <nil>
 }
 
-// Stale reads need neither a message nor a leader. After ReadConsensus they see everything that was
-// acknowledged before it.
+// Stale reads are local, and need no leader. After ReadConsensus, they see every write that was
+// acknowledged before that call.
 func ExampleDB_WithConsistency() {
 	ctx := context.Background()
 	node, stop := startExample(ctx)
@@ -222,7 +222,8 @@ func ExampleDB_WithConsistency() {
 	// Output: v <nil>
 }
 
-// An import lets the writes of others go first. It has a context of its own, since it can take long.
+// A bulk import writes at low priority. It sets its own context, because it can take longer than
+// the default timeout.
 func ExampleDB_InBackground() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
@@ -272,8 +273,8 @@ func ExampleErrUnknownOutcome() {
 	err := node.DB().Put([]byte("k"), []byte("v"), nil)
 	var e *skiff.Error
 	if errors.Is(err, skiff.ErrUnknownOutcome) && errors.As(err, &e) {
-		// It was applied once or not at all. Resolve returns the result, in this process or another
-		// one.
+		// The write was applied either once or not at all. Resolve reports which; any process can
+		// call it.
 		_, err = node.DB().Resolve(ctx, e.Token)
 	}
 	switch {
@@ -374,8 +375,8 @@ func ExampleDB_Append() {
 	// sent
 }
 
-// Subscribe before Start to get all events. If a subscriber does not receive in time, events are
-// dropped; the node never waits.
+// Subscribe before Start to receive all events. If a subscriber is too slow, events are dropped;
+// the node never blocks.
 func ExampleNode_Subscribe() {
 	ctx := context.Background()
 	dir, err := os.MkdirTemp("", "skiff")
@@ -416,8 +417,9 @@ func ExampleNode_Subscribe() {
 	// stopped
 }
 
-// A package that imports changes from another system applies them and updates its cursor
-// atomically, and only if the cursor is unchanged. So no change is lost or applied twice.
+// A package imports changes from another system. It applies the changes and advances its cursor in
+// one atomic write, on the condition that the cursor is unchanged. No change is lost or applied
+// twice.
 func ExampleDB_Extension() {
 	ctx := context.Background()
 	node, stop := startExample(ctx)
@@ -458,7 +460,7 @@ func ExampleDB_Watch() {
 		log.Fatal(err)
 	}
 
-	// WithState returns the present keys first, and then each change.
+	// WithState returns the existing keys first, and then each change.
 	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte("flags/")), skiff.WithState()) {
 		if err != nil {
 			log.Fatal(err)

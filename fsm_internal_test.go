@@ -57,7 +57,7 @@ func startedNode(t *testing.T, ctx context.Context, addr string, o Options) *Nod
 	return n
 }
 
-// machine is a state machine with raft's interface, and its reports.
+// machine is a state machine with raft's FSM interface. It records its callbacks.
 type machine struct {
 	*fsm
 	log      *raftlog.Log
@@ -86,7 +86,7 @@ func newMachineOver(t tester, store *storage.Store, root storage.Root, log *raft
 	return m
 }
 
-// newTestFSM returns the fsm of a node, without a limit for snapshot transfers.
+// newTestFSM returns a node's fsm, with practically no rate limit for snapshot transfers.
 func newTestFSM(m *statemachine.Machine, root storage.Root, log *raftlog.Log, o *opt.Options) *fsm {
 	return &fsm{Machine: m, ctx: context.Background(), snapshots: newSnapshotStore(snapshot.Config{
 		Machine: m, Log: log, Root: root, StateOptions: o, ChunkSize: 256, Rate: 1 << 40,
@@ -154,7 +154,7 @@ func configurationEntry(index uint64, voters ...raft.ServerID) *raft.Log {
 	return &raft.Log{Index: index, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c)}
 }
 
-// named returns the stored name of a user's key.
+// userKey returns a key with the prefix of the application's key space.
 func named(key string) []byte { return keyspace.Users.Name([]byte(key)) }
 
 func putOp(key, value string) command.Op {
@@ -164,7 +164,8 @@ func deleteOp(key string) command.Op { return command.Op{Key: named(key), Kind: 
 
 func ops(ops ...command.Op) command.Write { return command.Write{Ops: ops} }
 
-// raft receives the results and errors of the state machine, which decodes raft's configurations.
+// The fsm returns the state machine's results and errors to raft, and decodes raft's configuration
+// entries.
 func TestRaftAppliesEntries(t *testing.T) {
 	m := freshMachine(t)
 	results := m.results(t, registerEntry(1), configurationEntry(2, "a", "b"), writeEntry(3, 1, 1, 0, ops(putOp("k", "v"))))
@@ -253,8 +254,8 @@ func TestWaitApplied(t *testing.T) {
 	})
 }
 
-// The pauses between writes are too short to be taken for a leader that hangs, which is one that applies nothing for four
-// times HeartbeatTimeout.
+// Backpressure pauses are too short to be mistaken for a hung leader, which applies nothing for
+// four times HeartbeatTimeout.
 func TestPausesAreShorterThanStalls(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {

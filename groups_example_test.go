@@ -14,7 +14,7 @@ import (
 // of one group on all of them.
 func ExampleNewNetwork() {
 	ctx := context.Background()
-	addresses, err := freeport.Addresses(1) // a program has a fixed one, such as "10.0.0.1:9163"
+	addresses, err := freeport.Addresses(1) // real programs use a fixed address, such as "10.0.0.1:9163"
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -51,7 +51,8 @@ func TestLayersListTheirPackages(t *testing.T) {
 	}
 }
 
-// Every program that imports package skiff links these modules. Add one only for a good reason.
+// Every program that imports package skiff links these modules. Add a module only for a good
+// reason.
 func TestLinkedModules(t *testing.T) {
 	want := strings.Fields(`
 		github.com/armon/go-metrics github.com/fatih/color github.com/gofrs/flock github.com/golang/snappy
@@ -93,7 +94,8 @@ func allowedImports(t *testing.T) map[string][]string {
 	return allowed
 }
 
-// layerRows returns the rows of the table in internal/README.md that has so many columns.
+// layerRows returns the rows of the table in internal/README.md that has the given number of
+// columns.
 func layerRows(t *testing.T, columns int) (rows [][]string) {
 	t.Helper()
 	page, err := os.ReadFile("internal/README.md")

@@ -18,19 +18,20 @@ import (
 	"github.com/skiffdb/skiff/link"
 )
 
-// versions are the levels of a newer version of Skiff. Its second feature level adds appends.
+// versions are the feature levels of a simulated version of Skiff. Its second level adds appends.
 var versions = command.Levels{
 	{Number: 1, Since: "0.1.0", Kind: command.KindLevel, Condition: command.CondValue, Op: command.OpDelete},
 	{Number: 2, Since: "0.2.0", Kind: command.KindLevel, Condition: command.CondValue, Op: command.OpAppend},
 }
 
-// mixed is a cluster whose nodes support different feature levels.
+// mixedCluster is a cluster whose nodes support different feature levels.
 type mixed struct {
 	*clustertest.Cluster
-	supports []int // feature level of each node, from its next start on
+	supports []int // each node's highest feature level, effective at its next start
 }
 
-// newMixed starts one node per feature level. Level 0 means a node that is not started.
+// newMixed starts one node per argument, with that supported feature level. Level 0 means that the
+// node is not started.
 func newMixed(t *testing.T, supports ...int) *mixed {
 	t.Helper()
 	c := &mixed{clustertest.Prepare(t, len(supports), func(o *skiff.Options) { o.HeartbeatTimeout = 500 * time.Millisecond }), supports}
@@ -79,7 +80,7 @@ func (c *mixed) wantLevel(want uint64) {
 	}
 }
 
-// wantBehind checks that an append is refused because of some of the nodes.
+// wantBehind checks that an append fails with a LevelError that lists exactly the given nodes.
 func (c *mixed) wantBehind(db *skiff.DB, want ...int) {
 	c.T.Helper()
 	_, err := db.Append(clustertest.Context(c.T), []byte("list/"), []byte("v"))
@@ -139,7 +140,7 @@ func TestRollingUpgrade(t *testing.T) {
 		raised := c.Node(1).Subscribe(10, skiff.KindLevelRaised)
 		defer raised.Close()
 		c.restart(2, 2)
-		clustertest.Until(t, "all members answer", func() bool { // before, the calls below fail and name who does not
+		clustertest.Until(t, "all members answer", func() bool { // until then, the calls below fail with a LevelError
 			peers, err := client.Cluster().Peers(clustertest.Context(t))
 			clustertest.NoErr(t, err)
 			return !slices.ContainsFunc(peers, func(p skiff.MemberStatus) bool { return p.Stats == nil })
@@ -156,8 +157,9 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// While a member runs a version that cannot read cursors with a hash, no node returns one. Each cursor stays valid when
-// the last member is upgraded, and one with a hash is verified at each level.
+// While any member runs a version that cannot read hashed cursors, no node returns a hashed cursor.
+// Existing cursors stay valid after the last member is upgraded. A cursor's hash is verified at
+// every feature level.
 func TestCursorsOfRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -165,7 +167,8 @@ func TestCursorsOfRollingUpgrade(t *testing.T) {
 		client := clustertest.Dial(c.Cluster)
 		clustertest.MustPut(t, client, "k", "")
 		dbs := map[string]*skiff.DB{"node": c.Node(0).DB(), "client": client}
-		// cursors returns those of the first mark, of a change, and of a later mark.
+		// cursors returns the cursors of the first progress notification, of a change, and of a
+		// later progress notification.
 		cursors := func(db *skiff.DB, options ...skiff.WatchOption) (all []skiff.Cursor) {
 			for commit, err := range db.Watch(clustertest.Context(t), nil, append(options, skiff.ProgressEvery(time.Second))...) {
 				clustertest.NoErr(t, err)
@@ -208,13 +211,13 @@ func TestCursorsOfRollingUpgrade(t *testing.T) {
 	})
 }
 
-// A client that does not check the feature level cannot append an entry at which older members
-// would stop.
+// A client that skips the feature level check still cannot append a log entry that would stop older
+// members.
 func TestClientCommandAboveFeatureLevel(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newMixed(t, 2, 1, 1)
-		client := clustertest.Dial(c.Cluster) // for which appends need no higher level
+		client := clustertest.Dial(c.Cluster) // this client assumes that appends need no higher level
 		_, err := client.Append(clustertest.Context(t), []byte("list/"), []byte("v"))
 		if !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "needs feature level 2") {
 			t.Errorf("append: %v", err)
@@ -227,7 +230,8 @@ func TestClientCommandAboveFeatureLevel(t *testing.T) {
 	})
 }
 
-// The level does not rise while a member is down, because that may return with its old version.
+// The feature level does not rise while a member is down, because the member may come back with its
+// old version.
 func TestUnreachableMemberKeepsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(c *mixed){
@@ -292,7 +296,8 @@ func TestNodeBelowFeatureLevel(t *testing.T) {
 	})
 }
 
-// Versions without groups could not connect to a member in one, so it joins when all members have groups.
+// Versions without groups cannot connect to a member in a group. Such a node can therefore join
+// only when all members support groups.
 func TestMemberInGroupNeedsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -313,7 +318,7 @@ func TestMemberInGroupNeedsFeatureLevel(t *testing.T) {
 	})
 }
 
-// The data of a node at a level that the program does not support cannot be checked.
+// Check refuses a data directory whose feature level this version does not support.
 func TestCheckBelowFeatureLevel(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -328,9 +333,9 @@ func TestCheckBelowFeatureLevel(t *testing.T) {
 	})
 }
 
-// A member has reported that it supports a level, and then returns with an older version. It stops
-// when it receives the entry that raises the level, or a snapshot with it. The newer version can
-// continue with its data.
+// A member reports that it supports a feature level, and then comes back with an older version. It
+// stops when it receives the entry that raises the level, or a snapshot that includes the entry.
+// The newer version can then resume with the same data.
 func TestMemberReturnsBelowFeatureLevel(t *testing.T) {
 	t.Parallel()
 	for _, transfer := range []bool{false, true} {
@@ -364,12 +369,12 @@ func TestMemberReturnsBelowFeatureLevel(t *testing.T) {
 	}
 }
 
-// A cluster whose initial members have different versions starts at the highest level that all
-// running ones support.
+// If the initial members run different versions, the cluster starts at the highest level that all
+// running members support.
 func TestFeatureLevelOfNewCluster(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		supports []int // 0: it starts later
+		supports []int // 0: the node starts later
 		want     uint64
 	}{
 		{[]int{2}, 2},
@@ -404,7 +409,8 @@ func TestFeatureLevelOfNewCluster(t *testing.T) {
 	}
 }
 
-// A partner is found by a source of addresses once all members know what that is: any of them may have to run the link.
+// A link partner can be given as a discovery source, such as srv:, only when all members support
+// that, because any member may have to run the link.
 func TestLinkBySourceNeedsAllMembers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

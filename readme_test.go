@@ -17,8 +17,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// blocksOf returns the code blocks of a page in one language. All blocks of README.md and docs are
-// compiled or run here, except text.
+// blocksOf returns a page's code blocks in one language. It fails the test for a block in an
+// unknown language, because all blocks in README.md and docs, except text, must be compiled or run.
 func blocksOf(t *testing.T, page, language string) []string {
 	t.Helper()
 	text, err := os.ReadFile(page)
@@ -52,7 +52,8 @@ func pages(t *testing.T) []string {
 	return list
 }
 
-// fragments is the beginning of a program for blocks that are not complete programs.
+// fragments is the preamble of the program that compiles the code blocks that are not complete
+// programs.
 const fragments = `package main
 
 import (
@@ -119,7 +120,7 @@ func TestReadmeGo(t *testing.T) {
 	for _, page := range pages(t) {
 		for _, block := range blocksOf(t, page, "go") {
 			if page == "docs/leveldb.md" {
-				block = strings.ReplaceAll(block, "leveldb.", "replicated.") // the others use goleveldb's package
+				block = strings.ReplaceAll(block, "leveldb.", "replicated.") // the other pages use goleveldb's package
 			}
 			blocks = append(blocks, block)
 		}
@@ -160,8 +161,8 @@ func fragment(i int, block string) string {
 	return fmt.Sprintf("\nfunc block%d(ctx context.Context, node *skiff.Node, db *skiff.DB) error {\n%s\n%s\n}\n", i, block, end)
 }
 
-// buildsPrograms skips a test where it would take too long, or where the race detector is on, which the programs
-// would not have.
+// buildsPrograms skips a test that builds programs, except in deep mode. It also skips it under the
+// race detector, because the programs are built without it.
 func buildsPrograms(t *testing.T) {
 	t.Helper()
 	if testmode.Race {
@@ -202,8 +203,8 @@ func goCommand(t *testing.T, program string, args ...string) {
 // hostPort returns an address in the format of the README.
 func hostPort(a string) string { return strings.NewReplacer("/ip4/", "", "/tcp/", ":").Replace(a) }
 
-// shellScript precedes the README's blocks. await waits until the given number of further nodes
-// have reported that they are ready.
+// shellScript is the preamble for the shell blocks. "await N WORD" waits until N more log lines
+// start with WORD, such as "ready".
 const shellScript = `set -e
 mkfifo log
 exec 3<>log
@@ -217,8 +218,8 @@ await() {
 }
 `
 
-// TestReadmeShell runs the shell blocks as one script, without the two commands at the top: the
-// demo does not end by itself, and go test is running already.
+// TestReadmeShell runs the shell blocks of README.md and docs. The README's first two blocks are
+// special: the demo runs separately with scripted input, and go test is already running.
 func TestReadmeShell(t *testing.T) {
 	buildsPrograms(t)
 	if _, err := exec.LookPath("bash"); err != nil {
@@ -309,7 +310,7 @@ skiff put k v --node 127.0.0.1:9490
 		}
 	})
 	t.Run("a link with TLS", func(t *testing.T) {
-		secure := blocksOf(t, "docs/link.md", "sh")[1:3] // at the partner, and here
+		secure := blocksOf(t, "docs/link.md", "sh")[1:3] // the partner's side, and the local side
 		script := `use() { export SKIFF_NODES=$1 SKIFF_TLS_CA=$2/ca.pem SKIFF_TLS_CERT=$2/127.0.0.1.pem SKIFF_TLS_KEY=$2/127.0.0.1-key.pem; }
 for dir in certs own; do skiff cert ca --dir $dir; skiff cert node 127.0.0.1 --dir $dir; done
 use 127.0.0.1:9491 certs
@@ -415,7 +416,7 @@ skiff put user/1 Ada --node 127.0.0.1:9490
 	})
 }
 
-// TestLinks checks that each link to another page or a heading has a target.
+// TestLinks checks that each Markdown link to another page or a heading has a target.
 func TestLinks(t *testing.T) {
 	t.Parallel()
 	anchors := func(page string) string {
@@ -458,8 +459,9 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// runReadme runs a script with its own ports and its own directory, and returns what it printed.
-// What went to standard error is shown if the test fails: nodes that are still running write there at any time.
+// runReadme runs a script with its own ports and directory, and returns its standard output.
+// Standard error is logged only if the test fails, because running nodes can write to it at any
+// time.
 func runReadme(t *testing.T, bin, script string) []byte {
 	t.Helper()
 	script = shellScript + script

@@ -28,8 +28,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A crashDisk stores skiff.json with the term and the vote. Like those, it is synced at each
-// change.
+// A crashDisk stores skiff.json in its stable store, so it is synced at each change, like the term
+// and the vote.
 const diskIdentity = "skiff.json"
 
 func (d *crashDisk) identity(t *testing.T) datadir.Identity {
@@ -84,9 +84,9 @@ func runRecovery(t *testing.T, r *offline.Recovery, n int) {
 	noError(t, r.Close())
 }
 
-// recovered is a disk after the recovery of a node.
+// recoveredDisk is a disk on which a recovery has run.
 type recovered struct {
-	*life // the life before the recovery
+	*life // the run before the recovery
 	disk  *crashDisk
 	plan  datadir.Recovery
 }
@@ -110,8 +110,8 @@ func (r *recovered) expected(t *testing.T) []string {
 	return list
 }
 
-// after checks a disk after a crash, and completes the recovery if it had begun. what is the state
-// that it has found.
+// after checks a disk after a crash, and completes the recovery if it was in progress. what names
+// the situation that it found. resumed is the disk if a recovery was resumed.
 func (r *recovered) after(t *testing.T, left *diskImage) (what string, resumed *crashDisk) {
 	t.Helper()
 	disk := newCrashDisk(left)
@@ -164,8 +164,9 @@ func (r *recovered) checkNew(t *testing.T, on *crashDisk) {
 	}
 }
 
-// After an interrupted recovery, the disk has the unchanged old node, a recovery that another run
-// completes, or the new cluster. No log entry is lost, and so no session and no version.
+// After an interrupted recovery, the disk holds one of three things: the unchanged old node, a
+// recovery that another run can complete, or the new cluster. No log entry is lost, and therefore
+// no session and no version.
 func TestInterruptedRecovery(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -225,8 +226,8 @@ func TestInterruptedRecovery(t *testing.T) {
 	}
 }
 
-// The same on a real disk: a recovery may end after each step. Then no node starts, and the error
-// gives the reason, until the recovery is run again.
+// A recovery on a real disk is interrupted after each step. Start then fails with ErrRecovering
+// until the recovery is run again.
 func TestRepeatedRecovery(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -272,7 +273,7 @@ func TestRepeatedRecovery(t *testing.T) {
 	}
 }
 
-// liveShortly starts a node, writes a key and stops it.
+// runBriefly starts a node, writes a key and stops the node.
 func liveShortly(t *testing.T, o Options) {
 	t.Helper()
 	n, err := New(realNode, o)
@@ -282,7 +283,7 @@ func liveShortly(t *testing.T, o Options) {
 	noError(t, n.Stop(t.Context()))
 }
 
-// Recover refuses a directory in which no configuration has the node.
+// Recover refuses a directory in which no Raft configuration includes the node.
 func TestRecoverDirectoryOfNonmember(t *testing.T) {
 	t.Parallel()
 	elsewhere := agreedAt(1)

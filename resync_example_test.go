@@ -12,8 +12,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// A program keeps a copy of some keys in a database of its own. However long it was stopped, it goes on where it
-// was, and the copy loses what the cluster has lost.
+// A program mirrors some keys into a local database. It resumes from its stored cursor, no matter
+// how long it was stopped. Keys that no longer exist in the cluster are deleted locally.
 func ExampleWithResync() {
 	ctx := context.Background()
 	node, stop := startExample(ctx)
@@ -26,13 +26,13 @@ func ExampleWithResync() {
 		log.Fatal(err)
 	}
 	defer local.Close()
-	if err := local.Put([]byte("flags/old"), []byte("on"), nil); err != nil { // from long ago
+	if err := local.Put([]byte("flags/old"), []byte("on"), nil); err != nil { // left over from an earlier run
 		log.Fatal(err)
 	}
 
 	apply := func(commit skiff.Commit) error {
 		batch := new(leveldb.Batch)
-		if commit.Covers != nil { // only what comes with the commit exists there
+		if commit.Covers != nil { // a snapshot chunk: no other keys exist in this range
 			it := local.NewIterator(commit.Covers, nil)
 			defer it.Release()
 			for it.Next() {
@@ -64,7 +64,7 @@ func ExampleWithResync() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		if !commit.Copy { // the copy is complete; a program would go on
+		if !commit.Copy { // the snapshot is complete; a real program would keep watching
 			break
 		}
 	}

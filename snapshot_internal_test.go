@@ -70,15 +70,15 @@ func sendTo(t *testing.T, from, to *fsm) io.Reader {
 	return bytes.NewReader(token)
 }
 
-// interruptedRoot simulates a crash right after another state has become the current one.
+// interruptedRoot simulates a crash right after a new state store has become the current store.
 type interruptedRoot struct{ storage.Root }
 
 func (r interruptedRoot) SetCurrent(name string) error {
 	return errors.Join(r.Root.SetCurrent(name), errors.New("crash"))
 }
 
-// A crash may happen after a received state has become the current one, and before the log was
-// adapted to it. The next start adapts the log.
+// A crash may happen after a received snapshot has become the current state store, but before the
+// log was adjusted to it. The next start adjusts the log.
 func TestCrashAfterSnapshotRestore(t *testing.T) {
 	for _, kind := range []LogStore{LogStoreBolt, LogStoreWAL} {
 		for name, logs := range map[string][]*raft.Log{
@@ -122,7 +122,7 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 	}
 }
 
-// A snapshot is a marker in the current state, with raft's index.
+// A snapshot is only a marker in the current state store, at the index that raft supplies.
 func TestSnapshotIsAMarker(t *testing.T) {
 	i := machineAt(t, 7)
 	if list, err := i.snapshots.List(); err != nil || len(list) != 0 {
@@ -159,8 +159,8 @@ func TestSnapshotIsAMarker(t *testing.T) {
 
 type fakeSink struct{ raft.SnapshotSink }
 
-// The metadata of a snapshot transfer describe the state that is sent, or the marker if that is
-// later.
+// The metadata of a sent snapshot describes the current state, or the marker if the marker is ahead
+// of the state.
 func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 	at := func(index, term uint64) storage.Position { return storage.Position{Index: index, Term: term} }
 	for _, test := range []struct {
@@ -238,7 +238,7 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 	noError(t, r.Close())
 }
 
-// A damaged configuration is an error; raft would panic.
+// A corrupt configuration in the marker is reported as ErrCorrupt. raft itself would panic.
 func TestDamagedConfigurationInMarker(t *testing.T) {
 	i := machineAt(t, 0)
 	noError(t, i.Store().Mark(storage.Marker{Position: storage.Position{Index: 1, Term: 1}, Configuration: storage.Configuration{Index: 1, Data: []byte{0xc1}}}))
@@ -247,12 +247,12 @@ func TestDamagedConfigurationInMarker(t *testing.T) {
 	}
 }
 
-// eavesdropper is a transport that reports when a request to install a snapshot has arrived and the
-// node waits for the token.
+// observingTransport reports when an InstallSnapshot request has arrived and the node is waiting
+// for its token.
 type eavesdropper struct {
 	Transport
 	once    sync.Once
-	waiting chan struct{} // closed then
+	waiting chan struct{} // closed at that point
 }
 
 func (e *eavesdropper) Listen(ctx context.Context, a multiaddr.Multiaddr) (net.Listener, error) {
@@ -285,8 +285,8 @@ func (c *overheard) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// If a leader hangs between the request to install a snapshot and its token, raft on the follower
-// continues, and the node can be stopped.
+// If a leader hangs between an InstallSnapshot request and its token, raft on the follower keeps
+// running, and the node can be stopped.
 func TestStalledSnapshotTransferEnds(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
@@ -322,7 +322,7 @@ func TestStalledSnapshotTransferEnds(t *testing.T) {
 		}
 
 		answered := make(chan error, 1)
-		go func() { // a request of an old term, to which raft replies with its own
+		go func() { // a request with an old term, to which raft must reply
 			answered <- leader.transport.AppendEntries(realNode, realNode, &raft.AppendEntriesRequest{RPCHeader: header()}, &raft.AppendEntriesResponse{})
 		}()
 		select {

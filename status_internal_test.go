@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// The lag of members is relative to the leader of the latest term. The lag in bytes comes from the
-// log of the node that is asked. It has entries 1 to 10 of 100 bytes, and has written those from 4
-// on since its start.
+// Lag is measured against the leader with the highest term. The lag in bytes comes from the log of
+// the node that is asked. Here that log has entries 1 to 10, of 100 bytes each, and the node has
+// written entries 4 to 10 since it started.
 func TestLagBehindLatestLeader(t *testing.T) {
 	store := raft.NewInmemStore()
 	entries := make([]*raft.Log, 10)
@@ -80,7 +80,7 @@ func TestLagBehindLatestLeader(t *testing.T) {
 	}
 }
 
-// A node that answers with an error is reported as such, and not as unreachable.
+// A member that replies with an error is reported with that error, not as unreachable.
 func TestPeersWithFailedMember(t *testing.T) {
 	for _, test := range []struct {
 		err       error

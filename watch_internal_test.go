@@ -12,7 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// What changes between the read of a commit and the reply, such as while that waits for memory, counts too.
+// A watch validates every commit that it adds to a reply, not only the first. Here KeepPrevious is
+// disabled after the first commit was read, as can happen while the reply waits for memory.
 func TestReplyToWatchIsChecked(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
