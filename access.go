@@ -86,7 +86,7 @@ func (c Cluster) Roles(ctx context.Context) ([]Role, error) {
 	if err := c.db.ok(); err != nil {
 		return nil, err
 	}
-	table, err := requestRights.at(ctx, c.db.backend, nil)
+	table, err := requestRights.send(ctx, c.db.backend, nil)
 	if err != nil {
 		return nil, c.db.wrap(ctx, "list roles", err)
 	}
@@ -122,7 +122,7 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 			return c.db.wrap(ctx, op, err)
 		}
 	}
-	_, err := requestChangeRights.at(ctx, c.db.backend, changes)
+	_, err := requestChangeRights.send(ctx, c.db.backend, changes)
 	return c.db.wrap(ctx, op, err)
 }
 
@@ -135,7 +135,7 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 // its own connection.
 func (db *DB) As(role string) *DB {
 	view := *db
-	view.backend, view.limited = db.backend.as(role), true
+	view.backend, view.hasRole = db.backend.as(role), true
 	return &view
 }
 
@@ -160,10 +160,10 @@ func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 // mayAffectOthers returns an error if the handle comes from As and lacks the admin permission. It
 // guards operations that affect other handles.
 func (db *DB) mayAffectOthers() error {
-	if !db.limited {
+	if !db.hasRole {
 		return nil
 	}
-	_, err := requestRights.at(db.callContext(), db.backend, nil)
+	_, err := requestRights.send(db.callContext(), db.backend, nil)
 	return err
 }
 
@@ -187,7 +187,7 @@ func (n *Node) requireTLS(ctx context.Context) error {
 
 // grantInitialAdmin grants the admin permission to Options.Administrator when this node leads. It
 // retries until access control is on or the node stops.
-func (n *Node) watchAdministrator() {
+func (n *Node) grantInitialAdmin() {
 	if n.options.Administrator == "" {
 		return
 	}
@@ -212,11 +212,11 @@ func (n *Node) watchAdministrator() {
 
 // deniedLogInterval is the minimum time between two log records about denied requests from the same
 // caller.
-const repeatDenied = time.Minute
+const deniedLogInterval = time.Minute
 
 // logDenied logs a denied request, rate-limited per caller.
-func (n *Node) denied(c access.Caller, err error) {
-	if n.seen.First("denied "+c.String(), repeatDenied) { // all unknown tokens count as one caller
+func (n *Node) logDenied(c access.Caller, err error) {
+	if n.logLimiter.First("denied "+c.String(), deniedLogInterval) { // all unknown tokens count as one caller
 		n.logger.Warn("denied", "caller", c.String(), "err", err)
 	}
 }

@@ -32,7 +32,7 @@ func (c Cluster) Limits(ctx context.Context) (Limits, error) {
 	if err := c.db.ok(); err != nil {
 		return Limits{}, err
 	}
-	l, err := requestLimits.at(ctx, c.db.backend, nil)
+	l, err := requestLimits.send(ctx, c.db.backend, nil)
 	own := c.db.limits
 	return Limits{
 		MaxKeySize: min(l.Key, own.Key), MaxValueSize: min(l.Value, own.Value),
@@ -87,10 +87,10 @@ func (c Cluster) Peers(ctx context.Context) ([]MemberStatus, error) {
 // askPeers returns the members. A client switches to another node if its current node does not list
 // itself as a member yet.
 func (db *DB) askPeers(ctx context.Context) ([]MemberStatus, error) {
-	peers, err := requestPeers.at(ctx, db.backend, nil)
+	peers, err := requestPeers.send(ctx, db.backend, nil)
 	listed := slices.ContainsFunc(peers, func(p MemberStatus) bool { return p.Self })
 	if r, ok := db.backend.(*remote); ok && err == nil && !listed && r.FindMembers(ctx) {
-		return requestPeers.at(ctx, db.backend, nil)
+		return requestPeers.send(ctx, db.backend, nil)
 	}
 	return peers, err
 }
@@ -99,7 +99,7 @@ func (db *DB) askPeers(ctx context.Context) ([]MemberStatus, error) {
 // explanation if the node still responds.
 func (db *DB) noMembersError(ctx context.Context) error {
 	why := ""
-	if stats, err := requestStats.at(ctx, db.backend, nil); err == nil && stats.WaitingFor != "" {
+	if stats, err := requestStats.send(ctx, db.backend, nil); err == nil && stats.WaitingFor != "" {
 		why = ": it is " + stats.WaitingFor
 	}
 	return withCause(ErrNotMember, fmt.Errorf("the node has no member list yet%s; name another node, or try again later", why))
@@ -215,7 +215,7 @@ func (n *Node) memberPeers(ctx context.Context) ([]MemberStatus, error) {
 		peers[i].Self = peers[i].Address == n.address
 		peers[i].setLocation(n.fsm.Location(peers[i].Address))
 	}
-	n.explainNewcomers(peers)
+	n.explainPendingVoters(peers)
 	return peers, nil
 }
 
@@ -238,9 +238,9 @@ func (n *Node) askStatus(ctx context.Context, m Member) statusAnswer {
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout)
 	defer cancel()
-	begun := time.Now()
+	start := time.Now()
 	reply, err := n.peers.Call(ctx, m.Address, protocol.MethodStatus, nil)
-	a.latency = time.Since(begun)
+	a.latency = time.Since(start)
 	var s status
 	if err == nil {
 		err = msgpackutil.Unmarshal(reply, &s)
@@ -255,7 +255,7 @@ func (n *Node) askStatus(ctx context.Context, m Member) statusAnswer {
 
 // describePeers converts the status replies of all members. It uses log to compute LagBytes.
 func describePeers(answers []statusAnswer, log *raftlog.Log) []MemberStatus {
-	leader := leading(answers)
+	leader := leaderStatus(answers)
 	peers := make([]MemberStatus, len(answers))
 	for i, a := range answers {
 		p := MemberStatus{
@@ -278,7 +278,7 @@ func describePeers(answers []statusAnswer, log *raftlog.Log) []MemberStatus {
 }
 
 // leaderStatus returns the status of the leader with the highest term, or nil if no member leads.
-func leading(answers []statusAnswer) (leader *status) {
+func leaderStatus(answers []statusAnswer) (leader *status) {
 	for _, a := range answers {
 		if a.status == nil || a.status.Stats.State != StateLeader {
 			continue

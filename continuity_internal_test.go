@@ -257,7 +257,7 @@ func (f *follower) close(t *testing.T) {
 	}
 }
 
-func (f *follower) restart(t *testing.T, s *scripted) {
+func (f *follower) restart(t *testing.T, s *scriptedLeader) {
 	t.Helper()
 	f.close(t)
 	s.transport.CloseStreams() // its connections are to the old process
@@ -283,17 +283,17 @@ func quietConfig() *raft.Config {
 }
 
 // scriptedLeader is a leader that the test simulates.
-type scripted struct {
+type scriptedLeader struct {
 	*endpoint
 	m *machine
 }
 
 // newScripted returns a leader that has applied the agreed entries up to last.
-func newScripted(t *testing.T, net *memnet.Network, last uint64) *scripted {
+func newScripted(t *testing.T, net *memnet.Network, last uint64) *scriptedLeader {
 	t.Helper()
 	m := freshMachine(t)
 	m.results(t, history(agreed, 1, last)...)
-	s := &scripted{newEndpoint(t, net, scriptedNode, m), m}
+	s := &scriptedLeader{newEndpoint(t, net, scriptedNode, m), m}
 	t.Cleanup(func() { s.close(t) })
 	return s
 }
@@ -304,7 +304,7 @@ func header() raft.RPCHeader {
 
 // append sends consecutive entries as the leader of a term, and reports whether the follower
 // accepted them.
-func (s *scripted) append(t *testing.T, term uint64, prev storage.Position, commit uint64, entries ...*raft.Log) bool {
+func (s *scriptedLeader) append(t *testing.T, term uint64, prev storage.Position, commit uint64, entries ...*raft.Log) bool {
 	t.Helper()
 	var resp raft.AppendEntriesResponse
 	noError(t, s.transport.AppendEntries(realNode, realNode, &raft.AppendEntriesRequest{
@@ -314,7 +314,7 @@ func (s *scripted) append(t *testing.T, term uint64, prev storage.Position, comm
 }
 
 // appendAgreed sends the agreed entries from first to last, all committed.
-func (s *scripted) appendAgreed(t *testing.T, first, last uint64) bool {
+func (s *scriptedLeader) appendAgreed(t *testing.T, first, last uint64) bool {
 	t.Helper()
 	var prev storage.Position
 	if first > 1 {
@@ -324,7 +324,7 @@ func (s *scripted) appendAgreed(t *testing.T, first, last uint64) bool {
 }
 
 // sendState sends a snapshot, as the leader of term 6.
-func (s *scripted) sendState(t *testing.T) {
+func (s *scriptedLeader) sendState(t *testing.T) {
 	t.Helper()
 	meta, src, err := s.m.snapshots.Open("latest")
 	noError(t, err)
@@ -344,8 +344,8 @@ func (s *scripted) sendState(t *testing.T) {
 // its log. Otherwise the leader would send snapshots in a loop (hashicorp/raft issue 697).
 func TestAppendAfterSnapshotTransfer(t *testing.T) {
 	testmode.OnlyDeep(t)
-	feed := func(commit uint64, logs ...[]*raft.Log) func(*testing.T, *scripted, *follower) {
-		return func(t *testing.T, s *scripted, f *follower) {
+	feed := func(commit uint64, logs ...[]*raft.Log) func(*testing.T, *scriptedLeader, *follower) {
+		return func(t *testing.T, s *scriptedLeader, f *follower) {
 			t.Helper()
 			var prev storage.Position
 			all := slices.Concat(logs...)
@@ -355,8 +355,8 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 			noError(t, f.m.waitApplied(t.Context(), commit))
 		}
 	}
-	thenCompact := func(before func(*testing.T, *scripted, *follower)) func(*testing.T, *scripted, *follower) {
-		return func(t *testing.T, s *scripted, f *follower) {
+	thenCompact := func(before func(*testing.T, *scriptedLeader, *follower)) func(*testing.T, *scriptedLeader, *follower) {
+		return func(t *testing.T, s *scriptedLeader, f *follower) {
 			t.Helper()
 			before(t, s, f)
 			noError(t, f.raft.Snapshot().Error())
@@ -367,10 +367,10 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 	}
 	for _, test := range []struct {
 		name    string
-		prepare func(*testing.T, *scripted, *follower)
+		prepare func(*testing.T, *scriptedLeader, *follower)
 		at      uint64 // index of the leader's state
 	}{
-		{"an empty log", func(*testing.T, *scripted, *follower) {}, 10},
+		{"an empty log", func(*testing.T, *scriptedLeader, *follower) {}, 10},
 		{"a log that ends before", feed(5, history(agreed, 1, 5)), 10},
 		{"a stale log that ends before", feed(5, history(agreed, 1, 5), history(stale, 6, 8)), 10},
 		{"a log that ends there", feed(10, history(agreed, 1, 10)), 10},

@@ -26,7 +26,7 @@ import (
 // resulting disk must still have everything that the original node had acknowledged.
 
 // check verifies a restarted node against the promise that held at the time of the crash.
-func (n *crashNode) check(t *testing.T, l *life, p promise) {
+func (n *crashNode) check(t *testing.T, l *recording, p promise) {
 	t.Helper()
 	states, err := n.root.List()
 	noError(t, err)
@@ -57,7 +57,7 @@ func (n *crashNode) check(t *testing.T, l *life, p promise) {
 }
 
 // checkLog verifies the Raft log. The state store covers all entries up to the index reach.
-func (n *crashNode) checkLog(t *testing.T, l *life, p promise, reach uint64) {
+func (n *crashNode) checkLog(t *testing.T, l *recording, p promise, reach uint64) {
 	t.Helper()
 	var first, last uint64
 	var err error
@@ -89,15 +89,15 @@ func (n *crashNode) checkLog(t *testing.T, l *life, p promise, reach uint64) {
 }
 
 // crashCase is one simulated crash: a point in a recording, a kind of loss, and the resulting disk.
-type crashed struct {
-	life   *life
+type crashCase struct {
+	life   *recording
 	moment int
 	loss   simdisk.Loss
 	left   *diskImage
 	r      *rand.Rand
 }
 
-func (c *crashed) String() string {
+func (c *crashCase) String() string {
 	changes := c.life.disk.changes
 	what := "nothing"
 	if c.moment > 0 {
@@ -108,14 +108,14 @@ func (c *crashed) String() string {
 
 // crashes calls fn for a crash at each of the chosen moments, with each kind of loss, until fn
 // returns false.
-func (l *life) crashes(r *rand.Rand, chosen []bool, fn func(*crashed) bool) {
+func (l *recording) crashes(r *rand.Rand, chosen []bool, fn func(*crashCase) bool) {
 	now := l.disk.start.clone()
 	for moment, yes := range chosen {
 		if moment > 0 {
 			l.disk.changes[moment-1].do(now)
 		}
 		for _, loss := range simdisk.Losses {
-			if yes && !fn(&crashed{l, moment, loss, now.crash(r, loss), r}) {
+			if yes && !fn(&crashCase{l, moment, loss, now.crash(r, loss), r}) {
 				return
 			}
 		}
@@ -124,12 +124,12 @@ func (l *life) crashes(r *rand.Rand, chosen []bool, fn func(*crashed) bool) {
 
 // choose selects the crash points to test. It selects the fraction part of the points next to a
 // critical change, and about n points at random.
-func (l *life) choose(r *rand.Rand, part float64, n int) []bool {
+func (l *recording) choose(r *rand.Rand, part float64, n int) []bool {
 	changes := l.disk.changes
 	chosen := make([]bool, len(changes)+1)
 	for i := range chosen {
-		turn := i > 0 && changes[i-1].turn || i < len(changes) && changes[i].turn
-		chosen[i] = turn && r.Float64() < part || r.IntN(len(chosen)) < n
+		critical := i > 0 && changes[i-1].critical || i < len(changes) && changes[i].critical
+		chosen[i] = critical && r.Float64() < part || r.IntN(len(chosen)) < n
 	}
 	return chosen
 }
@@ -167,11 +167,11 @@ func (c *coverage) found(t *testing.T, left *diskImage, n *crashNode, p promise)
 }
 
 // continuation runs more operations on a node after its restart.
-type goOn func(*testing.T, *rand.Rand, *life, *crashNode)
+type continuation func(*testing.T, *rand.Rand, *recording, *crashNode)
 
 // restart starts a node on the crashed disk, checks it, and runs a continuation. It returns the
 // recording of that run.
-func (c *crashed) restart(t *testing.T, cover *coverage, on goOn) *life {
+func (c *crashCase) restart(t *testing.T, cover *coverage, on continuation) *recording {
 	t.Helper()
 	defer func() {
 		if t.Failed() {
@@ -187,9 +187,9 @@ func (c *crashed) restart(t *testing.T, cover *coverage, on goOn) *life {
 	n.check(t, c.life, p)
 	cover.found(t, c.left, n, p)
 
-	next := &life{disk: disk, options: c.life.options, agreed: c.life.agreed, stale: c.life.stale}
+	next := &recording{disk: disk, options: c.life.options, agreed: c.life.agreed, stale: c.life.stale}
 	if next.stale == nil {
-		next = ledLife(disk, c.life.options, c.life.agreed)
+		next = newLeaderRecording(disk, c.life.options, c.life.agreed)
 	}
 	if p.stale > 0 {
 		p.upto = p.stale - 1 // the next leader replaces the stale entries
@@ -202,8 +202,8 @@ func (c *crashed) restart(t *testing.T, cover *coverage, on goOn) *life {
 
 // continueAsFollower returns a continuation in which the node receives entries from the next
 // leader.
-func followOn(leader *machine) goOn {
-	return func(t *testing.T, r *rand.Rand, l *life, n *crashNode) {
+func continueAsFollower(leader *machine) continuation {
+	return func(t *testing.T, r *rand.Rand, l *recording, n *crashNode) {
 		t.Helper()
 		net := memnet.New()
 		n.start(t, net, crashConfig())
@@ -212,11 +212,11 @@ func followOn(leader *machine) goOn {
 		if installed := leader.Applied(); last < installed && r.IntN(5) == 0 {
 			s.sendState(t)
 			last = installed
-			l.vow(last, 0)
+			l.addPromise(last, 0)
 		}
 		last += 5
 		n.catchUp(t, s, last)
-		l.vow(last, 0)
+		l.addPromise(last, 0)
 		n.waitApplied(t, l, last)
 		if r.IntN(3) == 0 {
 			n.snapshot(t)
@@ -249,21 +249,21 @@ func (n *crashNode) catchUp(t *testing.T, s *crashLeader, last uint64) {
 }
 
 // continueAsLeader is a continuation in which the node is elected and writes again.
-func leadOn(t *testing.T, r *rand.Rand, l *life, n *crashNode) {
+func continueAsLeader(t *testing.T, r *rand.Rand, l *recording, n *crashNode) {
 	t.Helper()
 	n.start(t, memnet.New(), crashConfig())
-	led := &led{life: l, crashNode: n, size: 300}
+	led := &leaderRun{recording: l, crashNode: n, size: 300}
 	led.begin(t)
-	meanwhile := nothing
+	during := nothing
 	if r.IntN(3) == 0 {
-		meanwhile = func() { n.snapshot(t) }
+		during = func() { n.snapshot(t) }
 	}
-	led.write(t, 3, meanwhile)
+	led.write(t, 3, during)
 	n.checkNow(t, l, l.latest().upto)
 }
 
 // checkNow checks a node that has applied all entries.
-func (n *crashNode) checkNow(t *testing.T, l *life, last uint64) {
+func (n *crashNode) checkNow(t *testing.T, l *recording, last uint64) {
 	t.Helper()
 	if got, want := listState(t, n.fsm.Store()), l.expected(t, last); !slices.Equal(got, want) {
 		t.Errorf("after entry %d the state is not as expected: %s", last, difference(got, want))
@@ -309,14 +309,14 @@ func TestCrashAtEveryPoint(t *testing.T) {
 	leader := leaderAt(t, 160)
 	for _, test := range []struct {
 		name    string
-		live    func(*testing.T, func(*crashDisk) storage.Root, *opt.Options) *life
+		live    func(*testing.T, func(*crashDisk) storage.Root, *opt.Options) *recording
 		options *opt.Options
-		on      goOn
+		on      continuation
 	}{
-		{"a leader, many journals", leaderLife, manyJournals(), leadOn},
-		{"a leader, large journals", leaderLife, largeJournals(), leadOn},
-		{"a follower, many journals", followerLife, manyJournals(), followOn(leader)},
-		{"a follower, large journals", followerLife, largeJournals(), followOn(leader)},
+		{"a leader, many journals", recordLeader, manyJournals(), continueAsLeader},
+		{"a leader, large journals", recordLeader, largeJournals(), continueAsLeader},
+		{"a follower, many journals", recordFollower, manyJournals(), continueAsFollower(leader)},
+		{"a follower, large journals", recordFollower, largeJournals(), continueAsFollower(leader)},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -328,13 +328,13 @@ func TestCrashAtEveryPoint(t *testing.T) {
 
 // crashAnywhere simulates crashes at many points of a recording, and again during some of the runs
 // after the restart.
-func (l *life) crashAnywhere(t *testing.T, on goOn) {
+func (l *recording) crashAnywhere(t *testing.T, on continuation) {
 	t.Helper()
 	r := crashRand(t)
 	effort := newCrashEffort()
 	cover := &coverage{}
 	moment := -1
-	l.crashes(r, l.choose(r, effort.part, effort.others), func(c *crashed) bool {
+	l.crashes(r, l.choose(r, effort.part, effort.others), func(c *crashCase) bool {
 		if moment != c.moment {
 			moment = c.moment
 			cover.moments++
@@ -342,7 +342,7 @@ func (l *life) crashAnywhere(t *testing.T, on goOn) {
 		cover.crashes++
 		next := c.restart(t, cover, on)
 		if r.IntN(effort.again) == 0 {
-			next.crashes(r, next.choose(r, 0.2, 3), func(c *crashed) bool {
+			next.crashes(r, next.choose(r, 0.2, 3), func(c *crashCase) bool {
 				cover.again++
 				c.restart(t, cover, on)
 				return !t.Failed()
@@ -357,7 +357,7 @@ func (l *life) crashAnywhere(t *testing.T, on goOn) {
 }
 
 // imageAt returns the disk image after the given number of changes.
-func (l *life) imageAt(moment int) *diskImage {
+func (l *recording) imageAt(moment int) *diskImage {
 	i := l.disk.start.clone()
 	for _, c := range l.disk.changes[:moment] {
 		c.do(i)
@@ -378,7 +378,7 @@ func (i *diskImage) withStatesOf(other *diskImage) *diskImage {
 func TestStateBehindLog(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
-		l := leaderLife(t, onDisk, manyJournals())
+		l := recordLeader(t, onDisk, manyJournals())
 		r := crashRand(t)
 		repaired, refused := 0, 0
 		for range 60 {
@@ -389,7 +389,7 @@ func TestStateBehindLog(t *testing.T) {
 			first := left.firstIndex()
 			if first <= marker+1 {
 				repaired++
-				(&crashed{l, now, simdisk.Losses[0], left, r}).restart(t, &coverage{}, leadOn)
+				(&crashCase{l, now, simdisk.Losses[0], left, r}).restart(t, &coverage{}, continueAsLeader)
 				continue
 			}
 			refused++
@@ -413,7 +413,7 @@ func TestStateBehindLog(t *testing.T) {
 
 // stateOn returns the snapshot marker's index and the applied index of an image's current state
 // store.
-func (l *life) stateOn(t *testing.T, i *diskImage) (marker, applied uint64) {
+func (l *recording) stateOn(t *testing.T, i *diskImage) (marker, applied uint64) {
 	t.Helper()
 	s, err := storage.OpenCurrent(newCrashDisk(i), l.options)
 	noError(t, err)
@@ -429,7 +429,7 @@ func (l *life) stateOn(t *testing.T, i *diskImage) (marker, applied uint64) {
 // recovers through a snapshot transfer.
 func TestFollowerWithStateBehindLogStartsOver(t *testing.T) {
 	t.Parallel()
-	l := followerLife(t, onDisk, manyJournals())
+	l := recordFollower(t, onDisk, manyJournals())
 	leader := leaderAt(t, 160)
 	r := crashRand(t)
 	end := l.imageAt(len(l.disk.changes)).crash(r, simdisk.Losses[0])
@@ -486,8 +486,8 @@ func TestCrashTestsWithNodeInMemory(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
 		inMemory := func(*crashDisk) storage.Root { return storage.NewMemoryRoot() }
-		leaderLife(t, inMemory, manyJournals())
-		followerLife(t, inMemory, manyJournals())
+		recordLeader(t, inMemory, manyJournals())
+		recordFollower(t, inMemory, manyJournals())
 	})
 }
 

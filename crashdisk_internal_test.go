@@ -39,9 +39,9 @@ type crashDisk struct {
 
 // diskChange is one step from one image to the next.
 type diskChange struct {
-	what string
-	turn bool // changes what the next start finds, so crashes around it matter most
-	do   func(*diskImage)
+	what     string
+	critical bool // changes what the next start finds, so crashes around it matter most
+	do       func(*diskImage)
 }
 
 // fileNames maps the names of goleveldb's files to inodes.
@@ -134,10 +134,10 @@ func (d *crashDisk) do(what string, change func(*diskImage)) {
 }
 
 // doCritical is like do, but marks the change as critical.
-func (d *crashDisk) turn(what string, change func(*diskImage)) {
+func (d *crashDisk) doCritical(what string, change func(*diskImage)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.record(diskChange{what: what, turn: true, do: change})
+	d.record(diskChange{what: what, critical: true, do: change})
 }
 
 // record makes a change; the caller holds mu.
@@ -154,7 +154,7 @@ func (d *crashDisk) moment() int {
 }
 
 // inspect calls fn with the current image, while holding the lock.
-func (d *crashDisk) look(fn func(*diskImage)) {
+func (d *crashDisk) inspect(fn func(*diskImage)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	fn(d.image)
@@ -167,7 +167,7 @@ func (d *crashDisk) newInode() int {
 
 // List implements storage.Root.
 func (d *crashDisk) List() (states []string, err error) {
-	d.look(func(i *diskImage) {
+	d.inspect(func(i *diskImage) {
 		for name := range i.states.Now {
 			if storage.IsStateName(name) {
 				states = append(states, name)
@@ -182,7 +182,7 @@ func (*crashDisk) Free() (int64, bool) { return 0, false }
 
 // Current implements storage.Root.
 func (d *crashDisk) Current() (name string, err error) {
-	d.look(func(i *diskImage) { name = i.current() })
+	d.inspect(func(i *diskImage) { name = i.current() })
 	if name == "" {
 		return "", fs.ErrNotExist
 	}
@@ -196,7 +196,7 @@ func (d *crashDisk) SetCurrent(name string) error {
 	d.mu.Lock()
 	inode := d.newInode()
 	d.mu.Unlock()
-	d.turn("CURRENT is "+name, func(i *diskImage) {
+	d.doCritical("CURRENT is "+name, func(i *diskImage) {
 		i.files[inode] = simdisk.NewFile([]byte(name))
 		i.states.Change(storage.CurrentFile, inode)
 	})
@@ -205,7 +205,7 @@ func (d *crashDisk) SetCurrent(name string) error {
 }
 
 func (d *crashDisk) syncStates() {
-	d.turn("sync the names of states", func(i *diskImage) { i.states.Sync() })
+	d.doCritical("sync the names of states", func(i *diskImage) { i.states.Sync() })
 }
 
 // Place implements storage.Root.
@@ -239,12 +239,12 @@ func (d *crashDisk) Remove(name string) error {
 	if inode == 0 {
 		return nil
 	}
-	turn := true
+	critical := true
 	for fd := range maps.Clone(d.image.dirs[inode].Now) {
-		d.record(diskChange{fmt.Sprintf("remove %s of %s", fd, name), turn, func(i *diskImage) {
+		d.record(diskChange{fmt.Sprintf("remove %s of %s", fd, name), critical, func(i *diskImage) {
 			i.dirs[inode].Change(fd, 0)
 		}})
-		turn = false
+		critical = false
 	}
 	d.record(diskChange{"remove " + name, true, func(i *diskImage) { i.states.Change(name, 0) }})
 	return nil
@@ -296,7 +296,7 @@ func (f *diskFiles) SetMeta(fd leveldb.FileDesc) error {
 }
 
 func (f *diskFiles) GetMeta() (fd leveldb.FileDesc, err error) {
-	f.d.look(func(i *diskImage) {
+	f.d.inspect(func(i *diskImage) {
 		meta := f.names(i).Now[metaName]
 		fd = leveldb.FileDesc{Type: leveldb.TypeManifest, Num: int64(meta) - 1}
 		switch {
@@ -310,7 +310,7 @@ func (f *diskFiles) GetMeta() (fd leveldb.FileDesc, err error) {
 }
 
 func (f *diskFiles) List(types leveldb.FileType) (fds []leveldb.FileDesc, err error) {
-	f.d.look(func(i *diskImage) {
+	f.d.inspect(func(i *diskImage) {
 		for fd := range f.names(i).Now {
 			if fd.Type&types != 0 {
 				fds = append(fds, fd)
@@ -326,7 +326,7 @@ type diskReader struct{ *bytes.Reader }
 func (diskReader) Close() error { return nil }
 
 func (f *diskFiles) Open(fd leveldb.FileDesc) (r leveldb.Reader, err error) {
-	f.d.look(func(i *diskImage) {
+	f.d.inspect(func(i *diskImage) {
 		inode := f.names(i).Now[fd]
 		if inode == 0 {
 			err = os.ErrNotExist
@@ -358,7 +358,7 @@ func (f *diskFiles) Create(fd leveldb.FileDesc) (leveldb.Writer, error) {
 }
 
 func (f *diskFiles) Remove(fd leveldb.FileDesc) (err error) {
-	f.d.look(func(i *diskImage) {
+	f.d.inspect(func(i *diskImage) {
 		if f.names(i).Now[fd] == 0 {
 			err = os.ErrNotExist
 		}
@@ -434,17 +434,17 @@ func (i *diskImage) lastIndex() uint64 {
 }
 
 func (l diskLog) FirstIndex() (index uint64, err error) {
-	l.d.look(func(i *diskImage) { index = i.firstIndex() })
+	l.d.inspect(func(i *diskImage) { index = i.firstIndex() })
 	return index, nil
 }
 
 func (l diskLog) LastIndex() (index uint64, err error) {
-	l.d.look(func(i *diskImage) { index = i.lastIndex() })
+	l.d.inspect(func(i *diskImage) { index = i.lastIndex() })
 	return index, nil
 }
 
 func (l diskLog) GetLog(index uint64, out *raft.Log) (err error) {
-	l.d.look(func(i *diskImage) {
+	l.d.inspect(func(i *diskImage) {
 		if entry := i.entry(index); entry != nil {
 			*out = *entry
 		} else {
@@ -485,7 +485,7 @@ func (l diskLog) StoreLogs(logs []*raft.Log) error {
 
 func (l diskLog) DeleteRange(first, last uint64) (err error) {
 	var log []*raft.Log
-	l.d.look(func(i *diskImage) { log = i.log })
+	l.d.inspect(func(i *diskImage) { log = i.log })
 	switch {
 	case len(log) == 0 || last < log[0].Index || first > log[len(log)-1].Index || last < first:
 		return fmt.Errorf("nothing to remove from %d to %d", first, last)
@@ -496,7 +496,7 @@ func (l diskLog) DeleteRange(first, last uint64) (err error) {
 	default:
 		return fmt.Errorf("removal from %d to %d leaves a gap", first, last)
 	}
-	l.d.turn(fmt.Sprintf("remove log from %d to %d", first, last), func(i *diskImage) { i.log = log })
+	l.d.doCritical(fmt.Sprintf("remove log from %d to %d", first, last), func(i *diskImage) { i.log = log })
 	return nil
 }
 
@@ -512,7 +512,7 @@ func (s diskStable) Set(key, value []byte) error {
 }
 
 func (s diskStable) Get(key []byte) (value []byte, err error) {
-	s.d.look(func(i *diskImage) {
+	s.d.inspect(func(i *diskImage) {
 		v, ok := i.stable[string(key)]
 		if value = []byte(v); !ok {
 			err = errNotStored

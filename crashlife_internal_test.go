@@ -33,7 +33,7 @@ type promise struct {
 }
 
 // recording is one run of a node: its disk changes and its promises.
-type life struct {
+type recording struct {
 	disk     *crashDisk
 	options  *opt.Options // for the state store
 	promises []promise
@@ -46,11 +46,11 @@ type life struct {
 }
 
 // addPromise records a promise at the current point. It replaces the previous promise.
-func (l *life) vow(upto, stale uint64) {
+func (l *recording) addPromise(upto, stale uint64) {
 	l.promises = append(l.promises, promise{l.disk.moment(), upto, stale})
 }
 
-func (l *life) latest() promise {
+func (l *recording) latest() promise {
 	if len(l.promises) == 0 {
 		return promise{}
 	}
@@ -58,7 +58,7 @@ func (l *life) latest() promise {
 }
 
 // promised returns the promise that held at a point in the recording.
-func (l *life) promised(moment int) (p promise) {
+func (l *recording) promised(moment int) (p promise) {
 	for _, next := range l.promises {
 		if next.moment > moment {
 			break
@@ -69,7 +69,7 @@ func (l *life) promised(moment int) (p promise) {
 }
 
 // at returns the promised entry at an index.
-func (l *life) at(p promise, index uint64) *raft.Log {
+func (l *recording) at(p promise, index uint64) *raft.Log {
 	if p.stale > 0 && index >= p.stale {
 		return l.stale(index)
 	}
@@ -95,7 +95,7 @@ type replicaPair struct {
 }
 
 // expected lists the expected state after the committed entries up to an index.
-func (l *life) expected(t *testing.T, upto uint64) []string {
+func (l *recording) expected(t *testing.T, upto uint64) []string {
 	t.Helper()
 	if l.images[upto] == nil {
 		r := expectedState{pairs: map[string]replicaPair{}, sessions: map[uint64]*command.Session{}}
@@ -291,7 +291,7 @@ func (n *crashNode) snapshot(t *testing.T) {
 
 // waitApplied waits until the state machine has applied the entries up to an index. It ignores
 // trailing no-op and barrier entries, which raft does not pass to the state machine.
-func (n *crashNode) waitApplied(t *testing.T, l *life, index uint64) {
+func (n *crashNode) waitApplied(t *testing.T, l *recording, index uint64) {
 	t.Helper()
 	for reaches := l.agreed(index); reaches.Type == raft.LogNoop || reaches.Type == raft.LogBarrier; reaches = l.agreed(index) {
 		index--
@@ -436,7 +436,7 @@ func (s *crashLeader) sendState(t *testing.T) {
 }
 
 // sendWithoutRestore transfers a snapshot, but never asks raft to install it.
-func (s *crashLeader) sendInVain(t *testing.T) {
+func (s *crashLeader) sendWithoutRestore(t *testing.T) {
 	t.Helper()
 	out, err := s.m.snapshots.transfers.Open()
 	noError(t, err)
@@ -445,15 +445,15 @@ func (s *crashLeader) sendInVain(t *testing.T) {
 }
 
 // followerRun drives a follower from a simulated leader, and records the run.
-type fed struct {
-	*life
+type followerRun struct {
+	*recording
 	*crashNode
 	leader *crashLeader
 }
 
 // feed sends the entries from first to last, three at a time. The commit index trails by two
 // entries, and equals commit in the last request.
-func (f *fed) feed(t *testing.T, first, last, commit uint64) {
+func (f *followerRun) feed(t *testing.T, first, last, commit uint64) {
 	t.Helper()
 	for at := first; at <= last; at += 3 {
 		upto := min(at+2, last)
@@ -468,18 +468,18 @@ func (f *fed) feed(t *testing.T, first, last, commit uint64) {
 		if !f.leader.send(t, prev, known, history(agreedAt, at, upto)...).Success {
 			t.Fatalf("entries %d to %d are refused", at, upto)
 		}
-		f.vow(upto, 0)
+		f.addPromise(upto, 0)
 	}
-	f.waitApplied(t, f.life, commit)
+	f.waitApplied(t, f.recording, commit)
 }
 
 // sendStale sends stale entries that follow a committed entry.
-func (f *fed) mislead(t *testing.T, first, last uint64) {
+func (f *followerRun) sendStale(t *testing.T, first, last uint64) {
 	t.Helper()
 	if !f.leader.send(t, agreedAt(first-1), first-1, history(staleAt, first, last)...).Success {
 		t.Fatalf("stale entries %d to %d are refused", first, last)
 	}
-	f.vow(last, first)
+	f.addPromise(last, first)
 }
 
 // snapshotIDs returns the ids of snapshots, which are terms and indexes.
@@ -492,7 +492,7 @@ func snapshotIDs(list []*raft.SnapshotMeta) (ids []string) {
 
 // sendStateAt installs a snapshot at an index. It first transfers a snapshot that is never
 // restored.
-func (f *fed) sendStateAt(t *testing.T, index uint64) {
+func (f *followerRun) sendStateAt(t *testing.T, index uint64) {
 	t.Helper()
 	applied, err := f.leader.m.Store().Applied()
 	noError(t, err)
@@ -502,7 +502,7 @@ func (f *fed) sendStateAt(t *testing.T, index uint64) {
 	}
 	before, err := f.snapshots.List()
 	noError(t, err)
-	f.leader.sendInVain(t)
+	f.leader.sendWithoutRestore(t)
 	after, err := f.snapshots.List()
 	noError(t, err)
 	if got, want := snapshotIDs(after), snapshotIDs(before); !slices.Equal(got, want) {
@@ -512,15 +512,15 @@ func (f *fed) sendStateAt(t *testing.T, index uint64) {
 	if p.stale > 0 {
 		p.upto = p.stale - 1
 	}
-	f.vow(p.upto, 0)
+	f.addPromise(p.upto, 0)
 	f.leader.sendState(t)
-	f.vow(max(p.upto, index), 0)
-	f.waitApplied(t, f.life, index)
+	f.addPromise(max(p.upto, index), 0)
+	f.waitApplied(t, f.recording, index)
 	f.awaitRemovals(t)
 }
 
 // awaitRemovals waits until the replaced states have been removed.
-func (f *fed) awaitRemovals(t *testing.T) {
+func (f *followerRun) awaitRemovals(t *testing.T) {
 	t.Helper()
 	for deadline := time.Now().Add(5 * time.Minute); ; time.Sleep(time.Millisecond) {
 		states, err := f.root.List()
@@ -536,26 +536,26 @@ func (f *fed) awaitRemovals(t *testing.T) {
 
 // recordFollower records a follower that receives entries, falls behind and receives snapshots. Its
 // log ends at a different position relative to each snapshot.
-func followerLife(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *life {
+func recordFollower(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *recording {
 	t.Helper()
 	net := memnet.New()
-	l := &life{disk: newCrashDisk(newDiskImage()), options: o, agreed: agreedAt, stale: staleAt}
+	l := &recording{disk: newCrashDisk(newDiskImage()), options: o, agreed: agreedAt, stale: staleAt}
 	n, err := openCrashNode(l.disk, root(l.disk), o)
 	noError(t, err)
 	n.start(t, net, crashConfig())
-	f := &fed{l, n, newCrashLeader(t, net, leaderAt(t, 1), 0)}
+	f := &followerRun{l, n, newCrashLeader(t, net, leaderAt(t, 1), 0)}
 
 	f.feed(t, 1, 24, 21)
 	f.snapshot(t)
 	f.feed(t, 25, 40, 40)
-	f.mislead(t, 41, 46)
+	f.sendStale(t, 41, 46)
 	f.sendStateAt(t, 60) // the log ends before the snapshot
 	f.feed(t, 61, 80, 80)
 	f.snapshot(t)
 	f.feed(t, 81, 90, 84)
 	f.sendStateAt(t, 95) // the log ends before the snapshot again
 	f.feed(t, 96, 100, 100)
-	f.mislead(t, 101, 120)
+	f.sendStale(t, 101, 120)
 	f.sendStateAt(t, 110) // the log conflicts at this index, and continues (hashicorp/raft issue 697)
 	f.feed(t, 111, 130, 128)
 	f.snapshot(t)
@@ -570,8 +570,8 @@ func followerLife(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Optio
 }
 
 // leaderRun drives the leader of a single-node cluster, and records the run.
-type led struct {
-	*life
+type leaderRun struct {
+	*recording
 	*crashNode
 	session, number uint64
 	size            int // value size in bytes
@@ -592,45 +592,45 @@ func (n *crashNode) lead(t *testing.T) {
 	}
 }
 
-func (l *led) propose(data []byte) raft.ApplyFuture {
+func (l *leaderRun) propose(data []byte) raft.ApplyFuture {
 	return l.raft.ApplyLog(raft.Log{Data: data}, 5*time.Minute)
 }
 
 // write starts n concurrent writes, calls during, and then waits for the writes.
-func (l *led) write(t *testing.T, n int, meanwhile func()) {
+func (l *leaderRun) write(t *testing.T, n int, during func()) {
 	t.Helper()
 	var futures []raft.ApplyFuture
 	for range n {
 		l.number++
 		futures = append(futures, l.propose(crashWrite(l.session, l.number, "led ", l.size)))
 	}
-	meanwhile()
+	during()
 	for _, f := range futures {
 		noError(t, f.Error())
-		l.vow(f.Index(), 0)
+		l.addPromise(f.Index(), 0)
 	}
 }
 
 func nothing() {}
 
 // begin makes the node the leader, and opens a session.
-func (l *led) begin(t *testing.T) {
+func (l *leaderRun) begin(t *testing.T) {
 	t.Helper()
 	l.lead(t)
 	register := l.propose(command.EncodeRegister(command.Proof{}))
 	noError(t, register.Error())
 	l.session = register.Index()
-	l.vow(l.session, 0)
+	l.addPromise(l.session, 0)
 }
 
 // recordLeader records a leader that applies entries and takes snapshots concurrently.
-func leaderLife(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *life {
+func recordLeader(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *recording {
 	t.Helper()
-	l := ledLife(newCrashDisk(newDiskImage()), o, func(uint64) *raft.Log { return nil })
+	l := newLeaderRecording(newCrashDisk(newDiskImage()), o, func(uint64) *raft.Log { return nil })
 	n, err := openCrashNode(l.disk, root(l.disk), o)
 	noError(t, err)
 	n.start(t, memnet.New(), crashConfig())
-	led := &led{life: l, crashNode: n, size: max(300, o.WriteBuffer/50)}
+	led := &leaderRun{recording: l, crashNode: n, size: max(300, o.WriteBuffer/50)}
 	led.begin(t)
 	noError(t, led.propose(command.EncodeInit(bytes.Repeat([]byte("i"), 16))).Error())
 	for range 6 {
@@ -654,8 +654,8 @@ func onDisk(d *crashDisk) storage.Root { return d }
 
 // newLeaderRecording returns a recording whose committed entries are the entries written to the
 // disk's log. before supplies the entries of earlier runs.
-func ledLife(d *crashDisk, o *opt.Options, before func(uint64) *raft.Log) *life {
-	return &life{disk: d, options: o, agreed: func(index uint64) *raft.Log {
+func newLeaderRecording(d *crashDisk, o *opt.Options, before func(uint64) *raft.Log) *recording {
+	return &recording{disk: d, options: o, agreed: func(index uint64) *raft.Log {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if l := d.stored[index]; l != nil {

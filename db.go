@@ -50,49 +50,49 @@ type DB struct {
 	consistency Consistency
 	limits      session.Limits
 	levels      command.Levels
-	commit      *commitGoal // nil means CommitQuorum
-	applied     func()      // optional; called once a write is applied, before waiting for commit
-	background  bool        // see InBackground
-	lease       leaseholder // nil: written keys do not expire; see WithTTL
-	while       []Condition // added to every write; see While
-	limited     bool        // true for handles returned by As
-	owner       backend     // the original backend, unchanged by As; Close closes it
+	commit      *commitGoal   // nil means CommitQuorum
+	onApplied   func()        // optional; called once a write is applied, before waiting for commit
+	background  bool          // see InBackground
+	lease       leaseProvider // nil: written keys do not expire; see WithTTL
+	while       []Condition   // added to every write; see While
+	hasRole     bool          // true for handles returned by As
+	owner       backend       // the original backend, unchanged by As; Close closes it
 }
 
 // handle is the state shared by a DB and the handles derived from it.
 type handle struct {
-	*source
+	*sharedState
 	open      context.Context // canceled by Close
 	close     context.CancelFunc
 	closed    atomic.Bool
 	readOnly  atomic.Bool
 	deadlines *syncutil.Deadlines
-	crowds    txn.Crowds
-	own       txn.OwnWrites
+	hotKeys   txn.Crowds
+	ownWrites txn.OwnWrites
 	level     atomic.Uint64 // cached lower bound of the cluster's feature level
 }
 
 // sharedState is the state shared by all DBs of one node, or of one client.
-type source struct {
-	warn     func(err error, msg string, args ...any)
-	expiring ends // see WithTTL
-	leaks    leaks
+type sharedState struct {
+	warn      func(err error, msg string, args ...any)
+	ttlLeases ttlLeasePool // see WithTTL
+	leaks     leakTracker
 
-	warnedOfIn atomic.Bool // see Tx.warnIgnoredOptions
+	warnedOfTableIn atomic.Bool // see Tx.warnIgnoredOptions
 }
 
 // newSharedState returns the shared state for a node or client. background must run its argument in
 // a goroutine that the node or client cancels, and waits for, when it shuts down.
-func newSource(warn func(error, string, ...any), background func(func(context.Context))) *source {
-	return &source{
-		warn:     warn,
-		expiring: ends{using: make(chan struct{}, 1)},
-		leaks:    leaks{warn: warn, background: background},
+func newSharedState(warn func(error, string, ...any), background func(func(context.Context))) *sharedState {
+	return &sharedState{
+		warn:      warn,
+		ttlLeases: ttlLeasePool{sem: make(chan struct{}, 1)},
+		leaks:     leakTracker{warn: warn, background: background},
 	}
 }
 
-func newDB(b backend, s *source, o Options) *DB {
-	h := &handle{source: s, deadlines: syncutil.NewDeadlines(o.RequestTimeout)}
+func newDB(b backend, s *sharedState, o Options) *DB {
+	h := &handle{sharedState: s, deadlines: syncutil.NewDeadlines(o.RequestTimeout)}
 	h.open, h.close = context.WithCancel(context.Background())
 	return &DB{backend: b, owner: b, space: keyspace.Users, handle: h, limits: o.limits(), levels: o.levels}
 }
@@ -299,7 +299,7 @@ func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session
 	}
 	r, err := write(ctx, w)
 	if err == nil {
-		db.handle.own.Wrote(op == commitOp, w.Ops)
+		db.handle.ownWrites.Wrote(op == commitOp, w.Ops)
 	}
 	return r, db.wrap(ctx, op, err)
 }
@@ -345,9 +345,9 @@ func (db *DB) GetSnapshot() (*Snapshot, error) {
 	if err != nil {
 		return nil, db.wrap(db.ctx, "open snapshot", err)
 	}
-	life := new(snapshotLife)
-	life.guard = guardAgainstLeak(&db.handle.leaks, life, "a snapshot", v.Release)
-	return &Snapshot{db, v, life}, nil
+	state := new(snapshotState)
+	state.guard = guardAgainstLeak(&db.handle.leaks, state, "a snapshot", v.Release)
+	return &Snapshot{db, v, state}, nil
 }
 
 // GetProperty returns a goleveldb property, such as "leveldb.stats", from the node that serves this
@@ -367,7 +367,7 @@ func (db *DB) Stats(s *leveldb.DBStats) error {
 		return err
 	}
 	ctx := db.callContext()
-	stats, err := requestDBStats.at(ctx, db.backend, nil)
+	stats, err := requestDBStats.send(ctx, db.backend, nil)
 	if err == nil {
 		*s = stats
 	}
@@ -385,7 +385,7 @@ func (db *DB) SizeOf(ranges []util.Range) (leveldb.Sizes, error) {
 	for i := range ranges {
 		names[i] = *db.space.Range(&ranges[i])
 	}
-	sizes, err := requestSizeOf.at(ctx, db.backend, names)
+	sizes, err := requestSizeOf.send(ctx, db.backend, names)
 	return sizes, db.wrap(ctx, "size", err)
 }
 
@@ -396,7 +396,7 @@ func (db *DB) CompactRange(r util.Range) error {
 		return err
 	}
 	ctx := db.callContext()
-	_, err := requestCompact.at(ctx, db.backend, *db.space.Range(&r))
+	_, err := requestCompact.send(ctx, db.backend, *db.space.Range(&r))
 	return db.wrap(ctx, "compact", err)
 }
 
@@ -435,7 +435,7 @@ func (db *DB) NodeStats(ctx context.Context) (Stats, error) {
 	if err := db.ok(); err != nil {
 		return Stats{}, err
 	}
-	s, err := requestStats.at(ctx, db.backend, nil)
+	s, err := requestStats.send(ctx, db.backend, nil)
 	return s, db.wrap(ctx, "get node statistics", err)
 }
 
@@ -459,23 +459,23 @@ func (db *DB) ChecksumAt(ctx context.Context, index uint64) (Checksum, error) {
 // Snapshot is a read-only view of the database at one log index, with the methods of
 // *leveldb.Snapshot. It is safe for concurrent use.
 type Snapshot struct {
-	db   *DB
-	view database.View
-	life *snapshotLife
+	db    *DB
+	view  database.View
+	state *snapshotState
 }
 
 // snapshotState is shared by all handles of a snapshot. When it becomes unreachable, the leak
 // tracker releases the view. Methods therefore call runtime.KeepAlive while they use the view.
-type snapshotLife struct {
+type snapshotState struct {
 	released atomic.Bool
-	guard    guard
+	guard    leakGuard
 }
 
 // String returns a description for logs.
 func (s *Snapshot) String() string { return "skiff.Snapshot on " + s.db.backend.Node() }
 
 func (s *Snapshot) ok() error {
-	if s.life.released.Load() {
+	if s.state.released.Load() {
 		return leveldb.ErrSnapshotReleased
 	}
 	return s.db.ok()
@@ -588,8 +588,8 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 	at := feed.Place{Index: version}
 	changes := s.db.backend.watch(protocol.WatchRequest{Ranges: []util.Range{*s.db.space.Range(nil)}})
 	defer changes.Close()
-	if begun, err := changes.Begin(ctx, at, false); err == nil {
-		at = begun
+	if hashed, err := changes.Begin(ctx, at, false); err == nil {
+		at = hashed
 	} else if ctx.Err() != nil {
 		return "", s.db.wrap(ctx, "get cursor", contextError(ctx))
 	}
@@ -599,8 +599,8 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 // Release releases the snapshot. Later reads return leveldb.ErrSnapshotReleased. Release may be
 // called more than once.
 func (s *Snapshot) Release() {
-	if s.life.released.CompareAndSwap(false, true) {
-		s.life.guard.stop()
+	if s.state.released.CompareAndSwap(false, true) {
+		s.state.guard.stop()
 		s.view.Release()
 	}
 	runtime.KeepAlive(s)

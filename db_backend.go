@@ -47,7 +47,7 @@ type backend interface {
 	admin(ctx context.Context, c membership.Change) error
 	// call sends a msgpack-encoded request and decodes the reply. The local backend skips the
 	// encoding and runs the function here instead; see [request].
-	ask(ctx context.Context, method byte, request, reply any, here func(*local) error) error
+	call(ctx context.Context, method byte, request, reply any, here func(*local) error) error
 	as(role string) backend
 	close() error
 }
@@ -62,8 +62,8 @@ type watch interface {
 // request is a typed RPC that works with both backends. The local backend calls the handler
 // directly. The remote backend sends the method number and the argument to its node.
 type request[Q, R any] struct {
-	method byte
-	answer func(*local, context.Context, Q) (R, error)
+	method  byte
+	handler func(*local, context.Context, Q) (R, error)
 }
 
 func newRequest[Q, R any](method byte, answer func(*local, context.Context, Q) (R, error)) request[Q, R] {
@@ -88,9 +88,9 @@ var (
 )
 
 // send executes the request on the backend's node.
-func (r request[Q, R]) at(ctx context.Context, b backend, q Q) (reply R, err error) {
-	err = b.ask(ctx, r.method, q, &reply, func(l *local) (err error) {
-		reply, err = r.answer(l, ctx, q)
+func (r request[Q, R]) send(ctx context.Context, b backend, q Q) (reply R, err error) {
+	err = b.call(ctx, r.method, q, &reply, func(l *local) (err error) {
+		reply, err = r.handler(l, ctx, q)
 		return err
 	})
 	return reply, err
@@ -137,7 +137,7 @@ func (l *local) admin(ctx context.Context, c membership.Change) error {
 	return l.n.administer(ctx, c)
 }
 
-func (l *local) ask(_ context.Context, _ byte, _, _ any, here func(*local) error) error {
+func (l *local) call(_ context.Context, _ byte, _, _ any, here func(*local) error) error {
 	return here(l)
 }
 
@@ -173,7 +173,7 @@ func (r *remote) checksum(ctx context.Context, index uint64) (sum Checksum, err 
 
 func (r *remote) admin(ctx context.Context, c membership.Change) error { return r.Change(ctx, c) }
 
-func (r *remote) ask(ctx context.Context, method byte, request, reply any, _ func(*local) error) error {
+func (r *remote) call(ctx context.Context, method byte, request, reply any, _ func(*local) error) error {
 	return r.Ask(ctx, method, request, reply)
 }
 

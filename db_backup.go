@@ -51,14 +51,14 @@ func (c Cluster) backup(ctx context.Context, w io.Writer) (r BackupReport, err e
 		return r, err
 	}
 	defer v.Release()
-	defer keepOpen(ctx, v, nil)()
+	defer keepViewOpen(ctx, v, nil)()
 	m, err := backup.Write(ctx, w, func(ctx context.Context, after []byte) (backup.Piece, error) {
 		if ctx.Err() != nil {
 			return backup.Piece{}, contextError(ctx)
 		}
 		p, err := v.Backup(ctx, after)
 		r.Keys += p.Part.Keys
-		return p, supportsBackups(err)
+		return p, explainUnsupportedBackup(err)
 	})
 	if err != nil {
 		return BackupReport{}, err
@@ -69,7 +69,7 @@ func (c Cluster) backup(ctx context.Context, w io.Writer) (r BackupReport, err e
 
 // keepViewOpen periodically reads the key name from a view, so that the node does not close the
 // view as idle. It runs until stop is called.
-func keepOpen(ctx context.Context, v database.View, name []byte) (stop func()) {
+func keepViewOpen(ctx context.Context, v database.View, name []byte) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var reading sync.WaitGroup
 	reading.Go(func() {
@@ -82,7 +82,7 @@ func keepOpen(ctx context.Context, v database.View, name []byte) (stop func()) {
 
 // explainUnsupportedBackup turns the "unknown method" reply of an old node (commit d00be48 or
 // earlier) into ErrUnsupported. It returns other errors unchanged.
-func supportsBackups(err error) error {
+func explainUnsupportedBackup(err error) error {
 	if err != nil && !errors.Is(err, errs.ErrViewLost) && strings.HasSuffix(err.Error(), fmt.Sprintf("method %d", protocol.MethodBackup)) {
 		return fmt.Errorf("%w: the node runs a version that cannot make backups; upgrade it, or use another node", ErrUnsupported)
 	}

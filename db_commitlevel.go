@@ -31,7 +31,7 @@ const (
 // see [Options.Zone]. n must be from 1 to 32,767. The level counts the voters at the write's log
 // index and the members passed to [DB.WithCommit]. Members without a zone do not count.
 func CommitZones(n int) CommitLevel {
-	if n < 1 || n > maxPlaces {
+	if n < 1 || n > maxFailureDomains {
 		return invalidLevel
 	}
 	return CommitLevel(n)
@@ -40,7 +40,7 @@ func CommitZones(n int) CommitLevel {
 // CommitRegions is like [CommitZones], but counts regions; see [Options.Region]. It requires
 // feature level 5; see [LevelError].
 func CommitRegions(n int) CommitLevel {
-	if n < 1 || n > maxPlaces {
+	if n < 1 || n > maxFailureDomains {
 		return invalidLevel
 	}
 	return CommitLevel(n << regionShift)
@@ -49,9 +49,9 @@ func CommitRegions(n int) CommitLevel {
 // A positive CommitLevel stores the number of zones in its low 16 bits, and the number of regions
 // in the bits above.
 const (
-	regionShift              = 16
-	maxPlaces                = 1<<15 - 1 // keeps a CommitLevel of regions within a 32-bit int
-	invalidLevel CommitLevel = -2
+	regionShift                   = 16
+	maxFailureDomains             = 1<<15 - 1 // keeps a CommitLevel of regions within a 32-bit int
+	invalidLevel      CommitLevel = -2
 )
 
 // WithCommit returns a handle whose writes wait until they have reached commit level c. They also
@@ -69,12 +69,12 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 	if c == CommitQuorum && len(members) == 0 {
 		return &view
 	}
-	goal := &commitGoal{asking: make(chan struct{}, maxAsking), Goal: reach.Goal{All: c == CommitAll}}
+	goal := &commitGoal{querySlots: make(chan struct{}, maxCommitQueries), Goal: reach.Goal{All: c == CommitAll}}
 	if c > 0 {
 		goal.Zones, goal.Regions = int(c)&(1<<regionShift-1), int(c)>>regionShift
 	}
 	if c < CommitAll {
-		goal.invalid = &OptionError{"CommitLevel", fmt.Sprintf("is not one: the number of zones or regions has to be from 1 to %d", maxPlaces)}
+		goal.invalid = &OptionError{"CommitLevel", fmt.Sprintf("is not one: the number of zones or regions has to be from 1 to %d", maxFailureDomains)}
 	}
 	if len(members) > reach.MaxMembers {
 		goal.invalid = &OptionError{"members", fmt.Sprintf("are %d, and may be %d", len(members), reach.MaxMembers)}
@@ -114,11 +114,11 @@ type commitGoal struct {
 	invalid error
 	// querySlots is a semaphore that limits concurrent replication queries. Each query is a long
 	// poll, and a client's connection initially allows only 64 requests in flight.
-	asking chan struct{}
+	querySlots chan struct{}
 }
 
 // maxCommitQueries is the capacity of commitGoal.querySlots.
-const maxAsking = 16
+const maxCommitQueries = 16
 
 // writeWithCommit applies a write, and waits until it has reached the handle's commit level.
 func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Receipt, error) {
@@ -139,8 +139,8 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 	if err != nil {
 		return r, err
 	}
-	if db.applied != nil {
-		db.applied()
+	if db.onApplied != nil {
+		db.onApplied()
 	}
 	if err := db.awaitGoal(ctx, r.Version, needed); err != nil {
 		if w.Token != nil {
@@ -162,7 +162,7 @@ func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
 			return nil, err
 		}
 	}
-	able, err := db.commit.ask(ctx, db.backend, 0, 0)
+	able, err := db.commit.query(ctx, db.backend, 0, 0)
 	switch {
 	case err != nil || able.Reached:
 		return able.Needed, err
@@ -179,13 +179,13 @@ func (db *DB) awaitGoal(ctx context.Context, version uint64, needed []string) er
 	missing := &CommitError{needed, "missing at"}
 	for try := 0; ; try++ {
 		wait := time.Second
-		if end, ends := ctx.Deadline(); ends {
-			wait = min(wait, time.Until(end)/2)
+		if deadline, hasDeadline := ctx.Deadline(); hasDeadline {
+			wait = min(wait, time.Until(deadline)/2)
 		}
 		if wait < time.Millisecond || ctx.Err() != nil {
 			return fmt.Errorf("%w: %w", cmp.Or(contextError(ctx), context.DeadlineExceeded), missing)
 		}
-		reply, err := db.commit.ask(ctx, db.backend, version, wait)
+		reply, err := db.commit.query(ctx, db.backend, version, wait)
 		switch {
 		case err == nil && reply.Reached:
 			return nil
@@ -202,14 +202,14 @@ func (db *DB) awaitGoal(ctx context.Context, version uint64, needed []string) er
 
 // query asks the node which required members lack a version. With version 0, it asks which are
 // unreachable.
-func (g *commitGoal) ask(ctx context.Context, b backend, version uint64, wait time.Duration) (reach.Reply, error) {
+func (g *commitGoal) query(ctx context.Context, b backend, version uint64, wait time.Duration) (reach.Reply, error) {
 	select {
-	case g.asking <- struct{}{}:
-		defer func() { <-g.asking }()
+	case g.querySlots <- struct{}{}:
+		defer func() { <-g.querySlots }()
 	case <-ctx.Done():
 		return reach.Reply{}, contextError(ctx)
 	}
-	return requestReached.at(ctx, b, reach.Request{Goal: g.Goal, Version: version, Wait: wait})
+	return requestReached.send(ctx, b, reach.Request{Goal: g.Goal, Version: version, Wait: wait})
 }
 
 // stillMissing returns the members that both replies report as missing, or now if there are no such

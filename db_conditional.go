@@ -16,9 +16,9 @@ import (
 // Condition is a precondition of a write; see [DB.WriteIf].
 type Condition struct {
 	condition command.Condition // its key has no key space prefix yet
-	once      bool              // set by WithToken, which leaves condition empty
+	hasToken  bool              // set by WithToken, which leaves condition empty
 	token     Token
-	also      *part // set by DB.Also, which leaves condition empty
+	also      *spaceWrite // set by DB.Also, which leaves condition empty
 }
 
 // IfAbsent holds if key does not exist.
@@ -191,12 +191,12 @@ func (w *conditionalWrite) add(space keyspace.Space, conditions []Condition) err
 	for _, c := range conditions {
 		switch {
 		case c.also != nil:
-			if err := w.addPart(c.also); err != nil {
+			if err := w.addSpaceWrite(c.also); err != nil {
 				return err
 			}
-		case c.once && w.token != nil:
+		case c.hasToken && w.token != nil:
 			return withCause(ErrRejected, errors.New("two tokens for one write"))
-		case c.once:
+		case c.hasToken:
 			token := session.Token(c.token)
 			w.token = &token
 		case c.condition.Kind == 0:
@@ -209,7 +209,7 @@ func (w *conditionalWrite) add(space keyspace.Space, conditions []Condition) err
 	return nil
 }
 
-func (w *conditionalWrite) addPart(p *part) error {
+func (w *conditionalWrite) addSpaceWrite(p *spaceWrite) error {
 	ops, err := opsOf(p.batch, p.space)
 	if err != nil {
 		return withCause(ErrNotApplied, err)
@@ -242,7 +242,7 @@ type Token string
 // retry is not applied, and the outcome of the original write stays unknown. If [DB.Resolve] has
 // returned [ErrNotApplied] for the token, the token is spent, and the error is [ErrRejected]. Other
 // errors that imply ErrRejected, such as [ErrTooLarge], refer to the retry only.
-func WithToken(token Token) Condition { return Condition{once: true, token: token} }
+func WithToken(token Token) Condition { return Condition{hasToken: true, token: token} }
 
 // Resolve returns the outcome of a write that failed with [ErrUnknownOutcome]:
 //   - nil: the write was applied, at the returned version.

@@ -13,10 +13,10 @@ import (
 
 // deleteBatchSize is the batch size in bytes for ranges that need several batches. Smaller batches
 // delay other writes less.
-const deletedAtOnce = 1 << 20
+const deleteBatchSize = 1 << 20
 
 // fullDiskDeleteBatchSize is the fallback batch size after a batch has failed with ErrNoSpace.
-const deletedOnFullDisks = 64 << 10
+const fullDiskDeleteBatchSize = 64 << 10
 
 // DeleteRange deletes the keys in a range; nil means all keys. It returns the number of deleted
 // keys, even with an error. Repeat the call to delete the rest.
@@ -35,19 +35,19 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 	if err != nil {
 		return 0, err
 	}
-	if _, ttl := db.lease.(expiring); ttl {
+	if _, ttl := db.lease.(ttlLease); ttl {
 		db.lease = nil // deletions need no TTL
 	}
-	most := min(db.limits.Batch, limits.MaxBatchSize) - db.overhead()
-	batch, next, err := db.deletions(rest, most)
+	maxSize := min(db.limits.Batch, limits.MaxBatchSize) - db.overhead()
+	batch, next, err := db.deletions(rest, maxSize)
 	if next != nil {
-		db, most = db.InBackground(), min(deletedAtOnce, most)
-		batch, next, err = db.deletions(rest, most)
+		db, maxSize = db.InBackground(), min(deleteBatchSize, maxSize)
+		batch, next, err = db.deletions(rest, maxSize)
 	}
-	for ; err == nil && batch.Len() > 0; batch, next, err = db.deletions(rest, most) {
+	for ; err == nil && batch.Len() > 0; batch, next, err = db.deletions(rest, maxSize) {
 		err := db.Write(batch, nil)
-		if errors.Is(err, ErrNoSpace) && errors.Is(err, ErrNotApplied) && len(batch.Dump()) > deletedOnFullDisks && most > deletedOnFullDisks {
-			db, most = db.InBackground(), deletedOnFullDisks
+		if errors.Is(err, ErrNoSpace) && errors.Is(err, ErrNotApplied) && len(batch.Dump()) > fullDiskDeleteBatchSize && maxSize > fullDiskDeleteBatchSize {
+			db, maxSize = db.InBackground(), fullDiskDeleteBatchSize
 			continue
 		}
 		if err != nil {
@@ -78,7 +78,7 @@ func (db *DB) overhead() int {
 func (db *DB) deletions(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
 	for {
 		batch, next, err = db.readDeletions(keys, size)
-		if !lostNode(err) {
+		if !isNodeLost(err) {
 			return batch, next, err
 		}
 	}
@@ -86,7 +86,7 @@ func (db *DB) deletions(keys util.Range, size int) (batch *leveldb.Batch, next [
 
 // isNodeLost reports whether a read view was lost together with its node, so that the caller can
 // open a new view on another node. It returns false if the client has too many open views.
-func lostNode(err error) bool { return errors.Is(err, ErrViewLost) && !errors.Is(err, ErrRejected) }
+func isNodeLost(err error) bool { return errors.Is(err, ErrViewLost) && !errors.Is(err, ErrRejected) }
 
 func (db *DB) readDeletions(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
 	perKey := 16 + len(db.space.Name(nil)) // see Limits.MaxBatchSize

@@ -59,7 +59,7 @@ func (tr *Transaction) Extension(name string) *Transaction {
 // Extension returns a handle to the same snapshot for an extension's key space; see [DB.Extension].
 // Release releases the snapshot for all its handles.
 func (s *Snapshot) Extension(name string) *Snapshot {
-	return &Snapshot{s.db.Extension(name), s.view, s.life}
+	return &Snapshot{s.db.Extension(name), s.view, s.state}
 }
 
 // Also lets one [DB.WriteIf] span several key spaces; see [DB.Extension]. It wraps a batch and
@@ -70,11 +70,11 @@ func (s *Snapshot) Extension(name string) *Snapshot {
 //
 // The batch may be nil. It must not be modified until WriteIf returns.
 func (db *DB) Also(batch *leveldb.Batch, conditions ...Condition) Condition {
-	return Condition{also: &part{db.space, batch, conditions}}
+	return Condition{also: &spaceWrite{db.space, batch, conditions}}
 }
 
 // spaceWrite holds the arguments of [DB.Also]: the part of a write that is in one key space.
-type part struct {
+type spaceWrite struct {
 	space      keyspace.Space
 	batch      *leveldb.Batch
 	conditions []Condition

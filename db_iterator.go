@@ -18,7 +18,7 @@ type dbIterator struct {
 	keys     *keyspace.Iterator
 	db       *DB
 	keysOnly bool // hides values, which local iterators and older nodes still return
-	guard    guard
+	guard    leakGuard
 	failures *uncheckedErrors // nil outside a transaction
 }
 

@@ -20,7 +20,7 @@ const reapEvery = 2 * time.Second
 // A runtime cleanup only queues the leak; the release happens on another goroutine. A release can
 // block, and it uses timers and channels, which the runtime's cleanup goroutine must not touch if
 // they belong to a synctest bubble.
-type leaks struct {
+type leakTracker struct {
 	warn       func(err error, msg string, args ...any)
 	background func(func(context.Context))
 	start      sync.Once
@@ -60,15 +60,15 @@ func (d *droppedIDs) take() (ids []uint64) {
 }
 
 // leakGuard is the registration of one object with a leakTracker. The zero value guards nothing.
-type guard struct {
-	leaks   *leaks
+type leakGuard struct {
+	leaks   *leakTracker
 	id      uint64
 	cleanup runtime.Cleanup
 }
 
 // guardAgainstLeak arranges for release to be called once holder is unreachable, unless the guard
 // is stopped first. release must not refer to holder. what describes the object in the warning.
-func guardAgainstLeak[T any](l *leaks, holder *T, what string, release func()) guard {
+func guardAgainstLeak[T any](l *leakTracker, holder *T, what string, release func()) leakGuard {
 	l.start.Do(func() {
 		l.dropped, l.open = new(droppedIDs), map[uint64]leak{}
 		l.background(l.run)
@@ -79,17 +79,17 @@ func guardAgainstLeak[T any](l *leaks, holder *T, what string, release func()) g
 	id := l.lastID
 	l.open[id] = leak{what, release}
 	l.mu.Unlock()
-	return guard{l, id, runtime.AddCleanup(holder, l.dropped.add, id)}
+	return leakGuard{l, id, runtime.AddCleanup(holder, l.dropped.add, id)}
 }
 
-func (g *guard) stop() {
+func (g *leakGuard) stop() {
 	if g.leaks != nil {
 		g.cleanup.Stop()
 		g.leaks.remove(g.id)
 	}
 }
 
-func (l *leaks) remove(id uint64) (one leak, open bool) {
+func (l *leakTracker) remove(id uint64) (one leak, open bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	one, open = l.open[id]
@@ -97,13 +97,13 @@ func (l *leaks) remove(id uint64) (one leak, open bool) {
 	return one, open
 }
 
-func (l *leaks) run(ctx context.Context) {
+func (l *leakTracker) run(ctx context.Context) {
 	for range syncutil.Every(ctx, reapEvery) {
 		l.reap()
 	}
 }
 
-func (l *leaks) reap() {
+func (l *leakTracker) reap() {
 	for _, id := range l.dropped.take() {
 		one, open := l.remove(id)
 		if !open {

@@ -18,7 +18,7 @@ import (
 )
 
 // leaseCloseGrace is how long [Lease.Close] keeps trying after its context is done.
-const closingTime = 2 * time.Second
+const leaseCloseGrace = 2 * time.Second
 
 // minTTL is the minimum TTL of a lease. An election can take this long, and leases cannot be
 // renewed during an election.
@@ -36,14 +36,14 @@ const minTTL = time.Second
 //
 // A Lease is safe for concurrent use. The caller must close it.
 type Lease struct {
-	db      *DB
-	id      uint64
-	ttl     time.Duration
-	ctx     context.Context
-	end     context.CancelCauseFunc // cancels ctx
-	expiry  *time.Timer             // cancels ctx shortly before the lease can expire
-	stop    context.CancelFunc      // stops the keep-alive goroutine
-	renewal sync.WaitGroup
+	db          *DB
+	id          uint64
+	ttl         time.Duration
+	ctx         context.Context
+	cancel      context.CancelCauseFunc // cancels ctx
+	expiry      *time.Timer             // cancels ctx shortly before the lease can expire
+	stopRenewal context.CancelFunc      // stops the keep-alive goroutine
+	renewal     sync.WaitGroup
 }
 
 // NewLease grants a lease and keeps it alive until [Lease.Close]. ttl is how long the lease
@@ -58,7 +58,7 @@ func (db *DB) NewLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	if err != nil {
 		return nil, err
 	}
-	return db.keep(granted.ID, ttl, sent), nil
+	return db.startKeepAlive(granted.ID, ttl, sent), nil
 }
 
 // AppendLeased combines [DB.NewLease] and [DB.Append]: it appends a key that is attached to a new
@@ -76,13 +76,13 @@ func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value
 	granted, err := db.grant(ctx, q)
 	if err != nil {
 		if len(q.Name) > 0 && !errors.Is(err, ErrRejected) {
-			_ = db.keep(id, ttl, sent).Close(ctx) // the leader may have granted it
+			_ = db.startKeepAlive(id, ttl, sent).Close(ctx) // the leader may have granted it
 		}
 		return nil, nil, err
 	}
-	l = db.keep(granted.ID, ttl, sent)
+	l = db.startKeepAlive(granted.ID, ttl, sent)
 	if len(granted.Key) > 0 {
-		db.handle.own.Wrote(false, ops)
+		db.handle.ownWrites.Wrote(false, ops)
 		return l, slices.Clone(db.space.Key(granted.Key)), nil
 	}
 	if key, err = l.DB().Append(ctx, prefix, value); err != nil {
@@ -94,14 +94,14 @@ func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value
 
 // startKeepAlive returns a Lease for a granted ID, and starts renewing it. sent is when the grant
 // request was sent.
-func (db *DB) keep(id uint64, ttl time.Duration, sent time.Time) *Lease {
+func (db *DB) startKeepAlive(id uint64, ttl time.Duration, sent time.Time) *Lease {
 	base := *db
 	base.lease = nil
 	l := &Lease{db: &base, id: id, ttl: ttl}
-	l.ctx, l.end = context.WithCancelCause(context.Background())
-	l.expiry = time.AfterFunc(time.Until(l.validUntil(sent)), func() { l.end(ErrLeaseEnded) })
+	l.ctx, l.cancel = context.WithCancelCause(context.Background())
+	l.expiry = time.AfterFunc(time.Until(l.validUntil(sent)), func() { l.cancel(ErrLeaseEnded) })
 	renewing, stop := context.WithCancel(l.ctx)
-	l.stop = stop
+	l.stopRenewal = stop
 	l.renewal.Go(func() {
 		defer context.AfterFunc(db.handle.open, stop)()
 		l.keepAlive(renewing)
@@ -127,7 +127,7 @@ func (db *DB) grant(ctx context.Context, q lease.Request) (lease.Lease, error) {
 		return lease.Lease{}, db.wrap(ctx, "begin lease", err)
 	}
 	q.Op = lease.Grant
-	reply, err := requestLease.at(ctx, db.backend, q)
+	reply, err := requestLease.send(ctx, db.backend, q)
 	return reply.Lease, db.wrap(ctx, "begin lease", err)
 }
 
@@ -147,12 +147,12 @@ func (l *Lease) keepAlive(ctx context.Context) {
 		}
 		wait = every
 		sent := time.Now()
-		_, err := requestLease.at(ctx, l.db.backend, lease.Request{Op: lease.Renew, ID: l.id})
+		_, err := requestLease.send(ctx, l.db.backend, lease.Request{Op: lease.Renew, ID: l.id})
 		switch {
 		case err == nil:
 			l.expiry.Reset(time.Until(l.validUntil(sent)))
 		case errors.Is(err, ErrLeaseEnded):
-			l.end(ErrLeaseEnded)
+			l.cancel(ErrLeaseEnded)
 			return
 		case errors.Is(err, leveldb.ErrClosed), errors.Is(err, ErrNotRunning):
 			return // l.expiry will cancel l.ctx
@@ -188,13 +188,13 @@ func (l *Lease) ID() uint64 { return l.id }
 // If ctx is done, as is common during shutdown, Close still tries for up to two seconds. It never
 // takes longer than the TTL.
 func (l *Lease) Close(ctx context.Context) error {
-	l.stop()
+	l.stopRenewal()
 	l.renewal.Wait()
 	l.expiry.Stop()
-	l.end(ErrLeaseEnded)
+	l.cancel(ErrLeaseEnded)
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.ttl)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(closingTime, cancel) })()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(leaseCloseGrace, cancel) })()
 	err := l.db.Leases().End(closing, l.id)
 	if errors.Is(err, ErrLeaseEnded) {
 		return nil
@@ -203,24 +203,24 @@ func (l *Lease) Close(ctx context.Context) error {
 }
 
 // leaseProvider supplies the lease to which a handle's writes are attached.
-type leaseholder interface {
+type leaseProvider interface {
 	// current returns the lease for a write that starts now.
 	current(ctx context.Context) (id uint64, err error)
 	// replace discards a lease that no longer exists, so that current returns a different lease. It
 	// returns [ErrLeaseEnded] if the provider cannot switch leases.
-	another(ctx context.Context, ended uint64) error
+	replace(ctx context.Context, ended uint64) error
 }
 
 // fixedLease is a leaseProvider that always returns the same lease ID.
-type given uint64
+type fixedLease uint64
 
-func (g given) current(context.Context) (uint64, error) { return uint64(g), nil }
-func (given) another(context.Context, uint64) error     { return ErrLeaseEnded }
+func (g fixedLease) current(context.Context) (uint64, error) { return uint64(g), nil }
+func (fixedLease) replace(context.Context, uint64) error     { return ErrLeaseEnded }
 
 // leasedOps is the subset of a write's operations whose keys get their lease from one provider.
 type leasedOps struct {
-	holder leaseholder
-	ops    []command.Op
+	provider leaseProvider
+	ops      []command.Op
 }
 
 // attachment is the subset of a write's operations whose keys are attached to one lease ID.
@@ -256,7 +256,7 @@ func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, 
 		if expired < 0 {
 			return r, err
 		}
-		if err := leased[expired].holder.another(ctx, attachments[expired].lease); err != nil {
+		if err := leased[expired].provider.replace(ctx, attachments[expired].lease); err != nil {
 			return r, &Error{Op: op, Node: db.backend.Node(), Err: err}
 		}
 	}
@@ -266,7 +266,7 @@ func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, 
 func currentLeases(ctx context.Context, leased []leasedOps) ([]attachment, error) {
 	attachments := make([]attachment, len(leased))
 	for i, l := range leased {
-		id, err := l.holder.current(ctx)
+		id, err := l.provider.current(ctx)
 		if err != nil && !errors.Is(err, ErrRejected) && !protocol.IsLevelDB(err) {
 			err = withCause(ErrNotApplied, err)
 		}
@@ -323,7 +323,7 @@ type LeaseStatus struct {
 // DB returns a handle whose writes are attached to the lease with the given ID; see [Lease.DB].
 func (l Leases) DB(id uint64) *DB {
 	view := *l.db
-	view.lease = given(id)
+	view.lease = fixedLease(id)
 	return &view
 }
 
@@ -363,7 +363,7 @@ func (l Leases) ask(ctx context.Context, op string, q lease.Request) (LeaseStatu
 	if err := l.db.require(ctx, command.LevelLeases); err != nil {
 		return LeaseStatus{}, l.db.wrap(ctx, op, err)
 	}
-	reply, err := requestLease.at(ctx, l.db.backend, q)
+	reply, err := requestLease.send(ctx, l.db.backend, q)
 	return statusOf(reply.Lease), l.db.wrap(ctx, op, err)
 }
 
@@ -387,7 +387,7 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 			}
 			var page lease.Reply
 			if err == nil {
-				page, err = requestLease.at(ctx, l.db.backend, lease.Request{Op: lease.List, ID: after})
+				page, err = requestLease.send(ctx, l.db.backend, lease.Request{Op: lease.List, ID: after})
 			}
 			if err != nil {
 				yield(LeaseStatus{}, l.db.wrap(ctx, "list leases", err))

@@ -43,7 +43,7 @@ type sharedTxn struct {
 	txn      *txn.Transaction
 	commit   *commitOptions
 	managed  bool // run by Update or View, which also release its iterators
-	guard    guard
+	guard    leakGuard
 	failures uncheckedErrors
 }
 
@@ -292,7 +292,7 @@ func (db *DB) Update(ctx context.Context, fn func(tx *Tx) error) error {
 	if err := db.writable(); err != nil {
 		return err
 	}
-	return db.run(ctx, attempts{op: "update", fn: fn})
+	return db.run(ctx, txnRunner{op: "update", fn: fn})
 }
 
 // View runs fn in a read-only transaction on one snapshot of the database. If a client loses its
@@ -300,20 +300,20 @@ func (db *DB) Update(ctx context.Context, fn func(tx *Tx) error) error {
 // iterator failed and fn returns nil without having called its Error method, View returns the
 // iterator's error. A client with too many open transactions waits, as in [DB.Update].
 func (db *DB) View(ctx context.Context, fn func(tx *Tx) error) error {
-	return db.run(ctx, attempts{op: "view", readOnly: true, fn: fn})
+	return db.run(ctx, txnRunner{op: "view", readOnly: true, fn: fn})
 }
 
 // txnRunner holds the retry state of one call of Update or View.
-type attempts struct {
+type txnRunner struct {
 	db       *DB
 	op       string
 	readOnly bool
 	fn       func(*Tx) error
 
-	failed int   // number of attempts that needed a retry
-	reason error // why the last attempt failed: ErrConflict or ErrViewLost
-	turn   txn.Turn
-	own    txn.OwnConflicts
+	failed        int   // number of attempts that needed a retry
+	reason        error // why the last attempt failed: ErrConflict or ErrViewLost
+	retryLock     txn.Turn
+	selfConflicts txn.OwnConflicts
 }
 
 // conflictRetry is the backoff after a conflict. It starts at about the duration of one commit, and
@@ -321,19 +321,19 @@ type attempts struct {
 var conflictRetry = session.RetryPolicy{Wait: 4 * time.Millisecond}
 
 // run calls a.fn in new transactions until an attempt needs no retry, or ctx is done.
-func (db *DB) run(ctx context.Context, a attempts) error {
+func (db *DB) run(ctx context.Context, a txnRunner) error {
 	a.db = db.WithContext(ctx)
-	a.turn = txn.NewTurn(transactor{a.db}, &db.handle.crowds)
-	defer a.turn.End()
-	a.db.applied = a.turn.End // the per-key queue need not wait for the commit level
+	a.retryLock = txn.NewTurn(transactor{a.db}, &db.handle.hotKeys)
+	defer a.retryLock.End()
+	a.db.onApplied = a.retryLock.End // the per-key queue need not wait for the commit level
 	for ; ; a.failed++ {
 		again, err := a.attempt()
 		if !again {
 			return err
 		}
 		a.reason = err
-		hadTurn, wait := a.turn.Held(), a.failed
-		if a.turn.Take(a.db.ctx, err) {
+		hadTurn, wait := a.retryLock.Held(), a.failed
+		if a.retryLock.Take(a.db.ctx, err) {
 			if !hadTurn {
 				continue
 			}
@@ -347,10 +347,10 @@ func (db *DB) run(ctx context.Context, a attempts) error {
 
 // attempt runs fn in one transaction, and commits it unless it is read-only. again reports whether
 // the transaction must be retried.
-func (a *attempts) attempt() (again bool, err error) {
+func (a *txnRunner) attempt() (again bool, err error) {
 	tx, err := a.begin()
 	if err != nil {
-		return false, a.unlessGivenUp(err)
+		return false, a.explainContextError(err)
 	}
 	defer tx.tr.txn.Close() // also releases iterators that fn has left open
 	written, err := a.call(tx)
@@ -358,39 +358,39 @@ func (a *attempts) attempt() (again bool, err error) {
 	switch {
 	case lost != nil: // retry regardless of fn's result
 		return true, lost
-	case err != nil && a.own.Err() != nil:
-		return false, a.unlessGivenUp(err) // a self-conflicting fn is likely to be running when ctx expires
+	case err != nil && a.selfConflicts.Err() != nil:
+		return false, a.explainContextError(err) // a self-conflicting fn is likely to be running when ctx expires
 	case err != nil:
 		return false, err
 	case a.readOnly:
 		return false, tx.tr.failures.err()
 	}
-	if err := a.turn.Needed(tx.tr.txn); err != nil {
+	if err := a.retryLock.Needed(tx.tr.txn); err != nil {
 		return true, err
 	}
 	err = tx.tr.Commit()
 	if errors.Is(err, ErrConflict) {
-		if a.own.Conflicted(tx.tr.txn, written) {
-			a.db.handle.warn(a.own.Err(), "an Update keeps conflicting")
+		if a.selfConflicts.Conflicted(tx.tr.txn, written) {
+			a.db.handle.warn(a.selfConflicts.Err(), "an Update keeps conflicting")
 		}
 		return true, err
 	}
-	return false, a.unlessGivenUp(err)
+	return false, a.explainContextError(err)
 }
 
 // call runs fn. On a retry, it also records the keys that were written through the DB while fn ran,
 // to detect an fn that conflicts with itself. Commits of other transactions are recorded only while
 // this transaction is first in the per-key queue, when they rarely come from other callers.
-func (a *attempts) call(tx *Tx) (written *txn.OwnWatch, err error) {
-	written = &txn.OwnWatch{Commits: a.turn.Held()}
+func (a *txnRunner) call(tx *Tx) (written *txn.OwnWatch, err error) {
+	written = &txn.OwnWatch{Commits: a.retryLock.Held()}
 	if a.failed > 0 && !a.readOnly {
-		a.db.handle.own.Watch(written)
-		defer a.db.handle.own.End(written)
+		a.db.handle.ownWrites.Watch(written)
+		defer a.db.handle.ownWrites.End(written)
 	}
 	return written, a.fn(tx)
 }
 
-func (a *attempts) begin() (*Tx, error) {
+func (a *txnRunner) begin() (*Tx, error) {
 	maxReadSet := a.db.limits.Reads
 	if a.readOnly {
 		maxReadSet = 0 // a read-only transaction needs no read set
@@ -412,7 +412,7 @@ func (a *attempts) begin() (*Tx, error) {
 
 // explainContextError replaces a plain context error with the reason why the previous attempt
 // failed. It returns other errors, and all errors of the first attempt, unchanged.
-func (a *attempts) unlessGivenUp(err error) error {
+func (a *txnRunner) explainContextError(err error) error {
 	if a.failed > 0 && a.db.ctx.Err() != nil && errors.Is(err, contextError(a.db.ctx)) && !errors.Is(err, ErrUnknownOutcome) && !errors.Is(err, ErrNotEverywhere) {
 		return a.gaveUp()
 	}
@@ -421,9 +421,9 @@ func (a *attempts) unlessGivenUp(err error) error {
 
 // gaveUp returns the error for a call whose context is done. It combines the reason why the last
 // attempt failed with the context's cause.
-func (a *attempts) gaveUp() error {
+func (a *txnRunner) gaveUp() error {
 	cause := errs.Foreign(fmt.Errorf("given up: %w", contextError(a.db.ctx)))
-	if own := a.own.Err(); own != nil {
+	if own := a.selfConflicts.Err(); own != nil {
 		cause = errs.Foreign(fmt.Errorf("given up: %w; %w", contextError(a.db.ctx), own))
 	}
 	e := &Error{Op: a.op, Node: a.db.backend.Node(), Kind: ErrConflict, Err: cause}

@@ -43,9 +43,9 @@ func (tx *Tx) WithDB(db *DB) (*Tx, error) {
 // role of its certificate or token, so it cannot compare roles.
 func (db *DB) checkSameCaller(other *DB) error {
 	switch {
-	case other.handle.source != db.handle.source:
+	case other.handle.sharedState != db.handle.sharedState:
 		return errors.New("the handle is of another node, client or cluster; derive both handles from one DB")
-	case other.limited && !sameRole(db.backend, other.backend):
+	case other.hasRole && !sameRole(db.backend, other.backend):
 		return errors.New("the handle has another role; begin the transaction on a handle with that role")
 	}
 	return nil
@@ -67,10 +67,10 @@ func sameRole(a, b backend) bool {
 // commitOptions collects the leases, conditions and commit level that writes through [Tx.WithDB]
 // add to a transaction's commit.
 type commitOptions struct {
-	mu     sync.Mutex             // held during each write, so that leases matches the write set
-	leases map[string]leaseholder // by prefixed key, if last written through WithDB; nil: no expiry
+	mu     sync.Mutex               // held during each write, so that leases matches the write set
+	leases map[string]leaseProvider // by prefixed key, if last written through WithDB; nil: no expiry
 	while  []Condition
-	added  map[*part]bool // the conditions that are already in while
+	added  map[*spaceWrite]bool // the conditions that are already in while
 	commit *commitGoal
 }
 
@@ -100,7 +100,7 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 
 func (o *commitOptions) add(db *DB, ops []command.Op) {
 	if o.leases == nil {
-		o.leases, o.added = map[string]leaseholder{}, map[*part]bool{}
+		o.leases, o.added = map[string]leaseProvider{}, map[*spaceWrite]bool{}
 	}
 	for _, op := range ops {
 		o.leases[string(op.Key)] = db.lease
@@ -128,9 +128,9 @@ func (o *commitOptions) apply(db *DB, ops []command.Op) (*DB, []leasedOps) {
 	merged.lease, merged.while, merged.commit = nil, slices.Concat(db.while, o.while), o.commit
 
 	var leased []leasedOps
-	index := map[leaseholder]int{}
-	if _, fences := db.lease.(given); fences { // fences the commit even if no key is attached to it
-		leased, index[db.lease] = append(leased, leasedOps{holder: db.lease}), 0
+	index := map[leaseProvider]int{}
+	if _, fences := db.lease.(fixedLease); fences { // fences the commit even if no key is attached to it
+		leased, index[db.lease] = append(leased, leasedOps{provider: db.lease}), 0
 	}
 	for _, op := range ops {
 		holder, own := o.leases[string(op.Key)]
@@ -143,7 +143,7 @@ func (o *commitOptions) apply(db *DB, ops []command.Op) (*DB, []leasedOps) {
 		i, known := index[holder]
 		if !known {
 			i, index[holder] = len(leased), len(leased)
-			leased = append(leased, leasedOps{holder: holder})
+			leased = append(leased, leasedOps{provider: holder})
 		}
 		leased[i].ops = append(leased[i].ops, op)
 	}
@@ -170,12 +170,12 @@ func init() {
 
 // warnIgnoredOptions logs, once per node or client, that Table.In does not apply an option of db.
 func (tx *Tx) warnIgnoredOptions(db *DB, table string) {
-	source := tx.tr.db.handle.source
-	if source.warnedOfIn.Load() {
+	shared := tx.tr.db.handle.sharedState
+	if shared.warnedOfTableIn.Load() {
 		return
 	}
-	if err := tx.ignoredOption(db); err != nil && source.warnedOfIn.CompareAndSwap(false, true) {
-		source.warn(err, "Table.In ignores an option of the table; use Table.WithTx", "table", table)
+	if err := tx.ignoredOption(db); err != nil && shared.warnedOfTableIn.CompareAndSwap(false, true) {
+		shared.warn(err, "Table.In ignores an option of the table; use Table.WithTx", "table", table)
 	}
 }
 
@@ -204,8 +204,8 @@ func (tx *Tx) ignoredOption(db *DB) error {
 	return nil
 }
 
-func sameLifetime(a, b leaseholder) bool {
-	ttlA, okA := a.(expiring)
-	ttlB, okB := b.(expiring)
+func sameLifetime(a, b leaseProvider) bool {
+	ttlA, okA := a.(ttlLease)
+	ttlB, okB := b.(ttlLease)
 	return a == b || okA && okB && ttlA.ttl == ttlB.ttl
 }

@@ -87,7 +87,7 @@ func cursorAt(prefix string, at feed.Place) Cursor {
 
 // position parses the cursor. It returns ErrCursor if the cursor is malformed, belongs to another
 // cluster, or points into a resync snapshot.
-func (c Cursor) place(cluster wire.ClusterID) (at feed.Place, err error) {
+func (c Cursor) position(cluster wire.ClusterID) (at feed.Place, err error) {
 	id, rest, ok := strings.Cut(string(c), ":")
 	version, hash, hashed := strings.Cut(rest, ":")
 	at.Index, err = strconv.ParseUint(version, 10, 63)
@@ -162,7 +162,7 @@ func (c Cluster) KeepPrevious(ctx context.Context, prefixes ...[]byte) error {
 	for i, p := range prefixes {
 		names[i] = c.db.space.Name(p)
 	}
-	_, err := requestKeepPrevious.at(ctx, c.db.backend, names)
+	_, err := requestKeepPrevious.send(ctx, c.db.backend, names)
 	return c.db.wrap(ctx, "keep previous values", err)
 }
 
@@ -204,7 +204,7 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 	}
 	o.progress = max(o.progress, minProgress)
 	return func(yield func(Commit, error) bool) {
-		w := &watching{db: db, options: o, yield: yield}
+		w := &watchLoop{db: db, options: o, yield: yield}
 		for _, r := range o.ranges {
 			w.ranges = append(w.ranges, *db.space.Range(r))
 		}
@@ -212,7 +212,7 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 		defer cancel()
 		defer context.AfterFunc(db.handle.open, cancel)()
 		switch err := w.run(running); {
-		case err == nil, errors.Is(err, errLeft):
+		case err == nil, errors.Is(err, errLoopExited):
 		case ctx.Err() == context.DeadlineExceeded && errors.Is(err, ErrNoLeader):
 			yield(Commit{}, db.wrap(ctx, "watch", withCause(ErrNoLeader, contextError(ctx))))
 		case ctx.Err() != nil:
@@ -224,10 +224,10 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 }
 
 // errLoopExited means that the caller has broken out of its range loop.
-var errLeft = errors.New("loop left")
+var errLoopExited = errors.New("loop left")
 
 // watchLoop is the state of one range loop over [DB.Watch].
-type watching struct {
+type watchLoop struct {
 	db      *DB
 	options watchOptions
 	ranges  []util.Range // with the key space prefix
@@ -236,7 +236,7 @@ type watching struct {
 	latest  int64  // highest commit time so far, in Unix microseconds
 }
 
-func (w *watching) run(ctx context.Context) (err error) {
+func (w *watchLoop) run(ctx context.Context) (err error) {
 	if err := w.db.ok(); err != nil {
 		return err
 	}
@@ -256,7 +256,7 @@ func (w *watching) run(ctx context.Context) (err error) {
 	}
 	after, now := feed.Place{}, w.options.cursor == ""
 	if !now {
-		if after, err = w.options.cursor.place(cluster); err != nil {
+		if after, err = w.options.cursor.position(cluster); err != nil {
 			return err
 		}
 	}
@@ -265,20 +265,20 @@ func (w *watching) run(ctx context.Context) (err error) {
 
 // runAfter delivers a progress notification, and then all changes after the given position. If now
 // is set, it starts at the current position instead.
-func (w *watching) runAfter(ctx context.Context, after feed.Place, now bool) error {
+func (w *watchLoop) runAfter(ctx context.Context, after feed.Place, now bool) error {
 	changes, after, err := w.begin(ctx, after, now)
 	if err != nil {
 		return err
 	}
 	defer changes.Close()
-	if err := w.pass(w.commit(feed.Commit{Index: after.Index, Hash: after.Hash}, false)); err != nil {
+	if err := w.deliver(w.commit(feed.Commit{Index: after.Index, Hash: after.Hash}, false)); err != nil {
 		return err
 	}
 	return w.follow(ctx, changes)
 }
 
 // begin opens a backend watch, and returns it with its starting position.
-func (w *watching) begin(ctx context.Context, after feed.Place, now bool) (watch, feed.Place, error) {
+func (w *watchLoop) begin(ctx context.Context, after feed.Place, now bool) (watch, feed.Place, error) {
 	changes := w.db.backend.watch(protocol.WatchRequest{Ranges: w.ranges, Progress: w.options.progress, Previous: w.options.previous})
 	after, err := changes.Begin(ctx, after, now)
 	if err != nil {
@@ -288,11 +288,11 @@ func (w *watching) begin(ctx context.Context, after feed.Place, now bool) (watch
 }
 
 // follow delivers commits from a backend watch until an error occurs.
-func (w *watching) follow(ctx context.Context, changes watch) error {
+func (w *watchLoop) follow(ctx context.Context, changes watch) error {
 	for {
 		c, stale, err := changes.Next(ctx)
 		if err == nil {
-			err = w.pass(w.commit(c, stale))
+			err = w.deliver(w.commit(c, stale))
 		}
 		if err != nil {
 			return err
@@ -301,18 +301,18 @@ func (w *watching) follow(ctx context.Context, changes watch) error {
 }
 
 // deliver yields a commit to the caller's loop.
-func (w *watching) pass(c Commit) error {
+func (w *watchLoop) deliver(c Commit) error {
 	if err := w.db.ok(); err != nil {
 		return err
 	}
 	if !w.yield(c, nil) {
-		return errLeft
+		return errLoopExited
 	}
 	return nil
 }
 
 // commit converts a feed commit to the public type.
-func (w *watching) commit(c feed.Commit, stale bool) Commit {
+func (w *watchLoop) commit(c feed.Commit, stale bool) Commit {
 	commit := Commit{Version: c.Index, Stale: stale, Cursor: cursorAt(w.prefix, c.Place())}
 	if len(c.Changes) > 0 {
 		if w.latest = max(w.latest, c.Time); w.latest > 0 { // monotonic, like the state machine's time
@@ -333,13 +333,13 @@ func (w *watching) commit(c feed.Commit, stale bool) Commit {
 
 // runWithState delivers the initial snapshot, then the changes that were buffered during the
 // snapshot, and then all later changes.
-func (w *watching) runWithState(ctx context.Context) error {
+func (w *watchLoop) runWithState(ctx context.Context) error {
 	g, err := w.copyState(ctx)
 	if err != nil {
 		return err
 	}
-	defer g.end()
-	if err := g.passTo(w.pass); err != nil {
+	defer g.stop()
+	if err := g.drainTo(w.deliver); err != nil {
 		return g.explain(err)
 	}
 	changes, _, err := w.begin(ctx, g.reached, false)
@@ -349,7 +349,7 @@ func (w *watching) runWithState(ctx context.Context) error {
 	defer changes.Close()
 	next, stale, err := changes.Next(ctx)
 	if err == nil {
-		err = w.pass(w.commit(next, stale))
+		err = w.deliver(w.commit(next, stale))
 	}
 	if err != nil {
 		return g.explain(err)
@@ -360,16 +360,16 @@ func (w *watching) runWithState(ctx context.Context) error {
 // copyState delivers the initial snapshot and the progress notification that completes it. It
 // returns the buffer with the changes since the snapshot. If the serving node is lost, the snapshot
 // starts over.
-func (w *watching) copyState(ctx context.Context) (*gathering, error) {
+func (w *watchLoop) copyState(ctx context.Context) (*changeBuffer, error) {
 	for again := false; ; again = true {
 		g, err := w.copyView(ctx, again)
-		if !lostNode(err) {
+		if !isNodeLost(err) {
 			return g, err
 		}
 	}
 }
 
-func (w *watching) copyView(ctx context.Context, again bool) (copied *gathering, err error) {
+func (w *watchLoop) copyView(ctx context.Context, again bool) (copied *changeBuffer, err error) {
 	v, err := openView(ctx, w.db.backend, LinearizableReads)
 	if err != nil {
 		return nil, err
@@ -383,16 +383,16 @@ func (w *watching) copyView(ctx context.Context, again bool) (copied *gathering,
 	if err != nil {
 		return nil, err
 	}
-	g := w.gather(ctx, changes, at)
-	defer g.endUnless(&copied)
+	g := w.bufferChanges(ctx, changes, at)
+	defer g.stopUnless(&copied)
 	if again { // signals the restart even if the new snapshot has no keys
-		err = w.pass(Commit{Version: version, Copy: true})
+		err = w.deliver(Commit{Version: version, Copy: true})
 	}
 	for i := 0; i < len(w.ranges) && err == nil; i++ {
 		err = w.copyRange(ctx, v, &w.ranges[i], version)
 	}
 	if err == nil {
-		err = w.pass(w.commit(feed.Commit{Index: at.Index, Hash: at.Hash}, false))
+		err = w.deliver(w.commit(feed.Commit{Index: at.Index, Hash: at.Hash}, false))
 	}
 	if err != nil {
 		return nil, err
@@ -402,13 +402,13 @@ func (w *watching) copyView(ctx context.Context, again bool) (copied *gathering,
 
 // maxBufferedBytes bounds the changes that are buffered while the caller processes a snapshot.
 // Further changes are read from the Raft log later, if it still has them.
-const maxGathered = 64 << 20
+const maxBufferedBytes = 64 << 20
 
 // changeBuffer receives changes in the background while the caller processes a snapshot.
-type gathering struct {
+type changeBuffer struct {
 	queue  *backlog.Queue[Commit]
 	cancel context.CancelFunc
-	ended  chan struct{}
+	done   chan struct{}
 
 	// These fields are valid once done is closed. All changes up to reached were queued. err is why
 	// the buffer stopped, or nil if it was canceled. full is set if the queue ever ran out of
@@ -418,11 +418,11 @@ type gathering struct {
 	full    bool
 }
 
-func (w *watching) gather(ctx context.Context, changes watch, after feed.Place) *gathering {
+func (w *watchLoop) bufferChanges(ctx context.Context, changes watch, after feed.Place) *changeBuffer {
 	ctx, cancel := context.WithCancel(ctx)
-	g := &gathering{queue: backlog.New(maxGathered, sizeOfCommit), cancel: cancel, ended: make(chan struct{}), reached: after}
+	g := &changeBuffer{queue: backlog.New(maxBufferedBytes, sizeOfCommit), cancel: cancel, done: make(chan struct{}), reached: after}
 	go func() {
-		defer close(g.ended)
+		defer close(g.done)
 		defer changes.Close()
 		if err := g.run(ctx, w, changes); ctx.Err() == nil {
 			g.err = err
@@ -431,7 +431,7 @@ func (w *watching) gather(ctx context.Context, changes watch, after feed.Place) 
 	return g
 }
 
-func (g *gathering) run(ctx context.Context, w *watching, changes watch) error {
+func (g *changeBuffer) run(ctx context.Context, w *watchLoop, changes watch) error {
 	for {
 		c, _, err := changes.Next(ctx)
 		if err != nil {
@@ -450,11 +450,11 @@ func (g *gathering) run(ctx context.Context, w *watching, changes watch) error {
 
 // drainTo delivers buffered commits until the queue is empty. It then stops the buffer, and
 // delivers any commits that arrived before the buffer stopped.
-func (g *gathering) passTo(pass func(Commit) error) error {
+func (g *changeBuffer) drainTo(pass func(Commit) error) error {
 	for over := false; !over; {
 		commits := g.queue.TakeAll()
 		if len(commits) == 0 {
-			g.end()
+			g.stop()
 			commits, over = g.queue.TakeAll(), true
 		}
 		for _, c := range commits {
@@ -469,24 +469,24 @@ func (g *gathering) passTo(pass func(Commit) error) error {
 // explain replaces ErrCompacted with ErrRejected if the buffer overflowed because the caller was
 // too slow. Callers respond to ErrCompacted by starting over, which would loop forever. If err is
 // ErrCompacted, the buffer must have stopped.
-func (g *gathering) explain(err error) error {
+func (g *changeBuffer) explain(err error) error {
 	if errors.Is(err, ErrCompacted) && g.full {
-		return withCause(ErrRejected, fmt.Errorf("the loop was too slow for the copy: more than %d MiB of changes came meanwhile, and the log does not have all of them any more", maxGathered>>20))
+		return withCause(ErrRejected, fmt.Errorf("the loop was too slow for the copy: more than %d MiB of changes came meanwhile, and the log does not have all of them any more", maxBufferedBytes>>20))
 	}
 	return err
 }
 
 // stop stops buffering, and waits for the goroutine. Queued commits remain available.
-func (g *gathering) end() {
+func (g *changeBuffer) stop() {
 	g.cancel()
-	<-g.ended
+	<-g.done
 }
 
 // stopUnless stops the buffer unless the deferring function returns it. This also covers a panic in
 // the caller's loop.
-func (g *gathering) endUnless(returned **gathering) {
+func (g *changeBuffer) stopUnless(returned **changeBuffer) {
 	if *returned == nil {
-		g.end()
+		g.stop()
 	}
 }
 
@@ -500,20 +500,20 @@ func sizeOfCommit(c Commit) (n int) {
 // Limits for one snapshot chunk: its number of keys, its approximate size in bytes, and the time
 // that the caller may take to process it.
 const (
-	copyKeys  = 1000
-	copyBytes = 1 << 20
-	copyTime  = time.Hour
+	chunkKeys    = 1000
+	chunkBytes   = 1 << 20
+	chunkTimeout = time.Hour
 )
 
-func (w *watching) copyRange(ctx context.Context, v database.View, names *util.Range, version uint64) error {
+func (w *watchLoop) copyRange(ctx context.Context, v database.View, names *util.Range, version uint64) error {
 	it := v.Iterator(func() context.Context { return ctx }, names, nil)
 	defer it.Release()
 	for {
-		part := Commit{Version: version, Copy: true, Changes: w.readPart(it)}
+		part := Commit{Version: version, Copy: true, Changes: w.readChunk(it)}
 		if err := it.Error(); err != nil || len(part.Changes) == 0 {
 			return cmp.Or(err, ctx.Err())
 		}
-		if err := w.passPart(ctx, v, part, names.Start); err != nil {
+		if err := w.deliverChunk(ctx, v, part, names.Start); err != nil {
 			return err
 		}
 		if err := ctx.Err(); err != nil {
@@ -524,8 +524,8 @@ func (w *watching) copyRange(ctx context.Context, v database.View, names *util.R
 
 // readChunk reads the next snapshot chunk from an iterator. The iterator remains valid only if the
 // chunk is full.
-func (w *watching) readPart(it txn.VersionedIterator) (part []Change) {
-	for size := 0; len(part) < copyKeys && size < copyBytes && it.Next(); {
+func (w *watchLoop) readChunk(it txn.VersionedIterator) (part []Change) {
+	for size := 0; len(part) < chunkKeys && size < chunkBytes && it.Next(); {
 		key, value := append([]byte{}, w.db.space.Key(it.Key())...), append([]byte{}, it.Value()...)
 		part = append(part, Change{Key: key, Value: value, Version: it.Version()})
 		size += len(key) + len(value)
@@ -535,13 +535,13 @@ func (w *watching) readPart(it txn.VersionedIterator) (part []Change) {
 
 // deliverChunk delivers a snapshot chunk, and keeps the view open while the caller processes it.
 // name is any key that the caller has permission to read.
-func (w *watching) passPart(ctx context.Context, v database.View, part Commit, name []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, copyTime)
+func (w *watchLoop) deliverChunk(ctx context.Context, v database.View, part Commit, name []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, chunkTimeout)
 	defer cancel()
-	defer keepOpen(ctx, v, name)()
-	err := w.pass(part)
+	defer keepViewOpen(ctx, v, name)()
+	err := w.deliver(part)
 	if err == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		err = withCause(ErrRejected, fmt.Errorf("the loop has taken more than %v for a part of the copy", copyTime))
+		err = withCause(ErrRejected, fmt.Errorf("the loop has taken more than %v for a part of the copy", chunkTimeout))
 	}
 	return err
 }

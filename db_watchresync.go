@@ -40,9 +40,9 @@ func WithResync() WatchOption { return func(o *watchOptions) { o.resync = true }
 
 // runWithResync delivers all changes after the cursor, and a snapshot wherever the history has a
 // gap.
-func (w *watching) runWithResync(ctx context.Context, cluster wire.ClusterID) error {
-	w.ranges = inOrder(w.ranges)
-	r := &resync{watching: w}
+func (w *watchLoop) runWithResync(ctx context.Context, cluster wire.ClusterID) error {
+	w.ranges = mergeRanges(w.ranges)
+	r := &resync{watchLoop: w}
 	err := r.resume(ctx, cluster)
 	for errors.Is(err, ErrCompacted) || errors.Is(err, ErrCursor) {
 		if end := r.mayRepeat(err); end != nil {
@@ -61,27 +61,27 @@ func (w *watching) runWithResync(ctx context.Context, cluster wire.ClusterID) er
 // is at version 15. The resync first delivers the changes to a to f from versions 11 to 15, and
 // then continues at g with the new view.
 type resync struct {
-	*watching
+	*watchLoop
 	at   feed.Place
 	next []byte // with the key space prefix; nil before the snapshot starts
 
-	gathered *gathering // the snapshot's most recent buffer
-	slow     int        // consecutive snapshots that failed because the caller was too slow
+	buffer *changeBuffer // the snapshot's most recent buffer
+	slow   int           // consecutive snapshots that failed because the caller was too slow
 }
 
 // maxSlowSnapshots is how many consecutive snapshots may fail because the caller is too slow.
 // Without a limit, the snapshot could restart forever and never complete.
-const maxSlow = 3
+const maxSlowSnapshots = 3
 
 // mayRepeat returns nil if the snapshot may restart after err. Otherwise it returns the error with
 // which the watch fails.
 func (r *resync) mayRepeat(err error) error {
-	g := r.gathered
-	switch r.gathered = nil; {
+	g := r.buffer
+	switch r.buffer = nil; {
 	case r.complete():
 		r.slow = 0
 	case g != nil && g.full && errors.Is(err, ErrCompacted):
-		if r.slow++; r.slow == maxSlow {
+		if r.slow++; r.slow == maxSlowSnapshots {
 			return g.explain(err)
 		}
 	}
@@ -94,7 +94,7 @@ func (r *resync) resume(ctx context.Context, cluster wire.ClusterID) error {
 		return r.run(ctx)
 	}
 	cursor, next, within := r.options.cursor.cutNext()
-	at, err := cursor.place(cluster)
+	at, err := cursor.position(cluster)
 	if err != nil {
 		return err
 	}
@@ -127,17 +127,17 @@ func (r *resync) complete() bool {
 // copyMore delivers chunks from one read view, and then the changes that were buffered during that
 // time.
 func (r *resync) copyMore(ctx context.Context) error {
-	g, err := r.copyParts(ctx)
+	g, err := r.copyChunks(ctx)
 	if err != nil {
 		return err
 	}
-	defer g.end()
+	defer g.stop()
 	if r.complete() {
-		if err := r.pass(r.mark()); err != nil {
+		if err := r.deliver(r.progress()); err != nil {
 			return err
 		}
 	}
-	if err := g.passTo(r.passChanges); err != nil {
+	if err := g.drainTo(r.deliverChanges); err != nil {
 		return err
 	}
 	r.at = g.reached
@@ -146,7 +146,7 @@ func (r *resync) copyMore(ctx context.Context) error {
 
 // copyChunks opens a read view, brings the keys delivered so far up to the view's version, and
 // delivers more chunks from the view. It returns the buffer with the changes after that version.
-func (r *resync) copyParts(ctx context.Context) (copied *gathering, err error) {
+func (r *resync) copyChunks(ctx context.Context) (copied *changeBuffer, err error) {
 	v, err := openView(ctx, r.db.backend, LinearizableReads)
 	if err != nil {
 		return nil, err
@@ -164,10 +164,10 @@ func (r *resync) copyParts(ctx context.Context) (copied *gathering, err error) {
 		return nil, err
 	}
 	r.at = at
-	g := r.gather(ctx, changes, at)
-	defer g.endUnless(&copied)
-	r.gathered = g
-	if err := r.passParts(ctx, v); err != nil && !lostNode(err) { // the next view continues
+	g := r.bufferChanges(ctx, changes, at)
+	defer g.stopUnless(&copied)
+	r.buffer = g
+	if err := r.deliverChunks(ctx, v); err != nil && !isNodeLost(err) { // the next view continues
 		return nil, err
 	}
 	return g, nil
@@ -191,7 +191,7 @@ func (r *resync) catchUp(ctx context.Context, version uint64) error {
 		if c.Index > version {
 			return nil
 		}
-		if err := r.passChanges(r.commit(c, false)); err != nil {
+		if err := r.deliverChanges(r.commit(c, false)); err != nil {
 			return err
 		}
 		r.at = c.Place()
@@ -201,7 +201,7 @@ func (r *resync) catchUp(ctx context.Context, version uint64) error {
 
 // deliverChanges delivers a commit's changes to keys that the snapshot has already covered. It
 // drops changes to other keys, because later chunks will include them.
-func (r *resync) passChanges(c Commit) error {
+func (r *resync) deliverChanges(c Commit) error {
 	if !r.complete() {
 		next := r.db.space.Key(r.next)
 		c.Changes = slices.DeleteFunc(c.Changes, func(ch Change) bool { return bytes.Compare(ch.Key, next) >= 0 })
@@ -210,7 +210,7 @@ func (r *resync) passChanges(c Commit) error {
 		}
 		c.Copy, c.Cursor = true, c.Cursor.withNext(next)
 	}
-	return r.pass(c)
+	return r.deliver(c)
 }
 
 // viewTime limits how long a snapshot uses one read view. Concurrent changes are held in memory and
@@ -218,7 +218,7 @@ func (r *resync) passChanges(c Commit) error {
 const viewTime = 10 * time.Second
 
 // deliverChunks delivers chunks from a view until the snapshot is complete or viewTime has passed.
-func (r *resync) passParts(ctx context.Context, v database.View) error {
+func (r *resync) deliverChunks(ctx context.Context, v database.View) error {
 	end := time.Now().Add(viewTime)
 	for _, names := range r.ranges {
 		if bytes.Compare(names.Limit, r.next) <= 0 {
@@ -227,19 +227,19 @@ func (r *resync) passParts(ctx context.Context, v database.View) error {
 		if bytes.Compare(names.Start, r.next) < 0 {
 			names.Start = r.next
 		}
-		if err := r.passRange(ctx, v, names, end); err != nil {
+		if err := r.deliverRange(ctx, v, names, end); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *resync) passRange(ctx context.Context, v database.View, names util.Range, end time.Time) error {
+func (r *resync) deliverRange(ctx context.Context, v database.View, names util.Range, end time.Time) error {
 	it := v.Iterator(func() context.Context { return ctx }, &names, nil)
 	defer it.Release()
 	for more := true; more && time.Now().Before(end); {
-		part := r.mark()
-		part.Copy, part.Changes = true, r.readPart(it)
+		part := r.progress()
+		part.Copy, part.Changes = true, r.readChunk(it)
 		if err := it.Error(); err != nil {
 			return err
 		}
@@ -251,7 +251,7 @@ func (r *resync) passRange(ctx context.Context, v database.View, names util.Rang
 		if !r.complete() {
 			part.Cursor = part.Cursor.withNext(r.db.space.Key(r.next))
 		}
-		if err := r.pass(part); err != nil {
+		if err := r.deliver(part); err != nil {
 			return err
 		}
 		names.Start = r.next
@@ -260,7 +260,7 @@ func (r *resync) passRange(ctx context.Context, v database.View, names util.Rang
 }
 
 // progress returns a progress notification for the snapshot's current feed position.
-func (r *resync) mark() Commit {
+func (r *resync) progress() Commit {
 	return r.commit(feed.Commit{Index: r.at.Index, Hash: r.at.Hash}, false)
 }
 
@@ -274,7 +274,7 @@ func (r *resync) keys(names util.Range) *util.Range {
 }
 
 // mergeRanges sorts ranges, and merges ranges that overlap or are adjacent.
-func inOrder(ranges []util.Range) (ordered []util.Range) {
+func mergeRanges(ranges []util.Range) (ordered []util.Range) {
 	ranges = slices.SortedFunc(slices.Values(ranges), func(a, b util.Range) int { return bytes.Compare(a.Start, b.Start) })
 	for _, r := range ranges {
 		last := len(ordered) - 1

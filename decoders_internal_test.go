@@ -123,27 +123,27 @@ func FuzzDecodeConfiguration(f *testing.F) {
 }
 
 // panicLogHandler is a slog.Handler that reports the recovered panics that a node logs.
-type panics struct {
+type panicLogHandler struct {
 	slog.Handler
 	seen chan string
 }
 
-func (p panics) Enabled(context.Context, slog.Level) bool { return true }
+func (p panicLogHandler) Enabled(context.Context, slog.Level) bool { return true }
 
-func (p panics) Handle(_ context.Context, r slog.Record) error {
+func (p panicLogHandler) Handle(_ context.Context, r slog.Record) error {
 	if strings.Contains(r.Message, "panic") {
 		r.Attrs(func(a slog.Attr) bool { p.seen <- a.String(); return true })
 	}
 	return nil
 }
 
-func (p panics) WithAttrs([]slog.Attr) slog.Handler { return p }
-func (p panics) WithGroup(string) slog.Handler      { return p }
+func (p panicLogHandler) WithAttrs([]slog.Attr) slog.Handler { return p }
+func (p panicLogHandler) WithGroup(string) slog.Handler      { return p }
 
 // No request makes a node panic or hang. Valid requests that change the membership are left out,
 // because the node might not serve the next request.
 func FuzzServe(f *testing.F) {
-	caught := panics{seen: make(chan string, 100)}
+	caught := panicLogHandler{seen: make(chan string, 100)}
 	n, err := New("/ip4/10.0.0.1/tcp/9490", Options{
 		InMemory: true, Transport: memnet.New().Host("/ip4/10.0.0.1/tcp/9490"), Logger: slog.New(caught), Timing: Timing{RPCTimeout: 50 * time.Millisecond},
 	})
@@ -203,7 +203,7 @@ func FuzzServe(f *testing.F) {
 // No input makes the Raft transport panic, and the transport passes only valid requests to raft.
 func FuzzRaftRequest(f *testing.F) {
 	const self = "/ip4/10.0.0.1/tcp/9490"
-	arriving := make(arrivals)
+	arriving := make(chanListener)
 	ctx, cancel := context.WithCancel(context.Background())
 	n := rpc.New(rpc.Config{Address: self, Listener: arriving, Timeout: time.Minute, Node: rpctest.InNoCluster})
 	n.Serve()
@@ -247,7 +247,7 @@ func FuzzRaftRequest(f *testing.F) {
 		noError(t, wire.WritePreface(ours, wire.Preface{Kind: wire.KindRaft, To: self}))
 		_, err := wire.ReadPrefaceReply(ours)
 		noError(t, err)
-		shout(ours, b)
+		writeAndClose(ours, b)
 		<-served.end
 		for len(seen) > 0 {
 			request := <-seen
@@ -259,17 +259,17 @@ func FuzzRaftRequest(f *testing.F) {
 }
 
 // chanListener is a listener that accepts the connections sent on the channel.
-type arrivals chan net.Conn
+type chanListener chan net.Conn
 
-func (a arrivals) Accept() (net.Conn, error) {
+func (a chanListener) Accept() (net.Conn, error) {
 	if c, open := <-a; open {
 		return c, nil
 	}
 	return nil, net.ErrClosed
 }
 
-func (a arrivals) Addr() net.Addr { return &net.UnixAddr{Name: "test", Net: "unix"} }
-func (a arrivals) Close() error   { close(a); return nil }
+func (a chanListener) Addr() net.Addr { return &net.UnixAddr{Name: "test", Net: "unix"} }
+func (a chanListener) Close() error   { close(a); return nil }
 
 // servedConn reports when it is closed.
 type servedConn struct {
@@ -292,7 +292,7 @@ func mustMarshal(v any) []byte {
 }
 
 // writeAndClose writes b to a connection, discards all replies, and closes the connection.
-func shout(c net.Conn, b []byte) {
+func writeAndClose(c net.Conn, b []byte) {
 	var wg sync.WaitGroup
 	wg.Go(func() { _, _ = io.Copy(io.Discard, c) })
 	_, _ = c.Write(b) // the other side may close it first

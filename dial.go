@@ -90,7 +90,7 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 		_, group = address.SplitGroup(canonical[0])
 	}
 	c := client.New(client.Config{
-		Nodes: canonical, Discover: placesFrom(o.Discover, group), Pinned: o.Pin, Transport: opts.Transport, Security: security, Token: o.Token, Timeout: opts.RPCTimeout, Idle: opts.InactivityTimeout,
+		Nodes: canonical, Discover: addressFinder(o.Discover, group), Pinned: o.Pin, Transport: opts.Transport, Security: security, Token: o.Token, Timeout: opts.RPCTimeout, Idle: opts.InactivityTimeout,
 		Patience: opts.RequestTimeout, RetryWait: opts.RetryWait, RetryCount: opts.RetryCount,
 	})
 	if err := c.Connect(ctx); err != nil {
@@ -98,7 +98,7 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 		return nil, &Error{Op: "dial", Err: errs.MatchContext(ctx, err)}
 	}
 	warn := func(err error, msg string, args ...any) { opts.Logger.Warn(msg, append(args, "err", err)...) }
-	return newDB(&remote{c}, newSource(warn, c.Go), opts), nil
+	return newDB(&remote{c}, newSharedState(warn, c.Go), opts), nil
 }
 
 // complete converts the options to a node's Options, fills in the defaults, and validates them. It

@@ -43,14 +43,14 @@ func checkDiscoverer(d Discoverer, t *TLS) error {
 //
 // An address in another group is an error, because that group is a different database. An address
 // without a group matches any group, because a cluster can move into a group node by node.
-func placesFrom(d Discoverer, own string) func(context.Context) ([]string, error) {
+func addressFinder(d Discoverer, own string) func(context.Context) ([]string, error) {
 	if d == nil {
 		return nil
 	}
 	calling := make(chan struct{}, 1)
 	return func(ctx context.Context) ([]string, error) {
 		all, err := discover(ctx, d, calling)
-		var places []string
+		var addresses []string
 		wanted := own
 		for _, a := range all {
 			canonical, invalid := address.Canonical(a)
@@ -71,9 +71,9 @@ func placesFrom(d Discoverer, own string) func(context.Context) ([]string, error
 				}
 				continue
 			}
-			places = append(places, canonical)
+			addresses = append(addresses, canonical)
 		}
-		return places, err
+		return addresses, err
 	}
 }
 
@@ -106,13 +106,13 @@ func discover(ctx context.Context, d Discoverer, calling chan struct{}) ([]strin
 
 // Introduce implements membership.Network. It connects as a client, because a node refuses node
 // connections from peers that do not know its advertised address.
-func (m memberNetwork) Introduce(ctx context.Context, place string) (i membership.Introduction, err error) {
+func (m memberNetwork) Introduce(ctx context.Context, addr string) (i membership.Introduction, err error) {
 	asker := rpc.NewClientPool(rpc.ClientConfig{
 		Transport: m.n.options.Transport, Security: m.n.security, Timeout: m.n.options.RPCTimeout, Cause: contextError,
 		ClusterID: func() wire.ClusterID { return wire.ClusterID{} }, Elsewhere: func() bool { return true },
 	})
 	defer asker.Close()
-	reply, err := asker.Call(ctx, place, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))
+	reply, err := asker.Call(ctx, addr, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))
 	if err != nil {
 		return i, protocol.DecodeError(err)
 	}
@@ -129,7 +129,7 @@ func (m memberNetwork) Introduce(ctx context.Context, place string) (i membershi
 // resolveBootstrap decides whether the node at addr bootstraps or joins, and checks the options
 // against that choice. The options must already be validated. If both Peers and a cluster to join
 // are set, only nodes listed in Peers bootstrap; for all other nodes it clears Peers and Expect.
-func (o *Options) checkRole(addr string) error {
+func (o *Options) resolveBootstrap(addr string) error {
 	peers := slices.DeleteFunc(slices.Clone(o.Peers), func(p string) bool { return p == addr })
 	switch listed := len(peers) < len(o.Peers); {
 	case len(o.Peers) > 0 && !listed && (len(o.Join) > 0 || o.Discover != nil):

@@ -56,12 +56,12 @@ func TestErrorKindOfAttemptIsNotThatOfWrite(t *testing.T) {
 
 // conflictingBackend is a backend whose reads fail, and whose writes cancel the caller's context
 // and return a conflict.
-type losing struct {
-	unreadable
+type conflictingBackend struct {
+	unreadableBackend
 	end func()
 }
 
-func (b *losing) Write(context.Context, *session.Write) (session.Receipt, error) {
+func (b *conflictingBackend) Write(context.Context, *session.Write) (session.Receipt, error) {
 	b.end()
 	return session.Receipt{}, ErrConflict
 }
@@ -86,8 +86,8 @@ func TestUpdateErrorHasOneKind(t *testing.T) {
 		} {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			end := func() { cancel(cause) }
-			b := &losing{unreadable{err: ErrViewLost}, end}
-			err := newDB(b, newSource(nil, nil), o).Update(ctx, func(tx *Tx) error { return fn(tx, end) })
+			b := &conflictingBackend{unreadableBackend{err: ErrViewLost}, end}
+			err := newDB(b, newSharedState(nil, nil), o).Update(ctx, func(tx *Tx) error { return fn(tx, end) })
 			for _, kind := range []error{ErrNotApplied, ErrUnknownOutcome, ErrRejected} {
 				if errors.Is(err, kind) != (kind == want) {
 					t.Errorf("because %v: %v; is it %v: %v", cause, err, kind, kind != want)
@@ -131,7 +131,7 @@ func TestContextErrorIsNotAReply(t *testing.T) {
 	}
 	for _, cause := range []error{ErrUnreachable, ErrPeerRefused, wire.ErrNotSent, wire.ErrConnLost} {
 		for _, sent := range []bool{false, true} {
-			err := endedCall(t, fmt.Errorf("%w: %w", cause, &wire.RemoteError{}), sent)
+			err := canceledCall(t, fmt.Errorf("%w: %w", cause, &wire.RemoteError{}), sent)
 			notSent := cause == wire.ErrNotSent && !sent
 			if err == nil || errors.Is(err, cause) && !notSent || rpc.Answered(err) || errors.Is(err, wire.ErrNotSent) == sent {
 				t.Errorf("because %v, sent: %t: %v", cause, sent, err)
@@ -145,7 +145,7 @@ func TestContextErrorIsNotAReply(t *testing.T) {
 
 // canceledCall returns the error of a request whose context is canceled before it is sent, or while
 // it waits for the reply.
-func endedCall(t *testing.T, cause error, sent bool) error {
+func canceledCall(t *testing.T, cause error, sent bool) error {
 	t.Helper()
 	near, far := net.Pipe()
 	defer far.Close()
@@ -207,22 +207,22 @@ func TestErrorHasNoTokenOfItsContext(t *testing.T) {
 }
 
 // unreadableBackend is a backend whose reads fail and whose writes succeed.
-type unreadable struct {
+type unreadableBackend struct {
 	backend
 	err     error
 	written int
 }
 
-func (b *unreadable) Node() string { return "node" }
-func (b *unreadable) View(context.Context, byte) (database.View, error) {
+func (b *unreadableBackend) Node() string { return "node" }
+func (b *unreadableBackend) View(context.Context, byte) (database.View, error) {
 	return unreadableView{err: b.err}, nil
 }
 
-func (b *unreadable) AwaitView(ctx context.Context, c byte) (database.View, error) {
+func (b *unreadableBackend) AwaitView(ctx context.Context, c byte) (database.View, error) {
 	return b.View(ctx, c)
 }
 
-func (b *unreadable) Write(context.Context, *session.Write) (session.Receipt, error) {
+func (b *unreadableBackend) Write(context.Context, *session.Write) (session.Receipt, error) {
 	b.written++
 	return session.Receipt{Version: 1}, nil
 }
@@ -279,8 +279,8 @@ func TestFailedReadDuringIteration(t *testing.T) {
 		"a key that is not there":    {leveldb.ErrNotFound, func(tx *Tx) { _, _ = tx.Get([]byte("k")) }, true},
 		"an iterator that has ended": {nil, func(tx *Tx) { it := tx.NewIterator(nil); it.Release(); it.Next() }, true},
 	} {
-		b := &unreadable{err: test.fails}
-		err := newDB(b, newSource(nil, nil), o).Update(t.Context(), func(tx *Tx) error {
+		b := &unreadableBackend{err: test.fails}
+		err := newDB(b, newSharedState(nil, nil), o).Update(t.Context(), func(tx *Tx) error {
 			test.read(tx)
 			return tx.Put([]byte("count"), nil)
 		})

@@ -108,13 +108,13 @@ func TestSubscriptionEnds(t *testing.T) {
 // goroutine stay in order.
 func TestConcurrentSubscribers(t *testing.T) {
 	t.Parallel()
-	const tellers, each = 8, 500
+	const emitters, each = 8, 500
 	var e events
 	e.open(Started{})
-	var tell, stay sync.WaitGroup
-	for _, buffer := range []int{1, 16, tellers*each + 1} {
+	var emitting, subscribing sync.WaitGroup
+	for _, buffer := range []int{1, 16, emitters*each + 1} {
 		s := e.subscribe(buffer, nil)
-		stay.Go(func() {
+		subscribing.Go(func() {
 			got, order := uint64(0), map[string]uint64{}
 			for event := range s.C {
 				got++
@@ -125,36 +125,36 @@ func TestConcurrentSubscribers(t *testing.T) {
 					order[l.Leader] = l.Term
 				}
 			}
-			if got+s.Missed() != tellers*each+1 {
-				t.Errorf("%d events with room for %d, and %d missed, of %d", got, buffer, s.Missed(), tellers*each+1)
+			if got+s.Missed() != emitters*each+1 {
+				t.Errorf("%d events with room for %d, and %d missed, of %d", got, buffer, s.Missed(), emitters*each+1)
 			}
-			if buffer > tellers*each && s.Missed() > 0 {
+			if buffer > emitters*each && s.Missed() > 0 {
 				t.Errorf("%d missed with room for all", s.Missed())
 			}
 		})
 	}
-	asleep := e.subscribe(1, nil)
-	for i := range tellers {
-		tell.Go(func() {
+	blocked := e.subscribe(1, nil)
+	for i := range emitters {
+		emitting.Go(func() {
 			for n := range uint64(each) {
 				e.emit(NewLeader{EventInfo{Term: n + 1}, fmt.Sprint(i)})
 			}
 		})
-		stay.Go(func() {
+		subscribing.Go(func() {
 			for range each / 10 {
 				s := e.subscribe(2, []EventKind{KindNewLeader})
-				stay.Go(s.Close)
+				subscribing.Go(s.Close)
 				for range s.C { // until it is closed
 				}
 				s.Close()
 			}
 		})
 	}
-	tell.Wait()
+	emitting.Wait()
 	e.close(Stopped{})
-	stay.Wait()
-	if asleep.Missed() != tellers*each {
-		t.Errorf("one who sleeps missed %d of %d", asleep.Missed(), tellers*each)
+	subscribing.Wait()
+	if blocked.Missed() != emitters*each {
+		t.Errorf("one who sleeps missed %d of %d", blocked.Missed(), emitters*each)
 	}
 }
 
@@ -211,17 +211,17 @@ func TestStateChangedEventsHaveNoGaps(t *testing.T) {
 		raftNode{n}.StateChanged(raft.Candidate)
 		raftNode{n}.LeaderChanged("other")
 		s.Close()
-		var told []string
+		var got []string
 		for e := range s.C {
 			switch e := e.(type) {
 			case StateChanged:
-				told = append(told, string(e.Old+"→"+e.New))
+				got = append(got, string(e.Old+"→"+e.New))
 			case NewLeader:
-				told = append(told, e.Leader)
+				got = append(got, e.Leader)
 			}
 		}
-		if want := []string{"leader→candidate", "candidate→leader", "other", n.address}; !slices.Equal(told, want) {
-			t.Errorf("got %v, want %v", told, want)
+		if want := []string{"leader→candidate", "candidate→leader", "other", n.address}; !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
 		}
 	})
 }

@@ -19,10 +19,10 @@ import (
 // from one goroutine. The other methods are safe for concurrent use.
 type fsm struct {
 	*statemachine.Machine
-	ctx       context.Context // the node's context; cancels all waits
-	snapshots *snapshotStore
-	lately    *latency.History // nil in offline tools
-	leads     func() bool      // nil in offline tools
+	ctx            context.Context // the node's context; cancels all waits
+	snapshots      *snapshotStore
+	latencyHistory *latency.History // nil in offline tools
+	leads          func() bool      // nil in offline tools
 
 	longestPause time.Duration // maximum backpressure delay while compactions are behind
 
@@ -59,7 +59,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 }
 
 func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
-	begun := time.Now()
+	start := time.Now()
 	f.entries = f.entries[:0]
 	for _, l := range logs {
 		e := statemachine.Entry{Index: l.Index, Term: l.Term, Data: l.Data, Stamp: l.Extensions}
@@ -71,8 +71,8 @@ func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 	results, err := f.Machine.Apply(f.entries)
 	clear(f.entries) // lets the entries' data be garbage collected
 	f.Store().Pace(f.ctx, f.leads != nil && f.leads(), f.longestPause)
-	if f.lately != nil && len(logs) > 0 {
-		f.lately.Applied(logs[0].Index, logs[len(logs)-1].Index, logs[0].AppendedAt, begun)
+	if f.latencyHistory != nil && len(logs) > 0 {
+		f.latencyHistory.Applied(logs[0].Index, logs[len(logs)-1].Index, logs[0].AppendedAt, start)
 	}
 	return results, machineError(err)
 }

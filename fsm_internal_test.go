@@ -29,7 +29,7 @@ type tester interface {
 	Cleanup(func())
 }
 
-var errCallerLeft = errors.New("the caller had enough")
+var errCallerCanceled = errors.New("the caller had enough")
 
 func noError(t tester, err error) {
 	t.Helper()
@@ -155,12 +155,12 @@ func configurationEntry(index uint64, voters ...raft.ServerID) *raft.Log {
 }
 
 // userKey returns a key with the prefix of the application's key space.
-func named(key string) []byte { return keyspace.Users.Name([]byte(key)) }
+func userKey(key string) []byte { return keyspace.Users.Name([]byte(key)) }
 
 func putOp(key, value string) command.Op {
-	return command.Op{Key: named(key), Value: []byte(value)}
+	return command.Op{Key: userKey(key), Value: []byte(value)}
 }
-func deleteOp(key string) command.Op { return command.Op{Key: named(key), Kind: command.OpDelete} }
+func deleteOp(key string) command.Op { return command.Op{Key: userKey(key), Kind: command.OpDelete} }
 
 func ops(ops ...command.Op) command.Write { return command.Write{Ops: ops} }
 
@@ -219,7 +219,7 @@ func TestWaitApplied(t *testing.T) {
 			go func() {
 				if err := m.waitApplied(ctx, min); err == nil {
 					done <- min
-				} else if errors.Is(err, errCallerLeft) {
+				} else if errors.Is(err, errCallerCanceled) {
 					done <- 100 + min
 				}
 			}()
@@ -246,7 +246,7 @@ func TestWaitApplied(t *testing.T) {
 			}
 		}
 		noError(t, m.waitApplied(ctx, 7))
-		cancel(errCallerLeft)
+		cancel(errCallerCanceled)
 		if got := reached(); !slices.Equal(got, []uint64{109}) {
 			t.Errorf("after the context's end: %v", got)
 		}

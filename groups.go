@@ -31,14 +31,14 @@ import (
 // The nodes share the listener, the certificate, and the client limits, of which one node can use
 // at most half. Each connection belongs to one group. A Network is safe for concurrent use.
 type Network struct {
-	address  string // without a group
-	options  NetworkOptions
-	logger   *slog.Logger
-	lines    *logutil.AsyncHandler // backs logger
-	security *secure.Layer         // nil without TLS
-	bound    net.Addr              // the listener's address
-	port     *rpc.Port
-	memory   *server.Shared
+	address    string // without a group
+	options    NetworkOptions
+	logger     *slog.Logger
+	logHandler *logutil.AsyncHandler // backs logger
+	security   *secure.Layer         // nil without TLS
+	bound      net.Addr              // the listener's address
+	port       *rpc.Port
+	memory     *server.Shared
 
 	mu     sync.Mutex
 	closed bool
@@ -81,8 +81,8 @@ func NewNetwork(addr string, o NetworkOptions) (*Network, error) {
 	if err := full.validate(); err != nil {
 		return nil, err
 	}
-	n := &Network{address: canonical, nodes: map[string]*Node{}, lines: logutil.NewAsyncHandler(full.Logger.Handler()), memory: server.NewShared(full.ClientMemory)}
-	n.logger = slog.New(n.lines).With("network", canonical)
+	n := &Network{address: canonical, nodes: map[string]*Node{}, logHandler: logutil.NewAsyncHandler(full.Logger.Handler()), memory: server.NewShared(full.ClientMemory)}
+	n.logger = slog.New(n.logHandler).With("network", canonical)
 	n.options = NetworkOptions{full.Listen, full.TLS, full.Transport, full.Logger, full.MaxClients, full.ClientMemory}
 	ctx, cancel := context.WithTimeout(context.Background(), full.RequestTimeout)
 	defer cancel()
@@ -119,7 +119,7 @@ func (n *Network) Close() error {
 	}
 	n.closed = true
 	err := n.port.Close()
-	n.lines.Flush(time.Second)
+	n.logHandler.Flush(time.Second)
 	if err != nil {
 		return &Error{Op: "close network", Node: n.address, Err: err}
 	}
@@ -133,7 +133,7 @@ func (o *Options) descriptors() int {
 
 // register adds a starting node. It fails if the Network is closed, the address is taken, or the
 // process's open file limit is too low for another node.
-func (n *Network) enter(node *Node) error {
+func (n *Network) register(node *Node) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
@@ -146,8 +146,8 @@ func (n *Network) enter(node *Node) error {
 	for _, other := range n.nodes {
 		files += other.options.descriptors()
 	}
-	if most := descriptors.Plan().Tables; files > most && len(n.nodes) > 0 {
-		return fmt.Errorf("%d nodes need %d open files, and this process has %d for them; raise its limit (ulimit -n): %w", len(n.nodes)+1, files, most, syscall.EMFILE)
+	if limit := descriptors.Plan().Tables; files > limit && len(n.nodes) > 0 {
+		return fmt.Errorf("%d nodes need %d open files, and this process has %d for them; raise its limit (ulimit -n): %w", len(n.nodes)+1, files, limit, syscall.EMFILE)
 	}
 	n.nodes[node.address] = node
 	_, group := address.SplitGroup(node.address)
@@ -157,7 +157,7 @@ func (n *Network) enter(node *Node) error {
 
 // unregister removes a node that has closed its connections. It does nothing if register has
 // failed.
-func (n *Network) leave(node *Node) {
+func (n *Network) unregister(node *Node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.nodes[node.address] == node {

@@ -77,7 +77,7 @@ func (db *DB) require(ctx context.Context, level uint64) error {
 // askLevel returns the cluster's feature level. If the serving node reports less than level, it
 // also returns the members that block the upgrade.
 func (db *DB) askLevel(ctx context.Context, level uint64) (current uint64, behind []MemberStatus, err error) {
-	stats, err := requestStats.at(ctx, db.backend, nil)
+	stats, err := requestStats.send(ctx, db.backend, nil)
 	if err != nil || stats.FeatureLevel >= level {
 		return stats.FeatureLevel, nil, err
 	}
@@ -143,7 +143,7 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, enough int) err
 }
 
 // levelRaised is called by the state machine, and must not block.
-func (n *Node) levelRisen(level uint64) {
+func (n *Node) levelRaised(level uint64) {
 	n.logger.Info("the feature level has risen", "level", level, "brings", n.options.levels[level-1].Brings)
 	n.emit(LevelRaised{Level: level})
 }

@@ -25,16 +25,16 @@ var versions = command.Levels{
 }
 
 // mixedCluster is a cluster whose nodes support different feature levels.
-type mixed struct {
+type mixedCluster struct {
 	*clustertest.Cluster
 	supports []int // each node's highest feature level, effective at its next start
 }
 
 // newMixed starts one node per argument, with that supported feature level. Level 0 means that the
 // node is not started.
-func newMixed(t *testing.T, supports ...int) *mixed {
+func newMixed(t *testing.T, supports ...int) *mixedCluster {
 	t.Helper()
-	c := &mixed{clustertest.Prepare(t, len(supports), func(o *skiff.Options) { o.HeartbeatTimeout = 500 * time.Millisecond }), supports}
+	c := &mixedCluster{clustertest.Prepare(t, len(supports), func(o *skiff.Options) { o.HeartbeatTimeout = 500 * time.Millisecond }), supports}
 	c.ChangeNode = func(i int, o *skiff.Options) { o.PlayVersion(versions[:c.supports[i]]) }
 	for i, level := range supports {
 		if level > 0 {
@@ -46,7 +46,7 @@ func newMixed(t *testing.T, supports ...int) *mixed {
 }
 
 // restart restarts a node with another version.
-func (c *mixed) restart(i, supports int) {
+func (c *mixedCluster) restart(i, supports int) {
 	c.T.Helper()
 	c.Stop(i)
 	c.supports[i] = supports
@@ -54,7 +54,7 @@ func (c *mixed) restart(i, supports int) {
 }
 
 // tryStart starts a node and stops it again. It returns the error if the node cannot serve.
-func (c *mixed) tryStart(i, supports int) error {
+func (c *mixedCluster) tryStart(i, supports int) error {
 	c.T.Helper()
 	c.supports[i] = supports
 	n := c.NewNode(i)
@@ -68,7 +68,7 @@ func (c *mixed) tryStart(i, supports int) error {
 }
 
 // wantLevel waits until all running nodes are at a feature level.
-func (c *mixed) wantLevel(want uint64) {
+func (c *mixedCluster) wantLevel(want uint64) {
 	c.T.Helper()
 	ctx := clustertest.Context(c.T)
 	for i := range c.Nodes {
@@ -81,7 +81,7 @@ func (c *mixed) wantLevel(want uint64) {
 }
 
 // wantBehind checks that an append fails with a LevelError that lists exactly the given nodes.
-func (c *mixed) wantBehind(db *skiff.DB, want ...int) {
+func (c *mixedCluster) wantBehind(db *skiff.DB, want ...int) {
 	c.T.Helper()
 	_, err := db.Append(clustertest.Context(c.T), []byte("list/"), []byte("v"))
 	level, ok := errors.AsType[*skiff.LevelError](err)
@@ -101,7 +101,7 @@ func (c *mixed) wantBehind(db *skiff.DB, want ...int) {
 	}
 }
 
-func (c *mixed) mustAppend(db *skiff.DB) {
+func (c *mixedCluster) mustAppend(db *skiff.DB) {
 	c.T.Helper()
 	if _, err := db.Append(clustertest.Context(c.T), []byte("list/"), []byte("v")); err != nil {
 		c.T.Fatal(err)
@@ -234,9 +234,9 @@ func TestClientCommandAboveFeatureLevel(t *testing.T) {
 // old version.
 func TestUnreachableMemberKeepsFeatureLevel(t *testing.T) {
 	t.Parallel()
-	for name, end := range map[string]func(c *mixed){
-		"until it is back": func(c *mixed) { c.restart(2, 2) },
-		"until it is removed": func(c *mixed) {
+	for name, end := range map[string]func(c *mixedCluster){
+		"until it is back": func(c *mixedCluster) { c.restart(2, 2) },
+		"until it is removed": func(c *mixedCluster) {
 			if err := c.Node(0).Leave(clustertest.Context(c.T), c.Addrs[2]); err != nil {
 				c.T.Fatal(err)
 			}

@@ -171,7 +171,7 @@ func (n *Node) warnIfLocal(bound net.Addr) {
 // serve accepts connections, and starts the background work. Requests fail with ErrNotRunning until the node has started.
 func (n *Node) serve(context.Context) error {
 	n.network.Serve()
-	n.watch() // must follow Serve: the leader dials back before it answers a join request
+	n.startBackground() // must follow Serve: the leader dials back before it answers a join request
 	return nil
 }
 
@@ -199,7 +199,7 @@ func (n *Node) watchCertificates() {
 		}
 		select {
 		case <-ticker.C:
-		case <-n.distrust:
+		case <-n.clientRecheck:
 			n.clients.Distrust()
 		case <-n.life.Context.Done():
 			return

@@ -42,14 +42,14 @@ import (
 // A node can be started only once. To restart it, create a new Node with the same options. A Node
 // is safe for concurrent use.
 type Node struct {
-	address string
-	options Options
-	made    time.Time
-	logger  *slog.Logger
-	lines   *logutil.AsyncHandler // backs logger; never blocks on Options.Logger
+	address    string
+	options    Options
+	created    time.Time
+	logger     *slog.Logger
+	logHandler *logutil.AsyncHandler // backs logger; never blocks on Options.Logger
 
-	life    *lifecycle.Life
-	failing sync.WaitGroup // runs watchFailure, which cannot be in life.Tasks because it waits for them
+	life           *lifecycle.Life
+	failureWatcher sync.WaitGroup // runs watchFailure, which cannot be in life.Tasks because it waits for them
 
 	raft     *consensus.Raft // started by Start
 	services rpc.Services    // handlers for incoming connections
@@ -70,24 +70,24 @@ type Node struct {
 	admin     *admin.Leader
 
 	database *database.Database // Start sets its Parts
-	handles  *source
+	shared   *sharedState
 
-	cluster    membership.ClusterID
-	weakness   membership.Weakness
-	controller placement.Controller
-	reports    *stateReports
-	readiness  *readiness
-	events     events
-	placed     atomic.Uint64        // number of changes made by the placement policy
-	seen       logutil.RepeatFilter // rate-limits repeated log messages
-	lately     latency.History      // for the latency breakdown of slow requests
-	latestSlow atomic.Pointer[slowRequest]
-	moreSlow   atomic.Uint64  // slow requests suppressed since the last report
-	clients    *server.Server // serves client connections
-	distrust   chan struct{}  // signaled when clients' credentials may have become invalid
-	wall       func() int64   // this machine's wall clock
-	time       *clock.Cluster // cluster time, used to timestamp commands
-	damage     *damageMonitor
+	cluster          membership.ClusterID
+	weakness         membership.Weakness
+	controller       placement.Controller
+	reporter         *stateReporter
+	readiness        *readiness
+	events           events
+	placementChanges atomic.Uint64        // number of changes made by the placement policy
+	logLimiter       logutil.RepeatFilter // rate-limits repeated log messages
+	latencyHistory   latency.History      // for the latency breakdown of slow requests
+	latestSlow       atomic.Pointer[slowRequest]
+	moreSlow         atomic.Uint64  // slow requests suppressed since the last report
+	clients          *server.Server // serves client connections
+	clientRecheck    chan struct{}  // signaled when clients' credentials may have become invalid
+	wallClock        func() int64   // this machine's wall clock
+	clusterClock     *clock.Cluster // cluster time, used to timestamp commands
+	damage           *damageMonitor
 }
 
 // New returns a node that other nodes reach at addr. The address is either host:port, such as
@@ -113,31 +113,31 @@ func New(addr string, o Options) (*Node, error) {
 	if err := o.checkGroup(canonical); err != nil {
 		return nil, err
 	}
-	if err := o.checkRole(canonical); err != nil {
+	if err := o.resolveBootstrap(canonical); err != nil {
 		return nil, err
 	}
-	lines := logutil.NewAsyncHandler(o.Logger.Handler())
+	logHandler := logutil.NewAsyncHandler(o.Logger.Handler())
 	n := &Node{
-		address: canonical,
-		options: o,
-		made:    time.Now(),
-		logger:  slog.New(lines).With("node", canonical),
-		lines:   lines,
+		address:    canonical,
+		options:    o,
+		created:    time.Now(),
+		logger:     slog.New(logHandler).With("node", canonical),
+		logHandler: logHandler,
 	}
-	n.life = lifecycle.New(n.reportFailure, kindOf)
+	n.life = lifecycle.New(n.reportFailure, classifyFailure)
 	n.database = n.newDatabase()
-	n.handles = newSource(n.warn, func(run func(context.Context)) { n.life.Tasks.Go(func() { run(n.life.Context) }) })
+	n.shared = newSharedState(n.warn, func(run func(context.Context)) { n.life.Tasks.Go(func() { run(n.life.Context) }) })
 	n.clients = n.newServer()
 	n.services = rpc.Services{
 		Node: n.serveNode, Client: n.clients.Accept, Snapshot: n.receiveSnapshot, Repair: n.serveRepair,
 		Token:   func(token string) error { return n.database.HasToken(n.life.Context, access.HashToken(token)) },
 		Guarded: func() bool { return n.fsm.Rights().On() },
 	}
-	n.distrust = make(chan struct{}, 1)
+	n.clientRecheck = make(chan struct{}, 1)
 	n.damage = newDamageMonitor(n)
-	n.wall = clock.Wall
+	n.wallClock = clock.Wall
 	n.raft = n.newRaft()
-	n.reports = &stateReports{raft: n.raft, stateOf: n.stateOf, emit: n.emit, onLeader: n.logLeader}
+	n.reporter = &stateReporter{raft: n.raft, stateOf: n.stateOf, emit: n.emit, onLeader: n.logLeader}
 	n.readiness = newReadiness(n.life, o.ElectionTimeout, n.notReady, n.emit)
 	return n, nil
 }
@@ -147,8 +147,8 @@ func (n *Node) newDatabase() *database.Database {
 	return database.New(database.Config{
 		Address: n.address, Life: n.life, Limits: n.options.limits(), RPCTimeout: n.options.RPCTimeout, TLS: n.options.TLS != nil,
 		ClusterID: n.knownClusterID, Members: n.members,
-		MayServeStale: n.mayServeStale, MayHaveRights: n.requireTLS, Denied: n.denied,
-		SlowAfter: n.options.slowAfter(), Slow: n.slow,
+		MayServeStale: n.mayServeStale, MayHaveRights: n.requireTLS, Denied: n.logDenied,
+		SlowAfter: n.options.slowAfter(), Slow: n.reportSlow,
 		Answer: func(ctx context.Context, caller *database.Handle, method byte, payload []byte) ([]byte, error) {
 			return clientRequests.Answer(ctx, &local{caller, n}, method, payload)
 		},
@@ -159,7 +159,7 @@ func (n *Node) newDatabase() *database.Database {
 func (n *Node) newReplica() *replica.Replica {
 	o := n.options
 	return replica.New(n.life.Context, &n.life.Tasks, replica.Config{
-		Address: n.address, Raft: n.raft, Peers: n.peers, State: n.fsm.Machine, Levels: o.levels, Time: n.time, Feed: n.database.Feed, Logger: n.logger,
+		Address: n.address, Raft: n.raft, Peers: n.peers, State: n.fsm.Machine, Levels: o.levels, Time: n.clusterClock, Feed: n.database.Feed, Logger: n.logger,
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout,
 		RPCTimeout: o.RPCTimeout, RequestTimeout: o.RequestTimeout, InactivityTimeout: o.InactivityTimeout,
 		ClientMemory: o.ClientMemory, Retry: session.RetryPolicy{Wait: o.RetryWait, Count: o.RetryCount},
@@ -184,7 +184,7 @@ func (n *Node) Start(ctx context.Context) (err error) {
 	if err := n.start(ctx); err != nil {
 		n.life.Change(lifecycle.Starting, lifecycle.Stopping)
 		err = n.wrap("start", nil, errors.Join(err, n.close()))
-		n.lines.Flush(time.Second)
+		n.logHandler.Flush(time.Second)
 		n.life.Close(nil)
 		return err
 	}
@@ -200,14 +200,14 @@ func (n *Node) run() {
 
 func (n *Node) start(ctx context.Context) error {
 	if wall := clock.From(ctx); wall != nil {
-		n.wall = wall
+		n.wallClock = wall
 	}
 	test := testhook.From(ctx)
 	if test != nil && test.Change != nil {
 		test.Change(&n.services)
 	}
 	if network := n.options.Network; network != nil {
-		if err := network.enter(n); err != nil {
+		if err := network.register(n); err != nil {
 			return err
 		}
 	}
@@ -231,7 +231,7 @@ func (n *Node) start(ctx context.Context) error {
 func (n *Node) parts() testhook.Parts {
 	return testhook.Parts{
 		Raft: n.raft, Replica: n.replica, Machine: n.fsm.Machine, Log: n.log, Feed: n.database.Feed, Transfers: n.snapshots.transfers,
-		Member: n.member, Admin: n.admin, Cluster: &n.cluster, Time: n.time,
+		Member: n.member, Admin: n.admin, Cluster: &n.cluster, Time: n.clusterClock,
 		Clients: n.clients, Network: n.network, Pool: n.peers, Services: n.services,
 	}
 }
@@ -239,10 +239,10 @@ func (n *Node) parts() testhook.Parts {
 // disk returns the node's storage: a disk that a test has injected through the context of Start, or
 // otherwise the storage that the options select.
 func (n *Node) disk(ctx context.Context) disk.Disk {
-	given := disk.From(ctx)
+	injected := disk.From(ctx)
 	switch {
-	case given != nil:
-		return given
+	case injected != nil:
+		return injected
 	case n.options.InMemory:
 		return disk.Memory{}
 	}
@@ -294,8 +294,8 @@ func (n *Node) loadState() error {
 		n.warn(cut, "the state ends early, and is repaired from the log")
 	}
 	machine, err := newStateMachine(store, statemachine.Config{
-		OnClusterID: n.clusterNamed, OnMembership: n.membershipChanged, OnFailure: n.life.Fail,
-		Levels: n.options.levels, OnLevel: n.levelRisen, OnRights: n.recheckClients, OnDamage: n.damage.report,
+		OnClusterID: n.clusterIDApplied, OnMembership: n.membershipChanged, OnFailure: n.life.Fail,
+		Levels: n.options.levels, OnLevel: n.levelRaised, OnRights: n.recheckClients, OnDamage: n.damage.report,
 	})
 	if err == nil && n.log == nil {
 		err = n.openLog()
@@ -308,7 +308,7 @@ func (n *Node) loadState() error {
 		StateOptions: n.options.StateOptions, ChunkSize: n.options.TransferChunkSize, Rate: n.options.TransferRate,
 	}, n.emit)
 	n.fsm = &fsm{
-		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, lately: &n.lately,
+		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, latencyHistory: &n.latencyHistory,
 		leads:        n.raft.IsLeader,
 		longestPause: min(2*n.options.HeartbeatTimeout, time.Second), // a leader that applies nothing for twice as long counts as hung
 	}
@@ -334,10 +334,10 @@ func (n *Node) openLog() (err error) {
 }
 
 // startBackground starts the node's background goroutines.
-func (n *Node) watch() {
+func (n *Node) startBackground() {
 	n.life.Tasks.Go(n.replica.Run)
 	n.life.Tasks.Go(n.watchReady)
-	n.failing.Go(n.watchFailure)
+	n.failureWatcher.Go(n.watchFailure)
 	n.life.Tasks.Go(func() { n.member.Run(n.life.Context) })
 	n.life.Tasks.Go(n.warnWhileWaiting)
 	n.life.Tasks.Go(n.watchLevel)
@@ -347,13 +347,13 @@ func (n *Node) watch() {
 	n.life.Tasks.Go(n.damage.scrub)
 	n.life.Tasks.Go(func() { n.admin.Run(n.life.Context, &n.controller) })
 	n.life.Tasks.Go(n.watchCertificates)
-	n.life.Tasks.Go(n.watchAdministrator)
+	n.life.Tasks.Go(n.grantInitialAdmin)
 }
 
 // DB returns a new handle to the replicated database, served by this node. Closing the handle
 // affects neither the node nor handles from other calls of DB.
 func (n *Node) DB() *DB {
-	return newDB(&local{n.database.As("", &n.database.ProcessViews), n}, n.handles, n.options)
+	return newDB(&local{n.database.As("", &n.database.ProcessViews), n}, n.shared, n.options)
 }
 
 func (n *Node) wrap(op string, kind, err error) error {

@@ -43,7 +43,7 @@ func (n *Node) TransferLeadership(ctx context.Context, address string) error {
 
 // serveCampaign starts an election at the request of a leader that transfers its leadership, like
 // Raft's TimeoutNow. The payload is the leader's term.
-func (n *Node) serveStandNow(ctx context.Context, payload []byte) ([]byte, error) {
+func (n *Node) serveCampaign(ctx context.Context, payload []byte) ([]byte, error) {
 	if len(payload) != 8 {
 		return nil, protocol.ErrMalformed
 	}
@@ -64,7 +64,7 @@ func (n *Node) serveStandNow(ctx context.Context, payload []byte) ([]byte, error
 
 // weakenedElectionDelay is how many election timeouts a weakened node waits for the other nodes to
 // elect a leader before it campaigns itself.
-const weakenedPatience = 4
+const weakenedElectionDelay = 4
 
 // Weaken keeps this node from becoming the leader, for example before maintenance. The effect lasts
 // for the duration d, or until a different leader is elected after Weaken has returned. A weakened
@@ -97,7 +97,7 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 		return &OptionError{"d", fmt.Sprintf("%v is negative", d)}
 	case d == 0:
 		n.weakness.End(nil)
-		n.reports.stateChanged()
+		n.reporter.stateChanged()
 		return nil
 	}
 	if err := n.awaitMembership(ctx); err != nil {
@@ -108,7 +108,7 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 	}
 	until := time.Now().Add(d)
 	ended := n.weakness.Begin(until)
-	defer n.reports.stateChanged()
+	defer n.reporter.stateChanged()
 	if n.raft.State() == raft.Leader {
 		if err := n.admin.HandOver(ctx); err != nil && n.raft.State() == raft.Leader {
 			n.weakness.End(ended)
@@ -141,7 +141,7 @@ func (n *Node) awaitMembership(ctx context.Context) error {
 // watchWeakness clears the weakened state at the time until, or when a node other than leader and
 // this node is elected. It returns early if ended is closed.
 func (n *Node) watchWeakness(leader string, until time.Time, ended <-chan struct{}) {
-	defer n.reports.stateChanged()
+	defer n.reporter.stateChanged()
 	timer := time.NewTimer(time.Until(until))
 	defer timer.Stop()
 	for {

@@ -30,7 +30,7 @@ func (n *Node) openMembership() (err error) {
 	_, group := address.SplitGroup(n.address)
 	n.member, err = membership.Open(membership.Config{
 		Address: n.address, Peers: o.Peers, Join: o.Join,
-		Discover: placesFrom(o.Discover, group), Expect: o.Expect,
+		Discover: addressFinder(o.Discover, group), Expect: o.Expect,
 		AwaitJoin: o.AwaitJoin, Nonvoter: o.Nonvoter, LeaveOnStop: o.LeaveOnStop,
 		Region: o.Region, Zone: o.Zone,
 		Level: o.levels.Latest().Number, Version: Version,
@@ -140,7 +140,7 @@ type memberNode struct {
 
 func (m *memberNode) Warn(err error, msg string, args ...any) { m.n.warn(err, msg, args...) }
 func (m *memberNode) Changed() {
-	m.n.reports.stateChanged()
+	m.n.reporter.stateChanged()
 	m.n.readiness.checkSoon()
 }
 func (m *memberNode) Removed()              { m.gone.Do(func() { m.n.emit(Removed{}) }) }
@@ -184,7 +184,7 @@ func (n *Node) knownClusterID() wire.ClusterID { return n.cluster.Known() }
 
 // clusterIDApplied is called by the state machine when it applies the entry that sets the cluster
 // ID.
-func (n *Node) clusterNamed(id []byte) error { return n.member.SetClusterID(id) }
+func (n *Node) clusterIDApplied(id []byte) error { return n.member.SetClusterID(id) }
 
 // membershipChanged is called by the state machine, and must not block.
 func (n *Node) membershipChanged(changes []statemachine.MemberChange) {
@@ -202,7 +202,7 @@ func (n *Node) membershipChanged(changes []statemachine.MemberChange) {
 // it, so it must not block.
 func (n *Node) recheckClients() {
 	select {
-	case n.distrust <- struct{}{}:
+	case n.clientRecheck <- struct{}{}:
 	default:
 	}
 }

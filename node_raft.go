@@ -40,7 +40,7 @@ func (n *Node) newRaft() *consensus.Raft {
 }
 
 func (n *Node) startRaft(context.Context) error {
-	n.time = clock.New(n.wall)
+	n.clusterClock = clock.New(n.wallClock)
 	n.replica = n.newReplica()
 	n.database.Parts = database.Parts{State: n.fsm.Machine, Log: n.log, Peers: n.peers, Replica: n.replica}
 	n.admin = n.newAdmin()
@@ -65,13 +65,13 @@ func (n *Node) newAdmin() *admin.Leader {
 		Pause: session.RetryPolicy{Wait: o.RetryWait}.Pause,
 		Life:  n.life, Raft: n.raft, Replica: n.replica, Peers: n.peers, State: n.fsm, Logger: n.logger,
 		ClusterID: n.knownClusterID, Progress: n.member.Copies.ProgressOf, Warn: n.warn, Hello: n.helloNow, CheckLevel: n.refuseOutdated,
-		Policy: n.placementPolicy, Placed: n.placedBy,
-		Newcomers: n.newcomers, UpdateNewcomers: n.updateNewcomers,
+		Policy: n.placementPolicy, Placed: n.reportPlacement,
+		Newcomers: n.pendingVoters, UpdateNewcomers: n.updatePendingVoters,
 	})
 }
 
 // initCluster proposes the initial feature level and a random ID for a new cluster.
-func (n *Node) nameCluster(ctx context.Context) error {
+func (n *Node) initCluster(ctx context.Context) error {
 	members := n.memberList()
 	if err := n.raiseLevel(ctx, members, len(members)/2+1); err != nil {
 		return err
@@ -88,7 +88,7 @@ type raftNode struct{ n *Node }
 func (r raftNode) Permit(request any) error { return r.n.permit(request) }
 
 func (r raftNode) MayCampaign() error {
-	return r.n.weakness.Check(r.n.raft.Transport.HeardLeader(), weakenedPatience*r.n.options.ElectionTimeout)
+	return r.n.weakness.Check(r.n.raft.Transport.HeardLeader(), weakenedElectionDelay*r.n.options.ElectionTimeout)
 }
 
 func (r raftNode) InCluster() bool {
@@ -100,7 +100,7 @@ func (r raftNode) MayLead() error {
 		return err
 	}
 	if failure := r.n.life.Failure(); failure != nil {
-		return kindOf(failure)
+		return classifyFailure(failure)
 	}
 	return nil
 }
@@ -118,15 +118,15 @@ func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) 
 }
 
 func (r raftNode) StateChanged(s raft.RaftState) {
-	r.n.reports.stateChanged(s)
-	r.n.lately.Leader(r.n.raft.Leader() != "") // raft reports no leader change when this node steps down
+	r.n.reporter.stateChanged(s)
+	r.n.latencyHistory.Leader(r.n.raft.Leader() != "") // raft reports no leader change when this node steps down
 	r.n.readiness.checkSoon()
 }
 
 func (r raftNode) LeaderChanged(leader string) {
 	r.n.member.Established() // records that the cluster has had a leader
-	r.n.reports.leaderChanged(leader)
-	r.n.lately.Leader(r.n.raft.Leader() != "")
+	r.n.reporter.leaderChanged(leader)
+	r.n.latencyHistory.Leader(r.n.raft.Leader() != "")
 	r.n.readiness.checkSoon()
 }
 
@@ -134,7 +134,7 @@ func (r raftNode) LeaderChanged(leader string) {
 // node is a single-node cluster in a split brain.
 func (r raftNode) Prepare(ctx context.Context) error {
 	if r.n.knownClusterID().IsZero() {
-		if err := r.n.nameCluster(ctx); err != nil {
+		if err := r.n.initCluster(ctx); err != nil {
 			return err
 		}
 	}
@@ -201,12 +201,12 @@ func (r raftNetwork) DialSnapshot(ctx context.Context, to string) (net.Conn, err
 
 // open dials a flow-controlled connection for large messages. The connection fails if a message
 // makes no progress for stallTimeout.
-func (r raftNetwork) open(ctx context.Context, to string, kind wire.Kind, patience time.Duration) (net.Conn, error) {
+func (r raftNetwork) open(ctx context.Context, to string, kind wire.Kind, stallTimeout time.Duration) (net.Conn, error) {
 	c, err := r.network.Dial(ctx, to, kind)
 	if err != nil {
 		return nil, err
 	}
-	return flowcontrol.Sender(c, patience, r.delay, func() { r.progress(to) }), nil
+	return flowcontrol.Sender(c, stallTimeout, r.delay, func() { r.progress(to) }), nil
 }
 
 func (r raftNetwork) Disconnect() { r.network.Disconnect() }

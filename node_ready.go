@@ -27,11 +27,11 @@ type readiness struct {
 
 	grace time.Duration // how long a leader change may take before NotReady is emitted
 
-	mu    sync.Mutex
-	is    bool      // the last reported readiness
-	since time.Time // start of the current leader change; zero if there is no change
+	mu            sync.Mutex
+	ready         bool      // the last reported readiness
+	changingSince time.Time // start of the current leader change; zero if there is no change
 
-	pace pace // estimates the remaining catch-up time
+	eta etaEstimator // estimates the remaining catch-up time
 }
 
 // incompleteError means that the cluster has quorum, but this node still has to catch up or is
@@ -71,17 +71,17 @@ func (r *readiness) checkSoon() {
 func (r *readiness) report(reason error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	is := reason == nil && r.ctx.Err() == nil // the node may have stopped since the check
-	if is || !changesHands(reason) {
-		r.since = time.Time{}
-	} else if r.since.IsZero() {
-		r.since = time.Now()
+	ready := reason == nil && r.ctx.Err() == nil // the node may have stopped since the check
+	if ready || !isLeaderChange(reason) {
+		r.changingSince = time.Time{}
+	} else if r.changingSince.IsZero() {
+		r.changingSince = time.Now()
 	}
-	if is == r.is || !r.since.IsZero() && time.Since(r.since) < r.grace && r.ctx.Err() == nil {
+	if ready == r.ready || !r.changingSince.IsZero() && time.Since(r.changingSince) < r.grace && r.ctx.Err() == nil {
 		return
 	}
-	r.is = is
-	if is {
+	r.ready = ready
+	if ready {
 		r.emit(Ready{})
 	} else {
 		r.emit(NotReady{})
@@ -90,7 +90,7 @@ func (r *readiness) report(reason error) {
 
 // isLeaderChange reports whether reason is a normal, brief effect of a leader change: there is no
 // leader, the new leader is not ready, or this node lacks its latest entries.
-func changesHands(reason error) bool {
+func isLeaderChange(reason error) bool {
 	_, behind := errors.AsType[*replica.Behind](reason)
 	return behind || errors.Is(reason, ErrNoLeader)
 }
@@ -99,7 +99,7 @@ func changesHands(reason error) bool {
 func (r *readiness) reported() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.is
+	return r.ready
 }
 
 // WaitReady blocks until the node is ready, which means all of the following:
@@ -232,7 +232,7 @@ func (n *Node) notReady(ctx context.Context) error {
 		return err
 	}
 	err := n.replica.AtLeader(ctx, func(context.Context) error {
-		reached, err := n.reached()
+		reached, err := n.reachedVoters()
 		return check(n.address, reached, err)
 	}, func(ctx context.Context, leader string) error {
 		if want == 0 {
@@ -269,7 +269,7 @@ func (n *Node) askReach(ctx context.Context, leader string) (int, error) {
 }
 
 func (n *Node) serveReach(context.Context, []byte) ([]byte, error) {
-	reached, err := n.reached()
+	reached, err := n.reachedVoters()
 	return binary.BigEndian.AppendUint32(nil, uint32(reached)), err
 }
 
@@ -302,16 +302,16 @@ func (n *Node) catchUpProgress() string {
 	for _, t := range n.snapshotTransfers() {
 		if t.Receiving {
 			total := max(t.Total, t.Bytes)
-			return fmt.Sprintf("it has received %d of about %d MiB%s", t.Bytes>>20, total>>20, n.readiness.pace.left(t.Bytes, total))
+			return fmt.Sprintf("it has received %d of about %d MiB%s", t.Bytes>>20, total>>20, n.readiness.eta.left(t.Bytes, total))
 		}
 	}
 	done, total := behind.Applied-behind.First, behind.Last-behind.First
-	return fmt.Sprintf("it has applied %d of %d log entries%s", done, total, n.readiness.pace.left(int64(done), int64(total)))
+	return fmt.Sprintf("it has applied %d of %d log entries%s", done, total, n.readiness.eta.left(int64(done), int64(total)))
 }
 
 // etaEstimator estimates the remaining time of a task from its average rate so far. The zero value
 // is ready for use. It is safe for concurrent use.
-type pace struct {
+type etaEstimator struct {
 	mu          sync.Mutex
 	since       time.Time
 	from, total int64
@@ -319,7 +319,7 @@ type pace struct {
 
 // left returns the estimate as a suffix for a progress message, or "" while there is no estimate. A
 // different total counts as a new task, and resets the estimator.
-func (p *pace) left(done, total int64) string {
+func (p *etaEstimator) left(done, total int64) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if total != p.total || done < p.from {

@@ -49,7 +49,7 @@ var nodeRequests = protocol.Table[*Node]{
 	protocol.MethodChange:   protocol.Typed(protocol.Done((*Node).serveChange)),
 	protocol.MethodHung:     (*Node).serveHung,
 	protocol.MethodWeaken:   (*Node).serveWeaken,
-	protocol.MethodStandNow: (*Node).serveStandNow,
+	protocol.MethodStandNow: (*Node).serveCampaign,
 
 	protocol.MethodConnections: protocol.Typed((*Node).serveConnections),
 	protocol.MethodAdmitted:    protocol.Typed(protocol.Done((*Node).serveAdmitted)),
@@ -69,7 +69,7 @@ func (n *Node) serveHistory(ctx context.Context, r protocol.HistoryRequest) (pro
 }
 
 func (n *Node) serveClock(context.Context, []byte) ([]byte, error) {
-	return protocol.EncodeTime(n.wall()), nil
+	return protocol.EncodeTime(n.wallClock()), nil
 }
 
 func (n *Node) serveStatus(context.Context) (*status, error) { return n.status(), nil }

@@ -69,7 +69,7 @@ func (n *Node) stateOf(s raft.RaftState) State {
 
 // stateAfter returns the state of a node that has stopped itself because of failure.
 func stateAfter(failure error) State {
-	if errors.Is(kindOf(failure), ErrFailed) {
+	if errors.Is(classifyFailure(failure), ErrFailed) {
 		return StateFailed
 	}
 	return StateRemoved
@@ -78,7 +78,7 @@ func stateAfter(failure error) State {
 // stateReporter emits StateChanged and NewLeader, without duplicates. The StateChanged events form
 // a chain: Old always equals New of the previous event, and differs from its own New. It is safe
 // for concurrent use.
-type stateReports struct {
+type stateReporter struct {
 	raft    *consensus.Raft
 	stateOf func(raft.RaftState) State // maps a Raft state to the node's state
 	emit    func(Event)
@@ -93,7 +93,7 @@ type stateReports struct {
 // stateChanged reports the observed Raft states, and then the current state, because two
 // observations may arrive out of order. Any other code that changes the result of stateOf must call
 // it too.
-func (r *stateReports) stateChanged(seen ...raft.RaftState) {
+func (r *stateReporter) stateChanged(seen ...raft.RaftState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.raft.Started() {
@@ -112,7 +112,7 @@ func (r *stateReports) stateChanged(seen ...raft.RaftState) {
 
 // leaderChanged reports the observed leaders, and then the current leader. The loss of a leader is
 // reported by NotReady instead.
-func (r *stateReports) leaderChanged(seen ...string) {
+func (r *stateReporter) leaderChanged(seen ...string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, leader := range append(seen, r.raft.Leader()) {

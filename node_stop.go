@@ -23,7 +23,7 @@ import (
 // background, and the data directory stays locked until it completes. Call Stop again to wait for
 // that. It is also safe to exit the process.
 func (n *Node) Stop(ctx context.Context) error {
-	least := time.Now().Add(closeTime)
+	earliest := time.Now().Add(minStopWait)
 	switch n.life.BeginStop() {
 	case lifecycle.Created:
 		n.life.End(ErrNotRunning)
@@ -34,7 +34,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	case lifecycle.Running:
 		go n.stop(ctx)
 	}
-	result, closed := n.life.AwaitClose(ctx, least)
+	result, closed := n.life.AwaitClose(ctx, earliest)
 	if !closed {
 		return n.wrap("stop", ErrStopping, fmt.Errorf("waiting for %s", n.life.Closing()))
 	}
@@ -43,7 +43,7 @@ func (n *Node) Stop(ctx context.Context) error {
 
 // minStopWait is the minimum time that Stop waits for all components to close, even if its context
 // is done.
-const closeTime = 5 * time.Second
+const minStopWait = 5 * time.Second
 
 // stop performs the shutdown for Stop. It returns only when everything is closed, regardless of
 // ctx.
@@ -58,7 +58,7 @@ func (n *Node) stop(ctx context.Context) {
 	n.life.Drain(ctx, n.options.RPCTimeout)
 	err := n.wrapNil(ctx, "stop", n.close())
 	n.logger.Info("stopped")
-	n.lines.Flush(time.Second)
+	n.logHandler.Flush(time.Second)
 	n.life.Close(err)
 }
 
@@ -74,7 +74,7 @@ func (n *Node) prepareToStop(ctx context.Context) {
 	case !n.options.LeaveOnStop || ctx.Err() != nil || !n.member.Admitted():
 	case n.damage.repairable.Load():
 		n.warn(errors.New("only a member can repair its state"), "stops without leaving")
-	case n.leaveForGood(ctx):
+	case n.leaveOnStop(ctx):
 		return
 	}
 	n.admin.GiveUp(ctx)
@@ -86,11 +86,11 @@ func (n *Node) prepareToStop(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
-	n.markForNextStart(ctx)
+	n.snapshotBeforeStop(ctx)
 }
 
 // leaveOnStop removes the node from the cluster, and reports whether the removal was committed.
-func (n *Node) leaveForGood(ctx context.Context) bool {
+func (n *Node) leaveOnStop(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, n.options.RequestTimeout)
 	defer cancel()
 	err := n.member.LeaveOnStop(ctx, func(ctx context.Context) error {
@@ -103,7 +103,7 @@ func (n *Node) leaveForGood(ctx context.Context) bool {
 }
 
 // snapshotBeforeStop takes a snapshot, so that the next start does not have to replay the log.
-func (n *Node) markForNextStart(ctx context.Context) {
+func (n *Node) snapshotBeforeStop(ctx context.Context) {
 	if ctx.Err() != nil || n.options.InMemory {
 		return
 	}
@@ -117,7 +117,7 @@ func (n *Node) markForNextStart(ctx context.Context) {
 // close closes the components that were started, each before its dependencies.
 func (n *Node) close() error {
 	n.life.End(ErrNotRunning)
-	n.failing.Wait()
+	n.failureWatcher.Wait()
 	// Interrupting the connections makes a leader step down. That fails proposals which its
 	// followers would acknowledge late, or never.
 	defer time.AfterFunc(n.options.HeartbeatTimeout, n.raft.Transport.Interrupt).Stop()
@@ -144,7 +144,7 @@ func (n *Node) close() error {
 		}
 	}
 	if n.options.Network != nil {
-		n.options.Network.leave(n)
+		n.options.Network.unregister(n)
 	}
 	n.events.close(n.stamp(Stopped{}))
 	return errors.Join(errs...)
@@ -163,13 +163,13 @@ func (n *Node) quiesce() {
 // reportFailure emits the events of a failure.
 func (n *Node) reportFailure(err error) {
 	if !errors.Is(err, ErrNodeRemoved) { // reported by the Removed event
-		n.emit(Warning{Err: kindOf(err)}) // must precede StateChanged
+		n.emit(Warning{Err: classifyFailure(err)}) // must precede StateChanged
 	}
-	n.reports.stateChanged()
+	n.reporter.stateChanged()
 }
 
 // classifyFailure wraps a failure in ErrFailed, unless the node was removed or replaced.
-func kindOf(failure error) error {
+func classifyFailure(failure error) error {
 	if errors.Is(failure, ErrNodeRemoved) || errors.Is(failure, ErrNodeReplaced) {
 		return failure
 	}
@@ -192,8 +192,8 @@ func (n *Node) watchFailure() {
 		if errors.Is(err, ErrNodeRemoved) {
 			level = slog.LevelInfo
 		}
-		n.logger.Log(context.Background(), level, "stopped itself", "why", kindOf(err))
-		n.life.End(kindOf(err))
+		n.logger.Log(context.Background(), level, "stopped itself", "why", classifyFailure(err))
+		n.life.End(classifyFailure(err))
 	case <-n.life.Context.Done():
 	}
 	select {

@@ -474,7 +474,7 @@ func (o *Options) validateAddresses() error {
 	if o.Administrator != "" && access.CheckName(o.Administrator) != nil {
 		return &OptionError{"Administrator", fmt.Sprintf("%q cannot be the name of a role", o.Administrator)}
 	}
-	if err := o.validatePlace(); err != nil || o.MovedFrom == "" {
+	if err := o.validateLocation(); err != nil || o.MovedFrom == "" {
 		return err
 	}
 	c, err := address.Canonical(o.MovedFrom)
@@ -489,7 +489,7 @@ func (o *Options) validateAddresses() error {
 // them.
 const maxTags = 4 << 10
 
-func (o *Options) validatePlace() error {
+func (o *Options) validateLocation() error {
 	for _, name := range []string{o.Region, o.Zone} {
 		if len(name) > 64 || strings.ContainsAny(name, "/, \t\n") {
 			return &OptionError{"Region or Zone", fmt.Sprintf("%.100q is longer than 64 bytes, or has a slash, comma or space", name)}

@@ -150,7 +150,7 @@ func (c Cluster) PlacementPlan(ctx context.Context) (PlacementPlan, error) {
 			return PlacementPlan{}, err
 		}
 		if plan := leadersPlan(peers); plan != nil {
-			plan.noteSilent(peers)
+			plan.addUnresponsive(peers)
 			return *plan, nil
 		}
 		if stop := (session.RetryPolicy{Wait: 20 * time.Millisecond}).Pause(ctx, try, nil); stop != nil {
@@ -161,7 +161,7 @@ func (c Cluster) PlacementPlan(ctx context.Context) (PlacementPlan, error) {
 
 // addUnresponsive adds members to Waiting that did not respond to the status request, unless the
 // leader's plan already lists them.
-func (p *PlacementPlan) noteSilent(peers []MemberStatus) {
+func (p *PlacementPlan) addUnresponsive(peers []MemberStatus) {
 	for _, m := range peers {
 		known := slices.Contains(p.Lost, m.Address) || slices.ContainsFunc(p.Waiting, func(w string) bool { return strings.HasPrefix(w, m.Address+" ") })
 		if m.Stats == nil && !known {
@@ -194,7 +194,7 @@ func (n *Node) placementPolicy() (p placement.Policy, set bool) {
 		policy, err = decodePlacement(encoded)
 	}
 	if err != nil {
-		if n.seen.First("placement", time.Minute) {
+		if n.logLimiter.First("placement", time.Minute) {
 			n.logger.Warn("the placement policy is ignored", "err", err)
 		}
 		return p, false
@@ -222,42 +222,42 @@ func (n *Node) placementPlan() *PlacementPlan {
 }
 
 // reportPlacement counts a change made by the placement policy, and emits Placed.
-func (n *Node) placedBy(c placement.Change) {
-	n.placed.Add(1)
+func (n *Node) reportPlacement(c placement.Change) {
+	n.placementChanges.Add(1)
 	n.emit(Placed{Peer: c.Address, Change: string(c.Kind), Reason: c.Reason})
 }
 
 // pendingVotersKey is the key of the list of members that are waiting for promotion to voter. It is
 // in the same extension as the placement policy. The state machine treats it as an ordinary key, so
 // all versions can store it.
-const newcomersKey = "newcomers"
+const pendingVotersKey = "newcomers"
 
 // pendingVoters reads the list of pending voters from this node's local state.
-func (n *Node) newcomers() map[string]uint64 {
-	stored, _, err := n.fsm.Get(keyspace.Extension(placementExtension).Name([]byte(newcomersKey)), nil)
-	return n.decodeNewcomers(stored, err)
+func (n *Node) pendingVoters() map[string]uint64 {
+	stored, _, err := n.fsm.Get(keyspace.Extension(placementExtension).Name([]byte(pendingVotersKey)), nil)
+	return n.decodePendingVoters(stored, err)
 }
 
 // updatePendingVoters changes the list of pending voters in a transaction.
-func (n *Node) updateNewcomers(ctx context.Context, change func(all map[string]uint64)) error {
+func (n *Node) updatePendingVoters(ctx context.Context, change func(all map[string]uint64)) error {
 	return n.DB().Extension(placementExtension).Update(ctx, func(tx *Tx) error {
-		stored, err := tx.Get([]byte(newcomersKey))
+		stored, err := tx.Get([]byte(pendingVotersKey))
 		if err != nil && err != leveldb.ErrNotFound {
 			return err
 		}
-		all := n.decodeNewcomers(stored, err)
+		all := n.decodePendingVoters(stored, err)
 		change(all)
 		encoded, err := json.Marshal(all)
 		if err != nil {
 			return err
 		}
-		return tx.Put([]byte(newcomersKey), encoded)
+		return tx.Put([]byte(pendingVotersKey), encoded)
 	})
 }
 
 // decodePendingVoters decodes the result of reading the list. A missing or unreadable list counts
 // as empty. The result is never nil.
-func (n *Node) decodeNewcomers(stored []byte, err error) map[string]uint64 {
+func (n *Node) decodePendingVoters(stored []byte, err error) map[string]uint64 {
 	var all map[string]uint64
 	if err == nil {
 		err = json.Unmarshal(stored, &all)
@@ -272,26 +272,26 @@ func (n *Node) decodeNewcomers(stored []byte, err error) map[string]uint64 {
 }
 
 // explainPendingVoters sets VotePending for each reachable member that is waiting for promotion.
-func (n *Node) explainNewcomers(peers []MemberStatus) {
-	newcomers, silent := n.admin.Waiting(), []string(nil)
+func (n *Node) explainPendingVoters(peers []MemberStatus) {
+	pending, unreachable := n.admin.Waiting(), []string(nil)
 	for _, p := range peers {
 		if p.Voter && p.Stats == nil {
-			silent = append(silent, p.Address)
+			unreachable = append(unreachable, p.Address)
 		}
 	}
 	for i, p := range peers {
-		if p.Stats != nil && slices.Contains(newcomers, p.Address) {
-			peers[i].VotePending = admin.VotePending(silent).Error()
+		if p.Stats != nil && slices.Contains(pending, p.Address) {
+			peers[i].VotePending = admin.VotePending(unreachable).Error()
 		}
 	}
 }
 
 // reachedVoters returns how many voters this node, as the leader, can reach. It is compared with
 // Options.ReadyVoters. Pending voters count too, because they are running.
-func (n *Node) reached() (int, error) {
-	servers, newcomers := slices.Clone(n.servers()), n.admin.Waiting()
+func (n *Node) reachedVoters() (int, error) {
+	servers, pending := slices.Clone(n.servers()), n.admin.Waiting()
 	for i, s := range servers {
-		if slices.Contains(newcomers, string(s.ID)) {
+		if slices.Contains(pending, string(s.ID)) {
 			servers[i].Suffrage = raft.Voter
 		}
 	}

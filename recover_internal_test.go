@@ -85,15 +85,15 @@ func runRecovery(t *testing.T, r *offline.Recovery, n int) {
 }
 
 // recoveredDisk is a disk on which a recovery has run.
-type recovered struct {
-	*life // the run before the recovery
-	disk  *crashDisk
-	plan  datadir.Recovery
+type recoveredDisk struct {
+	*recording // the run before the recovery
+	disk       *crashDisk
+	plan       datadir.Recovery
 }
 
-func (l *life) recover(t *testing.T, from *diskImage) *recovered {
+func (l *recording) recover(t *testing.T, from *diskImage) *recoveredDisk {
 	t.Helper()
-	r := &recovered{life: l, disk: newCrashDisk(from)}
+	r := &recoveredDisk{recording: l, disk: newCrashDisk(from)}
 	recovery := openRecovery(t, crashVolume{r.disk, t}, l.options)
 	r.plan = recovery.Plan
 	runRecovery(t, recovery, len(recovery.Steps()))
@@ -101,9 +101,9 @@ func (l *life) recover(t *testing.T, from *diskImage) *recovered {
 }
 
 // expected lists the initial state of the new cluster.
-func (r *recovered) expected(t *testing.T) []string {
+func (r *recoveredDisk) expected(t *testing.T) []string {
 	t.Helper()
-	list := slices.Clone(r.life.expected(t, r.plan.Last()))
+	list := slices.Clone(r.recording.expected(t, r.plan.Last()))
 	id, err := hex.DecodeString(r.plan.ClusterID)
 	noError(t, err)
 	list[0] = replicaHead(storage.Position{Index: r.plan.Index, Term: r.plan.Term}, r.plan.Index, id)
@@ -112,7 +112,7 @@ func (r *recovered) expected(t *testing.T) []string {
 
 // after checks a disk after a crash, and completes the recovery if it was in progress. what names
 // the situation that it found. resumed is the disk if a recovery was resumed.
-func (r *recovered) after(t *testing.T, left *diskImage) (what string, resumed *crashDisk) {
+func (r *recoveredDisk) after(t *testing.T, left *diskImage) (what string, resumed *crashDisk) {
 	t.Helper()
 	disk := newCrashDisk(left)
 	switch id := disk.identity(t); {
@@ -130,7 +130,7 @@ func (r *recovered) after(t *testing.T, left *diskImage) (what string, resumed *
 	default:
 		n, err := openCrashNode(disk, disk, r.options)
 		noError(t, err)
-		n.check(t, r.life, r.latest())
+		n.check(t, r.recording, r.latest())
 		if applied := n.fsm.Applied(); applied > r.plan.Applied {
 			t.Errorf("the old node has applied %d, and had %d", applied, r.plan.Applied)
 		}
@@ -140,7 +140,7 @@ func (r *recovered) after(t *testing.T, left *diskImage) (what string, resumed *
 }
 
 // checkNew starts the new cluster with a copy of the disk.
-func (r *recovered) checkNew(t *testing.T, on *crashDisk) {
+func (r *recoveredDisk) checkNew(t *testing.T, on *crashDisk) {
 	t.Helper()
 	disk := newCrashDisk(on.image.crash(rand.New(rand.NewPCG(1, 2)), simdisk.Losses[1]))
 	if id := disk.identity(t); id != (datadir.Identity{Address: realNode, ClusterID: r.plan.ClusterID, RecoveredFrom: r.plan.OldClusterID, Untried: true}) {
@@ -170,9 +170,9 @@ func (r *recovered) checkNew(t *testing.T, on *crashDisk) {
 func TestInterruptedRecovery(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
-	for name, live := range map[string]func(*testing.T) *life{
-		"a leader":   func(t *testing.T) *life { return leaderLife(t, onDisk, manyJournals()) },
-		"a follower": func(t *testing.T) *life { return followerLife(t, onDisk, largeJournals()) },
+	for name, live := range map[string]func(*testing.T) *recording{
+		"a leader":   func(t *testing.T) *recording { return recordLeader(t, onDisk, manyJournals()) },
+		"a follower": func(t *testing.T) *recording { return recordFollower(t, onDisk, largeJournals()) },
 	} {
 		for _, before := range simdisk.Losses[:2] {
 			t.Run(name+", "+before.Name, func(t *testing.T) {
@@ -240,7 +240,7 @@ func TestRepeatedRecovery(t *testing.T) {
 						Dir: filepath.Join(t.TempDir(), "node"), Storage: Storage{LogStore: kind},
 						Transport: memnet.New().Host(realNode), Timing: Timing{HeartbeatTimeout: 50 * time.Millisecond},
 					}
-					liveShortly(t, o)
+					runBriefly(t, o)
 					d, err := disk.OpenStopped(o.Dir)
 					noError(t, err)
 					r := openRecovery(t, d, nil)
@@ -274,7 +274,7 @@ func TestRepeatedRecovery(t *testing.T) {
 }
 
 // runBriefly starts a node, writes a key and stops the node.
-func liveShortly(t *testing.T, o Options) {
+func runBriefly(t *testing.T, o Options) {
 	t.Helper()
 	n, err := New(realNode, o)
 	noError(t, err)

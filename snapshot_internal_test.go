@@ -249,34 +249,34 @@ func TestDamagedConfigurationInMarker(t *testing.T) {
 
 // observingTransport reports when an InstallSnapshot request has arrived and the node is waiting
 // for its token.
-type eavesdropper struct {
+type observingTransport struct {
 	Transport
 	once    sync.Once
 	waiting chan struct{} // closed at that point
 }
 
-func (e *eavesdropper) Listen(ctx context.Context, a multiaddr.Multiaddr) (net.Listener, error) {
+func (e *observingTransport) Listen(ctx context.Context, a multiaddr.Multiaddr) (net.Listener, error) {
 	l, err := e.Transport.Listen(ctx, a)
-	return overheardListener{l, e}, err
+	return observedListener{l, e}, err
 }
 
-type overheardListener struct {
+type observedListener struct {
 	net.Listener
-	e *eavesdropper
+	e *observingTransport
 }
 
-func (l overheardListener) Accept() (net.Conn, error) {
+func (l observedListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
-	return &overheard{Conn: c, e: l.e}, err
+	return &observedConn{Conn: c, e: l.e}, err
 }
 
-type overheard struct {
+type observedConn struct {
 	net.Conn
-	e       *eavesdropper
+	e       *observingTransport
 	install bool // the request has been read
 }
 
-func (c *overheard) Read(b []byte) (int, error) {
+func (c *observedConn) Read(b []byte) (int, error) {
 	if c.install {
 		c.e.once.Do(func() { close(c.e.waiting) })
 	}
@@ -293,7 +293,7 @@ func TestStalledSnapshotTransferEnds(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		network := memnet.New()
-		e := &eavesdropper{Transport: network.Host(realNode), waiting: make(chan struct{})}
+		e := &observingTransport{Transport: network.Host(realNode), waiting: make(chan struct{})}
 		n := startedNode(t, ctx, realNode, Options{Dir: filepath.Join(t.TempDir(), "node"), Transport: e, Timing: Timing{HeartbeatTimeout: 50 * time.Millisecond}})
 		noError(t, n.WaitReady(ctx))
 

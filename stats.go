@@ -156,14 +156,14 @@ func (n *Node) Stats() Stats {
 		Address: n.address, State: n.State(), LogStore: n.options.LogStore,
 		Writes: writeStatsOf(n.database.Counters), Reads: readStatsOf(n.database.Counters),
 		Damage:         n.damage.text(),
-		LogDropped:     n.lines.Dropped(),
+		LogDropped:     n.logHandler.Dropped(),
 		Views:          viewStatsOf(n.database),
 		Watches:        n.database.Feed.Watchers(),
 		Clients:        ClientStats{Denied: n.database.Counters.Denied.Load()},
 		SupportedLevel: n.options.levels.Latest().Number,
 		SlowRequest:    n.latestSlowRequest(),
 		Region:         n.options.Region, Zone: n.options.Zone, Tags: n.options.Tags,
-		Placed:  n.placed.Load(),
+		Placed:  n.placementChanges.Load(),
 		Version: Version, GoVersion: goVersion(), Uptime: n.life.Uptime(),
 	}
 	if n.life.Begin() != nil {
@@ -373,13 +373,13 @@ func (o *Options) slowAfter() time.Duration {
 
 // reportSlow logs a slow request and emits SlowRequest. Within slowRequestInterval of the previous
 // report, it only counts the request.
-func (n *Node) slow(r database.SlowRequest) {
-	if !n.seen.First("slow request", slowRequestInterval) {
+func (n *Node) reportSlow(r database.SlowRequest) {
+	if !n.logLimiter.First("slow request", slowRequestInterval) {
 		n.moreSlow.Add(1)
 		return
 	}
 	mayBeLogged := r.Write && !errors.Is(r.Err, ErrNotApplied)
-	parts := n.lately.Of(r.Took, r.Index, mayBeLogged)
+	parts := n.latencyHistory.Of(r.Took, r.Index, mayBeLogged)
 	times := RequestTimes{Request: "read", Total: r.Took, Leader: parts.Leader, Queue: parts.Queue, Commit: parts.Commit, Apply: parts.Apply}
 	if r.Write {
 		times.Request = "write"

@@ -23,7 +23,7 @@ func TestReplyToWatchIsChecked(t *testing.T) {
 		noError(t, db.Put([]byte("k"), []byte("0"), nil))
 		noError(t, db.Cluster().KeepPrevious(t.Context(), []byte("k")))
 		w := n.database.As("", &n.database.ClientViews).Watch(protocol.WatchRequest{
-			Ranges: []util.Range{{Start: named("k"), Limit: named("l")}}, Progress: time.Second, Previous: true,
+			Ranges: []util.Range{{Start: userKey("k"), Limit: userKey("l")}}, Progress: time.Second, Previous: true,
 		})
 		defer w.Close()
 		_, err := w.Begin(t.Context(), feed.Place{}, true)

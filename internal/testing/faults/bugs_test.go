@@ -317,8 +317,8 @@ var coreBugs = []bug{
 		name: "weakened nodes leave the cluster without a leader",
 		edits: []edit{{
 			file: "node_leadership.go",
-			old:  "const weakenedPatience = 4\n",
-			new:  "const weakenedPatience = 1_000_000\n",
+			old:  "const weakenedElectionDelay = 4\n",
+			new:  "const weakenedElectionDelay = 1_000_000\n",
 		}},
 		says: `no leader`,
 		test: "TestOperatorMistakes",
@@ -363,8 +363,8 @@ var coreBugs = []bug{
 		name: "a change of the leader takes nodes out of service",
 		edits: []edit{{
 			file: "node_ready.go",
-			old:  "time.Since(r.since) < r.grace",
-			new:  "time.Since(r.since) < 0",
+			old:  "time.Since(r.changingSince) < r.grace",
+			new:  "time.Since(r.changingSince) < 0",
 		}},
 		says: `was not ready`, of: "internal/testing/clustertest/life", test: "TestReadyWhileLeaderChangesHands", alone: true,
 	},
