@@ -177,9 +177,9 @@ func (n *Node) requireTLS(ctx context.Context) error {
 	for _, p := range peers {
 		switch {
 		case p.Stats == nil:
-			return withCause(ErrRejected, fmt.Errorf("rights need TLS on all members, and %s does not answer", p.Address))
+			return withCause(ErrRejected, fmt.Errorf("access control requires TLS on all members, and %s is unreachable", p.Address))
 		case p.Stats.TLS != TLSRequired:
-			return withCause(ErrRejected, fmt.Errorf("rights need TLS on all members, and it is %q on %s", p.Stats.TLS, p.Address))
+			return withCause(ErrRejected, fmt.Errorf("access control requires TLS on all members, and the TLS mode is %q on %s", p.Stats.TLS, p.Address))
 		}
 	}
 	return nil
@@ -199,7 +199,7 @@ func (n *Node) grantInitialAdmin() {
 			err := n.database.As("", nil).ChangeRights(n.life.Context, grant)
 			if err != nil && !reported && n.life.Context.Err() == nil {
 				reported = true
-				n.warn(err, "no administrator yet")
+				n.warn(err, "cannot grant the admin permission yet; retrying")
 			}
 		}
 		select {
@@ -217,6 +217,6 @@ const deniedLogInterval = time.Minute
 // logDenied logs a denied request, rate-limited per caller.
 func (n *Node) logDenied(c access.Caller, err error) {
 	if n.logLimiter.First("denied "+c.String(), deniedLogInterval) { // all unknown tokens count as one caller
-		n.logger.Warn("denied", "caller", c.String(), "err", err)
+		n.logger.Warn("permission denied", "caller", c.String(), "err", err)
 	}
 }

@@ -102,7 +102,7 @@ func (db *DB) noMembersError(ctx context.Context) error {
 	if stats, err := requestStats.send(ctx, db.backend, nil); err == nil && stats.WaitingFor != "" {
 		why = ": it is " + stats.WaitingFor
 	}
-	return withCause(ErrNotMember, fmt.Errorf("the node has no member list yet%s; name another node, or try again later", why))
+	return withCause(ErrNotMember, fmt.Errorf("the node has no member list yet%s; use another node, or try again later", why))
 }
 
 func (c Cluster) do(ctx context.Context, op string, ch membership.Change) error {

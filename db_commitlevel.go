@@ -74,10 +74,10 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 		goal.Zones, goal.Regions = int(c)&(1<<regionShift-1), int(c)>>regionShift
 	}
 	if c < CommitAll {
-		goal.invalid = &OptionError{"CommitLevel", fmt.Sprintf("is not one: the number of zones or regions has to be from 1 to %d", maxFailureDomains)}
+		goal.invalid = &OptionError{"CommitLevel", fmt.Sprintf("is invalid: the number of zones or regions must be from 1 to %d", maxFailureDomains)}
 	}
 	if len(members) > reach.MaxMembers {
-		goal.invalid = &OptionError{"members", fmt.Sprintf("are %d, and may be %d", len(members), reach.MaxMembers)}
+		goal.invalid = &OptionError{"members", fmt.Sprintf("has %d addresses; the limit is %d", len(members), reach.MaxMembers)}
 		members = nil
 	}
 	for _, m := range members {
@@ -169,7 +169,7 @@ func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
 	case able.Never != "":
 		return nil, &CommitError{able.Missing, able.Never}
 	}
-	return nil, fmt.Errorf("%w: %w", ErrUnreachable, &CommitError{able.Missing, "needed, and does not answer"})
+	return nil, fmt.Errorf("%w: %w", ErrUnreachable, &CommitError{able.Missing, "required for the commit level"})
 }
 
 // awaitGoal waits until a version has reached the commit level. It polls, so that the error can

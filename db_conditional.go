@@ -102,7 +102,7 @@ func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (se
 	var own conditionalWrite
 	err := own.add(db.space, db.while)
 	if err == nil && (own.token != nil || len(own.Ops) > 0) {
-		err = withCause(ErrRejected, errors.New("the condition of While has a token or a batch"))
+		err = withCause(ErrRejected, errors.New("the condition of While must not have a token or a batch"))
 	}
 	if err != nil {
 		return session.Receipt{}, db.wrap(ctx, op, err)

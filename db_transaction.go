@@ -371,7 +371,7 @@ func (a *txnRunner) attempt() (again bool, err error) {
 	err = tx.tr.Commit()
 	if errors.Is(err, ErrConflict) {
 		if a.selfConflicts.Conflicted(tx.tr.txn, written) {
-			a.db.handle.warn(a.selfConflicts.Err(), "an Update keeps conflicting")
+			a.db.handle.warn(a.selfConflicts.Err(), "Update keeps conflicting and retrying")
 		}
 		return true, err
 	}

@@ -44,9 +44,9 @@ func (tx *Tx) WithDB(db *DB) (*Tx, error) {
 func (db *DB) checkSameCaller(other *DB) error {
 	switch {
 	case other.handle.sharedState != db.handle.sharedState:
-		return errors.New("the handle is of another node, client or cluster; derive both handles from one DB")
+		return errors.New("the handle belongs to another node, client or cluster; derive both handles from one DB")
 	case other.hasRole && !sameRole(db.backend, other.backend):
-		return errors.New("the handle has another role; begin the transaction on a handle with that role")
+		return errors.New("the handle has a different role; start the transaction on a handle with that role")
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 		return err
 	}
 	if db.commit != nil && o.commit != nil && !sameGoal(db.commit, o.commit) {
-		return withCause(ErrRejected, errors.New("the transaction has another commit level than the handle"))
+		return withCause(ErrRejected, errors.New("the handle's commit level differs from the transaction's"))
 	}
 	if err := tr.txn.Write(ops...); err != nil {
 		return err
@@ -191,7 +191,7 @@ func (tx *Tx) ignoredOption(db *DB) error {
 	}
 	switch {
 	case db.space != tx.tr.space:
-		return errors.New("the table is in another key space (Extension) than the transaction")
+		return errors.New("the table's key space (Extension) differs from the transaction's")
 	case tx.readOnly:
 		return nil
 	case !sameLifetime(db.lease, used.lease):

@@ -95,13 +95,13 @@ func (c Cursor) position(cluster wire.ClusterID) (at feed.Place, err error) {
 		at.Hash, err = strconv.ParseUint(hash, 16, 64)
 	}
 	if _, _, within := c.cutNext(); within {
-		return at, fmt.Errorf("%w: %s is within a copy, which a watch with WithResync continues", ErrCursor, c)
+		return at, fmt.Errorf("%w: %s points into an unfinished snapshot; resume it with WithResync", ErrCursor, c)
 	}
 	if !ok || err != nil || len(id) != 2*len(cluster) {
 		return at, fmt.Errorf("%w: %.100q is not a cursor, which is CLUSTER:VERSION or CLUSTER:VERSION:HASH", ErrCursor, string(c))
 	}
 	if id != hex.EncodeToString(cluster[:]) {
-		return at, fmt.Errorf("%w: %s is of another cluster", ErrCursor, c)
+		return at, fmt.Errorf("%w: %s belongs to another cluster", ErrCursor, c)
 	}
 	return at, nil
 }
@@ -471,7 +471,7 @@ func (g *changeBuffer) drainTo(pass func(Commit) error) error {
 // ErrCompacted, the buffer must have stopped.
 func (g *changeBuffer) explain(err error) error {
 	if errors.Is(err, ErrCompacted) && g.full {
-		return withCause(ErrRejected, fmt.Errorf("the loop was too slow for the copy: more than %d MiB of changes came meanwhile, and the log does not have all of them any more", maxBufferedBytes>>20))
+		return withCause(ErrRejected, fmt.Errorf("the watch's consumer was too slow for the initial snapshot: more than %d MiB of changes piled up, and the Raft log no longer has all of them", maxBufferedBytes>>20))
 	}
 	return err
 }
@@ -541,7 +541,7 @@ func (w *watchLoop) deliverChunk(ctx context.Context, v database.View, part Comm
 	defer keepViewOpen(ctx, v, name)()
 	err := w.deliver(part)
 	if err == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		err = withCause(ErrRejected, fmt.Errorf("the loop has taken more than %v for a part of the copy", chunkTimeout))
+		err = withCause(ErrRejected, fmt.Errorf("the watch's consumer took more than %v for one chunk of the initial snapshot", chunkTimeout))
 	}
 	return err
 }

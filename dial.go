@@ -124,7 +124,7 @@ func (o DialOptions) complete(addresses []string) (Options, []string, error) {
 		}
 		if _, group := address.SplitGroup(c); len(canonical) > 0 {
 			if _, first := address.SplitGroup(canonical[0]); group != first {
-				return opts, nil, &OptionError{fmt.Sprintf("addresses[%d]", i), fmt.Sprintf("%s is of another group than %s, so it has another database", a, canonical[0])}
+				return opts, nil, &OptionError{fmt.Sprintf("addresses[%d]", i), fmt.Sprintf("%s is not in the same group as %s; each group is a separate database", a, canonical[0])}
 			}
 		}
 		if !slices.Contains(canonical, c) {

@@ -65,7 +65,7 @@ func addressFinder(d Discoverer, own string) func(context.Context) ([]string, er
 			case wanted == "":
 				wanted = group
 			case group != wanted:
-				err = fmt.Errorf("%s is not of the group %s, so it has another database", address.Short(canonical), wanted)
+				err = fmt.Errorf("%s is not in the group %s; each group is a separate database", address.Short(canonical), wanted)
 				if own == "" {
 					return nil, err // ambiguous: either group could be meant
 				}
@@ -135,9 +135,9 @@ func (o *Options) resolveBootstrap(addr string) error {
 	case len(o.Peers) > 0 && !listed && (len(o.Join) > 0 || o.Discover != nil):
 		o.Peers, o.Expect = nil, 0
 	case o.Nonvoter && (len(o.Peers) > 0 || o.Expect > 0):
-		return &OptionError{"Nonvoter", "is for a node that joins a cluster, and this one can found it; leave out Peers and Expect here"}
+		return &OptionError{"Nonvoter", "is only for a node that joins a cluster, but this node can bootstrap one; remove Peers and Expect here"}
 	case len(o.Peers) > 0 && o.Expect > 0 && o.Expect != len(peers)+1:
-		return &OptionError{"Expect", fmt.Sprintf("is %d, and Peers lists %d nodes, this one included; give the number of all", o.Expect, len(peers)+1)}
+		return &OptionError{"Expect", fmt.Sprintf("is %d, but Peers lists %d nodes, including this node; the numbers must match", o.Expect, len(peers)+1)}
 	}
 	return nil
 }
@@ -150,9 +150,9 @@ func (o *Options) validateDiscovery() error {
 	case o.Expect < 0:
 		return &OptionError{"Expect", fmt.Sprintf("%d is negative", o.Expect)}
 	case o.Expect > 0 && len(o.Peers) == 0 && o.Discover == nil:
-		return &OptionError{"Expect", "needs Peers, or a source that finds the other nodes"}
+		return &OptionError{"Expect", "needs Peers, or a discovery source that finds the other nodes"}
 	case o.Expect > 0 && o.AwaitJoin:
-		return &OptionError{"Expect", "is for nodes that found a cluster, which excludes AwaitJoin"}
+		return &OptionError{"Expect", "is for nodes that bootstrap a cluster, and cannot be combined with AwaitJoin"}
 	}
 	return nil
 }

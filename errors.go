@@ -302,8 +302,8 @@ func (e *OptionError) Unwrap() error { return ErrRejected }
 type divergedError struct{ index uint64 }
 
 func (e *divergedError) Error() string {
-	return fmt.Sprintf("%v, at log index %d or before: a majority went on without them, as when an older copy of a data directory is put back; "+
-		"move this node's data directory away and restart it to drop them, or stop all nodes and run 'skiff recover' on it to keep them and drop what was written since",
+	return fmt.Sprintf("%v, at log index %d or before: a majority continued without them, for example after a data directory was rolled back; "+
+		"to discard them, move this node's data directory away and restart it; to keep them and lose all later writes, stop all nodes and run 'skiff recover' on this directory",
 		ErrDiverged, e.index)
 }
 

@@ -112,7 +112,7 @@ func (n *Network) Close() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if len(n.nodes) > 0 {
-		return &Error{Op: "close network", Node: n.address, Err: fmt.Errorf("these nodes still run, stop them first: %s", strings.Join(slices.Sorted(maps.Keys(n.nodes)), ", "))}
+		return &Error{Op: "close network", Node: n.address, Err: fmt.Errorf("nodes are still running; stop them first: %s", strings.Join(slices.Sorted(maps.Keys(n.nodes)), ", "))}
 	}
 	if n.closed {
 		return nil
@@ -138,7 +138,7 @@ func (n *Network) register(node *Node) error {
 	defer n.mu.Unlock()
 	switch {
 	case n.closed:
-		return errors.New("its Network is closed; make a new one")
+		return errors.New("the node's Network is closed; create a new Network")
 	case n.nodes[node.address] != nil:
 		return errors.New("another node runs at this address on the same Network; stop it first")
 	}
@@ -147,7 +147,7 @@ func (n *Network) register(node *Node) error {
 		files += other.options.descriptors()
 	}
 	if limit := descriptors.Plan().Tables; files > limit && len(n.nodes) > 0 {
-		return fmt.Errorf("%d nodes need %d open files, and this process has %d for them; raise its limit (ulimit -n): %w", len(n.nodes)+1, files, limit, syscall.EMFILE)
+		return fmt.Errorf("%d nodes need %d open files, but this process has only %d available for them; raise its limit (ulimit -n): %w", len(n.nodes)+1, files, limit, syscall.EMFILE)
 	}
 	n.nodes[node.address] = node
 	_, group := address.SplitGroup(node.address)
@@ -184,7 +184,7 @@ func (o Options) onNetwork(addr string) (Options, error) {
 		{"MaxClients", o.MaxClients != 0}, {"ClientMemory", o.ClientMemory != 0},
 	} {
 		if f.set {
-			return o, &OptionError{f.field, "belongs into NetworkOptions, since the node has a Network; leave it out here"}
+			return o, &OptionError{f.field, "must be set in NetworkOptions instead, because the node has a Network"}
 		}
 	}
 	shared := o.Network.options
@@ -215,7 +215,7 @@ func (o *Options) checkGroup(addr string) error {
 	}{{"Peers", o.Peers}, {"Join", o.Join}} {
 		for i, a := range list.all {
 			if _, group := address.SplitGroup(a); group != "" && group != own {
-				return &OptionError{fmt.Sprintf("%s[%d]", list.field, i), fmt.Sprintf("%s is of another group than %s, so it has another database", a, addr)}
+				return &OptionError{fmt.Sprintf("%s[%d]", list.field, i), fmt.Sprintf("%s is not in the same group as %s; each group is a separate database", a, addr)}
 			}
 		}
 	}

@@ -40,7 +40,7 @@ type LevelError struct {
 func (e *LevelError) Error() string {
 	members := make([]string, len(e.Behind))
 	for i, m := range e.Behind {
-		members[i] = address.Short(m.Address) + " does not answer"
+		members[i] = address.Short(m.Address) + " is unreachable"
 		if m.Stats != nil {
 			members[i] = address.Short(m.Address) + " runs Skiff " + m.Version
 		}
@@ -105,7 +105,7 @@ func (n *Node) watchLevel() {
 		}
 		members := n.memberList()
 		if err := n.raiseLevel(n.life.Context, members, len(members)); err != nil {
-			n.logger.Debug("the feature level has not risen", "err", err)
+			n.logger.Debug("feature level not raised", "err", err)
 		}
 	}
 }
@@ -126,7 +126,7 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, enough int) err
 	}
 	switch {
 	case answered < enough:
-		return fmt.Errorf("%w: %d of %d members answer", ErrUnreachable, answered, len(members))
+		return fmt.Errorf("%w: only %d of %d members responded", ErrUnreachable, answered, len(members))
 	case lowest <= n.fsm.Level():
 		return nil
 	}
@@ -144,7 +144,7 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, enough int) err
 
 // levelRaised is called by the state machine, and must not block.
 func (n *Node) levelRaised(level uint64) {
-	n.logger.Info("the feature level has risen", "level", level, "brings", n.options.levels[level-1].Brings)
+	n.logger.Info("feature level raised", "level", level, "brings", n.options.levels[level-1].Brings)
 	n.emit(LevelRaised{Level: level})
 }
 

@@ -142,7 +142,7 @@ func (o *Options) listen(ctx context.Context, addr string, logger *slog.Logger) 
 		return nil, nil, err
 	}
 	if security == nil && slices.ContainsFunc(o.Listen, func(a string) bool { return !address.IsLocal(a) }) {
-		logger.Warn("everybody who can reach this node can read, write and remove members, see Options.TLS")
+		logger.Warn("TLS is disabled: anyone who can reach this node can read, write and remove members, see Options.TLS")
 	} else if security.AllowsPlain() && security != nil {
 		logger.Warn("connections without TLS are still accepted, see TLS.AllowPlain")
 	}
@@ -164,7 +164,7 @@ func (n *Node) warnIfLocal(bound net.Addr) {
 	}
 	elsewhere := func(a string) bool { return !address.IsLocal(a) && address.Host(a) != host }
 	if o.Discover != nil || slices.ContainsFunc(slices.Concat(o.Peers, o.Join), elsewhere) {
-		n.warn(fmt.Errorf("%s is %s on this machine, so no other one can reach it: add --listen :%d", host, tcp.IP, tcp.Port), "this node listens on the loopback interface only")
+		n.warn(fmt.Errorf("%s resolves to %s on this machine, so other machines cannot reach the node: add --listen :%d", host, tcp.IP, tcp.Port), "this node listens on the loopback interface only")
 	}
 }
 
@@ -191,7 +191,7 @@ func (n *Node) watchCertificates() {
 	var warned logutil.RepeatFilter
 	for until := n.security.Until(); ; {
 		if err := n.security.Check(); err != nil && warned.First(err.Error(), 24*time.Hour) {
-			n.warn(err, "TLS certificate")
+			n.warn(err, "problem with the TLS certificate")
 		}
 		if now := n.security.Until(); !now.Equal(until) {
 			until = now

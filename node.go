@@ -179,7 +179,7 @@ func (n *Node) Address() string { return n.address }
 func (n *Node) Start(ctx context.Context) (err error) {
 	defer matchContext(ctx, &err)
 	if !n.life.Change(lifecycle.Created, lifecycle.Starting) {
-		return n.wrap("start", nil, errors.New("a node is started once; make a new one"))
+		return n.wrap("start", nil, errors.New("a node can be started only once; create a new Node"))
 	}
 	if err := n.start(ctx); err != nil {
 		n.life.Change(lifecycle.Starting, lifecycle.Stopping)
@@ -254,7 +254,7 @@ func (n *Node) openDisk(ctx context.Context) (err error) {
 	if from := n.options.MovedFrom; from != "" {
 		err := d.Move(from, n.address)
 		if errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%w: MovedFrom says that it was used at %s: %w", ErrMismatch, from, err)
+			return fmt.Errorf("%w: MovedFrom is %s, but there is no data directory to move: %w", ErrMismatch, from, err)
 		}
 		if err != nil {
 			return err
@@ -291,7 +291,7 @@ func (n *Node) loadState() error {
 		return stateError(err)
 	}
 	for _, cut := range store.Cut() {
-		n.warn(cut, "the state ends early, and is repaired from the log")
+		n.warn(cut, "state store has a torn tail; replaying the Raft log")
 	}
 	machine, err := newStateMachine(store, statemachine.Config{
 		OnClusterID: n.clusterIDApplied, OnMembership: n.membershipChanged, OnFailure: n.life.Fail,

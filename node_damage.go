@@ -85,7 +85,7 @@ func (m *damageMonitor) persist() {
 		}
 	})
 	if err != nil {
-		m.node.warn(err, "the damage of the state was not recorded")
+		m.node.warn(err, "cannot record the state store's corruption in the data directory")
 	}
 }
 
@@ -168,7 +168,7 @@ func (m *damageMonitor) weaken(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, m.node.options.RequestTimeout)
 	defer cancel()
 	if err := m.node.weaken(ctx, time.Hour); err != nil {
-		m.node.logger.Debug("the damaged node is not weakened", "err", err)
+		m.node.logger.Debug("cannot weaken the damaged node", "err", err)
 	}
 }
 
@@ -249,7 +249,7 @@ func (p *repairPlan) checkQuorum(members []MemberStatus) error {
 		p.yielding = time.Now()
 	}
 	if ready-first <= voters/2 && time.Since(p.yielding) < maxYield {
-		return errors.New("another damaged node goes first")
+		return errors.New("waiting for another damaged node to restart first")
 	}
 	return nil
 }

@@ -227,7 +227,7 @@ func (n *Node) membershipEvent(c statemachine.MemberChange) Event {
 // from before it was removed.
 func (n *Node) mayServeStale() error {
 	if n.member.Waiting() {
-		return fmt.Errorf("%w: it waits to join a cluster", ErrNotMember)
+		return fmt.Errorf("%w: the node is waiting to join a cluster", ErrNotMember)
 	}
 	return nil
 }

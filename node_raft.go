@@ -238,7 +238,7 @@ func (n *Node) stopDiverged(index uint64) error {
 func (n *Node) recordDivergence(failure error) {
 	if d, ok := errors.AsType[*divergedError](failure); ok {
 		if err := n.volume.Update(func(i *datadir.Identity) { i.Diverged = d.index }); err != nil {
-			n.warn(err, "not recorded that this node has diverged")
+			n.warn(err, "cannot record in the data directory that this node has diverged")
 		}
 	}
 }
@@ -249,7 +249,7 @@ func (n *Node) recordDivergence(failure error) {
 // [membership.Copies.MayFollow].
 func (n *Node) mayTruncate(first uint64) error {
 	if first <= n.committed() {
-		return fmt.Errorf("log entry %d is committed, and the leader has another one", first)
+		return fmt.Errorf("log entry %d is committed, but the leader has a different entry at that index", first)
 	}
 	return nil
 }

@@ -263,7 +263,7 @@ func (n *Node) askReach(ctx context.Context, leader string) (int, error) {
 		return 0, fmt.Errorf("ask %s how many voters it reaches: %w", leader, err)
 	}
 	if len(reply) != 4 {
-		return 0, fmt.Errorf("%s answered with a number of %d bytes", leader, len(reply))
+		return 0, fmt.Errorf("%s sent a malformed reply of %d bytes", leader, len(reply))
 	}
 	return int(binary.BigEndian.Uint32(reply)), nil
 }

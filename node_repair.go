@@ -45,7 +45,7 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 		defer cancel()
 	}
-	n.logger.Warn("the state is damaged, and is fetched from another member", "damage", damage.err)
+	n.logger.Warn("the state is damaged; fetching a copy from another member", "damage", damage.err)
 	source, index, err := n.newRepair().Run(ctx)
 	if _, undecided := errors.AsType[*repair.InstallError](err); undecided {
 		return err
@@ -133,7 +133,7 @@ func (n *Node) serveRepair(from string, c net.Conn) error {
 	}
 	n.life.Done() // Stop does not wait for the transfer, which is cancelled with the node's context
 	if !slices.Contains(n.members(), from) {
-		return fmt.Errorf("%w: %s asks for the state", ErrNotMember, from)
+		return fmt.Errorf("%w: %s requested a copy of the state for a repair", ErrNotMember, from)
 	}
 	return n.snapshots.transfers.Serve(n.life.Context, from, c, n.options.LeaderLease/8)
 }

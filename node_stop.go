@@ -73,7 +73,7 @@ func (n *Node) prepareToStop(ctx context.Context) {
 	switch {
 	case !n.options.LeaveOnStop || ctx.Err() != nil || !n.member.Admitted():
 	case n.damage.repairable.Load():
-		n.warn(errors.New("only a member can repair its state"), "stops without leaving")
+		n.warn(errors.New("only a member can repair its state"), "stopping without leaving the cluster")
 	case n.leaveOnStop(ctx):
 		return
 	}
@@ -97,7 +97,7 @@ func (n *Node) leaveOnStop(ctx context.Context) bool {
 		return n.changeMembership(ctx, "leave", membership.Change{Op: membership.OpLeave, Address: n.address})
 	}, ErrQuorum)
 	if err != nil {
-		n.warn(err, "stops without leaving")
+		n.warn(err, "stopping without leaving the cluster")
 	}
 	return err == nil
 }
@@ -192,7 +192,7 @@ func (n *Node) watchFailure() {
 		if errors.Is(err, ErrNodeRemoved) {
 			level = slog.LevelInfo
 		}
-		n.logger.Log(context.Background(), level, "stopped itself", "why", classifyFailure(err))
+		n.logger.Log(context.Background(), level, "node stopped itself", "why", classifyFailure(err))
 		n.life.End(classifyFailure(err))
 	case <-n.life.Context.Done():
 	}

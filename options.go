@@ -428,7 +428,7 @@ func (o *Options) validateStorage() error {
 	case o.Dir == "" && !o.InMemory:
 		return &OptionError{"Dir", "is empty; name a data directory, or set InMemory"}
 	case o.Dir != "" && o.InMemory:
-		return &OptionError{"InMemory", "contradicts Dir; set one of them"}
+		return &OptionError{"InMemory", "cannot be combined with Dir; set only one of them"}
 	case o.LogStore != "" && o.LogStore != LogStoreBolt && o.LogStore != LogStoreWAL:
 		return &OptionError{"LogStore", fmt.Sprintf("%q is not one of %q, %q", o.LogStore, LogStoreBolt, LogStoreWAL)}
 	}
@@ -463,13 +463,13 @@ func (o *Options) validateAddresses() error {
 		}
 	}
 	if len(o.Peers) > 0 && o.AwaitJoin {
-		return &OptionError{"Peers", "bootstraps a new cluster, which excludes AwaitJoin; set one of them"}
+		return &OptionError{"Peers", "bootstraps a new cluster, and cannot be combined with AwaitJoin; set only one of them"}
 	}
 	if err := o.validateDiscovery(); err != nil {
 		return err
 	}
 	if o.Nonvoter && len(o.Join) == 0 && o.Discover == nil {
-		return &OptionError{"Nonvoter", "needs Join; for a node with AwaitJoin, the one who adds it says so, with AsNonvoter"}
+		return &OptionError{"Nonvoter", "needs Join; for a node with AwaitJoin, add it with AsNonvoter instead"}
 	}
 	if o.Administrator != "" && access.CheckName(o.Administrator) != nil {
 		return &OptionError{"Administrator", fmt.Sprintf("%q cannot be the name of a role", o.Administrator)}
@@ -498,11 +498,11 @@ func (o *Options) validateLocation() error {
 	size := 0
 	for name, value := range o.Tags {
 		if size += len(name) + len(value); name == "" {
-			return &OptionError{"Tags", "have an empty name"}
+			return &OptionError{"Tags", "must not have an empty name"}
 		}
 	}
 	if size > maxTags {
-		return &OptionError{"Tags", fmt.Sprintf("have %d bytes, and may have %d", size, maxTags)}
+		return &OptionError{"Tags", fmt.Sprintf("have %d bytes; the limit is %d", size, maxTags)}
 	}
 	return nil
 }
@@ -540,7 +540,7 @@ func canonicalListen(a string) (string, error) {
 		return "", err
 	}
 	if _, group := address.SplitGroup(m.String()); group != "" {
-		return "", fmt.Errorf("%q names a group, but a port is for all groups; leave it out", a)
+		return "", fmt.Errorf("%q includes a group, but all groups share the listener; remove the group name", a)
 	}
 	return m.String(), nil
 }

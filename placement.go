@@ -132,7 +132,7 @@ func decodePlacement(encoded []byte) (p Placement, err error) {
 		err = placement.Policy(p).Check()
 	}
 	if err != nil {
-		return Placement{}, fmt.Errorf("the placement policy is not one of this version: %w", err)
+		return Placement{}, fmt.Errorf("the stored placement policy is invalid for this version: %w", err)
 	}
 	return p, nil
 }
@@ -165,7 +165,7 @@ func (p *PlacementPlan) addUnresponsive(peers []MemberStatus) {
 	for _, m := range peers {
 		known := slices.Contains(p.Lost, m.Address) || slices.ContainsFunc(p.Waiting, func(w string) bool { return strings.HasPrefix(w, m.Address+" ") })
 		if m.Stats == nil && !known {
-			p.Waiting = append(p.Waiting, m.Address+" does not answer")
+			p.Waiting = append(p.Waiting, m.Address+" is unreachable")
 		}
 	}
 }
@@ -195,7 +195,7 @@ func (n *Node) placementPolicy() (p placement.Policy, set bool) {
 	}
 	if err != nil {
 		if n.logLimiter.First("placement", time.Minute) {
-			n.logger.Warn("the placement policy is ignored", "err", err)
+			n.logger.Warn("ignoring the placement policy", "err", err)
 		}
 		return p, false
 	}
@@ -263,7 +263,7 @@ func (n *Node) decodePendingVoters(stored []byte, err error) map[string]uint64 {
 		err = json.Unmarshal(stored, &all)
 	}
 	if err != nil && err != leveldb.ErrNotFound {
-		n.logger.Debug("the list of members that wait for a vote is ignored", "err", err)
+		n.logger.Debug("ignoring the unreadable list of pending voters", "err", err)
 	}
 	if all == nil {
 		all = map[string]uint64{}

@@ -56,7 +56,7 @@ func (n *Node) snapshotTransfers() []SnapshotTransfer {
 // accepted. It refuses all senders except the current leader.
 func (n *Node) receiveSnapshot(from string, c net.Conn) error {
 	if leader := n.leader(); from == "" || from != leader {
-		return fmt.Errorf("%w: %s sends a snapshot, and the leader is %q", ErrPeerRefused, from, leader)
+		return fmt.Errorf("%w: snapshot from %s, but the leader is %q", ErrPeerRefused, from, leader)
 	}
 	return n.snapshots.transfers.Receive(from, flowcontrol.Receiver(flowcontrol.WithTimeout(c, snapshot.StallTimeout)))
 }
@@ -98,7 +98,7 @@ func (s *snapshotStore) take() markerSnapshot {
 func (m markerSnapshot) Persist(to raft.SnapshotSink) error {
 	s, ok := to.(*sink)
 	if !ok {
-		return fmt.Errorf("snapshot into a %T", to)
+		return fmt.Errorf("cannot persist a snapshot to a sink of type %T", to)
 	}
 	s.marker.Applied = m.applied
 	start := time.Now()

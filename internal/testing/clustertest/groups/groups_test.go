@@ -208,12 +208,12 @@ func TestSourceWithSeveralGroups(t *testing.T) {
 
 		waits := m.start(1, "bills", func(o *skiff.Options) { o.Discover = leadsTo("customers") })
 		time.Sleep(time.Minute)
-		if s := waits.Stats(); s.ClusterID != "" || !strings.Contains(s.WaitingFor, "is not of the group bills") {
+		if s := waits.Stats(); s.ClusterID != "" || !strings.Contains(s.WaitingFor, "is not in the group bills") {
 			t.Errorf("cluster %q, %s", s.ClusterID, s.WaitingFor)
 		}
 		for _, given := range [][]string{nil, {m.ports[1].Address("bills")}} {
 			_, err := m.dial(skiff.DialOptions{Discover: leadsTo("customers", "orders"), RequestTimeout: time.Second}, given...)
-			if !errors.Is(err, skiff.ErrUnreachable) || !strings.Contains(err.Error(), "is not of the group") {
+			if !errors.Is(err, skiff.ErrUnreachable) || !strings.Contains(err.Error(), "is not in the group") {
 				t.Errorf("with the addresses %v: %v", given, err)
 			}
 		}

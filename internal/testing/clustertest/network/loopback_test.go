@@ -72,7 +72,7 @@ func TestWarningOfNameOnLoopback(t *testing.T) {
 					warned := false
 					for e := range events.C {
 						w, _ := e.(skiff.Warning)
-						warned = warned || strings.Contains(w.Err.Error(), "db-1.example is 127.0.1.1 on this machine, so no other one can reach it: add --listen :9490")
+						warned = warned || strings.Contains(w.Err.Error(), "db-1.example resolves to 127.0.1.1 on this machine, so other machines cannot reach the node: add --listen :9490")
 					}
 					if warned != test.warns {
 						t.Errorf("warned: %v, want %v", warned, test.warns)

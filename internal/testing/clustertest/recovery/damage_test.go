@@ -420,7 +420,7 @@ func TestTruncatedJournal(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if e := clustertest.NextOf[skiff.Warning](t, told); !strings.Contains(e.Err.Error(), "the state ends early, and is repaired from the log: ") {
+			if e := clustertest.NextOf[skiff.Warning](t, told); !strings.Contains(e.Err.Error(), "state store has a torn tail; replaying the Raft log: ") {
 				t.Errorf("warning: %v", e.Err)
 			}
 			if got, err := contentOf(n.DB().NewIterator(nil, nil)); err != nil || !maps.Equal(got, s.content) {
