@@ -23,9 +23,9 @@ func TestFollowerCommitsOnlyMatchingEntries(t *testing.T) {
 		want     uint64
 	}{
 		{"no entries, after an installed state", 5, 10, 10, nil, 12, 10},
-		{"no entries, after those that match", 5, 0, 5, nil, 8, 5},
-		{"entries that are there already", 8, 0, 5, history(agreed, 6, 8), 10, 8},
-		{"entries beyond what is committed", 8, 0, 5, history(agreed, 6, 8), 7, 7},
+		{"no entries, after the matching entries", 5, 0, 5, nil, 8, 5},
+		{"duplicate entries", 8, 0, 5, history(agreed, 6, 8), 10, 8},
+		{"entries beyond the commit index", 8, 0, 5, history(agreed, 6, 8), 7, 7},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -43,7 +43,7 @@ func TestFollowerCommitsOnlyMatchingEntries(t *testing.T) {
 					t.Fatal("the request is refused")
 				}
 				if got := f.raft.CommitIndex(); got != max(test.want, test.install) {
-					t.Errorf("committed are %d entries, want %d", got, test.want)
+					t.Errorf("commit index %d, want %d", got, test.want)
 				}
 
 				if !s.appendAgreed(t, test.want+1, last) {

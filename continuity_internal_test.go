@@ -177,10 +177,10 @@ func TestStartWithGapInLog(t *testing.T) {
 	_, transport := raft.NewInmemTransport("")
 	r, err := newRaft(quietConfig(), m.fsm, log, m.snapshots, transport)
 	if r != nil {
-		t.Error("it starts")
+		t.Error("raft started, want an error")
 	}
 	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "page 7") {
-		t.Errorf("%v, want the cause", err)
+		t.Errorf("got %v, want ErrCorrupt with the panic's text", err)
 	}
 }
 
@@ -374,12 +374,12 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 		{"a log that ends before", feed(5, history(agreed, 1, 5)), 10},
 		{"a stale log that ends before", feed(5, history(agreed, 1, 5), history(stale, 6, 8)), 10},
 		{"a log that ends there", feed(10, history(agreed, 1, 10)), 10},
-		{"a log that goes on", feed(5, history(agreed, 1, 12)), 10},
+		{"a log that continues", feed(5, history(agreed, 1, 12)), 10},
 		{"a stale log that ends there", feed(5, history(agreed, 1, 5), history(stale, 6, 10)), 10},
-		{"a stale log that goes on", feed(5, history(agreed, 1, 5), history(stale, 6, 14)), 10},
+		{"a stale log that continues", feed(5, history(agreed, 1, 5), history(stale, 6, 14)), 10},
 		{"a stale log that begins right after it", thenCompact(feed(5, history(agreed, 1, 5), history(stale, 6, 14))), 5},
 		{"a log that begins right after it", thenCompact(feed(5, history(agreed, 1, 9))), 5},
-		{"a stale log that begins before it and goes on", thenCompact(feed(5, history(agreed, 1, 5), history(stale, 6, 14))), 10},
+		{"a stale log that begins before it and continues", thenCompact(feed(5, history(agreed, 1, 5), history(stale, 6, 14))), 10},
 	} {
 		for _, kind := range logKinds {
 			for _, restarts := range []bool{false, true} {
@@ -403,7 +403,7 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 						}
 						noError(t, f.m.waitApplied(ctx, test.at+5))
 						if !s.appendAgreed(t, test.at+6, test.at+6) {
-							t.Fatal("the entry after those is refused")
+							t.Fatal("the next entry is refused")
 						}
 						noError(t, f.m.waitApplied(ctx, test.at+6))
 						f.check(t, test.at+6)
@@ -471,7 +471,7 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 						t.Errorf("raft started: %v", err)
 					}
 					if err := <-failed; !errors.Is(err, errBadDisk) {
-						t.Errorf("told of %v", err)
+						t.Errorf("reported failure %v, want errBadDisk", err)
 					}
 					e.close(t)
 					return
@@ -486,12 +486,12 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 					agreed <- err == nil && resp.Success
 				}()
 				if err := <-failed; !errors.Is(err, errBadDisk) {
-					t.Errorf("told of %v", err)
+					t.Errorf("reported failure %v, want errBadDisk", err)
 				}
 				noError(t, r.Shutdown().Error())
 				e.close(t)
 				if <-agreed {
-					t.Error("it has agreed")
+					t.Error("the follower acknowledged the request")
 				}
 				if term, err := log.Term(); err != nil || term != 0 {
 					t.Errorf("term %d is stored, %v", term, err)
@@ -506,6 +506,6 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 func wantCorrupt(t *testing.T, err error, what string) {
 	t.Helper()
 	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), errs.RepairAdvice) {
-		t.Errorf("got %v, want ErrCorrupt about %s, and the way out", err, what)
+		t.Errorf("got %v, want ErrCorrupt about %s, with repair advice", err, what)
 	}
 }

@@ -39,10 +39,10 @@ func (n *crashNode) check(t *testing.T, l *recording, p promise) {
 	marker, err := store.Marker()
 	noError(t, err)
 	if got, want := listState(t, store), l.expected(t, applied.Index); !slices.Equal(got, want) {
-		t.Errorf("the state is not what the entries up to %d leave: %s", applied.Index, difference(got, want))
+		t.Errorf("the state is not the result of the entries up to %d: %s", applied.Index, difference(got, want))
 	}
 	if marker.Index > applied.Index && l.agreed(marker.Index).Term != marker.Term {
-		t.Errorf("the marker is at %+v, which is not agreed", marker.Position)
+		t.Errorf("the marker is at %+v, which is not a committed entry", marker.Position)
 	}
 	snapshots, err := n.snapshots.List()
 	noError(t, err)
@@ -51,7 +51,7 @@ func (n *crashNode) check(t *testing.T, l *recording, p promise) {
 		want = []string{fmt.Sprintf("%d-%d", marker.Term, marker.Index)}
 	}
 	if got := snapshotIDs(snapshots); !slices.Equal(got, want) {
-		t.Errorf("raft is told of snapshots %q, want %q", got, want)
+		t.Errorf("List returns the snapshots %q, want %q", got, want)
 	}
 	n.checkLog(t, l, p, max(applied.Index, marker.Index))
 }
@@ -66,7 +66,7 @@ func (n *crashNode) checkLog(t *testing.T, l *recording, p promise, reach uint64
 	}
 	noError(t, err)
 	if p.upto > max(reach, last) {
-		t.Errorf("promised were the entries up to %d; the state has those up to %d, and the log ends at %d", p.upto, reach, last)
+		t.Errorf("entries up to %d were acknowledged; the state covers entries up to %d, and the log ends at %d", p.upto, reach, last)
 	}
 	if last > 0 && first > reach+1 {
 		t.Errorf("the state has the entries up to %d, and the log begins at %d", reach, first)
@@ -83,7 +83,7 @@ func (n *crashNode) checkLog(t *testing.T, l *recording, p promise, reach uint64
 			right = right || sameEntry(&got, l.stale(i))
 		}
 		if !right {
-			t.Errorf("the state has the entries up to %d, promised were those up to %d, and at %d the log has one of term %d", reach, p.upto, i, got.Term)
+			t.Errorf("the state has the entries up to %d, entries up to %d were acknowledged, and log entry %d has the unexpected term %d", reach, p.upto, i, got.Term)
 		}
 	}
 }
@@ -141,7 +141,7 @@ type coverage struct {
 }
 
 func (c *coverage) String() string {
-	return fmt.Sprintf("%d moments × %d losses = %d crashes, and %d in the life after one. A start found: nothing in the state %d, "+
+	return fmt.Sprintf("%d moments × %d losses = %d crashes, and %d in runs after a restart. Restarts found: an empty state %d, "+
 		"less than was promised %d, other states %d, a log that does not lead up to the state %d",
 		c.moments, len(simdisk.Losses), c.crashes, c.again, c.empty, c.behind, c.others, c.settled)
 }
@@ -401,12 +401,12 @@ func TestStateBehindLog(t *testing.T) {
 			}
 			wantCorrupt(t, err, what)
 			if !slices.Equal(disk.image.log, left.log) {
-				t.Errorf("then the log begins at %d, before at %d", disk.image.firstIndex(), first)
+				t.Errorf("the failed start changed the log: first index %d, was %d", disk.image.firstIndex(), first)
 			}
 		}
 		t.Logf("repaired %d, refused %d", repaired, refused)
 		if repaired == 0 || refused == 0 {
-			t.Error("not both were tried")
+			t.Error("the sample did not cover both a repair and a refusal")
 		}
 	})
 }

@@ -506,7 +506,7 @@ func (f *followerRun) sendStateAt(t *testing.T, index uint64) {
 	after, err := f.snapshots.List()
 	noError(t, err)
 	if got, want := snapshotIDs(after), snapshotIDs(before); !slices.Equal(got, want) {
-		t.Errorf("when a state has been received raft is told of %q, before that of %q", got, want)
+		t.Errorf("List returns %q after a snapshot was received but not restored, want %q", got, want)
 	}
 	p := f.latest()
 	if p.stale > 0 {
@@ -529,7 +529,7 @@ func (f *followerRun) awaitRemovals(t *testing.T) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("there are still %q", states)
+			t.Fatalf("old state stores were not removed: %q", states)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func FuzzPlacement(f *testing.F) {
 	f.Fuzz(func(t *testing.T, encoded []byte) {
 		p, err := decodePlacement(encoded)
 		if err == nil && (p.Voters < 3 || p.ReplaceAfter < 0) {
-			t.Errorf("%q is taken for %+v", encoded, p)
+			t.Errorf("%q was accepted as %+v", encoded, p)
 		}
 	})
 }
@@ -252,7 +252,7 @@ func FuzzRaftRequest(f *testing.F) {
 		for len(seen) > 0 {
 			request := <-seen
 			if err := consensus.CheckRequest(request); err != nil {
-				t.Errorf("raft was shown %+v: %v", request, err)
+				t.Errorf("raft received the invalid request %+v: %v", request, err)
 			}
 		}
 	})

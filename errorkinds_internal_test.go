@@ -25,7 +25,7 @@ import (
 
 // A write may need several attempts. The outcome of one attempt, such as ErrNotApplied, must not
 // leak into the outcome of the whole write. The attempt's cause is kept.
-func TestErrorKindOfAttemptIsNotThatOfWrite(t *testing.T) {
+func TestAttemptOutcomeDoesNotLeakIntoWriteError(t *testing.T) {
 	kinds := []error{ErrNotApplied, ErrUnknownOutcome, ErrRejected}
 	for _, attempt := range []error{
 		withCause(ErrNotApplied, ErrNoLeader),
@@ -45,7 +45,7 @@ func TestErrorKindOfAttemptIsNotThatOfWrite(t *testing.T) {
 				}
 			}
 			if errors.Is(err, ErrConflict) || errors.Is(err, ErrTooLarge) {
-				t.Errorf("%v: that was an attempt's", err)
+				t.Errorf("%v: matches the error of one attempt", err)
 			}
 			if !errors.Is(err, context.Canceled) || !errors.Is(err, ErrNoLeader) {
 				t.Errorf("%v: lacks its cause", err)
@@ -102,7 +102,7 @@ func TestUpdateErrorHasOneKind(t *testing.T) {
 
 // If a read's context is canceled with the error of a write, the read's error does not match that
 // write's outcome.
-func TestReadErrorHidesKindsOfItsContext(t *testing.T) {
+func TestReadErrorHidesOutcomeOfContextCause(t *testing.T) {
 	cause := &Error{Op: "put", Node: "another", Kind: ErrUnknownOutcome, Token: "its token", Err: ErrNoLeader}
 	err := wrapError(t.Context(), "get", "node", gaveUp(cause, ErrUnreachable))
 	e, ok := errors.AsType[*Error](err)
@@ -139,7 +139,7 @@ func TestContextErrorIsNotAReply(t *testing.T) {
 		}
 	}
 	if err := contextError(ctx); !errors.Is(fmt.Errorf("given up: %w", err), contextError(ctx)) {
-		t.Errorf("%v is not known again", err)
+		t.Errorf("%v does not match a second contextError of the same context", err)
 	}
 }
 
@@ -194,7 +194,7 @@ func TestFailedNodeGivesErrFailedToClients(t *testing.T) {
 
 // A write's context is canceled with the error of another write, as errgroup does. errors.As must
 // not find the other write's token.
-func TestErrorHasNoTokenOfItsContext(t *testing.T) {
+func TestErrorHidesTokenOfContextCause(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(wrapError(t.Context(), "put", "another", session.UnknownOutcome("its token", &net.OpError{Op: "read", Err: syscall.ECONNRESET})))
 	err := withCause(ErrNotApplied, gaveUp(contextError(ctx), nil))
@@ -202,7 +202,7 @@ func TestErrorHasNoTokenOfItsContext(t *testing.T) {
 		t.Errorf("the cause is found, with token %q", e.Token)
 	}
 	if _, ok := errors.AsType[*net.OpError](err); !ok {
-		t.Errorf("%v: lacks what has led to it", err)
+		t.Errorf("%v: lacks the underlying network error", err)
 	}
 }
 
@@ -265,7 +265,7 @@ func TestFailedReadDuringIteration(t *testing.T) {
 			it := tx.NewIterator(nil)
 			defer it.Release()
 			for it.Next() {
-				t.Error("there is something")
+				t.Error("the failed iterator returned a key")
 			}
 		}, false},
 		"an iterator of a store that was closed": {leveldb.ErrClosed, func(tx *Tx) {

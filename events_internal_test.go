@@ -36,17 +36,17 @@ func TestSubscriptions(t *testing.T) {
 		missed uint64
 	}{
 		{"all", 10, nil, all, 0},
-		{"just enough room", 6, nil, all, 0},
-		{"no room for the last", 5, nil, all[:5], 1},
-		{"room for one", 1, nil, all[:1], 5},
-		{"no room", 0, nil, all[:1], 5},
-		{"less than no room", -1, nil, all[:1], 5},
+		{"buffer just large enough", 6, nil, all, 0},
+		{"buffer too small for the last event", 5, nil, all[:5], 1},
+		{"buffer of one", 1, nil, all[:1], 5},
+		{"zero buffer", 0, nil, all[:1], 5},
+		{"negative buffer", -1, nil, all[:1], 5},
 		{"one kind", 10, []EventKind{ready}, []EventKind{ready, ready}, 0},
 		{"two kinds", 10, []EventKind{stopped, notReady}, []EventKind{notReady, stopped}, 0},
 		{"a kind twice", 10, []EventKind{notReady, notReady}, []EventKind{notReady}, 0},
-		{"what did not happen", 10, []EventKind{KindLeading}, nil, 0},
-		{"what is not asked for takes no room", 2, []EventKind{ready}, []EventKind{ready, ready}, 0},
-		{"what is not asked for is not missed", 1, []EventKind{ready}, []EventKind{ready}, 1},
+		{"a kind that is never emitted", 10, []EventKind{KindLeading}, nil, 0},
+		{"filtered events use no buffer space", 2, []EventKind{ready}, []EventKind{ready, ready}, 0},
+		{"filtered events do not count as missed", 1, []EventKind{ready}, []EventKind{ready}, 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var e events
@@ -75,7 +75,7 @@ func TestSubscriptions(t *testing.T) {
 
 // A subscription's channel is closed by Close, which can be repeated, or when its node stops.
 // Events that were already delivered can still be received.
-func TestSubscriptionEnds(t *testing.T) {
+func TestSubscriptionClose(t *testing.T) {
 	t.Parallel()
 	var e events
 	closed, other := e.subscribe(10, nil), e.subscribe(10, nil)
@@ -120,16 +120,16 @@ func TestConcurrentSubscribers(t *testing.T) {
 				got++
 				if l, ok := event.(NewLeader); ok {
 					if l.Term <= order[l.Leader] {
-						t.Errorf("event %d of teller %s came after %d", l.Term, l.Leader, order[l.Leader])
+						t.Errorf("event %d of emitter %s came after %d", l.Term, l.Leader, order[l.Leader])
 					}
 					order[l.Leader] = l.Term
 				}
 			}
 			if got+s.Missed() != emitters*each+1 {
-				t.Errorf("%d events with room for %d, and %d missed, of %d", got, buffer, s.Missed(), emitters*each+1)
+				t.Errorf("%d events with a buffer of %d, and %d missed, of %d", got, buffer, s.Missed(), emitters*each+1)
 			}
 			if buffer > emitters*each && s.Missed() > 0 {
-				t.Errorf("%d missed with room for all", s.Missed())
+				t.Errorf("%d missed although the buffer fits all", s.Missed())
 			}
 		})
 	}
@@ -154,7 +154,7 @@ func TestConcurrentSubscribers(t *testing.T) {
 	e.close(Stopped{})
 	subscribing.Wait()
 	if blocked.Missed() != emitters*each {
-		t.Errorf("one who sleeps missed %d of %d", blocked.Missed(), emitters*each)
+		t.Errorf("a blocked subscriber missed %d of %d", blocked.Missed(), emitters*each)
 	}
 }
 
@@ -170,7 +170,7 @@ func TestEventsOfFailedStart(t *testing.T) {
 			noError(t, step(t.Context()))
 		}
 		if len(s.C) > 0 {
-			t.Errorf("before it has started it tells %+v", <-s.C)
+			t.Errorf("event before Started: %+v", <-s.C)
 		}
 		noError(t, n.close())
 		var last Event
@@ -178,17 +178,17 @@ func TestEventsOfFailedStart(t *testing.T) {
 		for last = range s.C {
 			if e, ok := last.(StateChanged); ok {
 				if before := states[len(states)-1]; e.Old != before {
-					t.Errorf("it was %s, and %s→%s came", before, e.Old, e.New)
+					t.Errorf("the state was %s, but the next event is %s→%s", before, e.Old, e.New)
 				}
 				states = append(states, e.New)
 			}
 		}
 		if last.Kind() != KindStopped || len(states) < 3 || states[1] != StateFollower || states[len(states)-1] != StateStopped {
-			t.Errorf("it was %v, and then %s came", states, last.Kind())
+			t.Errorf("states %v, last event %s", states, last.Kind())
 		}
 		// raft may have changed its state just before it was shut down.
 		if s := n.stateOf(raft.Candidate); s != StateStopped {
-			t.Errorf("then it is %s", s)
+			t.Errorf("state after close: %s, want stopped", s)
 		}
 	})
 }
@@ -206,7 +206,7 @@ func TestStateChangedEventsHaveNoGaps(t *testing.T) {
 		raftNode{n}.LeaderChanged(n.address)
 		raftNode{n}.LeaderChanged("")
 		if len(s.C) > 0 {
-			t.Errorf("it leads already, and %+v came", <-s.C)
+			t.Errorf("duplicate event for a node that already leads: %+v", <-s.C)
 		}
 		raftNode{n}.StateChanged(raft.Candidate)
 		raftNode{n}.LeaderChanged("other")

@@ -29,7 +29,7 @@ type tester interface {
 	Cleanup(func())
 }
 
-var errCallerCanceled = errors.New("the caller had enough")
+var errCallerCanceled = errors.New("canceled by the caller")
 
 func noError(t tester, err error) {
 	t.Helper()
@@ -188,7 +188,7 @@ func TestRaftAppliesEntries(t *testing.T) {
 		t.Errorf("Apply: %v; reported %v", err, m.failures)
 	}
 	if _, err := m.Snapshot(); err == nil {
-		t.Error("a snapshot of a failed machine")
+		t.Error("Snapshot succeeded on a failed state machine")
 	}
 }
 
@@ -248,7 +248,7 @@ func TestWaitApplied(t *testing.T) {
 		noError(t, m.waitApplied(ctx, 7))
 		cancel(errCallerCanceled)
 		if got := reached(); !slices.Equal(got, []uint64{109}) {
-			t.Errorf("after the context's end: %v", got)
+			t.Errorf("after the cancellation: %v", got)
 		}
 		noError(t, m.waitApplied(ctx, 7)) // does not wait for an index that is reached
 	})
@@ -256,7 +256,7 @@ func TestWaitApplied(t *testing.T) {
 
 // Backpressure pauses are too short to be mistaken for a hung leader, which applies nothing for
 // four times HeartbeatTimeout.
-func TestPausesAreShorterThanStalls(t *testing.T) {
+func TestBackpressureIsShorterThanHangTimeout(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
 		for _, heartbeat := range []time.Duration{20 * time.Millisecond, 10 * time.Second} {

@@ -92,12 +92,12 @@ func (c *mixedCluster) wantBehind(db *skiff.DB, want ...int) {
 	for _, m := range level.Behind {
 		i := slices.Index(c.Addrs, m.Address)
 		if isAway := c.Node(i) == nil; isAway != (m.Version == "") {
-			c.T.Errorf("node %d: away is %v: %+v", i, isAway, m)
+			c.T.Errorf("node %d: down is %v: %+v", i, isAway, m)
 		}
 		behind = append(behind, i)
 	}
 	if slices.Sort(behind); !slices.Equal(behind, want) {
-		c.T.Errorf("behind are the nodes %v, want %v: %v", behind, want, err)
+		c.T.Errorf("LevelError lists the nodes %v, want %v: %v", behind, want, err)
 	}
 }
 
@@ -397,7 +397,7 @@ func TestFeatureLevelOfNewCluster(t *testing.T) {
 				}
 				if last := len(c.Nodes) - 1; c.Node(last) == nil {
 					err := c.tryStart(last, 1)
-					wantOutdated(t, "a founder that comes later", err)
+					wantOutdated(t, "an initial member that starts late", err)
 					if !errors.Is(err, skiff.ErrPeerRefused) {
 						t.Errorf("it was admitted: %v", err)
 					}
@@ -411,7 +411,7 @@ func TestFeatureLevelOfNewCluster(t *testing.T) {
 
 // A link partner can be given as a discovery source, such as srv:, only when all members support
 // that, because any member may have to run the link.
-func TestLinkBySourceNeedsAllMembers(t *testing.T) {
+func TestLinkPartnerDiscoveryNeedsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newMixed(t, 2, 1)

@@ -150,7 +150,7 @@ func (r *recoveredDisk) checkNew(t *testing.T, on *crashDisk) {
 	noError(t, err)
 	defer n.close(t)
 	if got, want := listState(t, n.fsm.Store()), r.expected(t); !slices.Equal(got, want) {
-		t.Errorf("the state is not what all entries leave: %s", difference(got, want))
+		t.Errorf("the state is not the result of all entries: %s", difference(got, want))
 	}
 	if len(disk.image.log) > 0 {
 		t.Errorf("the log has entries from %d to %d", disk.image.firstIndex(), disk.image.lastIndex())
@@ -219,7 +219,7 @@ func TestInterruptedRecovery(t *testing.T) {
 				}
 				t.Logf("%d entries were not applied, %d changes, %v", r.plan.Unapplied, len(r.disk.changes), counts)
 				if testmode.Deep && (counts["old"] == 0 || counts["begun"] == 0 || counts["done"] == 0) {
-					t.Error("not all three were tried")
+					t.Error("the sample did not cover all three situations")
 				}
 			})
 		}
@@ -265,7 +265,7 @@ func TestRepeatedRecovery(t *testing.T) {
 						t.Errorf("got %q, %v", v, err)
 					}
 					if s := n.Stats(); s.ClusterID != report.ClusterID {
-						t.Errorf("%+v, and recovered was %+v", s, report)
+						t.Errorf("stats %+v do not match the report %+v", s, report)
 					}
 				})
 			})
@@ -295,7 +295,7 @@ func TestRecoverDirectoryOfNonmember(t *testing.T) {
 	}{
 		{"a configuration of others", []*raft.Log{elsewhere, agreedAt(2)}, scriptedNode},
 		{"removed again", []*raft.Log{agreedAt(1), {Index: 2, Term: 1, Type: raft.LogConfiguration, Data: elsewhere.Data}}, ""},
-		{"what cannot be applied", []*raft.Log{agreedAt(1), {Index: 2, Term: 1, Data: []byte("from the future")}}, "log entry 2"},
+		{"an entry that cannot be applied", []*raft.Log{agreedAt(1), {Index: 2, Term: 1, Data: []byte("from the future")}}, "log entry 2"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "node")

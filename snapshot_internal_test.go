@@ -82,11 +82,11 @@ func (r interruptedRoot) SetCurrent(name string) error {
 func TestCrashAfterSnapshotRestore(t *testing.T) {
 	for _, kind := range []LogStore{LogStoreBolt, LogStoreWAL} {
 		for name, logs := range map[string][]*raft.Log{
-			"a log that ends before":   history(agreed, 1, 5),
-			"a stale log":              slices.Concat(history(agreed, 1, 5), history(stale, 6, 8)),
-			"a stale log that ends":    slices.Concat(history(agreed, 1, 5), history(stale, 6, 10)),
-			"a stale log that goes on": slices.Concat(history(agreed, 1, 5), history(stale, 6, 14)),
-			"a log that goes on":       history(agreed, 1, 12),
+			"a log that ends before":     history(agreed, 1, 5),
+			"a stale log":                slices.Concat(history(agreed, 1, 5), history(stale, 6, 8)),
+			"a stale log that ends":      slices.Concat(history(agreed, 1, 5), history(stale, 6, 10)),
+			"a stale log that continues": slices.Concat(history(agreed, 1, 5), history(stale, 6, 14)),
+			"a log that continues":       history(agreed, 1, 12),
 		} {
 			t.Run(fmt.Sprintf("%s/%s", name, kind), func(t *testing.T) {
 				bubble(t, func(t *testing.T) {
@@ -99,7 +99,7 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 					root := rootAt(t, filepath.Join(f.dir, "state"))
 					crashing := newTestFSM(f.m.Machine, interruptedRoot{root}, f.log, nil)
 					if err := crashing.Restore(io.NopCloser(sendTo(t, s.m.fsm, crashing))); err == nil {
-						t.Fatal("it does not crash")
+						t.Fatal("Restore succeeded despite the simulated crash")
 					}
 					current, err := root.Current()
 					noError(t, err)
@@ -109,7 +109,7 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 						t.Fatalf("applied %d", f.m.Applied())
 					}
 					if got := names(t, filepath.Join(f.dir, "state")); !slices.Equal(got, []string{storage.CurrentFile, current}) {
-						t.Errorf("there are %q", got)
+						t.Errorf("the state directory contains %q", got)
 					}
 					if !s.appendAgreed(t, 11, 16) {
 						t.Fatal("the entries after the state are refused")
@@ -126,7 +126,7 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 func TestSnapshotIsAMarker(t *testing.T) {
 	i := machineAt(t, 7)
 	if list, err := i.snapshots.List(); err != nil || len(list) != 0 {
-		t.Fatalf("at first raft is told of %v, %v", list, err)
+		t.Fatalf("before the first snapshot, List returns %v, %v", list, err)
 	}
 	snap, err := i.Snapshot()
 	noError(t, err)
@@ -141,7 +141,7 @@ func TestSnapshotIsAMarker(t *testing.T) {
 	list, err := i.snapshots.List()
 	noError(t, err)
 	if len(list) != 1 || list[0].Index != 9 || list[0].Term != 5 || list[0].ConfigurationIndex != 3 || !reflect.DeepEqual(list[0].Configuration, c) {
-		t.Errorf("raft is told of %+v", list)
+		t.Errorf("List returns %+v", list)
 	}
 	m, err := i.Store().Marker()
 	noError(t, err)
@@ -149,7 +149,7 @@ func TestSnapshotIsAMarker(t *testing.T) {
 		t.Errorf("the marker says that %d was applied, want 7", m.Applied)
 	}
 	if err := snap.Persist(fakeSink{}); err == nil {
-		t.Error("a snapshot goes into any sink")
+		t.Error("Persist accepted a foreign sink")
 	}
 	_ = i.Store().Close()
 	if err := snap.Persist(s); !errors.Is(err, leveldb.ErrClosed) {
@@ -181,7 +181,7 @@ func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 		noError(t, err)
 		m := src.(outgoing).Marker
 		if meta.Index != test.want.Index || meta.Term != test.want.Term || m.Position != test.want || m.Applied != 7 || meta.ID != "any" || meta.ConfigurationIndex != 1 || len(meta.Configuration.Servers) != 2 {
-			t.Errorf("%s: raft is told of %+v, the follower of %+v", test.name, meta, m)
+			t.Errorf("%s: raft gets the metadata %+v, the follower the marker %+v", test.name, meta, m)
 		}
 		if _, err := src.Read(make([]byte, 1)); err == nil {
 			t.Errorf("%s: the state can be read as a stream", test.name)
@@ -192,7 +192,7 @@ func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 		noError(t, to.Restore(io.NopCloser(sendTo(t, i.fsm, to.fsm))))
 		list, err := to.snapshots.List()
 		if err != nil || len(list) != 1 || list[0].Index != test.want.Index || list[0].Term != test.want.Term {
-			t.Errorf("%s: afterwards raft is told of %+v, %v", test.name, list, err)
+			t.Errorf("%s: after the restore, List returns %+v, %v", test.name, list, err)
 		}
 		noError(t, disk.CheckContinuity(to.Store(), to.log))
 	}
@@ -208,7 +208,7 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 	_, err = io.WriteString(s, "ken")
 	noError(t, err)
 	if _, err := s.Write(make([]byte, consensus.MaxToken)); err == nil {
-		t.Error("data is taken for a token")
+		t.Error("the sink accepted more than MaxToken bytes")
 	}
 	noError(t, s.Close())
 	meta, r, err := i.snapshots.Open(s.ID())
@@ -221,7 +221,7 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 	_, r, err = i.snapshots.Open(s.ID())
 	noError(t, err)
 	if _, ok := r.(outgoing); !ok {
-		t.Errorf("the second time there is a %T", r)
+		t.Errorf("the second Open returned a %T", r)
 	}
 	noError(t, r.Close())
 
@@ -233,7 +233,7 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 	_, r, err = i.snapshots.Open(cancelled.ID())
 	noError(t, err)
 	if _, ok := r.(outgoing); !ok {
-		t.Errorf("a cancelled one gives a %T", r)
+		t.Errorf("Open of a canceled sink returned a %T", r)
 	}
 	noError(t, r.Close())
 }

@@ -14,7 +14,7 @@ import (
 
 // A watch validates every commit that it adds to a reply, not only the first. Here KeepPrevious is
 // disabled after the first commit was read, as can happen while the reply waits for memory.
-func TestReplyToWatchIsChecked(t *testing.T) {
+func TestWatchReplyValidatesEveryCommit(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
 		n := startedNode(t, t.Context(), realNode, Options{InMemory: true, Transport: memnet.New().Host(realNode)})

@@ -35,12 +35,12 @@ func TestLargestWriteFitsIntoFrame(t *testing.T) {
 			cmd := command.EncodeWrites(math.MaxUint64, command.Proof{}, math.MaxUint64, math.MaxUint64, kept, [][]byte{command.EncodeWrite(w)})
 			sent := len(protocol.WithDeadline(t.Context(), cmd))
 			if (session.Limits{Key: size, Value: size, Batch: sent - head - 1, Reads: math.MaxInt}).Check(w) == nil {
-				t.Errorf("%d %s of %d bytes take %d bytes, and count for less", n, name, size, sent)
+				t.Errorf("%d %s of %d bytes take %d bytes, but count as less towards the limits", n, name, size, sent)
 			}
 		}
 	}
 	if room := maxClientMessage - maxBatchSizeLimit; room < head {
-		t.Errorf("a frame has room for %d bytes more than the largest batch", room)
+		t.Errorf("a frame is only %d bytes larger than the largest batch", room)
 	}
 }
 
