@@ -12,7 +12,6 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/clock"
 	"github.com/skiffdb/skiff/internal/base/errs"
-	"github.com/skiffdb/skiff/internal/base/latency"
 	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/session"
@@ -80,9 +79,7 @@ type Node struct {
 	events           events
 	placementChanges atomic.Uint64        // number of changes made by the placement policy
 	logLimiter       logutil.RepeatFilter // rate-limits repeated log messages
-	latencyHistory   latency.History      // for the latency breakdown of slow requests
-	latestSlow       atomic.Pointer[slowRequest]
-	moreSlow         atomic.Uint64  // slow requests suppressed since the last report
+	slow             *slowRequestReporter
 	clients          *server.Server // serves client connections
 	clientRecheck    chan struct{}  // signaled when clients' credentials may have become invalid
 	wallClock        func() int64   // this machine's wall clock
@@ -125,6 +122,7 @@ func New(addr string, o Options) (*Node, error) {
 		logHandler: logHandler,
 	}
 	n.life = lifecycle.New(n.reportFailure, classifyFailure)
+	n.slow = &slowRequestReporter{logger: n.logger, emit: n.emit}
 	n.database = n.newDatabase()
 	n.shared = newSharedState(n.warn, func(run func(context.Context)) { n.life.Tasks.Go(func() { run(n.life.Context) }) })
 	n.clients = n.newServer()
@@ -148,7 +146,7 @@ func (n *Node) newDatabase() *database.Database {
 		Address: n.address, Life: n.life, Limits: n.options.limits(), RPCTimeout: n.options.RPCTimeout, TLS: n.options.TLS != nil,
 		ClusterID: n.knownClusterID, Members: n.members,
 		MayServeStale: n.mayServeStale, MayHaveRights: n.requireTLS, Denied: n.logDenied,
-		SlowAfter: n.options.slowAfter(), Slow: n.reportSlow,
+		SlowAfter: n.options.slowAfter(), Slow: n.slow.report,
 		Answer: func(ctx context.Context, caller *database.Handle, method byte, payload []byte) ([]byte, error) {
 			return clientRequests.Answer(ctx, &local{caller, n}, method, payload)
 		},
@@ -308,7 +306,7 @@ func (n *Node) loadState() error {
 		StateOptions: n.options.StateOptions, ChunkSize: n.options.TransferChunkSize, Rate: n.options.TransferRate,
 	}, n.emit)
 	n.fsm = &fsm{
-		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, latencyHistory: &n.latencyHistory,
+		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, latencyHistory: &n.slow.history,
 		leads:        n.raft.IsLeader,
 		longestPause: min(2*n.options.HeartbeatTimeout, time.Second), // a leader that applies nothing for twice as long counts as hung
 	}

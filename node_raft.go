@@ -119,14 +119,14 @@ func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) 
 
 func (r raftNode) StateChanged(s raft.RaftState) {
 	r.n.reporter.stateChanged(s)
-	r.n.latencyHistory.Leader(r.n.raft.Leader() != "") // raft reports no leader change when this node steps down
+	r.n.slow.history.Leader(r.n.raft.Leader() != "") // raft reports no leader change when this node steps down
 	r.n.readiness.checkSoon()
 }
 
 func (r raftNode) LeaderChanged(leader string) {
 	r.n.member.Established() // records that the cluster has had a leader
 	r.n.reporter.leaderChanged(leader)
-	r.n.latencyHistory.Leader(r.n.raft.Leader() != "")
+	r.n.slow.history.Leader(r.n.raft.Leader() != "")
 	r.n.readiness.checkSoon()
 }
 

@@ -1,8 +1,6 @@
 package skiff
 
 import (
-	"errors"
-	"math"
 	"runtime/debug"
 	"strings"
 	"time"
@@ -161,7 +159,7 @@ func (n *Node) Stats() Stats {
 		Watches:        n.database.Feed.Watchers(),
 		Clients:        ClientStats{Denied: n.database.Counters.Denied.Load()},
 		SupportedLevel: n.options.levels.Latest().Number,
-		SlowRequest:    n.latestSlowRequest(),
+		SlowRequest:    n.slow.latest(),
 		Region:         n.options.Region, Zone: n.options.Zone, Tags: n.options.Tags,
 		Placed:  n.placementChanges.Load(),
 		Version: Version, GoVersion: goVersion(), Uptime: n.life.Uptime(),
@@ -330,79 +328,4 @@ func histogramOf(h *latency.Histogram) Histogram {
 		out.Within[latency.Bounds[i]] = n
 	}
 	return out
-}
-
-// slowRequestInterval is the shortest time between two reports of slow requests.
-const slowRequestInterval = 20 * time.Second
-
-// RequestTimes is the latency breakdown of a slow read or write. The parts add up to Total.
-type RequestTimes struct {
-	Request string        `json:"request"` // "read" or "write"
-	Total   time.Duration `json:"total"`
-	Leader  time.Duration `json:"leader"` // waiting for a leader
-	// Queue is the time that a write waited behind other requests before it reached the leader's
-	// log. For a read, it is all time not counted in Leader.
-	Queue time.Duration `json:"queue"`
-	// Commit is the time from the append to the leader's log until the write was committed. On a
-	// follower, it can include time in the leader's queue.
-	Commit time.Duration `json:"commit"`
-	Apply  time.Duration `json:"apply"`           // applying the write to the state
-	Error  string        `json:"error,omitempty"` // set if the request failed
-}
-
-// LatestSlowRequest is the last slow request that a node has reported; see [Timing.SlowRequest].
-// Its Error field is always empty; the [SlowRequest] event includes the error.
-type LatestSlowRequest struct {
-	RequestTimes
-	Ago time.Duration `json:"ago"` // time since the request finished
-}
-
-// slowRequest is a reported slow request and the time at which it finished.
-type slowRequest struct {
-	RequestTimes
-	ended time.Time
-}
-
-// slowAfter returns how long a request may take before it is reported.
-func (o *Options) slowAfter() time.Duration {
-	if o.SlowRequest < 0 {
-		return math.MaxInt64
-	}
-	return o.SlowRequest
-}
-
-// reportSlow logs a slow request and emits SlowRequest. Within slowRequestInterval of the previous
-// report, it only counts the request.
-func (n *Node) reportSlow(r database.SlowRequest) {
-	if !n.logLimiter.First("slow request", slowRequestInterval) {
-		n.moreSlow.Add(1)
-		return
-	}
-	mayBeLogged := r.Write && !errors.Is(r.Err, ErrNotApplied)
-	parts := n.latencyHistory.Of(r.Took, r.Index, mayBeLogged)
-	times := RequestTimes{Request: "read", Total: r.Took, Leader: parts.Leader, Queue: parts.Queue, Commit: parts.Commit, Apply: parts.Apply}
-	if r.Write {
-		times.Request = "write"
-	}
-	others := n.moreSlow.Swap(0)
-	log := n.logger.With("request", times.Request, "total", times.Total, "leader", times.Leader, "queue", times.Queue,
-		"commit", times.Commit, "apply", times.Apply, "others", others)
-	if r.Err != nil {
-		times.Error = r.Err.Error()
-		log = log.With("err", r.Err)
-	}
-	log.Warn("slow request")
-	shown := times
-	shown.Error = "" // the error can contain a key, and every role may read Stats
-	n.latestSlow.Store(&slowRequest{shown, time.Now()})
-	n.emit(SlowRequest{Times: times, Others: others})
-}
-
-// latestSlowRequest returns the last reported slow request, or nil.
-func (n *Node) latestSlowRequest() *LatestSlowRequest {
-	latest := n.latestSlow.Load()
-	if latest == nil {
-		return nil
-	}
-	return &LatestSlowRequest{latest.RequestTimes, time.Since(latest.ended)}
 }
