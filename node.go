@@ -85,6 +85,7 @@ type Node struct {
 	wallClock        func() int64   // this machine's wall clock
 	clusterClock     *clock.Cluster // cluster time, used to timestamp commands
 	damage           *damageMonitor
+	repairer         *repairer
 }
 
 // New returns a node that other nodes reach at addr. The address is either host:port, such as
@@ -126,8 +127,9 @@ func New(addr string, o Options) (*Node, error) {
 	n.database = n.newDatabase()
 	n.shared = newSharedState(n.warn, func(run func(context.Context)) { n.life.Tasks.Go(func() { run(n.life.Context) }) })
 	n.clients = n.newServer()
+	n.repairer = &repairer{node: n}
 	n.services = rpc.Services{
-		Node: n.serveNode, Client: n.clients.Accept, Snapshot: n.receiveSnapshot, Repair: n.serveRepair,
+		Node: n.serveNode, Client: n.clients.Accept, Snapshot: n.receiveSnapshot, Repair: n.repairer.serve,
 		Token:   func(token string) error { return n.database.HasToken(n.life.Context, access.HashToken(token)) },
 		Guarded: func() bool { return n.fsm.Rights().On() },
 	}
@@ -268,7 +270,7 @@ func (n *Node) openState(ctx context.Context) (err error) {
 	if n.states, err = n.volume.State(); err != nil {
 		return err
 	}
-	if err := n.loadOrRepairState(ctx); err != nil {
+	if err := n.repairer.loadOrRepair(ctx); err != nil {
 		return err
 	}
 	n.space = newSpaceMonitor(n)

@@ -35,14 +35,13 @@ const (
 )
 
 // damageMonitor tracks corruption in a node's state store, and reacts to it while the node runs.
-// The repair itself happens at the next start; see node_repair.go. It is safe for concurrent use.
+// The repair itself happens at the next start; see [repairer]. It is safe for concurrent use.
 type damageMonitor struct {
 	node *Node
 
 	current    atomic.Pointer[stateDamage] // nil while no damage is known
 	found      chan struct{}               // signaled when current is set
 	repairable atomic.Bool                 // Repairable was emitted
-	nextRepair time.Time                   // no Repairable before this time; set by Start
 }
 
 func newDamageMonitor(n *Node) *damageMonitor {
@@ -196,7 +195,7 @@ func (p *repairPlan) source(ctx context.Context) string {
 
 func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 	n := p.node
-	if time.Now().Before(n.damage.nextRepair) {
+	if time.Now().Before(n.repairer.retryAt) {
 		return "", errors.New("the latest repair failed less than an hour ago")
 	}
 	if err := repair.Allowed(n.volume.Identity()); err != nil {

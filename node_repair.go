@@ -27,11 +27,22 @@ var errRecorded = errors.New("found by an earlier run")
 func (d recordedDamage) Error() string   { return string(d) }
 func (d recordedDamage) Unwrap() []error { return []error{storage.ErrCorrupt, errRecorded} }
 
-// loadOrRepairState calls loadState, and replaces a corrupt state store with a copy from another
+// repairer replaces a corrupt state store with a copy from another member while the node starts. It
+// also sends this node's state to members that repair themselves.
+type repairer struct {
+	node *Node
+
+	// retryAt is the earliest time at which the node may emit Repairable after a failed repair. It
+	// is written only during Start, before the damageMonitor runs.
+	retryAt time.Time
+}
+
+// loadOrRepair calls loadState, and replaces a corrupt state store with a copy from another
 // member. If no copy can be fetched, it warns and returns the result of loadState.
-func (n *Node) loadOrRepairState(ctx context.Context) error {
+func (r *repairer) loadOrRepair(ctx context.Context) error {
+	n := r.node
 	loadErr := n.loadState()
-	damage := n.damageAtStart(loadErr)
+	damage := r.damageAtStart(loadErr)
 	if damage == nil {
 		return loadErr
 	}
@@ -46,7 +57,7 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 		defer cancel()
 	}
 	n.logger.Warn("the state is damaged; fetching a copy from another member", "damage", damage.err)
-	source, index, err := n.newRepair().Run(ctx)
+	source, index, err := r.newRepair().Run(ctx)
 	if _, undecided := errors.AsType[*repair.InstallError](err); undecided {
 		return err
 	}
@@ -54,7 +65,7 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 		n.damage.report(damage.state, damage.err)
 		n.warn(err, "the damaged state was not repaired")
 		if !errors.Is(err, repair.ErrNoSource) {
-			n.damage.nextRepair = time.Now().Add(repairBackoff)
+			r.retryAt = time.Now().Add(repairBackoff)
 		}
 		if loadErr != nil {
 			return fmt.Errorf("%w; no automatic repair: %v", loadErr, err) //nolint:errorlint // its kinds are about other nodes
@@ -75,7 +86,8 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 // damageAtStart returns the corruption that needs a repair, or nil. loadErr is the result of
 // loadState. Corruption of the log, the vote or the identity is not repaired here, because it
 // requires a readmission.
-func (n *Node) damageAtStart(loadErr error) *stateDamage {
+func (r *repairer) damageAtStart(loadErr error) *stateDamage {
+	n := r.node
 	state := ""
 	if n.fsm != nil {
 		state = n.fsm.Store().Name()
@@ -91,9 +103,10 @@ func (n *Node) damageAtStart(loadErr error) *stateDamage {
 	return nil
 }
 
-func (n *Node) newRepair() *repair.Repair {
-	r := &repair.Repair{
-		Volume: n.volume, Root: n.states, Log: n.log, StateOptions: n.options.StateOptions, Dial: n.dialForRepair,
+func (r *repairer) newRepair() *repair.Repair {
+	n := r.node
+	job := &repair.Repair{
+		Volume: n.volume, Root: n.states, Log: n.log, StateOptions: n.options.StateOptions, Dial: r.dial,
 		Load: func(s *storage.Store) error {
 			_, err := newStateMachine(s, statemachine.Config{Levels: n.options.levels})
 			return err
@@ -101,18 +114,19 @@ func (n *Node) newRepair() *repair.Repair {
 	}
 	sources := slices.Concat(membership.KnownPeers(n.log), n.options.Peers, n.options.Join)
 	if n.fsm != nil {
-		r.Old = n.fsm.Store()
+		job.Old = n.fsm.Store()
 		for _, m := range n.fsm.Members().List {
 			sources = append(sources, m.Address)
 		}
 	}
 	slices.Sort(sources)
-	r.Sources = slices.DeleteFunc(slices.Compact(sources), func(a string) bool { return a == n.address })
-	return r
+	job.Sources = slices.DeleteFunc(slices.Compact(sources), func(a string) bool { return a == n.address })
+	return job
 }
 
-// dialForRepair connects to a member during startup, before this node has its own RPC endpoint.
-func (n *Node) dialForRepair(ctx context.Context, to string) (net.Conn, error) {
+// dial connects to a member during startup, before this node has its own RPC endpoint.
+func (r *repairer) dial(ctx context.Context, to string) (net.Conn, error) {
+	n := r.node
 	self, err := membership.SelfOf(n.volume.Identity())
 	if err != nil {
 		return nil, err
@@ -126,8 +140,9 @@ func (n *Node) dialForRepair(ctx context.Context, to string) (net.Conn, error) {
 	return d.Dial(ctx, to, wire.KindRepair)
 }
 
-// serveRepair sends this node's state to a member that is repairing its state store.
-func (n *Node) serveRepair(from string, c net.Conn) error {
+// serve sends this node's state to a member that is repairing its state store.
+func (r *repairer) serve(from string, c net.Conn) error {
+	n := r.node
 	if err := n.life.Begin(); err != nil {
 		return err
 	}
