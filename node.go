@@ -43,7 +43,6 @@ import (
 type Node struct {
 	address    string
 	options    Options
-	created    time.Time
 	logger     *slog.Logger
 	logHandler *logutil.AsyncHandler // backs logger; never blocks on Options.Logger
 
@@ -118,7 +117,6 @@ func New(addr string, o Options) (*Node, error) {
 	n := &Node{
 		address:    canonical,
 		options:    o,
-		created:    time.Now(),
 		logger:     slog.New(logHandler).With("node", canonical),
 		logHandler: logHandler,
 	}
