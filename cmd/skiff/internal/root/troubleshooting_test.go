@@ -28,8 +28,8 @@ func readTroubleshooting(t *testing.T) string {
 }
 
 // TestTroubleshooting checks that each row of the page links to a cure, and that the texts in its
-// first column are in the source, with … for variable parts. TestLinks in package skiff checks that
-// the links resolve.
+// first column are in the source, with … for variable parts. TestLinks in internal/testing/repo
+// checks that the links resolve.
 func TestTroubleshooting(t *testing.T) {
 	t.Parallel()
 	literals := stringLiterals(t)

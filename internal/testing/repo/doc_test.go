@@ -1,4 +1,4 @@
-package skiff_test
+package repo_test
 
 import (
 	"cmp"
