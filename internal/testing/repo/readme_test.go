@@ -440,8 +440,7 @@ func TestLinks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range regexp.MustCompile(`\]\(([^)\s]+)\)`).FindAllSubmatch(text, -1) {
-			link := string(m[1])
+		for _, link := range linksOf(string(text)) {
 			if strings.Contains(link, "://") {
 				continue
 			}
@@ -456,6 +455,25 @@ func TestLinks(t *testing.T) {
 				t.Errorf("%s: %s has no heading #%s", page, target, anchor)
 			}
 		}
+	}
+}
+
+// markdownCode matches a fenced code block or an inline code span.
+var markdownCode = regexp.MustCompile("(?sm)^ *```.*?^ *```|`[^`]+`")
+
+// linksOf returns the targets of the inline links in a Markdown text. It ignores code, where a call
+// of a generic function such as F[T](x) looks like a link.
+func linksOf(text string) (targets []string) {
+	for _, m := range regexp.MustCompile(`\]\(([^)\s]+)\)`).FindAllStringSubmatch(markdownCode.ReplaceAllString(text, ""), -1) {
+		targets = append(targets, m[1])
+	}
+	return targets
+}
+
+func TestLinksInCodeAreIgnored(t *testing.T) {
+	text := "[a](a.md) `F[T](x)` [`b`](b.md#c)\n```go\nF[T](`\n```\n[d](d.md)\n  ```go\n  F[T](y)\n  ```\n[e](e.md)\n"
+	if got, want := linksOf(text), []string{"a.md", "b.md#c", "d.md", "e.md"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
