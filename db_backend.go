@@ -3,11 +3,13 @@ package skiff
 import (
 	"context"
 	"encoding/binary"
+	"sync"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/client"
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -221,4 +223,17 @@ func (it viewIterator) Error() error {
 		return wrapError(it.ctx(), "iterate", it.node, err)
 	}
 	return nil
+}
+
+// keepViewOpen periodically reads the key name from a view, so that the node does not close the
+// view as idle. It runs until stop is called.
+func keepViewOpen(ctx context.Context, v database.View, name []byte) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var reading sync.WaitGroup
+	reading.Go(func() {
+		for range syncutil.Every(ctx, client.RenewView) {
+			_, _ = v.Has(ctx, name, nil) // the caller's next read reports any error
+		}
+	})
+	return func() { cancel(); reading.Wait() }
 }

@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/rpc/freeport"
 )
 
 // startExample starts an in-memory single-node cluster on a unix socket.
@@ -517,4 +519,110 @@ func ExampleDB_NewLease() {
 	// Output:
 	// true <nil>
 	// false <nil>
+}
+
+// Two databases on one port. In a cluster of several machines, each machine has a Network, and Peers lists the addresses
+// of one group on all of them.
+func ExampleNewNetwork() {
+	ctx := context.Background()
+	addresses, err := freeport.Addresses(1) // real programs use a fixed address, such as "10.0.0.1:9163"
+	if err != nil {
+		log.Fatal(err)
+	}
+	network, err := skiff.NewNetwork(addresses[0], skiff.NetworkOptions{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer network.Close()
+
+	for _, group := range []string{"customers", "orders"} {
+		node, err := skiff.New(network.Address(group), skiff.Options{
+			Network: network, InMemory: true, Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+		})
+		if err != nil {
+			log.Fatal(err)
+		}
+		if err := node.Start(ctx); err != nil {
+			log.Fatal(err)
+		}
+		defer node.Stop(ctx)
+	}
+
+	customers, err := skiff.Dial(ctx, []string{network.Address("customers")}, skiff.DialOptions{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer customers.Close()
+	fmt.Println(customers.Put([]byte("1"), []byte("Ada"), nil))
+
+	_, err = skiff.Dial(ctx, []string{network.Address("invoices")}, skiff.DialOptions{})
+	fmt.Println(err != nil)
+	// Output:
+	// <nil>
+	// true
+}
+
+// A program mirrors some keys into a local database. It resumes from its stored cursor, no matter
+// how long it was stopped. Keys that no longer exist in the cluster are deleted locally.
+func ExampleWithResync() {
+	ctx := context.Background()
+	node, stop := startExample(ctx)
+	defer stop()
+	if err := node.DB().Put([]byte("flags/dark"), []byte("on"), nil); err != nil {
+		log.Fatal(err)
+	}
+	local, err := leveldb.Open(storage.NewMemStorage(), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer local.Close()
+	if err := local.Put([]byte("flags/old"), []byte("on"), nil); err != nil { // left over from an earlier run
+		log.Fatal(err)
+	}
+
+	apply := func(commit skiff.Commit) error {
+		batch := new(leveldb.Batch)
+		if commit.Covers != nil { // a snapshot chunk: no other keys exist in this range
+			it := local.NewIterator(commit.Covers, nil)
+			defer it.Release()
+			for it.Next() {
+				batch.Delete(it.Key())
+			}
+			if err := it.Error(); err != nil {
+				return err
+			}
+		}
+		for _, c := range commit.Changes {
+			if c.Deleted {
+				batch.Delete(c.Key)
+			} else {
+				batch.Put(c.Key, c.Value)
+			}
+		}
+		batch.Put([]byte("cursor"), []byte(commit.Cursor))
+		return local.Write(batch, nil)
+	}
+	cursor, err := local.Get([]byte("cursor"), nil)
+	if err != nil && err != leveldb.ErrNotFound {
+		log.Fatal(err)
+	}
+	flags := util.BytesPrefix([]byte("flags/"))
+	for commit, err := range node.DB().Watch(ctx, flags, skiff.After(skiff.Cursor(cursor)), skiff.WithResync()) {
+		if err == nil {
+			err = apply(commit)
+		}
+		if err != nil {
+			log.Fatal(err)
+		}
+		if !commit.Copy { // the snapshot is complete; a real program would keep watching
+			break
+		}
+	}
+
+	it := local.NewIterator(flags, nil)
+	defer it.Release()
+	for it.Next() {
+		fmt.Printf("%s is %s\n", it.Key(), it.Value())
+	}
+	// Output: flags/dark is on
 }
