@@ -35,7 +35,7 @@ import (
 // logKinds lists the log stores; "" is in memory.
 var logKinds = []LogStore{LogStoreBolt, LogStoreWAL, ""}
 
-// keepOne keeps one log entry after a snapshot, as raft does by default.
+// keepOne is a retention policy that keeps one log entry after a snapshot.
 var keepOne = raftlog.Retention{Entries: 1, Bytes: 1 << 30, Grown: 1 << 30}
 
 // memoryLog returns an empty log in memory.
@@ -43,7 +43,7 @@ func memoryLog() *raftlog.Log {
 	return logOver(raft.NewInmemStore(), raftlog.Config{Retention: keepOne})
 }
 
-// logOver returns a log in memory, with a given store for the entries.
+// logOver returns an in-memory Raft log that keeps its entries in the given store.
 func logOver(store raft.LogStore, c raftlog.Config) *raftlog.Log {
 	log, err := raftlog.Open(func() (*raftlog.Stores, error) {
 		s := raftlog.MemoryStores()
@@ -56,7 +56,7 @@ func logOver(store raft.LogStore, c raftlog.Config) *raftlog.Log {
 	return log
 }
 
-// openLogIn opens a log, in dir unless it is in memory.
+// openLogIn opens a Raft log of the given kind in dir. The kind "" is in memory, and ignores dir.
 func openLogIn(t *testing.T, dir string, kind LogStore) *raftlog.Log {
 	t.Helper()
 	log, err := raftlog.Open(func() (*raftlog.Stores, error) {
@@ -74,14 +74,15 @@ func openLogIn(t *testing.T, dir string, kind LogStore) *raftlog.Log {
 	return log
 }
 
-// theMembers are the members of a small cluster with one real node.
+// The members of a two-node cluster: a real node, and a peer that the test simulates.
 const (
 	realNode     = "/ip4/10.0.0.1/tcp/9490"
 	scriptedNode = "/ip4/10.0.0.2/tcp/9490"
 )
 
-// agreed returns the entries of the leader's log: a configuration, a session, and one put per
-// further entry. The first five entries are of term 1, the others of term 5.
+// agreed returns the entry at an index of the leader's log. The log has a configuration, a session
+// registration, and then one put per entry. The first five entries are from term 1, the rest from
+// term 5.
 func agreed(index uint64) *raft.Log {
 	l := &raft.Log{Index: index, Term: 5, Type: raft.LogCommand}
 	if index <= 5 {
@@ -101,7 +102,7 @@ func agreed(index uint64) *raft.Log {
 	return l
 }
 
-// stale returns an entry of a leader of term 4, which was never committed.
+// stale returns an uncommitted entry from a deposed leader of term 4.
 func stale(index uint64) *raft.Log {
 	l := writeEntry(index, 2, index, 0, ops(putOp(fmt.Sprintf("%02d", index), "stale")))
 	l.Term = 4
@@ -116,7 +117,7 @@ func history(of func(uint64) *raft.Log, first, last uint64) []*raft.Log {
 	return logs
 }
 
-// endpoint is a node's connection to the network.
+// endpoint is a test node's RPC endpoint and Raft transport.
 type endpoint struct {
 	network   *rpc.Endpoint
 	transport *consensus.Transport
@@ -167,7 +168,7 @@ func (u damagedLog) GetLog(index uint64, l *raft.Log) error {
 	return u.LogStore.GetLog(index, l)
 }
 
-// raft panics if it cannot read an entry when it starts.
+// raft panics if it cannot read an entry at startup. The node must return ErrCorrupt instead.
 func TestStartWithGapInLog(t *testing.T) {
 	mem := raft.NewInmemStore()
 	logtest.Fill(t, mem, logtest.Span{1, 9, 1})
@@ -176,10 +177,10 @@ func TestStartWithGapInLog(t *testing.T) {
 	_, transport := raft.NewInmemTransport("")
 	r, err := newRaft(quietConfig(), m.fsm, log, m.snapshots, transport)
 	if r != nil {
-		t.Error("it starts")
+		t.Error("raft started, want an error")
 	}
 	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "page 7") {
-		t.Errorf("%v, want the cause", err)
+		t.Errorf("got %v, want ErrCorrupt with the panic's text", err)
 	}
 }
 
@@ -195,7 +196,7 @@ func (bareMember) MayLead(uint64) error                            { return nil 
 func (bareMember) MayWait(raft.ServerID, uint64) bool              { return false }
 func (bareMember) MayFollow(context.Context, string, uint64) error { return nil }
 
-// bareLog is a log whose entries are stored at once.
+// bareLog is a log that reports all entries as durable immediately.
 type bareLog struct{ *raftlog.Log }
 
 func (bareLog) AwaitStored(<-chan struct{}, uint64) error { return nil }
@@ -207,7 +208,7 @@ func newBareTransport(n raftNetwork, log *raftlog.Log) *consensus.Transport {
 	}, n, bareLog{log})
 }
 
-// follower is a node with a real raft. The test plays all its peers.
+// follower is a node with a real raft instance. The test simulates all its peers.
 type follower struct {
 	*endpoint
 	net  *memnet.Network
@@ -226,7 +227,7 @@ func newFollower(t *testing.T, net *memnet.Network, kind LogStore) *follower {
 	return f
 }
 
-// open does what Node.Start does.
+// open performs the same steps as Node.Start.
 func (f *follower) open(t *testing.T) {
 	t.Helper()
 	root := ""
@@ -256,14 +257,14 @@ func (f *follower) close(t *testing.T) {
 	}
 }
 
-func (f *follower) restart(t *testing.T, s *scripted) {
+func (f *follower) restart(t *testing.T, s *scriptedLeader) {
 	t.Helper()
 	f.close(t)
 	s.transport.CloseStreams() // its connections are to the old process
 	f.open(t)
 }
 
-// newRaft starts raft like consensus.Raft, without the additions of that.
+// newRaft starts a plain hashicorp/raft instance, without the safeguards that consensus.Raft adds.
 func newRaft(c *raft.Config, f *fsm, log *raftlog.Log, snapshots *snapshotStore, t raft.Transport) (r *raft.Raft, err error) {
 	return r, log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
 		r, err = raft.NewRaft(c, f, entries, stable, snapshots, t)
@@ -281,18 +282,18 @@ func quietConfig() *raft.Config {
 	return c
 }
 
-// scripted is a leader that the test plays.
-type scripted struct {
+// scriptedLeader is a leader that the test simulates.
+type scriptedLeader struct {
 	*endpoint
 	m *machine
 }
 
 // newScripted returns a leader that has applied the agreed entries up to last.
-func newScripted(t *testing.T, net *memnet.Network, last uint64) *scripted {
+func newScripted(t *testing.T, net *memnet.Network, last uint64) *scriptedLeader {
 	t.Helper()
 	m := freshMachine(t)
 	m.results(t, history(agreed, 1, last)...)
-	s := &scripted{newEndpoint(t, net, scriptedNode, m), m}
+	s := &scriptedLeader{newEndpoint(t, net, scriptedNode, m), m}
 	t.Cleanup(func() { s.close(t) })
 	return s
 }
@@ -303,7 +304,7 @@ func header() raft.RPCHeader {
 
 // append sends consecutive entries as the leader of a term, and reports whether the follower
 // accepted them.
-func (s *scripted) append(t *testing.T, term uint64, prev storage.Position, commit uint64, entries ...*raft.Log) bool {
+func (s *scriptedLeader) append(t *testing.T, term uint64, prev storage.Position, commit uint64, entries ...*raft.Log) bool {
 	t.Helper()
 	var resp raft.AppendEntriesResponse
 	noError(t, s.transport.AppendEntries(realNode, realNode, &raft.AppendEntriesRequest{
@@ -313,7 +314,7 @@ func (s *scripted) append(t *testing.T, term uint64, prev storage.Position, comm
 }
 
 // appendAgreed sends the agreed entries from first to last, all committed.
-func (s *scripted) appendAgreed(t *testing.T, first, last uint64) bool {
+func (s *scriptedLeader) appendAgreed(t *testing.T, first, last uint64) bool {
 	t.Helper()
 	var prev storage.Position
 	if first > 1 {
@@ -323,7 +324,7 @@ func (s *scripted) appendAgreed(t *testing.T, first, last uint64) bool {
 }
 
 // sendState sends a snapshot, as the leader of term 6.
-func (s *scripted) sendState(t *testing.T) {
+func (s *scriptedLeader) sendState(t *testing.T) {
 	t.Helper()
 	meta, src, err := s.m.snapshots.Open("latest")
 	noError(t, err)
@@ -343,8 +344,8 @@ func (s *scripted) sendState(t *testing.T) {
 // its log. Otherwise the leader would send snapshots in a loop (hashicorp/raft issue 697).
 func TestAppendAfterSnapshotTransfer(t *testing.T) {
 	testmode.OnlyDeep(t)
-	feed := func(commit uint64, logs ...[]*raft.Log) func(*testing.T, *scripted, *follower) {
-		return func(t *testing.T, s *scripted, f *follower) {
+	feed := func(commit uint64, logs ...[]*raft.Log) func(*testing.T, *scriptedLeader, *follower) {
+		return func(t *testing.T, s *scriptedLeader, f *follower) {
 			t.Helper()
 			var prev storage.Position
 			all := slices.Concat(logs...)
@@ -354,8 +355,8 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 			noError(t, f.m.waitApplied(t.Context(), commit))
 		}
 	}
-	thenCompact := func(before func(*testing.T, *scripted, *follower)) func(*testing.T, *scripted, *follower) {
-		return func(t *testing.T, s *scripted, f *follower) {
+	thenCompact := func(before func(*testing.T, *scriptedLeader, *follower)) func(*testing.T, *scriptedLeader, *follower) {
+		return func(t *testing.T, s *scriptedLeader, f *follower) {
 			t.Helper()
 			before(t, s, f)
 			noError(t, f.raft.Snapshot().Error())
@@ -366,19 +367,19 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 	}
 	for _, test := range []struct {
 		name    string
-		prepare func(*testing.T, *scripted, *follower)
+		prepare func(*testing.T, *scriptedLeader, *follower)
 		at      uint64 // index of the leader's state
 	}{
-		{"an empty log", func(*testing.T, *scripted, *follower) {}, 10},
+		{"an empty log", func(*testing.T, *scriptedLeader, *follower) {}, 10},
 		{"a log that ends before", feed(5, history(agreed, 1, 5)), 10},
 		{"a stale log that ends before", feed(5, history(agreed, 1, 5), history(stale, 6, 8)), 10},
 		{"a log that ends there", feed(10, history(agreed, 1, 10)), 10},
-		{"a log that goes on", feed(5, history(agreed, 1, 12)), 10},
+		{"a log that continues", feed(5, history(agreed, 1, 12)), 10},
 		{"a stale log that ends there", feed(5, history(agreed, 1, 5), history(stale, 6, 10)), 10},
-		{"a stale log that goes on", feed(5, history(agreed, 1, 5), history(stale, 6, 14)), 10},
+		{"a stale log that continues", feed(5, history(agreed, 1, 5), history(stale, 6, 14)), 10},
 		{"a stale log that begins right after it", thenCompact(feed(5, history(agreed, 1, 5), history(stale, 6, 14))), 5},
 		{"a log that begins right after it", thenCompact(feed(5, history(agreed, 1, 9))), 5},
-		{"a stale log that begins before it and goes on", thenCompact(feed(5, history(agreed, 1, 5), history(stale, 6, 14))), 10},
+		{"a stale log that begins before it and continues", thenCompact(feed(5, history(agreed, 1, 5), history(stale, 6, 14))), 10},
 	} {
 		for _, kind := range logKinds {
 			for _, restarts := range []bool{false, true} {
@@ -402,7 +403,7 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 						}
 						noError(t, f.m.waitApplied(ctx, test.at+5))
 						if !s.appendAgreed(t, test.at+6, test.at+6) {
-							t.Fatal("the entry after those is refused")
+							t.Fatal("the next entry is refused")
 						}
 						noError(t, f.m.waitApplied(ctx, test.at+6))
 						f.check(t, test.at+6)
@@ -444,8 +445,8 @@ func (f *follower) check(t *testing.T, last uint64) {
 
 var errBadDisk = logtest.ErrBadDisk
 
-// When a term cannot be stored, raft stops, answers no request, and can be shut down. The same
-// holds if it fails during the start.
+// If the term cannot be stored, raft stops, acknowledges no request, and can still be shut down.
+// The same holds if the write fails during startup.
 func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 	for _, atStart := range []bool{false, true} {
 		t.Run(fmt.Sprintf("at start %v", atStart), func(t *testing.T) {
@@ -470,7 +471,7 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 						t.Errorf("raft started: %v", err)
 					}
 					if err := <-failed; !errors.Is(err, errBadDisk) {
-						t.Errorf("told of %v", err)
+						t.Errorf("reported failure %v, want errBadDisk", err)
 					}
 					e.close(t)
 					return
@@ -485,12 +486,12 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 					agreed <- err == nil && resp.Success
 				}()
 				if err := <-failed; !errors.Is(err, errBadDisk) {
-					t.Errorf("told of %v", err)
+					t.Errorf("reported failure %v, want errBadDisk", err)
 				}
 				noError(t, r.Shutdown().Error())
 				e.close(t)
 				if <-agreed {
-					t.Error("it has agreed")
+					t.Error("the follower acknowledged the request")
 				}
 				if term, err := log.Term(); err != nil || term != 0 {
 					t.Errorf("term %d is stored, %v", term, err)
@@ -500,11 +501,61 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 	}
 }
 
-// wantCorrupt checks that an error is ErrCorrupt, names the damage, and says how to repair the
-// node.
+// wantCorrupt checks that err is ErrCorrupt, and that its message contains what and the repair
+// advice.
 func wantCorrupt(t *testing.T, err error, what string) {
 	t.Helper()
 	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), errs.RepairAdvice) {
-		t.Errorf("got %v, want ErrCorrupt about %s, and the way out", err, what)
+		t.Errorf("got %v, want ErrCorrupt about %s, with repair advice", err, what)
+	}
+}
+
+// The leader's commit index refers to the leader's log. A follower must not commit beyond the last
+// entry that is known to match: later entries in its own log may be stale.
+func TestFollowerCommitsOnlyMatchingEntries(t *testing.T) {
+	for _, test := range []struct {
+		name     string
+		matching uint64      // the follower's log matches up to here, and is stale after it
+		install  uint64      // index of a snapshot that is then installed; 0: none
+		prev     uint64      // the request's previous index
+		entries  []*raft.Log // the request's entries
+		commit   uint64      // the leader's commit index in the request
+		want     uint64
+	}{
+		{"no entries, after an installed state", 5, 10, 10, nil, 12, 10},
+		{"no entries, after the matching entries", 5, 0, 5, nil, 8, 5},
+		{"duplicate entries", 8, 0, 5, history(agreed, 6, 8), 10, 8},
+		{"entries beyond the commit index", 8, 0, 5, history(agreed, 6, 8), 7, 7},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				const last = 14
+				net := memnet.New()
+				f := newFollower(t, net, "")
+				s := newScripted(t, net, max(test.install, 1))
+				if !s.append(t, 5, storage.Position{}, 5, append(history(agreed, 1, test.matching), history(stale, test.matching+1, last)...)...) {
+					t.Fatal("the first entries are refused")
+				}
+				if test.install > 0 {
+					s.sendState(t)
+				}
+				if !s.append(t, 6, storage.Position{Index: test.prev, Term: agreed(test.prev).Term}, test.commit, test.entries...) {
+					t.Fatal("the request is refused")
+				}
+				if got := f.raft.CommitIndex(); got != max(test.want, test.install) {
+					t.Errorf("commit index %d, want %d", got, test.want)
+				}
+
+				if !s.appendAgreed(t, test.want+1, last) {
+					t.Fatal("the right entries are refused")
+				}
+				noError(t, f.m.waitApplied(t.Context(), last))
+				right := freshMachine(t)
+				right.results(t, history(agreed, 1, last)...)
+				if got, want := contents(t, f.m.Store()), contents(t, right.Store()); !slices.Equal(got, want) {
+					t.Errorf("the state is %q, want %q", got, want)
+				}
+			})
+		})
 	}
 }

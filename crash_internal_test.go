@@ -21,12 +21,12 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A node runs on a crashDisk, which records each change. Afterwards the tests simulate a crash at
-// each moment of that run, with each kind of loss. A node that starts on the result must have
-// everything that the first one had promised.
+// These tests run a node on a crashDisk, which records every disk change. They then simulate a
+// crash at each point of that recording, with each kind of data loss. A node that restarts on the
+// resulting disk must still have everything that the original node had acknowledged.
 
-// check compares a node after its start with what it had promised.
-func (n *crashNode) check(t *testing.T, l *life, p promise) {
+// check verifies a restarted node against the promise that held at the time of the crash.
+func (n *crashNode) check(t *testing.T, l *recording, p promise) {
 	t.Helper()
 	states, err := n.root.List()
 	noError(t, err)
@@ -39,10 +39,10 @@ func (n *crashNode) check(t *testing.T, l *life, p promise) {
 	marker, err := store.Marker()
 	noError(t, err)
 	if got, want := listState(t, store), l.expected(t, applied.Index); !slices.Equal(got, want) {
-		t.Errorf("the state is not what the entries up to %d leave: %s", applied.Index, difference(got, want))
+		t.Errorf("the state is not the result of the entries up to %d: %s", applied.Index, difference(got, want))
 	}
 	if marker.Index > applied.Index && l.agreed(marker.Index).Term != marker.Term {
-		t.Errorf("the marker is at %+v, which is not agreed", marker.Position)
+		t.Errorf("the marker is at %+v, which is not a committed entry", marker.Position)
 	}
 	snapshots, err := n.snapshots.List()
 	noError(t, err)
@@ -51,13 +51,13 @@ func (n *crashNode) check(t *testing.T, l *life, p promise) {
 		want = []string{fmt.Sprintf("%d-%d", marker.Term, marker.Index)}
 	}
 	if got := snapshotIDs(snapshots); !slices.Equal(got, want) {
-		t.Errorf("raft is told of snapshots %q, want %q", got, want)
+		t.Errorf("List returns the snapshots %q, want %q", got, want)
 	}
 	n.checkLog(t, l, p, max(applied.Index, marker.Index))
 }
 
-// checkLog checks the log. The state has all entries up to reach.
-func (n *crashNode) checkLog(t *testing.T, l *life, p promise, reach uint64) {
+// checkLog verifies the Raft log. The state store covers all entries up to the index reach.
+func (n *crashNode) checkLog(t *testing.T, l *recording, p promise, reach uint64) {
 	t.Helper()
 	var first, last uint64
 	var err error
@@ -66,7 +66,7 @@ func (n *crashNode) checkLog(t *testing.T, l *life, p promise, reach uint64) {
 	}
 	noError(t, err)
 	if p.upto > max(reach, last) {
-		t.Errorf("promised were the entries up to %d; the state has those up to %d, and the log ends at %d", p.upto, reach, last)
+		t.Errorf("entries up to %d were acknowledged; the state covers entries up to %d, and the log ends at %d", p.upto, reach, last)
 	}
 	if last > 0 && first > reach+1 {
 		t.Errorf("the state has the entries up to %d, and the log begins at %d", reach, first)
@@ -83,21 +83,21 @@ func (n *crashNode) checkLog(t *testing.T, l *life, p promise, reach uint64) {
 			right = right || sameEntry(&got, l.stale(i))
 		}
 		if !right {
-			t.Errorf("the state has the entries up to %d, promised were those up to %d, and at %d the log has one of term %d", reach, p.upto, i, got.Term)
+			t.Errorf("the state has the entries up to %d, entries up to %d were acknowledged, and log entry %d has the unexpected term %d", reach, p.upto, i, got.Term)
 		}
 	}
 }
 
-// crashed is a simulated crash.
-type crashed struct {
-	life   *life
+// crashCase is one simulated crash: a point in a recording, a kind of loss, and the resulting disk.
+type crashCase struct {
+	life   *recording
 	moment int
 	loss   simdisk.Loss
 	left   *diskImage
 	r      *rand.Rand
 }
 
-func (c *crashed) String() string {
+func (c *crashCase) String() string {
 	changes := c.life.disk.changes
 	what := "nothing"
 	if c.moment > 0 {
@@ -108,45 +108,45 @@ func (c *crashed) String() string {
 
 // crashes calls fn for a crash at each of the chosen moments, with each kind of loss, until fn
 // returns false.
-func (l *life) crashes(r *rand.Rand, chosen []bool, fn func(*crashed) bool) {
+func (l *recording) crashes(r *rand.Rand, chosen []bool, fn func(*crashCase) bool) {
 	now := l.disk.start.clone()
 	for moment, yes := range chosen {
 		if moment > 0 {
 			l.disk.changes[moment-1].do(now)
 		}
 		for _, loss := range simdisk.Losses {
-			if yes && !fn(&crashed{l, moment, loss, now.crash(r, loss), r}) {
+			if yes && !fn(&crashCase{l, moment, loss, now.crash(r, loss), r}) {
 				return
 			}
 		}
 	}
 }
 
-// choose returns the moments to test: before and after each critical change, or the given part of
-// these, and about n others.
-func (l *life) choose(r *rand.Rand, part float64, n int) []bool {
+// choose selects the crash points to test. It selects the fraction part of the points next to a
+// critical change, and about n points at random.
+func (l *recording) choose(r *rand.Rand, part float64, n int) []bool {
 	changes := l.disk.changes
 	chosen := make([]bool, len(changes)+1)
 	for i := range chosen {
-		turn := i > 0 && changes[i-1].turn || i < len(changes) && changes[i].turn
-		chosen[i] = turn && r.Float64() < part || r.IntN(len(chosen)) < n
+		critical := i > 0 && changes[i-1].critical || i < len(changes) && changes[i].critical
+		chosen[i] = critical && r.Float64() < part || r.IntN(len(chosen)) < n
 	}
 	return chosen
 }
 
-// coverage counts crashes, and what the next start found.
+// coverage counts the simulated crashes, and the situations that the restarts encountered.
 type coverage struct {
 	moments, crashes, again        int
 	empty, behind, others, settled int
 }
 
 func (c *coverage) String() string {
-	return fmt.Sprintf("%d moments × %d losses = %d crashes, and %d in the life after one. A start found: nothing in the state %d, "+
+	return fmt.Sprintf("%d moments × %d losses = %d crashes, and %d in runs after a restart. Restarts found: an empty state %d, "+
 		"less than was promised %d, other states %d, a log that does not lead up to the state %d",
 		c.moments, len(simdisk.Losses), c.crashes, c.again, c.empty, c.behind, c.others, c.settled)
 }
 
-// found records what a start found.
+// found records the situation that a restart encountered.
 func (c *coverage) found(t *testing.T, left *diskImage, n *crashNode, p promise) {
 	t.Helper()
 	last, err := n.log.LastIndex()
@@ -166,11 +166,12 @@ func (c *coverage) found(t *testing.T, left *diskImage, n *crashNode, p promise)
 	}
 }
 
-// goOn runs a node further after a restart.
-type goOn func(*testing.T, *rand.Rand, *life, *crashNode)
+// continuation runs more operations on a node after its restart.
+type continuation func(*testing.T, *rand.Rand, *recording, *crashNode)
 
-// restart starts a node on the disk after a crash, checks it, and runs it further.
-func (c *crashed) restart(t *testing.T, cover *coverage, on goOn) *life {
+// restart starts a node on the crashed disk, checks it, and runs a continuation. It returns the
+// recording of that run.
+func (c *crashCase) restart(t *testing.T, cover *coverage, on continuation) *recording {
 	t.Helper()
 	defer func() {
 		if t.Failed() {
@@ -186,9 +187,9 @@ func (c *crashed) restart(t *testing.T, cover *coverage, on goOn) *life {
 	n.check(t, c.life, p)
 	cover.found(t, c.left, n, p)
 
-	next := &life{disk: disk, options: c.life.options, agreed: c.life.agreed, stale: c.life.stale}
+	next := &recording{disk: disk, options: c.life.options, agreed: c.life.agreed, stale: c.life.stale}
 	if next.stale == nil {
-		next = ledLife(disk, c.life.options, c.life.agreed)
+		next = newLeaderRecording(disk, c.life.options, c.life.agreed)
 	}
 	if p.stale > 0 {
 		p.upto = p.stale - 1 // the next leader replaces the stale entries
@@ -199,9 +200,10 @@ func (c *crashed) restart(t *testing.T, cover *coverage, on goOn) *life {
 	return next
 }
 
-// followOn returns a goOn for a follower, which receives entries from the next leader.
-func followOn(leader *machine) goOn {
-	return func(t *testing.T, r *rand.Rand, l *life, n *crashNode) {
+// continueAsFollower returns a continuation in which the node receives entries from the next
+// leader.
+func continueAsFollower(leader *machine) continuation {
+	return func(t *testing.T, r *rand.Rand, l *recording, n *crashNode) {
 		t.Helper()
 		net := memnet.New()
 		n.start(t, net, crashConfig())
@@ -210,11 +212,11 @@ func followOn(leader *machine) goOn {
 		if installed := leader.Applied(); last < installed && r.IntN(5) == 0 {
 			s.sendState(t)
 			last = installed
-			l.vow(last, 0)
+			l.addPromise(last, 0)
 		}
 		last += 5
 		n.catchUp(t, s, last)
-		l.vow(last, 0)
+		l.addPromise(last, 0)
 		n.waitApplied(t, l, last)
 		if r.IntN(3) == 0 {
 			n.snapshot(t)
@@ -224,8 +226,8 @@ func followOn(leader *machine) goOn {
 	}
 }
 
-// catchUp does what raft does on a leader: it looks for the last entry that matches the follower's
-// log, and sends those after it, all committed.
+// catchUp imitates a Raft leader: it probes for the last entry that matches the follower's log, and
+// sends all later entries as committed.
 func (n *crashNode) catchUp(t *testing.T, s *crashLeader, last uint64) {
 	t.Helper()
 	marker, err := n.fsm.Store().Marker()
@@ -246,22 +248,22 @@ func (n *crashNode) catchUp(t *testing.T, s *crashLeader, last uint64) {
 	}
 }
 
-// leadOn is the goOn of a leader, which writes again.
-func leadOn(t *testing.T, r *rand.Rand, l *life, n *crashNode) {
+// continueAsLeader is a continuation in which the node is elected and writes again.
+func continueAsLeader(t *testing.T, r *rand.Rand, l *recording, n *crashNode) {
 	t.Helper()
 	n.start(t, memnet.New(), crashConfig())
-	led := &led{life: l, crashNode: n, size: 300}
+	led := &leaderRun{recording: l, crashNode: n, size: 300}
 	led.begin(t)
-	meanwhile := nothing
+	during := nothing
 	if r.IntN(3) == 0 {
-		meanwhile = func() { n.snapshot(t) }
+		during = func() { n.snapshot(t) }
 	}
-	led.write(t, 3, meanwhile)
+	led.write(t, 3, during)
 	n.checkNow(t, l, l.latest().upto)
 }
 
 // checkNow checks a node that has applied all entries.
-func (n *crashNode) checkNow(t *testing.T, l *life, last uint64) {
+func (n *crashNode) checkNow(t *testing.T, l *recording, last uint64) {
 	t.Helper()
 	if got, want := listState(t, n.fsm.Store()), l.expected(t, last); !slices.Equal(got, want) {
 		t.Errorf("after entry %d the state is not as expected: %s", last, difference(got, want))
@@ -269,15 +271,15 @@ func (n *crashNode) checkNow(t *testing.T, l *life, last uint64) {
 	n.checkLog(t, l, promise{upto: last}, last)
 }
 
-// crashEffort is the number of crashes to test.
+// crashEffort sets how many crashes to simulate.
 type crashEffort struct {
-	part   float64 // part of the critical moments
-	others int     // number of other moments
-	again  int     // one in this many crashes is followed by others in the next run
+	part   float64 // fraction of the critical crash points
+	others int     // number of other crash points
+	again  int     // one in this many crashes is followed by further crashes in the next run
 }
 
-// crashRand returns the random choices, with the seed SKIFF_TEST_SEED if set. The moments
-// themselves differ from run to run, because goleveldb compacts in the background.
+// crashRand returns the random source, seeded with SKIFF_TEST_SEED if that is set. The recordings
+// still differ between runs, because goleveldb compacts in the background.
 func crashRand(t *testing.T) *rand.Rand {
 	t.Helper()
 	seed := uint64(1)
@@ -288,8 +290,8 @@ func crashRand(t *testing.T) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 2))
 }
 
-// newCrashEffort returns a sample, which takes seconds, or with SKIFF_TEST_LONG all moments, which
-// take minutes. With the race detector the sample is small: it looks at the code, and not at the moments.
+// newCrashEffort selects a sample of crash points, which takes seconds. The sample is larger in
+// deep mode. With SKIFF_TEST_LONG it selects all points, which takes minutes.
 func newCrashEffort() crashEffort {
 	switch {
 	case os.Getenv("SKIFF_TEST_LONG") != "":
@@ -300,22 +302,21 @@ func newCrashEffort() crashEffort {
 	return crashEffort{part: 0.05, others: 10, again: 60}
 }
 
-// After a crash at any moment, the node starts. Its state is the result of a prefix of the
-// committed entries, its log has all further ones that it had acknowledged, and it continues to
-// work.
+// A node restarts after a crash at any point. Its state is the result of a prefix of the committed
+// entries, its log has all later entries that it had acknowledged, and it continues to work.
 func TestCrashAtEveryPoint(t *testing.T) {
 	t.Parallel()
 	leader := leaderAt(t, 160)
 	for _, test := range []struct {
 		name    string
-		live    func(*testing.T, func(*crashDisk) storage.Root, *opt.Options) *life
+		live    func(*testing.T, func(*crashDisk) storage.Root, *opt.Options) *recording
 		options *opt.Options
-		on      goOn
+		on      continuation
 	}{
-		{"a leader, many journals", leaderLife, manyJournals(), leadOn},
-		{"a leader, large journals", leaderLife, largeJournals(), leadOn},
-		{"a follower, many journals", followerLife, manyJournals(), followOn(leader)},
-		{"a follower, large journals", followerLife, largeJournals(), followOn(leader)},
+		{"a leader, many journals", recordLeader, manyJournals(), continueAsLeader},
+		{"a leader, large journals", recordLeader, largeJournals(), continueAsLeader},
+		{"a follower, many journals", recordFollower, manyJournals(), continueAsFollower(leader)},
+		{"a follower, large journals", recordFollower, largeJournals(), continueAsFollower(leader)},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -325,14 +326,15 @@ func TestCrashAtEveryPoint(t *testing.T) {
 	}
 }
 
-// crashAnywhere simulates crashes at many moments of a run, and at some of the runs that follow.
-func (l *life) crashAnywhere(t *testing.T, on goOn) {
+// crashAnywhere simulates crashes at many points of a recording, and again during some of the runs
+// after the restart.
+func (l *recording) crashAnywhere(t *testing.T, on continuation) {
 	t.Helper()
 	r := crashRand(t)
 	effort := newCrashEffort()
 	cover := &coverage{}
 	moment := -1
-	l.crashes(r, l.choose(r, effort.part, effort.others), func(c *crashed) bool {
+	l.crashes(r, l.choose(r, effort.part, effort.others), func(c *crashCase) bool {
 		if moment != c.moment {
 			moment = c.moment
 			cover.moments++
@@ -340,7 +342,7 @@ func (l *life) crashAnywhere(t *testing.T, on goOn) {
 		cover.crashes++
 		next := c.restart(t, cover, on)
 		if r.IntN(effort.again) == 0 {
-			next.crashes(r, next.choose(r, 0.2, 3), func(c *crashed) bool {
+			next.crashes(r, next.choose(r, 0.2, 3), func(c *crashCase) bool {
 				cover.again++
 				c.restart(t, cover, on)
 				return !t.Failed()
@@ -354,8 +356,8 @@ func (l *life) crashAnywhere(t *testing.T, on goOn) {
 	}
 }
 
-// imageAt returns the disk at a moment.
-func (l *life) imageAt(moment int) *diskImage {
+// imageAt returns the disk image after the given number of changes.
+func (l *recording) imageAt(moment int) *diskImage {
 	i := l.disk.start.clone()
 	for _, c := range l.disk.changes[:moment] {
 		c.do(i)
@@ -363,20 +365,20 @@ func (l *life) imageAt(moment int) *diskImage {
 	return i
 }
 
-// withStatesOf returns the disk with the states of another moment, but its own log.
+// withStatesOf returns a disk image with the log of i and the state stores of other.
 func (i *diskImage) withStatesOf(other *diskImage) *diskImage {
 	c := other.clone()
 	c.log, c.stable = slices.Clip(i.log), maps.Clone(i.stable)
 	return c
 }
 
-// The state may be older than the log, because it is from a backup or the disk has lost synced
-// data. The log then brings it up to date, if it reaches back far enough. Otherwise the node
-// returns an error with the reason, and changes nothing.
+// The state store may be older than the log, because it was restored from a backup or the disk has
+// lost synced data. If the log reaches back far enough, replaying it updates the state. Otherwise
+// the node returns an error with the reason, and changes nothing.
 func TestStateBehindLog(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
-		l := leaderLife(t, onDisk, manyJournals())
+		l := recordLeader(t, onDisk, manyJournals())
 		r := crashRand(t)
 		repaired, refused := 0, 0
 		for range 60 {
@@ -387,7 +389,7 @@ func TestStateBehindLog(t *testing.T) {
 			first := left.firstIndex()
 			if first <= marker+1 {
 				repaired++
-				(&crashed{l, now, simdisk.Losses[0], left, r}).restart(t, &coverage{}, leadOn)
+				(&crashCase{l, now, simdisk.Losses[0], left, r}).restart(t, &coverage{}, continueAsLeader)
 				continue
 			}
 			refused++
@@ -399,18 +401,19 @@ func TestStateBehindLog(t *testing.T) {
 			}
 			wantCorrupt(t, err, what)
 			if !slices.Equal(disk.image.log, left.log) {
-				t.Errorf("then the log begins at %d, before at %d", disk.image.firstIndex(), first)
+				t.Errorf("the failed start changed the log: first index %d, was %d", disk.image.firstIndex(), first)
 			}
 		}
 		t.Logf("repaired %d, refused %d", repaired, refused)
 		if repaired == 0 || refused == 0 {
-			t.Error("not both were tried")
+			t.Error("the sample did not cover both a repair and a refusal")
 		}
 	})
 }
 
-// stateOn returns the index of the current state on an image, and that of its marker.
-func (l *life) stateOn(t *testing.T, i *diskImage) (marker, applied uint64) {
+// stateOn returns the snapshot marker's index and the applied index of an image's current state
+// store.
+func (l *recording) stateOn(t *testing.T, i *diskImage) (marker, applied uint64) {
 	t.Helper()
 	s, err := storage.OpenCurrent(newCrashDisk(i), l.options)
 	noError(t, err)
@@ -422,10 +425,11 @@ func (l *life) stateOn(t *testing.T, i *diskImage) (marker, applied uint64) {
 	return m.Index, a.Index
 }
 
-// A follower whose state is refused deletes its data, and gets a snapshot transfer.
+// A follower refuses to start if its state store and log do not match. On an empty disk, it
+// recovers through a snapshot transfer.
 func TestFollowerWithStateBehindLogStartsOver(t *testing.T) {
 	t.Parallel()
-	l := followerLife(t, onDisk, manyJournals())
+	l := recordFollower(t, onDisk, manyJournals())
 	leader := leaderAt(t, 160)
 	r := crashRand(t)
 	end := l.imageAt(len(l.disk.changes)).crash(r, simdisk.Losses[0])
@@ -476,17 +480,18 @@ func TestFollowerWithStateBehindLogStartsOver(t *testing.T) {
 	}
 }
 
-// A node in memory takes snapshots, truncates its log and gets snapshot transfers like any other.
+// An in-memory node takes snapshots, truncates its log and receives snapshot transfers like a node
+// on disk.
 func TestCrashTestsWithNodeInMemory(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
 		inMemory := func(*crashDisk) storage.Root { return storage.NewMemoryRoot() }
-		leaderLife(t, inMemory, manyJournals())
-		followerLife(t, inMemory, manyJournals())
+		recordLeader(t, inMemory, manyJournals())
+		recordFollower(t, inMemory, manyJournals())
 	})
 }
 
-// The disks in memory behave like a directory.
+// The simulated disks behave like a real directory.
 func TestDiskInMemoryMatchesDirectory(t *testing.T) {
 	t.Parallel()
 	onDir, err := storage.NewDirRoot(t.TempDir())

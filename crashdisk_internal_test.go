@@ -20,44 +20,45 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 )
 
-// crashDisk stores the states, the log, the term and the vote of a node in memory. It records all
-// changes in one order, so that tests can simulate a crash at any moment afterwards.
+// crashDisk is an in-memory disk for a node's state stores, log, term and vote. It records all
+// changes in a single sequence, so that tests can later simulate a crash at any point.
 //
-// simdisk.Loss defines what is left after a crash. Log, term and vote are synced at each change, as
-// in bbolt and raft-wal.
+// simdisk.Loss defines which data survives a crash. The log, term and vote are synced at each
+// change, as in bbolt and raft-wal.
 //
-// It implements storage.Root with the same steps as the implementation for a directory.
+// crashDisk implements storage.Root with the same steps as the implementation for a real directory.
 type crashDisk struct {
 	mu      sync.Mutex
-	image   *diskImage // as the node sees it
-	start   *diskImage // before the first of changes
+	image   *diskImage // the current content, as the node sees it
+	start   *diskImage // the content before the first recorded change
 	changes []diskChange
-	inode   int                  // the last one in use
-	open    map[string]bool      // open states
-	stored  map[uint64]*raft.Log // the latest entry at each index, also if it was removed
+	inode   int                  // the highest inode number in use
+	open    map[string]bool      // the open state stores
+	stored  map[uint64]*raft.Log // the latest entry at each index, even if it was deleted
 }
 
 // diskChange is one step from one image to the next.
 type diskChange struct {
-	what string
-	turn bool // a critical change: the next start finds something else after it
-	do   func(*diskImage)
+	what     string
+	critical bool // changes what the next start finds, so crashes around it matter most
+	do       func(*diskImage)
 }
 
 // fileNames maps the names of goleveldb's files to inodes.
 type fileNames = simdisk.Directory[leveldb.FileDesc, int]
 
-// diskImage is the content of the disk, with what would be left after a crash.
+// diskImage is the content of the disk. It tracks which data is synced, and so would survive a
+// crash.
 type diskImage struct {
-	states simdisk.Directory[string, int] // directories, and the file CURRENT
+	states simdisk.Directory[string, int] // the state store directories, and the CURRENT file
 	dirs   map[int]*fileNames
 	files  map[int]*simdisk.File
-	log    []*raft.Log // not changed in place
+	log    []*raft.Log // never modified in place
 	stable map[string]string
 }
 
-// metaName is the name of goleveldb's own CURRENT file. Its inode is the number of the manifest in
-// it plus one.
+// metaName stands for goleveldb's own CURRENT file. Instead of an inode, it maps to the manifest's
+// number plus one.
 var metaName leveldb.FileDesc
 
 func newDiskImage() *diskImage {
@@ -81,7 +82,7 @@ func (i *diskImage) clone() *diskImage {
 	return c
 }
 
-// current returns the name of the current state, empty if there is none.
+// current returns the name of the current state store, or "".
 func (i *diskImage) current() string {
 	f := i.files[i.states.Now[storage.CurrentFile]]
 	if f == nil {
@@ -132,11 +133,11 @@ func (d *crashDisk) do(what string, change func(*diskImage)) {
 	d.record(diskChange{what: what, do: change})
 }
 
-// turn is do for a critical change.
-func (d *crashDisk) turn(what string, change func(*diskImage)) {
+// doCritical is like do, but marks the change as critical.
+func (d *crashDisk) doCritical(what string, change func(*diskImage)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.record(diskChange{what: what, turn: true, do: change})
+	d.record(diskChange{what: what, critical: true, do: change})
 }
 
 // record makes a change; the caller holds mu.
@@ -152,8 +153,8 @@ func (d *crashDisk) moment() int {
 	return len(d.changes)
 }
 
-// look calls fn with the current image.
-func (d *crashDisk) look(fn func(*diskImage)) {
+// inspect calls fn with the current image, while holding the lock.
+func (d *crashDisk) inspect(fn func(*diskImage)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	fn(d.image)
@@ -166,7 +167,7 @@ func (d *crashDisk) newInode() int {
 
 // List implements storage.Root.
 func (d *crashDisk) List() (states []string, err error) {
-	d.look(func(i *diskImage) {
+	d.inspect(func(i *diskImage) {
 		for name := range i.states.Now {
 			if storage.IsStateName(name) {
 				states = append(states, name)
@@ -181,7 +182,7 @@ func (*crashDisk) Free() (int64, bool) { return 0, false }
 
 // Current implements storage.Root.
 func (d *crashDisk) Current() (name string, err error) {
-	d.look(func(i *diskImage) { name = i.current() })
+	d.inspect(func(i *diskImage) { name = i.current() })
 	if name == "" {
 		return "", fs.ErrNotExist
 	}
@@ -195,7 +196,7 @@ func (d *crashDisk) SetCurrent(name string) error {
 	d.mu.Lock()
 	inode := d.newInode()
 	d.mu.Unlock()
-	d.turn("CURRENT is "+name, func(i *diskImage) {
+	d.doCritical("CURRENT is "+name, func(i *diskImage) {
 		i.files[inode] = simdisk.NewFile([]byte(name))
 		i.states.Change(storage.CurrentFile, inode)
 	})
@@ -204,7 +205,7 @@ func (d *crashDisk) SetCurrent(name string) error {
 }
 
 func (d *crashDisk) syncStates() {
-	d.turn("sync the names of states", func(i *diskImage) { i.states.Sync() })
+	d.doCritical("sync the names of states", func(i *diskImage) { i.states.Sync() })
 }
 
 // Place implements storage.Root.
@@ -238,12 +239,12 @@ func (d *crashDisk) Remove(name string) error {
 	if inode == 0 {
 		return nil
 	}
-	turn := true
+	critical := true
 	for fd := range maps.Clone(d.image.dirs[inode].Now) {
-		d.record(diskChange{fmt.Sprintf("remove %s of %s", fd, name), turn, func(i *diskImage) {
+		d.record(diskChange{fmt.Sprintf("remove %s of %s", fd, name), critical, func(i *diskImage) {
 			i.dirs[inode].Change(fd, 0)
 		}})
-		turn = false
+		critical = false
 	}
 	d.record(diskChange{"remove " + name, true, func(i *diskImage) { i.states.Change(name, 0) }})
 	return nil
@@ -268,9 +269,9 @@ func (f *diskFiles) SyncNames() error {
 	return nil
 }
 
-// The rest implements goleveldb's Storage.
+// The following methods implement goleveldb's Storage.
 
-func (f *diskFiles) Lock() (leveldb.Locker, error) { return nopLocker{}, nil } // Open does
+func (f *diskFiles) Lock() (leveldb.Locker, error) { return nopLocker{}, nil } // crashDisk.Open enforces exclusive access
 
 type nopLocker struct{}
 
@@ -288,14 +289,14 @@ func (f *diskFiles) Close() error {
 	return nil
 }
 
-// SetMeta renames a file that was written and synced, and syncs its name.
+// SetMeta simulates renaming a synced file to CURRENT, and syncing the directory.
 func (f *diskFiles) SetMeta(fd leveldb.FileDesc) error {
 	f.do("set "+fd.String(), func(_ *diskImage, names *fileNames) { names.Change(metaName, int(fd.Num)+1) })
 	return f.SyncNames()
 }
 
 func (f *diskFiles) GetMeta() (fd leveldb.FileDesc, err error) {
-	f.d.look(func(i *diskImage) {
+	f.d.inspect(func(i *diskImage) {
 		meta := f.names(i).Now[metaName]
 		fd = leveldb.FileDesc{Type: leveldb.TypeManifest, Num: int64(meta) - 1}
 		switch {
@@ -309,7 +310,7 @@ func (f *diskFiles) GetMeta() (fd leveldb.FileDesc, err error) {
 }
 
 func (f *diskFiles) List(types leveldb.FileType) (fds []leveldb.FileDesc, err error) {
-	f.d.look(func(i *diskImage) {
+	f.d.inspect(func(i *diskImage) {
 		for fd := range f.names(i).Now {
 			if fd.Type&types != 0 {
 				fds = append(fds, fd)
@@ -325,7 +326,7 @@ type diskReader struct{ *bytes.Reader }
 func (diskReader) Close() error { return nil }
 
 func (f *diskFiles) Open(fd leveldb.FileDesc) (r leveldb.Reader, err error) {
-	f.d.look(func(i *diskImage) {
+	f.d.inspect(func(i *diskImage) {
 		inode := f.names(i).Now[fd]
 		if inode == 0 {
 			err = os.ErrNotExist
@@ -357,7 +358,7 @@ func (f *diskFiles) Create(fd leveldb.FileDesc) (leveldb.Writer, error) {
 }
 
 func (f *diskFiles) Remove(fd leveldb.FileDesc) (err error) {
-	f.d.look(func(i *diskImage) {
+	f.d.inspect(func(i *diskImage) {
 		if f.names(i).Now[fd] == 0 {
 			err = os.ErrNotExist
 		}
@@ -388,7 +389,7 @@ func (w *diskWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Sync does what goleveldb does: it also syncs the directory after a manifest.
+// Sync syncs the file. Like goleveldb, it also syncs the directory after a manifest.
 func (w *diskWriter) Sync() error {
 	w.do("sync", (*simdisk.File).Sync)
 	if w.fd.Type == leveldb.TypeManifest {
@@ -410,7 +411,7 @@ func (d *crashDisk) stores() (*raftlog.Stores, error) {
 // diskLog implements raft.LogStore. Like raft-wal it has no gaps.
 type diskLog struct{ d *crashDisk }
 
-// entry returns the entry at an index, nil if there is none.
+// entry returns the entry at an index, or nil.
 func (i *diskImage) entry(index uint64) *raft.Log {
 	if len(i.log) == 0 || index < i.log[0].Index || index-i.log[0].Index >= uint64(len(i.log)) {
 		return nil
@@ -433,17 +434,17 @@ func (i *diskImage) lastIndex() uint64 {
 }
 
 func (l diskLog) FirstIndex() (index uint64, err error) {
-	l.d.look(func(i *diskImage) { index = i.firstIndex() })
+	l.d.inspect(func(i *diskImage) { index = i.firstIndex() })
 	return index, nil
 }
 
 func (l diskLog) LastIndex() (index uint64, err error) {
-	l.d.look(func(i *diskImage) { index = i.lastIndex() })
+	l.d.inspect(func(i *diskImage) { index = i.lastIndex() })
 	return index, nil
 }
 
 func (l diskLog) GetLog(index uint64, out *raft.Log) (err error) {
-	l.d.look(func(i *diskImage) {
+	l.d.inspect(func(i *diskImage) {
 		if entry := i.entry(index); entry != nil {
 			*out = *entry
 		} else {
@@ -484,7 +485,7 @@ func (l diskLog) StoreLogs(logs []*raft.Log) error {
 
 func (l diskLog) DeleteRange(first, last uint64) (err error) {
 	var log []*raft.Log
-	l.d.look(func(i *diskImage) { log = i.log })
+	l.d.inspect(func(i *diskImage) { log = i.log })
 	switch {
 	case len(log) == 0 || last < log[0].Index || first > log[len(log)-1].Index || last < first:
 		return fmt.Errorf("nothing to remove from %d to %d", first, last)
@@ -495,7 +496,7 @@ func (l diskLog) DeleteRange(first, last uint64) (err error) {
 	default:
 		return fmt.Errorf("removal from %d to %d leaves a gap", first, last)
 	}
-	l.d.turn(fmt.Sprintf("remove log from %d to %d", first, last), func(i *diskImage) { i.log = log })
+	l.d.doCritical(fmt.Sprintf("remove log from %d to %d", first, last), func(i *diskImage) { i.log = log })
 	return nil
 }
 
@@ -511,7 +512,7 @@ func (s diskStable) Set(key, value []byte) error {
 }
 
 func (s diskStable) Get(key []byte) (value []byte, err error) {
-	s.d.look(func(i *diskImage) {
+	s.d.inspect(func(i *diskImage) {
 		v, ok := i.stable[string(key)]
 		if value = []byte(v); !ok {
 			err = errNotStored

@@ -24,40 +24,41 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// promise is what other nodes may rely on from a moment on.
+// promise describes the log entries that a node has acknowledged at a point in a recording. They
+// must survive any later crash.
 type promise struct {
 	moment int
-	upto   uint64 // all entries up to this one are in the state or in the log,
-	stale  uint64 // and those from this index on are stale; 0: none
+	upto   uint64 // all entries up to this index are in the state store or the log
+	stale  uint64 // first index of entries from a deposed leader; 0 if there are no such entries
 }
 
-// life is a run of a node, with its promises.
-type life struct {
+// recording is one run of a node: its disk changes and its promises.
+type recording struct {
 	disk     *crashDisk
-	options  *opt.Options // of the state
+	options  *opt.Options // for the state store
 	promises []promise
 
-	// agreed returns the committed entries, and stale those that another leader had put into the
-	// log instead; nil if there were none.
+	// agreed returns the committed entry at an index. stale returns the uncommitted entry that a
+	// deposed leader wrote at that index; it is nil in runs without stale entries.
 	agreed, stale func(index uint64) *raft.Log
 
 	images map[uint64][]string // the expected state by log index
 }
 
-// vow records a promise. It holds until the next one.
-func (l *life) vow(upto, stale uint64) {
+// addPromise records a promise at the current point. It replaces the previous promise.
+func (l *recording) addPromise(upto, stale uint64) {
 	l.promises = append(l.promises, promise{l.disk.moment(), upto, stale})
 }
 
-func (l *life) latest() promise {
+func (l *recording) latest() promise {
 	if len(l.promises) == 0 {
 		return promise{}
 	}
 	return l.promises[len(l.promises)-1]
 }
 
-// promised returns the promise at a moment.
-func (l *life) promised(moment int) (p promise) {
+// promised returns the promise that held at a point in the recording.
+func (l *recording) promised(moment int) (p promise) {
 	for _, next := range l.promises {
 		if next.moment > moment {
 			break
@@ -68,7 +69,7 @@ func (l *life) promised(moment int) (p promise) {
 }
 
 // at returns the promised entry at an index.
-func (l *life) at(p promise, index uint64) *raft.Log {
+func (l *recording) at(p promise, index uint64) *raft.Log {
 	if p.stale > 0 && index >= p.stale {
 		return l.stale(index)
 	}
@@ -94,7 +95,7 @@ type replicaPair struct {
 }
 
 // expected lists the expected state after the committed entries up to an index.
-func (l *life) expected(t *testing.T, upto uint64) []string {
+func (l *recording) expected(t *testing.T, upto uint64) []string {
 	t.Helper()
 	if l.images[upto] == nil {
 		r := expectedState{pairs: map[string]replicaPair{}, sessions: map[uint64]*command.Session{}}
@@ -166,7 +167,7 @@ func replicaHead(applied storage.Position, config uint64, cluster []byte) string
 	return fmt.Sprintf("at %d of term %d, configuration %d, cluster %x", applied.Index, applied.Term, config, cluster)
 }
 
-// listState lists the content of a state in the format of an expectedState.
+// listState lists the content of a state store in the format of expectedState.list.
 func listState(t *testing.T, s *storage.Store) []string {
 	t.Helper()
 	applied, err := s.Applied()
@@ -226,7 +227,7 @@ func (n *crashNode) fail(err error) {
 	n.failures = append(n.failures, err)
 }
 
-// openCrashNode does what Node.openState does, with the states in root.
+// openCrashNode performs the same steps as Node.openState, with the state stores in root.
 func openCrashNode(d *crashDisk, root storage.Root, o *opt.Options) (*crashNode, error) {
 	n := &crashNode{disk: d, root: root}
 	store, err := storage.OpenCurrent(root, o)
@@ -259,7 +260,7 @@ func openCrashNode(d *crashDisk, root storage.Root, o *opt.Options) (*crashNode,
 	return n, nil
 }
 
-// start does what Node.startRaft does.
+// start performs the same steps as Node.startRaft.
 func (n *crashNode) start(t *testing.T, net *memnet.Network, c *raft.Config) {
 	t.Helper()
 	n.endpoint = newEndpoint(t, net, realNode, &machine{fsm: n.fsm, log: n.log})
@@ -288,9 +289,9 @@ func (n *crashNode) snapshot(t *testing.T) {
 	noError(t, n.raft.Snapshot().Error())
 }
 
-// waitApplied waits until the state has applied the entries up to an index. It skips those at the
-// end that raft does not pass to the state machine.
-func (n *crashNode) waitApplied(t *testing.T, l *life, index uint64) {
+// waitApplied waits until the state machine has applied the entries up to an index. It ignores
+// trailing no-op and barrier entries, which raft does not pass to the state machine.
+func (n *crashNode) waitApplied(t *testing.T, l *recording, index uint64) {
 	t.Helper()
 	for reaches := l.agreed(index); reaches.Type == raft.LogNoop || reaches.Type == raft.LogBarrier; reaches = l.agreed(index) {
 		index--
@@ -308,7 +309,8 @@ func crashConfig() *raft.Config {
 	return c
 }
 
-// manyJournals returns options for a new journal every few entries, and for many compactions.
+// manyJournals returns goleveldb options that rotate the journal every few entries, and compact
+// often.
 func manyJournals() *opt.Options {
 	return &opt.Options{
 		WriteBuffer: 4 << 10, CompactionTableSize: 4 << 10, CompactionL0Trigger: 2,
@@ -321,8 +323,8 @@ func largeJournals() *opt.Options {
 	return &opt.Options{WriteBuffer: 100 << 10, CompactionL0Trigger: 2, Compression: opt.NoCompression, DisableBufferPool: true}
 }
 
-// crashWrite returns a write of three keys: a unique one, one that other writes overwrite, and one
-// that the next write deletes. Some writes are larger than a journal.
+// crashWrite returns a write that puts three keys: a unique key, a key that other writes overwrite,
+// and a key that the next write deletes. Some writes are larger than a journal.
 func crashWrite(session, number uint64, mark string, size int) []byte {
 	if number%45 == 0 {
 		size = 6 << 10
@@ -337,7 +339,8 @@ func crashWrite(session, number uint64, mark string, size int) []byte {
 	)).Data
 }
 
-// agreedAt returns the committed entries for a follower, in three terms.
+// agreedAt returns the committed entry at an index for the follower tests. The log spans three
+// terms.
 func agreedAt(index uint64) *raft.Log {
 	l := &raft.Log{Index: index, Term: 7, Type: raft.LogCommand}
 	switch {
@@ -361,7 +364,7 @@ func agreedAt(index uint64) *raft.Log {
 	return l
 }
 
-// staleAt returns an entry of a leader in between, which was never committed.
+// staleAt returns an uncommitted entry from a leader of an intermediate term.
 func staleAt(index uint64) *raft.Log {
 	l := &raft.Log{Index: index, Term: 4, Type: raft.LogCommand, Data: crashWrite(2, index, "stale ", 300)}
 	if index > 100 {
@@ -370,7 +373,7 @@ func staleAt(index uint64) *raft.Log {
 	return l
 }
 
-// crashLeader is a leader that the test plays.
+// crashLeader is a leader that the test simulates.
 type crashLeader struct {
 	*endpoint
 	m    *machine
@@ -432,8 +435,8 @@ func (s *crashLeader) sendState(t *testing.T) {
 	}
 }
 
-// sendInVain transfers a snapshot, but does not let raft restore it.
-func (s *crashLeader) sendInVain(t *testing.T) {
+// sendWithoutRestore transfers a snapshot, but never asks raft to install it.
+func (s *crashLeader) sendWithoutRestore(t *testing.T) {
 	t.Helper()
 	out, err := s.m.snapshots.transfers.Open()
 	noError(t, err)
@@ -441,16 +444,16 @@ func (s *crashLeader) sendInVain(t *testing.T) {
 	noError(t, errors.Join(err, out.Close()))
 }
 
-// fed is a run of a follower, with its leader.
-type fed struct {
-	*life
+// followerRun drives a follower from a simulated leader, and records the run.
+type followerRun struct {
+	*recording
 	*crashNode
 	leader *crashLeader
 }
 
-// feed sends the entries from first to last, a few at a time. All but the latest two are known to
-// be committed; at the end, those up to commit are.
-func (f *fed) feed(t *testing.T, first, last, commit uint64) {
+// feed sends the entries from first to last, three at a time. The commit index trails by two
+// entries, and equals commit in the last request.
+func (f *followerRun) feed(t *testing.T, first, last, commit uint64) {
 	t.Helper()
 	for at := first; at <= last; at += 3 {
 		upto := min(at+2, last)
@@ -465,18 +468,18 @@ func (f *fed) feed(t *testing.T, first, last, commit uint64) {
 		if !f.leader.send(t, prev, known, history(agreedAt, at, upto)...).Success {
 			t.Fatalf("entries %d to %d are refused", at, upto)
 		}
-		f.vow(upto, 0)
+		f.addPromise(upto, 0)
 	}
-	f.waitApplied(t, f.life, commit)
+	f.waitApplied(t, f.recording, commit)
 }
 
-// mislead sends stale entries after a committed one.
-func (f *fed) mislead(t *testing.T, first, last uint64) {
+// sendStale sends stale entries that follow a committed entry.
+func (f *followerRun) sendStale(t *testing.T, first, last uint64) {
 	t.Helper()
 	if !f.leader.send(t, agreedAt(first-1), first-1, history(staleAt, first, last)...).Success {
 		t.Fatalf("stale entries %d to %d are refused", first, last)
 	}
-	f.vow(last, first)
+	f.addPromise(last, first)
 }
 
 // snapshotIDs returns the ids of snapshots, which are terms and indexes.
@@ -487,8 +490,9 @@ func snapshotIDs(list []*raft.SnapshotMeta) (ids []string) {
 	return ids
 }
 
-// sendStateAt sends a snapshot at an index, after one that is transferred but not restored.
-func (f *fed) sendStateAt(t *testing.T, index uint64) {
+// sendStateAt installs a snapshot at an index. It first transfers a snapshot that is never
+// restored.
+func (f *followerRun) sendStateAt(t *testing.T, index uint64) {
 	t.Helper()
 	applied, err := f.leader.m.Store().Applied()
 	noError(t, err)
@@ -498,25 +502,25 @@ func (f *fed) sendStateAt(t *testing.T, index uint64) {
 	}
 	before, err := f.snapshots.List()
 	noError(t, err)
-	f.leader.sendInVain(t)
+	f.leader.sendWithoutRestore(t)
 	after, err := f.snapshots.List()
 	noError(t, err)
 	if got, want := snapshotIDs(after), snapshotIDs(before); !slices.Equal(got, want) {
-		t.Errorf("when a state has been received raft is told of %q, before that of %q", got, want)
+		t.Errorf("List returns %q after a snapshot was received but not restored, want %q", got, want)
 	}
 	p := f.latest()
 	if p.stale > 0 {
 		p.upto = p.stale - 1
 	}
-	f.vow(p.upto, 0)
+	f.addPromise(p.upto, 0)
 	f.leader.sendState(t)
-	f.vow(max(p.upto, index), 0)
-	f.waitApplied(t, f.life, index)
+	f.addPromise(max(p.upto, index), 0)
+	f.waitApplied(t, f.recording, index)
 	f.awaitRemovals(t)
 }
 
 // awaitRemovals waits until the replaced states have been removed.
-func (f *fed) awaitRemovals(t *testing.T) {
+func (f *followerRun) awaitRemovals(t *testing.T) {
 	t.Helper()
 	for deadline := time.Now().Add(5 * time.Minute); ; time.Sleep(time.Millisecond) {
 		states, err := f.root.List()
@@ -525,34 +529,34 @@ func (f *fed) awaitRemovals(t *testing.T) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("there are still %q", states)
+			t.Fatalf("old state stores were not removed: %q", states)
 		}
 	}
 }
 
-// followerLife runs a follower that receives entries, falls behind and gets snapshot transfers,
-// with different ends of its log.
-func followerLife(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *life {
+// recordFollower records a follower that receives entries, falls behind and receives snapshots. Its
+// log ends at a different position relative to each snapshot.
+func recordFollower(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *recording {
 	t.Helper()
 	net := memnet.New()
-	l := &life{disk: newCrashDisk(newDiskImage()), options: o, agreed: agreedAt, stale: staleAt}
+	l := &recording{disk: newCrashDisk(newDiskImage()), options: o, agreed: agreedAt, stale: staleAt}
 	n, err := openCrashNode(l.disk, root(l.disk), o)
 	noError(t, err)
 	n.start(t, net, crashConfig())
-	f := &fed{l, n, newCrashLeader(t, net, leaderAt(t, 1), 0)}
+	f := &followerRun{l, n, newCrashLeader(t, net, leaderAt(t, 1), 0)}
 
 	f.feed(t, 1, 24, 21)
 	f.snapshot(t)
 	f.feed(t, 25, 40, 40)
-	f.mislead(t, 41, 46)
+	f.sendStale(t, 41, 46)
 	f.sendStateAt(t, 60) // the log ends before the snapshot
 	f.feed(t, 61, 80, 80)
 	f.snapshot(t)
 	f.feed(t, 81, 90, 84)
-	f.sendStateAt(t, 95) // and again
+	f.sendStateAt(t, 95) // the log ends before the snapshot again
 	f.feed(t, 96, 100, 100)
-	f.mislead(t, 101, 120)
-	f.sendStateAt(t, 110) // the log has another entry at this index, and continues (issue 697)
+	f.sendStale(t, 101, 120)
+	f.sendStateAt(t, 110) // the log conflicts at this index, and continues (hashicorp/raft issue 697)
 	f.feed(t, 111, 130, 128)
 	f.snapshot(t)
 	f.feed(t, 131, 136, 132)
@@ -565,15 +569,15 @@ func followerLife(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Optio
 	return l
 }
 
-// led is a run of a node that leads a cluster of its own.
-type led struct {
-	*life
+// leaderRun drives the leader of a single-node cluster, and records the run.
+type leaderRun struct {
+	*recording
 	*crashNode
 	session, number uint64
-	size            int // of a value
+	size            int // value size in bytes
 }
 
-// lead makes the node the leader, and bootstraps the cluster if there is none.
+// lead makes the node the leader. It bootstraps the cluster if necessary.
 func (n *crashNode) lead(t *testing.T) {
 	t.Helper()
 	if len(n.raft.GetConfiguration().Configuration().Servers) == 0 {
@@ -588,45 +592,45 @@ func (n *crashNode) lead(t *testing.T) {
 	}
 }
 
-func (l *led) propose(data []byte) raft.ApplyFuture {
+func (l *leaderRun) propose(data []byte) raft.ApplyFuture {
 	return l.raft.ApplyLog(raft.Log{Data: data}, 5*time.Minute)
 }
 
-// write makes n concurrent writes, and calls meanwhile before it waits for them.
-func (l *led) write(t *testing.T, n int, meanwhile func()) {
+// write starts n concurrent writes, calls during, and then waits for the writes.
+func (l *leaderRun) write(t *testing.T, n int, during func()) {
 	t.Helper()
 	var futures []raft.ApplyFuture
 	for range n {
 		l.number++
 		futures = append(futures, l.propose(crashWrite(l.session, l.number, "led ", l.size)))
 	}
-	meanwhile()
+	during()
 	for _, f := range futures {
 		noError(t, f.Error())
-		l.vow(f.Index(), 0)
+		l.addPromise(f.Index(), 0)
 	}
 }
 
 func nothing() {}
 
 // begin makes the node the leader, and opens a session.
-func (l *led) begin(t *testing.T) {
+func (l *leaderRun) begin(t *testing.T) {
 	t.Helper()
 	l.lead(t)
 	register := l.propose(command.EncodeRegister(command.Proof{}))
 	noError(t, register.Error())
 	l.session = register.Index()
-	l.vow(l.session, 0)
+	l.addPromise(l.session, 0)
 }
 
-// leaderLife runs a leader that applies entries and takes snapshots at the same time.
-func leaderLife(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *life {
+// recordLeader records a leader that applies entries and takes snapshots concurrently.
+func recordLeader(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *recording {
 	t.Helper()
-	l := ledLife(newCrashDisk(newDiskImage()), o, func(uint64) *raft.Log { return nil })
+	l := newLeaderRecording(newCrashDisk(newDiskImage()), o, func(uint64) *raft.Log { return nil })
 	n, err := openCrashNode(l.disk, root(l.disk), o)
 	noError(t, err)
 	n.start(t, memnet.New(), crashConfig())
-	led := &led{life: l, crashNode: n, size: max(300, o.WriteBuffer/50)}
+	led := &leaderRun{recording: l, crashNode: n, size: max(300, o.WriteBuffer/50)}
 	led.begin(t)
 	noError(t, led.propose(command.EncodeInit(bytes.Repeat([]byte("i"), 16))).Error())
 	for range 6 {
@@ -645,13 +649,13 @@ func leaderLife(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options
 	return l
 }
 
-// onDisk returns the root for the states of a node that may crash.
+// onDisk puts a node's state stores on the crashDisk itself.
 func onDisk(d *crashDisk) storage.Root { return d }
 
-// ledLife returns a life whose committed entries are those in the log. before returns the ones from
-// before that.
-func ledLife(d *crashDisk, o *opt.Options, before func(uint64) *raft.Log) *life {
-	return &life{disk: d, options: o, agreed: func(index uint64) *raft.Log {
+// newLeaderRecording returns a recording whose committed entries are the entries written to the
+// disk's log. before supplies the entries of earlier runs.
+func newLeaderRecording(d *crashDisk, o *opt.Options, before func(uint64) *raft.Log) *recording {
+	return &recording{disk: d, options: o, agreed: func(index uint64) *raft.Log {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if l := d.stored[index]; l != nil {

@@ -43,7 +43,7 @@ func allocated(fn func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// messages returns one of each msgpack message between nodes and clients.
+// messages returns samples of the msgpack messages that nodes and clients exchange.
 func messages() []any {
 	member := membership.Process{Address: "/ip4/10.0.0.1/tcp/9490", Identity: wire.Identity{Term: 2, Index: 7}, Cluster: wire.ClusterID{1}}
 	stats := Stats{Address: "a", Peers: []Member{{"a", true}}, SnapshotTransfers: []SnapshotTransfer{{Peer: "b"}}, Uptime: time.Second}
@@ -60,14 +60,14 @@ func messages() []any {
 	}
 }
 
-// Whatever is stored as the placement policy, a node uses it only if it can be fulfilled.
+// decodePlacement accepts only satisfiable policies, whatever bytes are stored.
 func FuzzPlacement(f *testing.F) {
 	f.Add([]byte(`{"voters":5,"survive":"zone","prefer":["eu"],"replace_after":10000000000}`))
 	f.Add([]byte(`{"voters":-1}`))
 	f.Fuzz(func(t *testing.T, encoded []byte) {
 		p, err := decodePlacement(encoded)
 		if err == nil && (p.Voters < 3 || p.ReplaceAfter < 0) {
-			t.Errorf("%q is taken for %+v", encoded, p)
+			t.Errorf("%q was accepted as %+v", encoded, p)
 		}
 	})
 }
@@ -83,7 +83,7 @@ func FuzzMessages(f *testing.F) {
 			m := reflect.New(kind).Interface()
 			var err error
 			used := allocated(func() { err = msgpackutil.Unmarshal(b, m) })
-			if used > 64<<10+2000*uint64(len(b)) { // a Peer can have an encoding of one byte
+			if used > 64<<10+2000*uint64(len(b)) { // a large struct can be encoded in one byte
 				t.Errorf("%v: %d bytes were allocated for %d", kind, used, len(b))
 			}
 			if err != nil {
@@ -122,28 +122,28 @@ func FuzzDecodeConfiguration(f *testing.F) {
 	})
 }
 
-// panics counts the recovered panics that a node logs.
-type panics struct {
+// panicLogHandler is a slog.Handler that reports the recovered panics that a node logs.
+type panicLogHandler struct {
 	slog.Handler
 	seen chan string
 }
 
-func (p panics) Enabled(context.Context, slog.Level) bool { return true }
+func (p panicLogHandler) Enabled(context.Context, slog.Level) bool { return true }
 
-func (p panics) Handle(_ context.Context, r slog.Record) error {
+func (p panicLogHandler) Handle(_ context.Context, r slog.Record) error {
 	if strings.Contains(r.Message, "panic") {
 		r.Attrs(func(a slog.Attr) bool { p.seen <- a.String(); return true })
 	}
 	return nil
 }
 
-func (p panics) WithAttrs([]slog.Attr) slog.Handler { return p }
-func (p panics) WithGroup(string) slog.Handler      { return p }
+func (p panicLogHandler) WithAttrs([]slog.Attr) slog.Handler { return p }
+func (p panicLogHandler) WithGroup(string) slog.Handler      { return p }
 
 // No request makes a node panic or hang. Valid requests that change the membership are left out,
 // because the node might not serve the next request.
 func FuzzServe(f *testing.F) {
-	caught := panics{seen: make(chan string, 100)}
+	caught := panicLogHandler{seen: make(chan string, 100)}
 	n, err := New("/ip4/10.0.0.1/tcp/9490", Options{
 		InMemory: true, Transport: memnet.New().Host("/ip4/10.0.0.1/tcp/9490"), Logger: slog.New(caught), Timing: Timing{RPCTimeout: 50 * time.Millisecond},
 	})
@@ -200,11 +200,10 @@ func FuzzServe(f *testing.F) {
 	})
 }
 
-// No input makes raft's transport panic, or the code that handles the requests which it passes to
-// raft. Those are valid.
+// No input makes the Raft transport panic, and the transport passes only valid requests to raft.
 func FuzzRaftRequest(f *testing.F) {
 	const self = "/ip4/10.0.0.1/tcp/9490"
-	arriving := make(arrivals)
+	arriving := make(chanListener)
 	ctx, cancel := context.WithCancel(context.Background())
 	n := rpc.New(rpc.Config{Address: self, Listener: arriving, Timeout: time.Minute, Node: rpctest.InNoCluster})
 	n.Serve()
@@ -214,7 +213,7 @@ func FuzzRaftRequest(f *testing.F) {
 		_ = n.Close()
 		_ = transport.Close()
 	})
-	seen := make(chan any, 1<<16) // more than an input can have
+	seen := make(chan any, 1<<16) // more than one input can contain
 	go func() {
 		for {
 			select {
@@ -248,29 +247,29 @@ func FuzzRaftRequest(f *testing.F) {
 		noError(t, wire.WritePreface(ours, wire.Preface{Kind: wire.KindRaft, To: self}))
 		_, err := wire.ReadPrefaceReply(ours)
 		noError(t, err)
-		shout(ours, b)
+		writeAndClose(ours, b)
 		<-served.end
 		for len(seen) > 0 {
 			request := <-seen
 			if err := consensus.CheckRequest(request); err != nil {
-				t.Errorf("raft was shown %+v: %v", request, err)
+				t.Errorf("raft received the invalid request %+v: %v", request, err)
 			}
 		}
 	})
 }
 
-// arrivals is a listener that returns the connections from a test.
-type arrivals chan net.Conn
+// chanListener is a listener that accepts the connections sent on the channel.
+type chanListener chan net.Conn
 
-func (a arrivals) Accept() (net.Conn, error) {
+func (a chanListener) Accept() (net.Conn, error) {
 	if c, open := <-a; open {
 		return c, nil
 	}
 	return nil, net.ErrClosed
 }
 
-func (a arrivals) Addr() net.Addr { return &net.UnixAddr{Name: "test", Net: "unix"} }
-func (a arrivals) Close() error   { close(a); return nil }
+func (a chanListener) Addr() net.Addr { return &net.UnixAddr{Name: "test", Net: "unix"} }
+func (a chanListener) Close() error   { close(a); return nil }
 
 // servedConn reports when it is closed.
 type servedConn struct {
@@ -292,8 +291,8 @@ func mustMarshal(v any) []byte {
 	return b
 }
 
-// shout writes b to a connection, ignores all replies, and closes it.
-func shout(c net.Conn, b []byte) {
+// writeAndClose writes b to a connection, discards all replies, and closes the connection.
+func writeAndClose(c net.Conn, b []byte) {
 	var wg sync.WaitGroup
 	wg.Go(func() { _, _ = io.Copy(io.Discard, c) })
 	_, _ = c.Write(b) // the other side may close it first

@@ -13,19 +13,22 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Discoverer returns addresses of nodes, so that they need not be configured. Package discover has implementations for DNS, files and
-// the local network, and for functions.
+// Discoverer finds the addresses of nodes, so that they need not be configured. Package discover
+// has implementations for DNS, files and the local network, and an adapter for functions.
 type Discoverer interface {
-	// Discover returns addresses at which nodes may answer, in the forms that [New] takes. The node that
-	// answers returns its own address and the members, so the result may be incomplete or outdated. Discover is called
-	// repeatedly, by one goroutine at a time for each node or client, and must return when ctx ends.
+	// Discover returns candidate node addresses, in the forms that [New] accepts. The result may be
+	// incomplete or outdated, because any node that responds reports its own address and the member
+	// list. Each node or client calls Discover repeatedly, from one goroutine at a time. Discover
+	// must return when ctx is done.
 	//
-	// A Discoverer can also have a method CheckTLS(*TLS) error, which New and Dial call with their options. It returns an
-	// error if certificates could not prove the identity of the nodes at the addresses.
+	// A Discoverer may also implement CheckTLS(*TLS) error, which New and Dial call with their TLS
+	// options. It returns an error if certificates could not prove the identity of nodes at the
+	// discovered addresses.
 	Discover(ctx context.Context) ([]string, error)
 }
 
-// checkDiscoverer returns an error if a Discoverer does not go with the options for TLS, which may be nil.
+// checkDiscoverer returns an error if a Discoverer is incompatible with the TLS options, which may
+// be nil.
 func checkDiscoverer(d Discoverer, t *TLS) error {
 	if c, ok := d.(interface{ CheckTLS(*TLS) error }); ok {
 		if err := c.CheckTLS(t); err != nil {
@@ -35,17 +38,19 @@ func checkDiscoverer(d Discoverer, t *TLS) error {
 	return nil
 }
 
-// placesFrom returns what finds the canonical addresses of nodes in a group, nil if there is no Discoverer. With an error, it can
-// return those that are valid. Another group has another database. An address without a group goes with any, since a cluster
-// can move into a group node by node.
-func placesFrom(d Discoverer, own string) func(context.Context) ([]string, error) {
+// addressFinder wraps a Discoverer in a function that returns canonical addresses in the group own.
+// It returns nil if d is nil. The function can return the valid addresses together with an error.
+//
+// An address in another group is an error, because that group is a different database. An address
+// without a group matches any group, because a cluster can move into a group node by node.
+func addressFinder(d Discoverer, own string) func(context.Context) ([]string, error) {
 	if d == nil {
 		return nil
 	}
 	calling := make(chan struct{}, 1)
 	return func(ctx context.Context) ([]string, error) {
 		all, err := discover(ctx, d, calling)
-		var places []string
+		var addresses []string
 		wanted := own
 		for _, a := range all {
 			canonical, invalid := address.Canonical(a)
@@ -60,20 +65,21 @@ func placesFrom(d Discoverer, own string) func(context.Context) ([]string, error
 			case wanted == "":
 				wanted = group
 			case group != wanted:
-				err = fmt.Errorf("%s is not of the group %s, so it has another database", address.Short(canonical), wanted)
+				err = fmt.Errorf("%s is not in the group %s; each group is a separate database", address.Short(canonical), wanted)
 				if own == "" {
-					return nil, err // either could be meant
+					return nil, err // ambiguous: either group could be meant
 				}
 				continue
 			}
-			places = append(places, canonical)
+			addresses = append(addresses, canonical)
 		}
-		return places, err
+		return addresses, err
 	}
 }
 
-// discover calls a Discoverer, which belongs to the host program: if that hangs, discover returns without it, and does not call
-// it again before it has returned. calling has room for one element.
+// discover calls a Discoverer, which is application code and may hang. discover returns when ctx is
+// done even if the call is still running. calling is a semaphore of capacity 1 that prevents a
+// second call until the first has returned.
 func discover(ctx context.Context, d Discoverer, calling chan struct{}) ([]string, error) {
 	select {
 	case calling <- struct{}{}:
@@ -98,15 +104,15 @@ func discover(ctx context.Context, d Discoverer, calling chan struct{}) ([]strin
 	}
 }
 
-// Introduce implements membership.Network. It asks like a client: a node would refuse another one that does not know its
-// address.
-func (m memberNetwork) Introduce(ctx context.Context, place string) (i membership.Introduction, err error) {
+// Introduce implements membership.Network. It connects as a client, because a node refuses node
+// connections from peers that do not know its advertised address.
+func (m memberNetwork) Introduce(ctx context.Context, addr string) (i membership.Introduction, err error) {
 	asker := rpc.NewClientPool(rpc.ClientConfig{
 		Transport: m.n.options.Transport, Security: m.n.security, Timeout: m.n.options.RPCTimeout, Cause: contextError,
 		ClusterID: func() wire.ClusterID { return wire.ClusterID{} }, Elsewhere: func() bool { return true },
 	})
 	defer asker.Close()
-	reply, err := asker.Call(ctx, place, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))
+	reply, err := asker.Call(ctx, addr, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))
 	if err != nil {
 		return i, protocol.DecodeError(err)
 	}
@@ -120,17 +126,18 @@ func (m memberNetwork) Introduce(ctx context.Context, place string) (i membershi
 	return membership.Introduction{Address: v.Node, Cluster: v.ClusterID, Members: v.Members}, nil
 }
 
-// checkRole completes the options of the node at an address, which are valid by themselves. With both Peers and a cluster
-// to join, those in Peers found it, and others join.
-func (o *Options) checkRole(addr string) error {
+// resolveBootstrap decides whether the node at addr bootstraps or joins, and checks the options
+// against that choice. The options must already be validated. If both Peers and a cluster to join
+// are set, only nodes listed in Peers bootstrap; for all other nodes it clears Peers and Expect.
+func (o *Options) resolveBootstrap(addr string) error {
 	peers := slices.DeleteFunc(slices.Clone(o.Peers), func(p string) bool { return p == addr })
 	switch listed := len(peers) < len(o.Peers); {
 	case len(o.Peers) > 0 && !listed && (len(o.Join) > 0 || o.Discover != nil):
 		o.Peers, o.Expect = nil, 0
 	case o.Nonvoter && (len(o.Peers) > 0 || o.Expect > 0):
-		return &OptionError{"Nonvoter", "is for a node that joins a cluster, and this one can found it; leave out Peers and Expect here"}
+		return &OptionError{"Nonvoter", "is only for a node that joins a cluster, but this node can bootstrap one; remove Peers and Expect here"}
 	case len(o.Peers) > 0 && o.Expect > 0 && o.Expect != len(peers)+1:
-		return &OptionError{"Expect", fmt.Sprintf("is %d, and Peers lists %d nodes, this one included; give the number of all", o.Expect, len(peers)+1)}
+		return &OptionError{"Expect", fmt.Sprintf("is %d, but Peers lists %d nodes, including this node; the numbers must match", o.Expect, len(peers)+1)}
 	}
 	return nil
 }
@@ -143,9 +150,9 @@ func (o *Options) validateDiscovery() error {
 	case o.Expect < 0:
 		return &OptionError{"Expect", fmt.Sprintf("%d is negative", o.Expect)}
 	case o.Expect > 0 && len(o.Peers) == 0 && o.Discover == nil:
-		return &OptionError{"Expect", "needs Peers, or a source that finds the other nodes"}
+		return &OptionError{"Expect", "needs Peers, or a discovery source that finds the other nodes"}
 	case o.Expect > 0 && o.AwaitJoin:
-		return &OptionError{"Expect", "is for nodes that found a cluster, which excludes AwaitJoin"}
+		return &OptionError{"Expect", "is for nodes that bootstrap a cluster, and cannot be combined with AwaitJoin"}
 	}
 	return nil
 }

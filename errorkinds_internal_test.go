@@ -23,9 +23,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// A write may need several attempts. The kind of error of one attempt, such as ErrNotApplied, must
-// not become that of the write. Its cause is kept.
-func TestErrorKindOfAttemptIsNotThatOfWrite(t *testing.T) {
+// A write may need several attempts. The outcome of one attempt, such as ErrNotApplied, must not
+// leak into the outcome of the whole write. The attempt's cause is kept.
+func TestAttemptOutcomeDoesNotLeakIntoWriteError(t *testing.T) {
 	kinds := []error{ErrNotApplied, ErrUnknownOutcome, ErrRejected}
 	for _, attempt := range []error{
 		withCause(ErrNotApplied, ErrNoLeader),
@@ -45,7 +45,7 @@ func TestErrorKindOfAttemptIsNotThatOfWrite(t *testing.T) {
 				}
 			}
 			if errors.Is(err, ErrConflict) || errors.Is(err, ErrTooLarge) {
-				t.Errorf("%v: that was an attempt's", err)
+				t.Errorf("%v: matches the error of one attempt", err)
 			}
 			if !errors.Is(err, context.Canceled) || !errors.Is(err, ErrNoLeader) {
 				t.Errorf("%v: lacks its cause", err)
@@ -54,19 +54,20 @@ func TestErrorKindOfAttemptIsNotThatOfWrite(t *testing.T) {
 	}
 }
 
-// losing is a backend whose writes have conflicts, or whose views are lost, while the context ends.
-type losing struct {
-	unreadable
+// conflictingBackend is a backend whose reads fail, and whose writes cancel the caller's context
+// and return a conflict.
+type conflictingBackend struct {
+	unreadableBackend
 	end func()
 }
 
-func (b *losing) Write(context.Context, *session.Write) (session.Receipt, error) {
+func (b *conflictingBackend) Write(context.Context, *session.Write) (session.Receipt, error) {
 	b.end()
 	return session.Receipt{}, ErrConflict
 }
 
-// When the context of an Update ends, the error has the kind of its last attempt, and not that of
-// another write whose error is the cause of the context.
+// When the context of an Update is canceled, the error has the outcome of the last attempt. This
+// holds even if the context's cause is the error of another write.
 func TestUpdateErrorHasOneKind(t *testing.T) {
 	o := Options{}.withDefaults("/ip4/127.0.0.1/tcp/1")
 	for _, cause := range []error{
@@ -85,8 +86,8 @@ func TestUpdateErrorHasOneKind(t *testing.T) {
 		} {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			end := func() { cancel(cause) }
-			b := &losing{unreadable{err: ErrViewLost}, end}
-			err := newDB(b, newSource(nil, nil), o).Update(ctx, func(tx *Tx) error { return fn(tx, end) })
+			b := &conflictingBackend{unreadableBackend{err: ErrViewLost}, end}
+			err := newDB(b, newSharedState(nil, nil), o).Update(ctx, func(tx *Tx) error { return fn(tx, end) })
 			for _, kind := range []error{ErrNotApplied, ErrUnknownOutcome, ErrRejected} {
 				if errors.Is(err, kind) != (kind == want) {
 					t.Errorf("because %v: %v; is it %v: %v", cause, err, kind, kind != want)
@@ -99,9 +100,9 @@ func TestUpdateErrorHasOneKind(t *testing.T) {
 	}
 }
 
-// A read whose context has the error of a write as its cause does not match the kinds of that
-// write.
-func TestReadErrorHidesKindsOfItsContext(t *testing.T) {
+// If a read's context is canceled with the error of a write, the read's error does not match that
+// write's outcome.
+func TestReadErrorHidesOutcomeOfContextCause(t *testing.T) {
 	cause := &Error{Op: "put", Node: "another", Kind: ErrUnknownOutcome, Token: "its token", Err: ErrNoLeader}
 	err := wrapError(t.Context(), "get", "node", gaveUp(cause, ErrUnreachable))
 	e, ok := errors.AsType[*Error](err)
@@ -113,7 +114,7 @@ func TestReadErrorHidesKindsOfItsContext(t *testing.T) {
 	}
 }
 
-// The cause of a context is not the result of a request.
+// A context's cause is never mistaken for the reply to a request.
 func TestContextErrorIsNotAReply(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(leveldb.ErrNotFound)
@@ -130,7 +131,7 @@ func TestContextErrorIsNotAReply(t *testing.T) {
 	}
 	for _, cause := range []error{ErrUnreachable, ErrPeerRefused, wire.ErrNotSent, wire.ErrConnLost} {
 		for _, sent := range []bool{false, true} {
-			err := endedCall(t, fmt.Errorf("%w: %w", cause, &wire.RemoteError{}), sent)
+			err := canceledCall(t, fmt.Errorf("%w: %w", cause, &wire.RemoteError{}), sent)
 			notSent := cause == wire.ErrNotSent && !sent
 			if err == nil || errors.Is(err, cause) && !notSent || rpc.Answered(err) || errors.Is(err, wire.ErrNotSent) == sent {
 				t.Errorf("because %v, sent: %t: %v", cause, sent, err)
@@ -138,13 +139,13 @@ func TestContextErrorIsNotAReply(t *testing.T) {
 		}
 	}
 	if err := contextError(ctx); !errors.Is(fmt.Errorf("given up: %w", err), contextError(ctx)) {
-		t.Errorf("%v is not known again", err)
+		t.Errorf("%v does not match a second contextError of the same context", err)
 	}
 }
 
-// endedCall returns the error of a request whose context ends before it is sent, or while it waits
-// for the reply.
-func endedCall(t *testing.T, cause error, sent bool) error {
+// canceledCall returns the error of a request whose context is canceled before it is sent, or while
+// it waits for the reply.
+func canceledCall(t *testing.T, cause error, sent bool) error {
 	t.Helper()
 	near, far := net.Pipe()
 	defer far.Close()
@@ -163,8 +164,8 @@ func endedCall(t *testing.T, cause error, sent bool) error {
 	return err
 }
 
-// If the leader stops or changes, the node that has sent it a request returns ErrNoLeader, not
-// ErrNotRunning or context.Canceled.
+// If the leader has stopped, a node that forwarded a request to it returns ErrNoLeader. It must not
+// return errors such as ErrNotRunning, which would describe the forwarding node.
 func TestStoppedLeaderGivesErrNoLeader(t *testing.T) {
 	for _, end := range []error{ErrNotRunning, ErrFailed, ErrNodeRemoved, ErrNodeReplaced} {
 		for _, answer := range []error{withCause(ErrNotApplied, end), end} {
@@ -191,9 +192,9 @@ func TestFailedNodeGivesErrFailedToClients(t *testing.T) {
 	}
 }
 
-// TestErrorHasNoTokenOfItsContext ends the context of a write with the error of another one,
-// as errgroup does. The other write's token must not be found in the error.
-func TestErrorHasNoTokenOfItsContext(t *testing.T) {
+// A write's context is canceled with the error of another write, as errgroup does. errors.As must
+// not find the other write's token.
+func TestErrorHidesTokenOfContextCause(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(wrapError(t.Context(), "put", "another", session.UnknownOutcome("its token", &net.OpError{Op: "read", Err: syscall.ECONNRESET})))
 	err := withCause(ErrNotApplied, gaveUp(contextError(ctx), nil))
@@ -201,27 +202,27 @@ func TestErrorHasNoTokenOfItsContext(t *testing.T) {
 		t.Errorf("the cause is found, with token %q", e.Token)
 	}
 	if _, ok := errors.AsType[*net.OpError](err); !ok {
-		t.Errorf("%v: lacks what has led to it", err)
+		t.Errorf("%v: lacks the underlying network error", err)
 	}
 }
 
-// unreadable is a backend whose reads fail and whose writes succeed.
-type unreadable struct {
+// unreadableBackend is a backend whose reads fail and whose writes succeed.
+type unreadableBackend struct {
 	backend
 	err     error
 	written int
 }
 
-func (b *unreadable) Node() string { return "node" }
-func (b *unreadable) View(context.Context, byte) (database.View, error) {
+func (b *unreadableBackend) Node() string { return "node" }
+func (b *unreadableBackend) View(context.Context, byte) (database.View, error) {
 	return unreadableView{err: b.err}, nil
 }
 
-func (b *unreadable) AwaitView(ctx context.Context, c byte) (database.View, error) {
+func (b *unreadableBackend) AwaitView(ctx context.Context, c byte) (database.View, error) {
 	return b.View(ctx, c)
 }
 
-func (b *unreadable) Write(context.Context, *session.Write) (session.Receipt, error) {
+func (b *unreadableBackend) Write(context.Context, *session.Write) (session.Receipt, error) {
 	b.written++
 	return session.Receipt{Version: 1}, nil
 }
@@ -264,7 +265,7 @@ func TestFailedReadDuringIteration(t *testing.T) {
 			it := tx.NewIterator(nil)
 			defer it.Release()
 			for it.Next() {
-				t.Error("there is something")
+				t.Error("the failed iterator returned a key")
 			}
 		}, false},
 		"an iterator of a store that was closed": {leveldb.ErrClosed, func(tx *Tx) {
@@ -278,8 +279,8 @@ func TestFailedReadDuringIteration(t *testing.T) {
 		"a key that is not there":    {leveldb.ErrNotFound, func(tx *Tx) { _, _ = tx.Get([]byte("k")) }, true},
 		"an iterator that has ended": {nil, func(tx *Tx) { it := tx.NewIterator(nil); it.Release(); it.Next() }, true},
 	} {
-		b := &unreadable{err: test.fails}
-		err := newDB(b, newSource(nil, nil), o).Update(t.Context(), func(tx *Tx) error {
+		b := &unreadableBackend{err: test.fails}
+		err := newDB(b, newSharedState(nil, nil), o).Update(t.Context(), func(tx *Tx) error {
 			test.read(tx)
 			return tx.Put([]byte("count"), nil)
 		})

@@ -14,7 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// kindsOf returns the kinds of all events until the subscription ends.
+// kindsOf returns the kinds of all events until the subscription is closed.
 func kindsOf(s *Subscription) (kinds []EventKind) {
 	for e := range s.C {
 		kinds = append(kinds, e.Kind())
@@ -22,8 +22,8 @@ func kindsOf(s *Subscription) (kinds []EventKind) {
 	return kinds
 }
 
-// A subscription gets the events of its kinds in order, as far as there is room in its buffer. The
-// first event of a node comes first, whatever was emitted before it, and the last one last.
+// A subscription receives the events of its kinds in order, as far as its buffer allows. Started is
+// always first, even if other events were emitted before it, and Stopped is always last.
 func TestSubscriptions(t *testing.T) {
 	t.Parallel()
 	const early, started, ready, notReady, stopped = KindWarning, KindStarted, KindReady, KindNotReady, KindStopped
@@ -36,17 +36,17 @@ func TestSubscriptions(t *testing.T) {
 		missed uint64
 	}{
 		{"all", 10, nil, all, 0},
-		{"just enough room", 6, nil, all, 0},
-		{"no room for the last", 5, nil, all[:5], 1},
-		{"room for one", 1, nil, all[:1], 5},
-		{"no room", 0, nil, all[:1], 5},
-		{"less than no room", -1, nil, all[:1], 5},
+		{"buffer just large enough", 6, nil, all, 0},
+		{"buffer too small for the last event", 5, nil, all[:5], 1},
+		{"buffer of one", 1, nil, all[:1], 5},
+		{"zero buffer", 0, nil, all[:1], 5},
+		{"negative buffer", -1, nil, all[:1], 5},
 		{"one kind", 10, []EventKind{ready}, []EventKind{ready, ready}, 0},
 		{"two kinds", 10, []EventKind{stopped, notReady}, []EventKind{notReady, stopped}, 0},
 		{"a kind twice", 10, []EventKind{notReady, notReady}, []EventKind{notReady}, 0},
-		{"what did not happen", 10, []EventKind{KindLeading}, nil, 0},
-		{"what is not asked for takes no room", 2, []EventKind{ready}, []EventKind{ready, ready}, 0},
-		{"what is not asked for is not missed", 1, []EventKind{ready}, []EventKind{ready}, 1},
+		{"a kind that is never emitted", 10, []EventKind{KindLeading}, nil, 0},
+		{"filtered events use no buffer space", 2, []EventKind{ready}, []EventKind{ready, ready}, 0},
+		{"filtered events do not count as missed", 1, []EventKind{ready}, []EventKind{ready}, 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var e events
@@ -62,7 +62,7 @@ func TestSubscriptions(t *testing.T) {
 			e.emit(NotReady{})
 			e.emit(Ready{})
 			e.close(Stopped{})
-			e.emit(Ready{}) // dropped, after the end
+			e.emit(Ready{}) // dropped, because it comes after close
 			for when, s := range map[string]*Subscription{"before": before, "starting": starting} {
 				if got := kindsOf(s); !slices.Equal(got, test.want) || s.Missed() != test.missed {
 					t.Errorf("%s: got %v and missed %d, want %v and %d", when, got, s.Missed(), test.want, test.missed)
@@ -73,9 +73,9 @@ func TestSubscriptions(t *testing.T) {
 	}
 }
 
-// A subscription ends when it is closed, which can be repeated, or when its node stops. Events that
-// were delivered before can still be received.
-func TestSubscriptionEnds(t *testing.T) {
+// A subscription's channel is closed by Close, which can be repeated, or when its node stops.
+// Events that were already delivered can still be received.
+func TestSubscriptionClose(t *testing.T) {
 	t.Parallel()
 	var e events
 	closed, other := e.subscribe(10, nil), e.subscribe(10, nil)
@@ -103,62 +103,63 @@ func TestSubscriptionEnds(t *testing.T) {
 	}
 }
 
-// Many goroutines emit events while subscribers come and go, some of them slow or blocked. None
-// waits for another one. Each event is delivered or counted as missed, and the events of one
+// Many goroutines emit events while subscribers come and go, some of them slow or blocked. No
+// subscriber blocks an emitter. Each event is delivered or counted as missed, and the events of one
 // goroutine stay in order.
 func TestConcurrentSubscribers(t *testing.T) {
 	t.Parallel()
-	const tellers, each = 8, 500
+	const emitters, each = 8, 500
 	var e events
 	e.open(Started{})
-	var tell, stay sync.WaitGroup
-	for _, buffer := range []int{1, 16, tellers*each + 1} {
+	var emitting, subscribing sync.WaitGroup
+	for _, buffer := range []int{1, 16, emitters*each + 1} {
 		s := e.subscribe(buffer, nil)
-		stay.Go(func() {
+		subscribing.Go(func() {
 			got, order := uint64(0), map[string]uint64{}
 			for event := range s.C {
 				got++
 				if l, ok := event.(NewLeader); ok {
 					if l.Term <= order[l.Leader] {
-						t.Errorf("event %d of teller %s came after %d", l.Term, l.Leader, order[l.Leader])
+						t.Errorf("event %d of emitter %s came after %d", l.Term, l.Leader, order[l.Leader])
 					}
 					order[l.Leader] = l.Term
 				}
 			}
-			if got+s.Missed() != tellers*each+1 {
-				t.Errorf("%d events with room for %d, and %d missed, of %d", got, buffer, s.Missed(), tellers*each+1)
+			if got+s.Missed() != emitters*each+1 {
+				t.Errorf("%d events with a buffer of %d, and %d missed, of %d", got, buffer, s.Missed(), emitters*each+1)
 			}
-			if buffer > tellers*each && s.Missed() > 0 {
-				t.Errorf("%d missed with room for all", s.Missed())
+			if buffer > emitters*each && s.Missed() > 0 {
+				t.Errorf("%d missed although the buffer fits all", s.Missed())
 			}
 		})
 	}
-	asleep := e.subscribe(1, nil)
-	for i := range tellers {
-		tell.Go(func() {
+	blocked := e.subscribe(1, nil)
+	for i := range emitters {
+		emitting.Go(func() {
 			for n := range uint64(each) {
 				e.emit(NewLeader{EventInfo{Term: n + 1}, fmt.Sprint(i)})
 			}
 		})
-		stay.Go(func() {
+		subscribing.Go(func() {
 			for range each / 10 {
 				s := e.subscribe(2, []EventKind{KindNewLeader})
-				stay.Go(s.Close)
+				subscribing.Go(s.Close)
 				for range s.C { // until it is closed
 				}
 				s.Close()
 			}
 		})
 	}
-	tell.Wait()
+	emitting.Wait()
 	e.close(Stopped{})
-	stay.Wait()
-	if asleep.Missed() != tellers*each {
-		t.Errorf("one who sleeps missed %d of %d", asleep.Missed(), tellers*each)
+	subscribing.Wait()
+	if blocked.Missed() != emitters*each {
+		t.Errorf("a blocked subscriber missed %d of %d", blocked.Missed(), emitters*each)
 	}
 }
 
-// A node whose start fails after raft has started emits the events of both, and Stopped.
+// If Start fails after raft has started, the node still emits the state changes of both the start
+// and the shutdown, followed by Stopped.
 func TestEventsOfFailedStart(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
@@ -169,7 +170,7 @@ func TestEventsOfFailedStart(t *testing.T) {
 			noError(t, step(t.Context()))
 		}
 		if len(s.C) > 0 {
-			t.Errorf("before it has started it tells %+v", <-s.C)
+			t.Errorf("event before Started: %+v", <-s.C)
 		}
 		noError(t, n.close())
 		var last Event
@@ -177,23 +178,23 @@ func TestEventsOfFailedStart(t *testing.T) {
 		for last = range s.C {
 			if e, ok := last.(StateChanged); ok {
 				if before := states[len(states)-1]; e.Old != before {
-					t.Errorf("it was %s, and %s→%s came", before, e.Old, e.New)
+					t.Errorf("the state was %s, but the next event is %s→%s", before, e.Old, e.New)
 				}
 				states = append(states, e.New)
 			}
 		}
 		if last.Kind() != KindStopped || len(states) < 3 || states[1] != StateFollower || states[len(states)-1] != StateStopped {
-			t.Errorf("it was %v, and then %s came", states, last.Kind())
+			t.Errorf("states %v, last event %s", states, last.Kind())
 		}
 		// raft may have changed its state just before it was shut down.
 		if s := n.stateOf(raft.Candidate); s != StateStopped {
-			t.Errorf("then it is %s", s)
+			t.Errorf("state after close: %s, want stopped", s)
 		}
 	})
 }
 
-// A state that lasts only for a moment is reported. One that is reported late is followed by the
-// current one. No state is reported twice in a row.
+// Even a very brief state is reported. A state that is reported late is followed by the current
+// state. No state is reported twice in a row.
 func TestStateChangedEventsHaveNoGaps(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
@@ -205,22 +206,22 @@ func TestStateChangedEventsHaveNoGaps(t *testing.T) {
 		raftNode{n}.LeaderChanged(n.address)
 		raftNode{n}.LeaderChanged("")
 		if len(s.C) > 0 {
-			t.Errorf("it leads already, and %+v came", <-s.C)
+			t.Errorf("duplicate event for a node that already leads: %+v", <-s.C)
 		}
 		raftNode{n}.StateChanged(raft.Candidate)
 		raftNode{n}.LeaderChanged("other")
 		s.Close()
-		var told []string
+		var got []string
 		for e := range s.C {
 			switch e := e.(type) {
 			case StateChanged:
-				told = append(told, string(e.Old+"→"+e.New))
+				got = append(got, string(e.Old+"→"+e.New))
 			case NewLeader:
-				told = append(told, e.Leader)
+				got = append(got, e.Leader)
 			}
 		}
-		if want := []string{"leader→candidate", "candidate→leader", "other", n.address}; !slices.Equal(told, want) {
-			t.Errorf("got %v, want %v", told, want)
+		if want := []string{"leader→candidate", "candidate→leader", "other", n.address}; !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
 		}
 	})
 }

@@ -11,12 +11,14 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/rpc/freeport"
 )
 
-// startExample starts a cluster of one, in memory, on a unix socket.
+// startExample starts an in-memory single-node cluster on a unix socket.
 func startExample(ctx context.Context) (node *skiff.Node, stop func()) {
 	dir, err := os.MkdirTemp("", "skiff")
 	if err != nil {
@@ -138,7 +140,7 @@ func ExampleDB_Update() {
 	// Output: <nil>, 30 <nil>
 }
 
-// All reads of a View are from one snapshot, whatever is written meanwhile.
+// All reads in a View see one snapshot, regardless of concurrent writes.
 func ExampleDB_View() {
 	ctx := context.Background()
 	node, stop := startExample(ctx)
@@ -204,8 +206,8 @@ func ExampleDB_OpenTransaction() {
 	// Output: 3 <nil>
 }
 
-// Stale reads need neither a message nor a leader. After ReadConsensus they see everything that was
-// acknowledged before it.
+// Stale reads are local, and need no leader. After ReadConsensus, they see every write that was
+// acknowledged before that call.
 func ExampleDB_WithConsistency() {
 	ctx := context.Background()
 	node, stop := startExample(ctx)
@@ -222,7 +224,8 @@ func ExampleDB_WithConsistency() {
 	// Output: v <nil>
 }
 
-// An import lets the writes of others go first. It has a context of its own, since it can take long.
+// A bulk import writes at low priority. It sets its own context, because it can take longer than
+// the default timeout.
 func ExampleDB_InBackground() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
@@ -272,8 +275,8 @@ func ExampleErrUnknownOutcome() {
 	err := node.DB().Put([]byte("k"), []byte("v"), nil)
 	var e *skiff.Error
 	if errors.Is(err, skiff.ErrUnknownOutcome) && errors.As(err, &e) {
-		// It was applied once or not at all. Resolve returns the result, in this process or another
-		// one.
+		// The write was applied either once or not at all. Resolve reports which; any process can
+		// call it.
 		_, err = node.DB().Resolve(ctx, e.Token)
 	}
 	switch {
@@ -374,8 +377,8 @@ func ExampleDB_Append() {
 	// sent
 }
 
-// Subscribe before Start to get all events. If a subscriber does not receive in time, events are
-// dropped; the node never waits.
+// Subscribe before Start to receive all events. If a subscriber is too slow, events are dropped;
+// the node never blocks.
 func ExampleNode_Subscribe() {
 	ctx := context.Background()
 	dir, err := os.MkdirTemp("", "skiff")
@@ -416,8 +419,9 @@ func ExampleNode_Subscribe() {
 	// stopped
 }
 
-// A package that imports changes from another system applies them and updates its cursor
-// atomically, and only if the cursor is unchanged. So no change is lost or applied twice.
+// A package imports changes from another system. It applies the changes and advances its cursor in
+// one atomic write, on the condition that the cursor is unchanged. No change is lost or applied
+// twice.
 func ExampleDB_Extension() {
 	ctx := context.Background()
 	node, stop := startExample(ctx)
@@ -458,7 +462,7 @@ func ExampleDB_Watch() {
 		log.Fatal(err)
 	}
 
-	// WithState returns the present keys first, and then each change.
+	// WithState returns the existing keys first, and then each change.
 	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte("flags/")), skiff.WithState()) {
 		if err != nil {
 			log.Fatal(err)
@@ -515,4 +519,110 @@ func ExampleDB_NewLease() {
 	// Output:
 	// true <nil>
 	// false <nil>
+}
+
+// Two databases on one port. In a cluster of several machines, each machine has a Network, and Peers lists the addresses
+// of one group on all of them.
+func ExampleNewNetwork() {
+	ctx := context.Background()
+	addresses, err := freeport.Addresses(1) // real programs use a fixed address, such as "10.0.0.1:9163"
+	if err != nil {
+		log.Fatal(err)
+	}
+	network, err := skiff.NewNetwork(addresses[0], skiff.NetworkOptions{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer network.Close()
+
+	for _, group := range []string{"customers", "orders"} {
+		node, err := skiff.New(network.Address(group), skiff.Options{
+			Network: network, InMemory: true, Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+		})
+		if err != nil {
+			log.Fatal(err)
+		}
+		if err := node.Start(ctx); err != nil {
+			log.Fatal(err)
+		}
+		defer node.Stop(ctx)
+	}
+
+	customers, err := skiff.Dial(ctx, []string{network.Address("customers")}, skiff.DialOptions{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer customers.Close()
+	fmt.Println(customers.Put([]byte("1"), []byte("Ada"), nil))
+
+	_, err = skiff.Dial(ctx, []string{network.Address("invoices")}, skiff.DialOptions{})
+	fmt.Println(err != nil)
+	// Output:
+	// <nil>
+	// true
+}
+
+// A program mirrors some keys into a local database. It resumes from its stored cursor, no matter
+// how long it was stopped. Keys that no longer exist in the cluster are deleted locally.
+func ExampleWithResync() {
+	ctx := context.Background()
+	node, stop := startExample(ctx)
+	defer stop()
+	if err := node.DB().Put([]byte("flags/dark"), []byte("on"), nil); err != nil {
+		log.Fatal(err)
+	}
+	local, err := leveldb.Open(storage.NewMemStorage(), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer local.Close()
+	if err := local.Put([]byte("flags/old"), []byte("on"), nil); err != nil { // left over from an earlier run
+		log.Fatal(err)
+	}
+
+	apply := func(commit skiff.Commit) error {
+		batch := new(leveldb.Batch)
+		if commit.Covers != nil { // a snapshot chunk: no other keys exist in this range
+			it := local.NewIterator(commit.Covers, nil)
+			defer it.Release()
+			for it.Next() {
+				batch.Delete(it.Key())
+			}
+			if err := it.Error(); err != nil {
+				return err
+			}
+		}
+		for _, c := range commit.Changes {
+			if c.Deleted {
+				batch.Delete(c.Key)
+			} else {
+				batch.Put(c.Key, c.Value)
+			}
+		}
+		batch.Put([]byte("cursor"), []byte(commit.Cursor))
+		return local.Write(batch, nil)
+	}
+	cursor, err := local.Get([]byte("cursor"), nil)
+	if err != nil && err != leveldb.ErrNotFound {
+		log.Fatal(err)
+	}
+	flags := util.BytesPrefix([]byte("flags/"))
+	for commit, err := range node.DB().Watch(ctx, flags, skiff.After(skiff.Cursor(cursor)), skiff.WithResync()) {
+		if err == nil {
+			err = apply(commit)
+		}
+		if err != nil {
+			log.Fatal(err)
+		}
+		if !commit.Copy { // the snapshot is complete; a real program would keep watching
+			break
+		}
+	}
+
+	it := local.NewIterator(flags, nil)
+	defer it.Release()
+	for it.Next() {
+		fmt.Printf("%s is %s\n", it.Key(), it.Value())
+	}
+	// Output: flags/dark is on
 }

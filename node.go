@@ -12,7 +12,6 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/clock"
 	"github.com/skiffdb/skiff/internal/base/errs"
-	"github.com/skiffdb/skiff/internal/base/latency"
 	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/session"
@@ -36,26 +35,24 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Node is one member of a cluster, in this process. Most programs use [Node.Start],
-// [Node.WaitReady], [Node.DB] and [Node.Stop]; the other methods are for operating a
-// cluster.
+// Node is a cluster member that runs in this process. Most programs need only [Node.Start],
+// [Node.WaitReady], [Node.DB] and [Node.Stop]. The other methods are for operating a cluster.
 //
-// A node can be started only once. To restart it, create a new one with the same options. It is
-// safe for concurrent use.
+// A node can be started only once. To restart it, create a new Node with the same options. A Node
+// is safe for concurrent use.
 type Node struct {
-	address string
-	options Options
-	made    time.Time
-	logger  *slog.Logger
-	lines   *logutil.AsyncHandler // the handler of logger; it never blocks on that of Options.Logger
+	address    string
+	options    Options
+	logger     *slog.Logger
+	logHandler *logutil.AsyncHandler // backs logger; never blocks on Options.Logger
 
-	life    *lifecycle.Life
-	failing sync.WaitGroup // the goroutine that acts on a failure; it waits for life.Tasks
+	life           *lifecycle.Life
+	failureWatcher sync.WaitGroup // runs watchFailure, which cannot be in life.Tasks because it waits for them
 
 	raft     *consensus.Raft // started by Start
-	services rpc.Services    // for incoming connections
+	services rpc.Services    // handlers for incoming connections
 
-	// Start sets these before the phase is running.
+	// Start sets these fields before the node enters the running phase.
 	volume    disk.Volume
 	states    storage.Root
 	log       *raftlog.Log
@@ -70,33 +67,34 @@ type Node struct {
 	replica   *replica.Replica
 	admin     *admin.Leader
 
-	database *database.Database // gets its parts by Start
-	handles  *source
+	database *database.Database // Start sets its Parts
+	shared   *sharedState
 
-	cluster    membership.ClusterID
-	weakness   membership.Weakness
-	controller placement.Controller
-	reports    *stateReports
-	readiness  *readiness
-	events     events
-	placed     atomic.Uint64        // changes by the placement policy
-	seen       logutil.RepeatFilter // limits how often the log has the same trouble
-	lately     latency.History      // for the times of slow requests
-	latestSlow atomic.Pointer[slowRequest]
-	moreSlow   atomic.Uint64  // those that were not reported since the latest
-	clients    *server.Server // serves them
-	distrust   chan struct{}  // has a token when clients may have lost what they are trusted for
-	wall       func() int64   // this machine's clock
-	time       *clock.Cluster // the cluster's time, for the stamps of commands
-	damage     *damageMonitor
+	cluster          membership.ClusterID
+	weakness         membership.Weakness
+	controller       placement.Controller
+	reporter         *stateReporter
+	readiness        *readiness
+	events           events
+	placementChanges atomic.Uint64        // number of changes made by the placement policy
+	logLimiter       logutil.RepeatFilter // rate-limits repeated log messages
+	slow             *slowRequestReporter
+	clients          *server.Server // serves client connections
+	clientRecheck    chan struct{}  // signaled when clients' credentials may have become invalid
+	wallClock        func() int64   // this machine's wall clock
+	clusterClock     *clock.Cluster // cluster time, used to timestamp commands
+	damage           *damageMonitor
+	repairer         *repairer
 }
 
-// New returns a node that other nodes reach at addr. That is host:port, such as "10.0.0.1:9490" or
-// "db-1.example:9490", or a multiaddr, such as "/ip4/10.0.0.1/tcp/9490", which is what
-// [Node.Address] returns. All functions accept both forms. The name of a group follows the port, as in
-// "10.0.0.1:9490/customers" or "/ip4/10.0.0.1/tcp/9490/http-path/customers", see [Network].
+// New returns a node that other nodes reach at addr. The address is either host:port, such as
+// "10.0.0.1:9490" or "db-1.example:9490", or a multiaddr, such as "/ip4/10.0.0.1/tcp/9490". All
+// functions accept both forms; [Node.Address] returns the multiaddr. A group name may follow the
+// port, as in "10.0.0.1:9490/customers" or "/ip4/10.0.0.1/tcp/9490/http-path/customers"; see
+// [Network].
 //
-// New opens no file and no connection. Its error is an [*OptionError] that names the invalid option.
+// New opens no files and no connections. Its error is an [*OptionError] that names the invalid
+// option.
 func New(addr string, o Options) (*Node, error) {
 	canonical, err := address.Canonical(addr)
 	if err != nil {
@@ -112,53 +110,54 @@ func New(addr string, o Options) (*Node, error) {
 	if err := o.checkGroup(canonical); err != nil {
 		return nil, err
 	}
-	if err := o.checkRole(canonical); err != nil {
+	if err := o.resolveBootstrap(canonical); err != nil {
 		return nil, err
 	}
-	lines := logutil.NewAsyncHandler(o.Logger.Handler())
+	logHandler := logutil.NewAsyncHandler(o.Logger.Handler())
 	n := &Node{
-		address: canonical,
-		options: o,
-		made:    time.Now(),
-		logger:  slog.New(lines).With("node", canonical),
-		lines:   lines,
+		address:    canonical,
+		options:    o,
+		logger:     slog.New(logHandler).With("node", canonical),
+		logHandler: logHandler,
 	}
-	n.life = lifecycle.New(n.reportFailure, kindOf)
+	n.life = lifecycle.New(n.reportFailure, classifyFailure)
+	n.slow = &slowRequestReporter{logger: n.logger, emit: n.emit}
 	n.database = n.newDatabase()
-	n.handles = newSource(n.warn, func(run func(context.Context)) { n.life.Tasks.Go(func() { run(n.life.Context) }) })
+	n.shared = newSharedState(n.warn, func(run func(context.Context)) { n.life.Tasks.Go(func() { run(n.life.Context) }) })
 	n.clients = n.newServer()
+	n.repairer = &repairer{node: n}
 	n.services = rpc.Services{
-		Node: n.serveNode, Client: n.clients.Accept, Snapshot: n.receiveSnapshot, Repair: n.serveRepair,
+		Node: n.serveNode, Client: n.clients.Accept, Snapshot: n.receiveSnapshot, Repair: n.repairer.serve,
 		Token:   func(token string) error { return n.database.HasToken(n.life.Context, access.HashToken(token)) },
 		Guarded: func() bool { return n.fsm.Rights().On() },
 	}
-	n.distrust = make(chan struct{}, 1)
+	n.clientRecheck = make(chan struct{}, 1)
 	n.damage = newDamageMonitor(n)
-	n.wall = clock.Wall
+	n.wallClock = clock.Wall
 	n.raft = n.newRaft()
-	n.reports = &stateReports{raft: n.raft, stateOf: n.stateOf, emit: n.emit, onLeader: n.logLeader}
+	n.reporter = &stateReporter{raft: n.raft, stateOf: n.stateOf, emit: n.emit, onLeader: n.logLeader}
 	n.readiness = newReadiness(n.life, o.ElectionTimeout, n.notReady, n.emit)
 	return n, nil
 }
 
-// newDatabase returns the part of the node that serves reads, writes and watches.
+// newDatabase creates the component that serves reads, writes and watches.
 func (n *Node) newDatabase() *database.Database {
 	return database.New(database.Config{
 		Address: n.address, Life: n.life, Limits: n.options.limits(), RPCTimeout: n.options.RPCTimeout, TLS: n.options.TLS != nil,
 		ClusterID: n.knownClusterID, Members: n.members,
-		MayServeStale: n.mayServeStale, MayHaveRights: n.requireTLS, Denied: n.denied,
-		SlowAfter: n.options.slowAfter(), Slow: n.slow,
+		MayServeStale: n.mayServeStale, MayHaveRights: n.requireTLS, Denied: n.logDenied,
+		SlowAfter: n.options.slowAfter(), Slow: n.slow.report,
 		Answer: func(ctx context.Context, caller *database.Handle, method byte, payload []byte) ([]byte, error) {
 			return clientRequests.Answer(ctx, &local{caller, n}, method, payload)
 		},
 	})
 }
 
-// newReplica returns the part of the node that reads and writes through the leader.
+// newReplica creates the component that routes reads and writes through the leader.
 func (n *Node) newReplica() *replica.Replica {
 	o := n.options
 	return replica.New(n.life.Context, &n.life.Tasks, replica.Config{
-		Address: n.address, Raft: n.raft, Peers: n.peers, State: n.fsm.Machine, Levels: o.levels, Time: n.time, Feed: n.database.Feed, Logger: n.logger,
+		Address: n.address, Raft: n.raft, Peers: n.peers, State: n.fsm.Machine, Levels: o.levels, Time: n.clusterClock, Feed: n.database.Feed, Logger: n.logger,
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout,
 		RPCTimeout: o.RPCTimeout, RequestTimeout: o.RequestTimeout, InactivityTimeout: o.InactivityTimeout,
 		ClientMemory: o.ClientMemory, Retry: session.RetryPolicy{Wait: o.RetryWait, Count: o.RetryCount},
@@ -169,21 +168,21 @@ func (n *Node) newReplica() *replica.Replica {
 // Address returns the node's canonical address.
 func (n *Node) Address() string { return n.address }
 
-// Start opens the data directory, loads the state, listens, and starts raft. It does not wait for a
-// leader; [Node.WaitReady] does. If it fails, it closes everything that it has opened. ctx applies
-// to the start only.
+// Start opens the data directory, loads the state, starts listening, and starts Raft. It does not
+// wait for a leader; use [Node.WaitReady] for that. If Start fails, it closes everything that it
+// has opened. ctx applies to the startup only.
 //
-// If the state is damaged, Start first replaces it with that of another member, see [Damaged]. That
-// takes as long as a snapshot transfer.
+// If the state store is corrupt, Start first replaces it with a copy from another member; see
+// [Damaged]. That takes as long as a snapshot transfer.
 func (n *Node) Start(ctx context.Context) (err error) {
 	defer matchContext(ctx, &err)
 	if !n.life.Change(lifecycle.Created, lifecycle.Starting) {
-		return n.wrap("start", nil, errors.New("a node is started once; make a new one"))
+		return n.wrap("start", nil, errors.New("a node can be started only once; create a new Node"))
 	}
 	if err := n.start(ctx); err != nil {
 		n.life.Change(lifecycle.Starting, lifecycle.Stopping)
 		err = n.wrap("start", nil, errors.Join(err, n.close()))
-		n.lines.Flush(time.Second)
+		n.logHandler.Flush(time.Second)
 		n.life.Close(nil)
 		return err
 	}
@@ -199,14 +198,14 @@ func (n *Node) run() {
 
 func (n *Node) start(ctx context.Context) error {
 	if wall := clock.From(ctx); wall != nil {
-		n.wall = wall
+		n.wallClock = wall
 	}
 	test := testhook.From(ctx)
 	if test != nil && test.Change != nil {
 		test.Change(&n.services)
 	}
 	if network := n.options.Network; network != nil {
-		if err := network.enter(n); err != nil {
+		if err := network.register(n); err != nil {
 			return err
 		}
 	}
@@ -226,22 +225,22 @@ func (n *Node) start(ctx context.Context) error {
 	return nil
 }
 
-// parts returns what a test can use of a node that has started.
+// parts exposes the components of a started node to tests.
 func (n *Node) parts() testhook.Parts {
 	return testhook.Parts{
 		Raft: n.raft, Replica: n.replica, Machine: n.fsm.Machine, Log: n.log, Feed: n.database.Feed, Transfers: n.snapshots.transfers,
-		Member: n.member, Admin: n.admin, Cluster: &n.cluster, Time: n.time,
+		Member: n.member, Admin: n.admin, Cluster: &n.cluster, Time: n.clusterClock,
 		Clients: n.clients, Network: n.network, Pool: n.peers, Services: n.services,
 	}
 }
 
-// disk returns where the node stores its data: in the disk that a test has put into the context of
-// Start, or as set in the options.
+// disk returns the node's storage: a disk that a test has injected through the context of Start, or
+// otherwise the storage that the options select.
 func (n *Node) disk(ctx context.Context) disk.Disk {
-	given := disk.From(ctx)
+	injected := disk.From(ctx)
 	switch {
-	case given != nil:
-		return given
+	case injected != nil:
+		return injected
 	case n.options.InMemory:
 		return disk.Memory{}
 	}
@@ -253,7 +252,7 @@ func (n *Node) openDisk(ctx context.Context) (err error) {
 	if from := n.options.MovedFrom; from != "" {
 		err := d.Move(from, n.address)
 		if errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%w: MovedFrom says that it was used at %s: %w", ErrMismatch, from, err)
+			return fmt.Errorf("%w: MovedFrom is %s, but there is no data directory to move: %w", ErrMismatch, from, err)
 		}
 		if err != nil {
 			return err
@@ -269,7 +268,7 @@ func (n *Node) openState(ctx context.Context) (err error) {
 	if n.states, err = n.volume.State(); err != nil {
 		return err
 	}
-	if err := n.loadOrRepairState(ctx); err != nil {
+	if err := n.repairer.loadOrRepair(ctx); err != nil {
 		return err
 	}
 	n.space = newSpaceMonitor(n)
@@ -282,18 +281,19 @@ func (n *Node) openState(ctx context.Context) (err error) {
 	return n.volume.SyncNames()
 }
 
-// loadState opens the current state and the log, and checks that they fit together.
+// loadState opens the current state store and the Raft log, and checks that there is no gap between
+// them.
 func (n *Node) loadState() error {
 	store, err := storage.OpenCurrent(n.states, n.options.StateOptions)
 	if err != nil {
 		return stateError(err)
 	}
 	for _, cut := range store.Cut() {
-		n.warn(cut, "the state ends early, and is repaired from the log")
+		n.warn(cut, "state store has a torn tail; replaying the Raft log")
 	}
 	machine, err := newStateMachine(store, statemachine.Config{
-		OnClusterID: n.clusterNamed, OnMembership: n.membershipChanged, OnFailure: n.life.Fail,
-		Levels: n.options.levels, OnLevel: n.levelRisen, OnRights: n.recheckClients, OnDamage: n.damage.report,
+		OnClusterID: n.clusterIDApplied, OnMembership: n.membershipChanged, OnFailure: n.life.Fail,
+		Levels: n.options.levels, OnLevel: n.levelRaised, OnRights: n.recheckClients, OnDamage: n.damage.report,
 	})
 	if err == nil && n.log == nil {
 		err = n.openLog()
@@ -306,9 +306,9 @@ func (n *Node) loadState() error {
 		StateOptions: n.options.StateOptions, ChunkSize: n.options.TransferChunkSize, Rate: n.options.TransferRate,
 	}, n.emit)
 	n.fsm = &fsm{
-		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, lately: &n.lately,
+		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, latencyHistory: &n.slow.history,
 		leads:        n.raft.IsLeader,
-		longestPause: min(2*n.options.HeartbeatTimeout, time.Second), // a leader that applies nothing for twice as long counts as hanging
+		longestPause: min(2*n.options.HeartbeatTimeout, time.Second), // a leader that applies nothing for twice as long counts as hung
 	}
 	if err := disk.CheckContinuity(store, n.log); err != nil {
 		return fmt.Errorf("%s: %w", n.options.Dir, err)
@@ -331,11 +331,11 @@ func (n *Node) openLog() (err error) {
 	return err
 }
 
-// watch starts the node's background goroutines.
-func (n *Node) watch() {
+// startBackground starts the node's background goroutines.
+func (n *Node) startBackground() {
 	n.life.Tasks.Go(n.replica.Run)
 	n.life.Tasks.Go(n.watchReady)
-	n.failing.Go(n.watchFailure)
+	n.failureWatcher.Go(n.watchFailure)
 	n.life.Tasks.Go(func() { n.member.Run(n.life.Context) })
 	n.life.Tasks.Go(n.warnWhileWaiting)
 	n.life.Tasks.Go(n.watchLevel)
@@ -345,13 +345,13 @@ func (n *Node) watch() {
 	n.life.Tasks.Go(n.damage.scrub)
 	n.life.Tasks.Go(func() { n.admin.Run(n.life.Context, &n.controller) })
 	n.life.Tasks.Go(n.watchCertificates)
-	n.life.Tasks.Go(n.watchAdministrator)
+	n.life.Tasks.Go(n.grantInitialAdmin)
 }
 
-// DB returns a new handle for the replicated database, which uses this node. Closing it affects
-// neither other handles nor the node.
+// DB returns a new handle to the replicated database, served by this node. Closing the handle
+// affects neither the node nor handles from other calls of DB.
 func (n *Node) DB() *DB {
-	return newDB(&local{n.database.As("", &n.database.ProcessViews), n}, n.handles, n.options)
+	return newDB(&local{n.database.As("", &n.database.ProcessViews), n}, n.shared, n.options)
 }
 
 func (n *Node) wrap(op string, kind, err error) error {

@@ -19,7 +19,7 @@ import (
 // repairBackoff is how long a node waits after a failed repair before it asks for another restart.
 const repairBackoff = time.Hour
 
-// recordedDamage is damage that an earlier run of the node has found.
+// recordedDamage is corruption that an earlier run of the node recorded in the data directory.
 type recordedDamage string
 
 var errRecorded = errors.New("found by an earlier run")
@@ -27,11 +27,22 @@ var errRecorded = errors.New("found by an earlier run")
 func (d recordedDamage) Error() string   { return string(d) }
 func (d recordedDamage) Unwrap() []error { return []error{storage.ErrCorrupt, errRecorded} }
 
-// loadOrRepairState is loadState, and replaces a damaged state by that of another member. If that
-// fails, it warns, and the result is that of loadState.
-func (n *Node) loadOrRepairState(ctx context.Context) error {
+// repairer replaces a corrupt state store with a copy from another member while the node starts. It
+// also sends this node's state to members that repair themselves.
+type repairer struct {
+	node *Node
+
+	// retryAt is the earliest time at which the node may emit Repairable after a failed repair. It
+	// is written only during Start, before the damageMonitor runs.
+	retryAt time.Time
+}
+
+// loadOrRepair calls loadState, and replaces a corrupt state store with a copy from another
+// member. If no copy can be fetched, it warns and returns the result of loadState.
+func (r *repairer) loadOrRepair(ctx context.Context) error {
+	n := r.node
 	loadErr := n.loadState()
-	damage := n.damageAtStart(loadErr)
+	damage := r.damageAtStart(loadErr)
 	if damage == nil {
 		return loadErr
 	}
@@ -40,13 +51,13 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 			return errors.Join(loadErr, err)
 		}
 	}
-	if deadline, ok := ctx.Deadline(); ok && loadErr == nil { // the node can start without a repair
+	if deadline, ok := ctx.Deadline(); ok && loadErr == nil { // leave time to start without a repair
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 		defer cancel()
 	}
-	n.logger.Warn("the state is damaged, and is fetched from another member", "damage", damage.err)
-	source, index, err := n.newRepair().Run(ctx)
+	n.logger.Warn("the state is damaged; fetching a copy from another member", "damage", damage.err)
+	source, index, err := r.newRepair().Run(ctx)
 	if _, undecided := errors.AsType[*repair.InstallError](err); undecided {
 		return err
 	}
@@ -54,7 +65,7 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 		n.damage.report(damage.state, damage.err)
 		n.warn(err, "the damaged state was not repaired")
 		if !errors.Is(err, repair.ErrNoSource) {
-			n.damage.nextRepair = time.Now().Add(repairBackoff)
+			r.retryAt = time.Now().Add(repairBackoff)
 		}
 		if loadErr != nil {
 			return fmt.Errorf("%w; no automatic repair: %v", loadErr, err) //nolint:errorlint // its kinds are about other nodes
@@ -63,7 +74,7 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 	}
 	if n.fsm != nil {
 		n.fsm.Store().OnDamage(nil)
-		_ = n.fsm.Store().Close() // it is removed next
+		_ = n.fsm.Store().Close() // the old store is about to be removed
 		n.fsm, n.snapshots = nil, nil
 	}
 	n.damage.current.Store(nil)
@@ -72,9 +83,11 @@ func (n *Node) loadOrRepairState(ctx context.Context) error {
 	return n.loadState()
 }
 
-// damageAtStart returns what calls for a repair, given the result of loadState, or nil. Damage to the
-// log, the vote or the identity does not: only a readmission makes up for that.
-func (n *Node) damageAtStart(loadErr error) *stateDamage {
+// damageAtStart returns the corruption that needs a repair, or nil. loadErr is the result of
+// loadState. Corruption of the log, the vote or the identity is not repaired here, because it
+// requires a readmission.
+func (r *repairer) damageAtStart(loadErr error) *stateDamage {
+	n := r.node
 	state := ""
 	if n.fsm != nil {
 		state = n.fsm.Store().Name()
@@ -90,9 +103,10 @@ func (n *Node) damageAtStart(loadErr error) *stateDamage {
 	return nil
 }
 
-func (n *Node) newRepair() *repair.Repair {
-	r := &repair.Repair{
-		Volume: n.volume, Root: n.states, Log: n.log, StateOptions: n.options.StateOptions, Dial: n.dialForRepair,
+func (r *repairer) newRepair() *repair.Repair {
+	n := r.node
+	job := &repair.Repair{
+		Volume: n.volume, Root: n.states, Log: n.log, StateOptions: n.options.StateOptions, Dial: r.dial,
 		Load: func(s *storage.Store) error {
 			_, err := newStateMachine(s, statemachine.Config{Levels: n.options.levels})
 			return err
@@ -100,18 +114,19 @@ func (n *Node) newRepair() *repair.Repair {
 	}
 	sources := slices.Concat(membership.KnownPeers(n.log), n.options.Peers, n.options.Join)
 	if n.fsm != nil {
-		r.Old = n.fsm.Store()
+		job.Old = n.fsm.Store()
 		for _, m := range n.fsm.Members().List {
 			sources = append(sources, m.Address)
 		}
 	}
 	slices.Sort(sources)
-	r.Sources = slices.DeleteFunc(slices.Compact(sources), func(a string) bool { return a == n.address })
-	return r
+	job.Sources = slices.DeleteFunc(slices.Compact(sources), func(a string) bool { return a == n.address })
+	return job
 }
 
-// dialForRepair connects to a member before this node has a network of its own.
-func (n *Node) dialForRepair(ctx context.Context, to string) (net.Conn, error) {
+// dial connects to a member during startup, before this node has its own RPC endpoint.
+func (r *repairer) dial(ctx context.Context, to string) (net.Conn, error) {
+	n := r.node
 	self, err := membership.SelfOf(n.volume.Identity())
 	if err != nil {
 		return nil, err
@@ -125,14 +140,15 @@ func (n *Node) dialForRepair(ctx context.Context, to string) (net.Conn, error) {
 	return d.Dial(ctx, to, wire.KindRepair)
 }
 
-// serveRepair sends this node's state to a member that repairs its own.
-func (n *Node) serveRepair(from string, c net.Conn) error {
+// serve sends this node's state to a member that is repairing its state store.
+func (r *repairer) serve(from string, c net.Conn) error {
+	n := r.node
 	if err := n.life.Begin(); err != nil {
 		return err
 	}
 	n.life.Done() // Stop does not wait for the transfer, which is cancelled with the node's context
 	if !slices.Contains(n.members(), from) {
-		return fmt.Errorf("%w: %s asks for the state", ErrNotMember, from)
+		return fmt.Errorf("%w: %s requested a copy of the state for a repair", ErrNotMember, from)
 	}
 	return n.snapshots.transfers.Serve(n.life.Context, from, c, n.options.LeaderLease/8)
 }

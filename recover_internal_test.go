@@ -28,8 +28,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A crashDisk stores skiff.json with the term and the vote. Like those, it is synced at each
-// change.
+// A crashDisk stores skiff.json in its stable store, so it is synced at each change, like the term
+// and the vote.
 const diskIdentity = "skiff.json"
 
 func (d *crashDisk) identity(t *testing.T) datadir.Identity {
@@ -84,16 +84,16 @@ func runRecovery(t *testing.T, r *offline.Recovery, n int) {
 	noError(t, r.Close())
 }
 
-// recovered is a disk after the recovery of a node.
-type recovered struct {
-	*life // the life before the recovery
-	disk  *crashDisk
-	plan  datadir.Recovery
+// recoveredDisk is a disk on which a recovery has run.
+type recoveredDisk struct {
+	*recording // the run before the recovery
+	disk       *crashDisk
+	plan       datadir.Recovery
 }
 
-func (l *life) recover(t *testing.T, from *diskImage) *recovered {
+func (l *recording) recover(t *testing.T, from *diskImage) *recoveredDisk {
 	t.Helper()
-	r := &recovered{life: l, disk: newCrashDisk(from)}
+	r := &recoveredDisk{recording: l, disk: newCrashDisk(from)}
 	recovery := openRecovery(t, crashVolume{r.disk, t}, l.options)
 	r.plan = recovery.Plan
 	runRecovery(t, recovery, len(recovery.Steps()))
@@ -101,18 +101,18 @@ func (l *life) recover(t *testing.T, from *diskImage) *recovered {
 }
 
 // expected lists the initial state of the new cluster.
-func (r *recovered) expected(t *testing.T) []string {
+func (r *recoveredDisk) expected(t *testing.T) []string {
 	t.Helper()
-	list := slices.Clone(r.life.expected(t, r.plan.Last()))
+	list := slices.Clone(r.recording.expected(t, r.plan.Last()))
 	id, err := hex.DecodeString(r.plan.ClusterID)
 	noError(t, err)
 	list[0] = replicaHead(storage.Position{Index: r.plan.Index, Term: r.plan.Term}, r.plan.Index, id)
 	return list
 }
 
-// after checks a disk after a crash, and completes the recovery if it had begun. what is the state
-// that it has found.
-func (r *recovered) after(t *testing.T, left *diskImage) (what string, resumed *crashDisk) {
+// after checks a disk after a crash, and completes the recovery if it was in progress. what names
+// the situation that it found. resumed is the disk if a recovery was resumed.
+func (r *recoveredDisk) after(t *testing.T, left *diskImage) (what string, resumed *crashDisk) {
 	t.Helper()
 	disk := newCrashDisk(left)
 	switch id := disk.identity(t); {
@@ -130,7 +130,7 @@ func (r *recovered) after(t *testing.T, left *diskImage) (what string, resumed *
 	default:
 		n, err := openCrashNode(disk, disk, r.options)
 		noError(t, err)
-		n.check(t, r.life, r.latest())
+		n.check(t, r.recording, r.latest())
 		if applied := n.fsm.Applied(); applied > r.plan.Applied {
 			t.Errorf("the old node has applied %d, and had %d", applied, r.plan.Applied)
 		}
@@ -140,7 +140,7 @@ func (r *recovered) after(t *testing.T, left *diskImage) (what string, resumed *
 }
 
 // checkNew starts the new cluster with a copy of the disk.
-func (r *recovered) checkNew(t *testing.T, on *crashDisk) {
+func (r *recoveredDisk) checkNew(t *testing.T, on *crashDisk) {
 	t.Helper()
 	disk := newCrashDisk(on.image.crash(rand.New(rand.NewPCG(1, 2)), simdisk.Losses[1]))
 	if id := disk.identity(t); id != (datadir.Identity{Address: realNode, ClusterID: r.plan.ClusterID, RecoveredFrom: r.plan.OldClusterID, Untried: true}) {
@@ -150,7 +150,7 @@ func (r *recovered) checkNew(t *testing.T, on *crashDisk) {
 	noError(t, err)
 	defer n.close(t)
 	if got, want := listState(t, n.fsm.Store()), r.expected(t); !slices.Equal(got, want) {
-		t.Errorf("the state is not what all entries leave: %s", difference(got, want))
+		t.Errorf("the state is not the result of all entries: %s", difference(got, want))
 	}
 	if len(disk.image.log) > 0 {
 		t.Errorf("the log has entries from %d to %d", disk.image.firstIndex(), disk.image.lastIndex())
@@ -164,14 +164,15 @@ func (r *recovered) checkNew(t *testing.T, on *crashDisk) {
 	}
 }
 
-// After an interrupted recovery, the disk has the unchanged old node, a recovery that another run
-// completes, or the new cluster. No log entry is lost, and so no session and no version.
+// After an interrupted recovery, the disk holds one of three things: the unchanged old node, a
+// recovery that another run can complete, or the new cluster. No log entry is lost, and therefore
+// no session and no version.
 func TestInterruptedRecovery(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
-	for name, live := range map[string]func(*testing.T) *life{
-		"a leader":   func(t *testing.T) *life { return leaderLife(t, onDisk, manyJournals()) },
-		"a follower": func(t *testing.T) *life { return followerLife(t, onDisk, largeJournals()) },
+	for name, live := range map[string]func(*testing.T) *recording{
+		"a leader":   func(t *testing.T) *recording { return recordLeader(t, onDisk, manyJournals()) },
+		"a follower": func(t *testing.T) *recording { return recordFollower(t, onDisk, largeJournals()) },
 	} {
 		for _, before := range simdisk.Losses[:2] {
 			t.Run(name+", "+before.Name, func(t *testing.T) {
@@ -218,15 +219,15 @@ func TestInterruptedRecovery(t *testing.T) {
 				}
 				t.Logf("%d entries were not applied, %d changes, %v", r.plan.Unapplied, len(r.disk.changes), counts)
 				if testmode.Deep && (counts["old"] == 0 || counts["begun"] == 0 || counts["done"] == 0) {
-					t.Error("not all three were tried")
+					t.Error("the sample did not cover all three situations")
 				}
 			})
 		}
 	}
 }
 
-// The same on a real disk: a recovery may end after each step. Then no node starts, and the error
-// gives the reason, until the recovery is run again.
+// A recovery on a real disk is interrupted after each step. Start then fails with ErrRecovering
+// until the recovery is run again.
 func TestRepeatedRecovery(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -239,7 +240,7 @@ func TestRepeatedRecovery(t *testing.T) {
 						Dir: filepath.Join(t.TempDir(), "node"), Storage: Storage{LogStore: kind},
 						Transport: memnet.New().Host(realNode), Timing: Timing{HeartbeatTimeout: 50 * time.Millisecond},
 					}
-					liveShortly(t, o)
+					runBriefly(t, o)
 					d, err := disk.OpenStopped(o.Dir)
 					noError(t, err)
 					r := openRecovery(t, d, nil)
@@ -264,7 +265,7 @@ func TestRepeatedRecovery(t *testing.T) {
 						t.Errorf("got %q, %v", v, err)
 					}
 					if s := n.Stats(); s.ClusterID != report.ClusterID {
-						t.Errorf("%+v, and recovered was %+v", s, report)
+						t.Errorf("stats %+v do not match the report %+v", s, report)
 					}
 				})
 			})
@@ -272,8 +273,8 @@ func TestRepeatedRecovery(t *testing.T) {
 	}
 }
 
-// liveShortly starts a node, writes a key and stops it.
-func liveShortly(t *testing.T, o Options) {
+// runBriefly starts a node, writes a key and stops the node.
+func runBriefly(t *testing.T, o Options) {
 	t.Helper()
 	n, err := New(realNode, o)
 	noError(t, err)
@@ -282,7 +283,7 @@ func liveShortly(t *testing.T, o Options) {
 	noError(t, n.Stop(t.Context()))
 }
 
-// Recover refuses a directory in which no configuration has the node.
+// Recover refuses a directory in which no Raft configuration includes the node.
 func TestRecoverDirectoryOfNonmember(t *testing.T) {
 	t.Parallel()
 	elsewhere := agreedAt(1)
@@ -294,7 +295,7 @@ func TestRecoverDirectoryOfNonmember(t *testing.T) {
 	}{
 		{"a configuration of others", []*raft.Log{elsewhere, agreedAt(2)}, scriptedNode},
 		{"removed again", []*raft.Log{agreedAt(1), {Index: 2, Term: 1, Type: raft.LogConfiguration, Data: elsewhere.Data}}, ""},
-		{"what cannot be applied", []*raft.Log{agreedAt(1), {Index: 2, Term: 1, Data: []byte("from the future")}}, "log entry 2"},
+		{"an entry that cannot be applied", []*raft.Log{agreedAt(1), {Index: 2, Term: 1, Data: []byte("from the future")}}, "log entry 2"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "node")

@@ -70,23 +70,23 @@ func sendTo(t *testing.T, from, to *fsm) io.Reader {
 	return bytes.NewReader(token)
 }
 
-// interruptedRoot simulates a crash right after another state has become the current one.
+// interruptedRoot simulates a crash right after a new state store has become the current store.
 type interruptedRoot struct{ storage.Root }
 
 func (r interruptedRoot) SetCurrent(name string) error {
 	return errors.Join(r.Root.SetCurrent(name), errors.New("crash"))
 }
 
-// A crash may happen after a received state has become the current one, and before the log was
-// adapted to it. The next start adapts the log.
+// A crash may happen after a received snapshot has become the current state store, but before the
+// log was adjusted to it. The next start adjusts the log.
 func TestCrashAfterSnapshotRestore(t *testing.T) {
 	for _, kind := range []LogStore{LogStoreBolt, LogStoreWAL} {
 		for name, logs := range map[string][]*raft.Log{
-			"a log that ends before":   history(agreed, 1, 5),
-			"a stale log":              slices.Concat(history(agreed, 1, 5), history(stale, 6, 8)),
-			"a stale log that ends":    slices.Concat(history(agreed, 1, 5), history(stale, 6, 10)),
-			"a stale log that goes on": slices.Concat(history(agreed, 1, 5), history(stale, 6, 14)),
-			"a log that goes on":       history(agreed, 1, 12),
+			"a log that ends before":     history(agreed, 1, 5),
+			"a stale log":                slices.Concat(history(agreed, 1, 5), history(stale, 6, 8)),
+			"a stale log that ends":      slices.Concat(history(agreed, 1, 5), history(stale, 6, 10)),
+			"a stale log that continues": slices.Concat(history(agreed, 1, 5), history(stale, 6, 14)),
+			"a log that continues":       history(agreed, 1, 12),
 		} {
 			t.Run(fmt.Sprintf("%s/%s", name, kind), func(t *testing.T) {
 				bubble(t, func(t *testing.T) {
@@ -99,7 +99,7 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 					root := rootAt(t, filepath.Join(f.dir, "state"))
 					crashing := newTestFSM(f.m.Machine, interruptedRoot{root}, f.log, nil)
 					if err := crashing.Restore(io.NopCloser(sendTo(t, s.m.fsm, crashing))); err == nil {
-						t.Fatal("it does not crash")
+						t.Fatal("Restore succeeded despite the simulated crash")
 					}
 					current, err := root.Current()
 					noError(t, err)
@@ -109,7 +109,7 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 						t.Fatalf("applied %d", f.m.Applied())
 					}
 					if got := names(t, filepath.Join(f.dir, "state")); !slices.Equal(got, []string{storage.CurrentFile, current}) {
-						t.Errorf("there are %q", got)
+						t.Errorf("the state directory contains %q", got)
 					}
 					if !s.appendAgreed(t, 11, 16) {
 						t.Fatal("the entries after the state are refused")
@@ -122,11 +122,11 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 	}
 }
 
-// A snapshot is a marker in the current state, with raft's index.
+// A snapshot is only a marker in the current state store, at the index that raft supplies.
 func TestSnapshotIsAMarker(t *testing.T) {
 	i := machineAt(t, 7)
 	if list, err := i.snapshots.List(); err != nil || len(list) != 0 {
-		t.Fatalf("at first raft is told of %v, %v", list, err)
+		t.Fatalf("before the first snapshot, List returns %v, %v", list, err)
 	}
 	snap, err := i.Snapshot()
 	noError(t, err)
@@ -141,7 +141,7 @@ func TestSnapshotIsAMarker(t *testing.T) {
 	list, err := i.snapshots.List()
 	noError(t, err)
 	if len(list) != 1 || list[0].Index != 9 || list[0].Term != 5 || list[0].ConfigurationIndex != 3 || !reflect.DeepEqual(list[0].Configuration, c) {
-		t.Errorf("raft is told of %+v", list)
+		t.Errorf("List returns %+v", list)
 	}
 	m, err := i.Store().Marker()
 	noError(t, err)
@@ -149,7 +149,7 @@ func TestSnapshotIsAMarker(t *testing.T) {
 		t.Errorf("the marker says that %d was applied, want 7", m.Applied)
 	}
 	if err := snap.Persist(fakeSink{}); err == nil {
-		t.Error("a snapshot goes into any sink")
+		t.Error("Persist accepted a foreign sink")
 	}
 	_ = i.Store().Close()
 	if err := snap.Persist(s); !errors.Is(err, leveldb.ErrClosed) {
@@ -159,8 +159,8 @@ func TestSnapshotIsAMarker(t *testing.T) {
 
 type fakeSink struct{ raft.SnapshotSink }
 
-// The metadata of a snapshot transfer describe the state that is sent, or the marker if that is
-// later.
+// The metadata of a sent snapshot describes the current state, or the marker if the marker is ahead
+// of the state.
 func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 	at := func(index, term uint64) storage.Position { return storage.Position{Index: index, Term: term} }
 	for _, test := range []struct {
@@ -181,7 +181,7 @@ func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 		noError(t, err)
 		m := src.(outgoing).Marker
 		if meta.Index != test.want.Index || meta.Term != test.want.Term || m.Position != test.want || m.Applied != 7 || meta.ID != "any" || meta.ConfigurationIndex != 1 || len(meta.Configuration.Servers) != 2 {
-			t.Errorf("%s: raft is told of %+v, the follower of %+v", test.name, meta, m)
+			t.Errorf("%s: raft gets the metadata %+v, the follower the marker %+v", test.name, meta, m)
 		}
 		if _, err := src.Read(make([]byte, 1)); err == nil {
 			t.Errorf("%s: the state can be read as a stream", test.name)
@@ -192,7 +192,7 @@ func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 		noError(t, to.Restore(io.NopCloser(sendTo(t, i.fsm, to.fsm))))
 		list, err := to.snapshots.List()
 		if err != nil || len(list) != 1 || list[0].Index != test.want.Index || list[0].Term != test.want.Term {
-			t.Errorf("%s: afterwards raft is told of %+v, %v", test.name, list, err)
+			t.Errorf("%s: after the restore, List returns %+v, %v", test.name, list, err)
 		}
 		noError(t, disk.CheckContinuity(to.Store(), to.log))
 	}
@@ -208,7 +208,7 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 	_, err = io.WriteString(s, "ken")
 	noError(t, err)
 	if _, err := s.Write(make([]byte, consensus.MaxToken)); err == nil {
-		t.Error("data is taken for a token")
+		t.Error("the sink accepted more than MaxToken bytes")
 	}
 	noError(t, s.Close())
 	meta, r, err := i.snapshots.Open(s.ID())
@@ -221,7 +221,7 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 	_, r, err = i.snapshots.Open(s.ID())
 	noError(t, err)
 	if _, ok := r.(outgoing); !ok {
-		t.Errorf("the second time there is a %T", r)
+		t.Errorf("the second Open returned a %T", r)
 	}
 	noError(t, r.Close())
 
@@ -233,12 +233,12 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 	_, r, err = i.snapshots.Open(cancelled.ID())
 	noError(t, err)
 	if _, ok := r.(outgoing); !ok {
-		t.Errorf("a cancelled one gives a %T", r)
+		t.Errorf("Open of a canceled sink returned a %T", r)
 	}
 	noError(t, r.Close())
 }
 
-// A damaged configuration is an error; raft would panic.
+// A corrupt configuration in the marker is reported as ErrCorrupt. raft itself would panic.
 func TestDamagedConfigurationInMarker(t *testing.T) {
 	i := machineAt(t, 0)
 	noError(t, i.Store().Mark(storage.Marker{Position: storage.Position{Index: 1, Term: 1}, Configuration: storage.Configuration{Index: 1, Data: []byte{0xc1}}}))
@@ -247,36 +247,36 @@ func TestDamagedConfigurationInMarker(t *testing.T) {
 	}
 }
 
-// eavesdropper is a transport that reports when a request to install a snapshot has arrived and the
-// node waits for the token.
-type eavesdropper struct {
+// observingTransport reports when an InstallSnapshot request has arrived and the node is waiting
+// for its token.
+type observingTransport struct {
 	Transport
 	once    sync.Once
-	waiting chan struct{} // closed then
+	waiting chan struct{} // closed at that point
 }
 
-func (e *eavesdropper) Listen(ctx context.Context, a multiaddr.Multiaddr) (net.Listener, error) {
+func (e *observingTransport) Listen(ctx context.Context, a multiaddr.Multiaddr) (net.Listener, error) {
 	l, err := e.Transport.Listen(ctx, a)
-	return overheardListener{l, e}, err
+	return observedListener{l, e}, err
 }
 
-type overheardListener struct {
+type observedListener struct {
 	net.Listener
-	e *eavesdropper
+	e *observingTransport
 }
 
-func (l overheardListener) Accept() (net.Conn, error) {
+func (l observedListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
-	return &overheard{Conn: c, e: l.e}, err
+	return &observedConn{Conn: c, e: l.e}, err
 }
 
-type overheard struct {
+type observedConn struct {
 	net.Conn
-	e       *eavesdropper
+	e       *observingTransport
 	install bool // the request has been read
 }
 
-func (c *overheard) Read(b []byte) (int, error) {
+func (c *observedConn) Read(b []byte) (int, error) {
 	if c.install {
 		c.e.once.Do(func() { close(c.e.waiting) })
 	}
@@ -285,15 +285,15 @@ func (c *overheard) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// If a leader hangs between the request to install a snapshot and its token, raft on the follower
-// continues, and the node can be stopped.
+// If a leader hangs between an InstallSnapshot request and its token, raft on the follower keeps
+// running, and the node can be stopped.
 func TestStalledSnapshotTransferEnds(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		network := memnet.New()
-		e := &eavesdropper{Transport: network.Host(realNode), waiting: make(chan struct{})}
+		e := &observingTransport{Transport: network.Host(realNode), waiting: make(chan struct{})}
 		n := startedNode(t, ctx, realNode, Options{Dir: filepath.Join(t.TempDir(), "node"), Transport: e, Timing: Timing{HeartbeatTimeout: 50 * time.Millisecond}})
 		noError(t, n.WaitReady(ctx))
 
@@ -322,7 +322,7 @@ func TestStalledSnapshotTransferEnds(t *testing.T) {
 		}
 
 		answered := make(chan error, 1)
-		go func() { // a request of an old term, to which raft replies with its own
+		go func() { // a request with an old term, to which raft must reply
 			answered <- leader.transport.AppendEntries(realNode, realNode, &raft.AppendEntriesRequest{RPCHeader: header()}, &raft.AppendEntriesResponse{})
 		}()
 		select {

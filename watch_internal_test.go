@@ -12,8 +12,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// What changes between the read of a commit and the reply, such as while that waits for memory, counts too.
-func TestReplyToWatchIsChecked(t *testing.T) {
+// A watch validates every commit that it adds to a reply, not only the first. Here KeepPrevious is
+// disabled after the first commit was read, as can happen while the reply waits for memory.
+func TestWatchReplyValidatesEveryCommit(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
 		n := startedNode(t, t.Context(), realNode, Options{InMemory: true, Transport: memnet.New().Host(realNode)})
@@ -22,7 +23,7 @@ func TestReplyToWatchIsChecked(t *testing.T) {
 		noError(t, db.Put([]byte("k"), []byte("0"), nil))
 		noError(t, db.Cluster().KeepPrevious(t.Context(), []byte("k")))
 		w := n.database.As("", &n.database.ClientViews).Watch(protocol.WatchRequest{
-			Ranges: []util.Range{{Start: named("k"), Limit: named("l")}}, Progress: time.Second, Previous: true,
+			Ranges: []util.Range{{Start: userKey("k"), Limit: userKey("l")}}, Progress: time.Second, Previous: true,
 		})
 		defer w.Close()
 		_, err := w.Begin(t.Context(), feed.Place{}, true)
