@@ -124,11 +124,11 @@ func (db *DB) grant(ctx context.Context, q lease.Request) (lease.Lease, error) {
 		return lease.Lease{}, err
 	}
 	if err := db.require(ctx, command.LevelLeases); err != nil {
-		return lease.Lease{}, db.wrap(ctx, "grant lease", err)
+		return lease.Lease{}, db.wrap(ctx, "begin lease", err)
 	}
 	q.Op = lease.Grant
 	reply, err := requestLease.send(ctx, db.backend, q)
-	return reply.Lease, db.wrap(ctx, "grant lease", err)
+	return reply.Lease, db.wrap(ctx, "begin lease", err)
 }
 
 // validUntil returns how long the holder may rely on the lease after a successful grant or renewal
@@ -352,7 +352,7 @@ func (l Leases) Status(ctx context.Context, id uint64) (LeaseStatus, error) {
 // Keys written with [DB.WithTTL] share leases, so End can delete other writers' keys. To remove one
 // key, use [DB.Delete].
 func (l Leases) End(ctx context.Context, id uint64) error {
-	_, err := l.ask(ctx, "revoke lease", lease.Request{Op: lease.End, ID: id})
+	_, err := l.ask(ctx, "end lease", lease.Request{Op: lease.End, ID: id})
 	return err
 }
 
