@@ -28,7 +28,7 @@ func AskAll[T any](nodes []string, ask func(node string) (T, error)) []Answer[T]
 	return answers
 }
 
-// Failures joins the errors of the nodes that did not answer. Each names its node.
+// Failures joins the errors in answers. Each error already names its node.
 func Failures[T any](answers []Answer[T]) error {
 	var errs []error
 	for _, a := range answers {
@@ -39,7 +39,7 @@ func Failures[T any](answers []Answer[T]) error {
 	return errors.Join(errs...)
 }
 
-// FailedState returns the state of a node with an error, for tables.
+// FailedState returns the text for a table's state column when the request to a node has failed.
 func FailedState(err error) string {
 	if errors.Is(err, skiff.ErrUnreachable) {
 		return "unreachable"

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Table cells for figures. Values below 0 are unknown.
+// TimeCell formats a duration for a table. Like the other cell functions, it returns "-" for a
+// negative value, which means unknown.
 
 func TimeCell(d time.Duration) string {
 	if d < 0 {

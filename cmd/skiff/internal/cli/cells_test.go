@@ -29,7 +29,7 @@ func TestCells(t *testing.T) {
 	}
 }
 
-// Each row of a table is one line, also with names from a file with other line ends.
+// Each table row is one line, even if a name contains line-ending characters.
 func TestRowsAreLines(t *testing.T) {
 	var out bytes.Buffer
 	err := PrintRows(&out, "table", []string{"paris\r", "ro\nme", "Zürich \xff"}, "NAME\tSTATE", func(name string) string { return name + "\trunning" })

@@ -19,17 +19,17 @@ import (
 // RequestTimeout is the usual default of --timeout.
 const RequestTimeout = 10 * time.Second
 
-// Client connects a command to a running cluster.
+// Client holds the connection settings of a command, and connects it to a running cluster.
 type Client struct {
 	Open        Opener
 	Nodes       []string
 	Timeout     time.Duration
 	consistency Choice
-	commit      []string // see NewWriter
+	commit      []string // values of --commit, see NewWriter
 	TLS         skiff.TLS
 	TokenFile   string
 	getenv      func(string) string
-	report      func(waitsFor string) // called after a second without a connection
+	report      func(waitsFor string) // called if connecting takes more than a second
 
 	defaultTimeout time.Duration
 	wantsJSON      func() bool
@@ -47,11 +47,11 @@ func NewClient(e *Env, cmd *cobra.Command, timeout time.Duration) *Client {
 	return c
 }
 
-// BareClient returns a client of cmd without flags of its own.
+// BareClient returns a client for cmd without adding any flags.
 func BareClient(e *Env, cmd *cobra.Command) *Client {
 	wantsJSON := func() bool { return WantsJSON(cmd) }
 	return &Client{Open: e.Open, getenv: e.Getenv, wantsJSON: wantsJSON, report: func(waitsFor string) {
-		if !wantsJSON() { // errors are in JSON, too, and alone on their stream
+		if !wantsJSON() { // with JSON output, stderr must contain only JSON errors
 			fmt.Fprintf(e.Stderr, "skiff: waiting for %s\n", waitsFor)
 		}
 	}}
@@ -65,8 +65,8 @@ func NewReader(e *Env, cmd *cobra.Command) *Client {
 	return c
 }
 
-// NewWriter adds the flags of a client that writes, with --commit. Each [Client.Request] of it must
-// change keys with a single write, so that a failure can be reported as "not applied".
+// NewWriter adds the flags of a client that writes, including --commit. Each [Client.Request] on
+// this client must make at most one write, so that a failure can be reported as "not applied".
 func NewWriter(e *Env, cmd *cobra.Command) *Client {
 	c := NewClient(e, cmd, RequestTimeout)
 	c.oneWrite = true
@@ -74,7 +74,7 @@ func NewWriter(e *Env, cmd *cobra.Command) *Client {
 	return c
 }
 
-// committing returns db with the value of --commit.
+// withCommitLevel returns db with the commit level from --commit.
 func (c *Client) committing(db *skiff.DB) (*skiff.DB, error) {
 	level, members := skiff.CommitQuorum, []string(nil)
 	for _, word := range commitWords(c.commit) {
@@ -102,8 +102,8 @@ func (c *Client) committing(db *skiff.DB) (*skiff.DB, error) {
 	return db.WithCommit(level, members...), nil
 }
 
-// commitWords divides the values of --commit. A comma always separates there, since a level can follow
-// the path of a unix socket.
+// commitWords splits the values of --commit. Unlike in address lists, a comma is always a
+// separator, because a level can follow the path of a unix socket.
 func commitWords(values []string) (words []string) {
 	for part := range strings.SplitSeq(strings.Join(values, ","), ",") {
 		words = append(words, address.Split(part)...)
@@ -131,8 +131,8 @@ func wasNotApplied(err error) bool {
 	return is(skiff.ErrNotApplied, skiff.ErrRejected)(err) && !is(skiff.ErrUnknownOutcome, skiff.ErrNotEverywhere)(err)
 }
 
-// Session connects and runs do without a limit for the whole. The timeout applies to the
-// connection, and to each call in do.
+// Session connects and runs do, with no overall deadline. The timeout applies to connecting, and to
+// each database call that do makes.
 func (c *Client) Session(ctx context.Context, do func(*skiff.DB) error) error {
 	if err := c.Check(); err != nil {
 		return err
@@ -150,26 +150,26 @@ func (c *Client) Check() error {
 	return nil
 }
 
-// At runs do with a connection to one member, and to no other. It does not wait for one that is down. The
-// calls in do need contexts.
+// At runs do with a connection pinned to one member. It fails fast if the member is down. The
+// default request timeout is only 10 ms, so do must pass its own context to each call.
 func (c *Client) At(ctx context.Context, node string, do func(*skiff.DB) error) error {
 	return c.Dial(ctx, []string{node}, skiff.DialOptions{Pin: true, RequestTimeout: 10 * time.Millisecond}, do)
 }
 
-// Dial connects to the first node that answers, and runs do. If none is there yet, it waits, and reports
-// that after a second.
+// Dial connects to the first node that responds, and runs do. If no node is reachable yet, Dial
+// keeps trying, and prints a notice after one second.
 func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, do func(*skiff.DB) error) error {
 	o, err := c.Complete(o)
 	if err != nil {
 		return err
 	}
 	patience := c.Timeout
-	if patience == c.defaultTimeout { // that of membership changes is minutes, and the address can be wrong
+	if patience == c.defaultTimeout { // a default of minutes is too long for a wrong address
 		patience = min(patience, RequestTimeout)
 	}
 	dialCtx, cancel := context.WithTimeout(ctx, patience)
 	connected := func() {}
-	if !o.Pin { // other nodes have answered
+	if !o.Pin { // no notice if pinned: other nodes have already responded
 		connected = c.ReportWaiting(strings.Join(nodes, ", "))
 	}
 	db, release, err := c.Open(dialCtx, nodes, o)
@@ -189,13 +189,13 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 		return err
 	}
 	err = do(db)
-	if o.Pin || c.wantsJSON() { // about one node, or without a headline
+	if o.Pin || c.wantsJSON() { // single-node request, or no headline is printed
 		return err
 	}
 	return withVoters(ctx, db, c.Timeout, err)
 }
 
-// Complete returns o with what the flags say about connections.
+// Complete returns o with the TLS settings, token and request timeout from the flags.
 func (c *Client) Complete(o skiff.DialOptions) (skiff.DialOptions, error) {
 	token, err := c.token()
 	if err != nil {
@@ -206,7 +206,7 @@ func (c *Client) Complete(o skiff.DialOptions) (skiff.DialOptions, error) {
 	return o, err
 }
 
-// ReportWaiting calls report in a second, unless the function that it returns is called before.
+// ReportWaiting prints a "waiting for" notice after one second, unless stop is called first.
 func (c *Client) ReportWaiting(nodes string) (stop func()) {
 	over := make(chan struct{})
 	var reporting sync.WaitGroup
@@ -220,8 +220,8 @@ func (c *Client) ReportWaiting(nodes string) (stop func()) {
 	return func() { close(over); reporting.Wait() }
 }
 
-// token returns the access token. There is no flag for it, since everybody can see the arguments of a
-// process.
+// token returns the access token from --token-file or SKIFF_TOKEN. No flag takes the token itself,
+// because other users can see the arguments of a process.
 func (c *Client) token() (string, error) {
 	if c.TokenFile == "" {
 		return c.getenv("SKIFF_TOKEN"), nil
@@ -229,7 +229,7 @@ func (c *Client) token() (string, error) {
 	return ReadToken("--token-file", c.TokenFile)
 }
 
-// ReadToken returns the token in the file that a flag names.
+// ReadToken returns the token in the named file. flag is used in the error message.
 func ReadToken(flag, name string) (string, error) {
 	content, err := textfile.Read(name)
 	token := strings.TrimSpace(string(content))
@@ -261,14 +261,15 @@ func (c *Client) ClusterStats(ctx context.Context) (skiff.Stats, error) {
 	return stats, err
 }
 
-// MemberStats is ClusterStats for a command that works on all members: Peers is never empty.
+// MemberStats is like ClusterStats, but guarantees that Peers is not empty. It is for commands that
+// work on all members.
 func (c *Client) MemberStats(ctx context.Context) (stats skiff.Stats, err error) {
 	err = c.Request(ctx, func(ctx context.Context, db *skiff.DB) error {
 		for {
 			if stats, err = db.NodeStats(ctx); err != nil || len(stats.Peers) > 0 {
 				return err
 			}
-			if _, err := db.Cluster().Peers(ctx); err != nil { // switches to a node with the list
+			if _, err := db.Cluster().Peers(ctx); err != nil { // fails over to a node that knows the members
 				return err
 			}
 		}
@@ -281,7 +282,8 @@ func (c *Client) Cluster(ctx context.Context, do func(context.Context, skiff.Clu
 	return c.Request(ctx, func(ctx context.Context, db *skiff.DB) error { return do(ctx, db.Cluster()) })
 }
 
-// With returns a client that uses other certificates, unless o is nil.
+// With returns a copy of c that uses the TLS settings o and no access token. If o is nil, it
+// returns c.
 func (c *Client) With(o *skiff.TLS) *Client {
 	if o == nil {
 		return c

@@ -83,7 +83,8 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 	return nil
 }
 
-// isAboutCommands reports whether a command is about others, and needs no settings: whoever looks for help may have a wrong one.
+// isMetaCommand reports whether cmd is a help, version or completion command. These must work even
+// if the config file is invalid.
 func isAboutCommands(cmd *cobra.Command) bool {
 	for ; cmd.HasParent(); cmd = cmd.Parent() {
 		if !cmd.Parent().HasParent() {

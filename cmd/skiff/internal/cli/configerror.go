@@ -64,9 +64,9 @@ func hasAnyPrefix(s string, prefixes ...string) bool {
 	return slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(s, p) })
 }
 
-// explainType returns what the value of a setting has to be.
+// explainType returns a message that states the required type of the named setting.
 func explainType(name string) string {
-	name, _, _ = strings.Cut(name, ".") // an element of a list
+	name, _, _ = strings.Cut(name, ".") // strip the index of a list element
 	switch name {
 	case "":
 		return wantObject

@@ -33,6 +33,6 @@ func Confirm(ctx context.Context, e *Env) error {
 		}
 		return errors.New("not confirmed; nothing was changed")
 	case <-ctx.Done():
-		return ctx.Err() // the process ends soon
+		return ctx.Err() // leaks the reader, but the process is about to exit
 	}
 }

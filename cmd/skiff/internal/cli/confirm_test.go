@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The prompt for a confirmation does not block a signal.
+// A signal interrupts the confirmation prompt.
 func TestConfirmEndsWithItsContext(t *testing.T) {
 	in, out := io.Pipe()
 	defer out.Close()

@@ -15,7 +15,7 @@ func AcceptDays(cmd *cobra.Command) {
 			return
 		}
 		if f.Value = (withDays{f.Value}); f.DefValue == "0s" {
-			f.DefValue = "0" // so that the help still omits it; pflag knows "0s" only for its own type
+			f.DefValue = "0" // keeps it out of the help: pflag omits "0s" only for its own type
 		}
 	}
 	cmd.Flags().VisitAll(wrap)
@@ -25,7 +25,7 @@ func AcceptDays(cmd *cobra.Command) {
 	}
 }
 
-// withDays is the value of a duration flag.
+// withDays wraps the value of a duration flag so that it accepts days.
 type withDays struct{ pflag.Value }
 
 func (v withDays) Set(text string) error {

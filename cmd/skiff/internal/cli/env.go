@@ -13,13 +13,14 @@ import (
 	"github.com/skiffdb/skiff/internal/base/logutil"
 )
 
-// Env is the environment of commands. Tests and the demo replace that of the process.
+// Env provides commands with standard streams, environment variables and connections. Tests and the
+// demo substitute their own for the process's.
 type Env struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 	Getenv         func(string) string
 	Open           Opener
-	logs           []*logutil.AsyncWriter // see newLog
+	logs           []*logutil.AsyncWriter // see NewLog
 }
 
 // Opener connects to the database at the given nodes. The caller must call release.
@@ -47,7 +48,7 @@ func IsTerminal(stream any) bool {
 	return f != nil && term.IsTerminal(int(f.Fd()))
 }
 
-// fileOf returns the file of a stream or of a log, nil if it has none.
+// fileOf returns the file underlying a stream or an asynchronous log, or nil.
 func fileOf(stream any) *os.File {
 	if log, ok := stream.(*logutil.AsyncWriter); ok {
 		stream = log.Unwrap()
@@ -56,15 +57,16 @@ func fileOf(stream any) *os.File {
 	return f
 }
 
-// NoInput is the standard input of commands while the shell reads a script from the real one.
+// NoInput replaces the standard input of commands while the shell reads a script from the real
+// standard input. Every read fails.
 type NoInput struct{}
 
 func (NoInput) Read([]byte) (int, error) {
 	return 0, errors.New("standard input has the commands of the shell: name a file, or skip a question with --yes")
 }
 
-// StdinOfCommands is the standard input of a child process. It is nil, the null device, in a
-// script: os/exec would report the read error of [NoInput] after the child has run.
+// ChildStdin returns the standard input for a child process. In a shell script it returns nil (the
+// null device), because os/exec would report the read error of [NoInput] after the child has run.
 func (e *Env) StdinOfCommands() io.Reader {
 	if _, script := e.Stdin.(NoInput); script {
 		return nil
@@ -72,8 +74,9 @@ func (e *Env) StdinOfCommands() io.Reader {
 	return e.Stdin
 }
 
-// StderrOfCommands is for what the user's commands write. The log may omit lines, and would last as long as what a command leaves in
-// the background.
+// ChildStderr returns the standard error for a child process. It bypasses the asynchronous log,
+// which may drop lines, and whose pipe would stay open as long as any background process that the
+// child leaves behind.
 func (e *Env) StderrOfCommands() io.Writer {
 	if f := fileOf(e.Stderr); f != nil {
 		return f

@@ -27,7 +27,7 @@ func OutcomeOf(err error) Outcome {
 	switch {
 	case err == nil:
 		return Outcome{0, "ok"}
-	case errors.As(err, &command): // of "skiff lock", with the shell's numbers
+	case errors.As(err, &command): // the child of "skiff lock"; codes follow shell conventions
 		return Outcome{command.code, "command"}
 	case errors.As(err, &usage), errors.As(err, &option), errors.Is(err, skiff.ErrCursor):
 		return Outcome{2, "usage"}
@@ -55,7 +55,8 @@ func OutcomeOf(err error) Outcome {
 	return Outcome{1, "error"}
 }
 
-// ErrUnhealthy means that the nodes of a cluster have different data, or cannot be compared.
+// ErrUnhealthy means that the nodes of a cluster have different data, or that their data cannot be
+// compared.
 var ErrUnhealthy = errors.New("cluster is unhealthy")
 
 // usageError is an error in the command line or the configuration.
@@ -68,20 +69,23 @@ func Usagef(format string, args ...any) error {
 	return &usageError{fmt.Errorf(format, args...)}
 }
 
-// commandError has the exit code of a command that has run for "skiff lock". It has told the rest itself.
+// commandError carries the exit code of the child process of "skiff lock". The child has printed
+// its own error message.
 type commandError struct{ code int }
 
 func (e *commandError) Error() string { return fmt.Sprintf("exit code %d", e.code) }
 
-// ExitWith returns an error that makes skiff end with the exit code of a command that it has run. Nothing is printed for it.
+// ExitWith returns an error that makes skiff exit with the exit code of a child process. [Report]
+// prints nothing for it.
 func ExitWith(code int) error { return &commandError{code} }
 
-// toldError sets the exit code only. The output already has its message.
+// reportedError wraps an error whose message was already printed.
 type toldError struct{ error }
 
 func (e *toldError) Unwrap() error { return e.error }
 
-// Told returns err for a command whose output already has its message: it sets the exit code only.
+// AlreadyReported wraps an error whose message the command has already printed. The result only
+// determines the exit code.
 func Told(err error) error { return &toldError{err} }
 
 // jsonError is the JSON format of errors that the help describes.
@@ -94,9 +98,9 @@ type jsonError struct {
 	Token          skiff.Token `json:"token,omitempty"`
 }
 
-// Report prints err as text or, with asJSON, as JSON. As text, a common error gets a one-line
-// summary first, see headlines. A terminal gets only the summary if the full error would repeat it.
-// Scripts and logs always get both, since they may match either line.
+// Report prints err as text or, with asJSON, as JSON. In text, a common error is preceded by a
+// one-line summary (see headlines). On a terminal, the full error is omitted if it would only
+// repeat the summary. Scripts and logs always get both, since they may match either line.
 func Report(w io.Writer, err error, asJSON bool) {
 	var told *toldError
 	if command := new(commandError); err == nil || errors.As(err, &told) || errors.As(err, &command) {
@@ -123,8 +127,8 @@ func Report(w io.Writer, err error, asJSON bool) {
 	fmt.Fprintf(w, "skiff: %s\n", detail)
 }
 
-// Messages returns the lines of an error without the prefix "skiff:", and the command that prints
-// the result of the write.
+// Messages returns the lines of an error, without the prefix "skiff:". If the outcome of a write
+// can be resolved, it appends a line with the "skiff resolve" command.
 func Messages(err error) []string {
 	lines := strings.Split(err.Error(), "\n")
 	for i, line := range lines {
@@ -136,7 +140,7 @@ func Messages(err error) []string {
 	return lines
 }
 
-// tokenOf returns the token of a write that has one.
+// tokenOf returns the first write token in the chain of err, or "".
 func tokenOf(err error) skiff.Token {
 	var e *skiff.Error
 	for errors.As(err, &e) {
@@ -148,5 +152,5 @@ func tokenOf(err error) skiff.Token {
 	return ""
 }
 
-// ErrNoSuchRight means that there is nothing to take away.
+// ErrNoSuchPermission means that the role or permission to revoke does not exist.
 var ErrNoSuchRight = errors.New("not found")

@@ -39,11 +39,12 @@ func TestOutcomes(t *testing.T) {
 	}
 }
 
-// TestKindsOfWriteErrorsInJSON checks that a program can see whether a write may be repeated.
+// TestKindsOfWriteErrorsInJSON checks that the JSON error tells a program whether a write is safe
+// to retry.
 func TestKindsOfWriteErrorsInJSON(t *testing.T) {
 	for _, test := range []struct {
 		err  *skiff.Error
-		want string // the fields after the text
+		want string // the JSON fields after the message
 	}{
 		{&skiff.Error{Kind: skiff.ErrNotApplied}, `"kind":"error","exit":1,"not_applied":true}`},
 		{&skiff.Error{Kind: skiff.ErrNotApplied, Err: skiff.ErrNoLeader}, `"kind":"no_leader","exit":5,"not_applied":true}`},

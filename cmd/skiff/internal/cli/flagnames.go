@@ -5,10 +5,12 @@ import (
 	"strings"
 )
 
-// optionFlags are the flags for options of the library whose names differ in more than their spelling.
+// optionFlags maps library options to flag names, where the flag is not simply the option in kebab
+// case.
 var optionFlags = map[string]string{"Peers": "peer", "Tags": "tag", "Region or Zone": "region or --zone", "Token": "token-file", "AllowPlain": "tls-allow-plain", "TLS.CAFile": "tls-ca", "TLS.CertFile": "tls-cert", "TLS.KeyFile": "tls-key"}
 
-// FlagOf returns the flag for an option of the library, whether a command has it or not.
+// FlagOf returns the flag that corresponds to a library option. It does not check that the flag
+// exists.
 func FlagOf(option string) string {
 	if name := optionFlags[option]; name != "" {
 		return "--" + name
@@ -16,15 +18,17 @@ func FlagOf(option string) string {
 	return "--" + strings.ToLower(regexp.MustCompile(`([a-z])([A-Z])`).ReplaceAllString(option, "$1-$2"))
 }
 
-// apiName matches what errors of the library say to programs, and quoted text, which stays as it is.
+// apiName matches the Go API names in the library's error messages. It also matches quoted text, so
+// that useFlagNames can skip it.
 var apiName = regexp.MustCompile(`"(?:[^"\\]|\\.)*"` +
-	`|\d [KMGT]iB` + // a unit, which would look like an option below
-	`| \(Max[A-Z]\w+\)` + // a limit of the cluster, which no flag sets
+	`|\d [KMGT]iB` + // a unit, which the patterns below would take for an option
+	`| \(Max[A-Z]\w+\)` + // a cluster limit that no flag sets
 	`|\b[A-Z][\w.]+ \(--[a-z][^()]*\)` + // an option with its flag
 	`|[ (](?:Options\.)?(?:AwaitJoin|Join|MaxBytes|MaxEvent|MovedFrom|Peers|ReadyVoters)\b(?:[:,] --[a-z-]+| \(--[a-z][^()]*\))?` +
 	`|Options\.Accept, |AsNonvoter|Cluster\.KeepPrevious|WithResync`)
 
-// forCommands returns a line of an error with flags and commands for names of the library.
+// useFlagNames replaces the Go API names in a line of an error message with the equivalent flags
+// and commands.
 func forCommands(line string) string {
 	return apiName.ReplaceAllStringFunc(line, func(found string) string {
 		name, flag, beside := strings.Cut(found, "--")

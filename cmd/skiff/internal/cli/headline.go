@@ -16,15 +16,15 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// headlines summarize the most common errors. An error gets the first row that it matches, so
-// outcomes come before causes, and causes before their symptoms. A summary may be empty.
-// docs/troubleshooting.md has a row for each summary.
+// headlines summarize the most common errors. The first matching row wins, so outcomes are listed
+// before causes, and causes before their symptoms. A summary may be empty. docs/troubleshooting.md
+// has a row for each summary.
 var headlines = []struct {
 	matches func(error) bool
 	summary func(error) string
 }{
 	{is(skiff.ErrUnknownOutcome), unknownOutcome},
-	{is(skiff.ErrNotEverywhere), func(error) string { return "" }}, // applied: its cause is no failure
+	{is(skiff.ErrNotEverywhere), func(error) string { return "" }}, // the write was applied
 	{is(leveldb.ErrNotFound), keyNotFound},
 	{is(skiff.ErrDenied), withReason("permission denied", skiff.ErrDenied)},
 	{is(skiff.ErrConflict), withReason("conflict", skiff.ErrConflict)},
@@ -38,7 +38,7 @@ var headlines = []struct {
 	{is(skiff.ErrPeerRefused), wrongCertificate},
 }
 
-// headline returns one line that says what went wrong, or "" if err is not a common error.
+// headline returns a one-line summary of err, or "" if err is not a common error.
 func headline(err error) string {
 	if OutcomeOf(err).Kind == "usage" {
 		return ""
@@ -56,8 +56,9 @@ func headline(err error) string {
 	return ""
 }
 
-// summarySuffices reports whether the headline of err has the whole reason. That is so if the
-// cluster has rejected one request, and the command has added no context, such as a line number.
+// summarySuffices reports whether the headline of err contains the complete reason. That is the
+// case if the cluster rejected a single request, and the command added no context such as a line
+// number.
 func summarySuffices(err error) bool {
 	if e, ok := err.(*notAppliedError); ok { //nolint:errorlint // any other wrapper adds context
 		err = e.error
@@ -77,13 +78,13 @@ func is(targets ...error) func(error) bool {
 	}
 }
 
-// notAppliedError is the error of a command that certainly changed no key. ErrNotApplied alone does
-// not prove that: it may be about the last of many writes, as in a load.
+// notAppliedError marks the error of a command that certainly changed no key. ErrNotApplied alone
+// does not prove that: it may refer to only the last of many writes, as in a load.
 type notAppliedError struct{ error }
 
 func (e *notAppliedError) Unwrap() error { return e.error }
 
-// KeyError is an error that depends on the value of a key.
+// KeyError adds the affected key to an error.
 type KeyError struct {
 	Key []byte
 	Err error
@@ -109,14 +110,15 @@ func unknownOutcome(err error) string {
 
 var quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 
-// withoutQuoted blanks out quoted text, so that a key is never taken for a part of the message.
-// Offsets stay the same.
+// withoutQuoted blanks out quoted text, so that a key is never mistaken for part of the message. It
+// preserves offsets.
 func withoutQuoted(text string) string {
 	return quoted.ReplaceAllStringFunc(text, func(q string) string { return strings.Repeat("_", len(q)) })
 }
 
-// withReason returns a summary with the text that follows the sentinel in the error. Errors from
-// other nodes arrive as sentinels and text, so there is no type to take the reason from.
+// withReason returns a summary function that appends to title the text after the sentinel's
+// message. Errors from other nodes arrive as a sentinel plus text, so there is no typed error to
+// take the reason from.
 func withReason(title string, sentinel error) func(error) string {
 	return func(err error) string {
 		marker := sentinel.Error() + ": "
@@ -138,7 +140,7 @@ func directoryInUse(err error) string {
 	return fmt.Sprintf("directory in use: %s is locked by %s. Stop that process first, or use another directory.", e.Dir, process)
 }
 
-// noSpace is for a write or a compaction that was refused before a disk ran full.
+// noSpace summarizes a write or compaction that was rejected to keep a disk from filling up.
 func noSpace(err error) string {
 	if errors.Is(err, skiff.ErrNotApplied) {
 		return "disk full: the cluster is read-only. Delete keys and run 'skiff compact', or add disk space."
@@ -146,7 +148,7 @@ func noSpace(err error) string {
 	return "disk full: a node has too little free space for this command."
 }
 
-// diskFull is for an error of this machine's file system.
+// diskFull summarizes an out-of-space error from the local file system.
 func diskFull(err error) string {
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		return fmt.Sprintf("disk full: no space left for %s. Free some space and try again.", e.Path)
@@ -157,8 +159,8 @@ func diskFull(err error) string {
 // failedNode matches the error of a node that has stopped itself, and captures address and cause.
 var failedNode = regexp.MustCompile(`(/\S+): ` + skiff.ErrFailed.Error() + `: ([^\n;]+)`)
 
-// nodeWithFullDisk returns a node that has stopped because its disk is full, or "". Error numbers
-// do not cross the network, so it looks for their text.
+// nodeWithFullDisk returns the address of a node that stopped because its disk is full, or "".
+// Errno values are not sent over the network, so it searches for their text.
 func nodeWithFullDisk(err error) string {
 	for _, match := range failedNode.FindAllStringSubmatch(withoutQuoted(err.Error()), -1) {
 		if saysDiskFull(match[2]) {
@@ -181,7 +183,7 @@ func nodeDiskFull(err error) string {
 // refusedBy matches the beginning of a refused connection's error, and captures the address.
 var refusedBy = regexp.MustCompile(`refused(?: by|:) (/\S+?):? `)
 
-// certificateProblems maps texts of refused connections to summaries, with %s for the node.
+// certificateProblems maps substrings of connection errors to summaries. %s is the node's address.
 var certificateProblems = []struct{ sign, summary string }{
 	{"only connections with TLS", "certificate required: %s accepts only TLS connections."},
 	{"only connections without TLS", "TLS mismatch: %s does not use TLS."},

@@ -10,7 +10,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// The cases that real nodes cannot produce on demand. The others are in package root.
+// This test covers the errors that real nodes cannot produce on demand. Package root tests the
+// rest.
 func TestHeadline(t *testing.T) {
 	refused := func(port int) error {
 		return fmt.Errorf("%w: /ip4/10.0.0.1/tcp/%d: %w", skiff.ErrUnreachable, port, errors.New("connect: connection refused"))

@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
-// OpenInput opens a file, or standard input for "-". Reads of standard input fail when ctx ends, so
-// they do not block on a terminal.
+// OpenInput opens a file, or standard input for "-". Reads of standard input fail when ctx is done,
+// so they do not block on a terminal.
 func OpenInput(ctx context.Context, e *Env, name string) (io.ReadCloser, error) {
 	if name == "-" {
 		out, in := io.Pipe()
@@ -40,7 +40,7 @@ func InputName(name string) string {
 	return name
 }
 
-// Gunzip decompresses r if its first bytes are those of gzip.
+// Gunzip decompresses r if it starts with the gzip magic number. Otherwise it passes r through.
 func Gunzip(r io.Reader) (io.Reader, error) {
 	b := bufio.NewReaderSize(r, 64<<10)
 	magic, err := b.Peek(2)
@@ -53,17 +53,17 @@ func Gunzip(r io.Reader) (io.Reader, error) {
 	return gzip.NewReader(b)
 }
 
-// Lines reads a text line by line, and knows the current line number. It holds only one line in
-// memory, of at most max bytes. A carriage return before the newline is dropped, and so is a byte-order mark
-// before a line: files that were joined have several.
+// Lines reads text line by line, and tracks the line number. It holds one line of at most max bytes
+// in memory. It drops a carriage return before the newline. It also drops a byte-order mark at the
+// start of any line, because concatenated files contain several.
 type Lines struct {
 	Name    string
-	Number  int64 // of the line that Next returned last, or of its first one: a row of a CSV file can have several
-	within  int64 // line breaks in it
+	Number  int64 // line on which the current item starts; a CSV row can span several lines
+	within  int64 // line breaks inside the current item
 	max     int
 	warned  int
 	scanner *bufio.Scanner
-	current []byte // the line that Next returned last, or the beginning of one that is too long
+	current []byte // the current item, or the start of a line that is too long
 }
 
 func NewLines(name string, r io.Reader, max int) *Lines {
@@ -74,7 +74,7 @@ func NewLines(name string, r io.Reader, max int) *Lines {
 	return l
 }
 
-// Split makes Next return parts of the input other than lines.
+// Split sets the function that splits the input, so that Next can return items other than lines.
 func (l *Lines) Split(f bufio.SplitFunc) {
 	l.scanner.Split(func(data []byte, atEOF bool) (int, []byte, error) {
 		l.current = data
@@ -82,7 +82,7 @@ func (l *Lines) Split(f bufio.SplitFunc) {
 	})
 }
 
-// Next returns the next line, valid until the one after it, or io.EOF.
+// Next returns the next line, or io.EOF. The slice is valid until the next call.
 func (l *Lines) Next() ([]byte, error) {
 	if !l.scanner.Scan() {
 		err := l.scanner.Err()
@@ -104,7 +104,7 @@ func (l *Lines) Next() ([]byte, error) {
 	return bytes.TrimPrefix(line, []byte(textfile.ByteOrderMark)), nil
 }
 
-// Fail returns err with the input and the current line.
+// Fail wraps err with the name of the input and the current line number.
 func (l *Lines) Fail(err error) error {
 	if errors.Is(err, io.EOF) { // from a decoder, not the end of the input
 		err = errors.New(err.Error())
@@ -112,8 +112,8 @@ func (l *Lines) Fail(err error) error {
 	return &lineError{l.Name, l.Number, l.explain(err)}
 }
 
-// explain adds the likely cause to the error of a line with a bare CR. Such a line is not an error
-// by itself, since a value may contain a CR.
+// explain adds a hint to err if the current line contains a bare CR, which is then the likely
+// cause. A bare CR is not an error by itself, since a value may contain a CR.
 func (l *Lines) explain(err error) error {
 	if !textfile.HasBareCR(l.current) || errors.Is(err, textfile.ErrBareCR) || errors.Is(err, textfile.ErrUTF16) {
 		return err

@@ -58,7 +58,7 @@ func (r *KeyRange) Parse() (*util.Range, error) {
 		return nil, err
 	}
 	if len(after) > 0 {
-		after = append(after, 0) // the smallest key after it
+		after = append(after, 0) // the smallest greater key
 	}
 	to, err := r.KeyParser.Parse(r.to)
 	if err != nil {

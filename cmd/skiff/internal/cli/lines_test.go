@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
-// Lines are returned without their ends and byte-order marks, from compressed and other inputs, until one is too
-// long. A text in UTF-16 is refused at its first line.
+// Lines strips line endings and byte-order marks, from both gzipped and plain input, and stops at a
+// line that is too long. UTF-16 text is rejected at its first line.
 func FuzzLines(f *testing.F) {
 	const content = "one\r\n\ntwo\n" + "no end"
 	var packed bytes.Buffer

@@ -8,19 +8,19 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// list is a flag with several items, separated by commas, spaces or lines. It may be repeated. Unlike
-// [pflag.FlagSet.StringSlice] it does not drop what follows the first line.
+// list is a repeatable flag whose items are separated by commas, spaces or newlines. Unlike
+// [pflag.FlagSet.StringSlice], it does not drop the text after the first line.
 type list struct {
 	items *[]string
 	given bool
 }
 
-// AddList adds a flag for items, which have its default.
+// AddList adds a list flag that is stored in items. The initial content of items is the default.
 func AddList(flags *pflag.FlagSet, items *[]string, name, short, usage string) {
 	flags.VarP(&list{items: items}, name, short, usage)
 }
 
-func (l *list) Type() string { return "stringSlice" } // as pflag names a list
+func (l *list) Type() string { return "stringSlice" } // pflag's name for a list
 
 func (l *list) String() string {
 	if l.items == nil {

@@ -10,11 +10,11 @@ import (
 	"github.com/skiffdb/skiff/internal/base/logutil"
 )
 
-// logPatience is how long a command that ends waits for a slow reader of its log.
+// logFlushTimeout is how long an exiting command waits for a slow reader of its log.
 const logPatience = 5 * time.Second
 
-// RunsForLong makes a command independent of the reader of its log, which is standard error. If nobody
-// reads it any more, the command still does its work, and ends after a signal.
+// UseAsyncLog makes a long-running command write its log (standard error) asynchronously. If the
+// reader of the log blocks or goes away, the command keeps working, and still exits on a signal.
 func RunsForLong(e *Env, cmd *cobra.Command) {
 	runE := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -23,7 +23,8 @@ func RunsForLong(e *Env, cmd *cobra.Command) {
 	}
 }
 
-// NewLog returns a log that writes to w, see [logutil.NewAsyncWriter].
+// NewLog returns an asynchronous log that writes to w. gap is the format of the line that reports
+// dropped lines; see [logutil.NewAsyncWriter].
 func (e *Env) NewLog(w io.Writer, gap string) io.Writer {
 	if f, ok := w.(*os.File); ok {
 		w = withoutSIGPIPE(f)
@@ -33,7 +34,8 @@ func (e *Env) NewLog(w io.Writer, gap string) io.Writer {
 	return l
 }
 
-// FlushLogs waits until the logs are written, but not for a reader that has stopped.
+// FlushLogs waits until the asynchronous logs are written. It gives up on a log whose reader is
+// stuck.
 func (e *Env) FlushLogs() {
 	for _, l := range e.logs {
 		l.Flush(logPatience)

@@ -16,8 +16,9 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
-// OutputFormat returns the value of --output, or the first of the formats that the command has. A format that is set for all
-// commands, by SKIFF_OUTPUT or the configuration file, is only for those that have it.
+// OutputFormat returns the output format of cmd. has lists the formats that cmd supports, with the
+// default first. An unsupported format is an error if it comes from --output. It is ignored if it
+// comes from SKIFF_OUTPUT or the config file, which apply to all commands.
 func OutputFormat(cmd *cobra.Command, has ...string) (string, error) {
 	format := cmd.Flag("output").Value.String()
 	known := slices.Contains(has, format)
@@ -37,8 +38,8 @@ func PrintJSON(w io.Writer, v any) error {
 	return e.Encode(v)
 }
 
-// PrintRows prints rows as a table, a JSON array or JSON lines. header, and the result of cells,
-// have tabs between the columns.
+// PrintRows prints rows as a table, a JSON array or JSON lines. In header and in the result of
+// cells, tabs separate the columns.
 func PrintRows[T any](w io.Writer, format string, rows []T, header string, cells func(T) string) error {
 	switch format {
 	case "json":
@@ -59,8 +60,8 @@ func PrintRows[T any](w io.Writer, format string, rows []T, header string, cells
 	return t.Flush()
 }
 
-// controls matches what would break the line of a table, such as the end of a line in a name. U+FFFD also stands for bytes that are
-// not UTF-8, of which 0xff is tabwriter.Escape.
+// controls matches characters that would break a table row, such as a newline in a name. U+FFFD
+// also matches invalid UTF-8, including 0xff, which is tabwriter.Escape.
 var controls = regexp.MustCompile(`[\x00-\x08\x0a-\x1f\x7f\x{fffd}]`)
 
 // RecordWriter writes records one by one in an output format.
@@ -68,7 +69,7 @@ type RecordWriter struct {
 	w       *bufio.Writer
 	encode  func([]byte, records.Record) []byte
 	array   bool // the records are the elements of a JSON array
-	End     byte // of a record outside of an array
+	End     byte // record terminator, unless array is set
 	Written int
 	buf     []byte
 }
@@ -99,7 +100,7 @@ func (w *RecordWriter) Write(r records.Record) error {
 
 func (w *RecordWriter) Flush() error { return w.w.Flush() }
 
-// Close completes the output; it does not close the writer below.
+// Close completes and flushes the output. It does not close the underlying writer.
 func (w *RecordWriter) Close() error {
 	switch {
 	case w.array && w.Written == 0:
@@ -110,7 +111,7 @@ func (w *RecordWriter) Close() error {
 	return w.w.Flush() // reports earlier errors too
 }
 
-// WantsJSON reports whether the output of a command, and with it its errors, are in JSON.
+// WantsJSON reports whether cmd prints its output, and therefore its errors, as JSON.
 func WantsJSON(cmd *cobra.Command) bool {
 	return strings.HasPrefix(cmd.Flag("output").Value.String(), "json")
 }

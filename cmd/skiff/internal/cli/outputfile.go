@@ -14,16 +14,16 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// OutputFile is a file that the user has named for output. A regular file gets its content only when that is
-// complete and synced, and keeps its mode and owner. Anything else, such as /dev/stdout or a named pipe, is
-// written to as it is.
+// OutputFile is an output file named by the user. A regular file is replaced atomically once its
+// content is complete and synced, and keeps its mode and owner. Other files, such as /dev/stdout or
+// a named pipe, are written directly.
 type OutputFile struct {
 	*os.File
-	Path string // of a regular file, without links
+	Path string // final path with symlinks resolved; empty if the file is written directly
 }
 
-// removeLeftovers removes the temporary files of commands that were killed while they wrote to a path: those that were not written to
-// for an hour.
+// removeLeftovers removes the temporary files that killed commands left next to path. A temporary
+// file counts as abandoned if it has not been modified for an hour.
 func removeLeftovers(path string) {
 	dir, name := filepath.Split(path)
 	entries, _ := os.ReadDir(cmp.Or(dir, ".")) // creating the file returns the error
@@ -46,8 +46,8 @@ func OutputName(name string) string {
 	return name
 }
 
-// WriteOutput writes to a file, or to standard output for "-", and shows the progress. A file is only created, or
-// replaced, when write has returned nil.
+// WriteOutput calls write with the named file, or with standard output for "-", and shows a
+// progress bar. The file is created or replaced only if write returns nil.
 func WriteOutput(e *Env, name string, write func(io.Writer) error) error {
 	if name == "-" {
 		bar := newOutputProgress(e, e.Stdout)
@@ -68,8 +68,8 @@ func WriteOutput(e *Env, name string, write func(io.Writer) error) error {
 	return f.Commit()
 }
 
-// CreateOutput returns a file to write to. The caller must call Commit or Discard. Only the user can read a
-// new file.
+// CreateOutput opens path for writing. The caller must call Commit or Discard. A new file is
+// readable only by its owner.
 func CreateOutput(path string) (*OutputFile, error) {
 	old, err := os.Stat(path)
 	switch {
@@ -78,7 +78,7 @@ func CreateOutput(path string) (*OutputFile, error) {
 		return nil, err
 	case old.IsDir():
 		return nil, fmt.Errorf("%s is a directory", path)
-	case isStdout(old): // by another name; opened again, it would be written from its start
+	case isStdout(old): // reopening it would overwrite it from the start
 		return &OutputFile{File: withoutSIGPIPE(os.Stdout)}, nil
 	case !old.Mode().IsRegular():
 		f, err := os.OpenFile(path, os.O_WRONLY, 0)
@@ -98,7 +98,7 @@ func CreateOutput(path string) (*OutputFile, error) {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.tmp")
 	if err != nil {
 		if failed := new(fs.PathError); errors.As(err, &failed) {
-			failed.Path = path // the user has not named the temporary file
+			failed.Path = path // report the user's path, not the temporary file
 		}
 		return nil, err
 	}
@@ -117,8 +117,9 @@ func isStdout(file fs.FileInfo) bool {
 	return err == nil && os.SameFile(file, stdout)
 }
 
-// takeOver gives the file the owner and the mode of the one that it replaces. If only root may give it to that
-// owner, no others can read it: its group may be another one.
+// copyOwnerAndMode gives f the owner and mode of the file that it replaces. If the owner cannot be
+// set, which may require root, f loses its group and other permissions, because its group may
+// differ from the old file's.
 func (f *OutputFile) takeOver(old fs.FileInfo) error {
 	mode := old.Mode().Perm()
 	if setOwner(f.File, old) != nil {
@@ -150,7 +151,7 @@ func (f *OutputFile) Discard() {
 	}
 }
 
-// MakePrivate lets only the owner read a regular file, before a secret is written to it.
+// MakePrivate restricts w to its owner if w is a regular file. Call it before writing a secret.
 func MakePrivate(w io.Writer) error {
 	f, ok := w.(*os.File)
 	if !ok {

@@ -48,7 +48,7 @@ func NewSteps(w io.Writer, steps int) *Progress {
 	)}
 }
 
-// Step shows what is done next, after the first call also that a step is done.
+// Step marks the previous step, if any, as done, and shows the description of the next step.
 func (p *Progress) Step(next string) {
 	if p.begun {
 		_ = p.bar.Add(1)
@@ -57,13 +57,13 @@ func (p *Progress) Step(next string) {
 	p.bar.Describe(next)
 }
 
-// Write counts what was read.
+// Write advances the bar by len(b) bytes.
 func (p *Progress) Write(b []byte) (int, error) {
 	_ = p.bar.Add(len(b))
 	return len(b), nil
 }
 
-// Show shows how much was read of a size that may change.
+// Show sets the bytes read and the total size, which may change between calls.
 func (p *Progress) Show(read, size int64) {
 	p.bar.ChangeMax64(max(read, size, 1))
 	_ = p.bar.Set64(read)

@@ -17,7 +17,8 @@ import (
 // that a node waits for an unresponsive member by default.
 const maxVoterCheck = 3 * time.Second
 
-// noLeaderError is an ErrNoLeader with the voters as one node saw them just afterwards.
+// noLeaderError is an ErrNoLeader plus the status of the voters, as one node reported it right
+// after the error.
 type noLeaderError struct {
 	error
 	voters []skiff.MemberStatus
@@ -26,7 +27,8 @@ type noLeaderError struct {
 func (e *noLeaderError) Unwrap() error { return e.error }
 
 // withVoters adds the status of the voters to an ErrNoLeader, if a node reports it in time. The
-// error itself cannot tell: a client tries nonvoters too, and may time out before it has tried all.
+// status cannot be derived from the error: a client also tries nonvoters, and may time out before
+// it has tried all nodes.
 func withVoters(ctx context.Context, db *skiff.DB, timeout time.Duration, err error) error {
 	_, counted := errors.AsType[*noLeaderError](err)
 	if counted || OutcomeOf(err).Kind != "no_leader" || errors.Is(ctx.Err(), context.Canceled) {
@@ -87,7 +89,7 @@ func unreachable(err error) string {
 	return "cannot reach " + listProblems(down) + ". Check the address, and that the node is running."
 }
 
-// causes maps texts of failed requests to a few words. The first match counts.
+// causes maps substrings of request errors to short descriptions. The first match wins.
 var causes = []struct{ sign, cause string }{
 	{"connection refused", "connection refused"},
 	{"actively refused", "connection refused"}, // Windows
@@ -104,7 +106,7 @@ var causes = []struct{ sign, cause string }{
 	{skiff.ErrNotRunning.Error(), "stopped"},
 }
 
-// causeOf summarizes why a node did not answer.
+// causeOf summarizes why a request to a node failed.
 func causeOf(text string) string {
 	if saysDiskFull(text) {
 		return "disk full"

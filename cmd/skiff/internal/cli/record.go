@@ -15,7 +15,7 @@ func appendHex(dst []byte, r records.Record) []byte {
 	return dst
 }
 
-// appendRaw appends key, tab and value as they are.
+// appendRaw appends key, tab and value without escaping.
 func appendRaw(dst []byte, r records.Record) []byte {
 	dst = append(dst, r.Key...)
 	if !r.KeyOnly {

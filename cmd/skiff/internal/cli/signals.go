@@ -6,9 +6,10 @@ import (
 	"syscall"
 )
 
-// EndingSignals returns the signals that end a command in an orderly way. SIGHUP is one of them, unless
-// "nohup" has started the process. A closed terminal or systemd may send it again, or after SIGTERM. That
-// must not end the process at once, so it stays caught.
+// ShutdownSignals returns the signals that shut a command down gracefully. They include SIGHUP,
+// unless the process was started by nohup. A closed terminal or systemd may send SIGHUP twice, or
+// after SIGTERM. That must not kill the process, so ShutdownSignals installs a permanent handler
+// for SIGHUP.
 func EndingSignals() []os.Signal {
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) {

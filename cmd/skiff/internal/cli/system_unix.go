@@ -8,21 +8,22 @@ import (
 	"syscall"
 )
 
-// withoutSIGPIPE returns the same file under another descriptor. Go ends a process that writes to a pipe
-// without a reader, but only for descriptors 1 and 2. Elsewhere the write returns an error. Ignoring the
-// signal would be inherited by commands of "watch --exec".
+// withoutSIGPIPE returns a duplicate of f with a new descriptor. The Go runtime kills a process
+// that writes to a broken pipe, but only on descriptors 1 and 2. On other descriptors the write
+// returns an error. Ignoring SIGPIPE is not an option, because the children of "watch --exec" would
+// inherit that.
 func withoutSIGPIPE(f *os.File) *os.File {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	fd, err := syscall.Dup(int(f.Fd()))
-	if err != nil { // closed, for example
+	if err != nil { // for example, f is closed
 		return f
 	}
 	syscall.CloseOnExec(fd)
 	return os.NewFile(uintptr(fd), f.Name())
 }
 
-// setOwner gives f the owner and the group of another file. Only root may do that for any of them.
+// setOwner gives f the owner and group of another file. Only root may set arbitrary owners.
 func setOwner(f *os.File, of fs.FileInfo) error {
 	stat, ok := of.Sys().(*syscall.Stat_t)
 	if !ok {

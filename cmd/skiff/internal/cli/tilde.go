@@ -10,8 +10,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// CheckTilde returns an error if a flag names a path that begins with ~/. In --dir=~/data, shells do not replace it by the home
-// directory, and the command would create a directory called "~". One that exists is used, since earlier versions have created it.
+// CheckTilde returns an error if a path flag starts with ~/. Shells do not expand the tilde in
+// --dir=~/data, so the command would create a directory named "~". If that path already exists,
+// CheckTilde only warns, because earlier versions may have created it.
 func CheckTilde(e *Env, cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		path := f.Value.String()

@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// AddTLSFlags adds the flags for certificates, which all commands have that use the network.
+// AddTLSFlags adds the TLS flags that all networked commands share.
 func AddTLSFlags(flags *pflag.FlagSet, o *skiff.TLS) {
 	flags.StringVar(&o.CAFile, "tls-ca", "", "`file` with the trusted CA certificates; enables TLS")
 	flags.StringVar(&o.CertFile, "tls-cert", "", "certificate `file` of this node or client (mTLS)")
@@ -19,7 +19,8 @@ func AddTLSFlags(flags *pflag.FlagSet, o *skiff.TLS) {
 	flags.BoolVar(&o.AllowPlain, "tls-allow-plain", false, "also allow plaintext connections, while migrating a cluster to TLS")
 }
 
-// TLSOptions returns nil if no flag is set. A client with an access token needs no certificate.
+// TLSOptions validates the TLS flags and returns o, or nil if no flag is set. A client with an
+// access token needs no certificate.
 func TLSOptions(o *skiff.TLS, token bool) (*skiff.TLS, error) {
 	switch {
 	case *o == (skiff.TLS{}) && token:
@@ -39,8 +40,9 @@ func TLSOptions(o *skiff.TLS, token bool) (*skiff.TLS, error) {
 	return o, nil
 }
 
-// WithOtherCertificate adds a remedy to the error of a connection with the certificate of this cluster, or without one, if another
-// cluster wants one of its own authority.
+// WithOtherCertificate adds a hint to use flag if err shows that another cluster refused the
+// connection over TLS. That cluster requires a certificate from its own CA, and the command used
+// this cluster's certificate or no certificate.
 func WithOtherCertificate(err error, flag string) error {
 	if errors.Is(err, skiff.ErrPeerRefused) && (strings.Contains(err.Error(), "certificate") || strings.Contains(err.Error(), "only connections with TLS")) {
 		return fmt.Errorf("%w; to connect with a certificate of that cluster's authority, use %s", err, flag)

@@ -17,16 +17,16 @@ const blanks = " \t\r\n"
 // shellSpecial are the characters that need quotes or a backslash in a shell.
 const shellSpecial = " \t\n'\"\\`$&;|<>()[]{}*?!#~"
 
-// SplitWords divides a line into words by the rules of POSIX for quotes and backslashes. # begins a comment.
-// Nothing is expanded. JSON objects and arrays can be written without quotes, as in put k {"a": 1}: a word
-// that begins with { or [ and is valid JSON is taken as it stands, with its spaces.
+// SplitWords splits a line into words by the POSIX rules for quotes and backslashes. # starts a
+// comment. Nothing is expanded. JSON objects and arrays need no quotes, as in put k {"a": 1}: a
+// word that starts with { or [ and is valid JSON is taken verbatim, including its spaces.
 func SplitWords(line string) ([]string, error) {
 	return new(splitter).split(line)
 }
 
-// LineWarning returns a warning if SplitWords probably misreads a line: it takes invalid JSON for
-// quoted words, or drops a backslash that escapes nothing, as in a Windows path. Otherwise it
-// returns "".
+// LineWarning returns a warning if SplitWords probably misreads a line, and "" otherwise. There are
+// two cases: invalid JSON is parsed as quoted words, or a backslash that escapes nothing is
+// dropped, as in a Windows path.
 func LineWarning(line string) string {
 	if !strings.ContainsAny(line, `\{[`) {
 		return ""
@@ -43,7 +43,7 @@ func LineWarning(line string) string {
 	return ""
 }
 
-// ExplainJSON adds the likely cause to the error of a line that has invalid JSON as a word.
+// ExplainJSON adds the JSON syntax error to err if line contains a word that is invalid JSON.
 func ExplainJSON(line string, err error) error {
 	var s splitter
 	if _, failed := s.split(line); failed != nil || s.badJSON == nil { // SplitWords explains its own errors
@@ -55,7 +55,7 @@ func ExplainJSON(line string, err error) error {
 // splitter divides one line into words.
 type splitter struct {
 	needless string // the first escape sequence whose character needs no backslash
-	badJSON  error  // about the first word that begins like JSON, is none, and is not taken as typed
+	badJSON  error  // for the first word that looks like JSON, is invalid, and is not kept verbatim
 }
 
 func (s *splitter) split(line string) ([]string, error) {
@@ -67,7 +67,7 @@ func (s *splitter) split(line string) ([]string, error) {
 		case line == "":
 			return words, nil
 		case len(words) > 0 && strings.Contains(skipped, "\r"), line[0] == '#' && textfile.HasBareCR([]byte(line)):
-			return nil, textfile.ErrBareCR // the next lines would become arguments, or part of the comment
+			return nil, textfile.ErrBareCR // or the following lines would become arguments or comment
 		case line[0] == '#':
 			return words, nil
 		}
@@ -82,14 +82,14 @@ func (s *splitter) split(line string) ([]string, error) {
 	}
 }
 
-// firstWord returns the first word of a line, and how many bytes of the line it takes.
+// firstWord returns the first word of line, and the number of bytes consumed.
 func (s *splitter) firstWord(line string) (word string, size int, err error) {
 	size, invalid := jsonSize(line)
 	if size > 0 {
 		return line[:size], size, nil
 	}
 	word, size, err = s.unquote(line)
-	// Words such as {user}:1 and [info] are complete, and lose nothing.
+	// Words such as {user}:1 and [info] are not JSON, but are kept verbatim and need no warning.
 	asTyped := err == nil && word == line[:size] && strings.ContainsAny(word, "}]")
 	if invalid != nil && !asTyped && s.badJSON == nil {
 		s.badJSON = fmt.Errorf("the text that begins with %c is not valid JSON: %w", line[0], invalid)
@@ -97,15 +97,15 @@ func (s *splitter) firstWord(line string) (word string, size int, err error) {
 	return word, size, err
 }
 
-// noteEscape takes the text after a backslash.
+// noteEscape records the first unnecessary escape. rest is the text after the backslash.
 func (s *splitter) noteEscape(rest string) {
 	if c, _ := utf8.DecodeRuneInString(rest); s.needless == "" && !strings.ContainsRune(shellSpecial, c) {
 		s.needless = `\` + string(c)
 	}
 }
 
-// jsonSize returns the size of the JSON object or array that is the first word of a line, or 0 if
-// there is none. The error says why, if the line begins like one.
+// jsonSize returns the length of the first word of line if that word is a JSON object or array, and
+// 0 otherwise. It returns an error if the word starts with { or [ but is not valid JSON.
 func jsonSize(line string) (int, error) {
 	if line[0] != '{' && line[0] != '[' {
 		return 0, nil
@@ -122,10 +122,10 @@ func jsonSize(line string) (int, error) {
 	return size, nil
 }
 
-// unquote returns the first word of a line without its quotes, and its size with them.
+// unquote returns the first word of line with its quotes removed, and the number of bytes consumed.
 func (s *splitter) unquote(line string) (word string, size int, err error) {
 	var b bytes.Buffer
-	quote := byte(0) // the open one
+	quote := byte(0) // the open quote character, or 0
 	for i := 0; i < len(line); i++ {
 		c := line[i]
 		switch {
@@ -153,7 +153,7 @@ func (s *splitter) unquote(line string) (word string, size int, err error) {
 	return b.String(), len(line), nil
 }
 
-// ShellWord quotes a word for a shell if it needs that.
+// ShellWord quotes s for a shell, if necessary.
 func ShellWord(s string) string {
 	if s != "" && !strings.ContainsAny(s, shellSpecial) {
 		return s

@@ -55,8 +55,8 @@ func (c *CLI) OK(t testing.TB, args ...string) string {
 	return r.Stdout
 }
 
-// Transfer makes a node the leader. On a busy machine it may not take over in time, which is a refusal, or no node
-// may lead for a while.
+// Transfer makes a node the leader. It retries when the transfer is refused or there is no leader:
+// on a busy machine, the node may not take over in time.
 func (c *CLI) Transfer(t testing.TB, to string) {
 	t.Helper()
 	for {
@@ -70,7 +70,8 @@ func (c *CLI) Transfer(t testing.TB, to string) {
 	}
 }
 
-// Leader returns the leader as soon as there is one: on a busy machine an election can come at any time.
+// Leader waits for a leader and returns its address. On a busy machine, an election can happen at
+// any time.
 func (c *CLI) Leader(t testing.TB) string {
 	t.Helper()
 	for {
@@ -84,7 +85,7 @@ func (c *CLI) Leader(t testing.TB) string {
 	}
 }
 
-// With returns a CLI with another standard input.
+// With returns a copy of c with the given standard input.
 func (c *CLI) With(stdin string) *CLI { return &CLI{stdin, c.Getenv} }
 
 // StartNodes starts a cluster in memory, and returns its nodes when they are ready.
@@ -124,13 +125,14 @@ func StartNode(t testing.TB, address string, o skiff.Options) *skiff.Node {
 	return node
 }
 
-// Single starts a cluster of one.
+// Single starts a single-node cluster, and returns a CLI for it.
 func Single(t testing.TB) *CLI {
 	t.Helper()
 	return On(StartNodes(t, 1)[0].Address())
 }
 
-// Patience is for what takes a moment, however busy the machine is. Only a test that hangs waits so long.
+// Timeout bounds operations that are normally quick. It is long enough for any machine load, so
+// only a hung test reaches it.
 const Patience = 5 * time.Minute
 
 func Bounded(t testing.TB) context.Context {
@@ -147,7 +149,8 @@ func AddressesOf(nodes []*skiff.Node) []string {
 	return addresses
 }
 
-// MakeCertificates makes an authority, and certificates for a node on 127.0.0.1 and for a client.
+// MakeCertificates creates a CA, a certificate for a node on 127.0.0.1, and a client certificate.
+// It returns their directory, and the TLS flags for the node and the client.
 func MakeCertificates(t *testing.T) (dir string, node, client []string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -178,7 +181,8 @@ func Unmarshal(t *testing.T, text string, v any) {
 	}
 }
 
-// Crashed returns a context that has ended. A node that stops with it does so at once, without a leadership transfer.
+// CanceledContext returns a canceled context. Passing it to Stop stops a node immediately, without
+// a leadership transfer.
 func Crashed() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

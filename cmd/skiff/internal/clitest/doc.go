@@ -1,2 +1,2 @@
-// Package clitest runs command lines in tests, and the nodes and processes for them.
+// Package clitest runs skiff command lines in tests, and starts the nodes and processes they need.
 package clitest

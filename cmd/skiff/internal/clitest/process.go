@@ -13,21 +13,23 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// AsCommand is the environment variable that makes the test binary run as skiff, for the examples.
+// AsCommand is the environment variable that makes the test binary run as the skiff command.
 const AsCommand = "SKIFF_TEST_AS_COMMAND"
 
-// Main runs the tests of a package, or a command line if StartProcess has started the process.
+// Main runs the tests of a package. In a process started by StartProcess, it runs the skiff command
+// instead.
 func Main(m *testing.M) {
 	if os.Getenv(AsCommand) != "" {
 		root.Main("")
 	}
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP) // processes that tests start would ignore it too, after nohup
-	_ = flag.Set("test.parallel", "16")                    // unless the command line has another: most of these tests wait most of the time
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP) // under nohup, children would ignore it too
+	_ = flag.Set("test.parallel", "16")                    // the tests mostly wait; the command line overrides this
 	testmode.Quick()
 	os.Exit(m.Run())
 }
 
-// StartProcess starts a command line of skiff as a process. prepare may change it before.
+// StartProcess runs skiff with args in a child process. prepare may modify the command before it
+// starts.
 func StartProcess(t *testing.T, prepare func(*exec.Cmd), args ...string) *exec.Cmd {
 	t.Helper()
 	binary, err := os.Executable()
@@ -44,7 +46,7 @@ func StartProcess(t *testing.T, prepare func(*exec.Cmd), args ...string) *exec.C
 	return cmd
 }
 
-// End sends signals to a process, and returns its result.
+// SignalAndWait sends signals to a process, and waits for it to exit.
 func End(t *testing.T, cmd *exec.Cmd, signals ...os.Signal) error {
 	t.Helper()
 	for _, s := range signals {
@@ -56,7 +58,8 @@ func End(t *testing.T, cmd *exec.Cmd, signals ...os.Signal) error {
 	return cmd.Wait()
 }
 
-// BrokenPipes returns the end of a pipe that blocks each write, and one whose reader is gone.
+// BrokenPipes returns the write ends of two pipes: a full pipe that blocks every write, and a pipe
+// whose reader is closed.
 func BrokenPipes(t *testing.T) (full, closed *os.File) {
 	t.Helper()
 	fullReader, full, err := os.Pipe()

@@ -14,12 +14,12 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 )
 
-// Serving is a running command that serves.
+// Serving is a running server command.
 type Serving struct {
-	Stop func() // stops it like a signal
+	Stop func() // stops the command, as a signal would
 	Code chan int
 	Log  *bufio.Scanner
-	Mute func() // closes the log
+	Mute func() // closes the read end of the log
 }
 
 func StartServe(t *testing.T, args ...string) *Serving { return (&CLI{}).StartServe(t, args...) }
@@ -29,7 +29,7 @@ func (c *CLI) StartServe(t *testing.T, args ...string) *Serving {
 	return c.Start(t, append([]string{"serve"}, args...)...)
 }
 
-// Start starts a command that serves.
+// Start starts a server command in the background.
 func (c *CLI) Start(t *testing.T, args ...string) *Serving {
 	ctx, cancel := context.WithCancel(t.Context())
 	out, in := io.Pipe()
@@ -49,7 +49,7 @@ func (s *Serving) AwaitReady(t *testing.T, address string) {
 	s.AwaitLine(t, "ready "+address)
 }
 
-// AwaitLine returns the first line with this beginning. It reads and drops the rest of the log in
+// AwaitLine returns the first log line that starts with begin. It discards the rest of the log in
 // the background.
 func (s *Serving) AwaitLine(t *testing.T, begin string) string {
 	t.Helper()
@@ -67,7 +67,7 @@ func (s *Serving) AwaitLine(t *testing.T, begin string) string {
 	return ""
 }
 
-// AwaitLines reads the log until it has had a line with each of these beginnings, in any order.
+// AwaitLines reads the log until it has seen a line with each of the prefixes, in any order.
 func (s *Serving) AwaitLines(t *testing.T, begins ...string) {
 	t.Helper()
 	defer time.AfterFunc(Patience, s.Mute).Stop()
@@ -120,7 +120,7 @@ func Fetch(t *testing.T, url string) (status int, body string) {
 // Lines returns the output of a serve command without the log records.
 func (s *Serving) Lines() <-chan string {
 	lines := make(chan string, 100)
-	go func() { // until the command has ended
+	go func() { // until the command exits
 		for s.Log.Scan() {
 			if line := s.Log.Text(); !strings.HasPrefix(line, "time=") {
 				lines <- line

@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OpenTerminal returns a pseudo-terminal of 80 columns: what a user sees and types, and the program's side.
+// OpenTerminal opens an 80-column pseudo-terminal, and returns its master (user) and slave
+// (program) sides.
 func OpenTerminal(t *testing.T) (user, program *os.File) {
 	t.Helper()
 	user, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)

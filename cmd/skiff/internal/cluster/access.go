@@ -40,7 +40,7 @@ Changes take effect immediately on all nodes.`,
 	return cli.AsGroup(cmd)
 }
 
-// rightsFlags are the flags for rights.
+// rightsFlags holds the permission flags of grant and revoke.
 type rightsFlags struct {
 	read, write, create          []string
 	readAll, writeAll, createAll bool
@@ -85,7 +85,8 @@ func (r *rightsFlags) rights() (skiff.Rights, error) {
 	return rights, nil
 }
 
-// reportAll reports that an empty prefix means all keys: it may come from a variable that is not set.
+// reportAll warns that an empty prefix means all keys. The prefix may come from an unset shell
+// variable.
 func (r *rightsFlags) reportAll(e *cli.Env, role string) {
 	for _, f := range []struct {
 		name     string
@@ -146,7 +147,7 @@ func warnUnlessEnforced(e *cli.Env, roles []skiff.Role) {
 // changeRoles runs change, and warns if the cluster does not enforce the result.
 func changeRoles(ctx context.Context, e *cli.Env, c *cli.Client, change func(context.Context, skiff.Cluster) error) error {
 	return c.Cluster(ctx, func(ctx context.Context, cluster skiff.Cluster) error {
-		roles, err := cluster.Roles(ctx) // first, since the caller may remove its own role
+		roles, err := cluster.Roles(ctx) // before the change: the caller may remove its own role
 		if err == nil {
 			err = change(ctx, cluster)
 		}
@@ -157,7 +158,8 @@ func changeRoles(ctx context.Context, e *cli.Env, c *cli.Client, change func(con
 	})
 }
 
-// revoke takes rights from a role, all of which it must have: a misspelt one would stay in force.
+// revoke removes permissions from a role. It fails unless the role has all of them, because a typo
+// would otherwise leave the intended permission in force.
 func revoke(cluster skiff.Cluster, ctx context.Context, name string, rights skiff.Rights) error {
 	role, err := roleNamed(ctx, cluster, name)
 	if err != nil {

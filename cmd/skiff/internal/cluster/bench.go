@@ -87,7 +87,7 @@ func (o *benchOptions) validate() error {
 	return nil
 }
 
-// benchTarget is a node to measure at.
+// benchTarget is a node that the benchmark sends requests to.
 type benchTarget struct{ role, address string }
 
 // benchTargets returns the leader and, if there is one, a follower.
@@ -140,7 +140,7 @@ func bench(ctx context.Context, c *cli.Client, targets []benchTarget, o *benchOp
 	return rows, err
 }
 
-// measureAt measures all operations with all numbers of clients at one node.
+// measureAt measures every operation at every client count against one node.
 func (o *benchOptions) measureAt(ctx context.Context, db *skiff.DB, target benchTarget) ([]BenchRow, error) {
 	var rows []BenchRow
 	for _, name := range o.operations {

@@ -12,11 +12,12 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// aheadTime is the initial time between a request for a checksum and the moment at which the nodes
-// reach its index. The request must arrive earlier.
+// The lead time is the time between requesting a checksum at a future log index and the nodes
+// reaching that index. The request must arrive within it. It starts at minLeadTime, and doubles
+// with each attempt.
 const (
 	aheadTime    = 250 * time.Millisecond
-	longestAhead = time.Second // nodes wait for twice as long
+	longestAhead = time.Second // nodes wait up to twice as long for the index
 )
 
 func NewChecksumCmd(e *cli.Env) *cobra.Command {
@@ -55,7 +56,7 @@ node is unreachable.`,
 	return cmd
 }
 
-// compareMembers requests the checksums of all peers, until they can be compared.
+// compareMembers requests checksums from all peers, and retries until they are for the same index.
 func compareMembers(ctx context.Context, c *cli.Client, cluster string, peers []skiff.Member) ([]cli.Answer[skiff.Checksum], error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -77,8 +78,8 @@ func compareMembers(ctx context.Context, c *cli.Client, cluster string, peers []
 	}
 }
 
-// indexAhead estimates the log index that the nodes will have applied after a while, from the
-// current rate of writes.
+// indexAhead estimates the log index that the nodes will have applied after the duration ahead,
+// from the current write rate.
 func indexAhead(ctx context.Context, c *cli.Client, nodes []string, ahead time.Duration) (uint64, error) {
 	before, err := newestIndex(ctx, c, nodes)
 	if err != nil {
@@ -109,8 +110,7 @@ func newestIndex(ctx context.Context, c *cli.Client, nodes []string) (index uint
 	return index, nil
 }
 
-// errOtherCluster means that a node has the data of another cluster than the one whose member it
-// should be.
+// errOtherCluster means that a member holds the data of a different cluster.
 var errOtherCluster = errors.New("another cluster")
 
 func checksumOf(ctx context.Context, c *cli.Client, cluster, node string, index uint64) (sum skiff.Checksum, err error) {
@@ -128,8 +128,8 @@ func checksumOf(ctx context.Context, c *cli.Client, cluster, node string, index 
 	return sum, err
 }
 
-// compareChecksums returns the result of a comparison, and whether it is final. If not, another
-// attempt may succeed.
+// compareChecksums compares the answers. If final is false, the nodes were at different indexes,
+// and a retry may succeed.
 func compareChecksums(answers []cli.Answer[skiff.Checksum]) (verdict error, final bool) {
 	first := map[uint64]skiff.Checksum{}
 	for _, a := range answers {
@@ -153,7 +153,8 @@ func compareChecksums(answers []cli.Answer[skiff.Checksum]) (verdict error, fina
 	return cli.Failures(answers), true
 }
 
-// isDifferent reports whether a node returned no checksum because it has other data.
+// isDifferent reports whether err means that a node's data has diverged or belongs to another
+// cluster.
 func isDifferent(err error) bool {
 	return errors.Is(err, skiff.ErrDiverged) || errors.Is(err, errOtherCluster)
 }
@@ -176,7 +177,7 @@ func printChecksums(e *cli.Env, format string, answers []cli.Answer[skiff.Checks
 			rows[i] = ChecksumRow{Address: a.Address, Differs: isDifferent(a.Err), Damaged: errors.Is(a.Err, skiff.ErrCorrupt), Error: a.Err.Error()}
 		}
 	}
-	// Where a line does not fit on the terminal, the beginning of a checksum is enough to compare it.
+	// Truncate the checksums if the terminal is too narrow. A prefix is enough to compare them.
 	before := 0
 	for _, r := range rows {
 		before = max(before, len(fmt.Sprintf("%s  %5d  ", r.Address, r.Index)))

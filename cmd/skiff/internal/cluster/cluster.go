@@ -56,7 +56,7 @@ damaged or full disks, and what to do about a joined node that is still waiting 
 	return cmd
 }
 
-// printPeerNotes prints what the table has no column for.
+// printPeerNotes prints the members' errors and disk problems, and the cluster's fault tolerance.
 func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
 	for _, p := range peers {
 		for _, problem := range []string{p.Error, p.VotePending} {

@@ -154,7 +154,7 @@ func TestNoLeader(t *testing.T) {
 	}
 	for _, args := range [][]string{{"get", "k"}, {"put", "k", "v"}, {"scan"}} {
 		var r clitest.Result
-		for enough := 300 * time.Millisecond; r.Code != 5 && enough < 5*time.Minute; enough *= 4 { // for the node to answer
+		for enough := 300 * time.Millisecond; r.Code != 5 && enough < 5*time.Minute; enough *= 4 { // grow the timeout until the node responds in time
 			r = clitest.On(addresses[0]).Run(t, append(args, "--timeout", enough.String())...)
 		}
 		if r.Code != 5 {
@@ -163,7 +163,7 @@ func TestNoLeader(t *testing.T) {
 	}
 }
 
-// Checksums are compared at the same index during writes.
+// Checksums are compared at the same index, even during writes.
 func TestChecksumDuringWrites(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -184,7 +184,7 @@ func TestChecksumDuringWrites(t *testing.T) {
 	defer writers.Wait()
 	defer stop()
 	c := clitest.On(clitest.AddressesOf(nodes)...)
-	for before := written.Load(); written.Load() == before; { // until there was a write meanwhile
+	for before := written.Load(); written.Load() == before; { // repeat until a write has overlapped the command
 		before = written.Load()
 		var rows []cluster.ChecksumRow
 		clitest.Unmarshal(t, c.OK(t, "checksum", "-o", "json"), &rows)
@@ -199,8 +199,8 @@ func TestChecksumDuringWrites(t *testing.T) {
 	}
 }
 
-// A node that was started in a cluster of its own by mistake differs. The others are still
-// compared.
+// A node that was mistakenly bootstrapped as its own cluster is reported as different. The other
+// nodes are still compared.
 func TestChecksumOfTwoClusters(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -1,3 +1,3 @@
-// Package cluster has the commands for a running cluster: its members, their votes and figures, and the rights of
-// clients.
+// Package cluster implements the commands that administer a running cluster: membership, placement,
+// statistics, benchmarks and access control.
 package cluster

@@ -18,7 +18,7 @@ import (
 )
 
 // receivingSnapshot returns a cluster with a member that has lost its disk. The member knows the
-// leader, but its first snapshot takes longer than any test.
+// leader, but its first snapshot transfer takes longer than any test.
 func receivingSnapshot(t *testing.T) (c *skifftest.Cluster, empty, follower int) {
 	c = skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { clustertest.MarkersOnDemand(o) }))
 	c.WaitReady()
@@ -107,7 +107,7 @@ func TestClientDuringFirstSnapshot(t *testing.T) {
 	})
 }
 
-// A member that replays the log has the member list from before its admission.
+// A member that is replaying the log still has the member list from before its admission.
 func TestCommandsDuringLogReplay(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

@@ -6,14 +6,16 @@ import (
 	"unicode/utf8"
 )
 
-// column is a column of a table that can be too wide for a terminal. Where not all of them fit, those of the lowest rank are shown.
+// column is a column of a table that may be too wide for the terminal. If not all columns fit,
+// lower ranks take priority.
 type column[T any] struct {
 	name string
-	rank int // 0: is always shown
+	rank int // 0 means always shown
 	cell func(T) string
 }
 
-// fit returns the header and the cells of the columns that fit into a width, for cli.PrintRows.
+// fit selects the columns that fit into width, and returns the header and cell function for
+// cli.PrintRows.
 func fit[T any](columns []column[T], rows []T, width int) (header string, cells func(T) string) {
 	order := make([]int, len(columns))
 	for i := range order {

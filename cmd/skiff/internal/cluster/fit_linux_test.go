@@ -12,7 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Tables about members fit on a terminal of 80 columns.
+// The member tables fit on an 80-column terminal.
 func TestTablesOnATerminal(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

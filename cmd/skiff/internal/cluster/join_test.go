@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// A script can start a node and add it at once.
+// A script can run "join" immediately after starting the node.
 func TestJoinWaitsForTheStart(t *testing.T) {
 	for _, test := range []struct {
 		start time.Duration

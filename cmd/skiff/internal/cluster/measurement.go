@@ -16,7 +16,7 @@ type measurement struct {
 
 	mu        sync.Mutex
 	latencies histogram
-	err       error // the first error of an operation; it ends the measurement
+	err       error // first error of an operation, which stops the measurement
 	took      time.Duration
 }
 

@@ -49,8 +49,7 @@ has enough voters, the node becomes a standby.`,
 	return cmd
 }
 
-// startPatience is the time that "join" waits for a node that does not answer, because the node may
-// have been started just before.
+// startTimeout is how long "join" retries an unreachable node, which may still be starting.
 const startPatience = 5 * time.Second
 
 func onceStarted(ctx context.Context, join func() error) error {

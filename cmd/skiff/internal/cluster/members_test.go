@@ -34,7 +34,7 @@ func TestMembership(t *testing.T) {
 		t.Errorf("peers:\n%s", got)
 	}
 	c.OK(t, "join", third)
-	c.OK(t, "join", second) // waits until the node has its vote
+	c.OK(t, "join", second) // waits until the node is a voter
 	if got := voters(); strings.Contains(got, "nonvoter") || strings.Count(got, "voter") != 3 {
 		t.Errorf("peers:\n%s", got)
 	}
@@ -74,7 +74,7 @@ func TestMembership(t *testing.T) {
 		{[]string{"leave", second, "--force"}, 2}, // without a confirmation
 	} {
 		r := c.Run(t, test.args...)
-		for r.Code == 0 && test.code == 3 { // on a busy machine it was tried again, and then a member that is gone is no error
+		for r.Code == 0 && test.code == 3 { // on a busy machine, a retry finds the member already gone, and succeeds
 			r = c.Run(t, test.args...)
 		}
 		if r.Code != test.code {
@@ -96,8 +96,8 @@ func TestLeaveWithoutLeader(t *testing.T) {
 	nodes := clitest.StartNodes(t, 2)
 	ctx := clitest.Bounded(t)
 	states := nodes[0].Subscribe(100, skiff.KindStateChanged)
-	// A leader could still remove the other node. Once this one has stepped down, it is never
-	// elected again here. If it were a follower, a last vote could still be in transit.
+	// A leader could still remove the other node, so this node must lead and then step down. After
+	// that it cannot be re-elected. As a follower, it could still be elected by a vote in transit.
 	for nodes[0].State() != skiff.StateLeader {
 		if err := nodes[0].TransferLeadership(ctx, nodes[0].Address()); err != nil && ctx.Err() != nil {
 			t.Fatal(err)
@@ -110,7 +110,7 @@ func TestLeaveWithoutLeader(t *testing.T) {
 		<-states.C
 	}
 	var r clitest.Result
-	for _, timeout := range []string{"1s", "10s", "1m"} { // the node answers shortly before, unless the machine is busy
+	for _, timeout := range []string{"1s", "10s", "1m"} { // the node responds just before the timeout, unless the machine is busy
 		if r = clitest.On(nodes[0].Address()).Run(t, "leave", nodes[1].Address(), "--force", "--yes", "--timeout", timeout); r.Code == 5 {
 			break
 		}

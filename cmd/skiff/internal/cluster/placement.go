@@ -74,7 +74,8 @@ and 'skiff placement plan' shows what is missing.`,
 	return cmd
 }
 
-// presentVoters returns how many members vote, without the last one of an even number, but at least 3.
+// defaultVoterCount returns the current number of voters, rounded down to an odd number, but at
+// least 3.
 func presentVoters(ctx context.Context, cluster skiff.Cluster) (int, error) {
 	peers, err := cluster.Peers(ctx)
 	voters := len(slices.DeleteFunc(peers, func(p skiff.MemberStatus) bool { return !p.Voter }))

@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// An operator sets a policy, looks at the plan, and stops a voter, for which a standby steps in.
+// An operator sets a policy, checks the plan, and stops a voter. A standby replaces that voter.
 func TestPlacement(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -62,7 +62,7 @@ func TestPlacement(t *testing.T) {
 	if strings.Count(table, "standby") != 1 || strings.Count(table, "eu/c") != 2 {
 		t.Errorf("the members are\n%s", table)
 	}
-	// One of the two in zone c is the standby.
+	// One of the two nodes in zone c is the standby.
 	lost := slices.IndexFunc(addresses, func(a string) bool {
 		return slices.ContainsFunc(peers, func(p skiff.MemberStatus) bool {
 			return p.Voter && p.Zone == "c" && strings.Contains(p.Address, a[strings.LastIndex(a, ":")+1:])

@@ -9,8 +9,7 @@ import (
 	"github.com/skiffdb/skiff/internal/consensus"
 )
 
-// diskProblems returns a line for each problem with a node's disk. No column shows these.
-// s may be nil.
+// diskProblems returns a line for each disk problem of a node: damaged, full or hung. s may be nil.
 func diskProblems(s *skiff.Stats) (lines []string) {
 	if s != nil && s.Damage != "" {
 		lines = append(lines, fmt.Sprintf("%s: its state is damaged, and a restart repairs it from another member: %s", s.Address, s.Damage))
@@ -26,15 +25,15 @@ func diskProblems(s *skiff.Stats) (lines []string) {
 
 func diskFull(s *skiff.Stats) bool { return s != nil && s.DiskFree < s.DiskReserve }
 
-// readOnly follows the leader's rule: it accepts data while a majority of the voters is up and has
-// more free space than its reserve.
+// readOnly reports whether full disks make the cluster read-only. It mirrors the leader's rule: new
+// data is accepted while a majority of the voters are up and have free space above their reserve.
 func readOnly(peers []skiff.MemberStatus) bool {
 	full := fullVoters(peers)
 	up, all := availableVoters(peers)
 	return full > 0 && up-full <= all/2
 }
 
-// fullVoters counts the voters that are below their reserve.
+// fullVoters counts the voters whose free disk space is below their reserve.
 func fullVoters(peers []skiff.MemberStatus) (full int) {
 	for _, p := range peers {
 		if p.Voter && diskFull(p.Stats) {

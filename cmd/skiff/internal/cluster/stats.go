@@ -54,7 +54,7 @@ each keeps data on disk that was overwritten after it was opened.`,
 	return cmd
 }
 
-// StatsRow has the statistics of one node, or its error.
+// StatsRow holds the statistics of one node, or the error from requesting them.
 type StatsRow struct {
 	skiff.Stats
 	Error string `json:"error,omitempty"`
@@ -92,11 +92,11 @@ func printStats(e *cli.Env, format string, answers []cli.Answer[skiff.Stats]) er
 	return err
 }
 
-// statsFigures are the lines of the table.
+// statsLines defines the lines of the stats table.
 var statsFigures = []struct {
 	name   string
 	cell   func(skiff.Stats) string
-	always bool // also shown for a node that does not answer
+	always bool // also shown for a node whose request failed
 }{
 	{"ADDRESS", func(s skiff.Stats) string { return s.Address }, true},
 	{"STATE", func(s skiff.Stats) string { return string(s.State) }, true},
@@ -127,7 +127,8 @@ var statsFigures = []struct {
 	{name: "FEATURE LEVEL", cell: levelCell},
 }
 
-// levelCell returns the cluster's feature level, and that of the node if it differs.
+// levelCell returns the cluster's feature level, plus the level that the node supports if it
+// differs.
 func levelCell(s skiff.Stats) string {
 	if s.FeatureLevel == s.SupportedLevel {
 		return fmt.Sprint(s.FeatureLevel)
@@ -181,7 +182,7 @@ func transfersCell(transfers []skiff.SnapshotTransfer) string {
 	return strings.Join(cells, ", ")
 }
 
-// readyCell returns whether a node is ready and, if not, the nodes that it waits for.
+// readyCell returns whether a node is ready and, if not, what it is waiting for.
 func readyCell(s skiff.Stats) string {
 	if s.WaitingFor != "" {
 		return "false: " + s.WaitingFor

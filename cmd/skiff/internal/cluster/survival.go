@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// voters returns the number of members with a vote, and 0 if it is not known.
+// voters returns the number of voters, or 0 if the request fails.
 func voters(ctx context.Context, db *skiff.DB) (n int) {
 	stats, err := db.NodeStats(ctx)
 	if err != nil {
@@ -22,7 +22,8 @@ func voters(ctx context.Context, db *skiff.DB) (n int) {
 	return n
 }
 
-// tellSurvival says so if a cluster survives fewer failures than it did with the given number of voters.
+// warnIfLessTolerant prints a warning if the cluster now tolerates fewer failures than it did with
+// the previous number of voters, before.
 func tellSurvival(ctx context.Context, e *cli.Env, db *skiff.DB, before int) {
 	n := voters(ctx, db)
 	if failures := (n - 1) / 2; n > 0 && failures < (before-1)/2 {

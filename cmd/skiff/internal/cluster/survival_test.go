@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// "leave" says when the cluster survives fewer failures than before.
+// "leave" warns when the cluster tolerates fewer failures than before.
 func TestLeaveTellsSurvival(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -16,7 +16,7 @@ func TestLeaveTellsSurvival(t *testing.T) {
 	c := clitest.On(nodes[0].Address())
 	for _, step := range []struct {
 		node int
-		want string // three survive what four did
+		want string // three voters tolerate as many failures as four
 	}{{3, ""}, {2, "2 voters are left"}, {1, ""}} {
 		r := c.Run(t, "leave", nodes[step.node].Address())
 		if r.Code != 0 || (step.want == "") != (r.Stderr == "") || !strings.HasPrefix(r.Stderr, step.want) {
@@ -25,7 +25,7 @@ func TestLeaveTellsSurvival(t *testing.T) {
 	}
 }
 
-// Whoever looks for help may have named a configuration file that is not there, or a command.
+// Help works even if the config file does not exist, and rejects unknown commands.
 func TestHelpWithoutSettings(t *testing.T) {
 	t.Parallel()
 	c := clitest.On()

@@ -7,8 +7,9 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// faultTolerance says how many more voters can fail before writes fail, or why writes fail
-// already. It returns "" if there are no voters, as on a node that has not joined yet.
+// faultTolerance returns a line that states how many more voters can fail before writes fail, or
+// why writes already fail. It returns "" if there are no voters, as on a node that has not joined
+// yet.
 func faultTolerance(peers []skiff.MemberStatus) string {
 	up, all := availableVoters(peers)
 	quorum, count := all/2+1, fmt.Sprintf("voters available: %d of %d", up, all)
@@ -22,7 +23,7 @@ func faultTolerance(peers []skiff.MemberStatus) string {
 	case readOnly(peers):
 		return fmt.Sprintf("warning: the cluster is read-only, because too many disks are full (%s)", count)
 	}
-	full := fullVoters(peers) // the cluster is read-only if it depends on them
+	full := fullVoters(peers) // they do not count: a quorum that needs them is read-only
 	if full > 0 {
 		count += fmt.Sprintf(", %d with a full disk", full)
 	}
@@ -40,8 +41,8 @@ func knowsLeader(p skiff.MemberStatus) bool {
 	return p.Role == skiff.StateLeader || p.Stats != nil && p.Stats.Leader != ""
 }
 
-// availableVoters counts the voters that can take part in a commit. The leader knows that best: a
-// voter may answer the connected node and not the leader, or the reverse.
+// availableVoters counts the voters that can take part in a commit. It prefers the leader's count,
+// because a voter may be reachable from the connected node but not from the leader, or vice versa.
 func availableVoters(peers []skiff.MemberStatus) (up, all int) {
 	var leader *skiff.Stats
 	for _, p := range peers {
@@ -56,7 +57,7 @@ func availableVoters(peers []skiff.MemberStatus) (up, all int) {
 			up++
 		}
 	}
-	if leader != nil && leader.ReachedVoters > 0 { // 0 from versions that do not count them
+	if leader != nil && leader.ReachedVoters > 0 { // older versions report 0
 		up = min(leader.ReachedVoters, all)
 	}
 	return up, all

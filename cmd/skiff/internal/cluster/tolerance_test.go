@@ -7,7 +7,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// The fault tolerance goes to standard error, and only beside the table.
+// The fault tolerance goes to standard error, and only with table output.
 func TestPeersPrintsFaultTolerance(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)

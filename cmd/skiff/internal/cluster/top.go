@@ -53,8 +53,8 @@ prints successive tables, separated by an empty line.`,
 	return cmd
 }
 
-// top shows the members at intervals until ctx ends. An error does not end it, but the last request
-// determines the exit code.
+// top shows the members at each interval until ctx is done or --count is reached. It keeps running
+// after errors. With --count, the last request determines the exit code.
 func top(ctx context.Context, c *cli.Client, e *cli.Env, db *skiff.DB, o topOptions) error {
 	s := newScreen(e, o.format)
 	ctx, restore, err := s.quitKeys(ctx)
@@ -101,12 +101,12 @@ func lookAt(ctx context.Context, c *cli.Client, db *skiff.DB) ([]skiff.MemberSta
 type TopRow struct {
 	Time time.Time `json:"time"`
 	skiff.MemberStatus
-	// Since the previous row; -1 if unknown.
+	// The rates cover the time since the previous update. They are -1 if unknown.
 	WritesPerSecond float64 `json:"writes_per_second"`
 	ReadsPerSecond  float64 `json:"reads_per_second"`
 }
 
-// topRows returns the rows for peers, with rates relative to the previous ones.
+// topRows returns the rows for peers. It computes the rates from the previous sample, before.
 func topRows(before, peers []skiff.MemberStatus) []TopRow {
 	earlier := map[string]*skiff.Stats{}
 	for _, p := range before {

@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// top continues until it is interrupted, which is not an error, also when all nodes stop meanwhile.
+// top keeps running even if all nodes stop. It exits without an error when it is interrupted.
 func TestTopContinuesAfterErrors(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

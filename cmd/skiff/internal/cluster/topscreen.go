@@ -34,7 +34,8 @@ var topColumns = []column[TopRow]{
 	{"TRANSFER", 3, statsCell(func(s *skiff.Stats) string { return transfersCell(s.SnapshotTransfers) })},
 }
 
-// statsCell returns a cell for a figure that only members that answer have.
+// statsCell wraps a cell function that needs the member's statistics. The cell is "-" if the member
+// did not respond.
 func statsCell(cell func(*skiff.Stats) string) func(TopRow) string {
 	return func(r TopRow) string {
 		if r.Stats == nil {
@@ -58,7 +59,7 @@ func newScreen(e *cli.Env, format string) *screen {
 	return &screen{e: e, format: format, live: live, width: func() int { return terminalWidth(e.Stdout) }}
 }
 
-// terminalWidth returns the number of columns of a terminal. If it is unknown, any width fits.
+// terminalWidth returns the number of columns of a terminal, or math.MaxInt if it is unknown.
 func terminalWidth(stream any) int {
 	if f, ok := stream.(*os.File); ok {
 		if width, _, err := term.GetSize(int(f.Fd())); err == nil && width > 0 {
@@ -68,8 +69,8 @@ func terminalWidth(stream any) int {
 	return math.MaxInt
 }
 
-// quitKeys returns a context that ends when the user types q or Ctrl-C. restore gives the terminal back its
-// mode; until then, lines have to end with a carriage return.
+// quitKeys puts the terminal into raw mode, and returns a context that is canceled when the user
+// types q, Ctrl-C or Ctrl-D. Until restore is called, output lines must end with "\r\n".
 func (s *screen) quitKeys(ctx context.Context) (_ context.Context, restore func(), err error) {
 	if !s.live || !cli.IsTerminal(s.e.Stdin) {
 		return ctx, func() {}, nil
@@ -80,7 +81,7 @@ func (s *screen) quitKeys(ctx context.Context) (_ context.Context, restore func(
 		return nil, nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	go func() { // ends with the process, which does not outlive top for long
+	go func() { // may leak, but the process exits soon after top returns
 		defer cancel()
 		for key := make([]byte, 1); ; {
 			if _, err := stdin.Read(key); err != nil || strings.Contains("qQ\x03\x04", string(key)) {
@@ -94,7 +95,7 @@ func (s *screen) quitKeys(ctx context.Context) (_ context.Context, restore func(
 	}, nil
 }
 
-// show prints rows, or the error if there are none.
+// show prints rows, or failure if it is not nil.
 func (s *screen) show(rows []TopRow, failure error) error {
 	var text bytes.Buffer
 	switch {
@@ -125,8 +126,7 @@ func (s *screen) show(rows []TopRow, failure error) error {
 	return err
 }
 
-// showProblems prints the problems of disks: below the table on a live screen, otherwise to standard
-// error.
+// showProblems prints disk problems: below the table on a live screen, otherwise to standard error.
 func (s *screen) showProblems(text io.Writer, rows []TopRow) {
 	if s.format != "table" {
 		return
@@ -144,7 +144,8 @@ func (s *screen) showProblems(text io.Writer, rows []TopRow) {
 // maxLine is the maximum length of a line below the table.
 const maxLine = 1000
 
-// slowLine returns the latest slow request of all members, with what it waited for most. It is empty if there was none.
+// slowLine describes the most recent slow request on any member, including its slowest phase. It
+// returns "" if no request was slow.
 func slowLine(rows []TopRow) string {
 	var at string
 	var latest *skiff.LatestSlowRequest
@@ -188,7 +189,7 @@ const (
 	plain      = "\x1b[0m"
 )
 
-// inPlace returns a table that overwrites the previous one, with colours.
+// inPlace adds colours to table, and the escape sequences that overwrite the previous table.
 func inPlace(table string, rows []TopRow) string {
 	var b strings.Builder
 	b.WriteString(home)

@@ -27,9 +27,9 @@ func TestTopRates(t *testing.T) {
 	for i, want := range [][2]float64{
 		{10, 2.5},
 		{-1, -1}, // the node was restarted
-		{-1, -1}, // it did not answer the previous time
-		{-1, -1}, // it does not answer
-		{-1, -1}, // it is a new member
+		{-1, -1}, // the node did not respond last time
+		{-1, -1}, // the node does not respond
+		{-1, -1}, // a new member
 	} {
 		if got := [2]float64{rows[i].WritesPerSecond, rows[i].ReadsPerSecond}; got != want {
 			t.Errorf("%s: %v, want %v", rows[i].Address, got, want)
@@ -81,7 +81,7 @@ func TestTopInPlace(t *testing.T) {
 	}
 }
 
-// Each value stands below its heading, and a narrow terminal gets the columns that matter most.
+// Each value is aligned with its heading, and a narrow terminal gets the most important columns.
 func TestTopColumns(t *testing.T) {
 	row := TopRow{MemberStatus: skiff.MemberStatus{
 		Address: "/ip4/127.0.0.1/tcp/9490", Role: skiff.StateFollower, Connected: true, Zone: "eu-1", Lag: 12, LagBytes: 1536,
@@ -115,7 +115,7 @@ func lastLine(text string) string {
 	return lines[len(lines)-1]
 }
 
-// Below the table stands the latest slow request of all members, with what it waited for most.
+// The line below the table shows the most recent slow request on any member, and its slowest phase.
 func TestSlowRequestInTop(t *testing.T) {
 	member := func(address string, ago time.Duration, r skiff.RequestTimes) TopRow {
 		return TopRow{MemberStatus: skiff.MemberStatus{Address: address, Stats: &skiff.Stats{SlowRequest: &skiff.LatestSlowRequest{RequestTimes: r, Ago: ago}}}}

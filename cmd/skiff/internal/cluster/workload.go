@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// workload has the operations of a benchmark, on keys of its own.
+// workload generates the operations of a benchmark, on keys under its own prefix.
 type workload struct {
 	prefix          string
 	keys, valueSize int
@@ -76,7 +76,7 @@ func (w *workload) clear(ctx context.Context, db *skiff.DB) error {
 	return w.writeAll(ctx, db, (*leveldb.Batch).Delete)
 }
 
-// writeAll writes every key in batches of about a megabyte.
+// writeAll calls add for every key, and writes the results in batches of about 1 MiB.
 func (w *workload) writeAll(ctx context.Context, db *skiff.DB, add func(*leveldb.Batch, []byte)) error {
 	step := 1 + (1<<20)/(w.valueSize+len(w.prefix)+20)
 	for from := 0; from < w.keys; from += step {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The error of a measurement that was interrupted names the signal.
+// The error of an interrupted measurement names the signal.
 func TestInterruptedWorkload(t *testing.T) {
 	ctx, interrupt := context.WithCancelCause(t.Context())
 	signal := errors.New("interrupt signal received")

@@ -14,7 +14,7 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
-// APIOptions are the flags of serve for programs that speak HTTP.
+// APIOptions holds the flags of serve for the HTTP key-value API.
 type APIOptions struct {
 	HTTPOptions
 	web.Options
@@ -27,7 +27,8 @@ func AddAPIFlags(flags *pflag.FlagSet) *APIOptions {
 	return o
 }
 
-// Check returns an error for an address where everybody could read and write. It takes the connections from those of clients.
+// Check validates the flags. It rejects a non-loopback address without TLS, unless insecure is set.
+// It also lowers node.MaxClients by the number of connections reserved for the API.
 func (o *APIOptions) Check(node *skiff.Options, groups bool, insecure bool) error {
 	switch {
 	case o.Address == "" && len(o.Origins) > 0:
@@ -48,7 +49,7 @@ func (o *APIOptions) Check(node *skiff.Options, groups bool, insecure bool) erro
 		}
 		o.pages = append(o.pages, sent)
 	}
-	o.MaxStreams = max(o.Conns/2, 1) // the others are for short requests
+	o.MaxStreams = max(o.Conns/2, 1) // leave the other half for short requests
 	node.MaxClients = max(descriptors.Plan().Clients-o.Conns, 1)
 	return nil
 }
@@ -58,8 +59,8 @@ func hasPort(address string) bool {
 	return err == nil
 }
 
-// Publish serves the keys of a node until the caller calls end. Without --api it does nothing. The
-// port is closed while the node waits for a restart, so that clients fail over to another node.
+// Publish serves the HTTP API of node until the caller calls end. Without --api it does nothing.
+// The port is closed while the node waits for a restart, so that clients fail over to another node.
 func (o *APIOptions) Publish(e *cli.Env, security *skiff.TLS, node *skiff.Node) (end func() error, err error) {
 	if o.Address == "" {
 		return func() error { return nil }, nil
@@ -73,8 +74,9 @@ func (o *APIOptions) Publish(e *cli.Env, security *skiff.TLS, node *skiff.Node) 
 	return server.Close, err
 }
 
-// probesOr answers /healthz and /readyz, since load balancers check the port that they send requests to. They need no token, and can use any
-// host. A ServeMux would redirect PUT /kv/a//b to another key.
+// probesOr serves /healthz and /readyz, and passes all other requests to keys. Load balancers probe
+// the port that they send traffic to. Probes need no token, and may use any Host header. A ServeMux
+// is not used, because it would redirect PUT /kv/a//b to a different key.
 func probesOr(node Probed, keys http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		probe := Probes["GET "+r.URL.Path]

@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// Over HTTP/2, uploads whose handlers wait do not stall another upload on their connection.
+// Over HTTP/2, uploads with blocked handlers do not stall another upload on the same connection.
 func TestWaitingUploadsLeaveHTTP2WindowOpen(t *testing.T) {
 	const waiting = 63 // all streams of the connection but one
 	arrived, done := make(chan struct{}, waiting), make(chan struct{}, waiting)

@@ -1,3 +1,3 @@
-// Package daemon has what commands share that serve until a signal: HTTP with metrics and probes, the messages for
-// systemd, and patience with a machine that is still starting.
+// Package daemon contains the code that long-running commands share: HTTP servers with metrics and
+// probes, systemd notifications, and retries while the machine is still booting.
 package daemon

@@ -9,7 +9,8 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/httputil"
 )
 
-// hostName matches what a browser can send as a host, which rules out URLs and wildcards.
+// hostName matches a value that a browser can send in the Host header. URLs and wildcards do not
+// match.
 var hostName = regexp.MustCompile(`^[A-Za-z0-9._-]+(:\d+)?$`)
 
 // CheckHosts returns a usage error if --http-host is invalid.

@@ -29,14 +29,14 @@ import (
 
 // HTTPOptions are the flags of serve for its HTTP server.
 type HTTPOptions struct {
-	flag    string // that has the address, --http by default
+	flag    string // name of the address flag; empty means --http
 	Address string
 	pprof   bool
 	hosts   []string // see needTrustedHost
-	Conns   int      // connections at a time, 0 for as many as a node can spare
+	Conns   int      // connection limit; 0 derives it from the file descriptor budget
 
-	Protocols []string // beside HTTP/1.1 over TLS
-	pages     []string // origins of pages that may read why the server refuses a request, as browsers send them
+	Protocols []string // ALPN protocols in addition to HTTP/1.1
+	pages     []string // normalized origins that may read why a request was refused (CORS)
 }
 
 func AddHTTPFlags(flags *pflag.FlagSet) *HTTPOptions {
@@ -47,8 +47,8 @@ func AddHTTPFlags(flags *pflag.FlagSet) *HTTPOptions {
 	return o
 }
 
-// CheckExposure returns an error if other machines could read the profiles, which have content of the
-// memory.
+// CheckExposure returns an error if other machines could read the pprof profiles, which expose
+// memory contents. allowed disables the check.
 func (o *HTTPOptions) CheckExposure(allowed bool) error {
 	if _, _, err := net.SplitHostPort(o.Address); o.pprof && err == nil && !o.Local() && !allowed {
 		return cli.Usagef("everybody who can reach %s could read the profiles, which have content of the memory: use TLS, or --insecure", o.Address)
@@ -63,8 +63,8 @@ func (o *HTTPOptions) Local() bool {
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// HTTPServer serves metrics, and for a node probes and profiles, also before it has started and after it
-// has stopped.
+// HTTPServer is a running HTTP server, for example for metrics, probes and profiles. It can run
+// before its node has started, and after the node has stopped.
 type HTTPServer struct {
 	server *http.Server
 	served chan error // the result of Serve
@@ -103,8 +103,9 @@ func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 		Handler:           conns.limited(handler),
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
-		WriteTimeout:      2 * time.Minute, // a profile takes half a minute by default
-		// Longer than common balancers keep a connection. Otherwise a request can arrive when it has just been closed.
+		WriteTimeout:      2 * time.Minute, // a CPU profile takes 30 s by default
+		// Longer than the idle timeout of common load balancers. Otherwise a balancer could send a
+		// request on a connection that the server has just closed.
 		IdleTimeout:    620 * time.Second,
 		HTTP2:          web.HTTP2Config(),
 		MaxHeaderBytes: 64 << 10,
@@ -113,7 +114,8 @@ func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 	}
 }
 
-// Await is Listen for a service that can start before its machine has the address. It unpacks compressed bodies, such as events.
+// Await is like Listen, but retries while the booting machine does not have the address yet. The
+// server decompresses request bodies, such as batches of events.
 func (o *HTTPOptions) Await(ctx context.Context, e *cli.Env, handler http.Handler, security *skiff.TLS) (s *HTTPServer, err error) {
 	err = OnStartingMachine(ctx, e, nil, "", func() error {
 		s, err = o.Listen(e, httputil.Decompress(handler), security)
@@ -122,7 +124,7 @@ func (o *HTTPOptions) Await(ctx context.Context, e *cli.Env, handler http.Handle
 	return s, err
 }
 
-// Close waits a moment for running requests, and then closes the server.
+// Close waits up to a second for running requests, and then closes the server. s may be nil.
 func (s *HTTPServer) Close() error {
 	if s == nil {
 		return nil
@@ -148,8 +150,9 @@ func (o *HTTPOptions) Handler(node *skiff.Node) http.Handler {
 	return mux
 }
 
-// Mux serves metrics and, with --pprof, profiles. With TLS, metrics and private need a client
-// certificate. Without it, private needs a trusted Host.
+// Mux returns a mux that serves metrics and, with --pprof, profiles. It passes other paths to the
+// second mux, private. With TLS, both metrics and private require a client certificate. Without
+// TLS, private requires a trusted Host header.
 func (o *HTTPOptions) Mux(metrics http.Handler) (mux, private *http.ServeMux) {
 	mux, private = http.NewServeMux(), http.NewServeMux()
 	mux.Handle("/", needCertificate(o.needTrustedHost(private)))
@@ -171,14 +174,14 @@ func CollectorsOf(node *skiff.Node) []prometheus.Collector {
 	}
 }
 
-// MetricsHandler serves the metrics of collectors, and those of the process.
+// MetricsHandler serves the metrics of the given collectors, plus Go runtime and process metrics.
 func MetricsHandler(c ...prometheus.Collector) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(append(c, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))...)
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 }
 
-// needCertificate refuses requests over TLS without a client's certificate.
+// needCertificate rejects TLS requests that have no verified client certificate.
 func needCertificate(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.TLS != nil && len(r.TLS.VerifiedChains) == 0 {
@@ -189,7 +192,7 @@ func needCertificate(h http.Handler) http.Handler {
 	})
 }
 
-// Probed has the methods of a node that probes need.
+// ProbeTarget is the subset of a node's methods that health probes use.
 type Probed interface {
 	State() skiff.State
 	Stats() skiff.Stats

@@ -12,36 +12,38 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/httputil"
 )
 
-// httpConns bounds the connections of an HTTP server, so that they do not take the file descriptors
-// that the node needs, and the requests, of which a connection of HTTP/2 has many at a time. A
-// connection too many replaces the one that has been idle for longest, whose client opens another one
-// for its next request. If all are busy, the new one is closed.
+// httpConns limits the connections of an HTTP server, so that they do not use up the file
+// descriptors that the node needs. It also limits concurrent requests, since one HTTP/2 connection
+// can carry many.
+//
+// At the limit, a new connection evicts the connection that has been idle longest, whose client
+// reconnects for its next request. If no connection is idle, the new connection is closed.
 type httpConns struct {
 	max     int
-	origins []string     // of pages that may read why a request is refused
-	running atomic.Int64 // requests
+	origins []string     // CORS origins that may read why a request is refused
+	running atomic.Int64 // requests in progress
 
 	mu    sync.Mutex
-	conns map[net.Conn]time.Time // since when each is idle; zero while it is busy
+	conns map[net.Conn]time.Time // when each became idle; zero while it is busy
 }
 
 func newHTTPConns(max int, origins ...string) *httpConns {
 	return &httpConns{max: max, origins: origins, conns: map[net.Conn]time.Time{}}
 }
 
-// limited refuses requests while as many are running as there may be connections. It answers probes even then: a supervisor would
-// restart a node that is only busy.
+// limited wraps handler so that it refuses requests while max requests are running. Probes are
+// exempt, because a supervisor would otherwise restart a node that is merely busy.
 func (h *httpConns) limited(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer h.running.Add(-1)
 		switch {
 		case h.running.Add(1) <= int64(h.max), Probes["GET "+r.URL.Path] != nil:
 			handler.ServeHTTP(w, r)
-		case r.Method == http.MethodOptions: // a browser asks for a page, which can then read why its request is refused
+		case r.Method == http.MethodOptions: // CORS preflight: lets the page read the refusal
 			httputil.AllowOrigin(w, r, h.origins)
 			w.WriteHeader(http.StatusNoContent)
 		case r.URL.Path == "/watch":
-			panic(http.ErrAbortHandler) // an EventSource tries again after a lost connection, but not after an answer
+			panic(http.ErrAbortHandler) // an EventSource reconnects after a dropped connection, not after an error status
 		default:
 			httputil.AllowOrigin(w, r, h.origins)
 			w.Header().Set("Content-Type", "application/json")
@@ -52,7 +54,7 @@ func (h *httpConns) limited(handler http.Handler) http.Handler {
 	})
 }
 
-// changed implements http.Server.ConnState.
+// onStateChange is the http.Server.ConnState hook.
 func (h *httpConns) changed(c net.Conn, state http.ConnState) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -64,7 +66,7 @@ func (h *httpConns) changed(c net.Conn, state http.ConnState) {
 			return
 		}
 		h.conns[c] = time.Now()
-	case !known: // it was closed here
+	case !known: // already closed by httpConns
 	case state == http.StateActive:
 		h.conns[c] = time.Time{}
 	case state == http.StateIdle:
@@ -74,7 +76,8 @@ func (h *httpConns) changed(c net.Conn, state http.ConnState) {
 	}
 }
 
-// closeIdle closes the connection that has been idle for longest. It returns false if there is none.
+// closeIdle closes the connection that has been idle longest. It returns false if no connection is
+// idle. The caller must hold h.mu.
 func (h *httpConns) closeIdle() bool {
 	var idlest net.Conn
 	for c, since := range h.conns {
@@ -90,11 +93,11 @@ func (h *httpConns) closeIdle() bool {
 	return true
 }
 
-// hangUp closes a connection under the server. It does not wait for the other side, as the end of a
-// TLS connection does.
+// closeRaw closes the network connection underlying c. It bypasses the TLS shutdown, which can
+// block on the peer.
 func hangUp(c net.Conn) {
 	if secured, ok := c.(*tls.Conn); ok {
 		c = secured.NetConn()
 	}
-	_ = c.Close() // the server sees it, and closes the connection too
+	_ = c.Close() // the server notices, and cleans up the connection
 }

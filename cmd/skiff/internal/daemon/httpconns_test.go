@@ -15,7 +15,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// Clients that keep their connections do not keep others out, and the server has few connections open.
+// Idle keep-alive connections do not lock out other clients, and the number of open connections
+// stays bounded.
 func TestHTTPConnectionsAreBounded(t *testing.T) {
 	const most, clients = 4, 20
 	for _, secured := range []bool{false, true} {
@@ -46,8 +47,9 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 			_ = answer.Body.Close()
 			return err
 		}
-		// persist tries again: a connection on which no request has arrived gives way to a newer one, and the server
-		// notices a moment later that a client has closed one.
+		// persist retries, for two reasons. A connection that has not sent a request yet can be
+		// evicted by a newer connection. And the server needs some time to notice that a client has
+		// closed a connection.
 		persist := func(c *http.Client, path string) error {
 			err := get(c, path)
 			for tries := 0; err != nil && tries < 1000; tries++ {
@@ -106,8 +108,9 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 	}
 }
 
-// Over HTTP/2, one connection has no more requests at a time than there may be connections. An EventSource tries again if it loses its
-// connection, and others get an answer.
+// Over HTTP/2, concurrent requests on one connection are capped at the connection limit. An excess
+// watch loses its connection, which makes an EventSource retry. Other excess requests get an error
+// response.
 func TestHTTPRequestsAreBounded(t *testing.T) {
 	const most = 4
 	conns, holds, release := newHTTPConns(most), make(chan struct{}, most), make(chan struct{})
@@ -158,7 +161,8 @@ func TestHTTPRequestsAreBounded(t *testing.T) {
 	}
 }
 
-// A page of an allowed origin can read that there are too many requests, also if its browser asks first whether it may send one.
+// A web page from an allowed origin can read the "too many requests" response, even if the browser
+// sends a CORS preflight first.
 func TestPagesCanReadRefusals(t *testing.T) {
 	api := AddAPIFlags(pflag.NewFlagSet("", pflag.ContinueOnError))
 	api.Address, api.Origins, api.Conns = "127.0.0.1:0", []string{"https://App.example:443/"}, 1

@@ -16,17 +16,18 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
 
-// How long a service waits for a machine that is still starting, and how often it tries.
+// How long, and how often, a service retries while the machine is booting.
 const (
 	machinePatience = 5 * time.Minute
 	machineRetry    = 2 * time.Second
 )
 
-// OnStartingMachine runs a service. It tries again while the machine is not complete: its clock is not set yet, since it has no
-// battery, or it lacks an address or a name. A supervisor would give up after a few starts. After machinePatience
-// the error is returned, as any other is at once.
+// RetryDuringBoot calls serve, and retries if it fails because the machine is still booting: the
+// address is not assigned, a name does not resolve, or the clock is not set yet (on a machine
+// without a battery-backed clock). Exiting would not do, because a supervisor gives up after a few
+// restarts. After bootTimeout the error is returned. Other errors are returned immediately.
 func OnStartingMachine(ctx context.Context, e *cli.Env, o *skiff.TLS, addr string, serve func() error) error {
-	begun := time.Now() // its monotonic clock goes on when the other one is set
+	begun := time.Now() // monotonic, so unaffected when the wall clock is set
 	told := ""
 	for {
 		err := serve()
@@ -46,7 +47,8 @@ func OnStartingMachine(ctx context.Context, e *cli.Env, o *skiff.TLS, addr strin
 	}
 }
 
-// lackOfMachine returns what a machine lacks that is still starting, "" if an error has another reason.
+// bootProblem describes the boot-time condition that explains err. It returns "" if err has another
+// cause.
 func lackOfMachine(err error, o *skiff.TLS, addr string) string {
 	_, unresolved := errors.AsType[*net.DNSError](err)
 	var invalid *skiff.OptionError
@@ -59,7 +61,8 @@ func lackOfMachine(err error, o *skiff.TLS, addr string) string {
 	return ""
 }
 
-// beforeCertificate reports whether the certificate of the node at an address is not valid yet.
+// certificateNotYetValid reports whether the node's certificate for addr is not valid yet according
+// to the local clock.
 func beforeCertificate(o *skiff.TLS, addr string) bool {
 	layer, err := secure.New(secure.Config(*o))
 	if err == nil {

@@ -16,8 +16,8 @@ func (failedNode) State() skiff.State { return skiff.StateFailed }
 
 func (failedNode) Stats() skiff.Stats { return skiff.Stats{State: skiff.StateFailed} }
 
-// A node that waits for others, or has not started yet, is healthy but not ready. One that has
-// failed is not healthy.
+// A node that is waiting for peers, or has not started yet, is healthy but not ready. A failed node
+// is not healthy.
 func TestProbesOfNodesThatAreNotReady(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(3)

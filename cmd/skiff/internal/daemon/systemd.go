@@ -17,8 +17,9 @@ const (
 	ServiceSlow     = "EXTEND_TIMEOUT_USEC=60000000"
 )
 
-// WhileCatchingUp calls extend every ten seconds in which a node gets further, until ctx ends. Without it, systemd would
-// stop a node that has to catch up for longer than TimeoutStartSec, again and again.
+// WhileCatchingUp checks the node every ten seconds until ctx is done, and calls extend if the node
+// has made progress. Without it, systemd would repeatedly kill a node that needs longer than
+// TimeoutStartSec to catch up.
 func WhileCatchingUp(ctx context.Context, node Probed, extend func()) {
 	last := progressOf(node)
 	for range syncutil.Every(ctx, 10*time.Second) {
@@ -29,7 +30,7 @@ func WhileCatchingUp(ctx context.Context, node Probed, extend func()) {
 	}
 }
 
-// progressOf returns what changes while a node catches up.
+// progressOf returns the counters that advance while a node catches up.
 func progressOf(node Probed) (p struct {
 	applied  uint64
 	received int64
@@ -44,7 +45,7 @@ func progressOf(node Probed) (p struct {
 	return p
 }
 
-// NotifyService sends a message to systemd, if that has started the process with Type=notify.
+// NotifyService sends a message to systemd, if systemd started the process with Type=notify.
 func NotifyService(e *cli.Env, message string) {
 	name := e.Getenv("NOTIFY_SOCKET")
 	if name == "" {
@@ -55,7 +56,8 @@ func NotifyService(e *cli.Env, message string) {
 	}
 }
 
-// sendDatagram sends to a unix socket. A name that begins with @ is abstract.
+// sendDatagram sends message to a unix socket. A name that starts with @ is in the abstract
+// namespace.
 func sendDatagram(name, message string) error {
 	c, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: name, Net: "unixgram"})
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// catchingUp is a node that receives a snapshot for a minute, and then nothing more.
+// catchingUp is a node that receives a snapshot for a minute, and then stops making progress.
 type catchingUp struct{ since time.Time }
 
 func (catchingUp) State() skiff.State { return skiff.StateFollower }

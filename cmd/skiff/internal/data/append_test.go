@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// TestAppend checks that appended values have the printed keys, and are in the order in which they
-// were appended, through any node.
+// TestAppend checks that appended values are stored under the printed keys, and sort in append
+// order, whichever node they were sent to.
 func TestAppend(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -15,8 +15,8 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
-// maxBatchLine is the maximum size of a line in bytes. A batch is at most 32 MiB, and JSON needs up
-// to six bytes for one.
+// maxBatchLine is the maximum size of a line in bytes. A batch is at most 32 MiB, and JSON escaping
+// expands a byte to at most six.
 const maxBatchLine = 256 << 20
 
 func NewBatchCmd(e *cli.Env) *cobra.Command {
@@ -57,15 +57,16 @@ For conditional writes, use 'skiff txn'.`,
 	return cmd
 }
 
-// transaction can also read operations and conditions in words.
+// transaction extends records.Transaction with a parser for operations and conditions written as
+// shell words.
 type transaction struct{ records.Transaction }
 
 func newTransaction(conditional bool) *transaction {
 	return &transaction{records.Transaction{Conditional: conditional}}
 }
 
-// readTransaction reads the arguments or, if there are none, the lines of a file. An error in an
-// argument is a usage error.
+// readTransaction parses args or, if args is empty, the lines of a file. An error in an argument is
+// a usage error.
 func readTransaction(ctx context.Context, e *cli.Env, args []string, file string, conditional bool) (*transaction, error) {
 	t := newTransaction(conditional)
 	if len(args) > 0 {
@@ -98,7 +99,7 @@ func (t *transaction) decode(in *cli.Lines, warnings io.Writer) error {
 	}
 }
 
-// decodeLine adds the operation or condition on a line.
+// decodeLine parses a line, and adds its operation or condition to t.
 func (t *transaction) decodeLine(line []byte) error {
 	if bytes.HasPrefix(line, []byte("{")) {
 		return t.DecodeJSON(line)

@@ -11,7 +11,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// TestWordsOfAShell compares with a shell, for words without what a shell expands.
+// TestWordsOfAShell compares word splitting with a real shell, for input that the shell does not
+// expand.
 func TestWordsOfAShell(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		line := "x" + rapid.StringOfN(rapid.SampledFrom([]rune(`ab#'"\\ é`)), 0, 12, -1).Draw(t, "line")

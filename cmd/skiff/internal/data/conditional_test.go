@@ -47,7 +47,8 @@ func TestGetVersions(t *testing.T) {
 	}
 }
 
-// TestGetVersionOfAbsentKey checks that the version is the one that "cas" expects for a new key.
+// TestGetVersionOfAbsentKey checks that a missing key has the version that "cas" expects for a new
+// key.
 func TestGetVersionOfAbsentKey(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -71,8 +72,8 @@ func TestGetVersionOfAbsentKey(t *testing.T) {
 	}
 }
 
-// TestConditionalWrites checks that a write whose condition does not hold changes nothing, with
-// exit code 4.
+// TestConditionalWrites checks that a write whose condition fails changes nothing, and exits with
+// 4.
 func TestConditionalWrites(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -124,7 +125,7 @@ func TestConditionalWrites(t *testing.T) {
 	}
 }
 
-// TestVersionsChain uses the version that a write prints for the next write.
+// TestVersionsChain uses the version that each write prints as the condition of the next write.
 func TestVersionsChain(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -190,8 +191,8 @@ func TestMistakesInTransactions(t *testing.T) {
 	c.OK(t, "has", "k") // a transaction with an error has no effect
 }
 
-// TestMistakesInArguments checks errors in arguments, which are usage errors, unlike those in
-// input. An empty transaction is a usage error too, also from a file.
+// TestMistakesInArguments checks that errors in arguments are usage errors, unlike errors in input.
+// An empty transaction is a usage error too, even if it comes from a file.
 func TestMistakesInArguments(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)

@@ -12,19 +12,19 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
-// errNoRecord means that a line has no record.
+// errNoRecord means that a row is empty, and should be skipped.
 var errNoRecord = errors.New("empty line")
 
-// csvTable decodes the rows of a CSV file (RFC 4180). Unlike encoding/csv it keeps the line breaks within a cell
-// as they are.
+// csvTable decodes the rows of a CSV file (RFC 4180). Unlike encoding/csv, it preserves the line
+// endings within a cell.
 type csvTable struct {
 	delimiter  byte
 	columns    int
-	key, value int // numbers of their columns
+	key, value int // column indexes
 }
 
-// newCSVTable reads the header. It names the columns, so it also shows which of the delimiters of spreadsheets
-// the file has.
+// newCSVTable parses the header row. It detects the delimiter (comma, semicolon or tab) by finding
+// the one that yields the columns "key" and "value".
 func newCSVTable(header []byte) (*csvTable, error) {
 	for _, delimiter := range []byte(",;\t") {
 		t := &csvTable{delimiter: delimiter}
@@ -40,7 +40,7 @@ func newCSVTable(header []byte) (*csvTable, error) {
 		if t.key < 0 || t.value < 0 {
 			continue
 		}
-		if spaced { // perhaps in all rows, where spaces belong to a value
+		if spaced { // the rows may have it too, where it would become part of the data
 			return nil, fmt.Errorf("%q has a space after the delimiter: remove it, there and in the rows", header)
 		}
 		for i, name := range names {
@@ -53,7 +53,8 @@ func newCSVTable(header []byte) (*csvTable, error) {
 	return nil, fmt.Errorf(`%.100q is not a header: the first line has to be key,value`, header)
 }
 
-// decode returns the record in a row, or errNoRecord if all cells are empty, as in rows after the end of a table.
+// decode returns the record in a row. It returns errNoRecord if all cells are empty, as in the
+// blank rows that follow a table in a spreadsheet.
 func (t *csvTable) decode(row []byte) (records.Record, error) {
 	if !utf8.Valid(row) {
 		return records.Record{}, errors.New(`not valid UTF-8: save the file as "CSV UTF-8"`)
@@ -97,7 +98,8 @@ func (t *csvTable) split(row []byte) ([]string, error) {
 	}
 }
 
-// quoted is [bytes.Cut] after a cell whose first quote was removed.
+// quoted parses a quoted cell. row starts after the opening quote. The results are like those of
+// [bytes.Cut] at the delimiter that follows the cell.
 func (t *csvTable) quoted(row []byte) (cell, rest []byte, more bool, err error) {
 	for {
 		part, after, closed := bytes.Cut(row, []byte{'"'})
@@ -116,16 +118,16 @@ func (t *csvTable) quoted(row []byte) (cell, rest []byte, more bool, err error) 
 	}
 }
 
-// splitRows returns a [bufio.SplitFunc] like [bufio.ScanLines], but for the rows of a CSV file: a quoted cell can
-// have several lines.
+// splitRows returns a [bufio.SplitFunc] like [bufio.ScanLines], but for the rows of a CSV file: a
+// quoted cell can span several lines.
 func splitRows() bufio.SplitFunc {
-	seen, quoted := 0, false // up to where data was looked at
+	seen, quoted := 0, false // seen is the number of bytes of data already scanned
 	return func(data []byte, atEOF bool) (int, []byte, error) {
 		for ; seen < len(data); seen++ {
 			switch c := data[seen]; {
 			case c == '"' && (quoted || seen == 0 || strings.IndexByte(",;\t", data[seen-1]) >= 0):
 				quoted = !quoted
-			case c == '"' && data[seen-1] == '"': // a quote in a quoted cell is written twice
+			case c == '"' && data[seen-1] == '"': // "" is an escaped quote in a quoted cell
 				quoted = true
 			case c == '\n' && !quoted:
 				row := data[:seen]

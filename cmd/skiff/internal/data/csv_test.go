@@ -50,7 +50,7 @@ func TestLoadCSVRefuses(t *testing.T) {
 	}
 }
 
-// TestResumedCSV continues after a row with several lines, where the header was read already.
+// TestResumedCSV resumes a load after a multi-line row. The header precedes the resume point.
 func TestResumedCSV(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)

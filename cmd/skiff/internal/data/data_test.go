@@ -96,7 +96,8 @@ func TestScan(t *testing.T) {
 	}
 }
 
-// The loop in the help of scan deletes keys of any bytes, and del --if-present fails for a key that does not exist.
+// The pipeline in the help of scan deletes keys with arbitrary bytes, and del --if-present fails
+// for a missing key.
 func TestDeleteScannedKeys(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -118,7 +119,7 @@ func TestDeleteScannedKeys(t *testing.T) {
 	}
 }
 
-// A format that is set for all commands does not keep those from working that lack it.
+// A global output format does not break the commands that do not support it.
 func TestOutputFormatForAllCommands(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -179,7 +180,7 @@ func TestDelPrefix(t *testing.T) {
 	}
 }
 
-// Without a leader, the command ends after its timeout.
+// Without a leader, the command exits after its timeout.
 func TestDelPrefixWithoutLeader(t *testing.T) {
 	t.Parallel()
 	nodes, err := freeport.Addresses(2)
@@ -187,7 +188,7 @@ func TestDelPrefixWithoutLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := clitest.StartServe(t, nodes[0], "--in-memory", "--peer", nodes[1])
-	s.AwaitLine(t, "time=") // it reads the rest
+	s.AwaitLine(t, "time=") // discards the rest of the log
 	if r := clitest.On(nodes[0]).Run(t, "del", "--prefix", "a", "--timeout", "300ms"); r.Code == 0 || r.Stdout != "0\n" {
 		t.Errorf("%+v", r)
 	}

@@ -35,7 +35,7 @@ func FuzzDump(f *testing.F) {
 	})
 }
 
-// The states of loads, and hexadecimal keys, are decoded or refused, without a panic.
+// Resume files and hexadecimal keys are either decoded or rejected, without a panic.
 func FuzzStates(f *testing.F) {
 	state := resumeState{Input: "f", Size: 7, Format: "tsv", Cluster: "c", Line: 3}
 	encoded, err := json.Marshal(state)

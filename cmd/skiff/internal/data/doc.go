@@ -1,2 +1,2 @@
-// Package data has the commands that read and write keys.
+// Package data implements the commands that read and write keys.
 package data

@@ -39,7 +39,7 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			ctx := cmd.Context()
-			defer context.AfterFunc(ctx, func() { _ = db.Close() })() // ends the calls of an iterator, too
+			defer context.AfterFunc(ctx, func() { _ = db.Close() })() // also interrupts a blocked iterator
 			name := "-"
 			if len(args) > 0 {
 				name = args[0]
@@ -86,10 +86,10 @@ func dump(ctx context.Context, db *skiff.DB, w io.Writer, format string, compres
 	return out.Written, out.Close()
 }
 
-// latestVersion returns a version that is not lower than those of all acknowledged writes, and
-// lower than those of all later ones. It also returns the id of the cluster.
+// latestVersion returns the cluster's ID and current version. The version is at least as high as
+// every acknowledged write, and lower than every later write.
 func latestVersion(ctx context.Context, db *skiff.DB) (version uint64, cluster string, err error) {
-	if _, err := db.Has(nil, nil); err != nil { // after it, the node has applied all acknowledged writes
+	if _, err := db.Has(nil, nil); err != nil { // read barrier: the node applies all acknowledged writes
 		return 0, "", err
 	}
 	s, err := db.NodeStats(ctx)

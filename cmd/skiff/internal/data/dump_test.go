@@ -10,8 +10,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// TestDumpIntoANewCluster checks that a new cluster refuses a dump without --new-versions, because
-// its versions restart: an old version could be taken for a new one.
+// TestDumpIntoANewCluster checks that a new cluster rejects a dump without --new-versions. The new
+// cluster would reuse version numbers, so an old version could be mistaken for a new version.
 func TestDumpIntoANewCluster(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -32,7 +32,7 @@ func TestDumpIntoANewCluster(t *testing.T) {
 		if left := fresh.OK(t, "scan"); left != "" {
 			t.Fatalf("refused, and still there is %q", left)
 		}
-		old.OK(t, append(load, file)...) // the versions of the old cluster are later
+		old.OK(t, append(load, file)...) // the old cluster's versions are ahead of the dump
 		fresh.OK(t, append(load, file, "--new-versions")...)
 		if got, want := fresh.OK(t, "scan"), old.OK(t, "scan"); got != want {
 			t.Errorf("%s: loaded %q, want %q", format, got, want)
@@ -41,7 +41,7 @@ func TestDumpIntoANewCluster(t *testing.T) {
 	}
 }
 
-// Who moves a cluster by dump and load is told what does not come along, by both commands.
+// Both dump and load tell the user which data a dump does not include.
 func TestDumpAndLoadNameWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -60,8 +60,8 @@ func TestDumpAndLoadNameWhatIsMissing(t *testing.T) {
 	}
 }
 
-// TestTruncatedDump checks that an incomplete dump in a file is not loaded. From a pipe, the
-// error comes at the end.
+// TestTruncatedDump checks that nothing is loaded from a truncated dump in a file. From a pipe, the
+// load fails only at the end.
 func TestTruncatedDump(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -102,12 +102,12 @@ func TestTruncatedDump(t *testing.T) {
 			}
 		})
 	}
-	c.With(strings.Join(lines[1:3], "")).OK(t, "load", "-") // without the first and the last line it is not a dump
+	c.With(strings.Join(lines[1:3], "")).OK(t, "load", "-") // without header and trailer, it is not a dump
 	c.With(strings.ReplaceAll(dump, "\n", "\r\n")).OK(t, "load", "-")
 }
 
-// TestDumpOfKeysLikeItsSyntax checks that keys which look like the first or the last line of a dump
-// do not prevent its load.
+// TestDumpOfKeysLikeItsSyntax checks that a dump loads even if its keys look like its header or
+// trailer.
 func TestDumpOfKeysLikeItsSyntax(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -118,7 +118,7 @@ func TestDumpOfKeysLikeItsSyntax(t *testing.T) {
 	want := c.OK(t, "scan")
 	for format, output := range map[string]string{"jsonl": "jsonl", "tsv": "table"} {
 		c.With(c.OK(t, "dump", "--format", format)).OK(t, "load", "-", "--format", format)
-		c.With(c.OK(t, "scan", "-o", output)).OK(t, "load", "-", "--format", format) // a scan has no such lines
+		c.With(c.OK(t, "scan", "-o", output)).OK(t, "load", "-", "--format", format) // a scan has no header or trailer
 	}
 	if got := c.OK(t, "scan"); got != want {
 		t.Errorf("loaded %q, want %q", got, want)

@@ -14,19 +14,21 @@ import (
 	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
-// A dump has a line before its records and one after them, both in JSON whatever the format of the
-// records. The first one has the version of the dump, the last one marks it as complete. No record
-// looks like them: one in jsonl begins with "key" or "value", and one in tsv has a tab.
+// dumpFormat is the version of the dump format. A dump consists of a header line, the records, and
+// a trailer line. Header and trailer are JSON, whatever the format of the records. The header holds
+// the cluster's version at the time of the dump, and the trailer marks the dump as complete. No
+// record can be mistaken for either: a jsonl record starts with "key" or "value", and a tsv record
+// contains a tab.
 const dumpFormat = 1
 
 type dumpFirst struct {
 	Dump *dumpOrigin `json:"skiff_dump"`
 }
 
-// dumpOrigin describes the origin of a dump.
+// dumpOrigin identifies the cluster and version that a dump was taken from.
 type dumpOrigin struct {
 	Format  int    `json:"format"`
-	Version uint64 `json:"version"` // no record has a later one
+	Version uint64 `json:"version"` // upper bound for the versions of all records
 	Cluster string `json:"cluster"`
 }
 
@@ -34,10 +36,10 @@ type dumpLast struct {
 	End *dumpEnd `json:"skiff_dump_end"`
 }
 
-// dumpEnd describes the lines before it.
+// dumpEnd holds the record count and checksum that verify a dump.
 type dumpEnd struct {
 	Records int    `json:"records"`
-	SHA256  string `json:"sha256"` // of all lines before this one, with their newlines
+	SHA256  string `json:"sha256"` // of all lines before the trailer, including newlines
 }
 
 var (
@@ -49,11 +51,12 @@ func isMark(line, start []byte) bool {
 	return bytes.HasPrefix(line, start) && !bytes.ContainsRune(line, '\t')
 }
 
-// dumpLines reads the lines of an input. It returns the first and the last line of a dump as empty
-// lines, and fails if they do not match the records.
+// dumpLines reads the lines of an input, and verifies the input if it is a dump. It returns the
+// header and trailer as empty lines. It fails if the trailer is missing, or does not match the
+// records.
 type dumpLines struct {
 	*cli.Lines
-	accept func(dumpOrigin) error // called with the first line of a dump
+	accept func(dumpOrigin) error // called with the header of a dump
 
 	isDump, complete bool
 	records          int
@@ -64,7 +67,7 @@ func newDumpLines(in *cli.Lines, accept func(dumpOrigin) error) *dumpLines {
 	return &dumpLines{Lines: in, accept: accept, sum: sha256.New()}
 }
 
-// Next is Lines.Next with these checks.
+// Next is like Lines.Next, but also verifies dumps.
 func (d *dumpLines) Next() ([]byte, error) {
 	line, err := d.Lines.Next()
 	switch {
@@ -121,7 +124,7 @@ func (d *dumpLines) end(line []byte) error {
 	return nil
 }
 
-// check reads a dump to its end, and verifies it.
+// check reads and verifies a whole dump. It stops after the first line if the input is not a dump.
 func (d *dumpLines) check() error {
 	for {
 		_, err := d.Next()
@@ -149,7 +152,7 @@ func newDumpWriter(w io.Writer, format string, origin dumpOrigin) (*dumpWriter, 
 	return d, json.NewEncoder(text).Encode(dumpFirst{&origin})
 }
 
-// Close writes the last line, which marks the dump as complete.
+// Close writes the trailer, which marks the dump as complete.
 func (d *dumpWriter) Close() error {
 	if err := d.RecordWriter.Close(); err != nil {
 		return err

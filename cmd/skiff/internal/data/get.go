@@ -60,7 +60,7 @@ less precise for older versions.`,
 					return timeErr
 				}
 			}
-			newline := cli.IsTerminal(e.Stdout) && cmd.Flag("output").Value.String() != format // raw is the default, and was not chosen
+			newline := cli.IsTerminal(e.Stdout) && cmd.Flag("output").Value.String() != format // not if raw was requested explicitly
 			if printErr := printValue(e.Stdout, format, r, newline); printErr != nil {
 				return printErr
 			}
@@ -79,7 +79,7 @@ func timeOf(ctx context.Context, db *skiff.DB, version uint64) (time.Time, error
 	return written, err
 }
 
-// atKey adds the key to an error that depends on the key's value.
+// atKey adds the key to a not-found or conflict error.
 func atKey(key []byte, err error) error {
 	if errors.Is(err, leveldb.ErrNotFound) || errors.Is(err, skiff.ErrConflict) {
 		return &cli.KeyError{Key: key, Err: err}

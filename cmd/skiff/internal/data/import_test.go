@@ -10,7 +10,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// TestImports runs the lines in docs/backup.md that load exports of other databases, with what these print.
+// TestImports runs the commands in docs/backup.md that load exports of other databases, on sample
+// output of those databases.
 func TestImports(t *testing.T) {
 	t.Parallel()
 	for _, tool := range []string{"bash", "jq"} {

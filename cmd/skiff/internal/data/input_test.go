@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
-// inUTF16 returns text as programs on Windows save it.
+// inUTF16 encodes text as Windows programs save it.
 func inUTF16(text string, order binary.AppendByteOrder) string {
 	var b []byte
 	for _, unit := range utf16.Encode([]rune(text)) {
@@ -22,7 +22,7 @@ func inUTF16(text string, order binary.AppendByteOrder) string {
 	return string(b)
 }
 
-// TestInputOfWindows checks texts with a byte-order mark and in UTF-16, for each kind of input.
+// TestInputOfWindows checks each kind of input with a byte-order mark, and in UTF-16.
 func TestInputOfWindows(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -59,9 +59,9 @@ func TestInputOfWindows(t *testing.T) {
 	if got := c.OK(t, "scan"); got != "" {
 		t.Errorf("of refused files there is %q", got)
 	}
-	c.With(textfile.ByteOrderMark+"a\t1\n"+textfile.ByteOrderMark+"b\t2\n").OK(t, "load", "-", "--format", "tsv") // two files
+	c.With(textfile.ByteOrderMark+"a\t1\n"+textfile.ByteOrderMark+"b\t2\n").OK(t, "load", "-", "--format", "tsv") // two concatenated files
 	clitest.Write(t, file, textfile.ByteOrderMark+"value")
-	c.OK(t, "put", "c", "--file", file) // a value stays as it is
+	c.OK(t, "put", "c", "--file", file) // a value is stored verbatim
 	if got := c.OK(t, "scan"); got != "a\t1\nb\t2\nc\t\\xef\\xbb\\xbfvalue\n" {
 		t.Errorf("got %q", got)
 	}

@@ -20,7 +20,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A command of "watch --exec" may finish when the watch is interrupted. Nothing that takes too long goes on beside the next run.
+// When a watch is interrupted, its --exec command gets time to finish. Processes that take too long
+// are killed, so that they do not overlap with the next run.
 func TestInterruptedWatch(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -61,7 +62,7 @@ func TestInterruptedWatch(t *testing.T) {
 					t.Error(err)
 				}
 			}
-			rest, err := io.ReadAll(lines) // until no process has the pipe any more
+			rest, err := io.ReadAll(lines) // until all processes have closed the pipe
 			if strings.TrimSpace(string(rest)) != test.want || err != nil {
 				t.Errorf("it prints %q, %v", rest, err)
 			}
@@ -72,13 +73,13 @@ func TestInterruptedWatch(t *testing.T) {
 	}
 }
 
-// The error of a load that was interrupted names the signal.
+// The error of an interrupted load names the signal.
 func TestInterruptedLoad(t *testing.T) {
 	ctx, interrupt := context.WithCancelCause(t.Context())
 	signal := errors.New("interrupt signal received")
 	interrupt(signal)
 	l := newLoader(nil, &loadOptions{parallel: 1}, nil, func() {}, nil)
-	l.slots <- struct{}{} // another batch is on its way
+	l.slots <- struct{}{} // another batch is in flight
 	b := newLoadBatch("file")
 	b.add(records.Record{Key: []byte("k")}, 1)
 	if err := l.submit(ctx, b); !errors.Is(err, signal) {

@@ -30,7 +30,7 @@ func TestLeaseListMarksSharedLeases(t *testing.T) {
 	}
 }
 
-// Leases that are selected by their first key can hold any other keys.
+// The help must warn that a lease, which users pick by its first key, can also hold unrelated keys.
 func TestLeaseHelpWarnsOfSharedLeases(t *testing.T) {
 	t.Parallel()
 	for _, command := range []string{"help lease", "help lease list", "help lease revoke"} {

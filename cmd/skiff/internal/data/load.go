@@ -22,7 +22,7 @@ import (
 // loadOptions are the flags of load.
 type loadOptions struct {
 	format         cli.Choice
-	formatGiven    bool // otherwise the name of the file decides, see chooseFormat
+	formatGiven    bool // if false, the file extension decides; see chooseFormat
 	records, bytes int
 	parallel       int
 	maxLine        int
@@ -30,13 +30,13 @@ type loadOptions struct {
 	newVersions    bool
 	ifAbsent       bool
 	timeout        time.Duration
-	ttl            time.Duration // of all keys, 0: they stay
+	ttl            time.Duration // TTL of all loaded keys; 0 means no expiry
 
-	levelDB string // a directory instead of a file
+	levelDB string // goleveldb directory to load instead of a file
 	name    string
 
-	owned   func() ([][]byte, error) // prefixes of keys that only their owner can change
-	leftOut int                      // keys of a backup that begin with them
+	owned   func() ([][]byte, error) // returns the prefixes that only their owner may write
+	leftOut int                      // keys of a backup that were skipped because of an owned prefix
 }
 
 func NewLoadCmd(e *cli.Env) *cobra.Command {
@@ -209,15 +209,15 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 	return err
 }
 
-// chooseFormat sets the format by the name of a regular file, unless --format is given. The first record can be
-// in JSON in spite of the name: 'skiff dump users.tsv' writes that.
+// chooseFormat sets the format from the extension of a regular file, unless --format is given. It
+// ignores the extension if the first record is JSON, since 'skiff dump users.tsv' writes JSON.
 func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 	f, regular, err := regularFile(in)
 	extension := strings.TrimPrefix(filepath.Ext(strings.TrimSuffix(strings.ToLower(name), ".gz")), ".")
 	if err != nil || !regular || o.formatGiven || extension != "csv" && extension != "tsv" {
 		return err
 	}
-	if text, err := cli.Gunzip(f); err == nil { // otherwise the load returns the error
+	if text, err := cli.Gunzip(f); err == nil { // the load itself reports the error
 		in := cli.NewLines(name, text, o.maxLine)
 		line, err := in.Next()
 		for err == nil && (len(line) == 0 || isMark(line, firstLineStart)) {
@@ -231,7 +231,7 @@ func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 	return err
 }
 
-// regularFile returns the file of an input that can be read more than once.
+// regularFile reports whether in is a regular file, which can be read more than once.
 func regularFile(in io.Reader) (f *os.File, regular bool, err error) {
 	f, ok := in.(*os.File)
 	if !ok {
@@ -249,7 +249,8 @@ func (o *loadOptions) lines(name string, text io.Reader) *cli.Lines {
 	return l
 }
 
-// accept refuses a dump if the cluster could assign its versions again.
+// accept rejects a dump whose version is ahead of the cluster's, because the cluster would reuse
+// version numbers that clients may have seen. --new-versions disables the check.
 func (o *loadOptions) accept(ctx context.Context, db *skiff.DB, name string, from dumpOrigin) error {
 	if o.newVersions {
 		return nil
@@ -266,7 +267,7 @@ func (o *loadOptions) accept(ctx context.Context, db *skiff.DB, name string, fro
 		name, from.Cluster, from.Version, cluster, version)
 }
 
-// latestAppended is the key with the latest version among those that 'skiff append' has made.
+// latestAppended tracks the highest version among the loaded keys that 'skiff append' created.
 type latestAppended struct {
 	key     []byte
 	version uint64
@@ -278,8 +279,8 @@ func (a *latestAppended) add(key []byte) {
 	}
 }
 
-// warn prints a warning if 'skiff append' may sort new keys before the loaded ones. A dump of an older version of
-// Skiff has no version by which it could be refused.
+// warn prints a warning if 'skiff append' may create keys that sort before the loaded keys. This
+// covers dumps from older Skiff versions, which have no header for accept to check.
 func (a *latestAppended) warn(ctx context.Context, e *cli.Env, db *skiff.DB, timeout time.Duration) {
 	if a.version == 0 {
 		return
@@ -294,8 +295,8 @@ func (a *latestAppended) warn(ctx context.Context, e *cli.Env, db *skiff.DB, tim
 		"reached that version, new keys sort before such keys, and can be equal to deleted ones; append under another prefix\n", a.key, a.version)
 }
 
-// checkFile verifies a dump in a regular file, and returns to its start. It does not check other
-// inputs, which can be read only once.
+// checkFile verifies a dump in a regular file, and rewinds the file. It skips other inputs, which
+// can be read only once.
 func (o *loadOptions) checkFile(in io.Reader, name string, accept func(dumpOrigin) error) error {
 	f, regular, err := regularFile(in)
 	if err != nil || !regular {
@@ -337,7 +338,7 @@ func describeLoad(ctx context.Context, db *skiff.DB, name string, in io.Reader, 
 	return state, err
 }
 
-// clusterID waits until the cluster has an id, which its first leader sets.
+// clusterID returns the cluster's ID. It waits until the first leader has assigned the ID.
 func clusterID(ctx context.Context, db *skiff.DB) (string, error) {
 	for {
 		stats, err := db.NodeStats(ctx)
@@ -368,7 +369,7 @@ func formatBytes(n float64) string {
 	return fmt.Sprintf("%.4g GiB", n)
 }
 
-// resumeAdvice describes what a failed load has written, and how to go on.
+// resumeAdvice describes how far a failed load got, and how to continue it.
 func resumeAdvice(name string, r *resumeFile) string {
 	loaded := fmt.Sprintf("everything up to line %d of %s is loaded", r.state.Line, name)
 	if r.path == "" {

@@ -89,7 +89,7 @@ func TestLoadOfRepeatedKeys(t *testing.T) {
 	}
 }
 
-// With --if-absent, a load brings back what was deleted, and keeps what has changed since.
+// With --if-absent, a load restores deleted keys, and keeps keys that have changed since.
 func TestLoadOfAbsentKeys(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -198,8 +198,8 @@ func TestLoadFailures(t *testing.T) {
 	}
 }
 
-// Records without versions are not refused. If new keys of 'skiff append' would sort before loaded ones, the
-// command prints a warning.
+// Records without a dump header are not rejected. If new keys from 'skiff append' would sort before
+// loaded keys, the command prints a warning.
 func TestLoadOfAppendedKeys(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -228,7 +228,8 @@ func TestLoadOfAppendedKeys(t *testing.T) {
 	}
 }
 
-// Without --format, the name decides. A dump in JSON is recognised in spite of its name.
+// Without --format, the file extension selects the format. A JSON dump is recognised whatever its
+// extension.
 func TestLoadByName(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -266,7 +267,7 @@ func compressed(t *testing.T, text string) string {
 	return b.String()
 }
 
-// The error comes first, and then what was loaded, if anything was.
+// A failed load prints the error first, and then how far it got, if it loaded anything.
 func TestAdviceAfterFailedLoad(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)

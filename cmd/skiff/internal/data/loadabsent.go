@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// writeAbsent writes the records of a batch whose keys do not exist, atomically, and returns the number of the others. It retries when
-// somebody else has written one of the keys meanwhile.
+// writeAbsent atomically writes those records of b whose keys do not exist, and returns the number
+// of keys that it skipped. It retries if another writer creates one of the keys concurrently.
 func writeAbsent(ctx context.Context, db *skiff.DB, b *leveldb.Batch) (existed int, err error) {
 	for {
 		values := batchValues{}
@@ -39,20 +39,21 @@ func writeAbsent(ctx context.Context, db *skiff.DB, b *leveldb.Batch) (existed i
 	}
 }
 
-// batchValues has the last value of each key in a batch.
+// batchValues maps each key in a batch to its last value.
 type batchValues map[string][]byte
 
 func (v batchValues) Put(key, value []byte) { v[string(key)] = value }
 func (v batchValues) Delete([]byte)         {}
 
-// removeExisting removes the keys that exist.
+// removeExisting removes from v the keys that exist in db.
 func (v batchValues) removeExisting(db *skiff.DB) error {
 	keys := slices.Sorted(maps.Keys(v))
 	it := db.NewKeyIterator(&util.Range{Start: []byte(keys[0])}, nil)
 	defer it.Release()
 	it.First()
 	for _, key := range keys {
-		// Keys that are close are on the page that the iterator has read.
+		// Try a few steps before seeking: nearby keys are in the page that the iterator has
+		// fetched.
 		for steps := 0; it.Valid() && bytes.Compare(it.Key(), []byte(key)) < 0; steps++ {
 			if steps < 10 {
 				it.Next()

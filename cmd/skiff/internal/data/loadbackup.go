@@ -16,24 +16,25 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// backupText reads the users' keys in a backup as the lines of a dump.
+// backupText is an io.Reader that converts the user keys in a backup to a dump in jsonl format.
 type backupText struct {
 	o     *loadOptions
 	owned [][]byte
 	in    *backup.Reader
 	out   *dumpWriter
-	text  bytes.Buffer // not read yet
-	err   error        // returned after that
+	text  bytes.Buffer // converted output that has not been read yet
+	err   error        // returned once text is drained
 }
 
-// text returns the lines of an input: decompressed, and those of a dump for a backup, which are in JSON.
+// text returns a reader for the lines of an input. It decompresses gzip, and converts a backup to a
+// jsonl dump.
 func (o *loadOptions) text(r io.Reader) (io.Reader, error) {
 	plain, err := cli.Gunzip(r)
 	if err != nil {
 		return nil, err
 	}
 	buffered := bufio.NewReader(plain)
-	if start, _ := buffered.Peek(backup.MagicLen); !backup.Is(start) { // an error comes again
+	if start, _ := buffered.Peek(backup.MagicLen); !backup.Is(start) { // the next read repeats any error
 		return buffered, nil
 	}
 	o.format.Value = "jsonl"
@@ -61,7 +62,7 @@ func (t *backupText) Read(b []byte) (int, error) {
 			if err := t.out.Close(); err != nil {
 				t.err = err
 			}
-		} else if err := t.out.Flush(); err != nil { // no half line before an error
+		} else if err := t.out.Flush(); err != nil { // so that no partial line precedes an error
 			t.err = err
 		}
 	}
@@ -81,7 +82,8 @@ func (t *backupText) add(key, value []byte) error {
 	return t.out.Write(records.Record{Key: key, Value: plain})
 }
 
-// ownedPrefixes returns the prefixes that have owners, none if the caller may not know.
+// ownedPrefixes returns the key prefixes that have an owner. It returns nil if the caller lacks the
+// permission to list them.
 func ownedPrefixes(ctx context.Context, db *skiff.DB) (prefixes [][]byte, err error) {
 	it := db.Owners().WithContext(ctx).NewIterator(nil, nil)
 	defer it.Release()

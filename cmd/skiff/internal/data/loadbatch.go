@@ -13,13 +13,13 @@ import (
 type loadBatch struct {
 	leveldb.Batch
 	input       string
-	first, last int64 // lines
+	first, last int64 // line numbers
 	bytes       int
 	keys        map[string]struct{}
 
 	done    chan struct{} // closed when the batch is acknowledged or has failed
 	acked   bool
-	existed int // records that were left out, see writeAbsent
+	existed int // records skipped by writeAbsent
 }
 
 func newLoadBatch(input string) *loadBatch {
@@ -50,7 +50,7 @@ func (b *loadBatch) overlaps(other *loadBatch) bool {
 	return false
 }
 
-// wrap adds the lines of the batch to an error.
+// wrap adds the line numbers of the batch to an error.
 func (b *loadBatch) wrap(err error) error {
 	if b.first == b.last {
 		return cli.AtLine(b.input, b.first, err)

@@ -17,24 +17,24 @@ import (
 // retryWait is the wait before a failed batch is retried.
 const retryWait = 100 * time.Millisecond
 
-// loader writes records in concurrent batches, and records the line up to which everything is
-// acknowledged.
+// loader writes records in concurrent batches. It tracks the line up to which all records are
+// acknowledged, so that a load can be resumed.
 type loader struct {
 	db      *skiff.DB
 	o       *loadOptions
 	decode  func([]byte) (records.Record, error)
-	cancel  func()        // ends the context of load; called on the first failure
-	slots   chan struct{} // has a token for each batch in underWay
+	cancel  func()        // cancels the context of load on the first failure
+	slots   chan struct{} // semaphore with one token per batch in inFlight
 	writers sync.WaitGroup
 
-	appended latestAppended // used by load only
-	warnings io.Writer      // the same
+	appended latestAppended // used only by the goroutine of load
+	warnings io.Writer      // used only by the goroutine of load
 
 	mu             sync.Mutex
-	underWay       []*loadBatch // in the order of their lines, from the first that is not acknowledged
+	underWay       []*loadBatch // in line order, starting at the first unacknowledged batch
 	resume         *resumeFile
 	records, bytes int64 // acknowledged, up to the line in resume
-	existed        int64 // left out of them, see writeAbsent
+	existed        int64 // how many of those records writeAbsent skipped
 	err            error // the first failure
 }
 
@@ -42,8 +42,8 @@ func newLoader(db *skiff.DB, o *loadOptions, resume *resumeFile, cancel func(), 
 	return &loader{db: db, o: o, cancel: cancel, slots: make(chan struct{}, o.parallel), resume: resume, warnings: warnings}
 }
 
-// load writes all records after the line up to which everything is acknowledged. If a line is
-// invalid, the records before it are still written.
+// load writes all records after the resume point. If a line is invalid, the records before it are
+// still written.
 func (l *loader) load(ctx context.Context, in *dumpLines) error {
 	err := l.begin(in)
 	if err == nil {
@@ -54,12 +54,13 @@ func (l *loader) load(ctx context.Context, in *dumpLines) error {
 	}
 	l.writers.Wait()
 	if l.err != nil {
-		err = l.err // the cause of the error of read
+		err = l.err // the root cause; read only saw the cancellation
 	}
 	return errors.Join(err, l.resume.save())
 }
 
-// begin sets decode. It reads the header of a CSV file, also when the load is resumed after it.
+// begin selects the decoder. For CSV it reads the header row, even if the load resumes at a later
+// line.
 func (l *loader) begin(in *dumpLines) error {
 	switch l.o.format.Value {
 	case "tsv":
@@ -135,7 +136,7 @@ func (l *loader) next(in *dumpLines) (records.Record, error) {
 		if err != nil {
 			return records.Record{}, in.Fail(err)
 		}
-		if !in.isDump { // otherwise the versions were compared
+		if !in.isDump { // for a dump, accept has checked the version
 			l.appended.add(r.Key)
 		}
 		if !in.isDump && l.o.format.Value != "jsonl" && isHeader(r) {
@@ -146,19 +147,21 @@ func (l *loader) next(in *dumpLines) (records.Record, error) {
 	}
 }
 
-// isHeader reports whether a row of a table has the names of the columns, in either order.
+// isHeader reports whether a row consists of the column names "key" and "value", in either order.
 func isHeader(r records.Record) bool {
 	is := func(cell []byte, name string) bool { return bytes.EqualFold(bytes.TrimSpace(cell), []byte(name)) }
 	return is(r.Key, "key") && is(r.Value, "value") || is(r.Key, "value") && is(r.Value, "key")
 }
 
-// isEmptyRow reports whether a line is an empty row of a table in TSV, as after its end. An empty key with an empty value looks the same,
-// but is first in a dump.
+// isEmptyRow reports whether a line is a blank TSV row, as spreadsheets write after a table. A
+// record with an empty key and an empty value looks the same, so the first line and the lines of a
+// dump never count as blank.
 func (l *loader) isEmptyRow(in *dumpLines, line []byte) bool {
 	return l.o.format.Value == "tsv" && string(line) == "\t" && in.Number > 1 && !in.isDump
 }
 
-// explainNotJSON adds to the error of the first line what to do if the input has another format.
+// explainNotJSON adds advice to the decoding error of the first line, if the input appears to be in
+// another format.
 func explainNotJSON(line []byte, err error) error {
 	switch start := bytes.TrimSpace(line); {
 	case bytes.HasPrefix(start, []byte("[")):
@@ -171,8 +174,8 @@ func explainNotJSON(line []byte, err error) error {
 	return err
 }
 
-// submit starts to write a batch when there is a free slot, and no pending batch has one of its
-// keys: the later value of a key must win.
+// submit starts writing a batch in the background. It first waits for a free slot, and for all
+// in-flight batches that share a key with b, because the later value of a key must win.
 func (l *loader) submit(ctx context.Context, b *loadBatch) error {
 	if b.Len() == 0 {
 		return nil
@@ -196,7 +199,7 @@ func (l *loader) submit(ctx context.Context, b *loadBatch) error {
 	return nil
 }
 
-// conflicts returns the pending batches that have a key of b.
+// conflicts returns the in-flight batches that share a key with b.
 func (l *loader) conflicts(b *loadBatch) []*loadBatch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -209,7 +212,8 @@ func (l *loader) conflicts(b *loadBatch) []*loadBatch {
 	return found
 }
 
-// write retries a batch until it is acknowledged. Writing the same values again does no harm.
+// write retries a batch until it is acknowledged, fails permanently, or times out. Writing the same
+// values twice is harmless.
 func (l *loader) write(ctx context.Context, b *loadBatch) error {
 	ctx, cancel := context.WithTimeout(ctx, l.o.timeout)
 	defer cancel()
@@ -235,7 +239,7 @@ func (l *loader) put(ctx context.Context, db *skiff.DB, b *loadBatch) (err error
 	return db.Write(&b.Batch, nil)
 }
 
-// mayPass reports whether a retry of a failed write may succeed.
+// isRetryable reports whether a retry of a failed write may succeed.
 func mayPass(err error) bool {
 	for _, kind := range []error{skiff.ErrUnknownOutcome, skiff.ErrNoLeader, skiff.ErrUnreachable, skiff.ErrNotRunning} {
 		if errors.Is(err, kind) {
@@ -264,7 +268,8 @@ func (l *loader) finish(b *loadBatch, err error) {
 	}
 }
 
-// advance removes the batches at the front that are acknowledged, and records their last line.
+// advance removes the acknowledged batches at the front of inFlight, and moves the resume point
+// past them. The caller must hold l.mu.
 func (l *loader) advance() error {
 	line := l.resume.state.Line
 	for len(l.underWay) > 0 && l.underWay[0].acked {

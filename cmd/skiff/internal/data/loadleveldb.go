@@ -12,7 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/importleveldb"
 )
 
-// checkLevelDB returns an error if flags for files are given with --leveldb, or the other way round.
+// checkLevelDB rejects flags that apply only to files if --leveldb is set, and vice versa.
 func (o *loadOptions) checkLevelDB(cmd *cobra.Command) error {
 	if o.levelDB == "" {
 		if cmd.Flags().Changed("name") {
@@ -28,7 +28,8 @@ func (o *loadOptions) checkLevelDB(cmd *cobra.Command) error {
 	return nil
 }
 
-// loadLevelDB loads a directory, and prints what an earlier load has done, and how it went.
+// loadLevelDB imports a goleveldb directory. It reports the progress of an earlier, interrupted
+// import, and prints a summary at the end.
 func loadLevelDB(ctx context.Context, e *cli.Env, db *skiff.DB, o *loadOptions) error {
 	bar := cli.NewProgress(e.Stderr, -1)
 	defer bar.Done()

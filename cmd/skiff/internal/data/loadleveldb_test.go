@@ -12,7 +12,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// The data of a program goes into a cluster, and out again into a directory that has the program's keys only.
+// A program's goleveldb is imported into a cluster, and exported again into a directory that
+// contains only the program's keys.
 func TestLoadLevelDB(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)

@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A dump has no TTLs. The commands say so, and "load --ttl" gives one to all keys.
+// A dump contains no TTLs. Both commands say so, and "load --ttl" sets a TTL on all keys.
 func TestDumpOfKeysWithTTL(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -33,7 +33,8 @@ func TestDumpOfKeysWithTTL(t *testing.T) {
 	}
 }
 
-// The directory of a goleveldb is loaded by another flag than a file. The exit code is that of each file that cannot be read.
+// Loading a directory without --leveldb fails with a hint. The exit code is the same as for any
+// unreadable file.
 func TestLoadDirectory(t *testing.T) {
 	t.Parallel()
 	if r := clitest.Single(t).Run(t, "load", t.TempDir()); r.Code != 1 || !strings.Contains(r.Stderr, "--leveldb") {
@@ -41,7 +42,8 @@ func TestLoadDirectory(t *testing.T) {
 	}
 }
 
-// Spreadsheets write empty rows after the end of a table. A dump can have the empty key, which is its first one.
+// Spreadsheets write blank rows after a table. A dump can contain the empty key, as its first
+// record.
 func TestEmptyRowsOfTSV(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)

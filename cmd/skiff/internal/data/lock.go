@@ -90,10 +90,10 @@ continues without the lock.
 		if *holders {
 			return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error { return printHolders(ctx, e, db, args[0]) })
 		}
-		if _, err := exec.LookPath(args[1]); err != nil { // it may take long until it could be started
+		if _, err := exec.LookPath(args[1]); err != nil { // fail now, not after a long wait for the lock
 			return cli.Usagef("%w", err)
 		}
-		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGQUIT) // the lock would stay taken if that ended this process at once
+		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGQUIT) // by default, SIGQUIT would exit without releasing the lock
 		defer stop()
 		return c.Session(ctx, func(db *skiff.DB) error {
 			record := newOnceRecord(db, args[0])
@@ -108,7 +108,7 @@ continues without the lock.
 				err = run()
 			}
 			patience := c.Timeout
-			if held.Context().Err() != nil { // it is lost, and the cluster may be out of reach
+			if held.Context().Err() != nil { // the lock is lost, and the cluster may be unreachable
 				patience = time.Second
 			}
 			ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
@@ -122,10 +122,11 @@ continues without the lock.
 	return cmd
 }
 
-// errLockLost means that a command may have gone on for a moment without its lock.
+// errLockLost means that the command may have run briefly without holding the lock.
 var errLockLost = errors.New("the lock was lost before the command ended")
 
-// runLocked runs a command until it ends, which it has to do soon when the lock is lost. What ends this process ends the command.
+// runLocked runs a command, and waits for it to exit. If the lock is lost, the command gets
+// SIGTERM, and SIGKILL after grace. A shutdown signal to this process also terminates the command.
 func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Duration, args []string) error {
 	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx // it is ended below
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.StdinOfCommands(), e.Stdout, e.StderrOfCommands()
@@ -137,7 +138,7 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	runtime.LockOSThread() // the command ends with the thread that has started it
+	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
 	defer runtime.UnlockOSThread()
 	if err := cmd.Start(); err != nil {
 		return cli.Usagef("%w", err)
@@ -146,7 +147,7 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 	go func() { ended <- cmd.Wait() }()
 	lost, late, interrupted := held.Context().Done(), (<-chan time.Time)(nil), false
 	end := func(s syscall.Signal) {
-		if err := signalGroup(cmd, s); err != nil { // as one that "sudo" has started
+		if err := signalGroup(cmd, s); err != nil { // for example, a command run with sudo
 			fmt.Fprintf(e.Stderr, "skiff: the command could not be ended, and goes on: %v\n", err)
 		}
 	}
@@ -162,7 +163,7 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 			return err
 		case s := <-signals:
 			switch {
-			case !grouped && s != syscall.SIGTERM: // a terminal sends it to both, and the command may want to go on
+			case !grouped && s != syscall.SIGTERM: // the terminal signals the command too, which may choose to continue
 			case interrupted && s == os.Interrupt:
 				end(syscall.SIGKILL)
 			default:

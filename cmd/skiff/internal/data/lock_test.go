@@ -39,7 +39,7 @@ func TestLock(t *testing.T) {
 		}
 	}
 
-	// Somebody else has the lock, and loses it.
+	// Another process holds the lock, and then loses it.
 	began := make(chan int)
 	go func() {
 		r := c.Run(t, "lock", "job", "--ttl", "2s", "--", "sh", "-c", "sleep 600 & wait")

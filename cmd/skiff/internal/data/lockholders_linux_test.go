@@ -14,7 +14,8 @@ import (
 	"github.com/skiffdb/skiff/lock"
 )
 
-// A holder without a value is an empty line for a script, and visible on a terminal.
+// A holder without a value is printed as an empty line for a script, and as "(no value)" on a
+// terminal.
 func TestHolderWithoutValue(t *testing.T) {
 	t.Parallel()
 	address := clustertest.FreeAddresses(t, 1)[0]

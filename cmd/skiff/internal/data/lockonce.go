@@ -15,12 +15,13 @@ import (
 	"github.com/skiffdb/skiff/lock"
 )
 
-// onceRecord is the record of "skiff lock --once": a key beside the lock whose value is the time at which a command has ended with exit
-// code 0. All times are those of the cluster, since the clocks of machines differ.
+// onceRecord stores the last success for "skiff lock --once". It is an extension key named after
+// the lock, whose value is the time at which a command last exited with code 0. All times come from
+// the cluster's clock, because the machines' clocks may differ.
 type onceRecord struct {
 	db     *skiff.DB
-	name   string    // of the lock
-	queued time.Time // when this process began to wait for the lock, by its monotonic clock
+	name   string    // name of the lock
+	queued time.Time // when this process started waiting for the lock (monotonic clock)
 }
 
 // newOnceRecord must be called before the caller waits for the lock.
@@ -28,7 +29,8 @@ func newOnceRecord(db *skiff.DB, name string) onceRecord {
 	return onceRecord{db.Extension(keyspace.OnceExtension), name, time.Now()}
 }
 
-// last returns the time and the version of the last success, both zero if there was none.
+// last returns the time and version of the last success, or zero values if no command has
+// succeeded.
 func (r onceRecord) last(ctx context.Context) (ended time.Time, version uint64, err error) {
 	value, version, err := r.db.GetVersioned(ctx, []byte(r.name))
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -41,8 +43,9 @@ func (r onceRecord) last(ctx context.Context) (ended time.Time, version uint64, 
 	return ended, version, err
 }
 
-// now returns the cluster's time. That clock only advances with the log, so it takes an empty
-// write. The fencing token does not help: it dates from when the caller entered the queue.
+// now returns the cluster's time. The cluster's clock only advances with the log, so now makes an
+// empty write. The time of the fencing token is too old: the token dates from when the caller
+// joined the queue.
 func (r onceRecord) now(ctx context.Context) (time.Time, error) {
 	version, err := r.db.WriteIf(ctx, nil)
 	if errors.Is(err, skiff.ErrUnknownOutcome) {
@@ -55,7 +58,7 @@ func (r onceRecord) now(ctx context.Context) (time.Time, error) {
 	return r.db.TimeOf(ctx, version)
 }
 
-// set stores when a command has ended, if the conditions hold.
+// set records ended as the time of the last success, if the conditions hold.
 func (r onceRecord) set(ctx context.Context, ended time.Time, conditions ...skiff.Condition) error {
 	var b leveldb.Batch
 	b.Put([]byte(r.name), []byte(ended.UTC().Format(time.RFC3339Nano)))
@@ -63,8 +66,9 @@ func (r onceRecord) set(ctx context.Context, ended time.Time, conditions ...skif
 	return err
 }
 
-// checkSpace returns an error if the disks are too full for the record. The command would then run
-// on every machine. The probe changes nothing, since its conditions contradict each other.
+// checkSpace returns an error if the disks are too full to store the record. Without the record,
+// the command would run on every machine. The probe write changes nothing, since its conditions
+// contradict each other.
 func (r onceRecord) checkSpace(ctx context.Context, now time.Time) error {
 	err := r.set(ctx, now, skiff.IfAbsent([]byte(r.name)), skiff.IfPresent([]byte(r.name)))
 	if errors.Is(err, skiff.ErrNoSpace) {
@@ -73,7 +77,8 @@ func (r onceRecord) checkSpace(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// once calls run unless a run has succeeded within a time, and records its success. Each request to the cluster may take timeout.
+// once calls run and records its success, unless another run succeeded during the last period of
+// length within. timeout limits the requests to the cluster.
 func (r onceRecord) once(ctx context.Context, e *cli.Env, held *lock.Lock, within, timeout time.Duration, run func() error) error {
 	asking, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -85,8 +90,9 @@ func (r onceRecord) once(ctx context.Context, e *cli.Env, held *lock.Lock, withi
 	if err != nil {
 		return err
 	}
-	// A success during the wait always counts. The version proves that without clocks, unless the
-	// caller has lost its queue entry and has a later token. A record far in the future is ignored.
+	// A success while this process was waiting always counts. A version above the fencing token
+	// proves that without clocks. If the caller lost its queue entry and got a newer token, the
+	// comparison with the waiting time covers that case. A record far in the future is ignored.
 	ago := now.Sub(last)
 	if version > held.Token() || ago > -within && ago < max(within, time.Since(r.queued)) {
 		fmt.Fprintf(e.Stderr, "skiff: the command is not run: one with the lock %q has ended successfully %v ago\n", r.name, max(ago, 0).Round(time.Second))
@@ -107,7 +113,7 @@ func (r onceRecord) once(ctx context.Context, e *cli.Env, held *lock.Lock, withi
 	return nil
 }
 
-// checkOnce checks --once.
+// checkOnce validates --once.
 func checkOnce(cmd *cobra.Command, within time.Duration, places int) error {
 	switch {
 	case !cmd.Flags().Changed("once"):

@@ -17,7 +17,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// onceCaller is a machine that runs "skiff lock job --once". Times are those of a synctest bubble.
+// onceCaller is a machine that runs "skiff lock job --once". Times use the clock of a synctest
+// bubble.
 type onceCaller struct {
 	start    time.Duration
 	requeued time.Duration // after the start, if the caller has lost its first queue entry
@@ -81,7 +82,8 @@ func TestOnceAfterWaiting(t *testing.T) {
 	}
 }
 
-// On full disks the job runs once. If the record would be refused, it does not run at all.
+// On full disks, the job runs at most once. If its success could not be recorded, it does not run
+// at all.
 func TestOnceOnFullDisks(t *testing.T) {
 	for name, test := range map[string]struct {
 		floods bool

@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// A command gets the signals of "skiff lock", writes to its standard error itself, and passes its exit code on. What it has left in the
-// background does not keep the lock.
+// "skiff lock" forwards signals to the command, lets it write directly to standard error, and exits
+// with its exit code. Background processes of the command do not keep the lock held.
 func TestSignalToLock(t *testing.T) {
 	t.Parallel()
 	for name, signal := range map[string]os.Signal{"SIGINT": syscall.SIGINT, "SIGQUIT": syscall.SIGQUIT} {
@@ -34,7 +34,8 @@ func signalToLock(t *testing.T, signal os.Signal) {
 	}
 	defer out.Close()
 	lock := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stderr = in }, "lock", "job", "--node", c.Getenv["SKIFF_NODES"], "--",
-		// The process in the background says itself that it is there: before, the signal would end it.
+		// The background process reports its PID once it ignores SIGTERM. An earlier signal would
+		// kill it.
 		"sh", "-c", `trap "echo cleaned >&2; exit 6" TERM; sh -c 'trap "" TERM; echo $$ >&2; exec sleep 1000' & wait`)
 	in.Close()
 	lines, left := bufio.NewReader(out), 0

@@ -14,7 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A command of another user, as by sudo, cannot be ended when its lock is lost. "skiff lock" says so, and does not say that it has ended.
+// A command that runs as another user, as with sudo, cannot be killed when the lock is lost. "skiff
+// lock" reports that, and does not claim that the command has exited.
 func TestLostLockOfCommandByAnotherUser(t *testing.T) {
 	t.Parallel()
 	setpriv, err := exec.LookPath("setpriv")

@@ -10,15 +10,16 @@ import (
 	"github.com/skiffdb/skiff/lock"
 )
 
-// locker takes the lock of "skiff lock".
+// locker acquires the lock for "skiff lock".
 type locker struct {
 	options lock.Options
-	wait    time.Duration // 0: as long as it takes
-	try     bool          // do not wait for others
-	timeout time.Duration // of a request
+	wait    time.Duration // 0 means no limit
+	try     bool          // fail instead of waiting if the lock is held
+	timeout time.Duration // request timeout
 }
 
-// take returns the lock. The error is a [skiff.ErrConflict] only if others have been found to have it: without quorum nobody knows that.
+// take acquires the lock. It returns [skiff.ErrConflict] only if it has confirmed that the lock is
+// held, which is impossible without a quorum.
 func (l locker) take(ctx context.Context, db *skiff.DB, name string) (*lock.Lock, error) {
 	if l.wait == 0 && !l.try {
 		return lock.Take(ctx, db, name, l.options)
@@ -46,7 +47,9 @@ func (l locker) take(ctx context.Context, db *skiff.DB, name string) (*lock.Lock
 	return held, err
 }
 
-// unanswered returns the error of a lock whose holders could not be read in time. A write of an unknown outcome in it is not the user's.
+// holdersUnknownError returns the error for a lock whose holders could not be read in time. It does
+// not wrap err, because an unknown outcome in err refers to an internal write, not to a write of
+// the user.
 func unanswered(err error) error {
 	return fmt.Errorf("%w: it is not known whether others have the lock: %v", skiff.ErrNoLeader, err) //nolint:errorlint // see above
 }

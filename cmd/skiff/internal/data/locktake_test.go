@@ -11,14 +11,15 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Without quorum, nobody knows whether others have a lock. A script must not take that for "another machine does it".
+// Without a quorum, it is unknown whether a lock is held. A script must not mistake that for
+// "another machine runs the job".
 func TestLockWithoutQuorum(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses := clustertest.FreeAddresses(t, 2)
-	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Peers: addresses}) // it waits for the other one
+	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Peers: addresses}) // waits for its missing peer
 	c := clitest.On(addresses[0])
-	c.Getenv["SKIFF_TIMEOUT"] = "1s" // it includes the dial, also on a busy machine
+	c.Getenv["SKIFF_TIMEOUT"] = "1s" // includes the dial, even on a busy machine
 	for _, args := range [][]string{
 		{"lock", "job", "--wait", "1s", "--", "true"},
 		{"lock", "job", "--try", "--", "true"},
@@ -30,7 +31,8 @@ func TestLockWithoutQuorum(t *testing.T) {
 	}
 }
 
-// Of all machines that run the same job with --once, one does it. If it fails, the next one does.
+// If several machines run the same job with --once, only one machine runs it. If the job fails, the
+// next machine runs it.
 func TestLockOnce(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)

@@ -17,10 +17,10 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// lostValue is in the requests that [lossy] can lose.
+// lostValue marks the requests that [lossy] can drop.
 const lostValue = "the value that gets lost"
 
-// lossy is a client's transport that can lose requests or replies.
+// lossy is a client transport that can drop requests or replies.
 type lossy struct {
 	deaf, mute atomic.Bool
 	once       sync.Once
@@ -39,7 +39,7 @@ func (l *lossy) dial(ctx context.Context, nodes []string, o skiff.DialOptions) (
 	return db, release, err
 }
 
-// dialDeaf is an opener whose database gets no replies.
+// dialDeaf is a cli.Opener whose database receives no replies.
 func dialDeaf(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
 	l := newLossy()
 	db, release, err := l.dial(ctx, nodes, o)
@@ -110,8 +110,9 @@ func lostRequest(t *testing.T, node *skiff.Node, write func(context.Context, *sk
 	})
 }
 
-// interrupted makes a write through a lossy transport. lose selects what is lost. When the function
-// that lose has returned returns, the write is cancelled. interrupted returns its token.
+// interrupted makes a write through a lossy transport, cancels it, and returns its token. lose
+// configures what the transport drops, and returns a function that blocks until it is time to
+// cancel the write.
 func interrupted(t *testing.T, node *skiff.Node, write func(context.Context, *skiff.DB) error, lose func(*lossy) (wait func())) skiff.Token {
 	t.Helper()
 	l := newLossy()

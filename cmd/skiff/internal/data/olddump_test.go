@@ -12,8 +12,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// TestDumpsOfReleasedStates loads dumps that released states have written themselves. See keptdata_test.go in
-// the root for the other data in the same directories.
+// TestDumpsOfReleasedStates loads dumps that released versions of Skiff wrote.
 func TestDumpsOfReleasedStates(t *testing.T) {
 	t.Parallel()
 	dumps, err := filepath.Glob("../../../../testdata/released/*/*.jsonl.gz")
@@ -27,7 +26,7 @@ func TestDumpsOfReleasedStates(t *testing.T) {
 			c.OK(t, "load", dump, "--new-versions")
 			want := strings.Split(unzip(t, dump), "\n")
 			got := strings.Split(c.OK(t, "dump"), "\n")
-			// The first and the last line are about the dump.
+			// Skip the header and the trailer.
 			if records := func(lines []string) string { return strings.Join(lines[1:len(lines)-2], "\n") }; records(got) != records(want) {
 				t.Errorf("a dump of this release is restored with other records: %d lines, want %d", len(got), len(want))
 			}

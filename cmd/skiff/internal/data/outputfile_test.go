@@ -16,7 +16,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// TestDumpIntoExistingFiles checks what stays of a file that a dump replaces.
+// TestDumpIntoExistingFiles checks which attributes of a file are preserved when a dump replaces
+// it.
 func TestDumpIntoExistingFiles(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -75,7 +76,7 @@ func TestDumpIntoExistingFiles(t *testing.T) {
 	}
 }
 
-// TestDumpIntoPipe checks that what is no regular file is not replaced.
+// TestDumpIntoPipe checks that a non-regular file is written to, not replaced.
 func TestDumpIntoPipe(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -98,14 +99,15 @@ func TestDumpIntoPipe(t *testing.T) {
 	}
 }
 
-// TestDumpIntoStdout names standard output as scripts do, in a file that has a beginning already.
+// TestDumpIntoStdout names standard output by a path, as scripts do. Standard output is a file that
+// already has content.
 func TestDumpIntoStdout(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "v")
 	want := "begin\n" + c.OK(t, "dump")
 	dir := t.TempDir()
-	link := filepath.Join(dir, "stdout") // as /dev/stdout, which a mistake must not replace
+	link := filepath.Join(dir, "stdout") // stands in for /dev/stdout, which a bug must not replace
 	if err := os.Symlink("/proc/self/fd/1", link); err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +134,7 @@ func TestDumpIntoStdout(t *testing.T) {
 	}
 }
 
-// TestKeysStayPrivate checks the modes of certificates and keys that replace others.
+// TestKeysStayPrivate checks the modes of certificates and keys that replace existing files.
 func TestKeysStayPrivate(t *testing.T) {
 	dir := t.TempDir()
 	c := &clitest.CLI{}
@@ -156,7 +158,7 @@ func TestKeysStayPrivate(t *testing.T) {
 	}
 }
 
-// TestMakePrivate checks the file into which a shell writes "skiff access token".
+// TestMakePrivate checks the mode of the file to which a shell redirects "skiff access token".
 func TestMakePrivate(t *testing.T) {
 	f, err := os.OpenFile(filepath.Join(t.TempDir(), "token"), os.O_CREATE|os.O_WRONLY, 0o644)
 	if err != nil {

@@ -8,8 +8,9 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// withOwnLease calls put with a handle whose writes live for a time, by a lease that nothing else has. If the write is refused, the lease
-// ends: it would stay without a key. After an unknown outcome it has to stay.
+// withOwnLease grants a dedicated lease with the given TTL, and calls put with a handle whose
+// writes are attached to it. If the write is rejected, the lease is revoked, since it has no keys.
+// After an unknown outcome the lease is kept, since the key may exist.
 func withOwnLease(ctx context.Context, db *skiff.DB, ttl time.Duration, put func(*skiff.DB) error) error {
 	leases := db.Leases()
 	lease, err := leases.Grant(ctx, ttl)
@@ -18,7 +19,7 @@ func withOwnLease(ctx context.Context, db *skiff.DB, ttl time.Duration, put func
 	}
 	err = put(leases.DB(lease.ID))
 	if errors.Is(err, skiff.ErrRejected) && !errors.Is(err, skiff.ErrUnknownOutcome) {
-		_ = leases.End(ctx, lease.ID) // if that fails, it ends after its time
+		_ = leases.End(ctx, lease.ID) // if this fails, the lease expires by itself
 	}
 	return err
 }

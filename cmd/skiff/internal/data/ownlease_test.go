@@ -7,7 +7,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// A refused put leaves no lease behind, and one that is written keeps its own.
+// A rejected put leaves no lease behind, and a successful put keeps its lease.
 func TestRefusedPutWithTTL(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)

@@ -25,7 +25,7 @@ func TestHangupDuringDump(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Peers: addresses}) // it waits for the other one, and so does the dump
+	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Peers: addresses}) // waits for its missing peer, so the dump blocks
 	dir := t.TempDir()
 	var log bytes.Buffer
 	dump := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stderr = &log }, "dump", filepath.Join(dir, "dump"), "--node", addresses[0], "--timeout", "1m")
@@ -45,7 +45,8 @@ func TestHangupDuringDump(t *testing.T) {
 	}
 }
 
-// TestScanWithoutReader checks that commands whose output nobody reads end as others do: by SIGPIPE.
+// TestScanWithoutReader checks that a command whose output pipe is closed dies by SIGPIPE, like
+// other Unix tools.
 func TestScanWithoutReader(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)

@@ -2,5 +2,6 @@ package data
 
 import "syscall"
 
-// endsWithThread makes the kernel kill a command when the thread ends that has started it, as when this process is killed.
+// killOnParentDeath makes the kernel kill a child process when the thread that started it exits,
+// for example because this process is killed.
 func endsWithThread(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGKILL }

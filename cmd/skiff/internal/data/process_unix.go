@@ -11,8 +11,9 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// inOwnGroup makes signalGroup reach what the command has started, too. It returns false if this process has a terminal as its standard
-// input: that belongs to the group of this process, and the command may want to read from it.
+// inOwnGroup puts cmd into its own process group, so that signalGroup also reaches its descendants.
+// If standard input is a terminal, it leaves cmd in this process's group and returns false: only
+// the foreground group can read from the terminal.
 func inOwnGroup(e *cli.Env, cmd *exec.Cmd) bool {
 	own := !cli.IsTerminal(e.Stdin)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: own}
@@ -20,7 +21,8 @@ func inOwnGroup(e *cli.Env, cmd *exec.Cmd) bool {
 	return own
 }
 
-// signalGroup sends a signal to a command, and to its group if it has one of its own. The command may have ended.
+// signalGroup sends a signal to cmd, or to its process group if it has its own. It is not an error
+// if the command has already exited.
 func signalGroup(cmd *exec.Cmd, signal syscall.Signal) error {
 	send := cmd.Process.Signal
 	if cmd.SysProcAttr.Setpgid {
@@ -33,12 +35,14 @@ func signalGroup(cmd *exec.Cmd, signal syscall.Signal) error {
 	return err
 }
 
-// groupExists reports whether anything is left of a command that has a group of its own.
+// groupExists reports whether cmd has its own process group, and a process of that group still
+// exists.
 func groupExists(cmd *exec.Cmd) bool {
 	return cmd.SysProcAttr.Setpgid && syscall.Kill(-cmd.Process.Pid, 0) == nil
 }
 
-// exitCode returns the exit code of a process as shells do.
+// exitCode returns the exit code of a process. As in shells, death by a signal is 128 plus the
+// signal number.
 func exitCode(p *os.ProcessState) int {
 	if status, ok := p.Sys().(syscall.WaitStatus); ok && status.Signaled() {
 		return 128 + int(status.Signal())

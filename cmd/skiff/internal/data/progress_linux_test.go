@@ -11,7 +11,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 )
 
-// Commands that write a lot show their progress on the terminal when the output goes elsewhere, and not within the output.
+// Commands with large output show a progress bar on the terminal if the output is redirected, but
+// never within the output.
 func TestProgressOnATerminal(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)

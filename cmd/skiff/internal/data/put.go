@@ -129,7 +129,7 @@ func deletePrefix(ctx context.Context, e *cli.Env, c *cli.Client, keys *cli.KeyP
 	return c.Session(ctx, func(db *skiff.DB) error {
 		all, err := int64(0), error(nil)
 		for progress := true; progress; {
-			limited, cancel := context.WithTimeout(ctx, c.Timeout) // for the next keys
+			limited, cancel := context.WithTimeout(ctx, c.Timeout) // per round, not for the whole prefix
 			var deleted int64
 			deleted, err = db.DeleteRange(limited, util.BytesPrefix(begin))
 			cancel()

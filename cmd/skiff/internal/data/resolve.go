@@ -45,14 +45,14 @@ the write.`,
 	return cmd
 }
 
-// Resolution is the result of a write.
+// Resolution is the outcome of a write, as "skiff resolve" prints it.
 type Resolution struct {
 	Outcome string `json:"outcome"`
 	Version uint64 `json:"version,omitempty"`
 }
 
-// printResolved prints the result of [skiff.DB.Resolve], unless that is unknown. The error that it
-// returns sets the exit code.
+// printResolved prints the result of [skiff.DB.Resolve], unless the outcome is still unknown. The
+// returned error determines the exit code.
 func printResolved(w io.Writer, format string, version uint64, err error) error {
 	r := Resolution{"applied", version}
 	switch {

@@ -51,7 +51,7 @@ func TestResolve(t *testing.T) {
 			t.Errorf("%s: %+v, want %+v", test.format, got, test.want)
 		}
 	}
-	// The token of a write that was not applied is used up.
+	// The token of a write that was not applied cannot be reused.
 	if err := put("l", skiff.WithToken(never))(t.Context(), node.DB()); !errors.Is(err, skiff.ErrRejected) {
 		t.Errorf("got %v, want ErrRejected", err)
 	}
@@ -60,7 +60,7 @@ func TestResolve(t *testing.T) {
 	}
 }
 
-// TestResolveWithoutReply checks that an error of the request is not taken for the
+// TestResolveWithoutReply checks that a failure of the resolve request is not mistaken for the
 // result of the write.
 func TestResolveWithoutReply(t *testing.T) {
 	t.Parallel()
@@ -80,8 +80,8 @@ func TestResolveWithoutReply(t *testing.T) {
 	}
 }
 
-// TestUnknownOutcomeIsResolved checks that the error of a put whose reply is lost has a token, and
-// that "resolve" prints the result for it.
+// TestUnknownOutcomeIsResolved checks that a put whose reply is lost fails with a token, and that
+// "resolve" prints the result for that token.
 func TestUnknownOutcomeIsResolved(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -120,8 +120,8 @@ func TestUnknownOutcomeIsResolved(t *testing.T) {
 	}
 }
 
-// TestUnknownOutcomeExplainsResolve checks that the error of a write has the command that prints its result,
-// unless the cluster has forgotten that.
+// TestUnknownOutcomeExplainsResolve checks that the error of a write includes the "resolve"
+// command, unless the cluster no longer remembers the write.
 func TestUnknownOutcomeExplainsResolve(t *testing.T) {
 	const told = "skiff: line 1: load: put: outcome unknown: "
 	for cause, want := range map[error]string{

@@ -15,8 +15,8 @@ import (
 // saveInterval is the minimum time between two writes of a load's state to disk.
 const saveInterval = 250 * time.Millisecond
 
-// resumeState is the content of a state file: the line up to which everything is acknowledged, the
-// input, and the cluster.
+// resumeState is the content of a --resume file. It identifies the input and the cluster, and holds
+// the line up to which all records are acknowledged.
 type resumeState struct {
 	Input   string `json:"input"`
 	Size    int64  `json:"size"` // -1: unknown
@@ -61,7 +61,8 @@ func openResumeFile(path string, want resumeState) (*resumeFile, error) {
 	return r, nil
 }
 
-// advance records that everything up to line is acknowledged.
+// advance records that all lines up to line are acknowledged. It saves the file at most once per
+// saveInterval.
 func (r *resumeFile) advance(line int64) error {
 	r.state.Line = line
 	if time.Since(r.saved) < saveInterval {

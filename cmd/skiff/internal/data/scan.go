@@ -75,7 +75,8 @@ To paginate, pass the last key of a page as --after, or as --to with --reverse.`
 	return cmd
 }
 
-// steps has the functions that move an iterator to the start of a scan, and to its next record.
+// scanDirection holds the functions that move an iterator to the first record of a scan, and to the
+// next record.
 type steps struct{ first, next func(iterator.Iterator) bool }
 
 func direction(reverse bool) steps {
@@ -85,7 +86,7 @@ func direction(reverse bool) steps {
 	return steps{iterator.Iterator.First, iterator.Iterator.Next}
 }
 
-// writeRecords writes the records of an iterator, at most limit if that is not 0.
+// writeRecords writes at most limit records from an iterator. A limit of 0 means all.
 func writeRecords(ctx context.Context, out *cli.RecordWriter, it iterator.Iterator, s steps, limit int, keysOnly bool) error {
 	for ok := s.first(it); ok; ok = s.next(it) {
 		if err := ctx.Err(); err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
-// sizeTableRows is the number of prefixes in the table. JSON has all that were measured.
+// sizeTableRows is the number of prefixes in the table. JSON output lists all measured prefixes.
 const sizeTableRows = 20
 
 func NewSizesCmd(e *cli.Env) *cobra.Command {
@@ -89,7 +89,7 @@ func printSizeTable(e *cli.Env, usage diskUsage, separator []byte) error {
 		rest -= r.bytes
 	}
 	if !complete || rest > 0 {
-		lines = append(lines, cli.SizeCell(max(rest, 0))+"\t(rest)") // a compaction may have run meanwhile
+		lines = append(lines, cli.SizeCell(max(rest, 0))+"\t(rest)") // a concurrent compaction can make rest negative
 	}
 	lines = append(lines, cli.SizeCell(usage.total)+"\t(total)")
 	if err := cli.PrintRows(e.Stdout, "table", lines, "SIZE\tKEYS", func(line string) string { return line }); err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// TestSizes shows that the parts of keys are listed once each, with the largest first.
+// TestSizes checks that each key prefix is listed once, largest first.
 func TestSizes(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -45,7 +45,7 @@ func TestSizes(t *testing.T) {
 			t.Errorf("skiff %q: %q, want %q", test.args, got, test.want)
 		}
 	}
-	c.OK(t, "compact") // so that the keys are in tables
+	c.OK(t, "compact") // flush the keys to table files
 	if out := c.OK(t, "sizes", "user/", "-o", "jsonl"); !strings.HasPrefix(out, `{"prefix":"user/1/","bytes":`) || strings.HasPrefix(out, `{"prefix":"user/1/","bytes":0}`) {
 		t.Errorf("the largest part does not come first: %s", out)
 	}
@@ -54,7 +54,8 @@ func TestSizes(t *testing.T) {
 	}
 }
 
-// The table has the largest prefix, although it sorts after more than a thousand others.
+// The table includes the largest prefix, although it sorts after more than a thousand other
+// prefixes.
 func TestSizesOfManyPrefixes(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)

@@ -21,12 +21,12 @@ const maxPrefixes = 1000
 // least as large as any prefix in it, so the search can stop when enough prefixes are as large as
 // the largest range.
 type sizeQuery struct {
-	prefix    []byte // of all keys
+	prefix    []byte // common prefix of all keys to measure
 	separator []byte // not empty
 	top       int    // the number of prefixes wanted
 }
 
-// sizeSource has the methods of a skiff.DB that a sizeQuery needs.
+// sizeSource is the subset of skiff.DB that a sizeQuery uses.
 type sizeSource interface {
 	NewKeyIterator(*util.Range, *opt.ReadOptions) iterator.Iterator
 	SizeOf([]util.Range) (leveldb.Sizes, error)
@@ -36,11 +36,11 @@ type sizeSource interface {
 type diskUsage struct {
 	rows     []sizeRow // the largest first
 	total    int64
-	complete bool  // rows has every prefix
+	complete bool  // rows contains every prefix
 	missed   int64 // if the search gave up, an upper bound for each prefix that is not in rows
 }
 
-// sizedRange is a range of keys that begins and ends between prefixes.
+// sizedRange is a key range with its estimated size. Its bounds never split a prefix.
 type sizedRange struct {
 	util.Range
 	bytes int64
@@ -74,7 +74,7 @@ func (q sizeQuery) run(ctx context.Context, db sizeSource) (diskUsage, error) {
 			usage.missed = next.bytes
 			return usage, nil
 		case !it.Seek(midpoint(first, last)):
-			return diskUsage{}, it.Error() // last is in the iterator's snapshot, so it has failed
+			return diskUsage{}, it.Error() // last is in the snapshot, so Seek can only fail by an error
 		}
 		parts := q.split(next.Range, it.Key(), first, last)
 		if sizes, err = db.SizeOf(parts); err != nil {
@@ -90,7 +90,7 @@ func (q sizeQuery) run(ctx context.Context, db sizeSource) (diskUsage, error) {
 	return usage, nil
 }
 
-// add inserts a row by size, and among equal sizes by prefix.
+// add inserts a row, keeping the rows sorted by descending size, then by prefix.
 func (u *diskUsage) add(row sizeRow) {
 	i, _ := slices.BinarySearchFunc(u.rows, row, func(a, b sizeRow) int {
 		return cmp.Or(cmp.Compare(b.bytes, a.bytes), bytes.Compare(a.prefix, b.prefix))
@@ -98,8 +98,9 @@ func (u *diskUsage) add(row sizeRow) {
 	u.rows = slices.Insert(u.rows, i, row)
 }
 
-// split returns the range of the prefix of key, followed by the rest of r on each side that has
-// keys. first and last are the keys at the ends of r.
+// split divides r around the prefix of key. It returns the range of that prefix first, followed by
+// the ranges before and after it, if they contain keys. first and last are the first and last key
+// in r.
 func (q sizeQuery) split(r util.Range, key, first, last []byte) []util.Range {
 	key = bytes.Clone(key)
 	middle := util.Range{Start: key, Limit: append(bytes.Clone(key), 0)}
@@ -116,8 +117,8 @@ func (q sizeQuery) split(r util.Range, key, first, last []byte) []util.Range {
 	return parts
 }
 
-// keysAtEnds returns the first and the last key in r, which has a key unless it is the iterator's
-// whole range. ok is false if there is none, or if the iterator has failed.
+// keysAtEnds returns the first and last key in r. r must contain a key, unless it is the iterator's
+// whole range. ok is false if there is no key, or if the iterator has failed.
 func keysAtEnds(it iterator.Iterator, r util.Range) (first, last []byte, ok bool) {
 	if !it.Seek(r.Start) {
 		return nil, nil, false
@@ -131,7 +132,8 @@ func keysAtEnds(it iterator.Iterator, r util.Range) (first, last []byte, ok bool
 	return first, bytes.Clone(it.Key()), ok
 }
 
-// midpoint returns a key from low to high, about halfway in the first 8 bytes in which they differ.
+// midpoint returns a key between low and high, inclusive. It averages the 8 bytes that follow their
+// common prefix.
 func midpoint(low, high []byte) []byte {
 	shared := 0
 	for shared < min(len(low), len(high)) && low[shared] == high[shared] {

@@ -87,7 +87,8 @@ func TestSizeQueryMatchesFullScan(t *testing.T) {
 	}
 }
 
-// Among far more prefixes than it measures, the search finds the large one wherever it sorts.
+// The search finds the largest prefix wherever it sorts, even among far more prefixes than it
+// measures.
 func TestSizeQueryFindsLargestOfMany(t *testing.T) {
 	t.Parallel()
 	for _, large := range []string{"a/", "item012345/", "z/"} {

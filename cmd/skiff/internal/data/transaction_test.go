@@ -37,8 +37,8 @@ func TestConditionsInJSON(t *testing.T) {
 	})
 }
 
-// FuzzTransactionLine checks that a line has one condition or operation, or none if it is empty or
-// invalid. A batch accepts the same operations, and no conditions.
+// FuzzTransactionLine checks that a line yields exactly one condition or operation, unless it is
+// empty or invalid. A batch accepts the same operations, but no conditions.
 func FuzzTransactionLine(f *testing.F) {
 	for _, line := range []string{
 		"put a 'b c' # d", "del a", "if a absent", "if a value ''", "if a version 7", "",

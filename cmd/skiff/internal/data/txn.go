@@ -71,7 +71,7 @@ conditions, and start over on exit code 4.`,
 	return cmd
 }
 
-// decodeCondition adds a condition. words are those after "if".
+// decodeCondition parses the words after "if", and adds the condition to t.
 func (t *transaction) decodeCondition(words []string) error {
 	if !t.Conditional {
 		return records.ErrUnconditional

@@ -116,7 +116,7 @@ applies the changes. COMMAND also runs for empty parts.`,
 	return cmd
 }
 
-// commandPatience is how long a command of --exec may go on after an interrupt.
+// commandGracePeriod is how long the --exec command may keep running after an interrupt.
 const commandPatience = 10 * time.Second
 
 // commitPrinter prints commits, or passes them to a command.
@@ -124,7 +124,7 @@ type commitPrinter struct {
 	e       *cli.Env
 	jsonl   bool
 	command string
-	// patience is how long the command may go on after the watch was interrupted, and then after SIGTERM.
+	// gracePeriod is the time from an interrupt to SIGTERM, and from SIGTERM to SIGKILL.
 	patience time.Duration
 	buf      []byte
 }
@@ -156,15 +156,15 @@ func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 	return err
 }
 
-// run runs the command for a commit. The next run, after a restart, begins with the same commit unless the command has finished, so
-// nothing of this one may go on then.
+// run runs the --exec command for a commit. If the command does not finish, a restarted watch
+// repeats the same commit, so no process of this run may survive until then.
 func (p *commitPrinter) run(ctx context.Context, c skiff.Commit) error {
 	cmd := exec.Command("sh", "-c", p.command) //nolint:noctx // it is ended below
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(records.AppendCommit(p.buf, c)), p.e.Stdout, p.e.StderrOfCommands()
 	cmd.Env = append(os.Environ(), "SKIFF_CURSOR="+string(c.Cursor))
 	cmd.WaitDelay = time.Second
 	inOwnGroup(p.e, cmd)
-	runtime.LockOSThread() // the command ends with the thread that has started it
+	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
 	defer runtime.UnlockOSThread()
 	err := cmd.Start()
 	if err == nil {
@@ -176,7 +176,8 @@ func (p *commitPrinter) run(ctx context.Context, c skiff.Commit) error {
 	return nil
 }
 
-// await waits until a command has ended. After ctx it may finish, for a time; then all that it has started is ended.
+// await waits for cmd to exit. Once ctx is done, cmd has the grace period to finish. Then cmd and
+// its process group get SIGTERM, and SIGKILL after another grace period.
 func (p *commitPrinter) await(ctx context.Context, cmd *exec.Cmd) (err error) {
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
@@ -196,9 +197,9 @@ func (p *commitPrinter) await(ctx context.Context, cmd *exec.Cmd) (err error) {
 		select {
 		case err = <-ended:
 			running = false
-		case <-time.After(50 * time.Millisecond): // nothing reports the end of other processes
+		case <-time.After(50 * time.Millisecond): // poll: the exit of other group members is not signaled
 		case <-late:
-			if err := signalGroup(cmd, syscall.SIGKILL); err != nil { // as one that "sudo" has started
+			if err := signalGroup(cmd, syscall.SIGKILL); err != nil { // for example, a command run with sudo
 				return fmt.Errorf("the command could not be ended, and goes on: %w", err)
 			}
 			if running {

@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// Watches from the beginning of the history, which end by themselves.
+// These watches start at the beginning of the history, and exit by themselves.
 func TestWatch(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -86,7 +86,8 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// A command gets a copy of the keys instead of an error where the history has a gap. It can continue within the copy.
+// If the history has a gap, the command receives a snapshot of the keys instead of an error. It can
+// resume in the middle of that snapshot.
 func TestWatchWithResync(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("sh"); err != nil {

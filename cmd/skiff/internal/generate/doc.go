@@ -1,2 +1,2 @@
-// Package generate has generators for property tests.
+// Package generate provides generators for property tests.
 package generate

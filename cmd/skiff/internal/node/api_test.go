@@ -9,7 +9,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// With --api, other programs reach the same keys. An address that everybody can reach needs TLS or --insecure.
+// With --api, other programs can access the same keys over HTTP. A non-loopback address needs TLS
+// or --insecure.
 func TestServeAPI(t *testing.T) {
 	t.Parallel()
 	address := clustertest.FreeAddresses(t, 1)[0]

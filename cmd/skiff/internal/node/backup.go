@@ -15,7 +15,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// backupRate is the default of --rate. A busy leader on two cores keeps nine tenths of its writes with it.
+// backupRate is the default of --rate, in bytes per second. At this rate, a busy leader on two
+// cores keeps 90% of its write throughput.
 const backupRate = 16 << 20
 
 func NewBackupCmd(e *cli.Env) *cobra.Command {
@@ -79,7 +80,8 @@ func writeBackup(ctx context.Context, e *cli.Env, db *skiff.DB, name string, per
 			r, err = db.Cluster().Backup(ctx, limited(ctx, w, perSecond))
 			return err
 		})
-		// The client reports both errors at most once per node.
+		// Retry if the node's state is corrupt. The loop is finite: the client reports this pair of
+		// errors at most once per node.
 		if again = name != "-" && errors.Is(err, skiff.ErrCorrupt) && errors.Is(err, skiff.ErrViewLost); again {
 			fmt.Fprintf(e.Stderr, "warning: %v; the backup begins again at another node\n", err)
 		}
@@ -109,7 +111,7 @@ func verifyBackup(ctx context.Context, e *cli.Env, name, format string) error {
 	return err
 }
 
-// openBackup opens a backup, which somebody may have compressed with gzip.
+// openBackup opens a backup, and decompresses it if the user has gzipped it.
 func openBackup(ctx context.Context, e *cli.Env, name string) (io.ReadCloser, error) {
 	in, err := cli.OpenInput(ctx, e, name)
 	if err != nil {
@@ -125,7 +127,7 @@ func openBackup(ctx context.Context, e *cli.Env, name string) (io.ReadCloser, er
 	}{plain, in}, nil
 }
 
-// limited returns a writer that writes at most some bytes per second to w; 0 means no limit.
+// limited returns a writer that writes at most perSecond bytes per second to w. 0 means no limit.
 func limited(ctx context.Context, w io.Writer, perSecond int64) io.Writer {
 	if perSecond == 0 {
 		return w
@@ -138,7 +140,7 @@ type limitedWriter struct {
 	ctx     context.Context
 	w       io.Writer
 	limiter *rate.Limiter
-	piece   int // bytes that are written at a time
+	piece   int // maximum bytes per write to w
 }
 
 func (l *limitedWriter) Write(b []byte) (written int, err error) {

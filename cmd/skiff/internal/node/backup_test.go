@@ -24,7 +24,7 @@ import (
 	"github.com/skiffdb/skiff/link"
 )
 
-// A backup has everything, can be loaded, and becomes a new cluster.
+// A backup is complete, can be loaded, and can be restored as a new cluster.
 func TestBackupCommands(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -89,7 +89,7 @@ func decode(t *testing.T, text string, v any) {
 	}
 }
 
-// Files that are no complete backups are refused before anything is written.
+// Files that are not complete backups are rejected before anything is written.
 func TestFilesThatAreNoBackups(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -135,7 +135,8 @@ func wantFiles(t *testing.T, dir string, names ...string) {
 	}
 }
 
-// After kill -9 in the middle, there is the old backup, and no directory. The next run needs no help.
+// After kill -9, the old backup is intact, and the restore directory does not exist. The next run
+// needs no manual cleanup.
 func TestKilledBackupAndRestore(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

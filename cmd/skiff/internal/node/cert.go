@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
 
-// certFiles are the flags of the commands that make certificates.
+// certFiles holds the flags of the cert commands.
 type certFiles struct {
 	dir     string
 	days    int
@@ -115,7 +115,8 @@ func (f *certFiles) authority() (*secure.Authority, error) {
 	return a, nil
 }
 
-// write writes a pair, and prints the names of its files.
+// write writes a certificate and its key, and prints the file names. If err is not nil, write
+// returns it instead.
 func (f *certFiles) write(e *cli.Env, name string, pair secure.Pair, err error) error {
 	if err != nil {
 		return err
@@ -148,8 +149,8 @@ func (f *certFiles) write(e *cli.Env, name string, pair secure.Pair, err error) 
 	return nil
 }
 
-// writeFile writes a file so that a reader sees its old or its new content, and nothing in between. An
-// existing certificate keeps its mode, a key does not: only its owner may read it.
+// writeFile replaces a file atomically. An existing certificate keeps its mode. A key (mode 0600)
+// always becomes readable by its owner only.
 func writeFile(name string, content []byte, mode fs.FileMode) error {
 	_, statErr := os.Stat(name)
 	f, err := cli.CreateOutput(name)

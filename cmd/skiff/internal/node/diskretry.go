@@ -10,32 +10,34 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// The wait before a node whose disk has failed is restarted. It doubles each time.
+// The backoff before a failed node is restarted. It doubles after each attempt.
 const (
 	firstDiskWait = time.Second
 	lastDiskWait  = 30 * time.Second
 )
 
-// memoryPatience is how long a node is restarted that lacks memory, which others may give back. After that the process ends, since
-// the next one has an address space of its own, in which a large log may fit.
+// outOfMemoryTimeout is how long a node that is out of memory keeps being restarted, in case other
+// processes free memory. After that the process exits: a new process gets a fresh address space, in
+// which a large log may fit.
 const memoryPatience = time.Minute
 
-// errRepairable means that a node has stopped, or was stopped, because its state is damaged, and that
-// there are other members from which its next start can repair it.
+// errRepairable means that a node has stopped, or was stopped, because its state store is damaged,
+// and that its next start can repair the state store from another member.
 var errRepairable = errors.New("the state is damaged, and a restart repairs it from another member")
 
-// keepServing runs a node with serve. It restarts the node when that has stopped because of a
-// failed or full disk, a damaged state, or a lack of file descriptors or memory. It returns when ctx ends, and after any other
-// error. It does not retry a node that has never started, so that the user sees the error.
+// keepServing runs a node by calling serve, which reports whether the node started. It restarts the
+// node with exponential backoff after a failure that may clear: a failed or full disk, a damaged
+// state store, or a lack of file descriptors or memory. The backoff is reset once a node has run
+// for maxRestartBackoff.
 //
-// serve reports whether the node has started. keepServing prints the disk's error, but not the same
-// one again while the node does not start. If a node has run for as long as the longest wait, the
-// next wait is short again.
+// keepServing returns when ctx is done, and after any other error. It does not retry a node that
+// has never started, so that the user sees the error. It prints the cause of each failure, but does
+// not repeat the same cause while the node keeps failing to start.
 func keepServing(ctx context.Context, e *cli.Env, address string, serve func(context.Context) (started bool, err error)) error {
 	var ever bool
 	var told error
 	wait := firstDiskWait
-	enough := time.Now() // when there was memory
+	enough := time.Now() // start of the current run of out-of-memory failures
 	for {
 		begun := time.Now()
 		started, err := serve(ctx)
@@ -68,8 +70,8 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 	}
 }
 
-// diskError returns the error of a full or broken disk, of a damaged state, of too many open files, or of a lack of memory; nil if
-// err is another error.
+// restartableCause returns the cause of err if a restart may fix it: a full or broken disk, a
+// damaged state store, too many open files, or a lack of memory. Otherwise it returns nil.
 func diskError(err error) error {
 	for _, disk := range []error{errRepairable, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM} {
 		if errors.Is(err, disk) {

@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// A node that was stopped by its disk is restarted until that succeeds, there is another error, or
+// A node that stopped because of its disk is restarted until it succeeds, another error occurs, or
 // a signal arrives.
 func TestKeepServing(t *testing.T) {
 	t.Parallel()
@@ -36,7 +36,7 @@ func TestKeepServing(t *testing.T) {
 		name   string
 		lives  []life          // the runs of the node, in order
 		signal time.Duration   // when the signal arrives
-		begins []time.Duration // when the runs begin
+		begins []time.Duration // start times of the runs
 		lines  []string        // output on standard error
 		want   error
 	}{
@@ -150,7 +150,7 @@ func TestKeepServing(t *testing.T) {
 	}
 }
 
-// The wait is at most half a minute.
+// The backoff is at most 30 s.
 func TestKeepServingWaitIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,8 +12,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A node has writes that the others have lost, because an older copy of a directory was put back.
-// It does not drop them: serve waits and prints the reason, and checksum and peers show it.
+// A node has writes that the other nodes lost, because a data directory was rolled back. The node
+// keeps those writes: serve prints the reason and waits, and checksum and peers report the
+// divergence.
 func TestServeDiverged(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

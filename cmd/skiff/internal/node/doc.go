@@ -1,2 +1,3 @@
-// Package node has the commands that run a node, and those for its directory, its backups and its certificates.
+// Package node implements the commands that run a node, and the commands for data directories,
+// backups and certificates.
 package node

@@ -9,10 +9,10 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// eventBuffer is the number of events that wait for a slow reader before further ones are dropped.
+// eventBuffer is the number of events buffered for a slow reader. Further events are dropped.
 const eventBuffer = 1024
 
-// printEvents prints the events of a node as JSON lines until it has stopped.
+// printEvents prints the events of a node as JSON lines until the node stops.
 func printEvents(e *cli.Env, events *skiff.Subscription) {
 	var missed uint64
 	for event := range events.C {

@@ -18,7 +18,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Commands take the address of a group like any other. Its members can be nodes of a program and those of "skiff serve".
+// Commands accept the address of a group like any other address. A group's members can be both
+// embedded nodes and "skiff serve" processes.
 func TestCommandsWithGroups(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(2)
@@ -59,7 +60,8 @@ func TestCommandsWithGroups(t *testing.T) {
 	}
 }
 
-// serviceManager receives what a command tells systemd, whose NOTIFY_SOCKET is in the environment of the result.
+// serviceManager plays systemd. It returns a CLI with NOTIFY_SOCKET set, and a function that
+// returns the notifications received.
 func serviceManager(t *testing.T) (c *clitest.CLI, received func() string) {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "notify")
@@ -69,7 +71,7 @@ func serviceManager(t *testing.T) (c *clitest.CLI, received func() string) {
 	}
 	t.Cleanup(func() { l.Close() })
 	return &clitest.CLI{Getenv: map[string]string{"NOTIFY_SOCKET": socket}}, func() string {
-		const end = "END" // queued behind all that has arrived
+		const end = "END" // sentinel, queued behind all earlier messages
 		if _, err := l.WriteTo([]byte(end), l.LocalAddr()); err != nil {
 			t.Fatal(err)
 		}
@@ -85,7 +87,7 @@ func serviceManager(t *testing.T) (c *clitest.CLI, received func() string) {
 	}
 }
 
-// awaitPage waits until a page has a text, and is not an error.
+// awaitPage waits until a GET of url succeeds, and the response contains want.
 func awaitPage(t *testing.T, url, want string) {
 	t.Helper()
 	for begin := time.Now(); ; {
@@ -100,8 +102,8 @@ func awaitPage(t *testing.T, url, want string) {
 	}
 }
 
-// Two machines serve two groups. A group that is removed from one of them ends alone there, also when the command
-// starts again. The command ends with its last group.
+// Two machines serve two groups. If a machine is removed from one group, only that group stops
+// there, also after a restart of the command. The command exits when its last group stops.
 func TestServeGroups(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -162,7 +164,8 @@ func TestServeGroups(t *testing.T) {
 	}
 }
 
-// If a group cannot start, the command stops the others, and its error names the group.
+// If a group cannot start, the other groups keep running, and the error of the command names the
+// failed group.
 func TestServeGroupsWhenOneFails(t *testing.T) {
 	t.Parallel()
 	machines, err := freeport.Addresses(2)
@@ -179,7 +182,7 @@ func TestServeGroupsWhenOneFails(t *testing.T) {
 	s := clitest.StartServe(t, append(serve, "customers,orders")...)
 	s.AwaitLines(t, "failed "+address.WithGroup(machines[0], "orders"), "ready "+address.WithGroup(machines[0], "customers"))
 	go func() {
-		for s.Log.Scan() { // so that it can write on
+		for s.Log.Scan() { // drain the log, so that the command does not block
 		}
 	}()
 	resp, err := http.Get("http://" + address.Short(machines[1]) + "/healthz")
@@ -190,7 +193,7 @@ func TestServeGroupsWhenOneFails(t *testing.T) {
 	if want := "customers: leader\norders: failed\n"; err != nil || resp.StatusCode != http.StatusServiceUnavailable || string(body) != want {
 		t.Errorf("/healthz: %s %q, %v", resp.Status, body, err)
 	}
-	_ = resp.Body.Close() // it was read
+	_ = resp.Body.Close() // already read
 	s.Stop()
 	if code := s.AwaitCode(t); code != 1 {
 		t.Errorf("exit code %d", code)

@@ -78,7 +78,7 @@ func TestServeHTTP(t *testing.T) {
 	}
 }
 
-// An invalid address is an error before the node opens its directory.
+// An invalid address is rejected before the node opens its directory.
 func TestServeHTTPWhereItCannot(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
@@ -110,7 +110,8 @@ func TestServeHTTPWhereItCannot(t *testing.T) {
 	}
 }
 
-// A service tries again while its machine lacks the address for --http. Nothing may stay of each try.
+// serve retries while the machine lacks the address for --http. The attempts must not leak
+// goroutines.
 func TestServeLeavesNothingWithoutItsHTTPAddress(t *testing.T) { // not parallel, since it counts goroutines
 	before := goleak.IgnoreCurrent()
 	addresses, err := freeport.Addresses(1)
@@ -129,7 +130,8 @@ func TestServeLeavesNothingWithoutItsHTTPAddress(t *testing.T) { // not parallel
 	goleak.VerifyNone(t, before)
 }
 
-// apiClient returns a client of a handler that is served as --api does over TLS, in a bubble. It reads nothing after deaf is closed.
+// apiClient serves handler over TLS as --api does, in a synctest bubble, and returns a client for
+// it. The client stops reading when deaf is closed.
 func apiClient(t *testing.T, handler http.Handler, http2 bool, deaf <-chan struct{}) *http.Client {
 	t.Helper()
 	const address = "/ip4/10.0.0.9/tcp/443"
@@ -148,14 +150,14 @@ func apiClient(t *testing.T, handler http.Handler, http2 bool, deaf <-chan struc
 	}()
 	transport := &http.Transport{
 		ForceAttemptHTTP2: http2,
-		MaxConnsPerHost:   6,                                     // as browsers
+		MaxConnsPerHost:   6,                                     // as in browsers
 		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the test is about connections
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			c, err := network.Host("client").Dial(ctx, to)
 			return &deafConn{c, deaf, end}, err
 		},
 	}
-	if deaf == nil { // an answer that is not read fills this
+	if deaf == nil { // an unread response fills this
 		transport.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10}
 	}
 	t.Cleanup(func() {
@@ -167,7 +169,7 @@ func apiClient(t *testing.T, handler http.Handler, http2 bool, deaf <-chan struc
 	return &http.Client{Transport: transport}
 }
 
-// deafConn reads nothing after deaf is closed, until end is.
+// deafConn blocks reads from when deaf is closed until end is closed.
 type deafConn struct {
 	net.Conn
 	deaf, end <-chan struct{}
@@ -184,7 +186,8 @@ func (c *deafConn) Read(b []byte) (int, error) {
 	}
 }
 
-// A client that reads nothing holds its request no longer than a minute, also if it reads other answers on the same connection.
+// A client that does not read its response holds the request for at most a minute, even if it reads
+// other responses on the same connection.
 func TestClientsThatReadNothing(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -228,7 +231,7 @@ func TestClientsThatReadNothing(t *testing.T) {
 	}
 }
 
-// However many pages of a browser watch, it can still read keys.
+// A browser can still read keys, however many of its pages hold watches.
 func TestManyPagesWatch(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -250,7 +253,8 @@ func TestManyPagesWatch(t *testing.T) {
 	})
 }
 
-// A client that sends a request every ten minutes, as balancers allow, can keep its connection.
+// A client can keep a connection that is idle for ten minutes between requests, as load balancers
+// do.
 func TestIdleConnectionsStay(t *testing.T) {
 	t.Parallel()
 	for _, http2 := range []bool{false, true} {
@@ -274,7 +278,7 @@ func TestIdleConnectionsStay(t *testing.T) {
 	}
 }
 
-// "skiff outbox serve" unpacks compressed events. Its limit is for what comes out.
+// "skiff outbox serve" decompresses events. Its size limit applies to the decompressed event.
 func TestCompressedEvents(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -11,7 +11,9 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// otherDialer connects to other clusters, with the certificate for one or else that of the node. flag is what sets the former.
+// remoteDialer returns a function that connects to another cluster. The function uses the TLS
+// settings in files or, if files is nil, the node's own settings, security. flag names the flag
+// that sets files, for a hint in errors.
 func otherDialer(e *cli.Env, security *skiff.TLS, flag string) func(ctx context.Context, nodes []string, files *skiff.TLS) (*skiff.DB, error) {
 	return func(ctx context.Context, nodes []string, files *skiff.TLS) (*skiff.DB, error) {
 		db, _, err := e.Open(ctx, nodes, skiff.DialOptions{TLS: cmp.Or(files, security)})
@@ -22,13 +24,13 @@ func otherDialer(e *cli.Env, security *skiff.TLS, flag string) func(ctx context.
 	}
 }
 
-// serveLinks runs the links of a node's cluster until ctx ends.
+// serveLinks runs the links of a node's cluster until ctx is done.
 func serveLinks(ctx context.Context, e *cli.Env, node *skiff.Node, security *skiff.TLS, logger *slog.Logger) error {
 	dial := otherDialer(e, security, "--partner-cert")
 	return link.ServePartners(ctx, node, func(ctx context.Context, p link.Partner) (*skiff.DB, error) { return dial(ctx, p.Nodes, p.TLS) }, logger)
 }
 
-// serveMirrors runs the mirrors that a node's cluster stores until ctx ends.
+// serveMirrors runs the mirrors stored in a node's cluster until ctx is done.
 func serveMirrors(ctx context.Context, e *cli.Env, node *skiff.Node, security *skiff.TLS, logger *slog.Logger) error {
 	dial := otherDialer(e, security, "--from-cert")
 	return mirror.ServeStored(ctx, node, func(ctx context.Context, m mirror.Stored) (*skiff.DB, error) { return dial(ctx, m.Nodes, m.TLS) }, logger)

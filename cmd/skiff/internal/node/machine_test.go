@@ -12,11 +12,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// patienceWithMachines is how long a node waits for its machine.
+// bootTimeout is how long serve retries while the machine is booting.
 const patienceWithMachines = 5 * time.Minute
 
-// A machine without a clock battery starts in a year before that of its certificate. A node waits for the clock, and then returns
-// the error.
+// A machine without a battery-backed clock boots with a date before its certificate is valid. serve
+// waits for the clock to be set, and finally returns the error.
 func TestServeBeforeItsCertificate(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -27,12 +27,12 @@ func TestServeBeforeItsCertificate(t *testing.T) {
 	}{
 		"a node":                  {node, patienceWithMachines},
 		"groups":                  {append([]string{"--group", "a,b"}, node...), patienceWithMachines},
-		"the wrong certificate":   {client, patienceWithMachines}, // which is not valid yet either
+		"the wrong certificate":   {client, patienceWithMachines}, // also not valid yet
 		"another kind of mistake": {append([]string{"--expect", "-1"}, node...), 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { // the clock of a bubble begins in 2000
-				defer time.Sleep(2 * time.Second) // goleveldb's pool of buffers outlives Close by one
+			synctest.Test(t, func(t *testing.T) { // a synctest bubble's clock starts in 2000
+				defer time.Sleep(2 * time.Second) // goleveldb's buffer pool outlives Close by a second
 				begun := time.Now()
 				r := (&clitest.CLI{}).Run(t, append([]string{"serve", "127.0.0.1:9490", "--in-memory"}, test.args...)...)
 				if took := time.Since(begun); took != test.want || r.Code != 2 {
@@ -46,14 +46,14 @@ func TestServeBeforeItsCertificate(t *testing.T) {
 	}
 }
 
-// A service waits for the address that it listens on. A signal ends the wait.
+// serve waits until the machine has the listen address. A signal interrupts the wait.
 func TestServeBeforeItsAddress(t *testing.T) {
 	t.Parallel()
 	token := filepath.Join(t.TempDir(), "token")
 	if err := os.WriteFile(token, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	const nowhere = "192.0.2.1:9490" // an address for documentation, which no machine has
+	const nowhere = "192.0.2.1:9490" // reserved for documentation, so no machine has it
 	for name, args := range map[string][]string{
 		"a node":    {"serve", nowhere, "--insecure", "--in-memory"},
 		"an outbox": {"outbox", "serve", "--dir", t.TempDir(), "--http", nowhere, "--http-token-file", token, "--node", "127.0.0.1:1"},

@@ -20,15 +20,16 @@ type monitored struct {
 	handler http.Handler
 }
 
-// prepare takes a node before its start, so that the web UI gets the events of the start. The
-// first node is reported on at once, and a later one when the caller calls started.
+// prepare must be called before node starts, so that the web UI receives the startup events. The
+// first node becomes current immediately. A later node becomes current when the caller calls
+// started.
 func (m *monitor) prepare(node *skiff.Node) (started func()) {
 	next := &monitored{node, m.handlerOf(node)}
 	m.current.CompareAndSwap(nil, next)
 	return func() { m.current.Store(next) }
 }
 
-// node returns nil before the first call of prepare.
+// node returns the current node, or nil before the first call of prepare.
 func (m *monitor) node() *skiff.Node {
 	if current := m.current.Load(); current != nil {
 		return current.node

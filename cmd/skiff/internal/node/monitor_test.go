@@ -38,7 +38,8 @@ func (d *brokenDisk) Open(address, logStore string) (disk.Volume, error) {
 	return nil, syscall.EIO
 }
 
-// serveOn runs serve on a disk until the test ends, and returns the URL of its --http server.
+// serveOn runs serve on the given disk for the rest of the test, and returns the URL of its --http
+// server.
 func serveOn(t *testing.T, d disk.Disk, args ...string) string {
 	ctx, stop := context.WithCancel(disk.With(t.Context(), d))
 	out, in := io.Pipe()
@@ -50,8 +51,8 @@ func serveOn(t *testing.T, d disk.Disk, args ...string) string {
 	return "http://" + s.HTTPAddress(t)
 }
 
-// While a failed node waits for its restart, and also after a restart has failed, /metrics has the
-// series on which SkiffNodeFailed fires. The same server then reports on the new node.
+// While a failed node waits for its restart, and also after a restart has failed, /metrics exports
+// the series that triggers SkiffNodeFailed. The same server then reports on the new node.
 func TestHTTPOutlivesNodeRestarts(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -21,8 +21,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// TestServeWithoutReaderOfItsLog checks that a node works, and ends after a signal, if nobody reads its log
-// and its events from the first line on.
+// TestServeWithoutReaderOfItsLog checks that a node works, and exits on a signal, even if its log
+// and its events are never read.
 func TestServeWithoutReaderOfItsLog(t *testing.T) {
 	t.Parallel()
 	full, closed := clitest.BrokenPipes(t)
@@ -37,7 +37,7 @@ func TestServeWithoutReaderOfItsLog(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			if test.pipe == full {
-				testmode.OnlyDeep(t) // the process waits for a while before it gives the last lines up
+				testmode.OnlyDeep(t) // slow: the process waits before it drops the last lines
 			}
 			addresses, err := freeport.Addresses(1)
 			if err != nil {
@@ -58,8 +58,8 @@ func TestServeWithoutReaderOfItsLog(t *testing.T) {
 	}
 }
 
-// TestServeUnderSystemd checks the messages for Type=notify, and that SIGHUP, which systemd and closed
-// terminals may repeat, ends the node in an orderly way.
+// TestServeUnderSystemd checks the notifications for Type=notify. It also checks that SIGHUP shuts
+// the node down gracefully, even if it is repeated, as by systemd or a closed terminal.
 func TestServeUnderSystemd(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -97,7 +97,7 @@ func runUnderSystemd(t *testing.T, args ...string) {
 		}
 		return string(message[:n])
 	}
-	stuck, _ := clitest.BrokenPipes(t) // so the process waits a while before it ends
+	stuck, _ := clitest.BrokenPipes(t) // delays the exit of the process
 	node := clitest.StartProcess(t, func(cmd *exec.Cmd) {
 		cmd.Env, cmd.Stderr = append(cmd.Env, "NOTIFY_SOCKET="+socket), stuck
 	}, args...)
@@ -113,7 +113,7 @@ func runUnderSystemd(t *testing.T, args ...string) {
 	var again sync.WaitGroup
 	defer again.Wait()
 	again.Go(func() {
-		for node.Process.Signal(syscall.SIGHUP) == nil { // until it has ended
+		for node.Process.Signal(syscall.SIGHUP) == nil { // until the process has exited
 			time.Sleep(10 * time.Millisecond)
 		}
 	})
@@ -122,7 +122,8 @@ func runUnderSystemd(t *testing.T, args ...string) {
 	}
 }
 
-// TestServeWithNohup checks that a node survives the end of its terminal if SIGHUP was ignored at its start.
+// TestServeWithNohup checks that a node survives the loss of its terminal if it was started with
+// SIGHUP ignored.
 func TestServeWithNohup(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
@@ -150,7 +151,7 @@ func TestServeWithNohup(t *testing.T) {
 	}
 }
 
-// A process that cannot have enough open files for all of its groups says so at once.
+// If the file descriptor limit is too low for all groups, the process reports that immediately.
 func TestServeMoreGroupsThanFilesAllow(t *testing.T) {
 	t.Parallel()
 	machines, err := freeport.Addresses(1)

@@ -89,7 +89,7 @@ const recoverWarning = `  WRITES ARE LOST if other nodes acknowledged them and t
 
   MAKE A COPY of the directory first, while the node is down.`
 
-// afterRecovery returns what to do next, with this node and the others.
+// afterRecovery returns instructions for the next steps on this node and the other old members.
 func afterRecovery(r skiff.RecoverReport) string {
 	others := slices.DeleteFunc(slices.Clone(r.OldMembers), func(a string) bool { return a == r.Address })
 	if len(others) == 0 {

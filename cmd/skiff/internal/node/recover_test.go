@@ -17,8 +17,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// stoppedNode returns the data directory of one of three members, with one key. The other members
-// are lost.
+// stoppedNode returns the address and data directory of one of three members. The directory
+// contains one key. The other members are lost.
 func stoppedNode(t *testing.T) (address, dir string) {
 	t.Helper()
 	addresses, err := freeport.Addresses(3)
@@ -40,7 +40,7 @@ func stoppedNode(t *testing.T) (address, dir string) {
 	if err := nodes[0].DB().Put([]byte("k"), []byte("v"), nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := nodes[0].ReadConsensus(clitest.Bounded(t)); err != nil { // it may have been the last one to get the key
+	if err := nodes[0].ReadConsensus(clitest.Bounded(t)); err != nil { // this node may not have applied the key yet
 		t.Fatal(err)
 	}
 	if r := clitest.On(addresses[0]).With("yes\n").Run(t, "recover", dir, "--as-single"); r.Code != 1 || r.Stdout != "" || !strings.Contains(r.Stderr, "in use") {

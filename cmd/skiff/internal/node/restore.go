@@ -57,7 +57,7 @@ To restore lost keys into a running cluster, use 'skiff load --if-absent'.`,
 	return cmd
 }
 
-// afterRestore returns what to do next.
+// afterRestore returns instructions for the next steps.
 func afterRestore(address string, r backup.RestoreReport) string {
 	text := fmt.Sprintf(`Restored version %d. Start the node, and then each of the others with an empty directory, all with the TLS flags that the old
 nodes had:

@@ -176,7 +176,7 @@ Until then, warnings name the nodes that this node is waiting for.`,
 // serveNode runs one node, and restarts it after disk failures. The --http server runs throughout.
 func serveNode(ctx context.Context, s nodeServer, h *daemon.HTTPOptions, api *daemon.APIOptions) (err error) {
 	if _, err := skiff.New(s.address, s.options); err != nil {
-		return err // before a port is opened
+		return err // validate the options before opening a port
 	}
 	s.monitor = &monitor{handlerOf: h.Handler}
 	s.publish = func(node *skiff.Node) (func() error, error) { return api.Publish(s.e, s.tls, node) }
@@ -190,7 +190,8 @@ func serveNode(ctx context.Context, s nodeServer, h *daemon.HTTPOptions, api *da
 	return keepServing(ctx, s.e, s.address, s.serve)
 }
 
-// announcedNames returns the names in a list under which a node is announced in the local network.
+// announcedNames returns the names of the "mdns:" sources in list. The node announces itself under
+// these names in the local network.
 func announcedNames(list []string) (names []string) {
 	for _, item := range list {
 		if rest, ok := strings.CutPrefix(item, "mdns:"); ok && address.IsSource(item) {
@@ -201,7 +202,8 @@ func announcedNames(list []string) (names []string) {
 	return names
 }
 
-// announce announces a node until ctx ends. It warns once if the network has no multicast, and tries again.
+// announce announces a node by mDNS until ctx is done. If that fails, for example in a network
+// without multicast, it warns once, and retries every minute.
 func announce(ctx context.Context, e *cli.Env, name, address string) {
 	for warned := false; ctx.Err() == nil; warned = true {
 		err := discover.Announce(ctx, name, address)
@@ -215,10 +217,10 @@ func announce(ctx context.Context, e *cli.Env, name, address string) {
 	}
 }
 
-// addFormerFlags adds the former names of flags, which scripts may still use. They are not in the help, and
-// each use prints the name to use instead.
+// addDeprecatedFlags adds the old names of renamed flags, which scripts may still use. They are
+// hidden from the help, and each use prints the new name.
 func addFormerFlags(e *cli.Env, flags *pflag.FlagSet, o *skiff.Options) {
-	flags.SetOutput(e.Stderr) // cobra would print that to standard output
+	flags.SetOutput(e.Stderr) // cobra would print deprecation notices to standard output
 	flags.BoolVar(&o.AwaitJoin, "standby", false, "")
 	flags.IntVar(&o.ReadyVoters, "min-consensus", 0, "")
 	flags.Int64Var(&o.TransferRate, "install-rate", 0, "")
@@ -227,7 +229,8 @@ func addFormerFlags(e *cli.Env, flags *pflag.FlagSet, o *skiff.Options) {
 	}
 }
 
-// warnAlone warns if --peer or --join is given and names nobody, for example because a variable is empty.
+// warnEmptyPeerFlags warns if --peer or --join was given, for example with an empty shell variable.
+// The caller has checked that both lists are empty.
 func warnAlone(e *cli.Env, flags *pflag.FlagSet) {
 	for _, name := range []string{"peer", "join"} {
 		if flags.Changed(name) {
@@ -236,23 +239,23 @@ func warnAlone(e *cli.Env, flags *pflag.FlagSet) {
 	}
 }
 
-// nodeServer runs the node at an address, again after each restart.
+// nodeServer runs the node at one address. Each call of serve creates a new node.
 type nodeServer struct {
 	e       *cli.Env
 	address string
 	options skiff.Options
-	tls     *skiff.TLS // for links and mirrors; a node with a Network has none in its options
-	events  bool       // whether to print them
+	tls     *skiff.TLS // for links and mirrors; options.TLS is nil if the node shares a Network
+	events  bool       // print events
 
-	replicated bool // the node had other members in its latest run
+	replicated bool // the cluster had other members during the node's latest run
 	monitor    *monitor
-	// publish serves what lasts only as long as one node, until the caller calls end.
+	// publish exposes one run of the node, for example by the HTTP API, until the caller calls end.
 	publish func(*skiff.Node) (end func() error, err error)
-	// ready and stopping tell the service manager. They may be called several times.
+	// ready and stopping notify the service manager. They may be called several times.
 	ready, stopping func()
 }
 
-// serve runs a node until ctx ends or it fails, and reports whether it has started.
+// serve runs a node until ctx is done or the node fails. It reports whether the node started.
 func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	e, o := s.e, s.options
 	node, err := skiff.New(s.address, o)
@@ -262,7 +265,7 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	report := s.monitor.prepare(node)
 	end, err := s.publish(node)
 	if err != nil {
-		return false, errors.Join(err, node.Stop(ctx)) // it never started, and ends its subscriptions
+		return false, errors.Join(err, node.Stop(ctx)) // never started, but Stop closes its subscriptions
 	}
 	defer func() { err = errors.Join(err, end()) }()
 	if s.events {
@@ -289,7 +292,7 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	}
 	linking, endLinks := context.WithCancel(ctx)
 	var links sync.WaitGroup
-	links.Go(func() { _ = serveLinks(linking, e, node, s.tls, o.Logger) }) // these end with ctx
+	links.Go(func() { _ = serveLinks(linking, e, node, s.tls, o.Logger) }) // both return when linking is canceled
 	links.Go(func() { _ = serveMirrors(linking, e, node, s.tls, o.Logger) })
 	err = s.watch(ctx, node)
 	if ctx.Err() != nil {
@@ -302,13 +305,14 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	return true, errors.Join(err, node.Stop(stopCtx))
 }
 
-// waitReady is Node.WaitReady, but keeps waiting if a majority has older copies of its data
-// directories, or if there are several clusters of one node: the other nodes must be able to see
-// this one. It prints the error, which describes the repair.
+// waitReady is like Node.WaitReady, but keeps waiting in two cases: a majority of the data
+// directories was rolled back, or this node is one of several single-node clusters. The node must
+// stay up so that the other nodes can see it. waitReady prints the error once, since it describes
+// the repair.
 func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 	for told := false; ; told = true {
 		err := node.WaitReady(ctx)
-		// A node that leads, and is not ready, is the only member of its cluster.
+		// A leader that is not ready must be the only member of its cluster.
 		alone := errors.Is(err, skiff.ErrPeersDisagree) && node.Leader() == node.Address()
 		if !alone && !errors.Is(err, skiff.ErrRolledBack) || ctx.Err() != nil || errors.Is(err, skiff.ErrFailed) {
 			return err
@@ -323,8 +327,8 @@ func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 	}
 }
 
-// watch prints that the node is ready. It returns nil when ctx ends or the node was removed from
-// its cluster, and an error when the node has failed.
+// watch prints the "ready" line once the node is ready, and then waits. It returns nil when ctx is
+// done or the node is removed from its cluster, and an error when the node fails.
 func (s *nodeServer) watch(ctx context.Context, node *skiff.Node) error {
 	e := s.e
 	starting, started := context.WithCancel(ctx)
@@ -355,8 +359,8 @@ func (s *nodeServer) watch(ctx context.Context, node *skiff.Node) error {
 	return err
 }
 
-// awaitEnd returns nil when ctx is done, the error of a node that has stopped itself, and errRepairable
-// when a restart would repair the node.
+// awaitStop waits for a reason to stop the node. It returns nil when ctx is done, the node's error
+// if the node stopped itself, and errRepairable when a restart would repair the node.
 func (s *nodeServer) awaitEnd(ctx context.Context, node *skiff.Node) error {
 	events := node.Subscribe(16, skiff.KindRepairable, skiff.KindJoined)
 	defer events.Close()
@@ -375,7 +379,8 @@ func (s *nodeServer) awaitEnd(ctx context.Context, node *skiff.Node) error {
 	}
 }
 
-// checkExposure returns an error for a node without TLS that other machines can reach.
+// checkExposure returns an error if other machines can reach a node that has no TLS, unless
+// insecure is set.
 func checkExposure(addr string, o skiff.Options, insecure bool) error {
 	if o.TLS != nil || insecure {
 		return nil

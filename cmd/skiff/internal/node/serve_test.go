@@ -45,7 +45,7 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// Scripts for commit 12eff52 use former names of flags.
+// Scripts written for commit 12eff52 use the old flag names.
 func TestFormerFlagsOfServe(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)

@@ -20,8 +20,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// checkGroups checks a command line with --group. It returns the canonical address of this machine, and makes those of
-// other machines in o canonical, too.
+// checkGroups validates a command line with --group. It returns the canonical form of addr, and
+// canonicalizes the addresses in o.
 func checkGroups(addr string, groups []string, o *skiff.Options) (_ string, err error) {
 	if len(groups) == 0 {
 		return "", cli.Usagef("--group names no group; leave it out to run one node")
@@ -50,14 +50,14 @@ func checkGroups(addr string, groups []string, o *skiff.Options) (_ string, err 
 type groupServer struct {
 	nodeServer
 	name    string
-	node    atomic.Pointer[skiff.Node] // for probes; nil while none runs
-	removed atomic.Bool                // from its cluster, so that it needs no node
-	failed  atomic.Bool                // so that no restart of its node helps
+	node    atomic.Pointer[skiff.Node] // for probes; nil while no node is running
+	removed atomic.Bool                // the node was removed from its cluster
+	failed  atomic.Bool                // the node failed, and a restart would not help
 }
 
-// serveGroups runs a node for each group on one port. It returns when ctx ends, or when no group has a node any more: it
-// was removed from its cluster, or has failed, and no restart of the node helps. The error is that of all groups that have
-// failed. common has the command line, which is for all groups.
+// serveGroups runs one node per group, all on one port. common holds the settings that all groups
+// share. It returns when ctx is done, or when every group's node has been removed from its cluster
+// or has failed permanently. The error joins the errors of all failed groups.
 func serveGroups(ctx context.Context, common nodeServer, names []string, h *daemon.HTTPOptions) (err error) {
 	o := common.options
 	network, err := skiff.NewNetwork(common.address, groupopts.Network(o))
@@ -82,7 +82,7 @@ func serveGroups(ctx context.Context, common nodeServer, names []string, h *daem
 	for i, g := range groups {
 		running.Go(func() {
 			if errs[i] = g.run(ctx); descriptors.Exhausted(errs[i]) {
-				stop() // the process is not made for so many groups
+				stop() // too few file descriptors for this many groups
 			}
 		})
 	}
@@ -114,15 +114,15 @@ func newGroupServers(common nodeServer, network *skiff.Network, names []string, 
 	return groups
 }
 
-// run returns nil when ctx ends or the group has been removed from its cluster.
+// run serves the group. It returns nil when ctx is done or the node was removed from its cluster.
 func (g *groupServer) run(ctx context.Context) error {
 	err := keepServing(ctx, g.e, g.address, g.serve)
-	before := errors.Is(err, skiff.ErrNodeRemoved) // removed before this start, which is no failure of the other groups
+	before := errors.Is(err, skiff.ErrNodeRemoved) // removed before this start; not a failure
 	if err != nil && !before {
 		if ctx.Err() == nil {
 			fmt.Fprintf(g.e.Stderr, "failed %s: %v\n", g.address, err)
 			g.failed.Store(true)
-			g.ready() // the others do not wait for it
+			g.ready() // so that this group does not block readiness
 		}
 		return fmt.Errorf("group %s: %w", g.name, err)
 	}
@@ -136,7 +136,8 @@ func (g *groupServer) run(ctx context.Context) error {
 	return nil
 }
 
-// handlerOfGroups serves the metrics of all groups, with a label for the group, and probes that have a line for each.
+// groupsHandler serves the web UIs and metrics of all groups, and probes with one line per group.
+// Metrics get a "group" label.
 func handlerOfGroups(o *daemon.HTTPOptions, groups []*groupServer) http.Handler {
 	mux, private := o.Mux(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var all []prometheus.Collector
@@ -176,7 +177,7 @@ func (g *groupServer) probe(probe func(daemon.Probed) (bool, string)) (ok bool, 
 	return probe(noNode{})
 }
 
-// noNode stands for a node that has not started yet, or waits until its disk works.
+// noNode is the probe target for a node that has not started yet, or is waiting for a restart.
 type noNode struct{}
 
 func (noNode) State() skiff.State { return skiff.StateStopped }

@@ -120,7 +120,7 @@ func TestServeRefusesExposure(t *testing.T) {
 			t.Errorf("%q: %+v", args, r)
 		}
 	}
-	// With --insecure it gets further, to the directory.
+	// With --insecure, serve passes the check, and fails on the directory.
 	if r := c.Run(t, "serve", "10.0.0.1:9490", "--insecure", "--dir", "/dev/null/x"); r.Code != 1 {
 		t.Errorf("%+v", r)
 	}

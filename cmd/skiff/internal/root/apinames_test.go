@@ -19,7 +19,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Errors of the library name options of Go programs. A command names its flags instead.
+// The library's errors name Go options. Commands print the equivalent flags instead.
 func TestErrorsNameFlags(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -38,14 +38,15 @@ func TestErrorsNameFlags(t *testing.T) {
 	}
 }
 
-// notInCommands are texts with names of the Go API that no command prints as an error.
+// notInCommands lists texts that contain Go API names, but that no command prints as an error.
 var notInCommands = []string{
 	"see Options.TLS",     // a warning
 	"web.Options.Origins", // serve checks --api-origin itself
-	"or set Discover",     // without nodes, a command says so itself
+	"or set Discover",     // commands check for missing nodes themselves
 }
 
-// TestNoErrorNamesGoOptions looks at all texts in the source of the command and its packages.
+// TestNoErrorNamesGoOptions checks all string literals in the source of the command and its
+// packages.
 func TestNoErrorNamesGoOptions(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -64,7 +65,7 @@ func TestNoErrorNamesGoOptions(t *testing.T) {
 	var names []string
 	for _, o := range []any{skiff.Options{}, skiff.DialOptions{}} {
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(o)) {
-			if f.Name != "TLS" && f.Name != "Network" { // which are words, too
+			if f.Name != "TLS" && f.Name != "Network" { // these are also ordinary words
 				names = append(names, f.Name)
 			}
 		}
@@ -103,7 +104,8 @@ func TestNoErrorNamesGoOptions(t *testing.T) {
 	}
 }
 
-// eachText calls f with all strings of several words in a file, and whether they belong to an OptionError.
+// eachText calls f with each multi-word string literal in a file, and with whether the literal
+// belongs to an OptionError.
 func eachText(t *testing.T, file string, f func(text string, option bool)) {
 	t.Helper()
 	parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)

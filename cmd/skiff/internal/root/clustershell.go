@@ -50,13 +50,13 @@ standard input.`,
 // clusterShell runs command lines on a running cluster.
 type clusterShell struct {
 	outer    *cli.Env
-	flags    *cobra.Command // those of the shell apply to all commands
+	flags    *cobra.Command // the shell command, whose flags apply to all commands
 	client   *cli.Client
-	stdin    io.Reader         // of the commands
-	terminal liner.ModeApplier // how the commands expect it; nil for a script
+	stdin    io.Reader         // standard input for commands
+	terminal liner.ModeApplier // terminal mode to restore for commands; nil for a script
 }
 
-// converse prompts for commands.
+// runInteractive prompts for commands until the user quits.
 func (s *clusterShell) converse(ctx context.Context) error {
 	var err error
 	if s.terminal, err = liner.TerminalMode(); err != nil {
@@ -76,7 +76,7 @@ func (s *clusterShell) run(ctx context.Context, line string) error {
 		return cli.Usagef("%w", err)
 	}
 	if len(words) > 0 && words[0] == "skiff" {
-		words = words[1:] // the examples in the help begin with it
+		words = words[1:] // allow pasting examples from the help
 	}
 	if len(words) == 0 {
 		return nil
@@ -86,7 +86,7 @@ func (s *clusterShell) run(ctx context.Context, line string) error {
 		if err != nil {
 			return err
 		}
-		defer func() { _ = prompting.ApplyMode() }() // the next prompt reports an error
+		defer func() { _ = prompting.ApplyMode() }() // the next prompt reports any error
 		if err := s.terminal.ApplyMode(); err != nil {
 			return err
 		}
@@ -94,7 +94,7 @@ func (s *clusterShell) run(ctx context.Context, line string) error {
 	out := &lineEnd{to: s.outer.Stdout}
 	e := s.env(out)
 	if s.terminal != nil {
-		e.Stdout = s.outer.Stdout // commands end their lines on a terminal
+		e.Stdout = s.outer.Stdout // on a terminal, commands print the final newline themselves
 	}
 	_, err = execute(ctx, e, s.rootOf(e), words)
 	e.FlushLogs()
@@ -103,7 +103,8 @@ func (s *clusterShell) run(ctx context.Context, line string) error {
 
 func (s *clusterShell) newRootCmd() *cobra.Command { return s.rootOf(s.env(io.Discard)) }
 
-// rootOf returns the commands for a running cluster.
+// rootOf returns the command tree of the shell: all commands except demo, serve and shell, plus
+// quit.
 func (s *clusterShell) rootOf(e *cli.Env) *cobra.Command {
 	root := newRootCmd(e)
 	for _, cmd := range root.Commands() {
@@ -121,11 +122,11 @@ func (s *clusterShell) env(stdout io.Writer) *cli.Env {
 	return &cli.Env{Stdin: s.stdin, Stdout: stdout, Stderr: s.outer.Stderr, Getenv: s.getenv, Open: s.outer.Open}
 }
 
-// getenv returns the flags of the shell as settings of its commands.
+// getenv exposes the shell's flags to its commands as SKIFF_* environment variables.
 func (s *clusterShell) getenv(name string) string {
 	setting, isSetting := strings.CutPrefix(name, "SKIFF_")
 	if name == "SKIFF_TOKEN" && s.client.TokenFile != "" {
-		token, _ := cli.ReadToken("--token-file", s.client.TokenFile) // it was read when the shell started
+		token, _ := cli.ReadToken("--token-file", s.client.TokenFile) // already read successfully when the shell started
 		return token
 	}
 	flag := strings.ToLower(strings.ReplaceAll(setting, "_", "-"))
@@ -138,11 +139,11 @@ func (s *clusterShell) getenv(name string) string {
 	return s.outer.Getenv(name)
 }
 
-// lineEnd lets the output of the next command of a script begin on a line of its own, since a value may have no newline at
-// its end.
+// lineTerminator adds a missing newline after the output of a command in a script, so that the next
+// command's output starts on a new line. Values need not end with a newline.
 type lineEnd struct {
 	to   io.Writer
-	open bool // the last line has no end yet
+	open bool // the output so far does not end with a newline
 }
 
 func (l *lineEnd) Write(b []byte) (int, error) {

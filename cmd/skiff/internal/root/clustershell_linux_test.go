@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// TestShellAtATerminal shows that the shell prompts, that Ctrl-C ends a command and not the shell, and that questions of
-// commands can be answered.
+// TestShellAtATerminal checks that the shell prompts, that Ctrl-C cancels a command but not the
+// shell, and that the user can answer confirmation prompts.
 func TestShellAtATerminal(t *testing.T) {
 	c := clitest.Single(t)
 	user, program := clitest.OpenTerminal(t)
@@ -21,7 +21,7 @@ func TestShellAtATerminal(t *testing.T) {
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = program, program, program
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true} // so that Ctrl-C sends a signal
 	}, "shell")
-	_ = program.Close() // so that what is shown ends with the process
+	_ = program.Close() // so that the terminal reaches EOF when the process exits
 	defer time.AfterFunc(clitest.Patience, func() { _ = cmd.Process.Kill() }).Stop()
 	shown := bufio.NewReader(user)
 	await := func(text string) {
@@ -45,7 +45,7 @@ func TestShellAtATerminal(t *testing.T) {
 	enter("put k v\r")
 	await("skiff> ")
 	enter("watch k --with-state\r")
-	await("k\tv\r\n") // it runs
+	await("k\tv\r\n") // the command is running
 	enter("\x03")
 	await("skiff> ")
 	enter("get k\r")

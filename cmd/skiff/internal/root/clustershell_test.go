@@ -10,7 +10,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// TestShellOfARunningCluster shows that the shell runs the commands of skiff with its own flags, from a script too.
+// TestShellOfARunningCluster checks that the shell's flags apply to the commands that it runs, also
+// from a script.
 func TestShellOfARunningCluster(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -39,7 +40,8 @@ func TestShellOfARunningCluster(t *testing.T) {
 	}
 }
 
-// TestShellOfFailures shows that a script ends with the first command that fails, with its exit code.
+// TestShellOfFailures checks that a script stops at the first failed command, with that command's
+// exit code.
 func TestShellOfFailures(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)

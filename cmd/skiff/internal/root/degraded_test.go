@@ -24,8 +24,8 @@ import (
 	"github.com/skiffdb/skiff/table"
 )
 
-// feature is a row of the table "Degraded modes" in docs/guarantees.md. db is a client that was
-// connected to the affected member before the mode began.
+// feature is a row of the table "Degraded modes" in docs/guarantees.md. db is a client that
+// connected to the affected member before the degraded mode started.
 type feature struct {
 	name string
 	use  func(ctx context.Context, s *site, db *skiff.DB) error
@@ -58,7 +58,7 @@ var features = []feature{
 	{"locks", func(ctx context.Context, _ *site, db *skiff.DB) error {
 		return whileLocked(ctx, db, func(*lock.Lock) error { return nil })
 	}},
-	{"`lock --once`", func(ctx context.Context, _ *site, db *skiff.DB) error { // its writes; the command needs signals
+	{"`lock --once`", func(ctx context.Context, _ *site, db *skiff.DB) error { // only its writes: the real command needs signals
 		return whileLocked(ctx, db, func(held *lock.Lock) error {
 			var record leveldb.Batch
 			record.Put(newKey("job"), []byte(time.Now().Format(time.RFC3339Nano)))
@@ -137,12 +137,12 @@ func useOutbox(ctx context.Context, s *site, _ *skiff.DB) error {
 	return box.Flush(ctx)
 }
 
-// degradedMode is a column of that table.
+// degradedMode is a column of the table "Degraded modes".
 type degradedMode struct {
 	name   string
 	begin  func(*site)
 	status func(*site) // checks the status commands
-	remedy func(*site) // does what errors and the manual say
+	remedy func(*site) // applies the remedy from the errors and the manual
 }
 
 var degradedModes = []degradedMode{
@@ -179,7 +179,7 @@ var degradedModes = []degradedMode{
 		s.start(1)
 	}, func(s *site) {
 		s.stop(0)
-		s.machines[0].disks["main"].FailTables("", nil) // the new state gets other sectors
+		s.machines[0].disks["main"].FailTables("", nil) // the repaired state store uses other sectors
 		s.start(0)
 	}},
 	{"one hung disk", func(s *site) {
@@ -212,7 +212,7 @@ var degradedModes = []degradedMode{
 	}},
 }
 
-// fillDisks makes the site read-only, while its stored mirror and link have something to write.
+// fillDisks makes the site read-only, while its stored mirror and link have pending writes.
 func fillDisks(s *site) {
 	s.setFree(900<<10, 0, 1, 2)
 	for _, prefix := range []string{"stored/", "partner/"} {
@@ -220,7 +220,7 @@ func fillDisks(s *site) {
 	}
 }
 
-// setFree sets the free bytes on some machines, and lets the leaders notice.
+// setFree sets the free disk space on the given machines, and waits for the leaders to notice.
 func (s *site) setFree(bytes int64, machines ...int) {
 	for _, i := range machines {
 		for _, d := range s.machines[i].disks {
@@ -234,8 +234,8 @@ func (s *site) setFree(bytes int64, machines ...int) {
 	time.Sleep(time.Second)
 }
 
-// Each feature does in each degraded mode what docs/guarantees.md says. The status commands name
-// the cause, and after the remedy everything works at the first attempt.
+// In each degraded mode, each feature behaves as docs/guarantees.md says. The status commands name
+// the cause, and after the remedy every feature works at the first attempt.
 func TestFeaturesInDegradedModes(t *testing.T) {
 	t.Parallel()
 	documented := degradedTable(t)
@@ -247,7 +247,7 @@ func TestFeaturesInDegradedModes(t *testing.T) {
 				clustertest.MustPut(t, s.remote.DB(), "stored/k", "v")
 				s.ok("mirror", "add", "remote", "--from", s.remote.Address(), "--prefix", "stored/")
 				s.ok("link", "add", "remote", s.remote.Address(), "--prefix", "partner/")
-				time.Sleep(5 * time.Second) // both begin
+				time.Sleep(5 * time.Second) // let both start
 				var clients []*skiff.DB
 				for range features {
 					clients = append(clients, s.dial("main"))
@@ -262,7 +262,7 @@ func TestFeaturesInDegradedModes(t *testing.T) {
 				mode.status(s)
 				mode.remedy(s)
 				s.waitReady()
-				time.Sleep(3 * time.Second) // a report of a hung disk counts for that long
+				time.Sleep(3 * time.Second) // a hung-disk report stays valid this long
 				for i, f := range features {
 					if got := s.outcome(f, clients[i]); got != "works" {
 						t.Errorf("%s after the remedy: %s", f.name, got)
@@ -275,7 +275,7 @@ func TestFeaturesInDegradedModes(t *testing.T) {
 	}
 }
 
-// outcome uses a feature with the default timeout of a request, and returns a cell of the table.
+// outcome uses a feature with the default request timeout, and returns the result as a table cell.
 func (s *site) outcome(f feature, db *skiff.DB) string {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Second)
 	defer cancel()

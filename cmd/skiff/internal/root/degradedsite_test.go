@@ -24,28 +24,28 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// site is three machines with TLS, each with a node of two groups, and a healthy cluster elsewhere.
-// The first machine leads the group "main" until a degraded mode begins.
+// site consists of three machines with TLS, each with one node for each of two groups, plus a
+// healthy remote cluster. The first machine leads the group "main" until a degraded mode starts.
 type site struct {
 	t        *testing.T
 	net      *memnet.Network
-	tls      *skiff.TLS // of all nodes and clients
+	tls      *skiff.TLS // shared by all nodes and clients
 	machines []*machine
 	remote   *skiff.Node
 }
 
-// machine has a port, and a node and a disk for each group.
+// machine is a simulated host with one port, and with a node and a disk for each group.
 type machine struct {
 	host  string
 	port  *skiff.Network
 	disks map[string]*simdisk.Disk
-	stops map[string]func() // of the running nodes
+	stops map[string]func() // stop the running nodes
 	nodes map[string]*skiff.Node
 }
 
 var siteGroups = []string{"main", "other"}
 
-// The value of badKey fills a block of its own in each replica's table.
+// badValue fills its own block in each replica's table file.
 const badKey, badValue = "cold/key", "in a sector that may go bad"
 
 func newSite(t *testing.T) *site {
@@ -132,7 +132,7 @@ func (s *site) start(i int) {
 		m.nodes[group], m.stops[group] = n, func() {
 			cancel()
 			jobs.Wait()
-			_ = n.Stop(ctx) // at once, as in a crash
+			_ = n.Stop(ctx) // immediately, as in a crash
 		}
 	}
 }
@@ -147,7 +147,7 @@ func (s *site) stop(i int) {
 	clear(m.nodes)
 }
 
-// startAlone starts a node in memory, on a machine of its own.
+// startAlone starts an in-memory node on a separate machine.
 func (s *site) startAlone(address string, change func(*skiff.Options)) *skiff.Node {
 	o := skiff.Options{InMemory: true, Transport: s.net.Host(address), TLS: s.tls}
 	if change != nil {
@@ -160,7 +160,7 @@ func (s *site) dialOptions() skiff.DialOptions {
 	return skiff.DialOptions{Transport: s.net.Host("client"), TLS: s.tls}
 }
 
-// dial returns a client of a group. It begins with the first machine.
+// dial returns a client of a group. The client tries the first machine first.
 func (s *site) dial(group string) *skiff.DB {
 	db, err := skiff.Dial(s.t.Context(), s.addresses(group)[:1], s.dialOptions())
 	clustertest.NoErr(s.t, err)
@@ -193,7 +193,7 @@ func (s *site) ok(args ...string) {
 	}
 }
 
-// says runs a command whose output must contain all texts.
+// says runs a command, and checks that its output contains all texts.
 func (s *site) says(command string, texts ...string) {
 	s.t.Helper()
 	r := s.run(strings.Fields(command)...)
@@ -204,5 +204,5 @@ func (s *site) says(command string, texts ...string) {
 	}
 }
 
-// newKey returns a key below a prefix that was not used before.
+// newKey returns a new, unique key with the given prefix.
 func newKey(prefix string) []byte { return []byte(prefix + rand.Text()) }

@@ -19,7 +19,7 @@ import (
 // maxScriptLine is the maximum size of a line of a script in bytes.
 const maxScriptLine = 1 << 20
 
-// demoOptions say where the demo's commands come from.
+// demoOptions controls where the demo reads its commands, and how it runs them.
 type demoOptions struct {
 	script    string // a file, "-", or empty for standard input or the prompt
 	keepGoing bool
@@ -77,8 +77,8 @@ runs a short tour: write, kill the leader, read, restart, compare checksums.`,
 	return cmd
 }
 
-// withDemoDir runs do with dir. If that is empty, it uses a temporary directory, and deletes it at
-// the end.
+// withDemoDir calls do with dir. If dir is "", it uses a temporary directory, and deletes it
+// afterwards.
 func withDemoDir(dir string, do func(dir string) error) (err error) {
 	if dir != "" {
 		return do(dir)

@@ -73,8 +73,8 @@ frobnicate
 	}
 }
 
-// The example in the help works whichever node leads: who kills the node at which the prompt is goes on with
-// another one.
+// The example in the help works whichever node is the leader: if the user kills the current node,
+// the shell switches to a running node.
 func TestDemoKillsTheCurrentNode(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

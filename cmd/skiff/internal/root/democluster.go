@@ -27,22 +27,21 @@ type DemoCluster struct {
 	lines *demoLines
 }
 
-// demoNode is a node of a DemoCluster. The shell and the page use it at the same time.
+// demoNode is a node of a DemoCluster. The shell and the web UI use it concurrently.
 type demoNode struct {
-	number  int // from 1
+	number  int // starts at 1
 	address string
 	options skiff.Options
 
 	changing sync.Mutex                 // held while the node stops or starts
-	current  atomic.Pointer[skiff.Node] // each start makes a new one
+	current  atomic.Pointer[skiff.Node] // replaced on each start
 	killed   atomic.Bool
 }
 
-// Node returns the node that runs, or the one that was killed.
+// Node returns the node of the latest start, which may have been killed.
 func (n *demoNode) Node() *skiff.Node { return n.current.Load() }
 
-// StartDemoCluster starts the nodes with the data in dir, or new ones, and waits until they are
-// ready.
+// StartDemoCluster starts the nodes, and waits until they are ready. It reuses any data in dir.
 func StartDemoCluster(ctx context.Context, dir string, tls *skiff.TLS) (_ *DemoCluster, err error) {
 	addresses, err := demoAddresses(dir)
 	if err != nil {
@@ -74,8 +73,8 @@ func StartDemoCluster(ctx context.Context, dir string, tls *skiff.TLS) (_ *DemoC
 	return c, nil
 }
 
-// demoAddresses returns the addresses of the nodes in dir. They are stored there, and stay the
-// same.
+// demoAddresses returns the node addresses stored in dir. On the first call for dir, it picks free
+// ports and stores them.
 func demoAddresses(dir string) ([]string, error) {
 	path := filepath.Join(dir, "addresses.json")
 	data, err := os.ReadFile(path)
@@ -133,7 +132,7 @@ func (n *demoNode) restart(ctx context.Context) error {
 	return n.start(ctx)
 }
 
-// heal ends all partitions and restarts the killed nodes.
+// heal heals all partitions, and restarts the killed nodes.
 func (c *DemoCluster) heal(ctx context.Context) error {
 	for _, link := range c.lines.Cuts() {
 		c.lines.Cut(link[0], link[1], false)
@@ -146,14 +145,15 @@ func (c *DemoCluster) heal(ctx context.Context) error {
 	return nil
 }
 
-// ended returns a context that has ended, with which Stop closes at once.
+// canceledContext returns a canceled context, which makes Node.Stop stop immediately.
 func ended() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }
 
-// leader waits until a node has a leader. It asks all at the same time, since some may be cut off from it.
+// leader waits until any node knows a leader, and returns the leader. It asks all nodes
+// concurrently, since some may be partitioned from the leader.
 func (c *DemoCluster) leader(ctx context.Context) (*demoNode, error) {
 	ctx, found := context.WithCancel(ctx)
 	defer found()
@@ -191,7 +191,7 @@ func (c *DemoCluster) at(address string) *demoNode {
 	return nil
 }
 
-// find returns the node with a name, see names.
+// find returns the node with the given name; see names.
 func (c *DemoCluster) find(ctx context.Context, name string) (*demoNode, error) {
 	switch name {
 	case "leader":
@@ -232,7 +232,7 @@ func (c *DemoCluster) names() []string {
 	return names
 }
 
-// Stop stops all nodes at once. A leadership transfer would be of no use.
+// Stop stops all nodes immediately. A leadership transfer would be pointless.
 func (c *DemoCluster) Stop() error {
 	var errs []error
 	for _, n := range c.nodes {

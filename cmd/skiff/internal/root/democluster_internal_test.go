@@ -8,7 +8,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// On the page, people can cut a node off. The shell finds the leader of the others.
+// Users can partition a node in the web UI. The shell must still find the leader of the other
+// nodes.
 func TestFindsTheLeaderWhileANodeIsCutOff(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

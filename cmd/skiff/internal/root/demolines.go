@@ -13,8 +13,9 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/sockets"
 )
 
-// demoLines are the lines between the nodes of a demo, each with the places of its ends in addresses, the lower one first. It is
-// safe for concurrent use.
+// demoNetwork tracks the connections and partitions between the nodes of a demo. A network link is
+// identified by the indexes of its two nodes in addresses, lower index first. It is safe for
+// concurrent use.
 type demoLines struct {
 	addresses []string
 
@@ -42,7 +43,7 @@ func (l *demoLines) Cut(a, b int, cut bool) {
 	l.cut[line] = true
 	for c := range l.open {
 		if c.line == line {
-			_ = c.Conn.Close() // both ends see it
+			_ = c.Conn.Close() // both nodes notice the close
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/console"
 )
 
-// demoPage is the demo as the page sees it, see console.Playground.
+// demoPlayground implements console.Playground, through which the web UI controls the demo.
 type demoPage struct {
 	*demoLines
 	nodes []*demoNode
@@ -33,7 +33,7 @@ func (p demoPage) Stop(i int) error                       { return p.nodes[i].ki
 func (p demoPage) Start(ctx context.Context, i int) error { return p.nodes[i].restart(ctx) }
 
 // ServeDemo serves the web UI of a demo until the caller calls end. It listens on loopback, unless
-// SKIFF_DEMO_HTTP has another host:port, as a container needs.
+// SKIFF_DEMO_HTTP sets another host:port, which is necessary in a container.
 func ServeDemo(e *cli.Env, c *DemoCluster) (url string, end func() error, err error) {
 	l, err := net.Listen("tcp", cmp.Or(e.Getenv("SKIFF_DEMO_HTTP"), "127.0.0.1:0"))
 	if err != nil {
@@ -55,7 +55,7 @@ func ServeDemo(e *cli.Env, c *DemoCluster) (url string, end func() error, err er
 	}, nil
 }
 
-// welcome says what there is, beginning with the page.
+// welcome prints the demo's introduction, starting with the URL of the web UI.
 func (s *shell) welcome(url string) {
 	fmt.Fprintf(s.outer.Stdout, `Look at it in a browser: %s
 

@@ -14,7 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// On the page of the demo, a line is cut and mended, and a node stopped and started.
+// Through the demo's web UI, a network link is partitioned and healed, and a node is stopped and
+// restarted.
 func TestDemoPage(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -76,7 +77,7 @@ func TestDemoPage(t *testing.T) {
 	press(line)
 	leader = await("Healthy", 3)
 	press(fmt.Sprintf("do=stop&node=%d", leader))
-	await(fmt.Sprintf("1 of 3 voters down: node %d unreachable", leader+1), 3) // the page remembers what the node had
+	await(fmt.Sprintf("1 of 3 voters down: node %d unreachable", leader+1), 3) // the web UI remembers the node's last state
 	press(fmt.Sprintf("do=start&node=%d", leader))
 	await("Healthy", 3)
 }

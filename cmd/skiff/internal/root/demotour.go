@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// tour is what the demo runs when its input has no command.
+// tour lists the steps that the demo runs when its input contains no command.
 var tour = []struct{ comment, command string }{
 	{"Three nodes run in this process and form one cluster.", "nodes"},
 	{"Any node accepts writes.", "put greeting hello"},
@@ -20,7 +20,7 @@ var tour = []struct{ comment, command string }{
 
 // runTour prints each step of the tour and runs it.
 func (s *shell) runTour(ctx context.Context) error {
-	if err := s.cluster.heal(ctx); err != nil { // of faults from the web UI
+	if err := s.cluster.heal(ctx); err != nil { // undo faults injected from the web UI
 		return err
 	}
 	for _, step := range tour {
@@ -35,12 +35,12 @@ func (s *shell) runTour(ctx context.Context) error {
 	return err
 }
 
-// inputPatience is how long the demo waits for standard input before it says so. A script in a pipe
-// arrives sooner, and gets no extra output.
+// inputNoticeDelay is how long the demo waits for standard input before it prints a notice. A piped
+// script arrives sooner, so it gets no extra output.
 const inputPatience = time.Second
 
-// awaitInput waits for the first byte or the end of standard input. If that takes a while, it serves
-// the web UI and says so on standard error. The caller must call stop.
+// awaitInput waits for the first byte of standard input, or EOF. After inputNoticeDelay, it starts
+// the web UI, and prints a notice to standard error. The caller must call stop.
 func (s *shell) awaitInput(in *bufio.Reader, hasTour bool) (stop func() error) {
 	begun := make(chan struct{})
 	go func() {

@@ -53,8 +53,8 @@ func TestDemoRunsNoTourForScripts(t *testing.T) {
 	}
 }
 
-// With an open but silent input, as in an IDE, the demo offers the web UI. The tour still works after
-// a node was stopped there.
+// If standard input is open but idle, as in an IDE, the demo offers the web UI. The tour still
+// works after a node was stopped in the web UI.
 func TestDemoSaysThatItWaits(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -1,3 +1,3 @@
-// Package root puts all commands together, and runs a command line. It has the help, and the demo, which runs command
-// lines in its own shell.
+// Package root assembles the command tree, and runs command lines. It also contains the help, the
+// shell, and the demo.
 package root

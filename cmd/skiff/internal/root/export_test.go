@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// Tests that run commands are in another package, and use these names.
+// These names are exported for the tests that run commands, which are in an external test package.
 
 type (
 	Config  = cli.Config

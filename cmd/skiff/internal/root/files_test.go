@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// Settings, and the addresses of a demo, are decoded or refused, without a panic.
+// Config files and the demo's address file are either decoded or rejected, without a panic.
 func FuzzFiles(f *testing.F) {
 	f.Add([]byte(`{"nodes":["a","b"],"timeout":"3s","consistency":"stale","output":"json"}`))
 	f.Add([]byte(`["a","b","c"]`))

@@ -137,7 +137,7 @@ func runAt(t *testing.T, c *skifftest.Cluster, i int, args ...string) clitest.Re
 // awaitNoLeader waits until node i has noticed that there is no leader.
 func awaitNoLeader(c *skifftest.Cluster, i int) {
 	for c.Node(i).Leader() != "" {
-		time.Sleep(100 * time.Millisecond) // in a bubble
+		time.Sleep(100 * time.Millisecond) // in a synctest bubble
 	}
 }
 
@@ -174,7 +174,7 @@ func TestHeadlineCountsOnlyVoters(t *testing.T) {
 	if err := nodes[1].Stop(clitest.Crashed()); err != nil {
 		t.Fatal(err)
 	}
-	// The count needs an answer within the timeout, which a busy machine may miss.
+	// Counting the voters needs a response within the timeout, which a busy machine may miss.
 	for ctx := clitest.Bounded(t); ctx.Err() == nil; {
 		r := clitest.On(nodes[0].Address()).Run(t, "get", "k", "--timeout", "1s")
 		if strings.Contains(r.Stderr, "voters") {
@@ -190,7 +190,7 @@ func TestHeadlineOfUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
 		c.SlowDisk(0, 200*time.Millisecond)
-		// The timeouts step through the write, until one expires while the leader syncs it.
+		// Increase the timeout until it expires while the leader is syncing the write.
 		for timeout := 100 * time.Millisecond; timeout < 2*time.Second; timeout += 100 * time.Millisecond {
 			if r := runAt(t, c, 0, "put", "k", "v", "--timeout", timeout.String()); r.Code == 8 {
 				wantHeadline(t, r, 8, "unknown outcome: the write may or may not have been applied. Before you retry, run 'skiff resolve …'.", "outcome unknown")
@@ -219,7 +219,7 @@ func TestHeadlineOfReadOnlyCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
 		c.SetDiskFree(0, 1)
-		time.Sleep(2 * time.Second) // in a bubble: the leader checks its disk every second
+		time.Sleep(2 * time.Second) // simulated time; the leader checks its disk every second
 		wantHeadline(t, runAt(t, c, 0, "put", "k", "v"), 1, "disk full: the cluster is read-only. …"+notApplied, "not enough disk space")
 	})
 }

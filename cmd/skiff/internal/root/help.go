@@ -10,8 +10,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// overviewHead and overviewTail surround the names of all commands in the help of skiff itself,
-// which fits on a screen of 24 lines.
+// overviewHead and overviewTail surround the list of commands in the top-level help, which must fit
+// on a 24-line screen.
 const (
 	overviewHead = `Skiff is a replicated key-value store. Any node serves reads and writes.
 Data goes to standard output, everything else to standard error.
@@ -116,7 +116,7 @@ func addHelp(root *cobra.Command) {
 	})
 }
 
-// checkTopics makes "skiff help" fail for what is neither a command nor a topic.
+// checkTopics makes "skiff help" fail for an argument that is neither a command nor a topic.
 func checkTopics(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	for _, c := range root.Commands() {
@@ -158,7 +158,7 @@ func printCommands(root *cobra.Command) {
 	})
 }
 
-// eachGroup calls fn with the commands of each group, and finally with those without a group.
+// eachGroup calls fn with the commands of each group, and finally with the ungrouped commands.
 func eachGroup(root *cobra.Command, fn func(title string, commands []*cobra.Command)) {
 	groups := append(root.Groups(), &cobra.Group{Title: "Other:"})
 	for _, g := range groups {

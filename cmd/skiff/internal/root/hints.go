@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// otherNames are what people type for a command that has another name, mostly since another tool calls it
-// that. The error then names the right one.
+// commandSynonyms maps each command to names that users may type instead, mostly because other
+// tools use them. The error for such a name suggests the command.
 var otherNames = map[string][]string{
 	"has":   {"exists"},
 	"put":   {"set", "write", "insert", "update"},
@@ -30,7 +30,7 @@ var otherNames = map[string][]string{
 	"leave": {"remove"},
 }
 
-// suggestCommands makes the errors for unknown commands name the right ones.
+// suggestCommands makes the error for an unknown command suggest similar commands.
 func suggestCommands(root *cobra.Command) {
 	root.SuggestionsMinimumDistance = 1
 	for _, c := range root.Commands() {
@@ -38,7 +38,7 @@ func suggestCommands(root *cobra.Command) {
 	}
 }
 
-// explainUsage adds what to type to an error of the command line itself.
+// explainUsage rewrites a command line parsing error so that it says what to type instead.
 func explainUsage(cmd *cobra.Command, err error) error {
 	text := err.Error()
 	surplus := regexp.MustCompile(`^unknown command (".*") for `).FindStringSubmatch(text)
@@ -70,10 +70,11 @@ func explainUsage(cmd *cobra.Command, err error) error {
 	return err
 }
 
-// didYouMean begins Cobra's list of commands with similar names.
+// didYouMean is the heading of Cobra's list of suggestions.
 const didYouMean = "Did you mean this?\n"
 
-// meantFirst moves the commands that have the typed name in otherNames before those whose names are only similar.
+// synonymsFirst reorders Cobra's suggestions: commands that list the typed name in commandSynonyms
+// come before commands that are only spelled similarly.
 func meantFirst(text string) string {
 	problem, list, _ := strings.Cut(text, didYouMean)
 	typed := strings.Split(problem, `"`)[1]
@@ -88,7 +89,8 @@ func meantFirst(text string) string {
 	return problem + didYouMean + "\t" + strings.Join(names, "\n\t") + "\n"
 }
 
-// inFlags returns the text of an error about an option with the flags that set the options it names.
+// optionErrorText returns the message of an OptionError, with option names replaced by the flags of
+// cmd that set them.
 func inFlags(cmd *cobra.Command, invalid *skiff.OptionError) string {
 	flagOf := func(option string) string {
 		flag := cli.FlagOf(option)
@@ -97,7 +99,7 @@ func inFlags(cmd *cobra.Command, invalid *skiff.OptionError) string {
 		}
 		return flag
 	}
-	field, _, _ := strings.Cut(invalid.Field, "[") // an element of a list
+	field, _, _ := strings.Cut(invalid.Field, "[") // strip the index of a list element
 	name := flagOf(field)
 	switch {
 	case name == "" && (strings.ToLower(field) == field || field == "Discover"): // an argument, which the reason names

@@ -8,7 +8,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// Whoever types a name from another tool, or misses what a command takes, gets the right command.
+// If the user types a command name from another tool, or the wrong arguments, the error suggests
+// the right command.
 func TestHints(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
@@ -64,7 +65,7 @@ func TestHints(t *testing.T) {
 	}
 }
 
-// A wrong setting is named, with an example.
+// The error for an invalid setting names the setting, and gives an example.
 func TestConfigHints(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "skiff.json")

@@ -6,13 +6,15 @@ import (
 	"os/signal"
 )
 
-// catchInterrupts keeps SIGINT from ending this process, and the context of main.
+// catchInterrupts keeps SIGINT from terminating this process, and from canceling the context of
+// Main.
 func catchInterrupts() {
 	signal.Reset(os.Interrupt)
 	signal.Notify(make(chan os.Signal, 1), os.Interrupt)
 }
 
-// runUntilInterrupt executes a line, which Ctrl-C ends. The shell goes on, and a demo keeps its data.
+// runUntilInterrupt executes a line. Ctrl-C cancels only this command: the shell continues, and a
+// demo keeps its data.
 func runUntilInterrupt(ctx context.Context, r runner, line string) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
 	defer stop()

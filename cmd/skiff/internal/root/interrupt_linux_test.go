@@ -15,7 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Ctrl-C during a command of the demo ends that command, and the data stays.
+// Ctrl-C during a command in the demo cancels only that command, and the data is kept.
 func TestInterruptInDemo(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -24,7 +24,7 @@ func TestInterruptInDemo(t *testing.T) {
 		cmd.Env = append(cmd.Env, "TERM=dumb")
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = program, program, program
 	}, "demo")
-	program.Close() // so that the screen ends with the demo
+	program.Close() // so that the terminal reaches EOF when the demo exits
 	defer time.AfterFunc(clitest.Patience, func() { _ = demo.Process.Kill() }).Stop()
 	screen := bufio.NewReader(user)
 	await := func(pattern string) {
@@ -53,7 +53,7 @@ func TestInterruptInDemo(t *testing.T) {
 	enter("put k v --timeout 1h") // there is no quorum
 	ended := make(chan struct{})
 	var interrupting sync.WaitGroup
-	interrupting.Go(func() { // again and again, since nothing says when the command has begun
+	interrupting.Go(func() { // repeatedly, since the start of the command is not observable
 		for {
 			select {
 			case <-ended:

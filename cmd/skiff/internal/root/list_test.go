@@ -10,8 +10,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// TestAddressesOnLines founds a cluster with a list as "$(cat nodes.txt)" gives it, and uses it with such
-// lists from a variable and from the configuration.
+// TestAddressesOnLines bootstraps a cluster with a newline-separated list, as from "$(cat
+// nodes.txt)". It then connects with such lists from an environment variable and from the config
+// file.
 func TestAddressesOnLines(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -46,7 +47,7 @@ func TestAddressesOnLines(t *testing.T) {
 	}
 }
 
-// TestListOfNobody checks that an empty variable in a list of peers does not go unnoticed.
+// TestEmptyPeerList checks that an empty variable in a list of peers causes a warning.
 func TestListOfNobody(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)

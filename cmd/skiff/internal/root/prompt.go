@@ -14,7 +14,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// converse serves the page, and runs the commands that the user types.
+// runInteractive serves the web UI, and runs the commands that the user types.
 func (s *shell) converse(ctx context.Context) (err error) {
 	url, end, err := ServeDemo(s.outer, s.cluster)
 	if err != nil {
@@ -25,14 +25,15 @@ func (s *shell) converse(ctx context.Context) (err error) {
 	return converse(ctx, s.outer, s)
 }
 
-// runner runs the lines that a user types or a script has.
+// runner executes command lines from a user or a script.
 type runner interface {
 	run(ctx context.Context, line string) error
-	newRootCmd() *cobra.Command // has the commands, for completion
+	newRootCmd() *cobra.Command // the command tree, for completion
 	prompt() string
 }
 
-// converse runs the commands that the user types. Their history is only in memory, since it has values.
+// runInteractive runs the commands that the user types. The history is kept only in memory, because
+// it contains values.
 func converse(ctx context.Context, e *cli.Env, r runner) error {
 	catchInterrupts()
 	terminal := liner.NewLiner()
@@ -66,7 +67,7 @@ func converse(ctx context.Context, e *cli.Env, r runner) error {
 	}
 }
 
-// prompt reads a line, unless ctx ends first.
+// prompt reads a line, unless ctx is done first.
 func prompt(ctx context.Context, terminal *liner.State, text string) (line string, err error) {
 	done := make(chan struct{})
 	go func() {
@@ -77,7 +78,7 @@ func prompt(ctx context.Context, terminal *liner.State, text string) (line strin
 	case <-done:
 		return line, err
 	case <-ctx.Done():
-		return "", ctx.Err() // the process ends soon
+		return "", ctx.Err() // leaks the reader, but the process is about to exit
 	}
 }
 
@@ -112,7 +113,7 @@ func completeWords(r runner, words []string) []string {
 	}
 	candidates := strings.Split(out.String(), "\n")
 	for i, c := range candidates {
-		if strings.HasPrefix(c, ":") { // the directive ends the list
+		if strings.HasPrefix(c, ":") { // Cobra's directive line follows the candidates
 			return candidates[:i]
 		}
 	}

@@ -33,15 +33,15 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// Scripts for a released version work with this one: testdata/released.txt has all names that they can
-// use, and each of them still means the same.
+// Scripts written for a released version still work: testdata/released.txt lists all names that
+// scripts can use, and each name must keep its meaning.
 func TestScriptsOfReleasedVersions(t *testing.T) {
 	t.Parallel()
 	golden.Released(t, "testdata/released.txt", slices.Concat(
 		offeredCommands(), offeredSettings(t), offeredExitCodes(), offeredPaths(t), offeredFields(t)))
 }
 
-// commands returns all commands, those of the demo's shell among them, by their paths.
+// commands returns all commands by path, including the commands of the demo's shell.
 func commands() map[string]*cobra.Command {
 	all := map[string]*cobra.Command{}
 	var add func(*cobra.Command)
@@ -82,11 +82,11 @@ func offeredCommands() (lines []string) {
 				}
 			}
 			if f.Name == "commit" {
-				kind = "stringSlice" // commitWords divides its values
+				kind = "stringSlice" // commitWords splits its values
 			}
 			value := f.DefValue
 			if kind == "stringSlice" {
-				value = "[" + strings.Trim(value, "[]") + "]" // as pflag spells a list
+				value = "[" + strings.Trim(value, "[]") + "]" // pflag's format for a list
 			}
 			lines = append(lines, fmt.Sprintf("%s: %s, default %q", name, kind, value))
 		})
@@ -101,7 +101,7 @@ func offeredSettings(t *testing.T) (lines []string) {
 		return ""
 	}
 	for _, cmd := range commands() {
-		cmd.InheritedFlags() // adds them to those of the command
+		cmd.InheritedFlags() // merges them into the command's flags
 		if err := root.ApplySettings(cmd, getenv); err != nil {
 			t.Fatal(err)
 		}
@@ -117,7 +117,7 @@ func offeredSettings(t *testing.T) (lines []string) {
 	return append(lines, fields(t, "setting", jsonOf(t, filled(root.Config{})))...)
 }
 
-// offeredExitCodes returns the exit code and the kind of each error that has its own.
+// offeredExitCodes returns the exit code and kind of each distinct class of error.
 func offeredExitCodes() (lines []string) {
 	for cause, err := range map[string]error{
 		"success":                 nil,
@@ -147,7 +147,7 @@ func offeredExitCodes() (lines []string) {
 	return lines
 }
 
-// offeredPaths returns what "skiff serve --http" serves.
+// offeredPaths returns the paths that "skiff serve --http" serves.
 func offeredPaths(t *testing.T) (lines []string) {
 	node, err := skiff.New("/ip4/127.0.0.1/tcp/9490", skiff.Options{InMemory: true})
 	if err != nil {
@@ -169,7 +169,7 @@ func offeredPaths(t *testing.T) (lines []string) {
 	return lines
 }
 
-// offeredFields returns the fields of what commands print with --output json or jsonl.
+// offeredFields returns the fields that commands print with --output json or jsonl.
 func offeredFields(t *testing.T) (lines []string) {
 	all := printed(t)
 	for path, cmd := range commands() {
@@ -185,12 +185,13 @@ func offeredFields(t *testing.T) (lines []string) {
 	return lines
 }
 
-// silent has the names of commands that print no JSON.
+// silent lists the commands that print no JSON.
 var silent = strings.Fields(`
 	put del compact batch load flush keep-previous join leave transfer weaken wait set clear grant revoke remove check token
 	ca node client demo lock add plan pause resume sync renew promote use on expect fails kill restart shell quit`)
 
-// printed has what each command prints as JSON: a value with all its fields, or the text.
+// printed maps each command to samples of its JSON output: either values with all fields set, or
+// JSON text.
 func printed(t *testing.T) map[string][]any {
 	text := func(print func(w *bytes.Buffer) error) json.RawMessage {
 		var out bytes.Buffer

@@ -20,11 +20,12 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/sites"
 )
 
-// Main executes the command line of this process, and ends it. linked is the commit that the linker has set, if any.
+// Main executes the command line of this process, and exits. linked is the commit set by the
+// linker, if any.
 func Main(linked string) {
 	linkedCommit = linked
 	ctx, stop := signal.NotifyContext(context.Background(), cli.EndingSignals()...)
-	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	context.AfterFunc(ctx, stop) // a second signal kills the process immediately
 	os.Exit(Run(ctx, cli.ProcessEnv(), os.Args[1:]))
 }
 
@@ -80,7 +81,7 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 	root.Short = "A replicated key-value store"
 	root.Version = skiff.Version
 	root.SetVersionTemplate("skiff {{.Version}}\n")
-	// Not in the demo, which prints the output of a command only at its end:
+	// The demo lacks these commands, because it buffers a command's output until the command exits.
 	top, watch, mirror, link, outbox, lock := cluster.NewTopCmd(e), data.NewWatchCmd(e), sites.NewMirrorCmd(e), sites.NewLinkCmd(e), sites.NewOutboxCmd(e), data.NewLockCmd(e)
 	top.GroupID, watch.GroupID, mirror.GroupID, link.GroupID, outbox.GroupID, lock.GroupID = "Cluster:", "Data:", "Cluster:", "Cluster:", "Data:", "Data:"
 	root.AddCommand(top, watch, mirror, link, outbox, lock)
@@ -100,7 +101,8 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 	return root
 }
 
-// newBaseCmd returns a command with the settings, and the commands for a running cluster.
+// newBaseCmd returns a root command with the global flags, and the commands that the demo's shell
+// also offers.
 func newBaseCmd(e *cli.Env) *cobra.Command {
 	base := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 	flags := base.PersistentFlags()

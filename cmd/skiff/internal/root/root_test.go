@@ -170,7 +170,7 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// TestOverview checks that the output of skiff without arguments fits on a screen, and has all
+// TestOverview checks that the output of skiff without arguments fits on a screen, and lists all
 // commands and topics.
 func TestOverview(t *testing.T) {
 	c := &clitest.CLI{}
@@ -209,7 +209,8 @@ func TestHelpTopics(t *testing.T) {
 	}
 }
 
-// A command waits for nodes that may still start. It says so after a second, and names them in its error.
+// A command waits for nodes that may still be starting. It prints a notice after a second, and
+// names the nodes in its error.
 func TestCommandWaitsForNode(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -13,11 +13,11 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// errQuit means that the user has ended the shell.
+// errQuit means that the user has quit the shell.
 var errQuit = errors.New("quit")
 
-// shell runs command lines in a demo: the commands of skiff on the current node, and some of its
-// own.
+// shell runs command lines in a demo. It offers skiff's commands, which run on the current node,
+// and commands that control the demo.
 type shell struct {
 	outer   *cli.Env
 	cluster *DemoCluster
@@ -33,9 +33,9 @@ func newShell(e *cli.Env, c *DemoCluster) *shell {
 	return s
 }
 
-// prompt names the current node.
+// prompt returns a prompt that shows the current node.
 func (s *shell) prompt() string {
-	s.leaveKilled() // it may have been stopped on the page
+	s.leaveKilled() // the node may have been stopped in the web UI
 	return fmt.Sprintf("skiff %d> ", s.current.number)
 }
 
@@ -47,7 +47,8 @@ func (s *shell) getenv(name string) string {
 	return ""
 }
 
-// open is an opener that returns the handle of a node in this process.
+// open is a cli.Opener that returns the handle of a demo node in this process. It dials other
+// addresses.
 func (s *shell) open(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
 	for _, address := range nodes {
 		n := s.cluster.at(address)
@@ -69,7 +70,7 @@ func (s *shell) run(ctx context.Context, line string) error {
 		return cli.Usagef("%w", err)
 	}
 	if len(words) > 0 && words[0] == "skiff" {
-		words = words[1:] // the examples in the help begin with it
+		words = words[1:] // allow pasting examples from the help
 	}
 	if len(words) == 0 {
 		return nil

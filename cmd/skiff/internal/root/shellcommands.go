@@ -25,7 +25,7 @@ func (s *shell) newNodesCmd() *cobra.Command {
 	}
 }
 
-// nodeRow is a node in the list of the demo.
+// nodeRow is a row of the demo's "nodes" command.
 type nodeRow struct {
 	Number  int         `json:"number"`
 	Address string      `json:"address"`
@@ -57,7 +57,8 @@ func (s *shell) newUseCmd() *cobra.Command {
 	}
 }
 
-// find returns a node by name. For "leader" and "follower" it waits a moment for a leader.
+// find returns a node by name. For "leader" and "follower", it waits up to cli.RequestTimeout for a
+// leader.
 func (s *shell) find(ctx context.Context, name string) (*demoNode, error) {
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
@@ -156,7 +157,7 @@ func (s *shell) newKillCmd() *cobra.Command {
 	}
 }
 
-// leaveKilled moves from a killed node to one that runs, if there is one, as a client does.
+// failOverIfKilled selects a running node, if there is one, when the current node has been killed.
 func (s *shell) leaveKilled() {
 	if !s.current.killed.Load() {
 		return

@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// --dir=~/data creates no directory "~". One that is there is used.
+// --dir=~/data does not create a directory named "~", but uses it if it exists.
 func TestTildeInFlag(t *testing.T) { // not in parallel: it changes the current directory
 	t.Chdir(t.TempDir())
 	t.Setenv("HOME", "/home/ada")

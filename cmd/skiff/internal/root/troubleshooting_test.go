@@ -27,9 +27,9 @@ func readTroubleshooting(t *testing.T) string {
 	return string(page)
 }
 
-// TestTroubleshooting checks that each row of the page links to a cure, and that the texts in its
-// first column are in the source, with … for variable parts. TestLinks in package skiff checks that
-// the links resolve.
+// TestTroubleshooting checks that each row of docs/troubleshooting.md links to a remedy, and that
+// the texts in its first column occur in the source, with … for variable parts. The tests of the
+// README check that the links resolve.
 func TestTroubleshooting(t *testing.T) {
 	t.Parallel()
 	literals := stringLiterals(t)

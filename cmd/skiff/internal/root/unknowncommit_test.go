@@ -7,7 +7,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// Who reports a bug with a build that does not have its commit learns how to name it.
+// If a build does not know its commit, "version" explains how to set it, for bug reports.
 func TestUnknownCommit(t *testing.T) {
 	t.Parallel()
 	r := (&clitest.CLI{}).Run(t, "version")

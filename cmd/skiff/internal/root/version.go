@@ -54,18 +54,19 @@ GOFLAGS"). To set it in those cases:
 	}
 }
 
-// setCommit builds the command where Go does not find the commit.
+// setCommit is the build command to use where Go cannot determine the commit.
 const setCommit = `go build -ldflags "-X main.commit=$(git rev-parse --short=12 HEAD)" ./cmd/skiff`
 
-// linkedCommit is what setCommit sets in package main.
+// linkedCommit is the value of main.commit; see setCommit.
 var linkedCommit string
 
-// archived has the commit in an archive of git, see .gitattributes, and a format elsewhere.
+// archiveCommitFile is the content of commit.txt. "git archive" replaces the placeholder in that
+// file with the commit; see .gitattributes.
 //
 //go:embed commit.txt
 var archived string
 
-// builtFrom returns the commit that the command was built from, empty if it is unknown.
+// buildCommit returns the commit that the binary was built from, or "" if it is unknown.
 func builtFrom() string {
 	built := ""
 	if info, ok := debug.ReadBuildInfo(); ok {
@@ -74,19 +75,20 @@ func builtFrom() string {
 	return cmp.Or(linkedCommit, built, archivedCommit(archived))
 }
 
-// archivedCommit returns the commit in the content of commit.txt, empty if that is not from an archive.
+// archivedCommit returns the commit in the content of commit.txt, or "" if it still contains the
+// placeholder.
 func archivedCommit(text string) string {
 	if strings.HasPrefix(text, "$") || len(text) < 12 {
 		return ""
 	}
-	return text[:12] // as Go shortens it
+	return text[:12] // the length that Go uses
 }
 
-// pseudoVersion matches the version that Go gives to a commit without a tag. A build in a repository with
-// changes adds "+dirty".
+// pseudoVersion matches the version that Go assigns to an untagged commit. A build with uncommitted
+// changes appends "+dirty".
 var pseudoVersion = regexp.MustCompile(`\d{14}-([0-9a-f]{12}(\+dirty)?)$`)
 
-// commitOf returns the commit of Skiff's module, which may be a dependency of the module that was built.
+// commitOf returns the commit of the Skiff module, which is either the main module or a dependency.
 func commitOf(info *debug.BuildInfo) string {
 	version := ""
 	for _, m := range append([]*debug.Module{&info.Main}, info.Deps...) {

@@ -28,7 +28,7 @@ func TestCommit(t *testing.T) {
 	}
 }
 
-// An archive has the commit in a file, since Go finds no repository there.
+// A git archive stores the commit in a file, since Go finds no repository there.
 func TestCommitOfAnArchive(t *testing.T) {
 	t.Parallel()
 	git := func(args ...string) string {

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// refuseOn makes commands that run nodes say where nodes run, if a system is none of them. Windows cannot sync a
-// directory, so a node there could lose files that it has acknowledged writes for.
+// disableOnWindows makes the commands fail with an explanation if system is "windows". Windows
+// cannot sync a directory, so a node there could lose files that contain acknowledged writes.
 func refuseOn(system string, commands ...*cobra.Command) {
 	if system != "windows" {
 		return

@@ -7,7 +7,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// TestCommandsThatRunNodes checks that they are refused on Windows with what works instead, whatever their arguments are.
+// TestCommandsThatRunNodes checks that these commands fail on Windows whatever their arguments, and
+// that the error names alternatives.
 func TestCommandsThatRunNodes(t *testing.T) {
 	t.Parallel()
 	for system, refused := range map[string]bool{"windows": true, "linux": false, "darwin": false} {

@@ -1,3 +1,3 @@
-// Package sites has the commands for several places: links and mirrors between clusters, and outboxes of machines
-// that are not always connected.
+// Package sites implements the multi-site commands: link (active-active replication), mirror
+// (asynchronous replicas) and outbox (store and forward).
 package sites

@@ -37,13 +37,13 @@ other as a partner.`,
 	return cmd
 }
 
-// otherTLS has the flags for the certificates with which a cluster connects to another one.
+// remoteTLS holds the TLS flags for connections to another cluster.
 type otherTLS struct {
 	skiff.TLS
-	prefix string // of the names of the flags
+	prefix string // common prefix of the flag names
 }
 
-// addOtherTLSFlags adds the flags for connections to a partner, or to the source of a mirror.
+// addRemoteTLSFlags adds the TLS flags for connections to a link's partner or a mirror's source.
 func addOtherTLSFlags(flags *pflag.FlagSet, prefix, cluster string) *otherTLS {
 	o := &otherTLS{prefix: "--" + prefix}
 	flags.StringVar(&o.CAFile, prefix+"-ca", "", "`file` with the CA certificate of the "+cluster)
@@ -169,7 +169,7 @@ A link that another cluster added is listed on that cluster.`,
 	return cmd
 }
 
-// maxClocks is a difference between the clocks of two clusters that needs a correction.
+// maxClockSkew is the clock difference between two clusters above which "link status" reports it.
 const maxClocks = 3 * time.Second
 
 // LinkRow is a line of "link status".
@@ -180,8 +180,8 @@ type LinkRow struct {
 	Nodes     []string `json:"nodes"`
 	Sent      *float64 `json:"sent"`      // seconds, nil if not known
 	Received  *float64 `json:"received"`  // seconds, nil if not known
-	Conflicts int64    `json:"conflicts"` // since the link has begun to run
-	Refused   int64    `json:"refused"`   // keys
+	Conflicts int64    `json:"conflicts"` // since the link started running
+	Refused   int64    `json:"refused"`   // number of refused keys
 	Waiting   int64    `json:"waiting"`   // hot keys, in both directions
 	State     string   `json:"state"`
 }
@@ -224,7 +224,7 @@ func waitingState(count int64, hot *link.HotKey, direction string) string {
 	return fmt.Sprintf("running, but hot keys wait for a pause in their writes: %d, such as %.100q, which cannot be %s", count, hot.Key, direction)
 }
 
-// age prints seconds as a duration.
+// age formats seconds as a duration, or as "-" if seconds is nil.
 func age(seconds *float64) string {
 	if seconds == nil {
 		return "-"
@@ -232,7 +232,7 @@ func age(seconds *float64) string {
 	return time.Duration(*seconds * float64(time.Second)).Round(time.Second).String()
 }
 
-// withPartner runs do with a connection to the partner that has a name.
+// withPartner runs do with connections to this cluster and to the named partner.
 func withPartner(ctx context.Context, c *cli.Client, name string, do func(db, there *skiff.DB, p link.Partner) error) error {
 	return c.Session(ctx, func(db *skiff.DB) error {
 		if err := checkQuorum(db); err != nil {
@@ -246,7 +246,7 @@ func withPartner(ctx context.Context, c *cli.Client, name string, do func(db, th
 	})
 }
 
-// atOther runs do with a connection to another cluster that has quorum.
+// withRemote connects to another cluster, checks that it has a quorum, and runs do.
 func atOther(ctx context.Context, c *cli.Client, o *skiff.TLS, nodes []string, do func(there *skiff.DB) error) error {
 	err := c.With(o).Dial(ctx, nodes, skiff.DialOptions{}, func(there *skiff.DB) error {
 		if err := checkQuorum(there); err != nil {
@@ -260,8 +260,8 @@ func atOther(ctx context.Context, c *cli.Client, o *skiff.TLS, nodes []string, d
 	return err
 }
 
-// checkQuorum returns an error if a cluster has no quorum within the timeout of a request. What links do has no timeout, and would
-// wait without a word.
+// checkQuorum returns an error if a cluster has no quorum within the request timeout. Link
+// operations have no timeout, and would otherwise hang silently.
 func checkQuorum(db *skiff.DB) error {
 	s, err := db.GetSnapshot()
 	if err == nil {
@@ -492,7 +492,7 @@ type LostRow struct {
 	Key     string    `json:"key"`
 	Lost    *string   `json:"lost"` // nil for a deletion
 	Written time.Time `json:"written"`
-	Kept    time.Time `json:"kept"` // when what was kept was written
+	Kept    time.Time `json:"kept"` // write time of the winning value
 }
 
 func printLost(w io.Writer, format string, l link.Lost) error {
@@ -508,7 +508,7 @@ func printLost(w io.Writer, format string, l link.Lost) error {
 	if l.Kept.Deleted {
 		kept = "a deletion"
 	}
-	// The values are whole, unless they would fill a screen.
+	// Truncate long values only on a terminal.
 	shown := -1
 	if cli.IsTerminal(w) {
 		shown = 100
@@ -517,7 +517,8 @@ func printLost(w io.Writer, format string, l link.Lost) error {
 	return err
 }
 
-// describeVersion prints at most a number of bytes of a value; -1 means all.
+// describeVersion formats a value or a deletion. It truncates the value to most bytes; -1 means no
+// limit.
 func describeVersion(v link.Version, most int) string {
 	switch {
 	case v.Deleted:

@@ -52,7 +52,8 @@ func TestLink(t *testing.T) {
 	}
 }
 
-// A mirror owns a prefix of a linked cluster. What the other one has there is listed, and all else arrives.
+// A mirror owns a prefix in a linked cluster. The partner's keys under that prefix are listed as
+// refused, and all other keys are replicated.
 func TestLinkBesideMirror(t *testing.T) {
 	t.Parallel()
 	source, here, there := clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address()
@@ -75,7 +76,7 @@ func TestLinkBesideMirror(t *testing.T) {
 	}
 }
 
-// Commands that need another cluster end if that one has lost its quorum, and say so.
+// Commands that need another cluster fail with an explanation if that cluster has lost its quorum.
 func TestLinkWithoutQuorum(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -92,7 +93,8 @@ func TestLinkWithoutQuorum(t *testing.T) {
 	}
 }
 
-// Two clusters have an authority each. A client with the certificates of one reaches the other one with those for it.
+// Two clusters use different CAs. A client with the first cluster's certificate reaches the second
+// cluster with a separate certificate.
 func TestOtherAuthority(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -8,14 +8,14 @@ import (
 	"github.com/skiffdb/skiff/link"
 )
 
-// The state of a link names flags, not options of Go programs.
+// The state of a link names flags, not Go options.
 func TestStateOfLinkNamesFlags(t *testing.T) {
 	if r := linkRowOf(link.PartnerStatus{Error: (&link.PlanError{}).Error()}); !strings.Contains(r.State, "--accept") || strings.Contains(r.State, "Options") {
 		t.Errorf("the state is %q", r.State)
 	}
 }
 
-// The state of a link names a hot key that waits, and its direction.
+// The state of a link names a waiting hot key, and its direction.
 func TestStateOfLinkNamesHotKey(t *testing.T) {
 	waiting := link.Progress{Waiting: 2, Hot: &link.HotKey{Key: []byte("stock/lamp")}}
 	for direction, status := range map[string]link.Status{"sent": {A: waiting}, "received": {B: waiting}} {

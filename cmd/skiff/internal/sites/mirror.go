@@ -24,18 +24,18 @@ import (
 	"github.com/skiffdb/skiff/skiffprom"
 )
 
-// mirrorEnds connects a command to the source and the target of a mirror.
+// mirrorEndpoints connects a command to the source and the target of a mirror.
 type mirrorEnds struct {
 	from, to *cli.Client
 	fromTLS  *otherTLS
-	node     []string // the target, unless to or dir is given
-	dir      string   // a goleveldb as the target
+	node     []string // the target, unless --to or --to-dir is given
+	dir      string   // directory of a goleveldb target
 	into     string
 
 	toFlag, intoFlag *pflag.Flag
 }
 
-// addTargetFlags adds the flags that name a mirror by its target.
+// addTargetFlags adds the flags that identify a mirror by its target.
 func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEnds {
 	flags := cmd.Flags()
 	m := &mirrorEnds{from: cli.BareClient(e, cmd), to: cli.BareClient(e, cmd)}
@@ -49,7 +49,8 @@ func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEnds {
 	return m
 }
 
-// addNodeFlag adds --node, which also takes the target from the settings.
+// addNodeFlag adds --node as an alias for --to, so that the target can also come from SKIFF_NODES
+// or the config file.
 func (m *mirrorEnds) addNodeFlag(flags *pflag.FlagSet) {
 	cli.AddList(flags, &m.node, "node", "n", "alias for --to; also SKIFF_NODES")
 }
@@ -103,7 +104,8 @@ func (m *mirrorEnds) target(ctx context.Context, create bool, do func(mirror.Tar
 	return errors.Join(do(mirror.LevelDB(db)), db.Close())
 }
 
-// checkDir returns an error unless a directory has a goleveldb, or one may be created there.
+// checkDir returns an error unless dir contains a goleveldb. With create, dir may also be empty or
+// missing.
 func checkDir(dir string, create bool) error {
 	entries, err := os.ReadDir(dir)
 	isDB := slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == "CURRENT" })
@@ -116,14 +118,15 @@ func checkDir(dir string, create bool) error {
 	return fmt.Errorf("%s has no goleveldb, but other files", dir)
 }
 
-// statuses returns the mirrors into a target, within --timeout.
+// statuses returns the status of each mirror into a target. It gives up after --timeout.
 func (m *mirrorEnds) statuses(ctx context.Context, target mirror.Target) ([]mirror.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.to.Timeout)
 	defer cancel()
 	return mirror.Statuses(ctx, target)
 }
 
-// name returns which of the mirrors into a target is meant: that of --into, or the only one.
+// selectMirror returns the status of the mirror that --into names. Without --into, the target must
+// have exactly one mirror.
 func (m *mirrorEnds) name(ctx context.Context, target mirror.Target) (mirror.Status, error) {
 	all, err := m.statuses(ctx, target)
 	if err != nil {
@@ -187,7 +190,8 @@ of the target's keys, or lacks keys that no mirror wrote. Restart it with
 	return cmd
 }
 
-// mirrorSelection has the flags for what a mirror copies, and may replace.
+// mirrorSelection holds the flags that select which keys a mirror copies, and whether it may delete
+// keys in the target.
 type mirrorSelection struct {
 	flags          *pflag.FlagSet
 	prefix         string
@@ -204,7 +208,7 @@ func addSelectionFlags(flags *pflag.FlagSet) *mirrorSelection {
 	return s
 }
 
-// apply sets the options that are given.
+// apply copies the flags to o. An omitted --prefix or --exclude keeps the value in o.
 func (s *mirrorSelection) apply(o *mirror.Options) error {
 	if o.Prefix == nil || s.flags.Changed("prefix") {
 		o.Prefix = []byte(s.prefix)
@@ -268,7 +272,7 @@ func (r *mirrorRun) latest() mirror.Status {
 	return mirror.Status{}
 }
 
-// repeat runs the mirror, with --every again and again.
+// repeat runs the mirror once or, with --every, periodically.
 func (r *mirrorRun) repeat(ctx context.Context) error {
 	for {
 		r.options.Once, r.options.Every = r.options.Once || r.every > 0, r.every
@@ -278,7 +282,7 @@ func (r *mirrorRun) repeat(ctx context.Context) error {
 			return err
 		case err != nil && !errors.Is(err, skiff.ErrUnreachable) && !errors.Is(err, skiff.ErrNoLeader):
 			return err
-		case err != nil: // the line may be down until the next time
+		case err != nil: // the network may be back by the next run
 			cli.Report(r.e.Stderr, err, false)
 		}
 		select {
@@ -367,13 +371,13 @@ type MirrorRow struct {
 	Delay   *float64 `json:"delay"` // seconds, nil before the first copy is complete
 	State   string   `json:"state"`
 
-	Name    string     `json:"name"`    // of a stored mirror, "" for others
-	Nodes   []string   `json:"nodes"`   // of its source
-	Stopped *time.Time `json:"stopped"` // since when nobody has run the mirror, nil while somebody does
-	Reason  string     `json:"reason"`  // for the state, "" if nothing is wrong
+	Name    string     `json:"name"`    // name of a stored mirror, otherwise ""
+	Nodes   []string   `json:"nodes"`   // addresses of a stored mirror's source
+	Stopped *time.Time `json:"stopped"` // since when no process has run the mirror; nil while it runs
+	Reason  string     `json:"reason"`  // explains State; "" if nothing is wrong
 }
 
-// maxDelay is the delay after which a mirror that waits for its source counts as stopped.
+// maxDelay is the replication lag above which a mirror that reports an error counts as stopped.
 const maxDelay = 30 * time.Second
 
 func rowOf(s mirror.Status) MirrorRow {

@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// onTarget makes a command run do on the cluster that has the copy.
+// onTarget makes cmd run do on the mirror's target cluster.
 func onTarget(e *cli.Env, cmd *cobra.Command, do func(ctx context.Context, db *skiff.DB, args []string) error) *cobra.Command {
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	var to []string
@@ -30,7 +30,7 @@ func onTarget(e *cli.Env, cmd *cobra.Command, do func(ctx context.Context, db *s
 	return cmd
 }
 
-// mirrorNamed returns a stored mirror.
+// mirrorNamed returns the stored mirror with the given name, and whether it exists.
 func mirrorNamed(ctx context.Context, db *skiff.DB, name string) (mirror.Stored, bool, error) {
 	all, err := mirror.List(ctx, db)
 	i := slices.IndexFunc(all, func(m mirror.Stored) bool { return m.Name == name })
@@ -40,7 +40,8 @@ func mirrorNamed(ctx context.Context, db *skiff.DB, name string) (mirror.Stored,
 	return all[i], true, nil
 }
 
-// canonicalNodes returns addresses as nodes store them. Sources of addresses stay as they are.
+// canonicalNodes returns addresses in canonical form. Discovery sources are validated, and returned
+// unchanged.
 func canonicalNodes(nodes []string) ([]string, error) {
 	var all []string
 	for _, a := range address.Split(strings.Join(nodes, "\n")) {

@@ -71,7 +71,8 @@ func TestMirror(t *testing.T) {
 	}
 }
 
-// Between the runs of a mirror with --every, another source is refused.
+// Between the runs of a mirror with --every, a mirror from another source cannot take over the
+// target.
 func TestMirrorEvery(t *testing.T) {
 	t.Parallel()
 	source, other, target := clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address()
@@ -91,7 +92,7 @@ func TestMirrorEvery(t *testing.T) {
 	<-ended
 }
 
-// A mirror can be stored in its target before its source is there.
+// A mirror can be stored in its target before its source is reachable.
 func TestStoredMirror(t *testing.T) {
 	t.Parallel()
 	node := clitest.StartNodes(t, 1)[0].Address()

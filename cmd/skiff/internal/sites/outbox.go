@@ -41,23 +41,24 @@ Programs in any language POST events to 'skiff outbox serve'. Scripts use
 	return cli.AsGroup(cmd)
 }
 
-// outboxDir is the outbox in a directory, and the cluster for its events.
+// outboxDir holds the directory of an outbox, and the client for the cluster that receives its
+// events.
 type outboxDir struct {
 	*cli.Client
 	dir, prefix string
 	options     outbox.Options
 	flags       *pflag.FlagSet
-	givesWay    bool // whether the command has the outbox only while no other one waits for it
+	givesWay    bool // the command yields the outbox to waiting commands, and never asks for it
 }
 
-// addOutboxDir adds the flags of a command for the outbox in a directory.
+// addOutboxDir adds --dir and the client flags to cmd.
 func addOutboxDir(e *cli.Env, cmd *cobra.Command) *outboxDir {
 	o := &outboxDir{Client: cli.NewClient(e, cmd, cli.RequestTimeout), flags: cmd.Flags()}
 	o.flags.StringVar(&o.dir, "dir", "", "outbox `directory`")
 	return o
 }
 
-// addEventFlags adds the flags of a command that takes events.
+// addEventFlags adds the flags of a command that accepts events.
 func (o *outboxDir) addEventFlags() {
 	o.flags.StringVar(&o.prefix, "prefix", "", "key `prefix` of the events (default: the last one used with this directory)")
 	o.flags.Int64Var(&o.options.MaxBytes, "max-bytes", 1<<30, "maximum `bytes` of undelivered events")
@@ -65,17 +66,21 @@ func (o *outboxDir) addEventFlags() {
 }
 
 const (
-	// openPatience is how long a command waits while the same other one has the outbox open.
+	// openTimeout is how long a command waits for a single holder to close the outbox. The timeout
+	// restarts whenever another process opens the outbox.
 	openPatience = 3 * time.Second
-	// openRetry is how often it tries. The lock of a file cannot be waited for with a timeout.
+	// openRetry is the polling interval for opening the outbox. There is no way to wait for a file
+	// lock with a timeout.
 	openRetry = 20 * time.Millisecond
-	// flushTurn is how long "outbox flush" has the outbox while others wait, so that it also delivers over a slow connection.
+	// flushTimeSlice is how long "outbox flush" keeps the outbox while other commands wait. It lets
+	// the flush make progress over a slow connection.
 	flushTurn = 2 * time.Second
-	// waitingFile is in the directory while a command waits. Deliveries end then, since they can take as long as a node does not answer.
+	// waitingFile exists in the directory while a command waits for the outbox. It tells the holder
+	// to stop delivering, since a delivery can block for as long as a node is unresponsive.
 	waitingFile = "skiff-outbox-waiting"
 )
 
-// lastOpened returns when the outbox was last opened: goleveldb writes CURRENT then.
+// lastOpened returns when the outbox was last opened. goleveldb rewrites CURRENT on each open.
 func (o *outboxDir) lastOpened() time.Time {
 	info, err := os.Stat(filepath.Join(o.dir, "CURRENT"))
 	if err != nil {
@@ -84,13 +89,14 @@ func (o *outboxDir) lastOpened() time.Time {
 	return info.ModTime()
 }
 
-// isAwaited reports whether another command waits for the outbox.
+// hasWaiter reports whether another command is waiting for the outbox.
 func (o *outboxDir) isAwaited() bool {
 	_, err := os.Stat(filepath.Join(o.dir, waitingFile))
 	return err == nil
 }
 
-// Open opens the outbox. With create, it may be new.
+// Open opens the outbox, and waits if another command has it open. With create, it creates a
+// missing outbox.
 func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.Context) (*skiff.DB, error)) (*outbox.Outbox, error) {
 	if o.dir == "" {
 		return nil, cli.Usagef("--dir is missing: it names the directory of the outbox")
@@ -105,20 +111,20 @@ func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.
 		o.options.Prefix = []byte(o.prefix)
 	}
 	waiting := filepath.Join(o.dir, waitingFile)
-	defer func() { _ = os.Remove(waiting) }() // others that wait create it again
+	defer func() { _ = os.Remove(waiting) }() // other waiters recreate it
 	for begun, opened := time.Now(), o.lastOpened(); ; {
 		box, err := outbox.Open(o.dir, connect, o.options)
 		if !errors.Is(err, skiff.ErrInUse) {
 			return box, err
 		}
-		if at := o.lastOpened(); !at.Equal(opened) { // others take turns
+		if at := o.lastOpened(); !at.Equal(opened) { // the holder has changed
 			begun, opened = time.Now(), at
 		}
 		if time.Since(begun) > openPatience {
 			return nil, fmt.Errorf("%w; while 'skiff outbox serve' has it open, POST events to its --http address, and GET /status there", err)
 		}
 		if !o.givesWay {
-			_ = os.WriteFile(waiting, nil, 0o600) // without it, the delivery takes longer
+			_ = os.WriteFile(waiting, nil, 0o600) // best effort: the holder just keeps the outbox longer
 		}
 		select {
 		case <-time.After(openRetry):
@@ -202,11 +208,12 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 	return cmd
 }
 
-// putPatience is how long "outbox put" delivers.
+// putDeliveryTime is how long "outbox put" spends delivering events.
 const putPatience = time.Second
 
-// deliverSome delivers events for a moment, until ctx ends since there is no connection, or until another command waits for the
-// outbox. The error says why the delivery does not go on, if that is not just the line.
+// deliverSome delivers events for up to putDeliveryTime. It stops early if another command waits
+// for the outbox, or if ctx is canceled because there is no connection. It returns the reason why
+// delivery is stalled, unless the cluster is simply unreachable.
 func (o *outboxDir) deliverSome(ctx context.Context, box *outbox.Outbox) error {
 	for begun := time.Now(); time.Since(begun) < putPatience && ctx.Err() == nil && !o.isAwaited(); {
 		limited, cancel := context.WithTimeout(ctx, openRetry)
@@ -277,15 +284,16 @@ func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, most int) error 
 	}
 }
 
-// lineStorer is an input that stores the lines that were read before it reads on. So many share a sync of the disk, and a program
-// that writes them can wait for the keys.
+// lineStorer is an io.Reader that stores the lines parsed so far before each read of its input.
+// Lines that arrive together thus share one fsync, and a producer can wait for their keys before it
+// writes more.
 type lineStorer struct {
 	*eventPutter
 	ctx     context.Context
 	in      io.Reader
 	events  [][]byte
-	numbers []int64 // of their lines
-	err     error   // after an error, nothing is stored any more: the last line can be incomplete
+	numbers []int64 // line numbers of events
+	err     error   // nothing is stored after an error, since the last line may be incomplete
 }
 
 func (r *lineStorer) Read(b []byte) (int, error) {
@@ -335,15 +343,16 @@ the outbox.`,
 	return cmd
 }
 
-// flush delivers all events, until there is an error. While other commands wait for the outbox, they have it.
+// flush delivers all events, or stops at the first error. It periodically closes the outbox if
+// other commands are waiting for it.
 func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
-	var lost time.Time // since when there is no connection; zero if there was one
+	var lost time.Time // when the current connection attempts started; zero after a success
 	connect := func(ctx context.Context) (*skiff.DB, error) {
 		defer o.ReportWaiting(strings.Join(o.Nodes, ", "))()
 		if lost.IsZero() {
 			lost = time.Now()
 		}
-		ctx, cancel := context.WithDeadline(ctx, lost.Add(o.Timeout)) // also if others interrupt each attempt
+		ctx, cancel := context.WithDeadline(ctx, lost.Add(o.Timeout)) // the deadline spans interrupted attempts
 		defer cancel()
 		db, err := o.connect(ctx, skiff.DialOptions{})
 		if err == nil {
@@ -361,14 +370,15 @@ func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
 			return err
 		}
 		select {
-		case <-time.After(5 * openRetry): // those who wait come first
+		case <-time.After(5 * openRetry): // let the waiters open the outbox first
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// deliverAll delivers all events, until there is an error, or another command waits for the outbox after flushTurn.
+// deliverAll delivers all events. It stops early after an error, or if another command is waiting
+// and flushTimeSlice has passed.
 func (o *outboxDir) deliverAll(ctx context.Context, e *cli.Env, box *outbox.Outbox) (complete bool, err error) {
 	bar := cli.NewProgress(e.Stderr, -1)
 	defer bar.Done()
@@ -438,11 +448,12 @@ type OutboxRow struct {
 	Reported time.Time `json:"reported"`
 }
 
-// OutboxState is what "outbox status --dir" prints, and "outbox serve" has at /status.
+// OutboxState is the output of "outbox status --dir", and the response of "outbox serve" at
+// /status.
 type OutboxState struct {
 	Pending int64      `json:"pending"`
 	Bytes   int64      `json:"bytes"`
-	Oldest  *time.Time `json:"oldest"` // nil if no event waits
+	Oldest  *time.Time `json:"oldest"` // nil if no event is pending
 	Trouble string     `json:"trouble"`
 }
 
@@ -458,7 +469,7 @@ func stateOfOutbox(box *outbox.Outbox) OutboxState {
 	return state
 }
 
-// printState prints what waits in the directory, and delivers nothing.
+// printState prints the backlog of the local outbox, without delivering events.
 func (o *outboxDir) printState(ctx context.Context, e *cli.Env, format string) error {
 	box, err := o.Open(ctx, false, func(ctx context.Context) (*skiff.DB, error) {
 		<-ctx.Done()

@@ -23,7 +23,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Events are stored without a connection, and delivered by the next command that has one.
+// Events are stored without a connection, and delivered by the next command that can connect.
 func TestOutbox(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
@@ -67,7 +67,7 @@ func TestOutbox(t *testing.T) {
 	}
 }
 
-// The directory of an outbox can have files of its user.
+// The directory of an outbox may also contain the user's own files.
 func TestOutboxKeepsOtherFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -81,7 +81,7 @@ func TestOutboxKeepsOtherFiles(t *testing.T) {
 	}
 }
 
-// silentNode returns an address that accepts connections, and never answers.
+// silentNode returns an address that accepts connections, but never responds.
 func silentNode(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -92,7 +92,7 @@ func silentNode(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// Commands that come together all store their events, while a delivery waits for a node that does not answer.
+// Concurrent commands all store their events, even while a delivery waits for an unresponsive node.
 func TestOutboxPutsAtOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -100,7 +100,7 @@ func TestOutboxPutsAtOnce(t *testing.T) {
 	c := clitest.On(silentNode(t))
 	begun := time.Now()
 	var all sync.WaitGroup
-	for i := range 40 { // longer than a command waits for a single other one
+	for i := range 40 { // takes longer than a command waits for a single holder
 		all.Go(func() {
 			if r := c.Run(t, "outbox", "put", "--dir", dir, strconv.Itoa(i)); r.Code != 0 {
 				t.Errorf("put %d: %+v", i, r)
@@ -108,7 +108,7 @@ func TestOutboxPutsAtOnce(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if took := time.Since(begun); took > 30*time.Second { // with a second of delivery for each, it is 40 s
+	if took := time.Since(begun); took > 30*time.Second { // a second of delivery per command would take 40 s
 		t.Errorf("it takes %v", took)
 	}
 	if got := c.OK(t, "outbox", "status", "--dir", dir, "-o", "json"); !strings.HasPrefix(got, `{"pending":40,`) {
@@ -116,11 +116,12 @@ func TestOutboxPutsAtOnce(t *testing.T) {
 	}
 }
 
-// A flush lets other commands have the outbox, and still ends when there is no connection for as long as --timeout.
+// A flush yields the outbox to other commands, and still fails after --timeout without a
+// connection.
 func TestOutboxFlushGivesWay(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	addresses, err := freeport.Addresses(1) // nobody listens there, so flush tries again
+	addresses, err := freeport.Addresses(1) // nothing listens there, so flush retries
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +137,7 @@ func TestOutboxFlushGivesWay(t *testing.T) {
 			if ended = true; code != 6 {
 				t.Errorf("flush ends with code %d, want 6", code)
 			}
-		case <-time.After(500 * time.Millisecond): // between two visitors
+		case <-time.After(500 * time.Millisecond): // pause between two competing commands
 		}
 	}
 	if got := (&clitest.CLI{}).OK(t, "outbox", "status", "--dir", dir, "-o", "json"); !strings.HasPrefix(got, fmt.Sprintf(`{"pending":%d,`, puts)) {
@@ -144,7 +145,8 @@ func TestOutboxFlushGivesWay(t *testing.T) {
 	}
 }
 
-// A flush delivers events over a slow connection, although others want the outbox all the time.
+// A flush delivers events over a slow connection, even if other commands constantly wait for the
+// outbox.
 func TestOutboxFlushOverSlowConnection(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -176,13 +178,13 @@ func TestOutboxFlushOverSlowConnection(t *testing.T) {
 				t.Errorf("flush ends with code %d", code)
 			}
 			return
-		case <-time.After(100 * time.Millisecond): // between two visitors
+		case <-time.After(100 * time.Millisecond): // pause between two competing commands
 		}
 	}
 	t.Error("flush delivers nothing")
 }
 
-// post puts an event, and returns the status and the answer.
+// post sends an event, and returns the status and the decoded response.
 func post(t *testing.T, address, event string) (status int, answer map[string]string) {
 	t.Helper()
 	response, err := http.Post("http://"+address, "", strings.NewReader(event))

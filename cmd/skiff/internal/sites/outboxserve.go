@@ -98,24 +98,26 @@ Other addresses need one of these:
 // maxPosts bounds the connections of "outbox serve". Each can hold an event in memory.
 const maxPosts = 256
 
-// outboxServer takes events over HTTP.
+// outboxServer accepts events over HTTP.
 type outboxServer struct {
 	box      *outbox.Outbox
 	maxEvent int
-	token    string // "" if clients need none
+	token    string // bearer token; "" if not required
 }
 
-// security returns the certificates for HTTPS, or nil for plain HTTP. The error is about an address that everybody could use.
+// security returns the TLS settings for HTTPS, or nil for plain HTTP. It returns an error if the
+// address is not loopback, and clients would need neither a certificate nor a token.
 func (s *outboxServer) security(c *cli.Client, h *daemon.HTTPOptions) (*skiff.TLS, error) {
 	if _, _, err := net.SplitHostPort(h.Address); err != nil {
 		return nil, cli.Usagef("--http: %w", err)
 	}
 	o, err := c.Complete(skiff.DialOptions{})
 	if err != nil || h.Local() {
-		return nil, err // programs of this machine need no certificates
+		return nil, err // local programs need no certificates
 	}
 	if o.TLS != nil && o.TLS.CertFile != "" {
-		// The certificate of a client of the cluster has no host, so no client could verify it here.
+		// A client certificate names no host, so HTTP clients could not verify it as a server
+		// certificate.
 		pair, err := tls.LoadX509KeyPair(o.TLS.CertFile, o.TLS.KeyFile)
 		if err != nil || len(pair.Leaf.DNSNames)+len(pair.Leaf.IPAddresses) > 0 {
 			return o.TLS, err
@@ -133,7 +135,7 @@ func (s *outboxServer) handler() http.Handler {
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
 		answerJSON(w, http.StatusOK, func(w io.Writer) { _ = cli.PrintJSON(w, stateOfOutbox(s.box)) })
 	})
-	// Browsers send requests of any page to this machine, too.
+	// Protect against CSRF: any web page can make a browser send requests to this machine.
 	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !s.permits(r) {
 			w.Header().Set("WWW-Authenticate", "Bearer")
@@ -144,7 +146,8 @@ func (s *outboxServer) handler() http.Handler {
 	}))
 }
 
-// permits reports whether a client has the token or a certificate, if it needs one.
+// permits reports whether a request is authorized. It needs a verified client certificate or the
+// token. If no token is set, plain HTTP to localhost or an IP address is also allowed.
 func (s *outboxServer) permits(r *http.Request) bool {
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		return true
@@ -156,8 +159,9 @@ func (s *outboxServer) permits(r *http.Request) bool {
 	return strings.EqualFold(scheme, "Bearer") && subtle.ConstantTimeCompare([]byte(token), []byte(s.token)) == 1
 }
 
-// namesMachine reports whether a request is for an address or localhost. A page in a browser can give a name of its own any
-// address, and then counts as of the same origin.
+// isIPOrLocalhost reports whether a Host header is empty, localhost or an IP address. Other names
+// may come from DNS rebinding: a web page points its own name at this machine, and then counts as
+// same-origin.
 func namesMachine(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -178,7 +182,8 @@ func (s *outboxServer) post(w http.ResponseWriter, r *http.Request) {
 		answerError(w, http.StatusBadRequest, fmt.Errorf("the body has to be the event: %w", err))
 		return
 	}
-	// A client that has sent everything may close its half of the connection, which ends the context.
+	// Ignore cancellation: a client may half-close the connection after its request, which cancels
+	// the request's context.
 	key, err := s.box.Put(context.WithoutCancel(r.Context()), event)
 	if err != nil {
 		answerError(w, http.StatusInsufficientStorage, err)
@@ -189,17 +194,18 @@ func (s *outboxServer) post(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// answerError answers with the text of an error.
+// respondError sends err as a JSON response.
 func answerError(w http.ResponseWriter, status int, err error) {
 	answerJSON(w, status, func(w io.Writer) { _ = cli.PrintJSON(w, PostError{err.Error()}) })
 }
 
-// PostError is what "outbox serve" answers if an event is not stored.
+// PostError is the response of "outbox serve" if an event is not stored.
 type PostError struct {
 	Error string `json:"error"`
 }
 
-// answerJSON answers with what write writes. Its errors mean that the client is gone.
+// respondJSON sends a JSON response, whose body write produces. Write errors can be ignored, since
+// they mean that the client is gone.
 func answerJSON(w http.ResponseWriter, status int, write func(io.Writer)) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")

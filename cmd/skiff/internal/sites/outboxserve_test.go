@@ -21,7 +21,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// A request whose body is cut off stores nothing.
+// A request with a truncated body stores nothing.
 func TestIncompletePost(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer((&outboxServer{maxEvent: 100}).handler())
@@ -43,7 +43,7 @@ func TestIncompletePost(t *testing.T) {
 	}
 }
 
-// certificates returns that of a host, and that of a client of the cluster.
+// certificates returns TLS settings with a host certificate, and with a client certificate.
 func certificates(t *testing.T) (host, ofClient skiff.TLS) {
 	t.Helper()
 	dir := t.TempDir()
@@ -64,7 +64,7 @@ func certificates(t *testing.T) (host, ofClient skiff.TLS) {
 	return host, ofClient
 }
 
-// Who is allowed to put events depends on the address, the certificates and the token.
+// Access to the server depends on the address, the certificates and the token.
 func TestOutboxServeIsProtected(t *testing.T) {
 	t.Parallel()
 	host, ofClient := certificates(t)
@@ -116,7 +116,7 @@ func TestOutboxServeIsProtected(t *testing.T) {
 		}
 	}
 	r, w := httptest.NewRequest(http.MethodGet, "/nothing", nil), httptest.NewRecorder()
-	r.Host = "evil.example:9480" // that of a page whose name leads to this machine
+	r.Host = "evil.example:9480" // DNS rebinding: a foreign name that resolves to this machine
 	(&outboxServer{}).handler().ServeHTTP(w, r)
 	if w.Code != 401 {
 		t.Errorf("a request for another name: %d", w.Code)
