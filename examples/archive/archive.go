@@ -21,7 +21,8 @@ import (
 	"github.com/skiffdb/skiff/outbox"
 )
 
-// prefix begins the keys of all events. The time and a random part follow, as in the keys of an outbox.
+// prefix is the key prefix of all events. A timestamp and a random suffix follow, as in the keys of
+// an outbox.
 const prefix = "event/"
 
 // newKey returns the key for a new event.
@@ -31,10 +32,12 @@ func newKey() []byte {
 
 type event struct{ key, value []byte }
 
-// patience is how long a cluster may take before a write goes to another one. An election is shorter.
+// clusterTimeout is how long a write waits for a cluster before it tries the next cluster. It is
+// longer than an election.
 const patience = 5 * time.Second
 
-// layout says where the machines are, and which of them have the members of each cluster.
+// layout describes the location of each machine, and which machines host the members of each
+// cluster.
 type layout struct {
 	Machines map[string]machine
 	Clusters map[string][]string
@@ -63,7 +66,7 @@ func (l layout) distance(from machine, cluster string) int {
 	return nearest
 }
 
-// archive has the events of all clusters. It is safe for concurrent use.
+// archive presents the events of all clusters as one log. It is safe for concurrent use.
 type archive struct {
 	clusters   []*cluster
 	stop       context.CancelFunc
@@ -73,8 +76,8 @@ type archive struct {
 type cluster struct {
 	name      string
 	distance  int            // from this machine
-	outbox    *outbox.Outbox // has the events that are only on this machine so far
-	connected chan struct{}  // closed when there is a db
+	outbox    *outbox.Outbox // holds the events that are only on this machine so far
+	connected chan struct{}  // closed once db is set
 	db        *skiff.DB
 }
 
@@ -109,7 +112,7 @@ func (a *archive) close() (err error) {
 	return err
 }
 
-// connect tries until there is a connection. From then on, the handle finds the cluster again by itself.
+// connect retries until it is connected. After that, the handle reconnects by itself.
 func (c *cluster) connect(ctx context.Context, dial func(context.Context) (*skiff.DB, error)) {
 	for ctx.Err() == nil {
 		db, err := dial(ctx)
@@ -136,7 +139,7 @@ func (c *cluster) database(ctx context.Context) (*skiff.DB, error) {
 	}
 }
 
-// named returns an error with the name of the cluster.
+// named adds the name of the cluster to an error.
 func (c *cluster) named(err error) error {
 	if err == nil {
 		return nil
@@ -144,7 +147,7 @@ func (c *cluster) named(err error) error {
 	return fmt.Errorf("cluster %s: %w", c.name, err)
 }
 
-// nearFirst returns the clusters in random order, those with a machine nearby first.
+// nearFirst returns the clusters sorted by distance. Clusters at the same distance are shuffled.
 func (a *archive) nearFirst() []*cluster {
 	order := slices.Clone(a.clusters)
 	mathrand.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
@@ -152,7 +155,8 @@ func (a *archive) nearFirst() []*cluster {
 	return order
 }
 
-// put stores an event in any cluster, and returns when it has reached a level there. After an error, repeat the call with the same key.
+// put stores an event in any cluster, and returns when the event has reached the commit level
+// there. After an error, repeat the call with the same key.
 func (a *archive) put(ctx context.Context, e event, level skiff.CommitLevel) error {
 	var failed []error
 	for _, c := range a.nearFirst() {
@@ -174,7 +178,7 @@ func (c *cluster) put(ctx context.Context, e event, level skiff.CommitLevel) err
 	}
 	db = db.WithCommit(level)
 	if _, err = db.PutIfAbsent(ctx, e.key, e.value); errors.Is(err, skiff.ErrConflict) {
-		_, err = db.WriteIf(ctx, nil) // an earlier call has stored it. When this later write has reached the level, the event has, too
+		_, err = db.WriteIf(ctx, nil) // already stored; an empty write waits for the commit level
 	}
 	return err
 }
@@ -186,10 +190,11 @@ func (a *archive) putHere(ctx context.Context, value []byte) (key []byte, err er
 	return key, c.named(err)
 }
 
-// events yields the events from one time on and before another one, each once, in the order of their keys. An error is the last.
+// events yields the events in the time range [from, to) in key order, without duplicates. The
+// sequence stops after an error.
 func (a *archive) events(ctx context.Context, from, to time.Time) iter.Seq2[event, error] {
 	return func(yield func(event, error) bool) {
-		next := map[*cluster]iterator.Iterator{} // each is at the first event of its cluster that was not yielded
+		next := map[*cluster]iterator.Iterator{} // each is at its cluster's next event
 		move := func(c *cluster, it iterator.Iterator) error {
 			if it.Next() {
 				return nil
@@ -216,7 +221,7 @@ func (a *archive) events(ctx context.Context, from, to time.Time) iter.Seq2[even
 			if !yield(e, nil) {
 				return
 			}
-			for c, it := range next { // a write that went to a second cluster can have left its event in both
+			for c, it := range next { // a retried write can leave the event in two clusters
 				if bytes.Equal(it.Key(), e.key) {
 					if err := move(c, it); err != nil {
 						yield(event{}, err)
@@ -228,14 +233,16 @@ func (a *archive) events(ctx context.Context, from, to time.Time) iter.Seq2[even
 	}
 }
 
-// watch calls see for each event at least once, as soon as it is stored: the same key is the same event. It begins after the cursors
-// by the names of the clusters, which it moves on, or with the oldest events. To continue later, store the cursors.
+// watch calls see at least once for each event, as soon as the event is stored. Duplicates have the
+// same key. cursors maps each cluster's name to the cursor to resume after; without a cursor, watch
+// starts at the cluster's oldest event. watch updates cursors, so the caller can store them to
+// resume later.
 func (a *archive) watch(ctx context.Context, cursors map[string]skiff.Cursor, see func(event) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var (
 		watching sync.WaitGroup
-		mu       sync.Mutex // held while see runs, and for cursors
+		mu       sync.Mutex // guards cursors, and serializes calls of see
 	)
 	begun := maps.Clone(cursors)
 	for _, c := range a.clusters {

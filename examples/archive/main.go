@@ -11,7 +11,7 @@
 // Each machine runs one node for each cluster that lists it, all on one port, with the data in -dir.
 // POST /events gives the event a key of the time and a random suffix, and writes it to a nearby
 // cluster. If that fails or times out, it tries the next cluster with the same key; readers drop
-// duplicates. The parameter ?commit= says when the request returns:
+// duplicates. The parameter ?commit= selects when the request returns:
 //
 //	ONE      the event is in an outbox on this machine's disk, which delivers it to a cluster later
 //	QUORUM   two of the cluster's three members have it on disk (the default)
@@ -23,7 +23,7 @@
 // and places each cluster's members on machines.
 //
 // To add capacity, add a machine to layout.json, and a new cluster that includes it. No data moves.
-// To replace a machine, append another one to each of its clusters, then run
+// To replace a machine, append a new machine to each of its clusters, then run
 // "skiff leave ADDRESS/CLUSTER" for each.
 package main
 
@@ -66,11 +66,12 @@ func main() {
 	}
 }
 
-// copies is the number of initial members of a cluster. They bootstrap it once all of them have
-// answered. Machines listed after them in the layout join it.
+// copies is the number of initial members of a cluster. They bootstrap it once all of them are
+// reachable. Machines listed after them in the layout join it.
 const copies = 3
 
-// serve runs a machine until ctx ends. If a node fails, it returns the reason, and systemd starts the program again.
+// serve runs a machine until ctx is done. If a node fails, serve returns its error, so that a
+// supervisor such as systemd restarts the program.
 func serve(ctx context.Context, l layout, machine, dir string) (err error) {
 	here, known := l.Machines[machine]
 	if !known || len(l.Clusters) == 0 {
@@ -98,7 +99,7 @@ func serve(ctx context.Context, l layout, machine, dir string) (err error) {
 		if err != nil {
 			return err
 		}
-		defer func() { _ = node.Stop(context.WithoutCancel(ctx)) }() // what was acknowledged is on disk
+		defer func() { _ = node.Stop(context.WithoutCancel(ctx)) }() // acknowledged writes are already on disk
 		go func() { <-node.Done(); ended <- node.Err() }()
 	}
 	a, err := open(l, machine, dir)
@@ -121,7 +122,7 @@ var levels = map[string]skiff.CommitLevel{
 	"": skiff.CommitQuorum, "QUORUM": skiff.CommitQuorum, "ALL": skiff.CommitAll, "ZONES": skiff.CommitZones(2), "REGIONS": skiff.CommitRegions(2),
 }
 
-// handler takes events in JSON, and returns all of them as lines of JSON.
+// handler accepts events as JSON, and lists all events as JSON lines.
 func (a *archive) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /events", func(w http.ResponseWriter, r *http.Request) {
@@ -152,7 +153,7 @@ func (a *archive) handler() http.Handler {
 				line = map[string]any{"error": err.Error()}
 			}
 			if lines.Encode(line) != nil {
-				return // nobody reads them any more
+				return // the client has disconnected
 			}
 		}
 	})

@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 	clustertest.Main(m)
 }
 
-// machines are processes, each with a directory of its own.
+// machines runs each machine as a process with its own directory.
 type machines struct {
 	t       *testing.T
 	layout  layout
@@ -57,7 +57,7 @@ func startAll(t *testing.T) *machines {
 	return m
 }
 
-// place gives machines free ports.
+// place assigns free ports to machines.
 func (m *machines) place(names ...string) {
 	m.t.Helper()
 	ports, err := freeport.Find(2 * len(names))
@@ -75,7 +75,7 @@ func (m *machines) start(name string) {
 	m.t.Helper()
 	text, err := json.Marshal(m.layout)
 	clustertest.NoErr(m.t, err)
-	file := filepath.Join(m.dir, name+".json") // one that a machine reads at its start is not written again
+	file := filepath.Join(m.dir, name+".json") // one file per machine, so none is rewritten while it is read
 	clustertest.NoErr(m.t, os.WriteFile(file, text, 0o600))
 	binary, err := os.Executable()
 	clustertest.NoErr(m.t, err)
@@ -112,7 +112,7 @@ func (m *machines) post(name, commit, value string) (key string, err error) {
 	return strings.TrimSpace(string(text)), err
 }
 
-// list returns all events by their keys, as a machine returns them.
+// list returns all events by key, as the named machine reports them.
 func (m *machines) list(name string) (map[string]string, error) {
 	reply, err := http.Get("http://" + m.layout.Machines[name].HTTP + "/events") //nolint:gosec,noctx // a machine of the test
 	if err != nil {
@@ -139,7 +139,7 @@ func (m *machines) list(name string) (map[string]string, error) {
 	}
 }
 
-// writers write events through machines, each with a level.
+// writers write events through several machines, each writer with its own commit level.
 type writers struct {
 	*machines
 	stop    context.CancelFunc
@@ -161,7 +161,7 @@ func (m *machines) write(commits []string, names ...string) *writers {
 	return w
 }
 
-// run writes until ctx ends. No write may fail.
+// run writes until ctx is done. No write may fail.
 func (w *writers) run(ctx context.Context, name, commit string) {
 	for n := 0; ctx.Err() == nil; n++ {
 		value := fmt.Sprintf(`"%s %s %d"`, name, commit, n)
@@ -202,7 +202,7 @@ func (w *writers) end() map[string]string {
 	return w.written
 }
 
-// wantAll waits until a machine lists all events that were written. Outboxes deliver theirs a moment later.
+// wantAll waits until a machine lists all written events. Events in outboxes arrive with a delay.
 func (m *machines) wantAll(name string, written map[string]string) {
 	m.t.Helper()
 	clustertest.Until(m.t, name+" lists all events", func() bool {
@@ -239,13 +239,14 @@ func TestLossOfZone(t *testing.T) {
 		}
 	}
 	maps.Copy(written, during.end())
-	for _, name := range lost { // what they took with ONE can be on their disks only
+	for _, name := range lost { // events accepted with ONE may be only on these machines' disks
 		m.start(name)
 	}
 	m.wantAll("a1", written)
 	m.wantAll("c2", written)
 
-	// Without two of its three members, a cluster takes nothing. The others do, and readers notice.
+	// A cluster that has lost two of its three members accepts no writes. The other clusters still
+	// do, and reads report the error.
 	m.kill("b1", "c1")
 	if _, err := m.post("a1", "QUORUM", `"v"`); err != nil {
 		t.Errorf("without a cluster: %v", err)
@@ -255,7 +256,8 @@ func TestLossOfZone(t *testing.T) {
 	}
 }
 
-// A write that goes on in a second cluster leaves its event in both. A range has it once, and a watch with the same key.
+// A write that is retried in a second cluster can leave its event in both. A range read returns the
+// event once, and a watch delivers it with the same key.
 func TestEventInTwoClusters(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -266,7 +268,7 @@ func TestEventInTwoClusters(t *testing.T) {
 	defer func() { clustertest.NoErr(t, a.close()) }()
 	e := event{newKey(), []byte(`"v"`)}
 	for _, c := range a.clusters {
-		for range 2 { // the second time it is there already
+		for range 2 { // the second time, the event already exists
 			clustertest.Until(t, c.name+" takes events", func() bool { return c.put(ctx, e, skiff.CommitAll) == nil })
 		}
 	}
@@ -295,7 +297,7 @@ func TestEventInTwoClusters(t *testing.T) {
 	}
 }
 
-// A machine is lost for good, and another one takes its place in its clusters.
+// A machine is lost permanently, and a new machine replaces it in its clusters.
 func TestMachineIsReplaced(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -333,7 +335,7 @@ func TestMachineIsReplaced(t *testing.T) {
 	m.wantAll("c3", written)
 }
 
-// More machines mean another cluster. All events stay where they are.
+// New machines add a new cluster. No existing event moves.
 func TestMoreMachines(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -353,7 +355,7 @@ func TestMoreMachines(t *testing.T) {
 		m.layout.Machines[name] = m.layout.Machines[name[:1]+"1"]
 	}
 	m.place("a3", "b3", "c3")
-	m.kill("a1") // it starts again with the new layout, as all others can, one by one
+	m.kill("a1") // restart with the new layout, as the other machines could, one by one
 	for _, name := range []string{"a1", "a3", "b3", "c3"} {
 		m.start(name)
 	}

@@ -8,12 +8,13 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// Watches of some clusters can store cursors while those of others begin. The race detector checks that.
+// The watches of some clusters can update cursors while other watches are starting. The race
+// detector checks that this is safe.
 func TestWatchMovesCursors(t *testing.T) {
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	a := &archive{clusters: []*cluster{{name: "north", connected: make(chan struct{}), db: c.Node(0).DB()}}}
 	close(a.clusters[0].connected)
-	for range 100 { // that nobody reaches
+	for range 100 { // unreachable clusters
 		a.clusters = append(a.clusters, &cluster{name: "far", connected: make(chan struct{})})
 	}
 	put := func() error {

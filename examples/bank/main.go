@@ -127,9 +127,9 @@ func (b *bank) tell(ctx context.Context, db *skiff.DB) error {
 	return nil
 }
 
-// transfer moves an amount between two accounts, if the first one has enough. If another transfer
-// changes one of them meanwhile, Update retries: it calls the function again, with the new
-// balances. If the function returns an error, Update returns it and writes nothing.
+// transfer moves an amount between two accounts, if the first account has enough. If another
+// transfer changes either account concurrently, Update retries: it calls the function again, with
+// the new balances. If the function returns an error, Update returns it and writes nothing.
 func transfer(ctx context.Context, db *skiff.DB, from, to, amount int) error {
 	return db.Update(ctx, func(tx *skiff.Tx) error {
 		balances := accounts(db).WithTx(tx)

@@ -100,6 +100,6 @@ func onNodes(t *testing.T, do func(dbs []*skiff.DB) error) {
 }
 
 func TestMain(m *testing.M) {
-	// goleveldb's pool of buffers lives for a second after Close.
+	// goleveldb's buffer pool outlives Close by a second.
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain"))
 }

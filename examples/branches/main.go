@@ -1,5 +1,6 @@
-// Command branches adds up the sales of many branches. Each branch has a cluster of its own, and sells while the
-// line to the centre is down. The centre has a copy of each under a prefix of its own:
+// Command branches aggregates the sales of many branches. Each branch has its own cluster, and
+// keeps selling while the centre is unreachable. The centre mirrors each branch's sales under a
+// separate prefix:
 //
 //	branches -sales 100
 package main

@@ -1,6 +1,6 @@
-// Command doors blocks lost badges at the doors of a building. Each door has a node and reads that node's local copy, so
-// it also works offline. The program reports a badge as blocked at each door that has the write, and names the doors
-// that somebody has to watch:
+// Command doors blocks lost badges at the doors of a building. Each door has a node and reads that
+// node's local replica, so it also works offline. The program reports a badge as blocked at each
+// door that has applied the write, and names the remaining doors, which need a guard:
 //
 //	doors -doors 3
 package main
@@ -38,14 +38,14 @@ type door struct {
 	floor string
 }
 
-// opens reports whether the door opens for a badge. It asks nobody else.
+// opens reports whether the door opens for a badge. It reads only the local replica.
 func (d door) opens(badge string) (bool, error) {
 	blocked, err := d.DB().WithConsistency(skiff.StaleReads).Has([]byte("blocked/"+badge), nil)
 	return !blocked, err
 }
 
-// block blocks a badge at all doors. If that is not possible, it blocks it at the others, and returns where somebody
-// has to watch the door.
+// block blocks a badge at all doors. If some doors are unreachable, it blocks the badge at the
+// other doors, and returns the addresses of the unreachable doors.
 func block(ctx context.Context, doors []door, badge string) (open []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -55,10 +55,10 @@ func block(ctx context.Context, doors []door, badge string) (open []string, err 
 	switch {
 	case err == nil || !named:
 		return nil, err
-	case errors.Is(err, skiff.ErrNotEverywhere): // it was written, and the door gets it when it is back
+	case errors.Is(err, skiff.ErrNotEverywhere): // committed; the door applies it when it reconnects
 		return missing.Missing, nil
 	}
-	// A door is known to be away, so nothing was written.
+	// A door was already known to be unreachable, so nothing was written.
 	var others []string
 	for _, d := range doors {
 		if !slices.Contains(missing.Missing, d.Address()) {

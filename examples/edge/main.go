@@ -1,5 +1,5 @@
-// Command edge distributes a central configuration to many places. Each has a copy in a local goleveldb, which
-// it can read when the line to the centre is down:
+// Command edge distributes a central configuration to many sites. Each site keeps a replica in a
+// local goleveldb, which it can read while the centre is unreachable:
 //
 //	edge -places 3
 package main
@@ -24,7 +24,7 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// options turn off the rotation of the manifest, at which goleveldb can lose committed keys.
+// options disables manifest rotation, during which goleveldb can lose committed keys.
 var options = &opt.Options{MaxManifestFileSize: math.MaxInt64}
 
 func main() {
@@ -52,7 +52,7 @@ func run(ctx context.Context, out io.Writer, places int) (err error) {
 	if err := centre.Start(ctx); err != nil {
 		return err
 	}
-	for i := range 2 { // the second time each place continues where it was
+	for i := range 2 { // in the second round, each site resumes its mirror
 		price := fmt.Sprintf("%d.50", 3+i)
 		if err := centre.DB().Put([]byte("config/price"), []byte(price), nil); err != nil {
 			return err
@@ -74,7 +74,8 @@ func run(ctx context.Context, out io.Writer, places int) (err error) {
 
 func place(dir string, i int) string { return filepath.Join(dir, fmt.Sprintf("place%d", i+1)) }
 
-// distribute brings all places up to date. A real place runs mirror.Run itself, with a client from skiff.Dial.
+// distribute brings all sites up to date. A real site runs mirror.Run itself, with a client from
+// skiff.Dial.
 func distribute(ctx context.Context, centre *skiff.DB, dir string, places int) error {
 	var wg sync.WaitGroup
 	results := make([]error, places)
@@ -94,7 +95,7 @@ func update(ctx context.Context, centre *skiff.DB, path string) error {
 	return errors.Join(err, db.Close())
 }
 
-// printPrice reads the copy. The centre is not needed.
+// printPrice reads the local replica, without contacting the centre.
 func printPrice(out io.Writer, path string) error {
 	db, err := leveldb.OpenFile(path, options)
 	if err != nil {

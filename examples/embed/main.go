@@ -135,11 +135,12 @@ func run(ctx context.Context, l net.Listener, address string, o skiff.Options) e
 // runNode starts the node, closes started, and waits for a reason to exit. It returns an error if
 // the supervisor should restart the process.
 //
-// It does not wait for a quorum: /readyz reports that, and the node logs whom it is waiting for.
+// It does not wait for a quorum: /readyz reports that, and the node logs which peers it is waiting
+// for.
 func runNode(ctx context.Context, node *skiff.Node, started chan<- struct{}) error {
 	repairable := node.Subscribe(1, skiff.KindRepairable)
 	defer repairable.Close()
-	switch err := node.Start(ctx); { // repairs a damaged state from another member
+	switch err := node.Start(ctx); { // repairs a damaged state store from another member
 	case ctx.Err() != nil:
 		return nil
 	case err != nil:

@@ -65,7 +65,8 @@ func TestThreeServices(t *testing.T) {
 	}
 }
 
-// A browser that connects again, to another service, goes on where it was.
+// follow reads events from a watch. It resumes after lastEvent, as a browser does when it
+// reconnects, possibly to another service.
 func follow(t *testing.T, url, lastEvent string, events int) (data, id string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

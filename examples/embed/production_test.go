@@ -29,7 +29,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if os.Getenv("EMBED_PROCESS") != "" { // the test binary plays the program
+	if os.Getenv("EMBED_PROCESS") != "" { // the test binary runs as the program
 		main()
 		return
 	}
@@ -47,7 +47,7 @@ func nameOf(account int) string {
 	return name.String()
 }
 
-// Three processes with TLS go through what production brings. The test is their supervisor.
+// Three processes with TLS go through typical production events. The test acts as their supervisor.
 func TestThreeProcesses(t *testing.T) {
 	testmode.OnlyFull(t)
 	all := newProcesses(t)
@@ -109,7 +109,7 @@ func loseQuorum(t *testing.T, all []*process) {
 	for _, p := range all {
 		p.await("GET", "/readyz", "", 200)
 	}
-	all[1].want("GET", "/counters/lost", "", 404) // 503 has promised that
+	all[1].want("GET", "/counters/lost", "", 404) // 503 guarantees that the write was not applied
 }
 
 // No increment through another process fails, is lost or counts twice during a rolling restart.
@@ -160,12 +160,12 @@ func drain(t *testing.T, p *process) {
 	}
 	send("PUT /accounts/late HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n", 100)
 	p.signal(syscall.SIGTERM)
-	_, _ = io.Copy(io.Discard, watch.Body) // returns when the shutdown has begun
+	_, _ = io.Copy(io.Discard, watch.Body) // returns once the shutdown has started
 	send("{}", 204)
 	p.wantExit(0)
 }
 
-// A process that finds damage exits with 1, and its next start repairs the replica. It must be
+// A process that finds damage exits with 1, and its next start repairs the replica. p must be
 // stopped before the call.
 func damage(t *testing.T, p *process) {
 	tables, err := filepath.Glob(filepath.Join(p.dir, "state", "*", "*.ldb"))

@@ -34,7 +34,7 @@ func statusOf(err error) int {
 	return http.StatusServiceUnavailable
 }
 
-// errorBody has the format of the errors of package web.
+// errorBody is an error response, in the same format as package web uses.
 type errorBody struct {
 	Error string      `json:"error"`
 	Token skiff.Token `json:"token,omitempty"` // after a 504, for GET /outcome/TOKEN
@@ -51,7 +51,7 @@ func writeError(w http.ResponseWriter, err error) {
 	writeJSON(w, status, body)
 }
 
-// writeValue answers with the result of a call that returns a value.
+// writeValue responds with the result of a call that returns a value.
 func writeValue[T any](w http.ResponseWriter, value T, err error) {
 	if err != nil {
 		writeError(w, err)
@@ -60,7 +60,7 @@ func writeValue[T any](w http.ResponseWriter, value T, err error) {
 	writeJSON(w, http.StatusOK, value)
 }
 
-// writeResult answers with the result of a call that returns only an error.
+// writeResult responds with the result of a call that returns only an error.
 func writeResult(w http.ResponseWriter, err error) {
 	if err != nil {
 		writeError(w, err)

@@ -41,8 +41,8 @@ func TestStatusOf(t *testing.T) {
 	}
 }
 
-// A leader that is partitioned while it writes answers 504, with a token that later gives the
-// outcome. Real processes cannot be timed that exactly.
+// A leader that is partitioned during a write responds with 504, and a token that later resolves
+// the outcome. This timing cannot be reproduced with real processes.
 func TestUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

@@ -64,7 +64,8 @@ func afterStart(started <-chan struct{}, timeout time.Duration, next http.Handle
 	})
 }
 
-// statusRoutes answer from the node's memory, so they work without a quorum and before the start.
+// statusRoutes serves from the node's memory, so these routes work without a quorum, and before the
+// node has started.
 func statusRoutes(node *skiff.Node) http.Handler {
 	mux := http.NewServeMux()
 	// Liveness must not depend on the quorum, or an outage would restart the surviving nodes too.

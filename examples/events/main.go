@@ -1,5 +1,6 @@
-// Command events collects the measurements of sensors that are not always connected. Each one has an outbox. A dashboard
-// shows what has arrived, and up to when nothing is missing:
+// Command events collects measurements from sensors that are often offline. Each sensor has an
+// outbox. A dashboard shows how many measurements have arrived, and a watermark: the time up to
+// which no measurement is missing.
 //
 //	events -every 2s
 package main
@@ -35,7 +36,7 @@ func main() {
 	}
 }
 
-// start runs the example on a cluster of one.
+// start runs the example on a single-node cluster.
 func start(ctx context.Context, every time.Duration) (err error) {
 	dir, err := os.MkdirTemp("", "events")
 	if err != nil {
@@ -52,10 +53,10 @@ func start(ctx context.Context, every time.Duration) (err error) {
 	return errors.Join(run(ctx, os.Stdout, node, dir, every), node.Stop(context.WithoutCancel(ctx)))
 }
 
-// prefix begins the keys of all measurements. The name of the sensor follows.
+// prefix is the key prefix of all measurements. The name of the sensor follows.
 const prefix = "measured/"
 
-// sensor wakes up now and then, and measures.
+// sensor wakes up periodically, and takes a measurement.
 type sensor struct {
 	name, dir string
 	node      *skiff.Node
@@ -72,7 +73,7 @@ func (s *sensor) connect(context.Context) (*skiff.DB, error) {
 	return s.node.DB(), nil
 }
 
-// wake measures. It also delivers what waits, if there is a connection.
+// wake stores a measurement. If the sensor is online, wake also delivers all pending measurements.
 func (s *sensor) wake(ctx context.Context) error {
 	box, err := outbox.Open(filepath.Join(s.dir, s.name), s.connect, outbox.Options{Prefix: []byte(prefix + s.name + "/")})
 	if err != nil {
@@ -87,26 +88,26 @@ func (s *sensor) wake(ctx context.Context) error {
 
 // dashboard counts measurements.
 type dashboard struct {
-	cursor skiff.Cursor // up to here it has seen all changes
+	cursor skiff.Cursor // all changes up to here are counted
 	count  int
 }
 
-// update prints what has arrived since the last time. Measurements can arrive late, below keys that were read long ago, so it
-// continues by cursor.
+// update counts the new measurements, and prints the total. A late measurement can sort before keys
+// that were already read, so update resumes by cursor instead of by key.
 func (d *dashboard) update(ctx context.Context, out io.Writer, db *skiff.DB) error {
-	// First the times, and then the events: all from before these times are there.
+	// Read the watermarks before the events, so that the read includes every event before them.
 	sensors, err := outbox.List(ctx, db, []byte(prefix))
 	if err != nil {
 		return err
 	}
-	begun := false // the first commit after a cursor only says that the watch runs
+	begun := false // the first commit only confirms that the watch is running
 	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte(prefix)), skiff.After(d.cursor), skiff.WithResync(), skiff.ProgressEvery(100*time.Millisecond)) {
 		if err != nil {
 			return err
 		}
 		d.count += len(commit.Changes)
 		d.cursor = commit.Cursor
-		if begun && len(commit.Changes) == 0 && !commit.Copy && !commit.Stale { // there are no more
+		if begun && len(commit.Changes) == 0 && !commit.Copy && !commit.Stale { // caught up
 			break
 		}
 		begun = true

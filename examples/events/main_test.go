@@ -10,14 +10,15 @@ import (
 
 func TestMain(m *testing.M) { clustertest.Main(m) }
 
-// While the garden is offline, the dashboard does not claim to be complete, and then it has all measurements.
+// While the garden sensor is offline, the dashboard's watermark does not advance. Afterwards, the
+// dashboard has all measurements.
 func TestDashboardKnowsWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		var out strings.Builder
 		clustertest.NoErr(t, run(t.Context(), &out, c.Node(0), t.TempDir(), time.Minute))
-		// When all are equally far, any of them can be the last one.
+		// If all sensors have the same watermark, the dashboard may name any of them.
 		const want = `3 measurements, complete up to 00:01:00
 6 measurements, complete up to 00:02:00
 8 measurements, complete up to 00:02:00 (garden)

@@ -79,9 +79,9 @@ func serve(ctx context.Context, s store, seats int, clerk string) error {
 
 var errSoldOut = errors.New("sold out")
 
-// sell makes its decision on one version of the stream, and starts again if another clerk has
-// changed the stream meanwhile. An order gets only one seat, however often sell is called for it,
-// because the order is the id of the event. So sell may be called again after an unknown outcome
+// sell makes its decision on one version of the stream, and retries if another clerk has changed
+// the stream since. An order gets only one seat, however often sell is called for it, because the
+// order is the ID of the event. So sell may be called again after an unknown outcome
 // (skiff.ErrUnknownOutcome), even by a clerk that was restarted.
 func sell(ctx context.Context, s store, seats int, order string) error {
 	for {
@@ -89,7 +89,8 @@ func sell(ctx context.Context, s store, seats int, order string) error {
 		if err != nil {
 			return err
 		}
-		// Read after the version, so an order that is among the sold ones is found.
+		// Check after reading the version, so that any sale of this order up to that version is
+		// found.
 		if has, err := s.has(ctx, "sales", order); has || err != nil {
 			return err
 		}
@@ -149,7 +150,7 @@ func key(stream string, number int) []byte { return fmt.Appendf(prefix(stream), 
 
 func idKey(stream, id string) []byte { return []byte("ids/" + stream + "/" + id) }
 
-// version returns the number of the last event of a stream, or 0 if there is none.
+// version returns the number of the last event of a stream, or 0 if the stream is empty.
 func (s store) version(ctx context.Context, stream string) (int, error) {
 	it := s.db.WithContext(ctx).NewIterator(util.BytesPrefix(prefix(stream)), nil)
 	defer it.Release()
@@ -164,9 +165,9 @@ func (s store) has(ctx context.Context, stream, id string) (bool, error) {
 	return s.db.WithContext(ctx).Has(idKey(stream, id), nil)
 }
 
-// append adds an event to a stream. It returns skiff.ErrConflict if the stream has another version
-// than the given one, or already has an event with this id. The keys of the events determine the
-// version: the next one must be absent, and the last one must exist.
+// append adds an event to a stream. It returns skiff.ErrConflict if the stream is not at the given
+// version, or already has an event with this ID. The event keys determine the version: the next key
+// must be absent, and the last key must exist.
 func (s store) append(ctx context.Context, stream string, version int, id string, event []byte) error {
 	next := key(stream, version+1)
 	conditions := []skiff.Condition{skiff.IfAbsent(next), skiff.IfAbsent(idKey(stream, id))}
@@ -180,8 +181,8 @@ func (s store) append(ctx context.Context, stream string, version int, id string
 	return err
 }
 
-// replay calls see for the events of a stream after a key, or for all if it is nil, and returns the
-// key of the last one.
+// replay calls see for each event of a stream after the given key, or for all events if the key is
+// nil. It returns the key of the last event.
 func (s store) replay(ctx context.Context, stream string, after []byte, see func(event []byte) error) (last []byte, err error) {
 	events := util.BytesPrefix(prefix(stream))
 	if after != nil {
@@ -198,8 +199,8 @@ func (s store) replay(ctx context.Context, stream string, after []byte, see func
 	return after, it.Error()
 }
 
-// follow calls see for each event after a cursor, for all if it is empty, as soon as it is written. It
-// returns when see returns an error or ctx ends, with the cursor to go on from.
+// follow calls see for each event after cursor, as soon as the event is written. An empty cursor
+// means all events. follow returns when see fails or ctx is done, with the cursor to resume from.
 func (s store) follow(ctx context.Context, stream string, cursor skiff.Cursor, see func(event []byte) error) (skiff.Cursor, error) {
 	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(prefix(stream)), skiff.After(cursor), skiff.WithState()) {
 		if err != nil {

@@ -107,8 +107,7 @@ func TestEventsAreWrittenOnce(t *testing.T) {
 	})
 }
 
-// TestAnOrderGetsOneSeat: a clerk whose sales often have unknown outcomes repeats them, and still
-// sells one seat per order.
+// A clerk whose sales often have unknown outcomes retries them, and still sells one seat per order.
 func TestAnOrderGetsOneSeat(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -116,7 +115,7 @@ func TestAnOrderGetsOneSeat(t *testing.T) {
 	onNodes(t, func(dbs []*skiff.DB) error {
 		orders, unknown := 0, 0
 		for ; unknown < 5; orders++ {
-			for i := 0; ; i++ { // with increasing timeouts, so that it ends
+			for i := 0; ; i++ { // the timeout grows, so the loop terminates
 				short, cancel := context.WithTimeout(t.Context(), rand.N(time.Duration(i+1)*time.Millisecond))
 				err := sell(short, store{dbs[i%3]}, seats, fmt.Sprint(orders))
 				cancel()
@@ -140,8 +139,8 @@ func TestAnOrderGetsOneSeat(t *testing.T) {
 	})
 }
 
-// TestPlacesGrow: a reader that follows a stream of Append misses no events, whichever nodes they
-// are written through.
+// A reader that follows a stream written by Append misses no events, whichever nodes the events are
+// written through.
 func TestPlacesGrow(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -186,6 +185,6 @@ func onNodes(t *testing.T, do func(dbs []*skiff.DB) error) {
 }
 
 func TestMain(m *testing.M) {
-	// goleveldb's pool of buffers lives for a second after Close.
+	// goleveldb's buffer pool outlives Close by a second.
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain"))
 }

@@ -1,5 +1,6 @@
-// Command grow is a notebook that several people write into over HTTP. It was written for goleveldb on one machine. With
-// another import line it also runs on three, and takes its notes along:
+// Command grow is a shared notebook that several people write to over HTTP. It was written for
+// goleveldb on one machine. After changing only the import, it also runs on three machines, and
+// keeps its existing notes:
 //
 //	grow -db notes -http 127.0.0.1:8080
 //	curl -d 'buy milk' 127.0.0.1:8080
@@ -44,7 +45,8 @@ func run(path, address string) (err error) {
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
 
-	// Not earlier: OpenFile can wait for other machines, and a signal ends the program then.
+	// Catch signals only now: OpenFile can block on other machines, and a signal must still
+	// terminate the program during that wait.
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	listener, err := net.Listen("tcp", address)
@@ -87,13 +89,13 @@ func add(db *leveldb.DB, w http.ResponseWriter, r *http.Request) error {
 	return db.Put(fmt.Appendf(nil, "%020d-%s", time.Now().UnixNano(), rand.Text()), note, nil)
 }
 
-// list returns all notes, a line each.
+// list responds with all notes, one per line.
 func list(db *leveldb.DB, w http.ResponseWriter, _ *http.Request) error {
 	notes := db.NewIterator(nil, nil)
 	defer notes.Release()
 	for notes.Next() {
 		if _, err := fmt.Fprintf(w, "%s\n", notes.Value()); err != nil {
-			return nil // the reader has gone
+			return nil // the client has disconnected
 		}
 	}
 	return notes.Error()

@@ -15,14 +15,14 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if os.Getenv("GROW") != "" { // this is one of the machines
+	if os.Getenv("GROW") != "" { // the test binary runs as one of the machines
 		main()
 		return
 	}
 	os.Exit(m.Run())
 }
 
-// What was written on one machine is there on three.
+// Notes written on a single machine are still there after the move to three machines.
 func TestNotesComeAlong(t *testing.T) {
 	addresses, err := freeport.Addresses(6)
 	if err != nil {
@@ -85,7 +85,7 @@ func begin(t *testing.T, path, page string, environment ...string) *machine {
 	return m
 }
 
-// await returns when the machine serves.
+// await waits until the machine is serving.
 func (m *machine) await(t *testing.T) {
 	t.Helper()
 	var all strings.Builder
@@ -97,7 +97,7 @@ func (m *machine) await(t *testing.T) {
 			t.Fatalf("%v\n%s", err, all.String())
 		}
 	}
-	go func() { _, _ = io.Copy(io.Discard, m.log) }() // ends with the process
+	go func() { _, _ = io.Copy(io.Discard, m.log) }() // returns when the process exits
 }
 
 func stop(t *testing.T, m *machine) {

@@ -57,7 +57,7 @@ func run(ctx context.Context, out io.Writer, dbs []*skiff.DB, jobs, workers int,
 	return workAll(ctx, out, dbs[2:], 1, effort)
 }
 
-// mayfly is a worker that takes a job and dies.
+// takeJobAndDie simulates a worker, "mayfly", that takes a job and dies.
 func mayfly(ctx context.Context, q queue) error {
 	if err := newQueue(q.db.WithTTL(time.Second)).alive.Put(ctx, "mayfly", true); err != nil {
 		return err
@@ -67,8 +67,8 @@ func mayfly(ctx context.Context, q queue) error {
 }
 
 // workAll runs workers on each node until no job is left. Workers on the leader have the lowest
-// latency and win most conflicts, so jobs are only shared evenly if they take longer than taking
-// one.
+// latency and win most conflicts, so jobs are only shared evenly if running a job takes longer than
+// claiming it.
 func workAll(ctx context.Context, out io.Writer, dbs []*skiff.DB, workers int, effort time.Duration) error {
 	var wg sync.WaitGroup
 	counts, errs := make([]int, len(dbs)*workers), make([]error, len(dbs)*workers)
@@ -111,11 +111,11 @@ func work(ctx context.Context, q queue, worker string, effort time.Duration) (n 
 	}
 }
 
-// queue has each job in exactly one of the tables todo, taken and done.
+// queue keeps each job in exactly one of the tables todo, taken and done.
 //
-// Each worker has a lease, and a row in alive that expires with it. Then requeueOfDead returns the
-// worker's job to the queue. No timeout can distinguish a dead worker from a slow one. If it was
-// alive after all, it can no longer finish that job.
+// Each worker has a lease, and a row in alive that expires with the lease. requeueOfDead then
+// returns the worker's job to the queue. No timeout can distinguish a dead worker from a slow
+// worker. If the worker was alive after all, it can no longer finish that job.
 type queue struct {
 	db         *skiff.DB
 	todo, done *table.Table[string, string] // payloads and results, by job ID
@@ -145,7 +145,7 @@ var (
 // ttl is how long a worker counts as alive after it has died.
 const ttl = 5 * time.Second
 
-// whileAlive calls work with a context that ends before the worker counts as dead.
+// whileAlive calls work with a context that is canceled before the worker counts as dead.
 func (q queue) whileAlive(ctx context.Context, worker string, work func(context.Context) error) error {
 	lease, err := q.db.NewLease(ctx, ttl)
 	if err != nil {
@@ -162,7 +162,8 @@ func (q queue) whileAlive(ctx context.Context, worker string, work func(context.
 
 // requeueOfDead waits until a worker that has a job is dead, and requeues the jobs of dead workers.
 func (q queue) requeueOfDead(ctx context.Context) (dead []string, err error) {
-	// A watch begins with a progress notification, so this checks at once and after each change.
+	// A watch starts with a progress notification, so this checks immediately and after each
+	// change.
 	for _, err = range q.alive.Watch(ctx) {
 		if err == nil {
 			dead, err = q.requeue(ctx)
@@ -174,8 +175,9 @@ func (q queue) requeueOfDead(ctx context.Context) (dead []string, err error) {
 	return dead, err
 }
 
-// requeue returns the jobs of dead workers to their places in the queue. Each job has a transaction
-// of its own: one that read the whole table would conflict with every busy worker.
+// requeue returns the jobs of dead workers to their original positions in the queue. It uses one
+// transaction per job, because a transaction that read the whole table would conflict with every
+// busy worker.
 func (q queue) requeue(ctx context.Context) (dead []string, err error) {
 	for row, err := range q.taken.Scan(ctx, table.Range[string]{}) {
 		if err != nil {
@@ -192,7 +194,7 @@ func (q queue) requeue(ctx context.Context) (dead []string, err error) {
 	return dead, nil
 }
 
-// add appends a job to the queue. Append chooses its ID, which is greater than all before.
+// add appends a job to the queue. Append chooses its ID, which sorts after all earlier IDs.
 func (q queue) add(ctx context.Context, payload string) error {
 	value, err := table.JSON[string]{}.Encode(payload)
 	if err != nil {
@@ -204,9 +206,9 @@ func (q queue) add(ctx context.Context, payload string) error {
 	})
 }
 
-// take assigns the oldest job to a worker. If the worker already has one, take returns that, so a
-// worker that is restarted under its name continues its job. If several workers take the same job,
-// one gets it, and Update calls the function again for the others.
+// take assigns the oldest job to a worker. If the worker already has a job, take returns that job,
+// so a worker that restarts under the same name continues it. If several workers try to take the
+// same job, one gets it, and Update retries for the others.
 func (q queue) take(ctx context.Context, worker string) (j job, err error) {
 	err = q.update(ctx, func(tx *skiff.Tx) (err error) {
 		if j, err = q.taken.WithTx(tx).Get(worker); !errors.Is(err, skiff.ErrNotFound) {
@@ -222,8 +224,8 @@ func (q queue) take(ctx context.Context, worker string) (j job, err error) {
 }
 
 // finish writes the result of a worker's job. Add all other writes of the job to the same
-// transaction, so that they are applied once. Effects outside of the database can happen twice: by a
-// worker that was considered dead, and by the next one.
+// transaction, so that they are applied once. Effects outside the database can happen twice: once
+// by a worker that was considered dead, and once by its successor.
 func (q queue) finish(ctx context.Context, worker string, j job, result string) error {
 	return q.release(ctx, worker, j, q.done, result)
 }
@@ -255,7 +257,7 @@ func (q queue) count(ctx context.Context) (n struct{ todo, taken, done int64 }, 
 	return n, err
 }
 
-// update is like DB.Update, but also retries when only Resolve reports the conflict.
+// update is like DB.Update, but also retries a conflict that is only discovered by Resolve.
 func (q queue) update(ctx context.Context, fn func(tx *skiff.Tx) error) error {
 	for {
 		err := q.settle(ctx, func(ctx context.Context) error { return q.db.Update(ctx, fn) })
@@ -265,13 +267,13 @@ func (q queue) update(ctx context.Context, fn func(tx *skiff.Tx) error) error {
 	}
 }
 
-// patience is the timeout of a write.
+// writeTimeout is the timeout of a write.
 const patience = 5 * time.Second
 
-// settle runs a write, and resolves an unknown outcome. To simply repeat such a write could add a
-// job twice, or take two. Resolve returns whether the write was applied. If it was not, it never
-// will be, and the error is skiff.ErrNotApplied: then it can be repeated. If ctx ends before that
-// is known, a job that was taken is still assigned to the worker, which gets it at its next take.
+// settle runs a write, and resolves an unknown outcome. Simply repeating such a write could add a
+// job twice, or take two jobs. Resolve reports whether the write was applied. If not, the write
+// never will be, the error is skiff.ErrNotApplied, and a retry is safe. If ctx is done before the
+// outcome is known, a taken job stays assigned to the worker, whose next call of take returns it.
 func (q queue) settle(ctx context.Context, write func(ctx context.Context) error) error {
 	bounded, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

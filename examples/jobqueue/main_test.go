@@ -101,7 +101,7 @@ func TestWorkerConcurrency(t *testing.T) {
 	})
 }
 
-// TestEachJobIsAddedOnce: jobs are added once, although many writes have unknown outcomes.
+// Each job is added once, although many writes have unknown outcomes.
 func TestEachJobIsAddedOnce(t *testing.T) {
 	t.Parallel()
 	onNodes(t, func(dbs []*skiff.DB) error {
@@ -121,7 +121,7 @@ func TestEachJobIsAddedOnce(t *testing.T) {
 			limit = time.Millisecond
 			err := q.settle(t.Context(), add)
 			for errors.Is(err, skiff.ErrNotApplied) {
-				limit += time.Millisecond / 10 // increases, so that it ends
+				limit += time.Millisecond / 10 // the timeout grows, so the loop terminates
 				err = q.settle(t.Context(), add)
 			}
 			if err != nil {
@@ -149,6 +149,6 @@ func onNodes(t *testing.T, do func(dbs []*skiff.DB) error) {
 }
 
 func TestMain(m *testing.M) {
-	// goleveldb's pool of buffers lives for a second after Close.
+	// goleveldb's buffer pool outlives Close by a second.
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain"))
 }

@@ -1,5 +1,6 @@
-// Command nightly is a service with three replicas, of which one is the leader and runs the job of the night. Others see who that is.
-// When the leader dies, another replica takes over, and what the old one still writes is refused:
+// Command nightly is a service with three replicas. The replicas elect a leader, which runs the
+// nightly job, and any process can look up the leader. When the leader dies, another replica takes
+// over, and late writes of the old leader are rejected (fencing):
 //
 //	nightly -nights 6
 package main
@@ -34,10 +35,10 @@ func main() {
 	}
 }
 
-// night is short here.
+// night is the interval between jobs, shortened for the example.
 const night = 100 * time.Millisecond
 
-// report is the key that the job of the night writes.
+// report is the key that the nightly job writes.
 var report = []byte("report")
 
 // run starts a node in memory and three replicas, and lets the first leader die after half of the nights.
@@ -76,7 +77,8 @@ func run(ctx context.Context, out io.Writer, nights int) (err error) {
 	return err
 }
 
-// serve is a replica. It runs the job of each night while it leads, and dies after some nights.
+// serve runs a replica. The replica runs the nightly job while it is the leader, and exits after
+// the given number of nights.
 func serve(ctx context.Context, db *skiff.DB, name string, nights int, written chan<- string) {
 	for ctx.Err() == nil {
 		office, err := lock.Take(ctx, db, "nightly", lock.Options{TTL: 2 * time.Second, Value: []byte(name)})
@@ -93,14 +95,15 @@ func serve(ctx context.Context, db *skiff.DB, name string, nights int, written c
 			case <-ctx.Done():
 			}
 		}
-		_ = office.Close(ctx) // without this, another one leads after the TTL
+		_ = office.Close(ctx) // otherwise the next leader would have to wait for the TTL
 		if nights == 0 {
 			return
 		}
 	}
 }
 
-// work is the job. The condition makes sure that a replica which was suspended, and does not lead any more, changes nothing.
+// work runs the job. The condition fences off a replica that was suspended and is no longer the
+// leader.
 func work(ctx context.Context, db *skiff.DB, name string, leads skiff.Condition) error {
 	batch := new(leveldb.Batch)
 	batch.Put(report, []byte("by "+name))
@@ -108,7 +111,7 @@ func work(ctx context.Context, db *skiff.DB, name string, leads skiff.Condition)
 	return err
 }
 
-// leaderOf returns who leads, as any process can.
+// leaderOf returns the name of the current leader. Any process can look it up this way.
 func leaderOf(ctx context.Context, db *skiff.DB) (string, error) {
 	for holders, err := range lock.Holders(ctx, db, "nightly") {
 		if err != nil {

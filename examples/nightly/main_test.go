@@ -7,7 +7,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// Each leader writes until it dies, and then the next one does.
+// Each leader writes until it dies, and then the next leader takes over.
 func TestRun(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
@@ -24,6 +24,6 @@ func TestRun(t *testing.T) {
 }
 
 func TestMain(m *testing.M) {
-	// goleveldb's pool of buffers lives for a second after Close.
+	// goleveldb's buffer pool outlives Close by a second.
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain"))
 }

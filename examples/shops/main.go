@@ -1,5 +1,5 @@
-// Command shops sells from one stock in two shops, each with a cluster of its own. They go on while the line between
-// them is down, and then may sell the last piece twice:
+// Command shops sells from one stock in two shops, each with its own cluster. Both keep selling
+// during a network partition, so they may sell the last item twice:
 //
 //	shops -stock 3
 package main
@@ -32,7 +32,7 @@ func main() {
 	}
 }
 
-// pieces is the key of the stock. It is a counter, so that what both shops have sold adds up.
+// pieces is the key of the stock. It is a counter, so that the sales of both shops add up.
 var pieces = []byte("stock/lamp")
 
 func run(ctx context.Context, out io.Writer, stock int64) (err error) {
@@ -56,7 +56,7 @@ func run(ctx context.Context, out io.Writer, stock int64) (err error) {
 	if _, err := link.Add(ctx, shops[0], pieces, stock); err != nil {
 		return err
 	}
-	// In production link.Run or "skiff link add" keeps them in step.
+	// In production, link.Run or "skiff link add" keeps the clusters in sync.
 	sync := func() error {
 		return link.Sync(ctx, shops[0], shops[1], link.Options{Prefix: []byte("stock/"), Resolve: link.Counters})
 	}
@@ -83,7 +83,7 @@ func run(ctx context.Context, out io.Writer, stock int64) (err error) {
 
 var errSoldOut = errors.New("sold out")
 
-// sell takes a piece, if this shop knows of one.
+// sell sells one item, if this shop's replica shows any in stock.
 func sell(ctx context.Context, shop *skiff.DB) error {
 	left, err := inStock(shop)
 	if err == nil && left <= 0 {

@@ -1,5 +1,6 @@
-// Command tenants has a database for each customer, on one port in each process. Customers are added and dropped at run
-// time, also while a process is down. Three processes of the service run in this program:
+// Command tenants runs a database for each customer, all on one port per process. Customers are
+// added and dropped at run time, even while a process is down. This program simulates three
+// processes of the service:
 //
 //	tenants -ports 127.0.0.1:9163,127.0.0.1:9164,127.0.0.1:9165
 package main
@@ -40,7 +41,7 @@ func main() {
 	}
 }
 
-// run gives the name of a customer to another one while a process is down.
+// run drops a customer, and reuses the name for a new customer, while a process is down.
 func run(ctx context.Context, out io.Writer, dir string, ports []string, o skiff.NetworkOptions) (err error) {
 	processes := make([]*process, len(ports))
 	begin := func(i int) (err error) {
@@ -110,15 +111,17 @@ func (p *process) print(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// customer is the value of a name in the list of customers. Whoever gets a name has a new number, and so a group and a
-// directory of its own: "acme.2" for the second acme. A name stays in the list when its customer is dropped, so that a
-// process that was down meanwhile removes the data, too. What the list does not mention is never removed.
+// customer is the value stored under a name in the customer list. Each reuse of a name increments
+// Number, so that every customer gets its own group and directory: "acme.2" for the second acme. A
+// dropped customer stays in the list as a tombstone, so that a process that was down also removes
+// the data. Data that the list does not mention is never removed.
 type customer struct {
 	Number int
 	Active bool
 }
 
-// listGroup is the group with the list. The groups of customers have a dot.
+// listGroup is the group that stores the customer list. It cannot collide with a customer's group,
+// whose name contains a dot.
 const listGroup = "customers"
 
 func groupOf(name string, number int) string { return fmt.Sprintf("%s.%d", name, number) }
@@ -132,14 +135,14 @@ var (
 // process is one of the processes of the service. In production each runs on a machine of its own.
 type process struct {
 	network *skiff.Network
-	ports   []string // of all processes
+	ports   []string // addresses of all processes
 	dir     string
 	cancel  context.CancelFunc
 	running sync.WaitGroup
-	nodes   sync.Map // from groups to the *skiff.Node that runs here
+	nodes   sync.Map // maps each group to its local *skiff.Node
 }
 
-// start returns a process that serves all customers until stop.
+// start returns a process that serves all customers until stop is called.
 func start(port string, ports []string, dir string, o skiff.NetworkOptions) (*process, error) {
 	network, err := skiff.NewNetwork(port, o)
 	if err != nil {
@@ -158,7 +161,7 @@ func (p *process) stop() error {
 	return p.network.Close()
 }
 
-// add adds a customer. The processes start its database a moment later.
+// add adds a customer. The processes start its database asynchronously.
 func (p *process) add(ctx context.Context, name string) error {
 	return p.change(ctx, name, func(c *customer) error {
 		if c.Active {
@@ -170,7 +173,7 @@ func (p *process) add(ctx context.Context, name string) error {
 	})
 }
 
-// drop removes a customer with all data.
+// drop removes a customer and all its data.
 func (p *process) drop(ctx context.Context, name string) error {
 	return p.change(ctx, name, func(c *customer) error {
 		if !c.Active {
@@ -199,7 +202,7 @@ func (p *process) change(ctx context.Context, name string, change func(*customer
 	})
 }
 
-// parse returns the customer in a value that was read.
+// parse decodes the result of a Get. A missing key yields the zero customer.
 func parse(value []byte, err error) (c customer, _ error) {
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return c, nil
@@ -226,7 +229,7 @@ func (p *process) database(ctx context.Context, name string) (*skiff.DB, error) 
 	return p.db(ctx, groupOf(name, c.Number))
 }
 
-// db waits until the node of a group runs here.
+// db returns the database of a group. It waits until the group's node is running in this process.
 func (p *process) db(ctx context.Context, group string) (*skiff.DB, error) {
 	for {
 		if node, ok := p.nodes.Load(group); ok {
@@ -240,7 +243,7 @@ func (p *process) db(ctx context.Context, group string) (*skiff.DB, error) {
 	}
 }
 
-// follow starts and ends databases as the list says, until ctx ends.
+// follow watches the customer list, and starts and stops databases to match, until ctx is done.
 func (p *process) follow(ctx context.Context) {
 	ends := map[string]context.CancelCauseFunc{} // by group
 	persist(ctx, listGroup, func() error {
@@ -267,7 +270,7 @@ func (p *process) follow(ctx context.Context) {
 	})
 }
 
-// set starts the database of a customer, or ends it and removes its data.
+// set starts the database of a customer or, if it is not active, stops it and removes its data.
 func (p *process) set(ctx context.Context, ends map[string]context.CancelCauseFunc, group string, active bool) {
 	end, known := ends[group]
 	if !known {
@@ -291,8 +294,8 @@ func (p *process) set(ctx context.Context, ends map[string]context.CancelCauseFu
 	})
 }
 
-// serve runs the node of a group until ctx ends. When the node fails, with a full disk for example, it is started again.
-// The other groups go on meanwhile.
+// serve runs the node of a group until ctx is done. If the node fails, for example on a full disk,
+// serve restarts it. The other groups are not affected.
 func (p *process) serve(ctx context.Context, group string) {
 	persist(ctx, group, func() error {
 		node, err := p.node(group)
@@ -315,7 +318,7 @@ func (p *process) serve(ctx context.Context, group string) {
 	})
 }
 
-// node returns the node of a group in this process, which is not started.
+// node creates this process's node of a group, without starting it.
 func (p *process) node(group string) (*skiff.Node, error) {
 	var peers []string
 	for _, port := range p.ports {
@@ -323,7 +326,7 @@ func (p *process) node(group string) (*skiff.Node, error) {
 	}
 	expect := 0 // customers are also added while a process is down
 	if group == listGroup {
-		expect = len(peers) // or processes that have lost their disks could found a new list, and new databases with it
+		expect = len(peers) // or processes that lost their disks could bootstrap an empty list
 	}
 	return skiff.New(p.network.Address(group), skiff.Options{
 		Network: p.network, Dir: filepath.Join(p.dir, group), Peers: peers, Expect: expect,
@@ -332,7 +335,7 @@ func (p *process) node(group string) (*skiff.Node, error) {
 	})
 }
 
-// persist calls do until ctx ends, a second after each error.
+// retryUntilDone calls do repeatedly until ctx is done. It waits a second between calls.
 func persist(ctx context.Context, what string, do func() error) {
 	for ctx.Err() == nil {
 		err := do()

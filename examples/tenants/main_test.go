@@ -20,7 +20,8 @@ func TestMain(m *testing.M) { clustertest.Main(m) }
 
 var ports = []string{"10.0.0.1:9163", "10.0.0.2:9163", "10.0.0.3:9163"}
 
-// Nobody finds the data of an earlier customer, also where it was dropped while the process was down.
+// A new customer never sees the data of an earlier customer with the same name, even on a process
+// that was down during the drop.
 func TestNameIsTakenAgain(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -54,7 +55,8 @@ func databases(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// A process that cannot start the database of a customer serves the others, and tries again.
+// A process that cannot start one customer's database keeps serving the other customers, and
+// retries.
 func TestDatabaseThatDoesNotStart(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -79,7 +81,8 @@ func TestDatabaseThatDoesNotStart(t *testing.T) {
 	})
 }
 
-// Two processes have lost their disks, and the third one is down. They do not begin anew without the data of the customers.
+// Two processes have lost their disks, and the third is down. They must not bootstrap anew without
+// the customers' data.
 func TestLostDisks(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -100,7 +103,7 @@ func TestLostDisks(t *testing.T) {
 	})
 }
 
-// A new database is closed to clients to which the operator has given no rights.
+// A new database rejects clients to which the operator has granted no permissions.
 func TestNewDatabaseHasRights(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -122,7 +125,8 @@ func TestNewDatabaseHasRights(t *testing.T) {
 	})
 }
 
-// A customer is added and dropped once, and has a name that can be that of a group.
+// A customer can be added only once and dropped only once, and its name must be valid as a group
+// name.
 func TestAddAndDrop(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -148,7 +152,7 @@ func TestAddAndDrop(t *testing.T) {
 	})
 }
 
-// begin starts a process that is alone.
+// begin starts a single process without peers.
 func begin(t *testing.T, dir string, o skiff.NetworkOptions) *process {
 	t.Helper()
 	if o.Transport == nil {
