@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// buildBaseline builds this checkout's benchmark with the library of another commit, and returns
-// the program. Both sides of a pair then run the same workloads with the same Go. The working
-// directory must be bench/.
+// buildBaseline builds this checkout's benchmark against the library of another commit, and returns
+// the path of the binary. Both sides of the comparison thus run the same workloads with the same Go
+// version. The working directory must be bench/.
 func buildBaseline(ctx context.Context, commit, dir string) (string, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -23,7 +23,8 @@ func buildBaseline(ctx context.Context, commit, dir string) (string, error) {
 	if err := os.MkdirAll(tree, 0o700); err != nil {
 		return "", err
 	}
-	// Internal packages move between commits. The tag leaves out all but freeport, which is copied.
+	// Internal packages move between commits. The build tag "baseline" excludes all uses of them
+	// except freeport, which is copied from this checkout.
 	const freeport = "internal/rpc/freeport"
 	for _, command := range [][]string{
 		{"git", "-C", "..", "archive", "-o", archive, "--end-of-options", commit},

@@ -33,13 +33,13 @@ type config struct {
 	largeSorted bool
 }
 
-// The headline figures are these workloads with these numbers of callers.
+// The headline results are these workloads at these numbers of callers.
 var (
 	headlineWorkloads = []string{"get, leader", "put, leader"}
 	headlineCallers   = []int{1, 16, 64}
 )
 
-// presets are the defaults that a flag gives to other flags. An earlier preset wins.
+// presets lists the flags that change the defaults of other flags. An earlier preset wins.
 var presets = []struct {
 	flag   string
 	values map[string]string
@@ -59,7 +59,7 @@ const help = `Usage, in the directory bench:
 Flags:
 `
 
-// lists are the flags that need parsing after the presets are applied.
+// lists holds the flags that are parsed after the presets are applied.
 type lists struct{ parts, systems, workloads, callers, sizes string }
 
 func (c *config) flags(l *lists) *flag.FlagSet {
@@ -146,7 +146,8 @@ func (c *config) selectParts(list string) error {
 	return nil
 }
 
-// selectSystems keeps the order of the tables, and ignores repeated names.
+// selectSystems selects the systems named in list, in the order of the tables. It ignores
+// duplicates.
 func (c *config) selectSystems(list string) error {
 	names := strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 	for _, name := range names {
@@ -217,7 +218,7 @@ func (c config) cases() (all []benchCase) {
 	return all
 }
 
-// period is the unit of time of the measurements that have no slices.
+// period is the base duration for measurements that do not use slices.
 func (c config) period() time.Duration { return 20 * c.schedule.Slice }
 
 // selectedOr returns the names given by -systems, or else the defaults.

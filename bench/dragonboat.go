@@ -23,8 +23,8 @@ import (
 // dragonShard is the number of the only Raft group.
 const dragonShard = 1
 
-// openDragonboat starts three members with a state machine on goleveldb, which are called in this
-// process. They take no snapshots.
+// openDragonboat starts three in-process members with a goleveldb state machine. They take no
+// snapshots.
 func openDragonboat(dir string, c *cluster) error {
 	for _, name := range []string{"config", "dragonboat", "logdb", "raft", "rsm", "transport"} {
 		logger.GetLogger(name).SetLevel(logger.CRITICAL) // refused connections are normal while members start and stop
@@ -75,7 +75,7 @@ func openDragonMember(dir string, replica uint64, addresses map[uint64]dragonboa
 	})
 }
 
-// untilAccepted repeats a request that dragonboat refuses while it is busy or has no leader.
+// untilAccepted retries a request while dragonboat rejects it because it is busy or has no leader.
 func untilAccepted[T any](request func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -118,8 +118,8 @@ func (m dragonMember) read(query any) (any, error) {
 	return untilAccepted(func(ctx context.Context) (any, error) { return m.host.SyncRead(ctx, dragonShard, query) })
 }
 
-// dragonState applies entries, which are batches. Those that dragonboat passes in one call become one
-// write, with the index of the last one.
+// dragonState is the state machine. Each entry is a goleveldb batch. All entries of one Update call
+// become a single write, which also stores the index of the last entry.
 type dragonState struct {
 	dir string
 	db  *leveldb.DB

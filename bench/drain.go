@@ -2,27 +2,29 @@ package main
 
 import "time"
 
-// A system that waits for its turn keeps running. Stopping it with SIGSTOP would make its members
-// miss their heartbeats and elect another leader. So its turn lasts until its compactions, flushes
-// and garbage collection have finished, and only the heartbeats remain.
+// The systems are measured alternately, and the waiting systems keep running. Pausing a system with
+// SIGSTOP would make its members miss heartbeats and elect a new leader. Instead, each turn lasts
+// until the system has drained: its compactions, flushes and garbage collection have finished, and
+// only heartbeats remain.
 
-// quietness says when a process counts as quiet.
+// idleThreshold defines when a process counts as idle.
 type quietness struct {
-	window time.Duration // between two samples
-	share  float64       // of one core; a process that uses more in a window is busy
-	limit  time.Duration // after which await gives up
+	window time.Duration // sampling interval
+	share  float64       // fraction of one core above which a window counts as busy
+	limit  time.Duration // await gives up after this long
 }
 
-// drain waits until this process is quiet, and returns for how long it was busy. flushInterval is
-// the period of a timer that may still start work, or 0.
+// drain waits until this process is idle, and returns how long it was busy. flushInterval is the
+// period of a timer that may still start work, or 0.
 func drain(flushInterval time.Duration) time.Duration {
 	// Three idle members use up to a tenth of a core.
 	q := quietness{window: 20 * time.Millisecond, share: 0.25, limit: 30 * time.Second}
 	return q.await(flushInterval, ownCPU, waitsForDisk)
 }
 
-// await returns after the first quiet window that ends later than least, with the total length of
-// the busy windows. cpu returns the CPU time used so far; blocked reports a wait for the disk.
+// await waits for at least the duration least, and then for an idle window. It returns the total
+// length of the busy windows. cpu returns the CPU time used so far, and blocked reports whether the
+// process is waiting for the disk.
 func (q quietness) await(least time.Duration, cpu func() time.Duration, blocked func() bool) (busy time.Duration) {
 	begun := time.Now()
 	for time.Since(begun) < q.limit {

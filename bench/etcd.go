@@ -19,12 +19,12 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 )
 
-// etcdConns is the number of connections that all clients of one member share. More connections
-// made no case of etcd faster here.
+// etcdConns is the number of connections that all callers of one member share. More connections did
+// not make etcd faster in any benchmark case.
 const etcdConns = 4
 
-// openEtcd starts three members with default options, except for the quota, which a long run would
-// exceed. Each member has a clientv3 of its own.
+// openEtcd starts three members with default options, except for the storage quota, which a long
+// run would exceed. Each member gets its own clientv3 connections.
 func openEtcd(dir string, c *cluster) error {
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(discard{}, discard{}, discard{}))
 	ports, err := freeport.Find(6)
@@ -61,7 +61,7 @@ func openEtcd(dir string, c *cluster) error {
 		}
 		c.members = append(c.members, e)
 	}
-	c.flushInterval = 100 * time.Millisecond // etcd's default for commits of its backend
+	c.flushInterval = 100 * time.Millisecond // etcd's default backend commit interval
 	return nil
 }
 
@@ -94,7 +94,7 @@ func (discard) Write(p []byte) (int, error) { return len(p), nil }
 type etcdClient struct {
 	conns  []*clientv3.Client
 	next   atomic.Uint32
-	member *embed.Etcd // only for leads
+	member *embed.Etcd // used only by leads
 }
 
 func (c *etcdClient) leads() bool { return c.member.Server.Leader() == c.member.Server.MemberID() }
@@ -118,8 +118,8 @@ func (c *etcdClient) get(key []byte, f freshness) error {
 	return err
 }
 
-// batch uses the last value of a repeated key, like a batch of goleveldb. A transaction of etcd
-// must not contain a key twice.
+// batch keeps only the last value of a repeated key, as a goleveldb batch would. An etcd
+// transaction must not contain a key twice.
 func (c *etcdClient) batch(keys, values [][]byte) error {
 	last := make(map[string][]byte, len(keys))
 	for i, k := range keys {

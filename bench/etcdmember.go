@@ -17,8 +17,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
 )
 
-// etcdMember is an etcd member with a client that calls it without a connection, as in a program
-// that embeds it.
+// etcdMember is an embedded etcd member with an in-process client.
 type etcdMember struct {
 	server *embed.Etcd
 	client *clientv3.Client
@@ -59,7 +58,7 @@ func (m etcdMember) readLinearizable(key []byte) error {
 	return err
 }
 
-// orAny returns key, or another one if it is empty, which etcd does not allow.
+// orAny returns key, or a placeholder if key is empty. etcd does not allow empty keys.
 func orAny(key []byte) string {
 	if len(key) == 0 {
 		return "any"
@@ -69,8 +68,8 @@ func orAny(key []byte) string {
 
 func (m etcdMember) leads() bool { return m.server.Server.Leader() == m.server.Server.MemberID() }
 
-// snapshot copies the database to a file. That is what Maintenance.Snapshot sends, without the
-// connection.
+// snapshot copies the database to a file. This is the data that Maintenance.Snapshot sends, without
+// the network.
 func (m etcdMember) snapshot() (err error) {
 	database := m.server.Server.Backend().Snapshot()
 	defer func() { err = errors.Join(err, database.Close()) }()
@@ -85,9 +84,9 @@ func (m etcdMember) snapshot() (err error) {
 	return f.Sync()
 }
 
-// compact removes old revisions, which Skiff does not keep, and rewrites the database without them.
-// Each member does so at a separate revision, since only the member that is asked waits for the end
-// of a compaction.
+// compact removes old revisions, which Skiff does not keep either, and defragments the database.
+// Each member compacts at its own new revision, because only the member that receives the request
+// waits for the compaction to finish.
 func (m etcdMember) compact() error {
 	ctx, cancel := patiently()
 	defer cancel()
@@ -124,8 +123,8 @@ func dialEtcdGroup(ports []int) (groupClient, error) {
 	}, nil
 }
 
-// replaceEtcdMember removes member i from the cluster and adds it again, as etcd requires for a
-// member that has lost its data.
+// replaceEtcdMember removes the member o.index from the cluster and adds it again, as etcd requires
+// for a member that has lost its data.
 func replaceEtcdMember(o memberOptions) error {
 	ctx, cancel := patiently()
 	defer cancel()
@@ -146,9 +145,9 @@ func replaceEtcdMember(o memberOptions) error {
 	}
 }
 
-// replaceStep takes the next step. etcd refuses that until the remaining members have been
-// connected for some seconds, and sometimes fails. So each step begins with the current list of
-// members.
+// replaceStep takes the next step of the replacement: it removes the old member, or adds the new
+// member. etcd refuses both until the remaining members have been connected for a few seconds, and
+// sometimes fails. So each step starts from the current member list.
 func replaceStep(ctx context.Context, c *clientv3.Client, o memberOptions) (added bool, err error) {
 	url := fmt.Sprintf("http://127.0.0.1:%d", o.ports[o.index])
 	list, err := c.MemberList(ctx)

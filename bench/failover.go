@@ -12,12 +12,13 @@ import (
 // failoverResult measures the loss of one leader, by kill -9, under load. All timeouts are the
 // defaults of each system.
 type failoverResult struct {
-	// Seconds is the time from the kill until the acknowledgement of a write that began after it.
-	// Such writes are begun continuously, without waiting for earlier ones: a client that waits for
-	// a lost request measures its own timeout, not the cluster.
+	// Seconds is the time from the kill until the first acknowledgement of a write that started
+	// after the kill. These probe writes start at fixed intervals, without waiting for earlier
+	// probes: a client that waits for a lost request would measure its own timeout, not the
+	// cluster.
 	Seconds float64 `json:"seconds"`
-	// LoadGapSeconds is the longest time without an acknowledgement to any client of the load.
-	// LongestWriteSeconds is the longest time that one of them waited for a write, including
+	// LoadGapSeconds is the longest time in which no load client got an acknowledgement.
+	// LongestWriteSeconds is the longest time that a load client waited for a write, including
 	// retries.
 	LoadGapSeconds      float64 `json:"load_gap_seconds"`
 	LongestWriteSeconds float64 `json:"longest_write_seconds"`
@@ -27,8 +28,8 @@ const (
 	failoverClients = 16
 	// failoverLead is the duration of the load before the kill.
 	failoverLead = time.Second
-	// probeInterval is the interval at which writes are begun after the kill, and so the resolution
-	// of the result.
+	// probeInterval is the interval between probe writes after the kill, and thus the resolution of
+	// the result.
 	probeInterval = 10 * time.Millisecond
 )
 
@@ -38,8 +39,8 @@ type failovers struct {
 	Each   []failoverResult `json:"each"`
 }
 
-// measureFailovers lets the systems take turns at losing the leader of three members. After each
-// kill the member is restarted, and all members catch up.
+// measureFailovers repeatedly kills the leader of a three-member cluster, alternating between the
+// systems. After each kill, the member is restarted, and all members catch up.
 func measureFailovers(ctx context.Context, c config, dir string, r *results) error {
 	var groups []*group
 	for _, system := range c.asProcesses() {
@@ -107,8 +108,8 @@ func loseLeader(g *group, leader *process, probe groupClient) (r failoverResult,
 	}, err
 }
 
-// firstAck begins a write at each interval, without waiting for earlier ones, until one is
-// acknowledged. All have ended when it returns.
+// firstAck starts a write every probeInterval, without waiting for earlier writes, and returns the
+// time of the first acknowledgement. All writes have finished when it returns.
 func firstAck(c groupClient) (time.Time, error) {
 	ctx, cancel := patiently()
 	defer cancel()

@@ -7,11 +7,12 @@ import (
 	"sync"
 )
 
-// These constants define the data and the log of a member before a measurement. Even few keys are
-// written often enough to fill the log, so that the logs are similar. The last writes are single
-// ones, as in normal use, so that the log that a start finds has small entries in all systems.
+// These constants define a member's data and log before a measurement. Even a small key set is
+// overwritten often enough to fill the log, so that the logs are similar at all sizes. The last
+// writes are single puts, as in normal use, so that a restart finds a log of small entries in every
+// system.
 const (
-	fillWrites = 300_000 // minimum; more than a segment of Skiff's log, see measureTransfer
+	fillWrites = 300_000 // minimum; exceeds one segment of Skiff's log, see measureTransfer
 	fillTail   = 20_000  // more entries than any of the systems keeps after a snapshot
 )
 
@@ -25,7 +26,7 @@ const (
 // fillKey returns a key of 16 bytes.
 func fillKey(i int) []byte { return fmt.Appendf(nil, "key-%012d", i) }
 
-// fill writes incompressible values to this number of keys, and compacts the members' stores.
+// fill writes incompressible values to the given number of keys, and compacts the members' stores.
 func (g *group) fill(c groupClient, keys int) error {
 	batches := max(keys, fillWrites) / fillBatch
 	err := inParallel(fillWriters, batches, func(r *rand.ChaCha8, n int) error {
@@ -47,7 +48,7 @@ func (g *group) fill(c groupClient, keys int) error {
 	return nil
 }
 
-// writeSingly overwrites keys by single writes, from many goroutines.
+// writeSingly overwrites keys with single puts, from many goroutines.
 func writeSingly(c groupClient, keys, writes int) error {
 	return inParallel(tailWriters, writes, func(r *rand.ChaCha8, n int) error {
 		ctx, cancel := patiently()
@@ -62,8 +63,8 @@ func randomValue(r *rand.ChaCha8) []byte {
 	return value
 }
 
-// inParallel calls do for each number below n, from several goroutines. Each has its own source of
-// random bytes, and stops at its first error.
+// inParallel calls do for each number below n, from several goroutines. Each goroutine has its own
+// random source, and stops at its first error.
 func inParallel(workers, n int, do func(r *rand.ChaCha8, i int) error) error {
 	errs := make([]error, workers)
 	var wg sync.WaitGroup

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// footprint is how long a step took, and the most that one of the observed members needed for it.
+// footprint is the duration of a step, and the highest resource usage of any observed member during
+// it.
 type footprint struct {
 	Seconds       float64 `json:"seconds"`
 	CPUSeconds    float64 `json:"cpu_seconds"`
@@ -19,8 +20,8 @@ type footprint struct {
 
 var everyMember = []int{0, 1, 2}
 
-// observe runs a step, and returns its footprint on some members. The step may start those that
-// are down; all of them must be running when it returns.
+// observe runs a step, and returns its footprint on the given members. The step may start members
+// that are down. All given members must be running when it returns.
 func (g *group) observe(members []int, step func() error) (f footprint, err error) {
 	cpuBefore := map[*process]time.Duration{}
 	for _, i := range members {
@@ -51,7 +52,8 @@ func (g *group) observe(members []int, step func() error) (f footprint, err erro
 	return f, nil
 }
 
-// sampleDisk measures data directories until stop is called, which returns the largest size seen.
+// sampleDisk samples the size of the members' data directories until stop is called. stop returns
+// the largest size seen.
 func (g *group) sampleDisk(members []int) (stop func() uint64) {
 	var peak uint64
 	var sampling sync.WaitGroup
@@ -80,8 +82,8 @@ func (g *group) largestDir(members []int) (size uint64) {
 	return size
 }
 
-// dirBytes returns the allocated size of all files below dir, like du. It skips errors, because
-// compactions remove files meanwhile.
+// dirBytes returns the allocated size of all files below dir, like du. It ignores errors, because
+// compactions remove files concurrently.
 func dirBytes(dir string) (size uint64) {
 	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
 		var s syscall.Stat_t

@@ -7,8 +7,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// openGoleveldb opens a local database with default options. It shows the cost of the local part of
-// a read alone.
+// openGoleveldb opens a local database with default options. It shows the cost of local storage
+// alone, without replication.
 func openGoleveldb(dir string, c *cluster) error {
 	db, err := leveldb.OpenFile(dir, nil)
 	if err != nil {

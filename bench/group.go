@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 )
 
-// group is a cluster whose members are separate processes. It is used by one goroutine.
+// group is a cluster whose members are separate processes. It is not safe for concurrent use.
 type group struct {
 	options []memberOptions
 	members []*process // nil for a member that was never started
@@ -99,7 +99,7 @@ func (g *group) leader() (int, error) {
 	return 0, errors.New("no member leads")
 }
 
-// orderAll sends a command to all members, one after the other.
+// execAll sends a command to each member in turn.
 func (g *group) orderAll(command string) error {
 	for _, m := range g.members {
 		if _, err := m.order(command); err != nil {
@@ -118,7 +118,7 @@ func (g *group) mark(c groupClient) (string, error) {
 	return key, c.putUntil(ctx, []byte(key), []byte("x"))
 }
 
-// sync writes a key, and waits until each member has it, and so all earlier writes.
+// sync writes a key, and waits until every member has applied it, and thus all earlier writes.
 func (g *group) sync(c groupClient) error {
 	key, err := g.mark(c)
 	if err != nil {
@@ -144,7 +144,7 @@ type groupClient struct {
 	close func() error
 }
 
-// putUntil retries a write until it is acknowledged or ctx ends.
+// putUntil retries a write until it is acknowledged or ctx is done.
 func (c groupClient) putUntil(ctx context.Context, key, value []byte) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, putTimeout)

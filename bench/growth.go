@@ -16,8 +16,9 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 )
 
-// growthResult is what puts and gets took while a cluster grew by growthStep, to a number of keys. The puts never pause, so each step is
-// charged with the compactions that the one before has left, and leaves about as many.
+// growthResult is the performance of puts and gets while a cluster grew by growthStep keys, up to
+// Keys. The puts never pause, so each step pays for the compaction backlog of the previous step,
+// and leaves a similar backlog.
 type growthResult struct {
 	System string     `json:"system"`
 	Keys   int        `json:"keys"`
@@ -37,14 +38,14 @@ func (h *histogram) throughput(elapsed time.Duration) throughput {
 }
 
 const (
-	growthStep    = 1_000_000 // keys for each result; four times what starts a compaction of level 0
+	growthStep    = 1_000_000 // keys per result; four times the level-0 compaction trigger
 	growthWriters = 256
 	growthReaders = 16
-	growthTries   = 5 // failed calls in a row, of one caller, that end the measurement
+	growthTries   = 5 // consecutive failures of one caller that abort the measurement
 )
 
-// measureGrowth measures one system after the other. They cannot take turns: each pause would let
-// the compactions catch up, and their backlog is what this part measures.
+// measureGrowth measures the systems one after the other. They cannot alternate: each pause would
+// let compactions catch up, and the compaction backlog is what this part measures.
 func measureGrowth(ctx context.Context, c config, dir string, r *results) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -71,16 +72,18 @@ func measureGrowth(ctx context.Context, c config, dir string, r *results) error 
 	return nil
 }
 
-// growing is a cluster to which writers add keys while readers read them.
+// growthRun is the state of a growth measurement, in which writers add keys while readers read
+// them.
 type growing struct {
-	keys int // when to stop
-	// written is the number of keys of each writer. Readers only choose among these.
+	keys int // target number of keys
+	// written is the number of keys that each writer has written. Readers choose only among these
+	// keys.
 	written [growthWriters]atomic.Int64
 	over    atomic.Bool
 
 	mu         sync.Mutex // guards all below
-	present    int        // keys of all writers
-	begun      time.Time  // the current step
+	present    int        // total keys written
+	begun      time.Time  // start of the current step
 	puts, gets histogram
 	failed     int
 	results    []growthResult
@@ -123,8 +126,9 @@ func grow(o hostOptions, cluster *cluster) error {
 	return json.NewEncoder(os.Stdout).Encode(g.results)
 }
 
-// repeat calls until the measurement is over. A call that fails is counted: a system that stands still for some time, or elects
-// another leader, is still measured. One that does not recover, or has lost a key, ends the measurement.
+// repeat makes calls until the measurement is over. It counts failed calls and continues, so that a
+// system that stalls or elects a new leader is still measured. It aborts the measurement if the
+// system does not recover, or has lost a key.
 func (g *growing) repeat(call func() error) error {
 	for inARow := 0; !g.over.Load(); {
 		err := call()
@@ -145,7 +149,7 @@ func (g *growing) repeat(call func() error) error {
 	return nil
 }
 
-// writeFirst writes the first key of each writer, so that readers always find one.
+// writeFirst writes the first key of each writer, so that readers always find a key.
 func (g *growing) writeFirst(c client) error {
 	w := newWorker(0, 0, "first")
 	var keys, values [][]byte
@@ -173,7 +177,7 @@ func (g *growing) write(c client, w *worker, writer int) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.present >= g.keys {
-		return nil // this put ended after the last step
+		return nil // this put finished after the last step
 	}
 	g.present++
 	g.puts.add(took)
@@ -197,7 +201,7 @@ func (g *growing) read(c client, w *worker, _ int) error {
 	return nil
 }
 
-// endStep stores the result of a step, and begins the next one. The caller holds mu.
+// endStep stores the result of a step, and starts the next step. The caller must hold mu.
 func (g *growing) endStep() {
 	elapsed := time.Since(g.begun)
 	r := growthResult{Keys: g.present, Puts: g.puts.throughput(elapsed), Gets: g.gets.throughput(elapsed), Errors: g.failed}
@@ -216,5 +220,5 @@ func growthKey(writer int, n int64) []byte {
 }
 
 // scatteredKey returns the ith of a sequence of 16-byte keys that are spread evenly over the key
-// space. No two are the same, because the multiplier is odd.
+// space. The keys are distinct, because the multiplier is odd.
 func scatteredKey(i uint64) []byte { return fmt.Appendf(nil, "%016x", i*0x9e3779b97f4a7c15) }

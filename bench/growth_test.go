@@ -8,10 +8,10 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 )
 
-// Failed calls are counted, and only a system that does not recover ends the measurement.
+// Failed calls are counted. Only a system that does not recover aborts the measurement.
 func TestGrowthOutlastsFailures(t *testing.T) {
 	var g growing
-	const recovers = 3 * growthTries // calls, of which every other one fails
+	const recovers = 3 * growthTries // number of calls; every second call fails
 	calls := 0
 	err := g.repeat(func() error {
 		if calls++; calls <= recovers && calls%2 == 1 {

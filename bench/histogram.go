@@ -5,14 +5,16 @@ import (
 	"time"
 )
 
-// histogram counts durations in constant memory. Its buckets are at most 1/64 of their duration wide.
+// histogram counts durations in constant memory. The width of a bucket is at most 1/64 of its
+// value.
 type histogram struct {
 	buckets [64 << bucketBits]int
 	n       int
 	longest time.Duration
 }
 
-// bucketBits is the number of bits after a duration's first one that select its bucket.
+// bucketBits is the number of bits after the most significant bit of a duration that select its
+// bucket.
 const bucketBits = 6
 
 func (h *histogram) add(d time.Duration) {
@@ -22,7 +24,7 @@ func (h *histogram) add(d time.Duration) {
 	h.longest = max(h.longest, d)
 }
 
-// addAll adds the latencies that repeatFor has left in the workers.
+// addAll adds the latencies that repeatFor recorded in the workers.
 func (h *histogram) addAll(workers []*worker) {
 	for _, w := range workers {
 		for _, d := range w.took {
@@ -45,7 +47,7 @@ func (h *histogram) latencies() latencies {
 
 func micros(d time.Duration) float64 { return float64(d.Nanoseconds()) / 1e3 }
 
-// quantile returns the start of the bucket below which the part q of all durations lies.
+// quantile returns the lower bound of the bucket that contains the q-quantile.
 func (h *histogram) quantile(q float64) time.Duration {
 	before := int(q * float64(h.n))
 	for i, n := range h.buckets {

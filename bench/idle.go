@@ -11,7 +11,7 @@ import (
 type idleResult struct {
 	System string `json:"system"`
 	Keys   int    `json:"keys"`
-	// AfterFill is measured in the processes that have written the keys, whose heaps have grown.
+	// AfterFill is measured in the processes that stored the keys, whose heaps have grown.
 	// FreshlyStarted is measured after each member was restarted.
 	AfterFill      []idleMember `json:"after_fill"`
 	FreshlyStarted []idleMember `json:"freshly_started"`

@@ -17,19 +17,19 @@ import (
 	"github.com/skiffdb/skiff/backup"
 )
 
-// largeResult is what one cluster needs at one size. Its three members are processes with default
-// options, and the callers are in the benchmark's process.
+// largeResult holds the measurements of one cluster at one size. The three members are processes
+// with default options, and the callers run in the benchmark's process.
 type largeResult struct {
 	Keys    int    `json:"keys"`
 	Sorted  bool   `json:"sorted,omitempty"`  // the keys were loaded in ascending order
-	Stopped string `json:"stopped,omitempty"` // why the load did not reach the size it aimed at
+	Stopped string `json:"stopped,omitempty"` // why the load stopped before its target size
 
 	// The load, from the previous size to this one.
 	Load           footprint  `json:"load"`
 	LoadBatches    throughput `json:"load_batches"`
 	LoadRetries    int        `json:"load_retries"`
-	BacklogSeconds float64    `json:"backlog_seconds"` // of compactions after the last batch
-	DiskBytes      uint64     `json:"disk_bytes"`      // of the largest member after that
+	BacklogSeconds float64    `json:"backlog_seconds"` // compaction time after the last batch
+	DiskBytes      uint64     `json:"disk_bytes"`      // largest member after those compactions
 
 	Gets    throughput `json:"gets"`
 	Puts    throughput `json:"puts"`
@@ -51,11 +51,11 @@ const (
 	recordSize   = keySize + valueSize
 	largeCallers = 64
 	largeSamples = 1000 // keys that are compared at each member
-	largeTries   = 5    // of one batch
+	largeTries   = 5    // attempts per batch
 )
 
-// milestones returns the numbers of keys at which a load of total keys is measured: 1 GB and 10 GB
-// of keys and values, unless that is close to the total, and the total.
+// milestones returns the key counts at which a load of total keys is measured: at 1 GB and 10 GB of
+// keys and values, unless these are close to the total, and at the total.
 func milestones(total int) (keys []int) {
 	for _, size := range []int64{1e9, 10e9} {
 		if n := int((size/recordSize + batched - 1) / batched * batched); n < total/10*9 {
@@ -65,14 +65,14 @@ func milestones(total int) (keys []int) {
 	return append(keys, total)
 }
 
-// largeRun is a cluster that is being loaded. It is used by one goroutine.
+// largeRun is a cluster that is being loaded. It is not safe for concurrent use.
 type largeRun struct {
 	*group
 	config config
 	dir    string
 	db     *skiff.DB
 	keys   int           // all keys below this number are stored
-	budget time.Duration // that is left for loading
+	budget time.Duration // time left for loading
 }
 
 // measureLarge loads one cluster, and measures it at each milestone. If time or disk space runs
@@ -101,7 +101,7 @@ func measureLarge(ctx context.Context, c config, dir string, r *results) (err er
 		if err == nil {
 			err = l.measure(ctx, &m)
 		}
-		r.Large = append(r.Large, m) // after an error, with the steps before it
+		r.Large = append(r.Large, m) // after an error, keep the completed steps
 		if err != nil {
 			return fmt.Errorf("at %d keys: %w", l.keys, err)
 		}
@@ -144,9 +144,10 @@ func (l *largeRun) record(i int) (key, value []byte) {
 	return scatteredKey(uint64(i)), noise[from : from+valueSize]
 }
 
-// load writes batches until target keys are stored, or m.Stopped says why not.
+// load writes batches until target keys are stored. If it stops early, it sets m.Stopped to the
+// reason.
 func (l *largeRun) load(ctx context.Context, target int, m *largeResult) (err error) {
-	const chunk = 250_000 // keys between two looks at the clock and the disk
+	const chunk = 250_000 // keys between checks of time and disk space
 	var latency histogram
 	m.Load, err = l.observe(everyMember, func() error {
 		for l.keys < target {
@@ -169,7 +170,7 @@ func (l *largeRun) load(ctx context.Context, target int, m *largeResult) (err er
 }
 
 func (l *largeRun) reasonToStop() string {
-	// The backup is a fourth copy of the data. The rest is for compactions and the next chunk.
+	// The backup is a fourth copy of the data. The margin is for compactions and the next chunk.
 	needed := uint64(l.keys)*recordSize/10*11 + 2e9
 	if l.budget <= 0 {
 		return fmt.Sprintf("the time limit of %v was reached", l.config.largeTime)
@@ -180,7 +181,8 @@ func (l *largeRun) reasonToStop() string {
 	return ""
 }
 
-// loadChunk stores the next n keys. It retries a batch that fails, since a stall is a result.
+// loadChunk stores the next n keys, and returns the number of retries. It retries a failed batch,
+// since a stall is a result to report, not a reason to abort.
 func (l *largeRun) loadChunk(ctx context.Context, n int, latency *histogram) (int, error) {
 	var mu sync.Mutex // guards latency
 	var retries atomic.Int64
@@ -317,7 +319,7 @@ func (l *largeRun) backUp(ctx context.Context, m *largeResult) (err error) {
 		return err
 	}
 	report, err := backup.Verify(ctx, io.NewSectionReader(f, 0, m.BackupBytes))
-	if err == nil && report.Keys < uint64(l.keys) { // the other steps add a few
+	if err == nil && report.Keys < uint64(l.keys) { // the other steps add a few keys
 		err = fmt.Errorf("the backup has %d keys, want at least %d", report.Keys, l.keys)
 	}
 	return err

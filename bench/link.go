@@ -18,24 +18,24 @@ import (
 	"github.com/skiffdb/skiff/link"
 )
 
-// linkResult says how soon each of two linked clusters has the other's writes. Both are in one process.
+// linkResult is the replication lag between two linked clusters. Both run in one process.
 type linkResult struct {
-	Load          float64 `json:"load"`            // part of what both can take together without a link
-	PutsPerSecond float64 `json:"puts_per_second"` // of both together
+	Load          float64 `json:"load"`            // fraction of the combined throughput without a link
+	PutsPerSecond float64 `json:"puts_per_second"` // both clusters combined
 	P50Millis     float64 `json:"p50_millis"`      // from the call of put to the other cluster's watch
 	P99Millis     float64 `json:"p99_millis"`
 	MaxMillis     float64 `json:"max_millis"`
 }
 
 const (
-	linkClients = 64 // of each cluster
+	linkClients = 64 // per cluster
 	linkKeys    = 10_000
 )
 
-// linked is two clusters.
+// clusterPair holds the two linked clusters.
 type linked struct {
 	dbs  [2]*skiff.DB
-	took [2]delays // by the cluster that received the writes
+	took [2]delays // indexed by the receiving cluster
 }
 
 type delays struct {
@@ -77,7 +77,7 @@ func measureLinks(ctx context.Context, c config, dir string, r *results) (err er
 	if err := l.settle(ctx); err != nil {
 		return err
 	}
-	l.result(0, 0) // the delays of the first copy
+	l.result(0, 0) // discard the delays of the initial copy
 	for _, load := range []float64{0.1, 0.25, 0.5} {
 		rate, err := l.write(ctx, 2*c.period(), most*load)
 		if err == nil {
@@ -94,7 +94,8 @@ func measureLinks(ctx context.Context, c config, dir string, r *results) (err er
 	return nil
 }
 
-// write writes to both clusters at a rate, as fast as possible if it is 0, and returns the rate.
+// write writes to both clusters for the duration d, at a combined target rate, or as fast as
+// possible if rate is 0. It returns the achieved rate.
 func (l *linked) write(ctx context.Context, d time.Duration, rate float64) (float64, error) {
 	var writing sync.WaitGroup
 	var puts atomic.Int64
@@ -110,7 +111,8 @@ func (l *linked) write(ctx context.Context, d time.Duration, rate float64) (floa
 				if time.Since(begun) >= d {
 					return
 				}
-				// Each cluster has keys of its own, so that each write arrives, unless a later one overtakes it.
+				// The clusters write disjoint keys, so every write is replicated unless a later
+				// write supersedes it.
 				key := fmt.Appendf(nil, "%d/%05d", w%2, rand.IntN(linkKeys))
 				binary.BigEndian.PutUint64(value, uint64(time.Now().UnixNano()))
 				if err := l.dbs[w%2].Put(key, value, nil); err != nil {
@@ -125,7 +127,7 @@ func (l *linked) write(ctx context.Context, d time.Duration, rate float64) (floa
 	return float64(puts.Load()) / time.Since(begun).Seconds(), errors.Join(errs...)
 }
 
-// receive notes the delays of the writes that arrive in a cluster from the other one.
+// receive records the delays of the writes that cluster i receives from its partner.
 func (l *linked) receive(ctx context.Context, i int) {
 	for commit, err := range l.dbs[i].Watch(ctx, util.BytesPrefix(fmt.Appendf(nil, "%d/", 1-i))) {
 		if err != nil {
@@ -140,7 +142,7 @@ func (l *linked) receive(ctx context.Context, i int) {
 	}
 }
 
-// settle returns when both clusters have a write of the other one that was made after all others.
+// settle writes a final key to each cluster, and waits until the partner has received it.
 func (l *linked) settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
@@ -162,7 +164,7 @@ func (l *linked) settle(ctx context.Context) error {
 	return nil
 }
 
-// result returns the delays since the last result.
+// result summarizes and clears the delays recorded since the last call.
 func (l *linked) result(load, rate float64) linkResult {
 	var took []time.Duration
 	for i := range l.took {

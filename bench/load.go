@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// load is a number of clients that write one key after the other, each with its own connection, and
-// retry what fails.
+// load is a set of clients that write keys in a closed loop, each over its own connection. They
+// retry failed writes.
 type load struct {
 	end  context.CancelFunc
 	done sync.WaitGroup
 
 	mu      sync.Mutex
-	changed *sync.Cond  // an acknowledgement arrived, or a client has ended
+	changed *sync.Cond  // signaled on an acknowledgement, or when a client exits
 	begun   []time.Time // start time of each client's latest acknowledged write
-	over    bool        // a client has ended
+	over    bool        // a client has exited
 	latest  time.Time   // time of the latest acknowledgement
 	gap     time.Duration
 	longest time.Duration
@@ -40,7 +40,7 @@ func startLoad(g *group, clients int) (*load, error) {
 	return l, nil
 }
 
-// run runs one client until ctx ends.
+// run runs one client until ctx is done.
 func (l *load) run(ctx context.Context, c groupClient, i int) {
 	value := make([]byte, fillValue)
 	for n := 0; ; n++ {
@@ -66,7 +66,8 @@ func (l *load) count(i int, begun time.Time) {
 	l.changed.Broadcast()
 }
 
-// awaitEach waits until each client has an acknowledgement for a write that began after a time.
+// awaitEach waits until each client has an acknowledgement for a write that started after the given
+// time.
 func (l *load) awaitEach(after time.Time) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -6,13 +6,13 @@ import (
 	"github.com/skiffdb/skiff/lock"
 )
 
-// locker is a client with locks.
+// locker is a client that supports locks.
 type locker interface {
 	// newLocker returns a function for one caller that acquires the lock and releases it.
 	newLocker(s *setup, name string) (func() error, error)
 }
 
-// contendForLock prepares callers at the leader that all want one lock.
+// contendForLock prepares callers at the leader that all compete for one lock.
 func contendForLock(s *setup) (operation, error) {
 	leader, ok := theLeader(s)[0].(locker)
 	if !ok {
@@ -38,7 +38,8 @@ func (c skiffClient) newLocker(s *setup, name string) (func() error, error) { //
 	}, nil
 }
 
-// newLocker opens a session for the caller, as etcd's users do: it has one lease for all locks.
+// newLocker opens a session for the caller, as etcd's users do. The session uses one lease for all
+// lock acquisitions.
 func (c *etcdClient) newLocker(s *setup, name string) (func() error, error) {
 	session, err := concurrency.NewSession(c.conn())
 	if err != nil {

@@ -16,7 +16,8 @@ import (
 // part is a measurement with a result file of its own.
 type part struct {
 	name string
-	// measure stores its data under dir, and sets its field of r, as far as it gets.
+	// measure runs the part with its data under dir. It sets the part's field of r, with partial
+	// results after an error.
 	measure func(ctx context.Context, c config, dir string, r *results) error
 	long    bool // runs only if -parts names it
 }
@@ -48,7 +49,7 @@ func start(args []string) error {
 			return writeReport(args[1])
 		case "publish":
 			return publish("..")
-		// This program starts itself with the following ones.
+		// Internal commands, with which this program starts its child processes.
 		case "member":
 			return runMember(args[1:])
 		case "contest":
@@ -66,8 +67,8 @@ func start(args []string) error {
 	return measureAll(ctx, c)
 }
 
-// measureAll runs the selected parts, and prints the report. A part that fails does not stop the
-// following ones.
+// measureAll runs the selected parts, and prints the report. A failed part does not stop the
+// remaining parts.
 func measureAll(ctx context.Context, c config) (failed error) {
 	if c.out != "" { // fail now, not after the measurement
 		if err := os.MkdirAll(c.out, 0o755); err != nil {

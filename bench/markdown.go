@@ -46,7 +46,7 @@ func (t *table) String() string {
 	return strings.Join(lines, "|\n") + "|\n"
 }
 
-// paragraphs joins tables and texts with empty lines, and skips those that are empty.
+// paragraphs joins tables and texts with blank lines, and skips empty strings.
 func paragraphs(all ...string) string {
 	var kept []string
 	for _, p := range all {
@@ -57,7 +57,7 @@ func paragraphs(all ...string) string {
 	return strings.Join(kept, "\n")
 }
 
-// figure formats a measured value with three significant digits.
+// sig3 formats a measured value with three significant digits.
 func figure(x float64) string {
 	if x == 0 || math.IsNaN(x) || math.IsInf(x, 0) {
 		return fmt.Sprint(x)

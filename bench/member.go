@@ -13,14 +13,14 @@ import (
 	"time"
 )
 
-// member is one node of a system, in its own process. It is used by one goroutine.
+// member is one node of a system, in its own process. It is not safe for concurrent use.
 type member interface {
 	// readLocal reads from this node only: a stale read in Skiff, a serializable one in etcd.
 	readLocal(key []byte) (found bool, err error)
 	// readLinearizable needs a leader with a quorum. The key need not exist.
 	readLinearizable(key []byte) error
 	leads() bool
-	// snapshot takes what the system calls a snapshot, see snapshotResult.
+	// snapshot takes the system's own kind of snapshot; see snapshotResult.
 	snapshot() error
 	// compact compacts this node's store.
 	compact() error
@@ -40,8 +40,8 @@ type memberOptions struct {
 	// existing makes an empty etcd member join a cluster that has added it. Skiff detects that by
 	// itself.
 	existing bool
-	// await is a key that must be present before the process serves. If it is empty, any answer
-	// counts.
+	// await is a key that must be present before the process counts as serving. If it is empty, any
+	// successful read counts.
 	await string
 }
 
@@ -82,9 +82,9 @@ func parseMemberOptions(args []string) (o memberOptions, err error) {
 }
 
 // runMember runs the process of one node. It prints "local" after the first successful local read,
-// and "linearizable" after the first linearizable one. From then on it answers each line of
-// standard input with one line. It exits as soon as its standard input ends, so that it never
-// outlives its parent.
+// and "linearizable" after the first linearizable read. It then reads one command per line from
+// standard input, and prints one reply line for each. It exits as soon as standard input is closed,
+// so that it never outlives its parent.
 func runMember(args []string) error {
 	o, err := parseMemberOptions(args)
 	if err != nil {
@@ -139,7 +139,7 @@ func awaitLocal(m member, key string) {
 	}
 }
 
-// obey executes a command and returns the line with the answer.
+// execCommand executes a command from the parent, and returns the reply line.
 func obey(m member, command string) (string, error) {
 	verb, argument, _ := strings.Cut(command, " ")
 	begun := time.Now()
@@ -162,7 +162,7 @@ func obey(m member, command string) (string, error) {
 // memberDir returns the data directory of a node.
 func memberDir(dir string, index int) string { return filepath.Join(dir, strconv.Itoa(index)) }
 
-// memberPatience is the timeout of all requests to a child process. It only detects hangs, and must
+// memberTimeout is the timeout of all requests to a child process. It only detects hangs, and must
 // be long enough for the transfer of a large state.
 const memberPatience = 30 * time.Minute
 

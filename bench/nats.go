@@ -86,7 +86,7 @@ func startNats(dir string, c *cluster) ([]*server.Server, error) {
 	return servers, nil
 }
 
-// createNatsBucket retries, since the servers refuse or do not answer until they have a leader.
+// createNatsBucket retries, since the servers reject or ignore requests until they have a leader.
 func createNatsBucket(ctx context.Context, js jetstream.JetStream) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -105,7 +105,7 @@ func createNatsBucket(ctx context.Context, js jetstream.JetStream) error {
 type natsClient struct {
 	js     jetstream.JetStream
 	kv     jetstream.KeyValue
-	server *server.Server // only for leads
+	server *server.Server // used only by leads
 }
 
 func (c natsClient) leads() bool {
@@ -117,13 +117,14 @@ func (c natsClient) put(key, value []byte) error {
 	return err
 }
 
-// get reads from any replica, even if a linearizable read is requested, since NATS has none.
+// get reads from any replica, even if a linearizable read is requested, since NATS has no
+// linearizable reads.
 func (c natsClient) get(key []byte, _ freshness) error {
 	_, err := c.kv.Get(context.Background(), string(key))
 	return err
 }
 
-// batch sends all puts and waits for them. It is not atomic, unlike that of the other systems.
+// batch sends all puts and waits for them. Unlike in the other systems, the batch is not atomic.
 func (c natsClient) batch(keys, values [][]byte) error {
 	var acks []jetstream.PubAckFuture
 	for i, k := range keys {

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// pauses are the times for which the machine did not run threads that never wait, one for each core.
-// They appear in the slowest operations of every system.
+// pauses describes the machine's scheduling pauses, measured with one busy-looping thread per core.
+// These pauses show up in the tail latency of every system.
 type pauses struct {
 	Seconds    float64 `json:"seconds"`     // how long the threads ran
 	Long       int     `json:"long"`        // pauses of more than a millisecond, in all threads
-	P999Micros float64 `json:"p999_micros"` // 99.9% of all milliseconds had no longer pause
+	P999Micros float64 `json:"p999_micros"` // p99.9 of the longest pause per millisecond
 	MaxMicros  float64 `json:"max_micros"`
 }
 
@@ -32,8 +32,8 @@ func findPauses(d time.Duration) *pauses {
 	}
 }
 
-// spin reads the clock all the time, and returns the longest pause in each millisecond. A pause that
-// is longer than that counts once.
+// spin reads the clock in a busy loop, and returns the longest pause in each millisecond. A pause
+// longer than a millisecond counts once.
 func spin(d time.Duration) (longest []time.Duration) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -13,7 +13,7 @@ import (
 	"gonum.org/v1/plot/vg"
 )
 
-// colours are the same in all plots. Systems without one are not drawn.
+// colours gives each system the same colour in all plots. Systems without a colour are not drawn.
 var colours = map[string]color.Color{
 	"skiff":      color.RGBA{0x1b, 0x6e, 0xb5, 0xff},
 	"skiff-dial": color.RGBA{0x4f, 0xb3, 0xbf, 0xff},

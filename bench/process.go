@@ -11,13 +11,13 @@ import (
 	"time"
 )
 
-// process is the parent's view of a child process. It is used by one goroutine. Every process
-// must be killed in the end, even if it was stopped or killed before.
+// process is the parent's handle of a child process. It is not safe for concurrent use. The caller
+// must finally call kill, even if the process was already stopped or killed.
 type process struct {
 	command *exec.Cmd
 	stdin   io.WriteCloser
 	begun   time.Time
-	lines   chan line // closed when the process has ended and err is set
+	lines   chan line // closed after the process has exited and err is set
 	err     error
 	exited  bool // set by kill
 }
@@ -77,8 +77,7 @@ func (p *process) next() (line, error) {
 	}
 }
 
-// reaches waits until the process reports a stage of its start, and returns the time since the
-// exec.
+// awaitStage waits until the process reports a startup stage, and returns the time since the exec.
 func (p *process) reaches(stage string) (time.Duration, error) {
 	l, err := p.next()
 	if err == nil && l.text != stage {
@@ -90,7 +89,7 @@ func (p *process) reaches(stage string) (time.Duration, error) {
 	return l.at.Sub(p.begun), nil
 }
 
-// serves waits for both stages of a member's start.
+// awaitServing waits for both startup stages of a member, and returns the time to each.
 func (p *process) serves() (local, linearizable time.Duration, err error) {
 	if local, err = p.reaches("local"); err == nil {
 		linearizable, err = p.reaches("linearizable")
@@ -109,7 +108,7 @@ func (p *process) ask(command string) (string, error) {
 	return l.text, nil
 }
 
-// order sends a command, and returns its duration in seconds, measured by the member.
+// exec sends a command, and returns its duration in seconds, as measured by the member.
 func (p *process) order(command string) (float64, error) {
 	answer, err := p.ask(command)
 	if err != nil {
@@ -131,9 +130,9 @@ func (p *process) use() (procUse, error) { return useOf(p.command.Process.Pid) }
 
 func (p *process) resetPeak() error { return resetPeak(p.command.Process.Pid) }
 
-// kill kills the process with SIGKILL, and waits until it has ended.
+// kill kills the process with SIGKILL, and waits until it has exited.
 func (p *process) kill() {
-	_ = p.command.Process.Kill() // fails if the process has ended
+	_ = p.command.Process.Kill() // fails if the process has already exited
 	for range p.lines {
 		continue
 	}

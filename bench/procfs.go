@@ -21,11 +21,11 @@ type procUse struct {
 	cpu               time.Duration
 	written           uint64
 	rss, anonymousRSS uint64 // bytes
-	peakRSS           uint64 // bytes, since the exec, or resetPeak
+	peakRSS           uint64 // bytes, since the exec or the last resetPeak
 }
 
-// useOf reads the usage of a running process. The rusage of an ended one would not do, because its
-// peak includes the parent's from before the exec.
+// useOf reads the usage of a running process. The rusage of an exited process would not do, because
+// its peak memory includes the parent's memory from before the exec.
 func useOf(pid int) (u procUse, err error) {
 	if u.cpu, err = cpuOf(pid); err != nil {
 		return u, err
@@ -43,7 +43,7 @@ func useOf(pid int) (u procUse, err error) {
 	return u, err
 }
 
-// resetPeak sets the peak of a process's memory to its current memory.
+// resetPeak resets the peak resident memory of a process to its current value.
 func resetPeak(pid int) error {
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)
 }
@@ -75,7 +75,8 @@ func waitsForDisk() bool {
 	return false
 }
 
-// statFields returns the fields of a stat file from the 3rd on. The 2nd may contain spaces.
+// statFields returns the fields of a stat file, starting with the third. The second field may
+// contain spaces.
 func statFields(stat string) []string { return strings.Fields(stat[strings.LastIndex(stat, ")")+1:]) }
 
 // procField returns the number after a name in a file of /proc/PID.
@@ -115,7 +116,7 @@ func cpuOf(pid int) (time.Duration, error) {
 	return time.Duration(user+system) * clockTick, nil
 }
 
-// ticks are the processor time of the whole machine since it started.
+// ticks is the CPU time of the whole machine since boot.
 type ticks struct{ used, stolen float64 }
 
 // readTicks returns zeros where there is no /proc/stat.
@@ -132,7 +133,8 @@ func parseTicks(stat string) ticks {
 	return ticks{used: user + nice + system + irq + softirq, stolen: steal}
 }
 
-// stolenSince returns the part of the wanted time that the machine did not get.
+// stolenSince returns the steal time since before, as a fraction of the CPU time that the machine
+// wanted.
 func (t ticks) stolenSince(before ticks) float64 {
 	stolen := t.stolen - before.stolen
 	return stolen / max(1, stolen+t.used-before.used)

@@ -9,8 +9,8 @@ import (
 	"slices"
 )
 
-// quotation matches a section of the report in a page, with its name. The two comments stand on
-// lines of their own:
+// quotation matches a report section embedded in a documentation page, and captures its name. Both
+// markers must be on their own lines:
 //
 //	<!-- bench:headline -->
 //	<!-- /bench -->
@@ -22,7 +22,7 @@ func quotingPages(root string) []string {
 	return append(pages, filepath.Join(root, "README.md"))
 }
 
-// quote returns a page in which each quotation has the current text of its section.
+// quote returns page with each quotation replaced by the current text of its section.
 func quote(page string, r results) (_ string, err error) {
 	page = quotation.ReplaceAllStringFunc(page, func(old string) string {
 		name := quotation.FindStringSubmatch(old)[1]
@@ -42,7 +42,7 @@ func quote(page string, r results) (_ string, err error) {
 }
 
 // publish updates the report in bench/results, and the quotations in the pages. A quotation without
-// results stays as it is, and is an error.
+// results is left unchanged, and causes an error.
 func publish(root string) (failed error) {
 	dir := filepath.Join(root, "bench", "results")
 	r, err := loadResults(dir)

@@ -20,8 +20,8 @@ func readFile(t *testing.T, path string) string {
 
 var number = regexp.MustCompile(`\d+(,\d{3})*(\.\d+)?`)
 
-// misquotations returns what a page claims and the results do not have: quotations that differ
-// from their section, and numbers in prose about the results that are nowhere in the report.
+// misquotations returns the claims of a page that the results do not support: quotations that
+// differ from their section, and numbers in the prose that appear nowhere in the report.
 func misquotations(path, page string, r results) (problems []string) {
 	if current, err := quote(page, r); err != nil {
 		problems = append(problems, err.Error())

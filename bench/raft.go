@@ -24,8 +24,8 @@ import (
 // one entry per write and empty snapshots. It calls VerifyLeader before each read, which is not
 // linearizable (docs/internals/upstream.md). Followers serve only stale reads.
 //
-// It has Skiff's goleveldb options, and the log store below Skiff's without checksums, so that a
-// ratio to it shows the replication layer and not the tuning.
+// It uses Skiff's goleveldb options, and Skiff's underlying log store without checksums. A ratio to
+// this system therefore compares the replication layers, not the tuning.
 func openRaft(dir string, c *cluster) error {
 	var first *raft.Raft
 	var servers []raft.Server
@@ -121,8 +121,8 @@ func (m *raftMember) scan(first, limit []byte) (int, error) {
 	return walk(m.db.NewIterator(&util.Range{Start: first, Limit: limit}, nil))
 }
 
-// raftState applies entries, which are batches. It is a raft.BatchingFSM: all entries that raft
-// passes in one call become one write.
+// raftState is the state machine. Each entry is a goleveldb batch. It implements raft.BatchingFSM:
+// all entries of one ApplyBatch call become a single write.
 type raftState leveldb.DB
 
 func (s *raftState) Apply(l *raft.Log) any { return s.ApplyBatch([]*raft.Log{l})[0] }
@@ -155,7 +155,7 @@ func (s *raftState) Snapshot() (raft.FSMSnapshot, error) { return nothing{}, nil
 
 func (s *raftState) Restore(r io.ReadCloser) error { return r.Close() }
 
-// nothing is an empty snapshot.
+// emptySnapshot is a raft.FSMSnapshot without data.
 type nothing struct{}
 
 func (nothing) Persist(sink raft.SnapshotSink) error { return sink.Close() }

@@ -9,18 +9,18 @@ import (
 	"time"
 )
 
-// Each system runs in a process of its own, so that its heap and its goroutines do not affect
-// another. The parent sends one request per line of JSON, and the process answers with one.
+// Each system runs in its own process, so that its heap and goroutines do not affect other systems.
+// The parent sends each request as a line of JSON, and the child replies with a line of JSON.
 
 // hostOptions configure the process of one system.
 type hostOptions struct {
 	System  string
 	Dir     string
-	Keys    int    // to store before the first case, or to grow to
+	Keys    int    // number of keys to store before the first case, or to grow to
 	Profile string // file for a CPU profile, or empty
 }
 
-// args returns the arguments that start this program as a host in some role.
+// args returns the arguments that start this program as a child process in the given role.
 func (o hostOptions) args(role string) []string {
 	encoded, _ := json.Marshal(o) // strings and numbers cannot fail
 	return []string{role, string(encoded)}
@@ -45,7 +45,7 @@ func host(args []string, role func(hostOptions, *cluster) error) (err error) {
 }
 
 type request struct {
-	Method string // of contestant
+	Method string // a method of subject
 	Case   benchCase
 	Slice  time.Duration
 }
@@ -56,8 +56,8 @@ type reply struct {
 	Measurement measurement
 }
 
-// contest stores the keys, prints "ready", and serves requests until "stop" or the end of standard
-// input.
+// serveSubject stores the keys, prints "ready", and serves the parent's requests until "stop" or
+// EOF on standard input.
 func contest(o hostOptions, c *cluster) error {
 	leader, err := c.awaitLeader()
 	if err != nil {
@@ -104,7 +104,7 @@ func dispatch(c contestant, line []byte) (r reply) {
 	return r
 }
 
-// remote is the parent's end of a contestant in another process.
+// remote is the parent's proxy for a subject in a child process.
 type remote struct{ *process }
 
 func (r remote) call(q request) (measurement, error) {

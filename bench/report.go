@@ -11,7 +11,7 @@ import (
 // section is a part of the report. A page quotes it by its name, see publish.go.
 type section struct {
 	name, title string
-	render      func(results) string // returns "" if nothing of it was measured
+	render      func(results) string // returns "" if there are no results for the section
 }
 
 var sections = []section{

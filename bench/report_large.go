@@ -38,7 +38,7 @@ func (t throughput) String() string {
 	return fmt.Sprintf("%s (p99 %s)", figure(t.OpsPerSecond), fromMicros(t.P99Micros))
 }
 
-// renderLarge shows how long things take.
+// renderLarge renders the durations and rates at each size.
 func renderLarge(r results) string {
 	return bySize(r.Large, []largeRow{
 		{"load since the previous size, keys per second", func(m largeResult) string { return figure(m.LoadBatches.OpsPerSecond * batched) }},
@@ -58,7 +58,7 @@ func renderLarge(r results) string {
 	})
 }
 
-// renderSizing shows what one member needs.
+// renderSizing renders the disk, memory and CPU usage of one member at each size.
 func renderSizing(r results) string {
 	cores := func(f footprint) string { return figure(f.CPUSeconds / f.Seconds) }
 	return bySize(r.Large, []largeRow{

@@ -7,13 +7,14 @@ import (
 	"strings"
 )
 
-// goal is how many times as fast as the fastest peer with the same guarantee Skiff should be.
+// goal is Skiff's target speedup over the fastest peer with the same guarantee.
 const goal = 2
 
-// peers are the systems that are called in the same way as one of Skiff's.
+// peers maps each variant of Skiff to the systems that are called the same way: in process, or over
+// TCP.
 var peers = map[string][]string{"skiff": {"dragonboat", "raft"}, "skiff-dial": {"etcd", "nats"}}
 
-// caveats explain the mark of a system for which sameGuarantee can be false.
+// caveats holds the footnote for each system that can have a weaker guarantee; see sameGuarantee.
 var caveats = map[string]string{
 	"raft": "Raft by hand reads after `VerifyLeader`, which is not linearizable.",
 	"nats": "NATS has no linearizable reads and no atomic batches.",
@@ -29,14 +30,14 @@ func sameGuarantee(system string, w workload) bool {
 	return true
 }
 
-// workload returns the zero value for a workload that this version does not have.
+// workload returns the workload of the case, or the zero value if this version does not know it.
 func (c caseResult) workload() workload {
 	w, _ := workloadNamed(c.Workload)
 	return w
 }
 
-// fastestPeer returns the peer with the same guarantee to which a system has its lowest ratio, or
-// "" if none ran the case.
+// fastestPeer returns the peer with the same guarantee against which ours has the lowest ratio.
+// peer is "" if no such peer ran the case.
 func (c caseResult) fastestPeer(ours string) (peer string, ratio estimate) {
 	for _, p := range peers[ours] {
 		if e, ok := c.ratio(ours, p); ok && sameGuarantee(p, c.workload()) && (peer == "" || e.median < ratio.median) {
@@ -52,7 +53,7 @@ type column struct {
 	cell  func(caseResult) string // "" if the case has no such result
 }
 
-// measured is a column with one figure of a system.
+// metricColumn returns a column that shows one metric of a system.
 func measured(title, system string, cell func(measurement) string) column {
 	return column{title, func(c caseResult) string {
 		m, ok := c.of(system)
@@ -72,7 +73,8 @@ func rate(system string) column {
 
 const weaker = "†"
 
-// ratioTo is a column that marks a weaker guarantee, and shows the fastest equal peer in bold.
+// ratioTo returns a column with the ratio of two systems. It marks a weaker guarantee, and shows
+// the fastest peer with the same guarantee in bold.
 func ratioTo(ours, other string) column {
 	return column{"÷ " + titleOf(other), func(c caseResult) string {
 		e, ok := c.ratio(ours, other)
@@ -89,7 +91,7 @@ func ratioTo(ours, other string) column {
 	}}
 }
 
-// byCase returns a table of the selected cases. It leaves out those that have no cell.
+// byCase returns a table of the selected cases. It omits cases whose cells are all empty.
 func (r throughputResult) byCase(selected func(caseResult) bool, columns ...column) string {
 	t := newTable("case", "callers")
 	for _, col := range columns {
@@ -111,7 +113,8 @@ func about(topics ...topic) func(caseResult) bool {
 	return func(c caseResult) bool { return slices.Contains(topics, c.workload().topic) }
 }
 
-// withLegend explains a table of rates and ratios, and the marks of some systems in it.
+// withLegend appends a legend to a table of rates and ratios, including the footnotes of the marked
+// systems.
 func withLegend(table string, marked ...string) string {
 	if table == "" {
 		return ""
@@ -152,7 +155,7 @@ func renderTCP(r throughputResult) string {
 	return paragraphs(withLegend(table, "nats"), r.goalLine("skiff-dial"))
 }
 
-// goalLine counts the cases by where their interval lies.
+// goalLine summarizes how many cases reach the goal, judged by their confidence intervals.
 func (r throughputResult) goalLine(ours string) string {
 	var cases, reached, missed, slower int
 	for _, c := range r.Cases {
@@ -218,7 +221,8 @@ func renderWatches(r throughputResult) string {
 	return paragraphs(withLegend(r.byCase(about(watching), againstEtcd()...)), r.byCase(about(watching), append(latency, memory...)...))
 }
 
-// renderAccuracy says how far the control is from 1, and what the waiting systems took.
+// renderAccuracy renders how far the ratio of Skiff to the control is from 1, and how much CPU the
+// waiting systems used.
 func renderAccuracy(r throughputResult) string {
 	var off []float64
 	var intervals, excluded int

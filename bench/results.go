@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// results are the results of some parts. A result file has those of one.
+// results holds the results of one or more parts. Each result file holds one part.
 type results struct {
 	Runs       []runInfo         `json:"runs"`
 	Pauses     *pauses           `json:"pauses,omitempty"`
@@ -27,14 +27,15 @@ type results struct {
 	Large      []largeResult     `json:"large,omitempty"`
 }
 
-// runInfo says where, when and how a part was measured.
+// runInfo records where, when and how a part was measured.
 type runInfo struct {
 	Part    string    `json:"part"`
 	When    time.Time `json:"when"`
 	Commit  string    `json:"commit"`
 	Machine string    `json:"machine"`
 	Seconds float64   `json:"seconds"`
-	// Stolen is the share of the CPU time that a virtual machine wanted and its host gave to others.
+	// Stolen is the steal time: the fraction of the CPU time that a virtual machine wanted, but its
+	// host gave to other guests.
 	Stolen  float64 `json:"stolen"`
 	Failure string  `json:"failure,omitempty"`
 }
@@ -59,7 +60,7 @@ func (r results) save(dir, part string) error {
 	return os.WriteFile(filepath.Join(dir, part+".json"), append(encoded, '\n'), 0o644)
 }
 
-// loadResults reads the result files in dir. It fails if there are none.
+// loadResults reads the result files in dir. It fails if there is no result file.
 func loadResults(dir string) (all results, err error) {
 	for _, p := range parts {
 		path := filepath.Join(dir, p.name+".json")

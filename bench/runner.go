@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// measurement is the result of one system in one case. CPU time, allocations and memory are those
-// of its whole process, with all members and callers.
+// measurement is the result of one system in one case. CPU time, allocations and memory cover the
+// system's whole process, including all members and callers.
 type measurement struct {
 	System string    `json:"system"`
 	Rates  []float64 `json:"rates"` // operations per second, by round
@@ -24,7 +24,7 @@ type measurement struct {
 	Allocs       uint64  `json:"allocs"`
 	AllocBytes   uint64  `json:"alloc_bytes"`
 
-	// Totals of the time between its turns, in which the system can disturb the others.
+	// Totals of the time between this system's turns, during which it can disturb other systems.
 	WaitSeconds    float64 `json:"wait_seconds"`
 	WaitCPUSeconds float64 `json:"wait_cpu_seconds"`
 
@@ -32,27 +32,27 @@ type measurement struct {
 	PeakRSSBytes    uint64    `json:"peak_rss_bytes"`
 	BytesPerWatcher float64   `json:"bytes_per_watcher,omitempty"`
 	LeaderChanges   int       `json:"leader_changes,omitempty"`
-	Errors          int       `json:"errors,omitempty"` // failed operations, which count nowhere else
+	Errors          int       `json:"errors,omitempty"` // failed operations; not included in other fields
 	LastError       string    `json:"last_error,omitempty"`
 }
 
 // sustained returns the operations per second if the drains count as time spent.
 func (m measurement) sustained() float64 { return float64(m.Ops) / (m.Seconds + m.DrainSeconds) }
 
-// runner is the contestant inside a system's process. It is used by one goroutine.
+// runner implements subject inside a system's process. It is not safe for concurrent use.
 type runner struct {
 	cluster *cluster
 	keys    int
 
 	// The current case.
 	workload workload
-	length   time.Duration // of a slice
-	workers  []*worker     // kept between slices, so that no slice repeats the keys of another
+	length   time.Duration // length of a slice
+	workers  []*worker     // kept across slices, so that slices do not repeat the same keys
 	setup    *setup
 	op       operation
 	result   measurement
 	latency  histogram
-	rested   usage // at the end of the latest turn
+	rested   usage // usage at the end of the latest turn
 }
 
 func (r *runner) begin(c benchCase, slice time.Duration) (err error) {
@@ -61,7 +61,7 @@ func (r *runner) begin(c benchCase, slice time.Duration) (err error) {
 		return err
 	}
 	switch {
-	case c.Callers >= 10_000: // merely starting them takes much of a usual slice
+	case c.Callers >= 10_000: // just starting the callers takes much of a normal slice
 		r.length *= 8
 	case r.workload.slow:
 		r.length *= 2
@@ -88,7 +88,8 @@ func (r *runner) begin(c benchCase, slice time.Duration) (err error) {
 	return nil
 }
 
-// prepare binds the workload to the members' current roles, unless it is bound to them already.
+// prepare sets the workload up for the current leader. It does nothing if the leader has not
+// changed since the last call.
 func (r *runner) prepare() error {
 	leader, err := r.cluster.awaitLeader()
 	if err != nil {
@@ -171,9 +172,9 @@ type burst struct {
 
 func (b burst) rate() float64 { return float64(b.ops) / b.elapsed.Seconds() }
 
-// repeatFor runs a closed loop: each worker calls op at least once, and then until d has passed.
-// Calls that are under way by then finish and count, and so does their time. The latencies of the
-// successful calls are left in the workers.
+// repeatFor runs a closed loop: each worker calls op at least once, and repeats until d has passed.
+// Calls still in flight at that point finish, and count towards both operations and elapsed time.
+// The latencies of successful calls are stored in the workers.
 func repeatFor(d time.Duration, op operation, workers []*worker) (b burst) {
 	var mu sync.Mutex // guards b
 	var running sync.WaitGroup
@@ -203,7 +204,7 @@ func repeatFor(d time.Duration, op operation, workers []*worker) (b burst) {
 	return b
 }
 
-// usage is what this process has used until some time.
+// usage is the cumulative resource usage of this process at one time.
 type usage struct {
 	at                 time.Time
 	cpu                time.Duration

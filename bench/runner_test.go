@@ -23,7 +23,7 @@ func TestRepeatFor(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			workers := []*worker{{}, {}}
 			op := func(*worker) error { time.Sleep(c.latency); return nil }
-			repeatFor(100*ms, op, workers) // must leave nothing to the next one
+			repeatFor(100*ms, op, workers) // must not affect the next run
 			b := repeatFor(100*ms, op, workers)
 			if b.ops != c.ops || b.elapsed != c.elapsed || workers[0].took[0] != c.latency {
 				t.Errorf("%s: %+v, latencies %v", c.name, b, workers[0].took)
@@ -48,7 +48,7 @@ func TestRepeatForCountsErrorsApart(t *testing.T) {
 func TestQuietness(t *testing.T) {
 	for _, c := range []struct {
 		name                 string
-		from, until, blocked time.Duration // the process computes from..until, and waits for the disk until blocked
+		from, until, blocked time.Duration // the process uses CPU in from..until, and waits for the disk until blocked
 		least                time.Duration
 		busy, waited         time.Duration
 	}{

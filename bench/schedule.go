@@ -16,24 +16,25 @@ type benchCase struct {
 
 func (c benchCase) String() string { return fmt.Sprintf("%s (callers: %d)", c.Workload, c.Callers) }
 
-// contestant is an open system. Each call returns only when the system is quiet again, so that its
-// background work does not run during the turn of another one.
+// subject is a running system under test. Each method returns only when the system is idle again,
+// so that its background work does not run during another system's turn.
 type contestant interface {
 	// begin prepares a case and warms it up. It returns errUnsupported if the system cannot run it.
 	begin(c benchCase, slice time.Duration) error
 	// slice runs the case for one slice.
 	slice() error
-	// end releases what the case has prepared, and returns the results of its slices.
+	// end releases the resources of the case, and returns the results of its slices.
 	end() (measurement, error)
 }
 
-// entrant is a contestant with the name of its system.
+// namedSubject is a subject with the name of its system.
 type entrant struct {
 	name string
 	contestant
 }
 
-// schedule says how the systems take turns.
+// schedule defines how the systems alternate. In each round, every system runs for one time slice,
+// in a seeded random order.
 type schedule struct {
 	Seed   uint64        `json:"seed"`
 	Rounds int           `json:"rounds"`
@@ -53,7 +54,7 @@ func (s schedule) turns(label string, n int) [][]int {
 	return rounds
 }
 
-// run measures one case on those entrants that support it. Only one of them runs at a time.
+// run measures one case on the subjects that support it. Only one subject runs at a time.
 func (s schedule) run(ctx context.Context, c benchCase, entrants []entrant) (caseResult, error) {
 	result := caseResult{benchCase: c}
 	var able []entrant

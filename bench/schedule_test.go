@@ -21,7 +21,8 @@ func TestTurnsDependOnSeedAndCase(t *testing.T) {
 	}
 }
 
-// No system has a favoured position, or always inherits the background work of the same other one.
+// No system has a favoured position in the order, or always follows the same system and inherits
+// its background work.
 func TestTurnsAreFair(t *testing.T) {
 	const n, rounds = 4, 4000
 	var position, follows [n][n]int
@@ -44,7 +45,7 @@ func TestTurnsAreFair(t *testing.T) {
 	}
 }
 
-// scripted is a contestant that logs its slices. The rate of each is its position in the log.
+// scripted is a subject that logs its slices. The rate of each slice is its position in the log.
 type scripted struct {
 	name               string
 	log                *[]string

@@ -11,8 +11,8 @@ import (
 	"strconv"
 )
 
-// sizeResult has the costs that should not grow with the amount of data, or, where data is copied,
-// should need no memory in proportion.
+// sizeResult holds the costs that should not grow with the amount of data. Where data is copied,
+// the memory usage should not grow.
 type sizeResult struct {
 	System string `json:"system"`
 	Keys   int    `json:"keys"`
@@ -23,11 +23,11 @@ type sizeResult struct {
 	SnapshotTransfer transferResult `json:"snapshot_transfer,omitzero"` // only at the largest size
 }
 
-// snapshotResult measures a snapshot of a cluster of one node, after 1,000 further writes.
+// snapshotResult measures a snapshot of a single-node cluster, after 1,000 further writes.
 //
-// The systems' snapshots differ. Skiff's makes the state durable and truncates the log. etcd does
-// the same automatically while it writes, and cannot be asked to. What can be requested, and is
-// measured here, is a copy of the whole database, as for a backup.
+// The systems' snapshots differ. Skiff's snapshot makes the state durable and truncates the log.
+// etcd does the same automatically while it writes, but has no request for it. For etcd, this
+// measures the snapshot that can be requested: a copy of the whole database, as for a backup.
 type snapshotResult struct {
 	CopiesData     bool    `json:"copies_data"`
 	Seconds        float64 `json:"seconds"`
@@ -35,10 +35,9 @@ type snapshotResult struct {
 	GrowthRSSBytes uint64  `json:"growth_rss_bytes"`
 }
 
-// restartResult measures a start of a cluster of one node, from the exec of its process, after
-// 1,000 writes since the previous start. Both reads are made in that process, as by a program that
-// embeds the node, without a connection. A linearizable read needs a leader, so most of its time is
-// the election timeout.
+// restartResult measures a restart of a single-node cluster, from the exec of its process, after
+// 1,000 writes since the previous start. Both reads are in-process, as in a program that embeds the
+// node. A linearizable read needs a leader, so most of its time is the election timeout.
 type restartResult struct {
 	LocalReadSeconds        float64 `json:"local_read_seconds"`
 	LinearizableReadSeconds float64 `json:"linearizable_read_seconds"`
@@ -52,7 +51,7 @@ const (
 )
 
 // measureSizes measures each number of keys in a separate directory, which it removes afterwards.
-// It measures everything sizeRuns times, and returns the median of each figure.
+// It repeats each measurement sizeRuns times, and reports the medians.
 func measureSizes(ctx context.Context, c config, dir string, r *results) error {
 	for _, system := range c.asProcesses() {
 		for _, keys := range c.sizes {
@@ -80,7 +79,7 @@ func measureSize(keys int, system, dir string, transfer bool) (r sizeResult, err
 	return r, err
 }
 
-// measureAlone measures what needs only one member.
+// measureSingleNode measures snapshots and restarts on a single-node cluster.
 func measureAlone(r *sizeResult, dir string) error {
 	g, err := openGroup(r.System, dir, 1, func(*memberOptions) {})
 	if err != nil {

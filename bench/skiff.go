@@ -59,14 +59,14 @@ func openSkiff(store skiff.LogStore, connect func(context.Context, *skiff.Node) 
 // inProcess calls a node directly, as the program that embeds it does.
 func inProcess(_ context.Context, n *skiff.Node) (*skiff.DB, error) { return n.DB(), nil }
 
-// overTCP connects to a node as another process does. The client uses no other node.
+// overTCP connects to a node as another process would. The client is pinned to that node.
 func overTCP(ctx context.Context, n *skiff.Node) (*skiff.DB, error) {
 	return skiff.Dial(ctx, []string{n.Address()}, skiff.DialOptions{Pin: true})
 }
 
 type skiffClient struct {
 	db   *skiff.DB
-	node *skiff.Node // only for leads
+	node *skiff.Node // used only by leads
 }
 
 func (c skiffClient) leads() bool { return c.node.State() == skiff.StateLeader }

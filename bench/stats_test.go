@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The ranks are those of the usual tables for the sign test.
+// The expected ranks come from the standard tables for the sign test.
 func TestIntervalRank(t *testing.T) {
 	for n, want := range map[int]int{0: 0, 1: 0, 5: 0, 6: 1, 8: 1, 9: 2, 11: 2, 12: 3, 15: 4, 25: 8, 100: 40, 1000: 469} {
 		if got := intervalRank(n); got != want {

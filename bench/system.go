@@ -13,15 +13,15 @@ type system struct {
 	name  string // in flags and result files
 	title string // in tables
 	// open starts three members in this process, which store their data under dir and sync each
-	// write. The caller closes the cluster, also after an error.
+	// write. The caller must close the cluster, even after an error.
 	open func(dir string, c *cluster) error
-	// only selects the workloads that say something about the system; nil selects all.
+	// only selects the workloads that are meaningful for the system. nil selects all.
 	only     func(workload) bool
 	baseline bool // runs the library of the commit given by -baseline
 }
 
-// systems are listed in the order of the tables. The control is a second copy of skiff: how far
-// their ratio is from 1 shows the error of the method.
+// systems are listed in the order of the tables. The control is a second copy of Skiff: the
+// deviation of their ratio from 1 shows the measurement error.
 var systems = []system{
 	{name: "skiff", title: "Skiff", open: openSkiff("", inProcess)},
 	{name: "control", title: "control", open: openSkiff("", inProcess)},
@@ -38,7 +38,7 @@ var systems = []system{
 
 func basicOnly(w workload) bool { return w.topic == basic }
 
-// fitsOneConnection leaves out the workloads above the limit of 256 watches per connection.
+// fitsOneConnection excludes the workloads that exceed the limit of 256 watches per connection.
 func fitsOneConnection(w workload) bool { return !strings.Contains(w.name, "10,000 watche") }
 
 func named(names ...string) func(workload) bool {
@@ -61,10 +61,10 @@ func systemNamed(name string) (system, error) {
 	return system{}, fmt.Errorf("unknown system %q; choose from %s", name, strings.Join(names, ", "))
 }
 
-// cluster is a running system. One without replication has a single member.
+// cluster is a running system. A system without replication has a single member.
 type cluster struct {
 	members []client
-	// flushInterval is the period of a timer that writes out earlier writes, or 0.
+	// flushInterval is the period of the system's background flush timer, or 0.
 	flushInterval time.Duration
 	closers
 }
@@ -80,12 +80,12 @@ func (c *cluster) awaitLeader() (int, error) {
 	return 0, errors.New("no leader after a minute")
 }
 
-// closers close what was opened, in the order of opening.
+// closers holds cleanup functions in the order in which their resources were opened.
 type closers []func() error
 
 func (c *closers) add(f func() error) { *c = append(*c, f) }
 
-// close closes what was opened last first, and returns all errors.
+// close runs the cleanup functions in reverse order, and returns all errors.
 func (c closers) close() (err error) {
 	for _, f := range slices.Backward(c) {
 		err = errors.Join(err, f())

@@ -9,7 +9,7 @@ import (
 	"slices"
 )
 
-// throughputResult has the cases in which the systems take turns.
+// throughputResult holds the results of the cases in which the systems alternate.
 type throughputResult struct {
 	Schedule schedule     `json:"schedule"`
 	Keys     int          `json:"keys"`
@@ -17,7 +17,8 @@ type throughputResult struct {
 	Cases    []caseResult `json:"cases"`
 }
 
-// caseResult has the systems that ran a case. Their rates with the same index are from one round.
+// caseResult holds the measurements of all systems that ran a case. Rates with the same index come
+// from the same round.
 type caseResult struct {
 	benchCase
 	Systems []measurement `json:"systems"`
@@ -75,8 +76,8 @@ func measureThroughput(ctx context.Context, c config, dir string, r *results) er
 	return err
 }
 
-// openContestants starts a process for each system that has a case to run, one after the other.
-// The caller kills the processes, also after an error.
+// openSubjects starts a process for each system that has a case to run, one after the other. The
+// caller must kill the processes, even after an error.
 func openContestants(ctx context.Context, c config, dir string, cases []benchCase) (map[string]*process, error) {
 	self, err := os.Executable()
 	if err != nil {

@@ -5,22 +5,22 @@ import (
 	"os"
 )
 
-// transferResult measures a snapshot transfer to one of three members that restarts without any
-// data, while there are no writes. The time is that from the exec of its process until a local read
-// returns the last written key.
+// transferResult measures a snapshot transfer to one of three members, which restarts without any
+// data while there are no writes. Seconds is the time from the exec of its process until a local
+// read returns the last written key.
 type transferResult struct {
 	Seconds              float64 `json:"seconds"`
-	BytesWritten         uint64  `json:"bytes_written"` // by the receiver, with its replies
+	BytesWritten         uint64  `json:"bytes_written"` // by the receiver, including its replies
 	ReceiverPeakRSSBytes uint64  `json:"receiver_peak_rss_bytes"`
 	SenderRSSBytes       uint64  `json:"sender_rss_bytes"` // before the transfer
 	SenderPeakRSSBytes   uint64  `json:"sender_peak_rss_bytes"`
 }
 
-// measureTransfer makes Skiff truncate its log, so that the log cannot replace the transfer. But
-// raft-wal still returns removed entries as long as their segment file of 64 MiB exists. So with
-// that store there must be more writes than fit into one segment (fillWrites). etcd keeps 5,000
-// entries by default, fewer than the last single writes. Skiff sends at its default rate, at most
-// 64 MiB/s; etcd has no limit.
+// measureTransfer measures snapshot transfers. It makes Skiff truncate its log, so that the member
+// cannot catch up from the log instead. raft-wal still serves truncated entries as long as their 64
+// MiB segment file exists, so the writes must exceed one segment (fillWrites). etcd keeps 5,000
+// entries by default, which is fewer than fillTail. Skiff sends at its default rate limit of 64
+// MiB/s; etcd has no limit.
 func measureTransfer(keys int, system, dir string) (r transferResult, err error) {
 	g, err := openGroup(system, dir, 3, func(o *memberOptions) { o.shortLog = true })
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// watchable is a client with watches.
+// watchable is a client that supports watches.
 type watchable interface {
 	// watch calls see for each value that is written to a key, until the setup is closed. It
 	// returns when the watch is established.
@@ -34,7 +34,7 @@ func startWatchers(s *setup, t target, n int, key func(int) []byte, see func(val
 	return nil
 }
 
-// delivery is one put on its way to the watchers.
+// delivery tracks one put until all watchers have received it.
 type delivery struct {
 	sequence uint64
 	left     atomic.Int64
@@ -49,7 +49,7 @@ func deliver(t target, watchers int) func(*setup) (operation, error) {
 		current.Store(&delivery{})
 		key := watchedKey(0)
 		err := startWatchers(s, t, watchers, func(int) []byte { return key }, func(value []byte) {
-			// A put that failed may still arrive, after the next one has begun.
+			// A failed put may still arrive after the next put has started.
 			if d := current.Load(); binary.BigEndian.Uint64(value) == d.sequence && d.left.Add(-1) == 0 {
 				close(d.done)
 			}

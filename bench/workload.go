@@ -22,13 +22,13 @@ const (
 type workload struct {
 	name    string
 	topic   topic
-	callers []int // one case for each
+	callers []int // each number is one case
 	prepare func(*setup) (operation, error)
 
 	writes       bool
 	linearizable bool // it has reads that must be linearizable
 	atomic       bool // it has batches that must be atomic
-	// slow says that one call can take as long as a slice. Slices are then twice as long, and have
+	// slow means that one call can take as long as a slice. Slices are then twice as long, and have
 	// no warm-up.
 	slow bool
 }
@@ -48,8 +48,8 @@ const (
 
 var usualCallers = []int{1, 16, 64, 256}
 
-// workloads run in this order. Reads come first, while all systems have had the same writes. The
-// last one shows reads of a store that has just had many.
+// workloads run in this order. Reads come first, while all systems still have the same write
+// history. The last workload measures reads right after heavy writes.
 var workloads = []workload{
 	{name: "stale get", callers: usualCallers, prepare: at(aFollower, getStale)},
 	{name: "get, leader", callers: usualCallers, prepare: at(theLeader, getOne), linearizable: true},
@@ -85,14 +85,15 @@ func workloadNamed(name string) (workload, error) {
 	return workloads[i], nil
 }
 
-// setup is what a workload is prepared with, and owns what it starts.
+// setup is the environment in which a workload is prepared. It owns the goroutines that the
+// workload starts.
 type setup struct {
 	ctx        context.Context // cancelled by close
 	cancel     context.CancelFunc
 	background sync.WaitGroup // awaited by close
 
 	members     []client // the leader first
-	leaderIndex int      // in the cluster
+	leaderIndex int      // index in cluster.members
 	callers     int
 
 	bytesPerWatcher float64 // set by the workloads that measure it
@@ -127,7 +128,7 @@ func at(t target, do func(client, *worker) error) func(*setup) (operation, error
 // worker is the state of one caller.
 type worker struct {
 	id   int
-	keys int // how many are stored
+	keys int // number of stored keys
 	rand *rand.Rand
 	key  []byte
 	took []time.Duration // see repeatFor
