@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/test/process"
 )
 
-// uploads has commands "skiff", and "rclone" with a remote that is a directory.
+// uploads provides the commands "skiff" and "rclone". The rclone remote is a local directory.
 type uploads struct {
 	bin, remote string
 }
@@ -44,7 +44,7 @@ local_path() { case $1 in backups:skiff/*) echo '%s/'"${1#*/}" ;; *) echo "$1" ;
 
 func (u uploads) path() string { return "PATH=" + u.bin + ":" + os.Getenv("PATH") }
 
-// want verifies that one backup was uploaded, under the time at which it was made.
+// want verifies that exactly one backup was uploaded, named after its creation time.
 func (u uploads) want(t *testing.T) {
 	t.Helper()
 	files, err := os.ReadDir(u.remote)

@@ -15,7 +15,7 @@ import (
 // client is a process of test/client, which writes and watches. Its methods are called by the test's goroutine.
 type client struct {
 	t       testing.TB
-	name    string // it names the version
+	name    string // includes the version
 	process *process.Process
 	log     *os.File
 
@@ -23,10 +23,10 @@ type client struct {
 	wrote   int
 	stopped bool
 	saw     map[string]int // writes of each client
-	changed chan struct{}  // has a token after each change
+	changed chan struct{}  // signaled after each change
 }
 
-// startClient starts a client that begins with the first of these addresses.
+// startClient starts a client that connects to the first of the addresses first.
 func startClient(t testing.TB, program, name string, addresses ...string) *client {
 	t.Helper()
 	log, err := os.Create(filepath.Join(t.ArtifactDir(), "client-"+name+".log"))
@@ -48,7 +48,7 @@ func startClient(t testing.TB, program, name string, addresses ...string) *clien
 	return c
 }
 
-// hear handles a line of the client's output.
+// handleOutput handles a line of the client's output.
 func (c *client) hear(line []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -71,7 +71,8 @@ func (c *client) hear(line []byte) {
 	}
 }
 
-// await waits until ready, which is called with the mutex, returns true. during says what happens in the cluster.
+// await waits until ready returns true. ready is called with the mutex held. during describes the
+// current phase, for failure messages.
 func (c *client) await(during string, ready func() bool) {
 	c.t.Helper()
 	for ctx := bounded(c.t); ; {
@@ -101,7 +102,7 @@ func (c *client) more(during string, n int) {
 	c.await(during, func() bool { return c.wrote >= target })
 }
 
-// stop ends the writes. The watch goes on.
+// stop stops the writes. The watch keeps running.
 func (c *client) stop() {
 	c.t.Helper()
 	if err := c.process.Signal(syscall.SIGTERM); err != nil {
@@ -110,7 +111,7 @@ func (c *client) stop() {
 	c.await("at the end", func() bool { return c.stopped })
 }
 
-// end waits for the end of the process, after the key "end" was written.
+// end waits for the process to exit, after the key "end" was written.
 func (c *client) end() {
 	c.t.Helper()
 	select {

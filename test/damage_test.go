@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff/test/cluster"
 )
 
-// Under load, the tables of a follower are damaged, then those of the leader, then those of two
-// replicas. The scrub finds that, and the nodes restart and repair themselves. A node that is killed
-// during its repair does so at its next start.
+// Under load, table files are corrupted: first on a follower, then on the leader, then on two
+// replicas. The scrub detects the corruption, and the nodes restart and repair themselves. A node
+// that is killed during its repair repairs itself at its next start.
 func TestDamagedReplicasRepairThemselves(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Options{Flags: []string{"--scrub-interval", "2s", "--transfer-rate", "8000000"}})

@@ -12,10 +12,10 @@ import (
 	"github.com/skiffdb/skiff/test/cluster"
 )
 
-// A sync fails, and so the node stops itself. The data can still be read while the system runs,
-// also by the node that skiff serve restarts on that disk. But unless the data is written again, no
-// later sync writes it to the disk. So everything that the restarted node returns or acknowledges
-// must survive a power loss.
+// A sync fails, so the node stops itself. The unsynced data stays readable from the page cache,
+// also for the node that skiff serve restarts on that disk. But no later sync writes it to the
+// disk, unless it is written again. Everything that the restarted node returns or acknowledges must
+// nevertheless survive a power loss.
 func TestContentAfterFailedSync(t *testing.T) {
 	for _, store := range stores {
 		t.Run(string(store), func(t *testing.T) {

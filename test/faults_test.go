@@ -43,7 +43,7 @@ func TestNothingGrows(t *testing.T) {
 	}
 }
 
-// pulledCable disconnects a node, which notices that immediately.
+// pulledCable takes a node's network interface down, which the node notices immediately.
 var pulledCable = nemesis.Fault{
 	Name: "a cable is pulled", Kind: nemesis.OnNetwork, Possible: func(s nemesis.System) bool {
 		_, ok := s.(unplugger)

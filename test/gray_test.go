@@ -10,7 +10,8 @@ import (
 	"github.com/skiffdb/skiff/test/cluster"
 )
 
-// The leader's heartbeats pass and its entries do not. It says so, and another node takes over.
+// The MTU lets the leader's heartbeats through, but not its entries. The leader reports that, and
+// another node takes over.
 func TestLeaderWithSmallMTU(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Options{})
@@ -29,7 +30,7 @@ func TestLeaderWithSmallMTU(t *testing.T) {
 	wantSameState(t, c)
 }
 
-// A follower whose syncs hang is not ready, and is ready again when they return.
+// A follower whose syncs hang is not ready. It becomes ready again when the syncs complete.
 func TestFollowerWithHungDisk(t *testing.T) {
 	t.Parallel()
 	c := cluster.NewLossy(t, cluster.Options{})

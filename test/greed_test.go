@@ -45,7 +45,8 @@ func TestLargeReadsWithLittleMemory(t *testing.T) {
 	}
 }
 
-// More connections than a process may have open do not prevent it from opening its files.
+// A node can still open its files when clients open more connections than its file descriptor
+// limit.
 func TestMoreConnectionsThanDescriptors(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Options{Flags: withLog(100_000, 20), Limit: "-n 128"})
@@ -65,8 +66,8 @@ func TestMoreConnectionsThanDescriptors(t *testing.T) {
 	l.await(t, 100)
 }
 
-// More clients watch the nodes' HTTP servers than a process may have connections. Each keeps its connection, and asks
-// now and then. The nodes still open their files, and answer a probe.
+// More clients poll the nodes' HTTP servers than the file descriptor limit allows, each over its
+// own keep-alive connection. The nodes can still open their files, and respond to a probe.
 func TestMoreProbesThanDescriptors(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Options{Flags: append(withLog(100_000, 20), "--http", "0.0.0.0:9489"), Limit: "-n 128"})
@@ -84,7 +85,7 @@ func TestMoreProbesThanDescriptors(t *testing.T) {
 				client := http.Client{Transport: &http.Transport{}} // with a connection of its own
 				defer client.CloseIdleConnections()
 				for ctx.Err() == nil {
-					_ = probe(ctx, &client, url) // its connection may be closed for another one
+					_ = probe(ctx, &client, url) // the server may evict the connection
 					time.Sleep(200 * time.Millisecond)
 				}
 			})

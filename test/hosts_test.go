@@ -23,15 +23,15 @@ import (
 	"github.com/skiffdb/skiff/test/process"
 )
 
-// hosts is a network with a DNS server, in which nodes are started by command lines alone.
+// hosts is a network with a DNS server, in which nodes are configured only by their command lines.
 type hosts struct {
 	t      *testing.T
 	lab    *netlab.Lab
 	binary string
-	certs  string // directory with an authority, and a certificate for the name "skiff"
+	certs  string // directory with a CA, and a certificate for the name "skiff"
 
 	mu    sync.Mutex
-	names map[string][]string // IP addresses, by name; hosts with port 9490 for a service, whose name begins with "_"
+	names map[string][]string // IP addresses by name; a service name starts with "_", and maps to hosts with port 9490
 }
 
 func newHosts(t *testing.T) *hosts {
@@ -84,7 +84,7 @@ func (h *hosts) lookup(name string) []string {
 	return h.names[strings.TrimSuffix(name, ".")]
 }
 
-// serveDNS answers the hosts' queries, and returns a file like resolv.conf for them.
+// serveDNS serves the hosts' DNS queries, and returns the path of a resolv.conf for them.
 func (h *hosts) serveDNS() (resolver string) {
 	h.t.Helper()
 	ip := h.lab.Outside().IP().String()
@@ -107,7 +107,7 @@ func (h *hosts) serveDNS() (resolver string) {
 				answer.Answer = append(answer.Answer, &dns.SRV{Hdr: header, Port: 9490, Target: dns.Fqdn(to)})
 			}
 		}
-		_ = w.WriteMsg(answer) // the host asks again
+		_ = w.WriteMsg(answer) // the host retries
 	})}
 	ended := make(chan error)
 	go func() { ended <- server.ActivateAndServe() }()
@@ -180,7 +180,7 @@ func (s *served) awaitReady() {
 	s.t.Fatalf("not ready: %v, %v\n%s", s.process.Err(), err, log)
 }
 
-// stop stops the node gracefully, unless it has ended.
+// stop stops the node gracefully, unless it has already exited.
 func (s *served) stop() {
 	s.t.Helper()
 	select {

@@ -38,8 +38,8 @@ func block(t *testing.T, page, text string) string {
 	return ""
 }
 
-// As systemd loads the enabled unit, the boot does not wait for a quorum, the node stops in order
-// at shutdown, and restarts stay below the default limit of five in 10 s.
+// With the unit enabled, as systemd loads it: the boot does not wait for a quorum, the node stops
+// gracefully at shutdown, and restarts stay below the default limit of five in 10 s.
 func TestSystemdOrdering(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
@@ -54,7 +54,7 @@ func TestSystemdOrdering(t *testing.T) {
 	}
 	verify := exec.Command("systemd-analyze", "verify", "--man=no", "multi-user.target", "skiff.service")
 	verify.Dir, verify.Env = dir, append(os.Environ(), "SYSTEMD_UNIT_PATH="+dir+":", "SYSTEMD_LOG_LEVEL=debug")
-	out, err := verify.Output() // with the debug level, a dump of both units; other units of the machine may be invalid
+	out, err := verify.Output() // at debug level, dumps both units; unrelated units may be invalid
 	_, dump, _ := strings.Cut(string(out), "Unit skiff.service:")
 	for _, line := range []string{
 		"WantedBy: multi-user.target", "TimeoutStartSec: infinity", "RestartSec: 5s",
@@ -138,7 +138,7 @@ func want(t *testing.T, cmd *exec.Cmd, text string) {
 	}
 }
 
-// image is the root directory that the Dockerfile makes, and how its processes run.
+// image is the root directory that the Dockerfile builds, and the settings for its processes.
 type image struct {
 	root, dir string
 	env       []string
@@ -175,7 +175,7 @@ func build(t *testing.T) *image {
 				t.Fatal(err)
 			}
 			i.uid, i.gid = uint32(uid), uint32(gid)
-		case "WORKDIR": // belongs to the user before it
+		case "WORKDIR": // owned by the preceding USER
 			i.dir = words[1]
 			if err := errors.Join(os.MkdirAll(i.root+i.dir, 0o755), os.Chown(i.root+i.dir, int(i.uid), int(i.gid))); err != nil {
 				t.Fatal(err)
@@ -187,7 +187,8 @@ func build(t *testing.T) *image {
 	return i
 }
 
-// copy puts what scripts/release builds into the image. Of that, the image needs the binary.
+// copy emulates copying the output of scripts/release into the image. The image only needs the
+// binary.
 func (i *image) copy(t *testing.T, from, to string) {
 	t.Helper()
 	if from != "dist/linux-${TARGETARCH}/skiff" {
@@ -198,7 +199,7 @@ func (i *image) copy(t *testing.T, from, to string) {
 	}
 }
 
-// command runs in the image only, as its user.
+// command returns a command that runs inside the image, as the image's user.
 func (i *image) command(args ...string) *exec.Cmd {
 	cmd := exec.Command("/usr/local/bin/skiff", args...)
 	cmd.Dir, cmd.Env = i.dir, i.env
@@ -206,8 +207,9 @@ func (i *image) command(args ...string) *exec.Cmd {
 	return cmd
 }
 
-// The image has all that the command needs, and deploy/kubernetes.yaml runs it as its user. This user also opens a volume that a
-// pod has written as root, once the kubelet has given it to the group of the pod.
+// The image contains everything that the command needs, and deploy/kubernetes.yaml runs it as the
+// image's user. That user can also open a volume that a pod wrote as root, once the kubelet has
+// assigned the volume to the pod's fsGroup.
 func TestImage(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("only root can change the root directory")
@@ -250,7 +252,7 @@ func TestImage(t *testing.T) {
 	stop()
 }
 
-// giveToGroup does what the kubelet does with a volume before it starts a pod with an fsGroup.
+// giveToGroup changes a volume as the kubelet does before it starts a pod with an fsGroup.
 func giveToGroup(t *testing.T, volume string, group int) {
 	t.Helper()
 	err := filepath.WalkDir(volume, func(path string, entry fs.DirEntry, err error) error {

@@ -31,7 +31,7 @@ import (
 	"github.com/skiffdb/skiff/test/netlab"
 )
 
-// template reads deploy/kubernetes.yaml. Fields that Kubernetes does not have are an error.
+// template reads deploy/kubernetes.yaml. Unknown fields are an error.
 func template(t *testing.T) (corev1.Service, policyv1.PodDisruptionBudget, appsv1.StatefulSet) {
 	t.Helper()
 	file, err := os.ReadFile("../deploy/kubernetes.yaml")
@@ -53,7 +53,7 @@ func template(t *testing.T) (corev1.Service, policyv1.PodDisruptionBudget, appsv
 	return service, budget, set
 }
 
-// The objects belong together.
+// The objects in the manifest are consistent with each other.
 func TestKubernetesTemplate(t *testing.T) {
 	service, budget, set := template(t)
 	pod := set.Spec.Template
@@ -100,7 +100,8 @@ func TestKubernetesScheduling(t *testing.T) {
 	}
 }
 
-// A bare name would pull Docker Hub's library/skiff, and a missing tag whatever is the latest.
+// A bare name would pull Docker Hub's library/skiff, and a missing tag would pull the latest
+// version.
 func TestImageNames(t *testing.T) {
 	image := regexp.MustCompile(`(?m)^ +image: (\S+)|(registry\.example/\S+)`)
 	for _, name := range []string{"deploy/kubernetes.yaml", "deploy/kubernetes-backup.yaml", "deploy/kubernetes-restore.yaml", "docs/deployment.md"} {
@@ -116,7 +117,7 @@ func TestImageNames(t *testing.T) {
 	}
 }
 
-// pods are what Kubernetes makes of the template.
+// pods simulates the pods that Kubernetes creates from the template.
 type pods struct {
 	*hosts
 	args     []string
@@ -128,7 +129,7 @@ type pods struct {
 	dirs     []string
 }
 
-// start starts a pod on a new host, so with another IP address than before.
+// start starts a pod on a new host, so the pod gets a new IP address.
 func (p *pods) start(i int) {
 	p.t.Helper()
 	p.place(i)
@@ -136,7 +137,7 @@ func (p *pods) start(i int) {
 	p.running[i] = p.serveOn(p.machines[i], i)
 }
 
-// place gives a pod a new host, and a volume if it has none.
+// place assigns a new host to a pod, and creates its volume if necessary.
 func (p *pods) place(i int) {
 	p.t.Helper()
 	host, err := p.lab.AddHost()
@@ -216,7 +217,7 @@ func (p *pods) passes(i int, probe *corev1.Probe) bool {
 	return status == http.StatusOK && probe.HTTPGet.Scheme == corev1.URISchemeHTTPS
 }
 
-// scrape returns the metrics of a pod, requested as deploy/prometheus.yaml says.
+// scrape returns the metrics of a pod, requested with the settings in deploy/prometheus.yaml.
 func (p *pods) scrape(i int) string {
 	t := p.t
 	var config struct {
@@ -254,8 +255,8 @@ func (p *pods) scrape(i int) string {
 }
 
 // upgrade runs deploy/kubernetes-upgrade.sh after a change of the template, and returns the pods
-// that it has deleted. The pod down is stopped, and starts again once the script has waited twice.
-// Until then its Ready condition is stale.
+// that the script deleted. down is a stopped pod, or -1. That pod is restarted once the script has
+// waited twice. Until then, its Ready condition is stale.
 func (p *pods) upgrade(down int) (deleted []int) {
 	t, sleeps := p.t, 0
 	_, _, set := template(t)
@@ -391,8 +392,8 @@ func (p *pods) restoresItsBackup() {
 	}
 }
 
-// Machines that know only the name of a service found a cluster, and a command finds it. Each has a certificate for its own host
-// name, which is what the SRV records lead to.
+// Machines that know only a service name bootstrap a cluster, and a command discovers it. Each
+// machine has a certificate for its own host name, which the SRV records point to.
 func TestServiceRecords(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t)
@@ -431,8 +432,8 @@ func TestServiceRecords(t *testing.T) {
 	}
 }
 
-// Machines in a local network that know only a name found a cluster, by the commands in docs/discovery.md. A later one joins it, and a
-// command finds it.
+// Machines in a local network that know only a name bootstrap a cluster, with the commands in
+// docs/discovery.md. Another machine joins later, and a command discovers the cluster.
 func TestMulticast(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t)

@@ -15,7 +15,7 @@ type ledger struct {
 	mu           sync.Mutex
 	acknowledged []string
 	grown        chan struct{} // closed when acknowledged grows
-	failures     []error       // errors of failed writes, except those that stop has interrupted
+	failures     []error       // errors of failed writes, except writes interrupted by stop
 }
 
 func newLedger() *ledger { return &ledger{grown: make(chan struct{})} }

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 			code = 1
 		}
 		if code == 0 {
-			// goleveldb's pool of buffers lives for a second after Close.
+			// goleveldb's buffer pool outlives Close by a second.
 			pool := goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain")
 			if err := goleak.Find(pool); err != nil {
 				fmt.Fprintln(os.Stderr, "after the tests:", err)

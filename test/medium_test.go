@@ -31,7 +31,7 @@ func newLoopDisk(t *testing.T) loopDisk {
 	return d
 }
 
-// zero overwrites each copy of a text on the medium.
+// zero overwrites each occurrence of text on the medium with zeros.
 func (d loopDisk) zero(t *testing.T, text []byte) {
 	image, err := os.ReadFile(d.image)
 	if err != nil || !bytes.Contains(image, text) {

@@ -18,8 +18,9 @@ import (
 	"github.com/skiffdb/skiff/test/released"
 )
 
-// A cluster that a released state has founded is upgraded node by node, with detours, while clients of both
-// versions write and watch. None of them gets an error, loses a write, or misses a change.
+// A cluster bootstrapped by a released version is upgraded node by node, with some downgrades in
+// between, while clients of both versions write and watch. No client gets an error, loses a write,
+// or misses a change.
 func TestUpgradeOfReleasedStates(t *testing.T) {
 	for i, state := range released.States {
 		t.Run(state.Name, func(t *testing.T) {
@@ -36,7 +37,7 @@ func TestUpgradeOfReleasedStates(t *testing.T) {
 	}
 }
 
-// mixed is a cluster whose nodes run a released state or today's.
+// mixed is a cluster whose nodes run either a released version or the current version.
 type mixed struct {
 	*cluster.Cluster
 	t       *testing.T
@@ -45,7 +46,7 @@ type mixed struct {
 	clients []*client
 }
 
-// foundMixed founds a cluster of the released state, whose log does not reach back to its beginning: a node
+// bootstrapMixed bootstraps a cluster of the released version. Its Raft log is truncated, so a node
 // without data needs a snapshot transfer.
 func foundMixed(t *testing.T, state released.State) *mixed {
 	sources, programs := released.Sources(t, state), t.TempDir()
@@ -68,7 +69,7 @@ func foundMixed(t *testing.T, state released.State) *mixed {
 	}}
 }
 
-// DB returns a handle of a node that has to run.
+// DB returns a handle of a node, which must be running.
 func (m *mixed) DB(i int) *skiff.DB {
 	m.t.Helper()
 	db := m.Cluster.DB(i)
@@ -98,7 +99,8 @@ func (m *mixed) lead(i int) {
 	}
 }
 
-// wipe exchanges a node that has lost its disk, and gets all data from the leader.
+// wipe restarts a node with an empty disk and the given binary. The node gets all data from the
+// leader.
 func (m *mixed) wipe(i int, command string) {
 	m.t.Helper()
 	received := m.Await(i, func(e cluster.Event) bool { return e.Event == skiff.KindSnapshotReceived })
@@ -108,7 +110,8 @@ func (m *mixed) wipe(i int, command string) {
 	m.Wait(received, "node %d receives a snapshot from node %d", i, m.Leader())
 }
 
-// readBusily makes a leader of today use probe connections, which its released followers have to answer.
+// readBusily makes a current-version leader use probe connections, which its released-version
+// followers must serve.
 func (m *mixed) readBusily(leader int) {
 	m.t.Helper()
 	db, key := m.DB(leader), []byte("read busily")
@@ -125,9 +128,10 @@ func (m *mixed) readBusily(leader int) {
 	}
 }
 
-const today = "" // the command of today
+const today = "" // selects the current version's binary
 
-// takeTurns exchanges nodes 0 and 1 in both directions. Node 2 keeps the released state, so the feature level stays.
+// upgradeAndDowngrade upgrades nodes 0 and 1, and temporarily downgrades node 0. Node 2 keeps the
+// released version, so the feature level does not rise.
 func (m *mixed) takeTurns() {
 	m.t.Helper()
 	m.work("with nodes of %s", m.release)
@@ -162,7 +166,8 @@ func (m *mixed) takeTurns() {
 	}
 }
 
-// wantRefused checks that nothing is done which the member of the released state would ignore.
+// wantRefused checks that the cluster rejects requests that the released-version member would
+// ignore.
 func (m *mixed) wantRefused() {
 	m.t.Helper()
 	db := m.Client().WithContext(bounded(m.t))
@@ -177,8 +182,9 @@ func (m *mixed) wantRefused() {
 	}
 }
 
-// writeInBackground writes in the background, from a client and through a follower of today, while others write. A leader of
-// version 0.1 takes these writes as ordinary ones.
+// writeInBackground makes background (low-priority) writes, from a client and through a
+// current-version follower, while other clients write. A leader of version 0.1 treats them as
+// ordinary writes.
 func (m *mixed) writeInBackground() {
 	m.t.Helper()
 	for name, db := range map[string]*skiff.DB{"client": m.Client(), "follower": m.DB(0)} {
@@ -207,7 +213,7 @@ func (m *mixed) cursor(i int) string {
 	return ""
 }
 
-// upgradeLast replaces the last node of the released state, and waits until the feature level has risen.
+// upgradeLast upgrades the last released-version node, and waits until the feature level has risen.
 func (m *mixed) upgradeLast() {
 	m.t.Helper()
 	before := m.stats(0).FeatureLevel
@@ -240,7 +246,8 @@ func (m *mixed) stats(i int) skiff.Stats {
 	return stats
 }
 
-// wantNothingLost ends the clients, and compares what they have written and seen with what each node has.
+// wantNothingLost stops the clients, and compares their writes and watch results with the data on
+// each node.
 func (m *mixed) wantNothingLost() {
 	m.t.Helper()
 	increments := 0
@@ -267,7 +274,8 @@ func (m *mixed) wantNothingLost() {
 	wantSameState(m.t, m.Cluster)
 }
 
-// useOldCommand uses the released command line on nodes of today. These are fields that scripts read.
+// useOldCommand runs the released CLI against current-version nodes, and checks fields that scripts
+// read.
 func (m *mixed) useOldCommand() {
 	m.t.Helper()
 	for _, test := range []struct {

@@ -10,7 +10,8 @@ import (
 	"github.com/skiffdb/skiff/test/netlab"
 )
 
-// silentNameServer returns a resolv.conf that names a server first which never answers, so that each look-up takes 5 s.
+// silentNameServer returns a resolv.conf whose first server never responds, so that each lookup
+// takes 5 s.
 func (h *hosts) silentNameServer() (resolver string) {
 	h.t.Helper()
 	host, err := h.lab.AddHost()
@@ -34,7 +35,8 @@ func (h *hosts) silentNameServer() (resolver string) {
 	return resolver
 }
 
-// The first name server is down. Nodes found a cluster nevertheless, a command finds it, and a node that restarts comes back.
+// The first name server is down. The nodes still bootstrap a cluster, a command discovers it, and a
+// restarted node rejoins.
 func TestFirstNameServerIsDown(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t)

@@ -91,7 +91,7 @@ func fillCluster(t *testing.T, db *skiff.DB) int64 {
 	return written.Load()
 }
 
-// A compaction that does not fit is refused, and the node goes on.
+// A compaction that needs more space than is free is refused, and the node keeps running.
 func TestCompactionOnATightDisk(t *testing.T) {
 	t.Parallel()
 	c, disks := onTmpfs(t, 256<<20)
@@ -108,8 +108,8 @@ func TestCompactionOnATightDisk(t *testing.T) {
 	}
 }
 
-// A follower without space for the leader's state receives it once, not again and again, and
-// catches up when there is space.
+// A follower without space for the leader's snapshot receives it only once, not repeatedly, and
+// catches up when space is freed.
 func TestSnapshotThatDoesNotFit(t *testing.T) {
 	t.Parallel()
 	c, disks := onTmpfs(t, 256<<20, append([]string{"--trailing-bytes", "100000", "--snapshot-bytes", "1000000"}, small...)...)
@@ -137,8 +137,8 @@ func TestSnapshotThatDoesNotFit(t *testing.T) {
 	c.Settle(follower)
 }
 
-// Deleting a prefix is the documented remedy for full disks. The deletions are log entries too, here
-// more than the disks have room for.
+// Deleting a prefix is the documented remedy for full disks. Deletions are log entries too, and
+// here they exceed the free space.
 func TestDeletionsLargerThanTheFreeSpace(t *testing.T) {
 	t.Parallel()
 	for name, pair := range map[string]func(i int) (key, value string){

@@ -13,8 +13,8 @@ import (
 // stores are the log stores to test.
 var stores = []skiff.LogStore{skiff.LogStoreBolt, skiff.LogStoreWAL}
 
-// withLog returns flags for nodes that take a snapshot whenever their log has grown by some bytes,
-// and keep only that many entries after it.
+// withLog returns flags that make nodes take a snapshot whenever their log has grown by bytes, and
+// keep only the given number of entries afterwards.
 func withLog(bytes, entries int) []string {
 	return []string{
 		"--heartbeat-timeout", "300ms",
@@ -67,7 +67,8 @@ func powerLoss(t *testing.T, c cluster.Lossy, l *ledger, round int) {
 	}
 }
 
-// TestPowerLoss can detect errors: if disks ignore syncs, writes are lost or nodes do not restart.
+// This checks that TestPowerLoss can detect errors: if disks ignore syncs, writes are lost or nodes
+// do not restart.
 func TestPowerLossOnLyingDisks(t *testing.T) {
 	for _, store := range stores {
 		t.Run(string(store), func(t *testing.T) {

@@ -28,8 +28,8 @@ func shell(t *testing.T, dir, script string, args ...string) string {
 	return string(out)
 }
 
-// The commands in CONTRIBUTING.md tag the released states, and push one tag at a time: GitHub
-// starts no workflow for a push of more than three. A second run pushes nothing.
+// The commands in CONTRIBUTING.md tag the released versions, and push one tag at a time, because
+// GitHub starts no workflow for a push of more than three tags. A second run pushes nothing.
 func TestTagsOfReleases(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -88,8 +88,9 @@ func TestVulnerableVersionsAreRetracted(t *testing.T) {
 	}
 }
 
-// The archive has what the installation steps need, and licenses from below the top of a module.
-// scripts/release builds only commits, so this tests HEAD, without uncommitted changes.
+// The archive contains the files that the installation steps need, and the licenses from
+// subdirectories of modules. scripts/release builds only commits, so this tests HEAD, without
+// uncommitted changes.
 func TestReleaseArchive(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
@@ -123,7 +124,8 @@ func TestPinnedCommit(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(block(t, "README.md", "package main")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// The module cache serves the dependencies, and each machine has an empty one of its own.
+	// The local module cache serves the dependencies. Each simulated machine starts with its own
+	// empty cache.
 	const machine = `
 		export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$1/.insteadOf" GIT_CONFIG_VALUE_0=https://git.example/team/
 		export GOPROXY="file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)" GOSUMDB=off GOWORK=off GOFLAGS="-modcacherw"

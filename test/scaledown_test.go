@@ -55,8 +55,8 @@ func (p *pods) restart(i int) {
 	p.running[i].awaitReady()
 }
 
-// A cluster in Kubernetes becomes smaller in the order that docs/deployment.md has, down to one pod, and takes writes after each further
-// restart.
+// A Kubernetes cluster is scaled down to one pod with the steps in docs/deployment.md, and accepts
+// writes after each later restart.
 func TestKubernetesScaleDown(t *testing.T) {
 	t.Parallel()
 	_, _, set := template(t)

@@ -22,8 +22,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Both units work under a seccomp filter that allows what their SystemCallFilter allows. It is
-// stricter than systemd's: any other call kills the process, instead of failing with EPERM.
+// Both units work under a seccomp filter built from their SystemCallFilter. The filter is stricter
+// than systemd's: any other call kills the process, instead of failing with EPERM.
 func TestSystemdSystemCallFilter(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
@@ -35,7 +35,7 @@ func TestSystemdSystemCallFilter(t *testing.T) {
 	}
 	runUnits(t, func(unit string, cmd *exec.Cmd) *exec.Cmd { return underFilter(t, allowed[unit], cmd) })
 
-	// The filter has an effect: a node does not survive the loss of a call that it needs.
+	// Check that the filter works: a node dies if a system call that it needs is removed.
 	calls := allowed["skiff.service"]
 	delete(calls, "fsync")
 	cmd := underFilter(t, calls, newMachines(t)[0].command("skiff.service", settings(t, "skiff.service", "ExecStart")[0], "PATH="+os.Getenv("PATH")))
@@ -88,7 +88,8 @@ func expandCalls(t *testing.T, names []string) (calls []string) {
 	return calls
 }
 
-// filterVariable makes the test binary install a filter, and execute its arguments.
+// filterVariable is the environment variable that makes the test binary install a filter, and
+// execute its arguments.
 const filterVariable = "SKIFF_TEST_ALLOWED_CALLS"
 
 func underFilter(t *testing.T, allowed map[string]uint32, cmd *exec.Cmd) *exec.Cmd {

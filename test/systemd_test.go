@@ -55,7 +55,7 @@ func newMachines(t *testing.T) (all []machine) {
 	return all
 }
 
-// command returns a command line with the environment that a unit has, and nothing else but path.
+// command returns a command with only the unit's environment and the given PATH.
 func (m machine) command(unit, line, path string) *exec.Cmd {
 	m.t.Helper()
 	cmd := exec.Command("sh", "-c", "exec "+m.localize.Replace(line))
@@ -100,8 +100,8 @@ func runUnits(t *testing.T, confine func(unit string, cmd *exec.Cmd) *exec.Cmd) 
 	u.want(t)
 }
 
-// The node's unit bootstraps a cluster with TLS on machines that differ only in /etc/skiff/env, and
-// the backup's unit backs that cluster up.
+// skiff.service bootstraps a cluster with TLS on machines that differ only in /etc/skiff/env, and
+// skiff-backup.service backs that cluster up.
 func TestSystemdUnitsWorkTogether(t *testing.T) {
 	t.Parallel()
 	runUnits(t, func(_ string, cmd *exec.Cmd) *exec.Cmd { return cmd })

@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/test/released"
 )
 
-// A transaction whose tables have different lifetimes needs nothing new from the nodes.
+// A transaction across tables with different TTLs and leases works on a node of the latest release.
 func TestTablesOnAReleasedNode(t *testing.T) {
 	t.Parallel()
 	ctx, db := startReleasedNode(t)
@@ -71,7 +71,7 @@ func TestTablesOnAReleasedNode(t *testing.T) {
 	wantKeys(users, "user")
 }
 
-// startReleasedNode runs one node of the latest released state, and returns a client of it.
+// startReleasedNode runs one node of the latest released version, and returns a client of it.
 func startReleasedNode(t *testing.T) (context.Context, *skiff.DB) {
 	dir, address := t.TempDir(), clustertest.FreeAddresses(t, 1)[0]
 	old := filepath.Join(dir, "skiff")

@@ -57,7 +57,7 @@ func TestKillDuringSnapshotTransfer(t *testing.T) {
 	c.CheckResources()
 }
 
-// writeMegabytes writes incompressible data of some size.
+// writeMegabytes writes the given amount of incompressible data.
 func writeMegabytes(t *testing.T, db *skiff.DB, megabytes int) {
 	t.Helper()
 	for i := range megabytes {
@@ -86,7 +86,7 @@ func wantSameState(t *testing.T, c *cluster.Cluster) {
 			if err != nil {
 				t.Fatalf("checksum of node %d: %v", i, err)
 			}
-			if sum.Index > latest { // a write that its client had given up was applied late
+			if sum.Index > latest { // a write that its client had abandoned was applied late
 				latest = sum.Index
 				clear(sums)
 			}

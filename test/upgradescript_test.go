@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// podStatus is what the API server reports about a pod.
+// podStatus is the status of a pod, as the API server reports it.
 type podStatus struct{ outdated, ready, terminating bool }
 
 // kubernetes is the cluster that deploy/kubernetes-upgrade.sh sees through kubectl.
@@ -84,7 +84,8 @@ func (k *kubernetes) upgrade(t *testing.T) (output string, ok bool) {
 	return out.String(), err == nil
 }
 
-// The script deletes a pod only while all other members are in sync, and says what it waits for.
+// The script deletes a pod only while all other members are in sync, and reports what it is waiting
+// for.
 func TestUpgradeScript(t *testing.T) {
 	old, current := podStatus{outdated: true, ready: true}, podStatus{ready: true}
 	for name, test := range map[string]struct {
@@ -94,7 +95,7 @@ func TestUpgradeScript(t *testing.T) {
 		unobserved       bool
 
 		deleted []int
-		says    string // once; if it begins with "waiting", the script does not finish
+		says    string // expected once in the output; if it starts with "waiting", the script does not finish
 	}{
 		"all pods are outdated":     {replicas: 3, voters: 3, pods: []podStatus{old, old, old}, deleted: []int{2, 1, 0}, says: "all 3 pods"},
 		"one pod is outdated":       {replicas: 3, voters: 3, pods: []podStatus{current, old, current}, deleted: []int{1}, says: "all 3 pods"},
@@ -137,7 +138,7 @@ func TestUpgradeScript(t *testing.T) {
 	}
 }
 
-// fakeSkiff answers "skiff peers" and "skiff wait". TestKubernetesPods uses the real commands.
+// fakeSkiff emulates "skiff peers" and "skiff wait". TestKubernetesPods uses the real commands.
 func fakeSkiff(voters int, pods []podStatus, behind string, args []string) (string, error) {
 	table := "ADDRESS ROLE SUFFRAGE\n"
 	for i := range voters {

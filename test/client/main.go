@@ -1,14 +1,14 @@
-// Command client writes, reads and watches until it is told to stop, and checks what it gets. Tests also
-// build it with the client of a released state.
+// Command client writes, reads and watches until it is told to stop, and checks the results. Tests
+// also build it against the client library of released versions.
 //
-// Each client writes the keys NAME/0, NAME/1, …, and increments one counter together with the others. It
-// prints these lines:
+// Each client writes the keys NAME/0, NAME/1, …, and increments a counter that all clients share.
+// It prints these lines:
 //
-//	wrote N        N writes and N increments were acknowledged
-//	stopped        SIGTERM has ended the writes
-//	saw NAME N     the key "end" has ended its watch, which has returned N writes of a client, each once and in order
+//	wrote N      N writes and N increments were acknowledged
+//	stopped      SIGTERM has stopped the writes
+//	saw NAME N   the watch reached the key "end", and saw N writes of client NAME, each once and in order
 //
-// An error ends the program.
+// The program exits on any error.
 package main
 
 import (
@@ -38,7 +38,7 @@ func main() {
 	}
 }
 
-// patience is how long a call may take while nodes restart on a busy machine.
+// callTimeout is how long a call may take while nodes restart on a busy machine.
 const patience = time.Minute
 
 func run(name string, addresses []string) error {
@@ -59,7 +59,7 @@ func run(name string, addresses []string) error {
 	return db.Close()
 }
 
-// write writes until ctx ends. It interrupts no call, so each one has to succeed.
+// write writes until ctx is done. It never cancels a call, so every call must succeed.
 func write(ctx context.Context, db *skiff.DB, name string) error {
 	for n := 0; ctx.Err() == nil; n++ {
 		key, value := fmt.Appendf(nil, "%s/%d", name, n), fmt.Append(nil, n)
@@ -91,10 +91,10 @@ func increment(db *skiff.DB) error {
 	})
 }
 
-// watch checks that the writes of each client come once and in order, up to the key "end".
+// watch checks that each client's writes arrive exactly once and in order, up to the key "end".
 func watch(db *skiff.DB) error {
 	seen := map[string]int{}
-	copied := uint64(0) // version of the copy with which the watch begins
+	copied := uint64(0) // version of the watch's initial snapshot
 	for commit, err := range db.Watch(context.Background(), nil, skiff.WithState()) {
 		if err != nil {
 			return fmt.Errorf("watch: %w", err)
@@ -114,7 +114,7 @@ func watch(db *skiff.DB) error {
 			if !isWrite {
 				continue
 			}
-			if !commit.Copy && number != strconv.Itoa(seen[name]) { // a copy is in the order of the keys
+			if !commit.Copy && number != strconv.Itoa(seen[name]) { // the snapshot is in key order, not in write order
 				return fmt.Errorf("watch: version %d has %s, and the next one is %s/%d", commit.Version, change.Key, name, seen[name])
 			}
 			seen[name]++

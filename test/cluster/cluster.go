@@ -1,5 +1,5 @@
-// Package cluster runs a cluster of processes, each on a host of its own, into which the faults of
-// package nemesis can be injected.
+// Package cluster runs a cluster of processes, each in its own network namespace, into which
+// package nemesis can inject faults.
 package cluster
 
 import (
@@ -20,25 +20,25 @@ import (
 
 // Options configure a cluster.
 type Options struct {
-	Nodes    int            // 0: three
-	LogStore skiff.LogStore // "": the default
-	Flags    []string       // of skiff serve, on all nodes
-	Command  string         // path of the command skiff; "": today's
+	Nodes    int            // 0 means three
+	LogStore skiff.LogStore // "" means the default
+	Flags    []string       // flags of skiff serve, for all nodes
+	Command  string         // path of the skiff binary; "" means the current version
 
-	// Limit has resource limits of the processes, as arguments of the shell's ulimit.
+	// Limit sets the resource limits of the processes, as arguments of the shell's ulimit.
 	Limit string
 	// NobodyReads redirects the log of each process to a full pipe that is never read.
 	NobodyReads bool
 
-	// Disk creates the disk of node i. Nil: directories of the test.
+	// Disk creates the disk of node i. If it is nil, nodes use temporary directories.
 	Disk func(t testing.TB, i int) Disk
 
 	proxied bool // all links use a proxy
 }
 
-// Cluster is a cluster whose nodes are processes of skiff serve, each on a host of its own. It
-// implements nemesis.System, Wiper, Crowd and Electorate, and faults.Cluster. An operation that
-// fails although it should succeed ends the test.
+// Cluster is a cluster whose nodes are "skiff serve" processes, each on its own host. It implements
+// faults.Cluster, nemesis.System, and the optional nemesis interfaces for wiping disks, changing
+// membership and moving leadership. An unexpected failure of an operation fails the test.
 //
 // Only the test's goroutine may change the cluster. Members, DB and Client may be called
 // concurrently.
@@ -48,17 +48,17 @@ type Cluster struct {
 	lab     *netlab.Lab
 	proxy   *proxy.Proxy // nil if links are direct
 	full    *os.File     // a full pipe, with Options.NobodyReads
-	binary  string       // path of today's command
-	logs    string       // directory
+	binary  string       // path of the current version's skiff binary
+	logs    string       // directory of the nodes' logs
 	leaders leaders
 	client  *skiff.DB
 
 	mu    sync.Mutex
-	nodes []*node // by number; removed ones stay
+	nodes []*node // indexed by node number; includes removed nodes
 }
 
-// New starts a cluster and waits until it is ready. The cluster is stopped when the test ends. The
-// test is skipped if the machine lacks something that the cluster needs.
+// New starts a cluster and waits until it is ready. The cluster is stopped when the test finishes.
+// The test is skipped if the machine lacks a prerequisite.
 func New(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	if err := netlab.Missing(); err != nil {
@@ -70,7 +70,7 @@ func New(t testing.TB, o Options) *Cluster {
 	if o.Disk == nil {
 		o.Disk = Directory
 	}
-	t.TempDir() // removed after end, because clean-ups run in reverse order
+	t.TempDir() // registered first, so it is removed after c.end has run
 	c := &Cluster{t: t, options: o, logs: t.ArtifactDir()}
 	var err error
 	if c.binary, err = process.Binary(); err != nil {
@@ -93,7 +93,7 @@ func New(t testing.TB, o Options) *Cluster {
 	return c
 }
 
-// found starts the nodes for the first time, as the initial members of a cluster.
+// bootstrap starts the nodes for the first time, as the initial members of a cluster.
 func (c *Cluster) found() {
 	c.t.Helper()
 	var ready []<-chan struct{}
@@ -115,7 +115,7 @@ func (c *Cluster) addresses() (addresses []string) {
 	return addresses
 }
 
-// dialAll creates the client that knows all nodes. It is closed when the test ends.
+// dialAll creates the client that knows all nodes. It is closed when the test finishes.
 func (c *Cluster) dialAll() {
 	c.t.Helper()
 	ctx, cancel := patience()
@@ -134,8 +134,8 @@ func (c *Cluster) node(i int) *node {
 	return c.nodes[i]
 }
 
-// DB implements faults.Cluster: it returns a handle that ends with the node's process. It returns
-// nil while the node is down, or was not reached yet.
+// DB implements faults.Cluster. It returns a handle that stops working when the node stops. It
+// returns nil while the node is down, or has not been reached yet.
 func (c *Cluster) DB(i int) *skiff.DB {
 	c.mu.Lock()
 	n := c.nodes[i]
@@ -177,7 +177,7 @@ func (c *Cluster) end() {
 	c.must(c.lab.Close(), "remove the network")
 }
 
-// must reports an error without ending the test.
+// must marks the test as failed if err is not nil, but does not stop it.
 func (c *Cluster) must(err error, what string, args ...any) {
 	c.t.Helper()
 	if err != nil {
@@ -185,8 +185,8 @@ func (c *Cluster) must(err error, what string, args ...any) {
 	}
 }
 
-// settleTime is the time limit of all operations. It is long because a busy machine with few cores
-// is not a failure.
+// settleTime is the timeout of all operations. It is long, so that a busy machine with few cores
+// does not cause failures.
 const settleTime = 5 * time.Minute
 
 func patience() (context.Context, context.CancelFunc) {

@@ -7,8 +7,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Event is an event of a node, as printed by skiff serve --events. It has the fields that tests
-// use, of all kinds of events.
+// Event is an event of a node, as printed by skiff serve --events. It contains the fields that
+// tests use, from all kinds of events.
 type Event struct {
 	Event     skiff.EventKind
 	Node      string
@@ -19,7 +19,7 @@ type Event struct {
 	Err       string // of Warning
 }
 
-// listeners wait for events of one node. They are safe for concurrent use.
+// listeners holds the waiters for the events of one node. It is safe for concurrent use.
 type listeners struct {
 	mu      sync.Mutex
 	waiting map[chan struct{}]func(Event) bool
@@ -60,7 +60,7 @@ type leaders struct {
 	leader string
 }
 
-// heard updates the leader from an event.
+// observe updates the leader from an event.
 func (l *leaders) heard(e Event) {
 	leader := e.Leader
 	if e.Event == skiff.KindLeading {
@@ -79,7 +79,7 @@ func (l *leaders) latest() string {
 	return l.leader
 }
 
-// hear handles a line that a node prints to standard output.
+// handleOutput handles a line that a node prints to standard output.
 func (c *Cluster) hear(n *node, line []byte) {
 	var e Event
 	if err := json.Unmarshal(line, &e); err != nil {

@@ -13,7 +13,7 @@ type Harsh struct{ Lossy }
 
 var _ nemesis.Degrader = Harsh{}
 
-// NewHarsh is like NewLossy, with such a network.
+// NewHarsh is like NewLossy, but routes all connections through the proxy.
 func NewHarsh(t testing.TB, o Options) Harsh {
 	t.Helper()
 	o.proxied = true

@@ -15,12 +15,12 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// life is the time between a node's start and its end, with a handle for it. After the end the
-// handle reaches no node, not even the restarted one.
+// nodeRun is one run of a node, from its start until it stops, with a client handle for that run.
+// Once the run is over, the handle cannot reach any node, not even the restarted node.
 type life struct {
 	outside
 	connecting sync.WaitGroup
-	handle     atomic.Pointer[skiff.DB] // nil until the node answers
+	handle     atomic.Pointer[skiff.DB] // nil until the node responds
 	over       context.Context
 	end        context.CancelFunc
 	ended      time.Time // set by retired.add
@@ -33,7 +33,7 @@ func newLife(address string) *life {
 	return l
 }
 
-// connect creates the handle. It retries for as long as the node is cut off.
+// connect creates the handle. It retries for as long as the node is unreachable.
 func (l *life) connect(address string) {
 	for l.over.Err() == nil {
 		ctx, cancel := context.WithTimeout(l.over, 5*time.Second)
@@ -61,13 +61,13 @@ func (l *life) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn,
 	return outside{}.Dial(ctx, address)
 }
 
-// retired are lives that have ended, whose handles may still be in use.
+// retired holds finished runs whose handles may still be in use.
 type retired []*life
 
 // longestHold is longer than any use of a handle.
 const longestHold = 3 * time.Minute
 
-// add adds a life that has ended, and closes handles that are no longer in use.
+// add retires a finished run, and closes the handles that were retired more than longestHold ago.
 func (r *retired) add(l *life) error {
 	l.end()
 	l.ended = time.Now()

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// limited returns a command line that runs another one within Options.Limit.
+// limited wraps a command line so that it runs under Options.Limit.
 func (c *Cluster) limited(command ...string) []string {
 	if c.options.Limit == "" {
 		return command

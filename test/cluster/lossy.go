@@ -20,7 +20,7 @@ type Lossy struct{ *Cluster }
 
 var _ nemesis.Disks = Lossy{}
 
-// NewLossy is like New, with such disks.
+// NewLossy is like New, but puts each node's data on a lossfs file system.
 func NewLossy(t testing.TB, o Options) Lossy {
 	t.Helper()
 	if err := lossfs.Missing(); err != nil {
@@ -30,7 +30,7 @@ func NewLossy(t testing.TB, o Options) Lossy {
 	return Lossy{New(t, o)}
 }
 
-// lossyDisk is a separate file system with the data directory.
+// lossyDisk is a separate file system that holds the data directory.
 type lossyDisk struct {
 	t testing.TB
 	*lossfs.FS
@@ -93,8 +93,8 @@ func (c Lossy) IgnoreSyncs() {
 	}
 }
 
-// AllSettle waits until all nodes answer a linearizable read. It returns false if one has stopped
-// by itself, has failed, or does not answer in time.
+// AllSettle waits until all nodes serve a linearizable read. It returns false if a node has exited
+// by itself, has failed, or does not respond in time.
 func (c Lossy) AllSettle() bool {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)

@@ -84,7 +84,7 @@ func (c *Cluster) Weaken(i int, d time.Duration) {
 	})
 }
 
-// influence makes one attempt, which may be refused.
+// influence makes one attempt to change the leadership. A failure is only logged.
 func (c *Cluster) influence(what string, try func(context.Context) error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()

@@ -25,17 +25,17 @@ type node struct {
 	host    *netlab.Host
 	address string
 	disk    Disk     // nil after the node was removed
-	flags   []string // of skiff serve, for this node
-	command string   // path of the command skiff
-	log     *os.File // its standard error, across restarts
+	flags   []string // flags of skiff serve, for this node only
+	command string   // path of the skiff binary
+	log     *os.File // the node's standard error, across restarts
 	removed bool     // guarded by Cluster.mu
 
 	mu      sync.Mutex
-	process *process.Process // nil while the node is to be down
-	life    *life            // nil while the node is not running in the process
+	process *process.Process // nil while the test keeps the node down
+	life    *life            // nil while the process is not running the node
 	former  retired
-	excused bool // the process may end by itself, because of an injected fault
-	lies    bool // its disk ignores syncs, so the process may always end by itself
+	excused bool // an injected fault may make the process exit
+	lies    bool // the disk ignores syncs, so the process may exit at any time
 }
 
 // newNode creates a node with a host and a disk, without starting it.
@@ -69,8 +69,8 @@ const port = 9490
 
 func address(ip netip.Addr) string { return fmt.Sprintf("/ip4/%s/tcp/%d", ip, port) }
 
-// start starts a node's process, which must not be running. The other members are passed by a flag,
-// --peer or --join.
+// start starts a node's process, which must not be running. others is the flag that lists the other
+// members: --peer or --join.
 func (c *Cluster) start(n *node, others string) {
 	c.t.Helper()
 	fmt.Fprintf(n.log, "--- start %s\n", time.Now().Format(time.RFC3339Nano))
@@ -84,7 +84,7 @@ func (c *Cluster) start(n *node, others string) {
 		}
 	}
 	command = append(append(command, c.options.Flags...), n.flags...)
-	n.mu.Lock() // until n.process is set, which the events need
+	n.mu.Lock() // event handlers must wait until n.process is set
 	defer n.mu.Unlock()
 	log := n.log
 	if c.full != nil {
@@ -98,8 +98,8 @@ func (c *Cluster) start(n *node, others string) {
 	go c.watch(n, p)
 }
 
-// Exchange restarts a node with another command skiff, such as that of another version. "" means today's. The
-// node has all data afterwards, and votes.
+// SwapBinary restarts a node with another skiff binary, such as a released version. "" means the
+// current version. It waits until the node has caught up and is a voter.
 func (c *Cluster) Exchange(i int, command string) {
 	c.t.Helper()
 	c.Stop(i)
@@ -109,7 +109,7 @@ func (c *Cluster) Exchange(i int, command string) {
 	c.awaitVoter(c.node(i))
 }
 
-// watch reports a process that ends by itself.
+// watch reports a process that exits by itself.
 func (c *Cluster) watch(n *node, p *process.Process) {
 	<-p.Done()
 	n.mu.Lock()
@@ -123,11 +123,12 @@ func (c *Cluster) watch(n *node, p *process.Process) {
 	}
 }
 
-// born and died handle the node's events Started and Stopped. A process can start its node again.
+// onStarted and onStopped handle the node's Started and Stopped events. One process can restart its
+// node several times.
 func (n *node) born() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.process != nil { // else the test is stopping it
+	if n.process != nil { // otherwise the test is stopping it
 		n.life = newLife(n.address)
 	}
 }
@@ -158,7 +159,7 @@ func (n *node) current() *process.Process {
 	}
 }
 
-// handle returns the handle of the node's current life, or nil.
+// handle returns the handle of the node's current run, or nil.
 func (n *node) handle() *skiff.DB {
 	if n.current() == nil {
 		return nil
@@ -180,7 +181,7 @@ func (n *node) release() *process.Process {
 	return p
 }
 
-// Excuse allows a node to end by itself, until its next start.
+// AllowExit allows a node's process to exit by itself, until its next start.
 func (c *Cluster) Excuse(i int) { c.node(i).excuse() }
 
 func (n *node) excuse() {

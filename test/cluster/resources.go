@@ -12,12 +12,12 @@ import (
 	"github.com/skiffdb/skiff/test/process"
 )
 
-// maxMemory is the limit for a node's process with little data. The race detector multiplies the
-// usage.
+// maxMemory is the memory limit of a node's process with little data, in bytes. It does not apply
+// under the race detector, which multiplies the usage.
 const maxMemory = 300 << 20
 
-// maxFiles is the limit of open file descriptors of an idle node. It needs about 15 for itself, one
-// for each connection, and a varying number for the tables of the state.
+// maxFiles is the limit of open file descriptors of an idle node. The node needs about 15 for
+// itself, one for each connection, and a varying number for the tables of the state store.
 const maxFiles = 60
 
 // CheckResources fails the test if a node uses too much memory or too many file descriptors, or has
@@ -50,13 +50,13 @@ func (c *Cluster) CheckResources() {
 var known = regexp.MustCompile(`^(LOCK|skiff\.json|raft/(log|stable)\.db|raft/wal/(wal-meta\.db|[0-9a-f-]+\.wal)|` +
 	`state/CURRENT|state/state-[0-9a-f]+/(CURRENT(\.bak)?|LOCK|LOG(\.old)?|MANIFEST-\d+|\d+\.(log|ldb)))$`)
 
-// strangers returns an error if there are unknown files, or more than one state.
+// checkNoStrayFiles returns an error if dir contains unknown files, or more than one state store.
 func strangers(dir string) error {
 	states := map[string]bool{}
 	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			return nil // deleted meanwhile
+			return nil // deleted concurrently
 		case err != nil:
 			return err
 		case entry.IsDir():

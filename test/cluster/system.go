@@ -89,7 +89,7 @@ func (c *Cluster) Unplug(i int) {
 	c.must(c.lab.Unplug(c.host(i)), "unplug node %d", i)
 }
 
-// LimitPackets makes a node's host lose outgoing packets of more than so many bytes, until Heal.
+// LimitPackets makes a node's host drop outgoing packets larger than the given size, until Heal.
 func (c *Cluster) LimitPackets(i, bytes int) {
 	c.t.Helper()
 	c.must(c.lab.LimitPackets(c.host(i), bytes), "limit the packets of node %d", i)

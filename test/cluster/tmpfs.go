@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// Tmpfs is a small disk in memory, which can really be full. It loses nothing in a crash.
+// Tmpfs is a small in-memory disk that can really fill up. It loses nothing in a crash.
 type Tmpfs struct{ mount string }
 
 // tmpfsSize is enough for the log and the state of a test of a few minutes.
@@ -23,7 +23,7 @@ func NewTmpfs(t testing.TB) *Tmpfs {
 	return NewTmpfsOf(t, tmpfsSize)
 }
 
-// NewTmpfsOf is NewTmpfs for a disk of so many bytes.
+// NewTmpfsOf is like NewTmpfs, with the size in bytes.
 func NewTmpfsOf(t testing.TB, size int64) *Tmpfs {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -68,7 +68,7 @@ func (d *Tmpfs) Fill() error {
 	return errors.Join(err, f.Close())
 }
 
-// Leave uses up all free space except so many bytes, until Free.
+// Leave uses up all free space except the given number of bytes, until Free.
 func (d *Tmpfs) Leave(bytes int64) error {
 	var stat syscall.Statfs_t
 	f, err := os.Create(d.ballast())
@@ -81,7 +81,7 @@ func (d *Tmpfs) Leave(bytes int64) error {
 	return errors.Join(err, f.Close())
 }
 
-// Free ends the effect of Fill.
+// Free releases the space taken by Fill or Leave.
 func (d *Tmpfs) Free() error {
 	if err := os.Remove(d.ballast()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -1,4 +1,4 @@
-// Package consumer builds a program that uses Skiff beside other libraries, as users do.
+// Package consumer builds a program that uses Skiff together with other libraries, as users do.
 package consumer
 
 import (
@@ -11,15 +11,17 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// limited has the newest versions that work with Skiff's version of raft, v1.7.3. memberlist v0.7.0 requires
-// go-metrics v0.7.0, which has no package compat. raft v1.7.3 imports that package, and v1.8.0 does not.
+// limited lists the newest library versions that work with Skiff's version of raft, v1.7.3.
+// memberlist v0.7.0 requires go-metrics v0.7.0, which has no package compat. raft v1.7.3 imports
+// that package, and v1.8.0 does not.
 var limited = []string{
 	"github.com/hashicorp/go-metrics@v0.6.1",
 	"github.com/hashicorp/memberlist@v0.6.0",
 	"github.com/hashicorp/raft@v1.7.3",
 }
 
-// others has the newest versions of the other libraries. With SKIFF_TEST_DEEP the test asks for those of the day.
+// others lists the newest known versions of the other libraries. With SKIFF_TEST_DEEP, the test
+// requests the latest versions instead.
 var others = []string{
 	"github.com/hashicorp/raft-wal@v0.4.2",
 	"github.com/multiformats/go-multiaddr@v0.16.1",
@@ -64,7 +66,7 @@ func TestProgram(t *testing.T) {
 		if mod == "vendor" {
 			run("go", "mod", "vendor")
 		}
-		// Without the path of the directory, the build cache knows the packages the next time.
+		// -trimpath lets the build cache reuse the packages, although the directory changes.
 		run("go", "build", "-trimpath", "-mod="+mod, "-o", "program", ".")
 		if out := run("./program"); !strings.HasSuffix(out, "hello\n") {
 			t.Errorf("with -mod=%s the program prints\n%s", mod, out)

@@ -1,4 +1,5 @@
-// Package fastvoter has a test that slows all leaders of its process down.
+// Package fastvoter contains a test that needs its own process, because it slows down all leaders
+// in the process.
 package fastvoter
 
 import (
@@ -11,7 +12,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// pauses is a sink for the metrics of raft that holds up a leader when it has begun to send an entry, and has not gone on.
+// pauses is a metrics sink that stalls raft's leader at the end of dispatchLogs. Followers can then
+// acknowledge an entry before the leader has finished processing it.
 type pauses struct{ metrics.BlackholeSink }
 
 func (*pauses) AddSample(key []string, _ float32) {
@@ -24,8 +26,9 @@ func (p *pauses) AddSampleWithLabels(key []string, value float32, _ []metrics.La
 	p.AddSample(key, value)
 }
 
-// A node that joins a quiet cluster gets its vote, although it acknowledges that before the leader counts it, and although nothing else
-// is written. One of three members is away, so the vote counts.
+// A node that joins an idle cluster becomes a voter, although it acknowledges its promotion before
+// the leader counts it as a voter, and nothing else is written. One of the three members is
+// partitioned, so the quorum needs the new voter.
 func TestFastVoter(t *testing.T) {
 	config := metrics.DefaultConfig("test")
 	config.EnableRuntimeMetrics = false

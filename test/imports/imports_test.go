@@ -22,8 +22,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestPackages compares the results of each package's tests. With goleveldb and with Skiff on one machine they must be equal.
-// On a node of a cluster, those in the package's table must differ, and no others.
+// TestPackages compares the results of each package's tests. They must be equal with goleveldb and
+// with Skiff on one machine. On a node of a cluster, exactly the tests in the package's table must
+// differ.
 func TestPackages(t *testing.T) {
 	for _, p := range packages {
 		t.Run(p.name(), func(t *testing.T) {
@@ -55,8 +56,9 @@ func (p *published) test(t *testing.T) {
 	t.Logf("%d tests and subtests, of which %d differ in a cluster", len(want), differing)
 }
 
-// compare compares the results of a test with goleveldb, and with Skiff on one machine or in a cluster, and returns what
-// differs. A few tests depend on how long something takes, so it is a failure if three attempts differ from the table.
+// compare compares the results of a test on goleveldb with its results on Skiff, on one machine or
+// in a cluster, and returns the differences. A few tests depend on timing, so it only fails if
+// three attempts disagree with the table.
 func (p *published) compare(t *testing.T, test string, want results, table map[string]string, cluster bool) []string {
 	t.Helper()
 	var got results
@@ -90,15 +92,15 @@ func (p *published) compare(t *testing.T, test string, want results, table map[s
 	return differing
 }
 
-// results has PASS, FAIL or SKIP for each test and subtest that has ended.
+// results maps each finished test and subtest to PASS, FAIL or SKIP.
 type results map[string]string
 
-// resultLine is what a test binary prints for a result. The mark in front of it comes with -test.v=test2json, and is there
-// even if the test has not ended its own last line.
+// resultLine matches the line that a test binary prints for a result. -test.v=test2json adds the
+// leading marker byte, which is present even if the test's own output lacks a final newline.
 var resultLine = regexp.MustCompile(`\x16 *--- (PASS|FAIL|SKIP): (\S+) \(`)
 
-// run runs one test of a binary, or all. In a cluster, each process is a node with a directory of its own, since tests open
-// databases with the same name again.
+// run runs one test of a binary, or all tests. In cluster mode, each process is a node with its own
+// directory, since tests reuse database names.
 func (p *published) run(t *testing.T, binary, test string, cluster bool) (r results, output string) {
 	t.Helper()
 	const timeout = 5 * time.Minute
@@ -125,7 +127,7 @@ func (p *published) run(t *testing.T, binary, test string, cluster bool) (r resu
 		}
 		cmd.Env = append(cmd.Env, "SKIFF_ADDRESS="+addresses[0], "SKIFF_DIR="+t.TempDir())
 	}
-	out, err := cmd.CombinedOutput() // it also fails if a test does
+	out, err := cmd.CombinedOutput() // also fails if a test fails
 	r = results{}
 	for _, match := range resultLine.FindAllSubmatch(out, -1) {
 		r[string(match[2])] = string(match[1])
@@ -136,7 +138,8 @@ func (p *published) run(t *testing.T, binary, test string, cluster bool) (r resu
 	return r, string(out)
 }
 
-// differences returns the tests with other results, sorted. A test whose subtests differ is not among them.
+// differences returns the tests whose results differ, sorted. If subtests differ, their parent test
+// is omitted.
 func differences(want, got results) []string {
 	all := maps.Clone(want)
 	maps.Copy(all, got)

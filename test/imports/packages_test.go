@@ -5,16 +5,17 @@ import "strings"
 // published is a package that uses goleveldb.
 type published struct {
 	module    string            // PATH@VERSION
-	dir       string            // of the package, in the module
+	dir       string            // directory of the package within the module
 	cluster   map[string]string // the tests that differ in a cluster, and why
-	unstable  map[string]string // the tests that are left out since they sometimes fail with goleveldb, too, and why
+	unstable  map[string]string // tests that are skipped because they are flaky with goleveldb too, and why
 	slow      bool              // runs with SKIFF_TEST_DEEP only
 	slowTests []string          // they run with SKIFF_TEST_DEEP only
 
 	original, changed string // test binaries
 }
 
-// docs/leveldb.md has the same differences for users.
+// The reasons why a test differs in a cluster. docs/leveldb.md lists the same differences for
+// users.
 const (
 	pathIsFile   = "The path is a file."
 	sameName     = "The last parts of two paths are equal."

@@ -37,8 +37,8 @@ func copyModule(t *testing.T, module string) string {
 	return dir
 }
 
-// useSkiff changes the import lines of a module, and has the tests of one package call ReplicateFromEnv, as a main
-// function would.
+// useSkiff rewrites the imports of a module, and makes the tests of one package call
+// ReplicateFromEnv, as a main function would.
 func useSkiff(t *testing.T, module, dir string) {
 	t.Helper()
 	changed := 0
@@ -105,7 +105,7 @@ func changeImport(name string, source []byte) ([]byte, error) {
 func build(t *testing.T, dir, name string) string {
 	t.Helper()
 	binary := filepath.Join(dir, name)
-	// With -trimpath, the build cache has the packages the next time, although the directory is another one.
+	// -trimpath lets the build cache reuse the packages, although the directory changes.
 	command(t, dir, "go", "test", "-c", "-trimpath", "-vet=off", "-mod=mod", "-o", binary, ".")
 	return binary
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// fill writes all that a cluster has of its own. keptdata_test.go in the root checks each part.
+// fill writes every kind of data that a single cluster can store. The tests in
+// internal/testing/clustertest/released check each part.
 func (c *Cluster) fill(ctx context.Context) error {
 	db := c.node.DB().WithContext(ctx)
 	for _, part := range []struct {
@@ -36,7 +37,7 @@ func (c *Cluster) fill(ctx context.Context) error {
 	return nil
 }
 
-// admit adds a read replica, which is lost before the data is kept.
+// admit adds a read replica and kills it, so that the saved data has a lost member.
 func (c *Cluster) admit(ctx context.Context, _ *skiff.DB) error {
 	replica := &Cluster{}
 	err := replica.start(ctx, skiff.Options{TLS: c.tls, InMemory: true, Join: []string{c.Address}, Nonvoter: true})
@@ -47,7 +48,8 @@ func (c *Cluster) admit(ctx context.Context, _ *skiff.DB) error {
 	return replica.kill()
 }
 
-// writeRecords writes tables, deletions, a snapshot, and a transaction that has read ranges.
+// writeRecords writes enough records to create table files, with deletions, a snapshot, and a
+// transaction that reads a range.
 func (c *Cluster) writeRecords(ctx context.Context, db *skiff.DB) error {
 	for i := range 300 {
 		key := fmt.Appendf(nil, "record/%04d", i)
@@ -97,7 +99,7 @@ func own(_ context.Context, db *skiff.DB) error {
 	return errors.Join(db.Put([]byte("owned/1"), []byte("v"), nil), db.Owners().Put([]byte("owned/"), []byte("somebody"), nil))
 }
 
-// changeOrders writes changes whose previous values are kept, after a cursor.
+// changeOrders saves a cursor, and then writes changes whose previous values are kept.
 func (c *Cluster) changeOrders(ctx context.Context, db *skiff.DB) error {
 	err := errors.Join(
 		db.Cluster().KeepPrevious(ctx, []byte("order/")),
@@ -122,7 +124,7 @@ func (c *Cluster) changeOrders(ctx context.Context, db *skiff.DB) error {
 		db.Write(both, nil))
 }
 
-// loseAnswers makes two writes with an unknown result: one was applied, the other one rejected.
+// loseAnswers makes two writes with an unknown outcome. One is applied, and the other is rejected.
 func (c *Cluster) loseAnswers(ctx context.Context, db *skiff.DB) (err error) {
 	b := new(leveldb.Batch)
 	b.Put([]byte("token"), []byte("applied"))
@@ -139,8 +141,8 @@ func (c *Cluster) loseAnswers(ctx context.Context, db *skiff.DB) (err error) {
 	return err
 }
 
-// loseAnswer repeats a write with more and more patience, until it was too little for the answer, but enough
-// for the result that is wanted.
+// loseAnswer repeats a write with a growing timeout, until the timeout is too short for the reply,
+// but the write still has the wanted result. It returns the token of that write.
 func loseAnswer(ctx context.Context, db *skiff.DB, want error, write func(context.Context) error) (skiff.Token, error) {
 	for patience := time.Duration(0); ctx.Err() == nil; patience = (patience + 10*time.Microsecond) % (20 * time.Millisecond) {
 		short, cancel := context.WithTimeout(ctx, patience)
@@ -157,8 +159,8 @@ func loseAnswer(ctx context.Context, db *skiff.DB, want error, write func(contex
 	return "", fmt.Errorf("no answer was lost: %w", ctx.Err())
 }
 
-// connect makes the clusters mirror and link each other, and then changes both, so that a later state has to
-// continue.
+// connect sets up mirrors and a link between the clusters, and then changes both clusters, so that
+// a later version has to resume the replication.
 func connect(ctx context.Context, wal, bolt *Cluster) error {
 	a, b := wal.node.DB().WithContext(ctx), bolt.node.DB().WithContext(ctx)
 	shared := []byte("shared/")

@@ -17,7 +17,8 @@ import (
 
 var state = flag.String("keep", "", "write the data of a released `state`, such as 0.1.0, to testdata/released, for all later ones")
 
-// TestKeep makes the data with today's sources, or with those of the state that -keep names.
+// TestKeep generates the data with the current sources, or with the released version that -keep
+// names.
 func TestKeep(t *testing.T) {
 	dir := t.TempDir()
 	if *state == "" {
@@ -57,7 +58,7 @@ func TestKeep(t *testing.T) {
 	}
 }
 
-// compress writes the content of a directory to an archive beside it.
+// compress writes the content of a directory to an archive next to it.
 func compress(dir string) error {
 	f, err := os.Create(dir + ".tar.gz")
 	if err != nil {

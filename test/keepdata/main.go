@@ -1,8 +1,9 @@
-// Command keepdata makes the data that a released state of Skiff leaves behind, for the tests of all
-// later ones: two clusters of one node each, one for each log store, which have all that a cluster can
-// store, and which mirror and link each other.
+// Command keepdata generates the data of a released version of Skiff, for the compatibility tests
+// of all later versions. It creates two single-node clusters, one for each log store. They contain
+// every kind of data that a cluster can store, and they mirror and link each other.
 //
-// It is built within the sources of the released state, so it uses only what all states have.
+// It is built within the sources of the released version, so it may only use API that all versions
+// have.
 package main
 
 import (
@@ -34,23 +35,24 @@ func main() {
 	}
 }
 
-// Facts is what programs have stored outside their cluster.
+// Facts holds the values that applications would store outside their cluster, such as cursors and
+// tokens.
 type Facts struct {
 	Time     time.Time // when the data was made
 	Clusters []*Cluster
 }
 
-// Cluster has the facts about one of the clusters.
+// Cluster holds the facts about one of the clusters.
 type Cluster struct {
-	Name    string // of the data directory; the log store
+	Name    string // name of the data directory, and of the log store
 	Address string
 
 	Cursor            skiff.Cursor // before the changes in [Cluster.changeOrders]
 	Applied, Rejected skiff.Token
 	AccessToken       string // of the role shop
-	Replica           string // address of a member that is lost
+	Replica           string // address of the lost read replica
 
-	tls  *skiff.TLS // rights need it
+	tls  *skiff.TLS // required for access control
 	node *skiff.Node
 }
 
@@ -84,7 +86,7 @@ func keep(ctx context.Context, command, dir string) error {
 			TLS:     tls,
 			Region:  "eu",
 			Zone:    "a",
-			Storage: skiff.Storage{LogStore: skiff.LogStore(c.Name), StateOptions: &opt.Options{WriteBuffer: 64 << 10}}, // small archives
+			Storage: skiff.Storage{LogStore: skiff.LogStore(c.Name), StateOptions: &opt.Options{WriteBuffer: 64 << 10}}, // keeps the archives small
 		})
 		if err != nil {
 			return fmt.Errorf("start %s: %w", c.Name, err)
@@ -111,7 +113,7 @@ func keep(ctx context.Context, command, dir string) error {
 	return os.WriteFile(filepath.Join(dir, "facts.json"), append(text, '\n'), 0o644)
 }
 
-// host is where the nodes run, each at a port of its own.
+// host is the address of all nodes. Each node has its own port.
 const host = "127.0.0.1"
 
 // start starts a node at a free port, and waits until it is ready.
@@ -133,7 +135,7 @@ func (c *Cluster) start(ctx context.Context, o skiff.Options) error {
 	return c.node.WaitReady(ctx)
 }
 
-// kill ends the node without what a shutdown does first.
+// kill stops the node without a graceful shutdown.
 func (c *Cluster) kill() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

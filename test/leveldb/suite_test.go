@@ -22,8 +22,8 @@ import (
 
 var suiteHasRun bool
 
-// TestGoleveldbSuite runs goleveldb's own tests of its DB on all types here with the same methods.
-// A failure prints the seed; -ginkgo.seed repeats it.
+// TestGoleveldbSuite runs goleveldb's own DB tests on each Skiff type that has the same methods. A
+// failure prints the seed, which -ginkgo.seed accepts.
 func TestGoleveldbSuite(t *testing.T) {
 	if suiteHasRun {
 		t.Skip("ginkgo runs a suite once in a process")
@@ -37,7 +37,7 @@ func TestGoleveldbSuite(t *testing.T) {
 	config.DefaultReporterConfig.NoColor = true
 	config.DefaultReporterConfig.SlowSpecThreshold = time.Hour.Seconds()
 
-	// The suite keeps a slow machine busy for minutes, in real time.
+	// Use long timeouts: the suite runs in real time, and keeps a slow machine busy for minutes.
 	patient := func(inMemory bool) func(*skiff.Options) {
 		return func(o *skiff.Options) {
 			o.InMemory, o.HeartbeatTimeout, o.RPCTimeout = inMemory, time.Second, time.Minute
@@ -52,7 +52,7 @@ func TestGoleveldbSuite(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = client.Close() })
 
-	// The leader may change meanwhile. All handles must return correct results all the time.
+	// The leader may change during the suite. All handles must return correct results throughout.
 	for _, target := range []struct {
 		name string
 		db   *skiff.DB
@@ -64,7 +64,7 @@ func TestGoleveldbSuite(t *testing.T) {
 		{"a client", client},
 	} {
 		if testmode.Race && target.db != client {
-			continue // a client's requests run the code of all others, too
+			continue // a client's requests also exercise the other targets' code
 		}
 		ginkgo.Describe(target.name, func() { describeDB(target.db) })
 	}
@@ -83,7 +83,7 @@ func describeDB(db *skiff.DB) {
 		})
 	})
 	if testmode.Race {
-		return // the rest takes minutes then, and other tests use snapshots and transactions concurrently
+		return // too slow with -race, and other tests cover concurrent snapshots and transactions
 	}
 	ginkgo.Describe("in a snapshot that is not the present", func() {
 		describeReads(func(kv testutil.KeyValue) testutil.DB {
@@ -100,8 +100,8 @@ func describeDB(db *skiff.DB) {
 	})
 }
 
-// describeReads runs the read tests of the suite on each of goleveldb's sets of keys. open returns
-// the database for one.
+// describeReads runs the suite's read tests on each of goleveldb's key sets. open returns the
+// database for a key set.
 func describeReads(open func(testutil.KeyValue) testutil.DB) {
 	for name, kv := range map[string]testutil.KeyValue{
 		"nothing":                {},

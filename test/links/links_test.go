@@ -1,5 +1,5 @@
-// Package links_test links clusters of released versions with those of this one. Each cluster is
-// one process on the loopback interface.
+// Package links_test links clusters of released versions with clusters of the current version. Each
+// cluster is one process on the loopback interface.
 package links_test
 
 import (
@@ -61,7 +61,7 @@ func TestUpgradeOfLinkedClusters(t *testing.T) {
 	}
 }
 
-// site is a cluster of one node.
+// site is a single-node cluster.
 type site struct {
 	t                     *testing.T
 	ctx                   context.Context
@@ -145,7 +145,7 @@ type pair struct {
 
 const (
 	counter = "k/counter"
-	million = 1_000_000 // b adds this and a adds 1, so that a sum shows the additions of each
+	million = 1_000_000 // b adds this and a adds 1, so a sum shows each side's share
 )
 
 // add adds once to the counter in each cluster, and returns the two sums.

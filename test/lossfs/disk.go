@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// disk is the content of a file system, with what a crash may leave of it.
+// disk is the content of a file system, in both its current and its durable version.
 type disk struct {
 	mu     sync.Mutex // guards everything, including files and directories
 	random *rand.Rand
@@ -26,7 +26,7 @@ type disk struct {
 	trouble trouble
 }
 
-// trouble has the injected faults. A failed write changes nothing.
+// injectedFaults holds the active faults. A failed write changes nothing.
 type trouble struct {
 	full       bool          // no space left
 	failWrites syscall.Errno // 0: writes succeed
@@ -104,7 +104,7 @@ func (d *disk) writable(needsSpace bool) syscall.Errno {
 	return d.trouble.failWrites
 }
 
-// crash applies a loss to all unsynced data. What is left is durable.
+// crash applies a loss to all unsynced data. The remaining data becomes durable.
 func (d *disk) crash(l loss) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -123,7 +123,7 @@ func (d *disk) loseIn(dir *directory, l loss) {
 	}
 }
 
-// crashSomehow is crash with a random loss.
+// crashRandomly calls crash with a random kind of loss, and returns that kind.
 func (d *disk) crashSomehow() loss {
 	d.mu.Lock()
 	l := losses[d.random.IntN(len(losses))]

@@ -19,7 +19,7 @@ type file struct {
 	// The durable size, and the durable versions of changed pages.
 	syncedSize int64
 	before     map[int64]*page // nil: the page was missing
-	// forgotten has the durable versions of pages that a failed sync has not written. The kernel
+	// forgotten holds the durable versions of pages that a failed sync did not write. The kernel
 	// considers these pages clean, so no sync writes them until they change again.
 	forgotten map[int64]*page
 }

@@ -39,8 +39,8 @@ func Mount(path string, seed uint64) (*FS, error) {
 }
 
 func (f *FS) mount() (err error) {
-	// No process may be started before closeOnExec. It would inherit /dev/fuse, so the file system,
-	// and all processes that wait for it, would survive the end of this process.
+	// No process may be started before closeOnExec. The child would inherit /dev/fuse, so the file
+	// system, and all processes blocked on it, would outlive this process.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	forGood := 365 * 24 * time.Hour // only the kernel changes files
@@ -65,7 +65,7 @@ func closeOnExec(file string) error {
 	}
 	for _, fd := range fds {
 		if name, err := os.Readlink("/proc/self/fd/" + fd.Name()); err != nil || name != file {
-			continue // closed meanwhile, or another file
+			continue // closed concurrently, or another file
 		}
 		n, err := strconv.Atoi(fd.Name())
 		if err != nil {
@@ -76,8 +76,8 @@ func closeOnExec(file string) error {
 	return nil
 }
 
-// busyTime is how long Close waits while other processes use the files, for example one that is
-// just ending.
+// busyTime is how long Close waits for other processes, such as an exiting node, to release the
+// files.
 const busyTime = 30 * time.Second
 
 // Close unmounts the file system. Its content is lost.
@@ -124,14 +124,14 @@ func (f *FS) Fill() { f.disk.set(func(t *trouble) { t.full = true }) }
 // FailWrites makes all changes fail, until Heal.
 func (f *FS) FailWrites(with syscall.Errno) { f.disk.set(func(t *trouble) { t.failWrites = with }) }
 
-// FailSyncs makes syncs fail with EIO, until Heal. As with the kernel's own file systems, some of
-// the data is not written, not by later syncs either, although it can be read.
+// FailSyncs makes syncs fail with EIO, until Heal. As in the kernel's own file systems, some of the
+// data then never reaches the disk, not even by later syncs, although it can still be read.
 func (f *FS) FailSyncs() { f.disk.set(func(t *trouble) { t.failSyncs = true }) }
 
 // SlowSyncs makes each sync take longer, until Heal.
 func (f *FS) SlowSyncs(by time.Duration) { f.disk.set(func(t *trouble) { t.slow = by }) }
 
-// Heal ends all faults except IgnoreSyncs.
+// Heal clears all faults except IgnoreSyncs.
 func (f *FS) Heal() { f.disk.set(func(t *trouble) { *t = trouble{ignore: t.ignore} }) }
 
 // IgnoreSyncs makes all later syncs report success without effect, like a disk that lies.

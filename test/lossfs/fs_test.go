@@ -41,7 +41,7 @@ func ok(t *testing.T, err error) {
 	}
 }
 
-// A file returns what was written to it, by reads and by a mapping.
+// Data written to a file can be read back, both by read calls and through a memory mapping.
 func TestContent(t *testing.T) {
 	_, path := mount(t)
 	file, err := os.Create(filepath.Join(path, "a"))

@@ -12,7 +12,7 @@ type loss struct {
 var losses = []loss{
 	// A killed process.
 	{"nothing is lost", keepFile, keepNames},
-	// The worst power loss, and its parts.
+	// The worst-case power loss, and its two halves.
 	{"all is lost", loseFile, loseNames},
 	{"data is lost", loseFile, keepNames},
 	{"names are lost", keepFile, loseNames},

@@ -33,7 +33,7 @@ func rules(t *testing.T) []rulefmt.Rule {
 	return groups.Groups[0].Rules
 }
 
-// The nodes of a test cluster. The first one leads at the start.
+// The nodes of a test cluster. The first node is the initial leader.
 const (
 	first  = "/ip4/10.0.0.1/tcp/9490"
 	third  = "/ip4/10.0.0.3/tcp/9490"
@@ -122,8 +122,8 @@ var troubles = map[string]trouble{
 	},
 }
 
-// Each trouble raises its alerts and no others, and healthy clusters in the same Prometheus neither
-// hide them nor get any.
+// Each scenario fires its alerts and no others. Healthy clusters in the same Prometheus neither
+// mask these alerts nor fire any.
 func TestAlertsFire(t *testing.T) {
 	t.Parallel()
 	all, covered := rules(t), map[string]bool{}
@@ -152,7 +152,7 @@ func TestAlertsFire(t *testing.T) {
 	}
 }
 
-// A Prometheus that has never scraped a node has no job to name, and alerts all the same.
+// A Prometheus that has never scraped a node still alerts, although it has no job to name.
 func TestAlertWithoutAnyMetrics(t *testing.T) {
 	t.Parallel()
 	s := newScrapes()
@@ -162,7 +162,7 @@ func TestAlertWithoutAnyMetrics(t *testing.T) {
 	}
 }
 
-// Each alert says what it means, and has a link to a section that says what to do.
+// Each alert has an explanation, and a link to its runbook section.
 func TestAlertsAreExplained(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/operations.md")
@@ -216,7 +216,8 @@ func selectors(t *testing.T, text string) (all []*parser.VectorSelector) {
 	return all
 }
 
-// Each panel shows only the selected cluster, with or without a group, and one counts elections.
+// Each panel shows only the selected cluster, with or without a group, and one panel counts
+// elections.
 func TestDashboard(t *testing.T) {
 	t.Parallel()
 	scraped := 0
@@ -247,7 +248,8 @@ func TestDashboard(t *testing.T) {
 	}
 }
 
-// has reports whether a metric has the name and the labels of a selector, whatever their values are.
+// has reports whether any metric has the name and the label names of a selector, whatever the label
+// values.
 func (s *scrapes) has(selector *parser.VectorSelector) bool {
 	for _, one := range s.series {
 		if one.labels.Get(model.MetricNameLabel) == selector.Name &&

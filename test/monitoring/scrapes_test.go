@@ -27,7 +27,7 @@ import (
 	"github.com/skiffdb/skiff/skiffprom"
 )
 
-// scrapes is what Prometheus has stored.
+// scrapes is an in-memory stand-in for Prometheus' storage.
 type scrapes struct {
 	times  []time.Time
 	series map[model.Fingerprint]*series
@@ -43,7 +43,7 @@ type series struct {
 	samples []chunks.Sample
 }
 
-// add adds a sample. One that ends the series is not repeated.
+// add appends a sample. It skips a staleness marker that follows another staleness marker.
 func (s *series) add(at model.Time, number float64) {
 	if n := len(s.samples); n == 0 || !value.IsStaleNaN(number) || !value.IsStaleNaN(s.samples[n-1].F()) {
 		s.samples = append(s.samples, sample{int64(at), number})
@@ -68,7 +68,7 @@ func gather(t *testing.T, nodes ...*skiff.Node) model.Vector {
 	return samples
 }
 
-// cluster has the labels that identify a cluster. An empty group is an absent label.
+// cluster holds the labels that identify a cluster. An empty group means that the label is absent.
 type cluster struct{ job, group string }
 
 // store adds one scrape of all clusters, with the labels that Prometheus and "skiff serve" add.
@@ -96,7 +96,7 @@ func (s *scrapes) store(clusters map[cluster]model.Vector) {
 	}
 	for id, one := range s.series {
 		if !here[id] {
-			one.add(at, math.Float64frombits(value.StaleNaN)) // so that queries do not find it any more
+			one.add(at, math.Float64frombits(value.StaleNaN)) // staleness marker: queries no longer return the series
 		}
 	}
 }
@@ -156,7 +156,7 @@ func (f *found) At() storage.Series                { return f.at }
 func (f *found) Err() error                        { return nil }
 func (f *found) Warnings() annotations.Annotations { return nil }
 
-// newParser returns a parser as Prometheus has it without further flags.
+// newParser returns a parser with Prometheus' default options.
 func newParser() parser.Parser { return parser.NewParser(parser.Options{}) }
 
 func newEngine(t *testing.T) *promql.Engine {
@@ -165,11 +165,11 @@ func newEngine(t *testing.T) *promql.Engine {
 	return engine
 }
 
-// nameOf tells apart rules that differ only in their severity.
+// nameOf returns a name that distinguishes rules which differ only in their severity.
 func nameOf(rule rulefmt.Rule) string { return rule.Alert + " " + rule.Labels["severity"] }
 
-// fired evaluates the rules at each scrape, and returns the alerts that Prometheus would have sent
-// about each cluster. An alert is its name, its severity and its node, if any. They are sorted.
+// fired evaluates the rules at each scrape, and returns the sorted alerts that Prometheus would
+// have sent for each cluster. Each alert is given as its name, its severity and its node, if any.
 func (s *scrapes) fired(t *testing.T, rules []rulefmt.Rule) map[cluster][]string {
 	t.Helper()
 	engine, alerts := newEngine(t), map[cluster][]string{}

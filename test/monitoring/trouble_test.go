@@ -20,24 +20,24 @@ const (
 	diskFree = "skiff_disk_free_bytes"
 )
 
-// One Prometheus scrapes all of these. The cluster under test appears as a group and as a job
-// without groups. One healthy cluster shares its job, and the other the name of its group.
+// One Prometheus scrapes all of these clusters. The cluster under test appears both as a group and
+// as a job without groups. One healthy cluster shares its job, and another shares its group name.
 var (
 	troubled = []cluster{{"shop", "orders"}, {"wiki", ""}}
 	healthy  = []cluster{{"shop", "users"}, {"blog", "orders"}}
 )
 
-// trouble is a cluster in which something is wrong for a while.
+// scenario describes a cluster that has a problem for a while.
 type trouble struct {
 	nodes        int           // voters
-	readReplica  bool          // adds one
-	certificates time.Duration // their lifetime; 0 for no TLS
+	readReplica  bool          // add a read replica
+	certificates time.Duration // certificate lifetime; 0 for no TLS
 	lasts        time.Duration
 
-	prepare func(c *clustertest.Cluster) // is called after the first scrape
-	each    func(c *clustertest.Cluster) // is called before each further scrape
+	prepare func(c *clustertest.Cluster) // called after the first scrape
+	each    func(c *clustertest.Cluster) // called before each later scrape
 
-	// These replace what the nodes report, where the real thing is too expensive.
+	// These override the nodes' metrics, where producing the real values would be too expensive.
 	gauges           gauges
 	writes, failures float64 // per five minutes
 
@@ -46,13 +46,14 @@ type trouble struct {
 	alerts []string // as scrapes.fired returns them
 }
 
-// gauges has values by the name of the metric.
+// gauges maps metric names to values.
 type gauges map[model.LabelValue]model.SampleValue
 
-// busy is large and has many writes, so a rule that mixes it with another cluster goes wrong.
+// busy is a large cluster with many writes, so a rule that mixes it up with another cluster gives
+// wrong results.
 var busy = trouble{nodes: 1, writes: 1e6, gauges: gauges{"skiff_log_commit_index": 1e9, "skiff_applied_index": 1e9}}
 
-// observe runs the cluster beside a healthy one, and scrapes both every 15 s.
+// observe runs the scenario's cluster and a healthy cluster, and scrapes both every 15 s.
 func (tr trouble) observe(t *testing.T) *scrapes {
 	s := newScrapes()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -103,7 +104,7 @@ func (tr trouble) start(t *testing.T) *clustertest.Cluster {
 	return c
 }
 
-// metrics returns those of the nodes that were not killed.
+// metrics returns the metrics of the nodes that were not killed.
 func (tr trouble) metrics(t *testing.T, c *clustertest.Cluster, elapsed time.Duration) model.Vector {
 	samples := gather(t, slices.DeleteFunc(slices.Clone(c.Nodes), func(n *skiff.Node) bool { return n == nil })...)
 	samples = slices.DeleteFunc(samples, func(s *model.Sample) bool { return s.Metric[model.MetricNameLabel] == tr.without })
@@ -149,11 +150,12 @@ func failDisk(c *clustertest.Cluster) {
 	}
 	c.T.Cleanup(func() {
 		c.Forget(2)
-		_ = node.Stop(clustertest.Context(c.T)) // returns why it has failed
+		_ = node.Stop(clustertest.Context(c.T)) // returns the node's failure
 	})
 }
 
-// writeWithoutThird partitions the third node, and writes more than it may miss.
+// writeWithoutThird partitions the third node, and then makes just over 10,000 writes, so that the
+// node lags.
 func writeWithoutThird(c *clustertest.Cluster) {
 	c.Isolate(2)
 	for range 10_050 {

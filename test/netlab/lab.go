@@ -21,7 +21,7 @@ const maxHosts = 99
 
 // Lab is a separate network with hosts. Its methods may be called concurrently.
 type Lab struct {
-	prefix string // of the names of its namespaces
+	prefix string // name prefix of the lab's namespaces
 	port   string // the machine's interface in the lab
 	subnet netip.Prefix
 
@@ -105,7 +105,7 @@ func (l *Lab) Close() error {
 	defer l.mu.Unlock()
 	var err error
 	if _, missing := net.InterfaceByName(l.port); missing == nil {
-		err = ip("link delete " + l.port) // its peer's removal would take a moment
+		err = ip("link delete " + l.port) // removal via its peer's namespace would be asynchronous
 	}
 	return errors.Join(err, removeNamespaces(func(name string) bool { return strings.HasPrefix(name, l.prefix) }))
 }
@@ -116,8 +116,8 @@ func (h *Host) Number() int { return h.number }
 // IP returns the host's address.
 func (h *Host) IP() netip.Addr { return h.address(h.number) }
 
-// Alias returns an address of the machine itself, on which a proxy can represent the host. Cuts
-// apply to it too. The alias of [Outside] is its own address.
+// Alias returns an address of the machine itself, at which a proxy can stand in for the host.
+// Partitions of the host also apply to its alias. The alias of [Outside] is its own address.
 func (h *Host) Alias() netip.Addr {
 	if h.number == Outside {
 		return h.IP()
@@ -136,7 +136,7 @@ func (h *Host) address(last int) netip.Addr {
 
 func (h *Host) prefix() string { return netip.PrefixFrom(h.IP(), h.lab.subnet.Bits()).String() }
 
-// In returns a command line that runs another one on the host.
+// In wraps a command line so that it runs on the host.
 func (h *Host) In(command ...string) []string {
 	if h.number == Outside {
 		return command
@@ -144,7 +144,7 @@ func (h *Host) In(command ...string) []string {
 	return append([]string{"nsenter", "--net=" + namespaceDir + h.namespace, "--"}, command...)
 }
 
-// ByIP returns the host with an address, or the machine itself if there is none.
+// ByIP returns the host with the address a, or the machine itself if no host has that address.
 func (l *Lab) ByIP(a netip.Addr) *Host {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -26,7 +26,7 @@ func TestLinks(t *testing.T) {
 	for name, test := range map[string]struct {
 		from, to    *Host
 		trouble     func() error
-		there, back bool // whether data arrives meanwhile
+		there, back bool // whether data arrives during the fault
 	}{
 		"nothing":           {a, b, func() error { return nil }, true, true},
 		"cut there":         {a, b, func() error { return l.Cut(a, b) }, false, true},
@@ -57,7 +57,7 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// Cuts of a host also apply to its alias.
+// Partitions of a host also apply to its alias.
 func TestCutsApplyToAliases(t *testing.T) {
 	if err := Missing(); err != nil {
 		t.Skip(err)

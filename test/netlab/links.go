@@ -5,8 +5,9 @@ import (
 	"fmt"
 )
 
-// cutRules drop packets from some hosts and to some hosts, none at first. Both ends drop, so that a
-// cut also applies to both connections through a proxy.
+// cutRules are the nftables rules that drop packets from the hosts in the set "from", and to the
+// hosts in the set "to". Both sets start empty. Both ends of a link drop packets, so that a
+// partition also applies to both connections through a proxy.
 const cutRules = `
 table inet cuts {
 	set from { type ipv4_addr; }
@@ -23,7 +24,7 @@ func (l *Lab) Cut(from, to *Host) error {
 	return errors.Join(from.drop("to", to), to.drop("from", from))
 }
 
-// LimitPackets silently drops a host's outgoing packets of more than so many bytes, like a switch
+// LimitPackets silently drops a host's outgoing packets larger than the given size, like a switch
 // port whose MTU is too small, until [Lab.Heal].
 func (l *Lab) LimitPackets(h *Host, bytes int) error {
 	l.mu.Lock()

@@ -16,7 +16,7 @@ func (h *Host) On(open func() error) error {
 	}
 	result := make(chan error)
 	go func() {
-		runtime.LockOSThread() // the thread ends with this goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with this goroutine
 		err := enter(namespaceDir + h.namespace)
 		if err == nil {
 			err = open()

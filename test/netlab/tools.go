@@ -31,7 +31,7 @@ var missing = sync.OnceValue(func() error {
 	return ip("netns add probe", "netns delete probe")
 })
 
-// ip runs the tool ip with each of these arguments, and stops at the first error.
+// ip runs the ip tool once for each command, and stops at the first error.
 func ip(commands ...string) error {
 	for _, c := range commands {
 		if err := run("", "ip", strings.Fields(c)...); err != nil {
@@ -56,8 +56,8 @@ func run(stdin, tool string, args ...string) error {
 	return nil
 }
 
-// removeNamespaces removes the namespaces whose names are chosen, with their interfaces and the
-// peers of these.
+// removeNamespaces removes the namespaces for which chosen returns true, with their interfaces and
+// the peers of those interfaces.
 func removeNamespaces(chosen func(name string) bool) error {
 	namespaces, err := namespaces()
 	var errs []error

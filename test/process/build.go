@@ -10,14 +10,14 @@ import (
 	"sync"
 )
 
-// binary has the directory of the command, once it is built.
+// binary holds the directory of the skiff binary, once it is built.
 var binary struct {
 	sync.Mutex
 	dir string
 }
 
-// Binary returns the path of the command skiff. The first call builds it, from the sources of the
-// module that the tests use, with the race detector if this program has it.
+// Binary returns the path of the skiff binary. The first call builds it from the sources of the
+// module under test, with the race detector if this program uses it.
 func Binary() (string, error) {
 	binary.Lock()
 	defer binary.Unlock()
@@ -34,9 +34,9 @@ func Binary() (string, error) {
 	return filepath.Join(binary.dir, "skiff"), nil
 }
 
-// BuildWithin builds a program of this module from the sources of another state of Skiff. program is the
-// directory of its main package. It is copied to the sources, so it uses their packages and their
-// dependencies. "" means the command skiff of that state.
+// BuildWithin builds a program of this module against the sources of another version of Skiff.
+// program is the directory of its main package. It is copied into sources, so it uses that
+// version's packages and dependencies. "" means that version's skiff command.
 func BuildWithin(sources, program, path string) error {
 	name := "skiff"
 	if program != "" {
@@ -45,7 +45,7 @@ func BuildWithin(sources, program, path string) error {
 			return fmt.Errorf("build %s for another state: %w", name, err)
 		}
 	}
-	// Without the path of the sources, the build cache knows their packages the next time.
+	// -trimpath lets the build cache reuse the packages, although the directory changes.
 	return Build(sources, "./cmd/"+name, path, "-trimpath")
 }
 
@@ -59,7 +59,7 @@ func Build(dir, program, path string, flags ...string) error {
 	return nil
 }
 
-// RemoveBinary removes the command.
+// RemoveBinary removes the binary that Binary built.
 func RemoveBinary() error {
 	binary.Lock()
 	defer binary.Unlock()

@@ -1,5 +1,5 @@
-// Package process runs nodes as processes of the command skiff, which can be killed and paused, and
-// reads their output.
+// Package process runs nodes as skiff processes, which can be killed and paused, and reads their
+// output.
 package process
 
 import (
@@ -14,7 +14,7 @@ import (
 	"syscall"
 )
 
-// Process is a process that is running or has ended. Its methods may be called concurrently.
+// Process is a running or exited child process. Its methods may be called concurrently.
 type Process struct {
 	cmd  *exec.Cmd
 	done chan struct{}
@@ -22,7 +22,7 @@ type Process struct {
 }
 
 // Start runs a command. It passes each line of standard output to line, and writes standard error
-// to log. The process is killed when this one ends, for whatever reason.
+// to log. The child is killed when this process exits, for whatever reason.
 func Start(command []string, line func([]byte), log *os.File) (*Process, error) {
 	cmd := exec.Command(command[0], command[1:]...)
 	stdout := &lines{each: line}
@@ -30,8 +30,8 @@ func Start(command []string, line func([]byte), log *os.File) (*Process, error) 
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	p, started := &Process{cmd: cmd, done: make(chan struct{})}, make(chan error)
 	go func() {
-		// The kernel kills the process when the thread that has started it ends. Without the lock,
-		// another goroutine could take that thread and end it, as netlab.Host.On does.
+		// The kernel kills the child when the thread that started it exits. Without the lock,
+		// another goroutine could take over that thread and terminate it, as netlab.Host.On does.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		defer close(p.done)
@@ -46,13 +46,13 @@ func Start(command []string, line func([]byte), log *os.File) (*Process, error) 
 	return p, nil
 }
 
-// Done is closed when the process has ended.
+// Done returns a channel that is closed when the process has exited.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
-// Err returns the result of the process after Done is closed. Nil: exit code 0.
+// Err returns the result of the process, once Done is closed. nil means exit code 0.
 func (p *Process) Err() error { return p.err }
 
-// Signal sends a signal to the process. It does nothing if the process has ended.
+// Signal sends a signal to the process. It does nothing if the process has exited.
 func (p *Process) Signal(s syscall.Signal) error {
 	if err := p.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("send %v to process %d: %w", s, p.cmd.Process.Pid, err)

@@ -50,10 +50,10 @@ func TestOutput(t *testing.T) {
 
 // A process outlives the thread on which Start was called.
 func TestStartOnAThreadThatEnds(t *testing.T) {
-	for range 20 { // the main thread never ends, so one attempt is not enough
+	for range 20 { // the main thread never exits, so one attempt is not enough
 		started := make(chan *Process)
 		go func() {
-			runtime.LockOSThread() // the thread ends with this goroutine
+			runtime.LockOSThread() // never unlocked, so the thread exits with this goroutine
 			p, err := Start([]string{"sleep", "0.02"}, func([]byte) {}, os.Stderr)
 			if err != nil {
 				t.Error(err)

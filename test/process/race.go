@@ -2,5 +2,5 @@
 
 package process
 
-// Race reports whether this program, and so the command of Binary, has the race detector.
+// Race reports whether this program, and thus the result of Binary, uses the race detector.
 const Race = true

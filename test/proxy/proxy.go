@@ -87,7 +87,7 @@ func (p *Proxy) Close() error {
 	return errors.Join(errs...)
 }
 
-// accept forwards each accepted connection to one that dial returns.
+// accept forwards each accepted connection to the connection that dial returns for it.
 func (p *Proxy) accept(l net.Listener, dial func(net.Conn) (net.Conn, error)) {
 	if !p.keep(l) {
 		return
@@ -103,7 +103,7 @@ func (p *Proxy) accept(l net.Listener, dial func(net.Conn) (net.Conn, error)) {
 	})
 }
 
-// lead copies data between two connections in both directions, until one of them ends.
+// forward dials the far side, and copies data in both directions until either connection is closed.
 func (p *Proxy) lead(near net.Conn, dial func(net.Conn) (net.Conn, error)) {
 	if !p.keep(near) {
 		return
@@ -127,7 +127,7 @@ func (p *Proxy) lead(near net.Conn, dial func(net.Conn) (net.Conn, error)) {
 	<-back
 }
 
-// keep registers a listener or connection for Close. After Close it closes c and returns false.
+// track registers a listener or connection for Close. After Close, it closes c and returns false.
 func (p *Proxy) keep(c io.Closer) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

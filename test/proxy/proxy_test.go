@@ -94,7 +94,8 @@ func connect(t *testing.T, from, to *netlab.Host) (near, far net.Conn) {
 
 func ipOf(a net.Addr) netip.Addr { return a.(*net.TCPAddr).AddrPort().Addr() }
 
-// If one end closes, so does the other. A connection to a host without a listener ends immediately.
+// If one end closes, so does the other. A connection to a host without a listener is closed
+// immediately.
 func TestEnds(t *testing.T) {
 	if err := netlab.Missing(); err != nil {
 		t.Skip(err)

@@ -18,7 +18,8 @@ import (
 
 func TestMain(m *testing.M) { clustertest.Main(m) }
 
-// raft-boltdb reads what a node has written, and a node goes on with files that raft-boltdb has written.
+// raft-boltdb can read a node's files, and a node can continue from files that raft-boltdb has
+// written.
 func TestFilesOfRaftBoltDB(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 1, func(o *skiff.Options) { o.LogStore = skiff.LogStoreBolt })
@@ -44,7 +45,8 @@ func TestFilesOfRaftBoltDB(t *testing.T) {
 	}
 }
 
-// rewrite replaces a file by one that raft-boltdb has written, with all that raft-boltdb finds in the old one.
+// rewrite uses raft-boltdb to copy the content of a file into a new file, which replaces the
+// original.
 func rewrite(t *testing.T, path string) {
 	t.Helper()
 	from, to := open(t, path), open(t, path+".new")
@@ -68,7 +70,7 @@ func rewrite(t *testing.T, path string) {
 	for _, key := range []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"} { // raft's names
 		value, err := from.Get([]byte(key))
 		if err != nil {
-			continue // the other file has it
+			continue // the key is in the other file
 		}
 		if err := to.Set([]byte(key), value); err != nil {
 			t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 
 const module = "github.com/skiffdb/skiff"
 
-// Programs for a released state compile with this one.
+// Programs written for a released version compile with the current version.
 func TestAPI(t *testing.T) {
 	today := publicPackages(t, "../..")
 	for _, s := range States {
@@ -30,7 +30,7 @@ func TestAPI(t *testing.T) {
 // publicPackages returns the packages of the module in dir that other modules can import.
 func publicPackages(t *testing.T, dir string) *apidiff.Module {
 	t.Helper()
-	// With the syntax of all dependencies nothing has to be compiled, which takes longer.
+	// Loading the syntax of all dependencies avoids compiling them, which would take longer.
 	const mode = packages.NeedName | packages.NeedTypes | packages.NeedImports | packages.NeedDeps | packages.NeedSyntax
 	all, err := packages.Load(&packages.Config{Mode: mode, Dir: dir}, module+"/...")
 	if err != nil {

@@ -1,5 +1,6 @@
-// Package released lists the released states of Skiff, and takes their sources from the history of
-// the repository. CONTRIBUTING.md says what is promised to their users, and how to add a state.
+// Package released lists the released versions of Skiff, and extracts their sources from the
+// repository's history. CONTRIBUTING.md describes the compatibility guarantees, and how to add a
+// version.
 package released
 
 import (
@@ -12,13 +13,13 @@ import (
 	"testing"
 )
 
-// State is a released state of the repository.
+// State is a released version of the repository.
 type State struct {
 	Name   string // its skiff.Version
 	Commit string // the complete hash
 }
 
-// States has all released states, the oldest first.
+// States lists all released versions, oldest first.
 var States = []State{
 	{Name: "0.1.0", Commit: "d00be4888853ef518fc21f4897738df61ce0b6a4"},
 	{Name: "0.2.0", Commit: "a2438c364a982ff5836f6a703967f83583300314"},
@@ -30,8 +31,8 @@ var States = []State{
 	{Name: "0.8.0", Commit: "eca1f1f1712f26a4a7cfa3c3c3015d54f3ce2082"},
 }
 
-// Sources returns a directory with the sources of s, which lasts as long as the test. Each test has
-// another one, so build with -trimpath: otherwise Go's build cache does not recognize the packages.
+// Sources returns a temporary directory with the sources of s. Each test gets a different
+// directory, so build with -trimpath, or Go's build cache will miss.
 //
 // The test fails if the clone does not have the commit.
 func Sources(t testing.TB, s State) string {

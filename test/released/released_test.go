@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The sources of a released state are complete, and call themselves by its name.
+// The sources of each released version are complete, and declare that version.
 func TestSources(t *testing.T) {
 	for _, s := range States {
 		version, err := os.ReadFile(filepath.Join(Sources(t, s), "stats.go"))

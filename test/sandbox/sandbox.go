@@ -1,5 +1,5 @@
-// Package sandbox runs tests in mount and process namespaces of their own. However the tests end, the kernel then
-// removes their processes, mounts and network namespaces.
+// Package sandbox runs tests in their own mount and PID namespaces. However the tests exit, the
+// kernel then removes their processes, mounts and network namespaces.
 package sandbox
 
 import (
@@ -12,11 +12,12 @@ import (
 	"syscall"
 )
 
-// inside marks the process that runs in the namespaces.
+// inside is the environment variable that marks the process inside the namespaces.
 const inside = "SKIFF_TEST_SANDBOX"
 
-// Run runs tests, such as [testing.M.Run], in a child process with new namespaces, and returns the exit code. Call it in
-// TestMain. Where this process may not make namespaces, as without root and in most containers, it runs the tests itself.
+// Run runs tests, such as [testing.M.Run], in a child process with new namespaces, and returns the
+// exit code. Call it in TestMain. If this process may not create namespaces, as without root and in
+// most containers, Run runs the tests directly.
 func Run(tests func() int) int {
 	if os.Getuid() != 0 {
 		return tests()
@@ -38,19 +39,20 @@ func Run(tests func() int) int {
 	return tests()
 }
 
-// runChild runs this program again, in new namespaces. An error means that the child did not run to its end.
+// runChild re-executes this program in new namespaces. An error means that the child did not exit
+// normally.
 func runChild() (code int, err error) {
-	// The kernel kills the child when the thread that has started it ends.
+	// The kernel kills the child when the thread that started it exits.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGINT, syscall.SIGQUIT) // from a terminal, the child gets them as well
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGINT, syscall.SIGQUIT) // a terminal sends them to the child too
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 	cmd.Args[0] = os.Args[0]
 	cmd.Env = append(os.Environ(), inside+"=1")
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:   syscall.CLONE_NEWPID,
-		Unshareflags: syscall.CLONE_NEWNS, // also keeps its mounts from other namespaces
+		Unshareflags: syscall.CLONE_NEWNS, // also makes the child's mounts private
 		Pdeathsig:    syscall.SIGKILL,
 	}
 	err = cmd.Run()
@@ -63,9 +65,10 @@ func runChild() (code int, err error) {
 	return 0, nil
 }
 
-// mounts replaces what shows processes and network namespaces of the machine.
+// mounts mounts a new /proc and /run/netns, which hide the machine's processes and network
+// namespaces.
 func mounts() error {
-	const netns = "/run/netns" // where the tool ip keeps the names
+	const netns = "/run/netns" // where the ip tool keeps named namespaces
 	if err := os.MkdirAll(netns, 0o755); err != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ func TestKilledTests(t *testing.T) {
 	if err := tests.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	// The output ends when no process has it any more.
+	// The output reaches EOF once all processes have closed the pipe.
 	if rest, err := io.ReadAll(lines); len(rest) != 0 || err != nil {
 		t.Errorf("%q, %v", rest, err)
 	}
