@@ -48,7 +48,7 @@ groups:
         annotations:
           summary: The node {{ $labels.node }} has stopped itself
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-node-has-failed
-      # A member, voter or read replica, is stopped or is not scraped. The membership comes from the
+      # A member (voter or read replica) is stopped or is not scraped. The membership comes from the
       # other nodes, so the alert resolves when the member is removed. Version 0.8.0 exports only
       # skiff_member_info.
       - alert: SkiffNodeDown

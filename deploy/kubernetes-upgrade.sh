@@ -5,7 +5,8 @@
 #
 # It replaces the pods that do not run the current template, one at a time. It deletes a pod only
 # while every other member of the Skiff cluster is reachable and in sync, including members that
-# have no pod. It says what it waits for, and has no timeout. It is safe to interrupt and to rerun.
+# have no pod. It reports what it is waiting for, and has no timeout. It is safe to interrupt and
+# to rerun.
 set -eu
 
 set_format='{.spec.replicas} {.metadata.generation} {.status.observedGeneration} {.status.updateRevision}'
@@ -27,14 +28,14 @@ END
     return
   fi
 
-  # A surplus pod still answers, but can vanish at any moment.
+  # A surplus pod still responds, but can vanish at any moment.
   surplus=$(echo "$pods" | awk -F '[-,]' -v n="$replicas" '/^skiff-[0-9]+,/ && $2 >= n + 0 { print "skiff-" $2; exit }')
   if [ -n "$surplus" ]; then
     reason="pod $surplus to terminate, because the StatefulSet has $replicas replicas"
     return
   fi
 
-  # An outdated pod that is not ready goes first, because it holds up all the others.
+  # An outdated pod that is not ready goes first, because it blocks all the others.
   target='' broken='' unready='' i=0
   while [ "$i" -lt "$replicas" ]; do
     IFS=, read -r _ pod_revision ready deleted <<END

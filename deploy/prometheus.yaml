@@ -1,5 +1,5 @@
 # An example configuration for Prometheus that scrapes the cluster of kubernetes.yaml, with the
-# rules of alerts.yaml. Each cluster needs its own job, and the job must have all of its members.
+# rules of alerts.yaml. Each cluster needs its own job, and the job must scrape all of its members.
 rule_files:
   - alerts.yaml
 scrape_configs:

@@ -4,7 +4,7 @@
 #   scripts/check-deploy.sh CHECK...
 #
 # The checks workflows, shell and units take a second, and are part of the gate. The checks image
-# and manifests are part of scripts/deep. A check whose tool is missing says that it was skipped.
+# and manifests are part of scripts/deep. A check whose tool is missing is reported as skipped.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -22,7 +22,7 @@ check_workflows() {
   actionlint .github/workflows/*.yml
 }
 
-# The scripts in testdata are records of how released data was made.
+# The scripts in testdata are skipped: they only record how the data of releases was generated.
 check_shell() {
   needs shellcheck git
   git grep -lzE '^#!.*[/ ](ba)?sh$' -- ':!*.go' ':!*.md' ':!testdata' | xargs -0 shellcheck
@@ -58,12 +58,12 @@ check_image() {
 
 # start_api_server runs etcd on Unix sockets and an API server on loopback, until the check exits.
 start_api_server() {
-  local port=$((10300 + RANDOM % 1500)) token # below the ports of the tests
+  local port=$((10300 + RANDOM % 1500)) token # below the port range of the tests
   token=$(openssl rand -hex 16)
   echo "$token,admin,admin,system:masters" >"$work/tokens"
   openssl ecparam -name prime256v1 -genkey -noout -out "$work/accounts.key"
   trap 'kill -KILL $(jobs -p) 2>/dev/null || true; wait 2>/dev/null; rm -rf "$work"' EXIT
-  # etcd wants HOST:PORT even for a socket, and takes that as a file name.
+  # etcd requires HOST:PORT even for a socket, and uses that as the file name.
   (cd "$work" && exec etcd --data-dir etcd --listen-client-urls unix://localhost:1 --advertise-client-urls unix://localhost:1 \
     --listen-peer-urls unix://localhost:2) >"$work/etcd.log" 2>&1 &
   (cd "$work" && exec kube-apiserver --etcd-servers unix://localhost:1 --cert-dir certs --token-auth-file tokens \
@@ -91,7 +91,7 @@ check_manifests() {
   needs etcd kube-apiserver kubectl openssl
   start_api_server
   kubectl create namespace restricted
-  # "enforce" applies only to pods. For the template of a StatefulSet or a job, "warn" does.
+  # "enforce" applies only to pods. "warn" also covers the pod templates of StatefulSets and jobs.
   kubectl label namespace restricted pod-security.kubernetes.io/{enforce,warn}=restricted
   apply=(kubectl apply --dry-run=server --validate=strict --warnings-as-errors -f)
   for manifest in deploy/kubernetes*.yaml; do
@@ -100,7 +100,7 @@ check_manifests() {
   refusal=$(grep -v runAsNonRoot deploy/kubernetes.yaml | "${apply[@]}" - 2>&1) && fail "the server admits a pod that may run as root"
   [[ $refusal == *PodSecurity* ]] || fail "$refusal"
 
-  # The manual's commands that need no kubelet create every secret that a manifest mounts.
+  # Run the manual's commands that need no kubelet. They must create every secret that is mounted.
   go build -o "$work/bin/" ./cmd/skiff
   cp -r deploy "$work"
   grep -E '^(skiff cert|kubectl (create|apply)) [^&]*$' docs/deployment.md >"$work/commands"

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Installs the named tools if they are missing, and prints a PATH that has them:
+# Installs the named tools if they are missing, and prints a PATH that includes them:
 #
 #   PATH=$(scripts/install-tools.sh nft ip shellcheck)
 #
-# Debian's packages need root. Those of conda-forge need micromamba, and go to the user's cache
-# directory. A tool that cannot be installed is no error: what needs it is skipped with a message.
+# Debian packages need root. conda-forge packages need micromamba, and are installed in the user's
+# cache directory. It is not an error if a tool cannot be installed: the checks that need the tool
+# are skipped with a message.
 set -euo pipefail
 
 prefix=${XDG_CACHE_HOME:-$HOME/.cache}/skiff-tools

@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# Loads a Debian package index into a cluster of three processes through a
-# follower, kills the leader with SIGKILL in the middle, restarts it, and then
-# finds every stanza byte for byte through each node, and equal states. Then it loads
-# all of it again and again, without an error, while each node in turn is restarted
-# with SIGTERM.
+# Loads a Debian package index into a cluster of three processes through a follower. It kills the
+# leader with SIGKILL during the load, and restarts it. It then verifies every stanza byte for byte
+# through each node, and compares the checksums of the replicas. Finally it repeats the load during
+# a rolling restart with SIGTERM. No load may fail.
 #
 #   scripts/real-input.sh [STANZAS]     (default: all of them)
 #
-# The index is the machine's own (after "apt-get update"), or SKIFF_INDEX names
-# one; where there is none, stanzas are made up.
+# It uses the index that SKIFF_INDEX names, or else the machine's own (after "apt-get update").
+# Without an index, it generates stanzas.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -51,7 +50,8 @@ awk -v n="$stanzas" 'BEGIN { RS = ""; ORS = "\n\n" } n == 0 || NR <= n' "$work/a
 total=$(wc -l <"$work/packages.jsonl")
 echo "$total stanzas, $(wc -c <"$work/packages.jsonl") bytes as JSONL"
 
-base=$((6000 + RANDOM % 5000)) # tests look for ports above (internal/rpc/freeport), and could take one while its node is down
+# Stay below the range of internal/rpc/freeport, or a test could take a port while its node is down.
+base=$((6000 + RANDOM % 5000))
 addrs=()
 for i in 0 1 2; do addrs+=("/ip4/127.0.0.1/tcp/$((base + i))"); done
 starts=(0 0 0)
@@ -64,10 +64,10 @@ serve() { # number
   pids[$1]=$!
 }
 ready() { # number
-  # Through cat: to /dev/null, grep ends at the first match, whatever -m says.
+  # Pipe through cat: when writing to /dev/null, grep exits at the first match, ignoring -m.
   timeout 60 grep -m "${starts[$1]}" '^ready' <(tail -n +1 -f "$work/n$1.log" --pid=$$) | cat >/dev/null || fail "node $1 did not get ready"
 }
-leader() { # the leader's number, asked of the nodes named
+leader() { # asks the given nodes, and prints the leader's number
   local a
   a=$("$work/skiff" leader --node "$1" --timeout 30s -o raw) || fail "no leader"
   for i in 0 1 2; do [ "${addrs[$i]}" != "$a" ] || echo "$i"; done
@@ -80,11 +80,11 @@ l=$(leader "$all")
 f=$(((l + 1) % 3))
 echo "leader is node $l, loading through node $f"
 
-# In many small batches, so that there is a middle to kill the leader in.
+# Use many small batches, so that the load lasts long enough to kill the leader during it.
 start=$(date +%s%N)
 "$work/skiff" load "$work/packages.jsonl" --node "${addrs[$f]}" --batch "$((total / 2000 + 1))" --parallel 1 --resume "$work/resume" --timeout 60s 2>"$work/load.log" &
 load=$!
-# Wait until a third is in the follower's state.
+# Wait until the follower has applied a third of the records.
 while kill -0 "$load" 2>/dev/null; do
   n=$("$work/skiff" scan --node "${addrs[$f]}" --consistency stale --keys-only -o raw 2>/dev/null | wc -l)
   [ "$n" -lt $((total / 3)) ] || break
