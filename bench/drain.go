@@ -8,7 +8,7 @@ import "time"
 // only heartbeats remain.
 
 // idleThreshold defines when a process counts as idle.
-type quietness struct {
+type idleThreshold struct {
 	window time.Duration // sampling interval
 	share  float64       // fraction of one core above which a window counts as busy
 	limit  time.Duration // await gives up after this long
@@ -18,14 +18,14 @@ type quietness struct {
 // period of a timer that may still start work, or 0.
 func drain(flushInterval time.Duration) time.Duration {
 	// Three idle members use up to a tenth of a core.
-	q := quietness{window: 20 * time.Millisecond, share: 0.25, limit: 30 * time.Second}
+	q := idleThreshold{window: 20 * time.Millisecond, share: 0.25, limit: 30 * time.Second}
 	return q.await(flushInterval, ownCPU, waitsForDisk)
 }
 
 // await waits for at least the duration least, and then for an idle window. It returns the total
 // length of the busy windows. cpu returns the CPU time used so far, and blocked reports whether the
 // process is waiting for the disk.
-func (q quietness) await(least time.Duration, cpu func() time.Duration, blocked func() bool) (busy time.Duration) {
+func (q idleThreshold) await(least time.Duration, cpu func() time.Duration, blocked func() bool) (busy time.Duration) {
 	begun := time.Now()
 	for time.Since(begun) < q.limit {
 		from, used := time.Now(), cpu()

@@ -42,7 +42,7 @@ func openEtcdMember(o memberOptions) (member, error) {
 }
 
 func (m etcdMember) readLocal(key []byte) (bool, error) {
-	ctx, cancel := patiently()
+	ctx, cancel := memberContext()
 	defer cancel()
 	r, err := m.client.Get(ctx, orAny(key), clientv3.WithSerializable())
 	if err != nil {
@@ -52,7 +52,7 @@ func (m etcdMember) readLocal(key []byte) (bool, error) {
 }
 
 func (m etcdMember) readLinearizable(key []byte) error {
-	ctx, cancel := patiently()
+	ctx, cancel := memberContext()
 	defer cancel()
 	_, err := m.client.Get(ctx, orAny(key))
 	return err
@@ -88,7 +88,7 @@ func (m etcdMember) snapshot() (err error) {
 // Each member compacts at its own new revision, because only the member that receives the request
 // waits for the compaction to finish.
 func (m etcdMember) compact() error {
-	ctx, cancel := patiently()
+	ctx, cancel := memberContext()
 	defer cancel()
 	r, err := m.client.Put(ctx, "compacted", "")
 	if err != nil {
@@ -126,7 +126,7 @@ func dialEtcdGroup(ports []int) (groupClient, error) {
 // replaceEtcdMember removes the member o.index from the cluster and adds it again, as etcd requires
 // for a member that has lost its data.
 func replaceEtcdMember(o memberOptions) error {
-	ctx, cancel := patiently()
+	ctx, cancel := memberContext()
 	defer cancel()
 	c, err := dialEtcd(without(o.ports[o.nodes:], o.index)...)
 	if err != nil {

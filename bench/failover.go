@@ -74,7 +74,7 @@ func measureFailoverOnce(g *group) (r failoverResult, err error) {
 		return r, err
 	}
 	err = g.withClient(func(probe groupClient) error {
-		r, err = loseLeader(g, g.members[leader], probe)
+		r, err = killLeaderUnderLoad(g, g.members[leader], probe)
 		return err
 	})
 	if err != nil {
@@ -83,13 +83,13 @@ func measureFailoverOnce(g *group) (r failoverResult, err error) {
 	if err := g.start(leader); err != nil {
 		return r, err
 	}
-	if _, _, err := g.members[leader].serves(); err != nil {
+	if _, _, err := g.members[leader].awaitServing(); err != nil {
 		return r, err
 	}
 	return r, g.withClient(g.sync)
 }
 
-func loseLeader(g *group, leader *process, probe groupClient) (r failoverResult, err error) {
+func killLeaderUnderLoad(g *group, leader *process, probe groupClient) (r failoverResult, err error) {
 	l, err := startLoad(g, failoverClients)
 	if err != nil {
 		return r, err
@@ -111,7 +111,7 @@ func loseLeader(g *group, leader *process, probe groupClient) (r failoverResult,
 // firstAck starts a write every probeInterval, without waiting for earlier writes, and returns the
 // time of the first acknowledgement. All writes have finished when it returns.
 func firstAck(c groupClient) (time.Time, error) {
-	ctx, cancel := patiently()
+	ctx, cancel := memberContext()
 	defer cancel()
 	var begun sync.WaitGroup
 	defer begun.Wait()

@@ -40,7 +40,7 @@ func (g *group) fill(c groupClient, keys int) error {
 		err = writeSingly(c, keys, fillTail)
 	}
 	if err == nil {
-		err = g.orderAll("compact")
+		err = g.execAll("compact")
 	}
 	if err != nil {
 		return fmt.Errorf("fill %d keys: %w", keys, err)
@@ -51,7 +51,7 @@ func (g *group) fill(c groupClient, keys int) error {
 // writeSingly overwrites keys with single puts, from many goroutines.
 func writeSingly(c groupClient, keys, writes int) error {
 	return inParallel(tailWriters, writes, func(r *rand.ChaCha8, n int) error {
-		ctx, cancel := patiently()
+		ctx, cancel := memberContext()
 		defer cancel()
 		return c.put(ctx, fillKey(n%keys), randomValue(r))
 	})

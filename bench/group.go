@@ -46,7 +46,7 @@ func openGroup(system, dir string, nodes int, change func(*memberOptions)) (*gro
 		}
 	}
 	for i, m := range g.members {
-		if _, _, err := m.serves(); err != nil {
+		if _, _, err := m.awaitServing(); err != nil {
 			g.close()
 			return nil, fmt.Errorf("member %d of %s: %w", i, system, err)
 		}
@@ -70,7 +70,7 @@ func (g *group) restart(i int) error {
 	if err := g.start(i); err != nil {
 		return err
 	}
-	_, _, err := g.members[i].serves()
+	_, _, err := g.members[i].awaitServing()
 	return err
 }
 
@@ -85,7 +85,7 @@ func (g *group) close() {
 
 // leader waits until there is a leader, and returns it. All members must be running.
 func (g *group) leader() (int, error) {
-	for deadline := time.Now().Add(memberPatience); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(memberTimeout); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
 		for i, m := range g.members {
 			leads, err := m.leads()
 			if err != nil {
@@ -100,9 +100,9 @@ func (g *group) leader() (int, error) {
 }
 
 // execAll sends a command to each member in turn.
-func (g *group) orderAll(command string) error {
+func (g *group) execAll(command string) error {
 	for _, m := range g.members {
-		if _, err := m.order(command); err != nil {
+		if _, err := m.exec(command); err != nil {
 			return err
 		}
 	}
@@ -111,7 +111,7 @@ func (g *group) orderAll(command string) error {
 
 // mark writes a new key, and returns it.
 func (g *group) mark(c groupClient) (string, error) {
-	ctx, cancel := patiently()
+	ctx, cancel := memberContext()
 	defer cancel()
 	g.marks++
 	key := fmt.Sprintf("mark-%011d", g.marks)
@@ -124,7 +124,7 @@ func (g *group) sync(c groupClient) error {
 	if err != nil {
 		return err
 	}
-	return g.orderAll("await " + key)
+	return g.execAll("await " + key)
 }
 
 // dial connects a client to all members.

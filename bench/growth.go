@@ -74,7 +74,7 @@ func measureGrowth(ctx context.Context, c config, dir string, r *results) error 
 
 // growthRun is the state of a growth measurement, in which writers add keys while readers read
 // them.
-type growing struct {
+type growthRun struct {
 	keys int // target number of keys
 	// written is the number of keys that each writer has written. Readers choose only among these
 	// keys.
@@ -92,7 +92,7 @@ type growing struct {
 // grow measures puts of new keys and linearizable gets of existing ones at all members, and prints
 // the results for the parent process.
 func grow(o hostOptions, cluster *cluster) error {
-	g := &growing{keys: o.Keys}
+	g := &growthRun{keys: o.Keys}
 	leader, err := cluster.awaitLeader()
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func grow(o hostOptions, cluster *cluster) error {
 // repeat makes calls until the measurement is over. It counts failed calls and continues, so that a
 // system that stalls or elects a new leader is still measured. It aborts the measurement if the
 // system does not recover, or has lost a key.
-func (g *growing) repeat(call func() error) error {
+func (g *growthRun) repeat(call func() error) error {
 	for inARow := 0; !g.over.Load(); {
 		err := call()
 		if err == nil {
@@ -150,7 +150,7 @@ func (g *growing) repeat(call func() error) error {
 }
 
 // writeFirst writes the first key of each writer, so that readers always find a key.
-func (g *growing) writeFirst(c client) error {
+func (g *growthRun) writeFirst(c client) error {
 	w := newWorker(0, 0, "first")
 	var keys, values [][]byte
 	for i := range g.written {
@@ -167,7 +167,7 @@ func (g *growing) writeFirst(c client) error {
 	return nil
 }
 
-func (g *growing) write(c client, w *worker, writer int) error {
+func (g *growthRun) write(c client, w *worker, writer int) error {
 	begun := time.Now()
 	if err := c.put(growthKey(writer, g.written[writer].Load()), w.value()); err != nil {
 		return fmt.Errorf("put a new key: %w", err)
@@ -187,7 +187,7 @@ func (g *growing) write(c client, w *worker, writer int) error {
 	return nil
 }
 
-func (g *growing) read(c client, w *worker, _ int) error {
+func (g *growthRun) read(c client, w *worker, _ int) error {
 	writer := w.rand.IntN(growthWriters)
 	key := growthKey(writer, w.rand.Int64N(g.written[writer].Load()))
 	begun := time.Now()
@@ -202,7 +202,7 @@ func (g *growing) read(c client, w *worker, _ int) error {
 }
 
 // endStep stores the result of a step, and starts the next step. The caller must hold mu.
-func (g *growing) endStep() {
+func (g *growthRun) endStep() {
 	elapsed := time.Since(g.begun)
 	r := growthResult{Keys: g.present, Puts: g.puts.throughput(elapsed), Gets: g.gets.throughput(elapsed), Errors: g.failed}
 	g.results = append(g.results, r)

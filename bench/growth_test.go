@@ -10,7 +10,7 @@ import (
 
 // Failed calls are counted. Only a system that does not recover aborts the measurement.
 func TestGrowthOutlastsFailures(t *testing.T) {
-	var g growing
+	var g growthRun
 	const recovers = 3 * growthTries // number of calls; every second call fails
 	calls := 0
 	err := g.repeat(func() error {
@@ -28,7 +28,7 @@ func TestGrowthOutlastsFailures(t *testing.T) {
 }
 
 func TestGrowthEndsAtALostKey(t *testing.T) {
-	var g growing
+	var g growthRun
 	if err := g.repeat(func() error { return leveldb.ErrNotFound }); !errors.Is(err, leveldb.ErrNotFound) || g.failed > 0 {
 		t.Errorf("%v, after %d failures that were only counted", err, g.failed)
 	}

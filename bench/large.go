@@ -215,7 +215,7 @@ func (l *largeRun) awaitCompactions(_ context.Context, m *largeResult) (err erro
 		}
 		return total
 	}
-	q := quietness{window: time.Second, share: 0.15, limit: memberPatience}
+	q := idleThreshold{window: time.Second, share: 0.15, limit: memberTimeout}
 	m.BacklogSeconds = q.await(0, cpu, func() bool { return false }).Seconds()
 	m.DiskBytes = l.largestDir(everyMember)
 	return err
@@ -266,7 +266,7 @@ func (l *largeRun) observeStart(i int) (footprint, error) {
 		if err := l.start(i); err != nil {
 			return err
 		}
-		_, _, err := l.members[i].serves()
+		_, _, err := l.members[i].awaitServing()
 		return err
 	})
 }
@@ -291,7 +291,7 @@ func (l *largeRun) killLeader(_ context.Context, m *largeResult) error {
 		return err
 	}
 	err = l.withClient(func(probe groupClient) (err error) {
-		m.Failover, err = loseLeader(l.group, l.members[leader], probe)
+		m.Failover, err = killLeaderUnderLoad(l.group, l.members[leader], probe)
 		return err
 	})
 	if err != nil {

@@ -33,7 +33,7 @@ const (
 )
 
 // clusterPair holds the two linked clusters.
-type linked struct {
+type clusterPair struct {
 	dbs  [2]*skiff.DB
 	took [2]delays // indexed by the receiving cluster
 }
@@ -44,7 +44,7 @@ type delays struct {
 }
 
 func measureLinks(ctx context.Context, c config, dir string, r *results) (err error) {
-	var l linked
+	var l clusterPair
 	for i := range l.dbs {
 		cluster := &cluster{}
 		defer func() { err = errors.Join(err, cluster.close()) }()
@@ -96,7 +96,7 @@ func measureLinks(ctx context.Context, c config, dir string, r *results) (err er
 
 // write writes to both clusters for the duration d, at a combined target rate, or as fast as
 // possible if rate is 0. It returns the achieved rate.
-func (l *linked) write(ctx context.Context, d time.Duration, rate float64) (float64, error) {
+func (l *clusterPair) write(ctx context.Context, d time.Duration, rate float64) (float64, error) {
 	var writing sync.WaitGroup
 	var puts atomic.Int64
 	errs := make([]error, 2*linkClients)
@@ -128,7 +128,7 @@ func (l *linked) write(ctx context.Context, d time.Duration, rate float64) (floa
 }
 
 // receive records the delays of the writes that cluster i receives from its partner.
-func (l *linked) receive(ctx context.Context, i int) {
+func (l *clusterPair) receive(ctx context.Context, i int) {
 	for commit, err := range l.dbs[i].Watch(ctx, util.BytesPrefix(fmt.Appendf(nil, "%d/", 1-i))) {
 		if err != nil {
 			return
@@ -143,7 +143,7 @@ func (l *linked) receive(ctx context.Context, i int) {
 }
 
 // settle writes a final key to each cluster, and waits until the partner has received it.
-func (l *linked) settle(ctx context.Context) error {
+func (l *clusterPair) settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	for i, db := range l.dbs {
@@ -165,7 +165,7 @@ func (l *linked) settle(ctx context.Context) error {
 }
 
 // result summarizes and clears the delays recorded since the last call.
-func (l *linked) result(load, rate float64) linkResult {
+func (l *clusterPair) result(load, rate float64) linkResult {
 	var took []time.Duration
 	for i := range l.took {
 		l.took[i].mu.Lock()

@@ -23,7 +23,7 @@ type load struct {
 }
 
 func startLoad(g *group, clients int) (*load, error) {
-	ctx, cancel := patiently()
+	ctx, cancel := memberContext()
 	l := &load{end: cancel, begun: make([]time.Time, clients), latest: time.Now()}
 	l.changed = sync.NewCond(&l.mu)
 	for i := range clients {

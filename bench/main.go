@@ -53,7 +53,7 @@ func start(args []string) error {
 		case "member":
 			return runMember(args[1:])
 		case "contest":
-			return host(args[1:], contest)
+			return host(args[1:], serveSubject)
 		case "grow":
 			return host(args[1:], grow)
 		}

@@ -58,7 +58,7 @@ func paragraphs(all ...string) string {
 }
 
 // sig3 formats a measured value with three significant digits.
-func figure(x float64) string {
+func sig3(x float64) string {
 	if x == 0 || math.IsNaN(x) || math.IsInf(x, 0) {
 		return fmt.Sprint(x)
 	}
@@ -84,9 +84,9 @@ func percent(share float64) string { return fmt.Sprintf("%.1f%%", 100*share) }
 
 func seconds(s float64) string {
 	if s < 1 {
-		return figure(s*1e3) + " ms"
+		return sig3(s*1e3) + " ms"
 	}
-	return figure(s) + " s"
+	return sig3(s) + " s"
 }
 
 func fromMicros(us float64) string { return seconds(us / 1e6) }
@@ -95,11 +95,11 @@ func fromMicros(us float64) string { return seconds(us / 1e6) }
 func size[N int64 | uint64 | float64](bytes N) string {
 	switch b := float64(bytes); {
 	case b >= 1e9:
-		return figure(b/1e9) + " GB"
+		return sig3(b/1e9) + " GB"
 	case b >= 1e6:
-		return figure(b/1e6) + " MB"
+		return sig3(b/1e6) + " MB"
 	default:
-		return figure(b/1e3) + " kB"
+		return sig3(b/1e3) + " kB"
 	}
 }
 

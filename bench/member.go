@@ -112,7 +112,7 @@ func runMember(args []string) error {
 		if c == "stop" {
 			return m.stop()
 		}
-		answer, err := obey(m, c)
+		answer, err := execCommand(m, c)
 		if err != nil {
 			answer = "error " + strings.ReplaceAll(err.Error(), "\n", "; ")
 		}
@@ -140,7 +140,7 @@ func awaitLocal(m member, key string) {
 }
 
 // execCommand executes a command from the parent, and returns the reply line.
-func obey(m member, command string) (string, error) {
+func execCommand(m member, command string) (string, error) {
 	verb, argument, _ := strings.Cut(command, " ")
 	begun := time.Now()
 	var err error
@@ -164,8 +164,8 @@ func memberDir(dir string, index int) string { return filepath.Join(dir, strconv
 
 // memberTimeout is the timeout of all requests to a child process. It only detects hangs, and must
 // be long enough for the transfer of a large state.
-const memberPatience = 30 * time.Minute
+const memberTimeout = 30 * time.Minute
 
-func patiently() (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(context.Background(), memberPatience, errors.New("the benchmark lost patience"))
+func memberContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(context.Background(), memberTimeout, errors.New("the benchmark lost patience"))
 }

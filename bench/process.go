@@ -72,13 +72,13 @@ func (p *process) next() (line, error) {
 			return l, fmt.Errorf("the process has exited: %w", errors.Join(io.ErrUnexpectedEOF, p.err))
 		}
 		return l, nil
-	case <-time.After(memberPatience):
-		return line{}, fmt.Errorf("the process has not answered for %v", memberPatience)
+	case <-time.After(memberTimeout):
+		return line{}, fmt.Errorf("the process has not answered for %v", memberTimeout)
 	}
 }
 
 // awaitStage waits until the process reports a startup stage, and returns the time since the exec.
-func (p *process) reaches(stage string) (time.Duration, error) {
+func (p *process) awaitStage(stage string) (time.Duration, error) {
 	l, err := p.next()
 	if err == nil && l.text != stage {
 		err = fmt.Errorf("the process says %q", l.text)
@@ -90,9 +90,9 @@ func (p *process) reaches(stage string) (time.Duration, error) {
 }
 
 // awaitServing waits for both startup stages of a member, and returns the time to each.
-func (p *process) serves() (local, linearizable time.Duration, err error) {
-	if local, err = p.reaches("local"); err == nil {
-		linearizable, err = p.reaches("linearizable")
+func (p *process) awaitServing() (local, linearizable time.Duration, err error) {
+	if local, err = p.awaitStage("local"); err == nil {
+		linearizable, err = p.awaitStage("linearizable")
 	}
 	return local, linearizable, err
 }
@@ -109,7 +109,7 @@ func (p *process) ask(command string) (string, error) {
 }
 
 // exec sends a command, and returns its duration in seconds, as measured by the member.
-func (p *process) order(command string) (float64, error) {
+func (p *process) exec(command string) (float64, error) {
 	answer, err := p.ask(command)
 	if err != nil {
 		return 0, err

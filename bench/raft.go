@@ -151,12 +151,12 @@ func (s *raftState) ApplyBatch(logs []*raft.Log) []any {
 	return responses
 }
 
-func (s *raftState) Snapshot() (raft.FSMSnapshot, error) { return nothing{}, nil }
+func (s *raftState) Snapshot() (raft.FSMSnapshot, error) { return emptySnapshot{}, nil }
 
 func (s *raftState) Restore(r io.ReadCloser) error { return r.Close() }
 
 // emptySnapshot is a raft.FSMSnapshot without data.
-type nothing struct{}
+type emptySnapshot struct{}
 
-func (nothing) Persist(sink raft.SnapshotSink) error { return sink.Close() }
-func (nothing) Release()                             {}
+func (emptySnapshot) Persist(sink raft.SnapshotSink) error { return sink.Close() }
+func (emptySnapshot) Release()                             {}

@@ -58,7 +58,7 @@ type reply struct {
 
 // serveSubject stores the keys, prints "ready", and serves the parent's requests until "stop" or
 // EOF on standard input.
-func contest(o hostOptions, c *cluster) error {
+func serveSubject(o hostOptions, c *cluster) error {
 	leader, err := c.awaitLeader()
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ func contest(o hostOptions, c *cluster) error {
 	return in.Err()
 }
 
-func dispatch(c contestant, line []byte) (r reply) {
+func dispatch(c subject, line []byte) (r reply) {
 	var q request
 	err := json.Unmarshal(line, &q)
 	switch {

@@ -89,7 +89,7 @@ func titleOf(system string) string {
 func renderLinks(r results) string {
 	t := newTable("offered load", "puts per second, both clusters", "replication lag, p50", "p99", "longest")
 	for _, l := range r.Links {
-		t.add(fmt.Sprintf("%.0f%%", 100*l.Load), figure(l.PutsPerSecond), seconds(l.P50Millis/1e3), seconds(l.P99Millis/1e3), seconds(l.MaxMillis/1e3))
+		t.add(fmt.Sprintf("%.0f%%", 100*l.Load), sig3(l.PutsPerSecond), seconds(l.P50Millis/1e3), seconds(l.P99Millis/1e3), seconds(l.MaxMillis/1e3))
 	}
 	return t.String()
 }
@@ -141,8 +141,8 @@ func renderIdle(r results) string {
 func renderGrowth(r results) string {
 	t := newTable("system", "keys", "puts per second", "p99", "longest", "gets per second", "p99", "longest", "errors")
 	for _, g := range r.Growth {
-		t.add(titleOf(g.System), count(g.Keys), figure(g.Puts.OpsPerSecond), fromMicros(g.Puts.P99Micros), fromMicros(g.Puts.MaxMicros),
-			figure(g.Gets.OpsPerSecond), fromMicros(g.Gets.P99Micros), fromMicros(g.Gets.MaxMicros), unlessZero(g.Errors))
+		t.add(titleOf(g.System), count(g.Keys), sig3(g.Puts.OpsPerSecond), fromMicros(g.Puts.P99Micros), fromMicros(g.Puts.MaxMicros),
+			sig3(g.Gets.OpsPerSecond), fromMicros(g.Gets.P99Micros), fromMicros(g.Gets.MaxMicros), unlessZero(g.Errors))
 	}
 	return t.String()
 }

@@ -35,13 +35,13 @@ func bySize(all []largeResult, rows []largeRow) string {
 }
 
 func (t throughput) String() string {
-	return fmt.Sprintf("%s (p99 %s)", figure(t.OpsPerSecond), fromMicros(t.P99Micros))
+	return fmt.Sprintf("%s (p99 %s)", sig3(t.OpsPerSecond), fromMicros(t.P99Micros))
 }
 
 // renderLarge renders the durations and rates at each size.
 func renderLarge(r results) string {
 	return bySize(r.Large, []largeRow{
-		{"load since the previous size, keys per second", func(m largeResult) string { return figure(m.LoadBatches.OpsPerSecond * batched) }},
+		{"load since the previous size, keys per second", func(m largeResult) string { return sig3(m.LoadBatches.OpsPerSecond * batched) }},
 		{"batch of 100, p99 / longest", func(m largeResult) string {
 			return fromMicros(m.LoadBatches.P99Micros) + " / " + fromMicros(m.LoadBatches.MaxMicros)
 		}},
@@ -60,7 +60,7 @@ func renderLarge(r results) string {
 
 // renderSizing renders the disk, memory and CPU usage of one member at each size.
 func renderSizing(r results) string {
-	cores := func(f footprint) string { return figure(f.CPUSeconds / f.Seconds) }
+	cores := func(f footprint) string { return sig3(f.CPUSeconds / f.Seconds) }
 	return bySize(r.Large, []largeRow{
 		{"disk, at rest", func(m largeResult) string { return size(m.DiskBytes) }},
 		{"disk, peak during the load", func(m largeResult) string { return size(m.Load.PeakDiskBytes) }},
@@ -74,7 +74,7 @@ func renderSizing(r results) string {
 		{"peak memory, sending a snapshot", func(m largeResult) string { return size(m.Transfer.SenderPeakRSSBytes) }},
 		{"peak memory, receiving a snapshot", func(m largeResult) string { return size(m.Receiver.PeakRSSBytes) }},
 		{"CPU time per loaded key", func(m largeResult) string {
-			return figure(1e6*m.Load.CPUSeconds/(m.LoadBatches.OpsPerSecond*batched*m.Load.Seconds)) + " µs"
+			return sig3(1e6*m.Load.CPUSeconds/(m.LoadBatches.OpsPerSecond*batched*m.Load.Seconds)) + " µs"
 		}},
 		{"cores busy, load", func(m largeResult) string { return cores(m.Load) }},
 		{"cores busy, gets and puts", func(m largeResult) string { return cores(m.Serving) }},

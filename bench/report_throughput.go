@@ -54,7 +54,7 @@ type column struct {
 }
 
 // metricColumn returns a column that shows one metric of a system.
-func measured(title, system string, cell func(measurement) string) column {
+func metricColumn(title, system string, cell func(measurement) string) column {
 	return column{title, func(c caseResult) string {
 		m, ok := c.of(system)
 		switch {
@@ -68,7 +68,7 @@ func measured(title, system string, cell func(measurement) string) column {
 }
 
 func rate(system string) column {
-	return measured(titleOf(system), system, func(m measurement) string { return figure(median(m.Rates)) })
+	return metricColumn(titleOf(system), system, func(m measurement) string { return sig3(median(m.Rates)) })
 }
 
 const weaker = "†"
@@ -184,7 +184,7 @@ func (r throughputResult) goalLine(ours string) string {
 func renderSustained(r throughputResult) string {
 	var columns []column
 	for _, name := range []string{"skiff", "dragonboat", "raft", "skiff-dial", "etcd", "nats"} {
-		columns = append(columns, measured(titleOf(name), name, func(m measurement) string { return figure(m.sustained()) }))
+		columns = append(columns, metricColumn(titleOf(name), name, func(m measurement) string { return sig3(m.sustained()) }))
 	}
 	table := r.byCase(func(c caseResult) bool {
 		return slices.Contains([]string{"put, leader", "batch of 100, leader", "put of 1 MiB, leader"}, c.Workload)
@@ -208,10 +208,10 @@ func renderLocks(r throughputResult) string {
 func renderWatches(r throughputResult) string {
 	var latency, memory []column
 	for _, name := range []string{"skiff", "skiff-dial", "etcd"} {
-		latency = append(latency, measured(titleOf(name)+", p50 / p99", name, func(m measurement) string {
+		latency = append(latency, metricColumn(titleOf(name)+", p50 / p99", name, func(m measurement) string {
 			return fromMicros(m.Latency.P50Micros) + " / " + fromMicros(m.Latency.P99Micros)
 		}))
-		memory = append(memory, measured(titleOf(name)+", memory per watcher", name, func(m measurement) string {
+		memory = append(memory, metricColumn(titleOf(name)+", memory per watcher", name, func(m measurement) string {
 			if m.BytesPerWatcher == 0 {
 				return ""
 			}
@@ -285,9 +285,9 @@ func renderDetails(r throughputResult) string {
 	for _, c := range r.Cases {
 		for _, m := range c.Systems {
 			ops := float64(m.Ops)
-			t.add(c.Workload, count(c.Callers), m.System, figure(median(m.Rates)), figure(m.sustained()),
-				figure(m.Latency.P50Micros), figure(m.Latency.P99Micros), figure(m.Latency.P999Micros),
-				figure(1e6*m.CPUSeconds/ops), figure(float64(m.Allocs)/ops), figure(float64(m.AllocBytes)/ops),
+			t.add(c.Workload, count(c.Callers), m.System, sig3(median(m.Rates)), sig3(m.sustained()),
+				sig3(m.Latency.P50Micros), sig3(m.Latency.P99Micros), sig3(m.Latency.P999Micros),
+				sig3(1e6*m.CPUSeconds/ops), sig3(float64(m.Allocs)/ops), sig3(float64(m.AllocBytes)/ops),
 				size(m.PeakRSSBytes), unlessZero(m.LeaderChanges), unlessZero(m.Errors))
 		}
 	}

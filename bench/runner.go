@@ -45,14 +45,14 @@ type runner struct {
 	keys    int
 
 	// The current case.
-	workload workload
-	length   time.Duration // length of a slice
-	workers  []*worker     // kept across slices, so that slices do not repeat the same keys
-	setup    *setup
-	op       operation
-	result   measurement
-	latency  histogram
-	rested   usage // usage at the end of the latest turn
+	workload  workload
+	length    time.Duration // length of a slice
+	workers   []*worker     // kept across slices, so that slices do not repeat the same keys
+	setup     *setup
+	op        operation
+	result    measurement
+	latency   histogram
+	lastUsage usage // usage at the end of the latest turn
 }
 
 func (r *runner) begin(c benchCase, slice time.Duration) (err error) {
@@ -84,7 +84,7 @@ func (r *runner) begin(c benchCase, slice time.Duration) (err error) {
 	r.result.BytesPerWatcher = r.setup.bytesPerWatcher
 	r.drain()
 	resetOwnPeak()
-	r.rested = ownUsage()
+	r.lastUsage = ownUsage()
 	return nil
 }
 
@@ -126,8 +126,8 @@ func (r *runner) slice() error {
 		return err
 	}
 	m, before := &r.result, ownUsage()
-	m.WaitSeconds += before.at.Sub(r.rested.at).Seconds()
-	m.WaitCPUSeconds += (before.cpu - r.rested.cpu).Seconds()
+	m.WaitSeconds += before.at.Sub(r.lastUsage.at).Seconds()
+	m.WaitCPUSeconds += (before.cpu - r.lastUsage.cpu).Seconds()
 	if !r.workload.slow { // wakes the threads and refills the CPU's caches
 		m.add(repeatFor(r.length/8, r.op, r.workers))
 	}
@@ -136,10 +136,10 @@ func (r *runner) slice() error {
 	m.Rates = append(m.Rates, math.Round(100*timed.rate())/100)
 	r.latency.addAll(r.workers)
 	m.DrainSeconds += r.drain().Seconds()
-	r.rested = ownUsage()
-	m.CPUSeconds += (r.rested.cpu - before.cpu).Seconds()
-	m.Allocs += r.rested.allocs - before.allocs
-	m.AllocBytes += r.rested.allocBytes - before.allocBytes
+	r.lastUsage = ownUsage()
+	m.CPUSeconds += (r.lastUsage.cpu - before.cpu).Seconds()
+	m.Allocs += r.lastUsage.allocs - before.allocs
+	m.AllocBytes += r.lastUsage.allocBytes - before.allocBytes
 	return nil
 }
 

@@ -64,7 +64,7 @@ func TestQuietness(t *testing.T) {
 				now := time.Since(begun)
 				return now/10 + max(0, min(now, c.until)-c.from)
 			}
-			q := quietness{window: 20 * ms, share: 0.25, limit: time.Second}
+			q := idleThreshold{window: 20 * ms, share: 0.25, limit: time.Second}
 			busy := q.await(c.least, cpu, func() bool { return time.Since(begun) < c.blocked })
 			if waited := time.Since(begun); busy != c.busy || waited != c.waited {
 				t.Errorf("%s: busy for %v of %v, want %v of %v", c.name, busy, waited, c.busy, c.waited)

@@ -18,7 +18,7 @@ func (c benchCase) String() string { return fmt.Sprintf("%s (callers: %d)", c.Wo
 
 // subject is a running system under test. Each method returns only when the system is idle again,
 // so that its background work does not run during another system's turn.
-type contestant interface {
+type subject interface {
 	// begin prepares a case and warms it up. It returns errUnsupported if the system cannot run it.
 	begin(c benchCase, slice time.Duration) error
 	// slice runs the case for one slice.
@@ -28,9 +28,9 @@ type contestant interface {
 }
 
 // namedSubject is a subject with the name of its system.
-type entrant struct {
+type namedSubject struct {
 	name string
-	contestant
+	subject
 }
 
 // schedule defines how the systems alternate. In each round, every system runs for one time slice,
@@ -55,10 +55,10 @@ func (s schedule) turns(label string, n int) [][]int {
 }
 
 // run measures one case on the subjects that support it. Only one subject runs at a time.
-func (s schedule) run(ctx context.Context, c benchCase, entrants []entrant) (caseResult, error) {
+func (s schedule) run(ctx context.Context, c benchCase, subjects []namedSubject) (caseResult, error) {
 	result := caseResult{benchCase: c}
-	var able []entrant
-	for _, e := range entrants {
+	var able []namedSubject
+	for _, e := range subjects {
 		switch err := e.begin(c, s.Slice); err {
 		case nil:
 			able = append(able, e)

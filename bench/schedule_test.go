@@ -62,10 +62,10 @@ func (s *scripted) slice() error {
 
 func (s *scripted) end() (measurement, error) { return measurement{Rates: s.rates}, nil }
 
-func entrantsOf(log *[]string, all ...*scripted) (entrants []entrant) {
+func entrantsOf(log *[]string, all ...*scripted) (entrants []namedSubject) {
 	for _, s := range all {
 		s.log = log
-		entrants = append(entrants, entrant{s.name, s})
+		entrants = append(entrants, namedSubject{s.name, s})
 	}
 	return entrants
 }

@@ -72,7 +72,7 @@ func measureSizes(ctx context.Context, c config, dir string, r *results) error {
 func measureSize(keys int, system, dir string, transfer bool) (r sizeResult, err error) {
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	r.System, r.Keys = system, keys
-	if err := measureAlone(&r, filepath.Join(dir, "one")); err != nil || !transfer {
+	if err := measureSingleNode(&r, filepath.Join(dir, "one")); err != nil || !transfer {
 		return r, err
 	}
 	r.SnapshotTransfer, err = measureTransfer(keys, system, filepath.Join(dir, "three"))
@@ -80,7 +80,7 @@ func measureSize(keys int, system, dir string, transfer bool) (r sizeResult, err
 }
 
 // measureSingleNode measures snapshots and restarts on a single-node cluster.
-func measureAlone(r *sizeResult, dir string) error {
+func measureSingleNode(r *sizeResult, dir string) error {
 	g, err := openGroup(r.System, dir, 1, func(*memberOptions) {})
 	if err != nil {
 		return err
@@ -130,7 +130,7 @@ func measureSnapshot(g *group, write func() error) (r snapshotResult, err error)
 	if err != nil {
 		return r, err
 	}
-	if r.Seconds, err = m.order("snapshot"); err != nil {
+	if r.Seconds, err = m.exec("snapshot"); err != nil {
 		return r, err
 	}
 	after, err := m.use()
@@ -163,7 +163,7 @@ func measureRestart(g *group, write func() error, end func(*process) error) (r r
 	if err := g.start(0); err != nil {
 		return r, err
 	}
-	local, linearizable, err := g.members[0].serves()
+	local, linearizable, err := g.members[0].awaitServing()
 	if err != nil {
 		return r, err
 	}

@@ -29,7 +29,7 @@ func openSkiffMember(o memberOptions) (member, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := patiently()
+	ctx, cancel := memberContext()
 	defer cancel()
 	return skiffMember{n}, n.Start(ctx)
 }
@@ -58,13 +58,13 @@ func (m skiffMember) readLinearizable(key []byte) error {
 func (m skiffMember) leads() bool { return m.node.State() == skiff.StateLeader }
 
 func (m skiffMember) snapshot() error {
-	ctx, cancel := patiently()
+	ctx, cancel := memberContext()
 	defer cancel()
 	return m.node.Snapshot(ctx)
 }
 
 func (m skiffMember) compact() error {
-	ctx, cancel := patiently()
+	ctx, cancel := memberContext()
 	defer cancel()
 	return m.node.DB().WithContext(ctx).CompactRange(util.Range{})
 }
@@ -72,7 +72,7 @@ func (m skiffMember) compact() error {
 func (m skiffMember) stop() error { return m.node.Stop(context.Background()) }
 
 func dialSkiffGroup(addrs []string) (groupClient, error) {
-	ctx, cancel := patiently()
+	ctx, cancel := memberContext()
 	defer cancel()
 	db, err := skiff.Dial(ctx, addrs, skiff.DialOptions{})
 	if err != nil {

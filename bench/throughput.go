@@ -43,7 +43,7 @@ func (c caseResult) ratio(a, b string) (estimate, bool) {
 func measureThroughput(ctx context.Context, c config, dir string, r *results) error {
 	r.Throughput = &throughputResult{Schedule: c.schedule, Keys: c.keys, Baseline: c.baseline}
 	cases := c.cases()
-	open, err := openContestants(ctx, c, dir, cases)
+	open, err := openSubjects(ctx, c, dir, cases)
 	defer func() {
 		for _, p := range open {
 			p.kill()
@@ -54,13 +54,13 @@ func measureThroughput(ctx context.Context, c config, dir string, r *results) er
 	}
 	for i, bc := range cases {
 		progress("case %d of %d: %s", i+1, len(cases), bc)
-		var entrants []entrant
+		var subjects []namedSubject
 		for _, s := range c.systems {
 			if s.runs(bc) {
-				entrants = append(entrants, entrant{s.name, remote{open[s.name]}})
+				subjects = append(subjects, namedSubject{s.name, remote{open[s.name]}})
 			}
 		}
-		result, err := c.schedule.run(ctx, bc, entrants)
+		result, err := c.schedule.run(ctx, bc, subjects)
 		if err != nil {
 			return fmt.Errorf("%s: %w", bc, err)
 		}
@@ -78,7 +78,7 @@ func measureThroughput(ctx context.Context, c config, dir string, r *results) er
 
 // openSubjects starts a process for each system that has a case to run, one after the other. The
 // caller must kill the processes, even after an error.
-func openContestants(ctx context.Context, c config, dir string, cases []benchCase) (map[string]*process, error) {
+func openSubjects(ctx context.Context, c config, dir string, cases []benchCase) (map[string]*process, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func openContestants(ctx context.Context, c config, dir string, cases []benchCas
 		p, err := startProcess(program, o.args("contest"))
 		if err == nil {
 			open[s.name] = p
-			_, err = p.reaches("ready")
+			_, err = p.awaitStage("ready")
 		}
 		if err != nil {
 			return open, fmt.Errorf("%s: %w", s.name, err)

@@ -79,7 +79,7 @@ func (g *group) refill(sender, lost int) (r transferResult, err error) {
 	if err := g.start(lost); err != nil {
 		return r, err
 	}
-	took, err := g.members[lost].reaches("local")
+	took, err := g.members[lost].awaitStage("local")
 	if err != nil {
 		return r, err
 	}
@@ -91,7 +91,7 @@ func (g *group) refill(sender, lost int) (r transferResult, err error) {
 	if err != nil {
 		return r, err
 	}
-	if _, err := g.members[lost].reaches("linearizable"); err != nil {
+	if _, err := g.members[lost].awaitStage("linearizable"); err != nil {
 		return r, err
 	}
 	// A new etcd member becomes ready only after another write.
@@ -116,7 +116,7 @@ func (g *group) prepareTransfer(c groupClient, lost, keys int) error {
 		}
 	} else {
 		for _, m := range without(g.members, lost) {
-			if _, err := m.order("snapshot"); err != nil {
+			if _, err := m.exec("snapshot"); err != nil {
 				return err
 			}
 		}

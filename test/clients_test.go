@@ -34,7 +34,7 @@ func startClient(t testing.TB, program, name string, addresses ...string) *clien
 		t.Fatal(err)
 	}
 	c := &client{t: t, name: name, log: log, saw: map[string]int{}, changed: make(chan struct{}, 1)}
-	c.process, err = process.Start(append([]string{program, name}, addresses...), c.hear, log)
+	c.process, err = process.Start(append([]string{program, name}, addresses...), c.handleOutput, log)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func startClient(t testing.TB, program, name string, addresses ...string) *clien
 }
 
 // handleOutput handles a line of the client's output.
-func (c *client) hear(line []byte) {
+func (c *client) handleOutput(line []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var name string

@@ -28,8 +28,8 @@ func TestUpgradeOfReleasedStates(t *testing.T) {
 				testmode.OnlyDeep(t)
 			}
 			t.Parallel()
-			m := foundMixed(t, state)
-			m.takeTurns()
+			m := bootstrapMixed(t, state)
+			m.upgradeAndDowngrade()
 			m.upgradeLast()
 			m.wantNothingLost()
 			m.useOldCommand()
@@ -48,7 +48,7 @@ type mixed struct {
 
 // bootstrapMixed bootstraps a cluster of the released version. Its Raft log is truncated, so a node
 // without data needs a snapshot transfer.
-func foundMixed(t *testing.T, state released.State) *mixed {
+func bootstrapMixed(t *testing.T, state released.State) *mixed {
 	sources, programs := released.Sources(t, state), t.TempDir()
 	old, oldClient, newClient := filepath.Join(programs, "skiff"), filepath.Join(programs, "old"), filepath.Join(programs, "new")
 	if err := errors.Join(
@@ -106,7 +106,7 @@ func (m *mixed) wipe(i int, command string) {
 	received := m.Await(i, func(e cluster.Event) bool { return e.Event == skiff.KindSnapshotReceived })
 	m.Stop(i)
 	m.Wipe(i)
-	m.Exchange(i, command)
+	m.SwapBinary(i, command)
 	m.Wait(received, "node %d receives a snapshot from node %d", i, m.Leader())
 }
 
@@ -128,28 +128,28 @@ func (m *mixed) readBusily(leader int) {
 	}
 }
 
-const today = "" // selects the current version's binary
+const currentVersion = "" // selects the current version's binary
 
 // upgradeAndDowngrade upgrades nodes 0 and 1, and temporarily downgrades node 0. Node 2 keeps the
 // released version, so the feature level does not rise.
-func (m *mixed) takeTurns() {
+func (m *mixed) upgradeAndDowngrade() {
 	m.t.Helper()
 	m.work("with nodes of %s", m.release)
 	m.lead(2)
-	m.wipe(0, today)
+	m.wipe(0, currentVersion)
 	m.work("with a node of today that follows nodes of %s", m.release)
 	m.lead(0)
 	m.work("with a leader of today and followers of %s", m.release)
 	m.readBusily(0)
-	m.Exchange(1, today)
+	m.SwapBinary(1, currentVersion)
 	m.wipe(2, m.old)
 	m.lead(2)
 	m.work("with a leader of %s and followers of today", m.release)
 	m.writeInBackground()
-	m.Exchange(0, m.old)
+	m.SwapBinary(0, m.old)
 	m.lead(0)
 	m.work("with a node that went back to %s and leads", m.release)
-	m.Exchange(0, today)
+	m.SwapBinary(0, currentVersion)
 
 	level := m.stats(2).SupportedLevel
 	for _, i := range m.Members() {
@@ -217,7 +217,7 @@ func (m *mixed) cursor(i int) string {
 func (m *mixed) upgradeLast() {
 	m.t.Helper()
 	before := m.stats(0).FeatureLevel
-	m.Exchange(2, today)
+	m.SwapBinary(2, currentVersion)
 	for _, i := range m.Members() {
 		for ctx := bounded(m.t); ; m.work("while the feature level rises") {
 			stats := m.stats(i)

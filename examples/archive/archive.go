@@ -34,7 +34,7 @@ type event struct{ key, value []byte }
 
 // clusterTimeout is how long a write waits for a cluster before it tries the next cluster. It is
 // longer than an election.
-const patience = 5 * time.Second
+const clusterTimeout = 5 * time.Second
 
 // layout describes the location of each machine, and which machines host the members of each
 // cluster.
@@ -132,7 +132,7 @@ func (c *cluster) database(ctx context.Context) (*skiff.DB, error) {
 	select {
 	case <-c.connected:
 		return c.db, nil
-	case <-time.After(patience):
+	case <-time.After(clusterTimeout):
 		return nil, errors.New("none of its machines has answered yet")
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -170,7 +170,7 @@ func (a *archive) put(ctx context.Context, e event, level skiff.CommitLevel) err
 }
 
 func (c *cluster) put(ctx context.Context, e event, level skiff.CommitLevel) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
 	db, err := c.database(ctx)
 	if err != nil {

@@ -88,10 +88,10 @@ func serve(ctx context.Context, l layout, machine, dir string) (err error) {
 			continue
 		}
 		all := l.addresses(cluster)
-		founders := all[:min(copies, len(all))]
+		initialMembers := all[:min(copies, len(all))]
 		node, err := skiff.New(network.Address(cluster), skiff.Options{
 			Network: network, Dir: filepath.Join(dir, cluster), Region: here.Region, Zone: here.Zone,
-			Peers: founders, Expect: len(founders), Join: all,
+			Peers: initialMembers, Expect: len(initialMembers), Join: all,
 		})
 		if err == nil {
 			err = node.Start(ctx)

@@ -65,14 +65,14 @@ func run(ctx context.Context, out io.Writer, places int) (err error) {
 		return err
 	}
 	for i := range places {
-		if err := printPrice(out, place(dir, i)); err != nil {
+		if err := printPrice(out, siteDir(dir, i)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func place(dir string, i int) string { return filepath.Join(dir, fmt.Sprintf("place%d", i+1)) }
+func siteDir(dir string, i int) string { return filepath.Join(dir, fmt.Sprintf("place%d", i+1)) }
 
 // distribute brings all sites up to date. A real site runs mirror.Run itself, with a client from
 // skiff.Dial.
@@ -80,7 +80,7 @@ func distribute(ctx context.Context, centre *skiff.DB, dir string, places int) e
 	var wg sync.WaitGroup
 	results := make([]error, places)
 	for i := range places {
-		wg.Go(func() { results[i] = update(ctx, centre, place(dir, i)) })
+		wg.Go(func() { results[i] = update(ctx, centre, siteDir(dir, i)) })
 	}
 	wg.Wait()
 	return errors.Join(results...)

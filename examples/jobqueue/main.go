@@ -43,7 +43,7 @@ func run(ctx context.Context, out io.Writer, dbs []*skiff.DB, jobs, workers int,
 			return err
 		}
 	}
-	if err := mayfly(ctx, newQueue(dbs[0])); err != nil {
+	if err := takeJobAndDie(ctx, newQueue(dbs[0])); err != nil {
 		return err
 	}
 	if err := workAll(ctx, out, dbs, workers, effort); err != nil {
@@ -58,7 +58,7 @@ func run(ctx context.Context, out io.Writer, dbs []*skiff.DB, jobs, workers int,
 }
 
 // takeJobAndDie simulates a worker, "mayfly", that takes a job and dies.
-func mayfly(ctx context.Context, q queue) error {
+func takeJobAndDie(ctx context.Context, q queue) error {
 	if err := newQueue(q.db.WithTTL(time.Second)).alive.Put(ctx, "mayfly", true); err != nil {
 		return err
 	}
@@ -268,14 +268,14 @@ func (q queue) update(ctx context.Context, fn func(tx *skiff.Tx) error) error {
 }
 
 // writeTimeout is the timeout of a write.
-const patience = 5 * time.Second
+const writeTimeout = 5 * time.Second
 
 // settle runs a write, and resolves an unknown outcome. Simply repeating such a write could add a
 // job twice, or take two jobs. Resolve reports whether the write was applied. If not, the write
 // never will be, the error is skiff.ErrNotApplied, and a retry is safe. If ctx is done before the
 // outcome is known, a taken job stays assigned to the worker, whose next call of take returns it.
 func (q queue) settle(ctx context.Context, write func(ctx context.Context) error) error {
-	bounded, cancel := context.WithTimeout(ctx, patience)
+	bounded, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	err := write(bounded)
 	var e *skiff.Error

@@ -81,13 +81,13 @@ func run(ctx context.Context, out io.Writer, nights int) (err error) {
 // the given number of nights.
 func serve(ctx context.Context, db *skiff.DB, name string, nights int, written chan<- string) {
 	for ctx.Err() == nil {
-		office, err := lock.Take(ctx, db, "nightly", lock.Options{TTL: 2 * time.Second, Value: []byte(name)})
+		leadership, err := lock.Take(ctx, db, "nightly", lock.Options{TTL: 2 * time.Second, Value: []byte(name)})
 		if err != nil {
 			return
 		}
-		for ; nights > 0 && office.Context().Err() == nil && ctx.Err() == nil; nights-- {
+		for ; nights > 0 && leadership.Context().Err() == nil && ctx.Err() == nil; nights-- {
 			time.Sleep(night)
-			if work(ctx, db, name, office.Condition()) != nil {
+			if work(ctx, db, name, leadership.Condition()) != nil {
 				continue
 			}
 			select {
@@ -95,7 +95,7 @@ func serve(ctx context.Context, db *skiff.DB, name string, nights int, written c
 			case <-ctx.Done():
 			}
 		}
-		_ = office.Close(ctx) // otherwise the next leader would have to wait for the TTL
+		_ = leadership.Close(ctx) // otherwise the next leader would have to wait for the TTL
 		if nights == 0 {
 			return
 		}

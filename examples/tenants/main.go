@@ -245,8 +245,8 @@ func (p *process) db(ctx context.Context, group string) (*skiff.DB, error) {
 
 // follow watches the customer list, and starts and stops databases to match, until ctx is done.
 func (p *process) follow(ctx context.Context) {
-	ends := map[string]context.CancelCauseFunc{} // by group
-	persist(ctx, listGroup, func() error {
+	cancels := map[string]context.CancelCauseFunc{} // by group
+	retryUntilDone(ctx, listGroup, func() error {
 		list, err := p.db(ctx, listGroup)
 		if err != nil {
 			return err
@@ -262,7 +262,7 @@ func (p *process) follow(ctx context.Context) {
 					continue
 				}
 				for number := 1; number <= c.Number; number++ {
-					p.set(ctx, ends, groupOf(string(change.Key), number), number == c.Number && c.Active)
+					p.set(ctx, cancels, groupOf(string(change.Key), number), number == c.Number && c.Active)
 				}
 			}
 		}
@@ -271,14 +271,14 @@ func (p *process) follow(ctx context.Context) {
 }
 
 // set starts the database of a customer or, if it is not active, stops it and removes its data.
-func (p *process) set(ctx context.Context, ends map[string]context.CancelCauseFunc, group string, active bool) {
-	end, known := ends[group]
+func (p *process) set(ctx context.Context, cancels map[string]context.CancelCauseFunc, group string, active bool) {
+	cancel, known := cancels[group]
 	if !known {
-		ctx, end = context.WithCancelCause(ctx)
-		ends[group] = end
+		ctx, cancel = context.WithCancelCause(ctx)
+		cancels[group] = cancel
 	}
 	if !active {
-		end(errDropped)
+		cancel(errDropped)
 	}
 	if known {
 		return
@@ -297,7 +297,7 @@ func (p *process) set(ctx context.Context, ends map[string]context.CancelCauseFu
 // serve runs the node of a group until ctx is done. If the node fails, for example on a full disk,
 // serve restarts it. The other groups are not affected.
 func (p *process) serve(ctx context.Context, group string) {
-	persist(ctx, group, func() error {
+	retryUntilDone(ctx, group, func() error {
 		node, err := p.node(group)
 		if err == nil {
 			err = node.Start(ctx)
@@ -336,7 +336,7 @@ func (p *process) node(group string) (*skiff.Node, error) {
 }
 
 // retryUntilDone calls do repeatedly until ctx is done. It waits a second between calls.
-func persist(ctx context.Context, what string, do func() error) {
+func retryUntilDone(ctx context.Context, what string, do func() error) {
 	for ctx.Err() == nil {
 		err := do()
 		if ctx.Err() != nil {

@@ -39,12 +39,12 @@ func main() {
 }
 
 // callTimeout is how long a call may take while nodes restart on a busy machine.
-const patience = time.Minute
+const callTimeout = time.Minute
 
 func run(name string, addresses []string) error {
 	stopped, release := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer release()
-	db, err := skiff.Dial(context.Background(), addresses, skiff.DialOptions{RequestTimeout: patience})
+	db, err := skiff.Dial(context.Background(), addresses, skiff.DialOptions{RequestTimeout: callTimeout})
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func write(ctx context.Context, db *skiff.DB, name string) error {
 }
 
 func increment(db *skiff.DB) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	return db.Update(ctx, func(tx *skiff.Tx) error {
 		value, err := tx.Get([]byte("count"))

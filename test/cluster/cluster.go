@@ -89,12 +89,12 @@ func New(t testing.TB, o Options) *Cluster {
 	for range o.Nodes {
 		c.newNode()
 	}
-	c.found()
+	c.bootstrap()
 	return c
 }
 
 // bootstrap starts the nodes for the first time, as the initial members of a cluster.
-func (c *Cluster) found() {
+func (c *Cluster) bootstrap() {
 	c.t.Helper()
 	var ready []<-chan struct{}
 	for _, n := range c.nodes {
@@ -118,7 +118,7 @@ func (c *Cluster) addresses() (addresses []string) {
 // dialAll creates the client that knows all nodes. It is closed when the test finishes.
 func (c *Cluster) dialAll() {
 	c.t.Helper()
-	ctx, cancel := patience()
+	ctx, cancel := timeoutContext()
 	defer cancel()
 	db, err := skiff.Dial(ctx, c.addresses(), skiff.DialOptions{})
 	if err != nil {
@@ -189,7 +189,7 @@ func (c *Cluster) must(err error, what string, args ...any) {
 // does not cause failures.
 const settleTime = 5 * time.Minute
 
-func patience() (context.Context, context.CancelFunc) {
+func timeoutContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), settleTime)
 }
 

@@ -37,7 +37,7 @@ func (l *listeners) await(wanted func(Event) bool) <-chan struct{} {
 	return came
 }
 
-func (l *listeners) tell(e Event) {
+func (l *listeners) notify(e Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for came, wanted := range l.waiting {
@@ -61,7 +61,7 @@ type leaders struct {
 }
 
 // observe updates the leader from an event.
-func (l *leaders) heard(e Event) {
+func (l *leaders) observe(e Event) {
 	leader := e.Leader
 	if e.Event == skiff.KindLeading {
 		leader = e.Node
@@ -80,7 +80,7 @@ func (l *leaders) latest() string {
 }
 
 // handleOutput handles a line that a node prints to standard output.
-func (c *Cluster) hear(n *node, line []byte) {
+func (c *Cluster) handleOutput(n *node, line []byte) {
 	var e Event
 	if err := json.Unmarshal(line, &e); err != nil {
 		c.t.Errorf("node %d prints %q: %v", n.number, line, err)
@@ -88,10 +88,10 @@ func (c *Cluster) hear(n *node, line []byte) {
 	}
 	switch e.Event {
 	case skiff.KindStarted:
-		n.born()
+		n.onStarted()
 	case skiff.KindStopped:
-		c.must(n.died(), "node %d", n.number)
+		c.must(n.onStopped(), "node %d", n.number)
 	}
-	c.leaders.heard(e)
-	n.tell(e)
+	c.leaders.observe(e)
+	n.notify(e)
 }

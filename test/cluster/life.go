@@ -17,7 +17,7 @@ import (
 
 // nodeRun is one run of a node, from its start until it stops, with a client handle for that run.
 // Once the run is over, the handle cannot reach any node, not even the restarted node.
-type life struct {
+type nodeRun struct {
 	outside
 	connecting sync.WaitGroup
 	handle     atomic.Pointer[skiff.DB] // nil until the node responds
@@ -26,15 +26,15 @@ type life struct {
 	ended      time.Time // set by retired.add
 }
 
-func newLife(address string) *life {
-	l := &life{}
+func newNodeRun(address string) *nodeRun {
+	l := &nodeRun{}
 	l.over, l.end = context.WithCancel(context.Background())
 	l.connecting.Go(func() { l.connect(address) })
 	return l
 }
 
 // connect creates the handle. It retries for as long as the node is unreachable.
-func (l *life) connect(address string) {
+func (l *nodeRun) connect(address string) {
 	for l.over.Err() == nil {
 		ctx, cancel := context.WithTimeout(l.over, 5*time.Second)
 		db, err := skiff.Dial(ctx, []string{address}, skiff.DialOptions{
@@ -54,7 +54,7 @@ func (l *life) connect(address string) {
 }
 
 // Dial implements skiff.Transport.
-func (l *life) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn, error) {
+func (l *nodeRun) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn, error) {
 	if l.over.Err() != nil {
 		return nil, fmt.Errorf("dial %s, which has ended: %w", address, syscall.ECONNREFUSED)
 	}
@@ -62,13 +62,13 @@ func (l *life) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn,
 }
 
 // retired holds finished runs whose handles may still be in use.
-type retired []*life
+type retired []*nodeRun
 
 // longestHold is longer than any use of a handle.
 const longestHold = 3 * time.Minute
 
 // add retires a finished run, and closes the handles that were retired more than longestHold ago.
-func (r *retired) add(l *life) error {
+func (r *retired) add(l *nodeRun) error {
 	l.end()
 	l.ended = time.Now()
 	*r = append(*r, l)
@@ -89,7 +89,7 @@ func (r retired) close() error {
 	return errors.Join(errs...)
 }
 
-func (l *life) close() error {
+func (l *nodeRun) close() error {
 	l.end()
 	l.connecting.Wait()
 	if db := l.handle.Load(); db != nil {

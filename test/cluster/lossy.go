@@ -59,19 +59,19 @@ func (c Lossy) disk(i int) *lossyDisk { return c.node(i).disk.(*lossyDisk) }
 
 // FillDisk implements nemesis.Disks.
 func (c Lossy) FillDisk(i int) {
-	c.node(i).excuse()
+	c.node(i).allowExit()
 	c.disk(i).Fill()
 }
 
 // FailDisk implements nemesis.Disks.
 func (c Lossy) FailDisk(i int) {
-	c.node(i).excuse()
+	c.node(i).allowExit()
 	c.disk(i).FailSyncs()
 }
 
 // FailWrites makes all writes of a node fail with EIO, until HealDisk.
 func (c Lossy) FailWrites(i int) {
-	c.node(i).excuse()
+	c.node(i).allowExit()
 	c.disk(i).FailWrites(syscall.EIO)
 }
 
@@ -88,7 +88,7 @@ func (c Lossy) IgnoreSyncs() {
 		c.disk(i).IgnoreSyncs()
 		n := c.node(i)
 		n.mu.Lock()
-		n.lies = true
+		n.ignoresSyncs = true
 		n.mu.Unlock()
 	}
 }
@@ -101,7 +101,7 @@ func (c Lossy) AllSettle() bool {
 	defer cancel()
 	for _, i := range c.Members() {
 		for err := c.read(ctx, i); err != nil; err = c.read(ctx, i) {
-			if ctx.Err() != nil || errors.Is(err, skiff.ErrFailed) || slices.ContainsFunc(c.Members(), c.hasEnded) {
+			if ctx.Err() != nil || errors.Is(err, skiff.ErrFailed) || slices.ContainsFunc(c.Members(), c.hasExited) {
 				return false
 			}
 			time.Sleep(10 * time.Millisecond)
@@ -121,4 +121,4 @@ func (c Lossy) read(ctx context.Context, i int) error {
 	return err
 }
 
-func (c Lossy) hasEnded(i int) bool { return c.node(i).current() == nil }
+func (c Lossy) hasExited(i int) bool { return c.node(i).current() == nil }

@@ -40,7 +40,7 @@ func (c *Cluster) awaitVoter(n *node) {
 func (c *Cluster) Remove(i int) {
 	c.t.Helper()
 	n := c.node(i)
-	n.excuse() // it stops when it learns of the removal
+	n.allowExit() // it stops when it learns of the removal
 	c.eventually("remove", func(ctx context.Context) error {
 		return c.client.Cluster().Leave(ctx, n.address)
 	})
@@ -55,7 +55,7 @@ func (c *Cluster) Remove(i int) {
 // eventually retries an operation until it succeeds, and fails the test after settleTime.
 func (c *Cluster) eventually(what string, attempt func(context.Context) error) {
 	c.t.Helper()
-	ctx, cancel := patience()
+	ctx, cancel := timeoutContext()
 	defer cancel()
 	for {
 		err := attempt(ctx)

@@ -30,12 +30,12 @@ type node struct {
 	log     *os.File // the node's standard error, across restarts
 	removed bool     // guarded by Cluster.mu
 
-	mu      sync.Mutex
-	process *process.Process // nil while the test keeps the node down
-	life    *life            // nil while the process is not running the node
-	former  retired
-	excused bool // an injected fault may make the process exit
-	lies    bool // the disk ignores syncs, so the process may exit at any time
+	mu           sync.Mutex
+	process      *process.Process // nil while the test keeps the node down
+	run          *nodeRun         // nil while the process is not running the node
+	former       retired
+	mayExit      bool // an injected fault may make the process exit
+	ignoresSyncs bool // the disk ignores syncs, so the process may exit at any time
 }
 
 // newNode creates a node with a host and a disk, without starting it.
@@ -90,17 +90,17 @@ func (c *Cluster) start(n *node, others string) {
 	if c.full != nil {
 		log = c.full
 	}
-	p, err := process.Start(command, func(line []byte) { c.hear(n, line) }, log)
+	p, err := process.Start(command, func(line []byte) { c.handleOutput(n, line) }, log)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	n.process, n.excused = p, false
+	n.process, n.mayExit = p, false
 	go c.watch(n, p)
 }
 
 // SwapBinary restarts a node with another skiff binary, such as a released version. "" means the
 // current version. It waits until the node has caught up and is a voter.
-func (c *Cluster) Exchange(i int, command string) {
+func (c *Cluster) SwapBinary(i int, command string) {
 	c.t.Helper()
 	c.Stop(i)
 	c.node(i).command = cmp.Or(command, c.binary)
@@ -116,7 +116,7 @@ func (c *Cluster) watch(n *node, p *process.Process) {
 	defer n.mu.Unlock()
 	switch {
 	case n.process != p: // it was stopped by the test
-	case n.excused || n.lies:
+	case n.mayExit || n.ignoresSyncs:
 		c.t.Logf("node %d has ended by itself: %v", n.number, p.Err())
 	default:
 		c.t.Errorf("node %d has ended by itself: %v", n.number, p.Err())
@@ -125,19 +125,19 @@ func (c *Cluster) watch(n *node, p *process.Process) {
 
 // onStarted and onStopped handle the node's Started and Stopped events. One process can restart its
 // node several times.
-func (n *node) born() {
+func (n *node) onStarted() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.process != nil { // otherwise the test is stopping it
-		n.life = newLife(n.address)
+		n.run = newNodeRun(n.address)
 	}
 }
 
-func (n *node) died() error {
+func (n *node) onStopped() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	l := n.life
-	n.life = nil
+	l := n.run
+	n.run = nil
 	if l == nil {
 		return nil
 	}
@@ -166,10 +166,10 @@ func (n *node) handle() *skiff.DB {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.life == nil {
+	if n.run == nil {
 		return nil
 	}
-	return n.life.handle.Load()
+	return n.run.handle.Load()
 }
 
 // release marks the node as down, and returns its process, or nil if it was down already.
@@ -182,12 +182,12 @@ func (n *node) release() *process.Process {
 }
 
 // AllowExit allows a node's process to exit by itself, until its next start.
-func (c *Cluster) Excuse(i int) { c.node(i).excuse() }
+func (c *Cluster) AllowExit(i int) { c.node(i).allowExit() }
 
-func (n *node) excuse() {
+func (n *node) allowExit() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.excused = true
+	n.mayExit = true
 }
 
 // kill kills the process, and reports whether the node was up.
@@ -200,7 +200,7 @@ func (n *node) kill() (wasUp bool, err error) {
 		return true, err
 	}
 	<-p.Done()
-	return true, n.died()
+	return true, n.onStopped()
 }
 
 // crash simulates a power loss of the node's host, including its disk.
@@ -223,11 +223,11 @@ func (n *node) stop() error {
 	}
 	select {
 	case <-p.Done():
-		return errors.Join(p.Err(), n.died())
+		return errors.Join(p.Err(), n.onStopped())
 	case <-time.After(settleTime):
 		err := p.Signal(syscall.SIGKILL)
 		<-p.Done()
-		return errors.Join(fmt.Errorf("not within %v", settleTime), err, n.died())
+		return errors.Join(fmt.Errorf("not within %v", settleTime), err, n.onStopped())
 	}
 }
 

@@ -41,7 +41,7 @@ func (c *Cluster) CheckResources() {
 			if err == nil && open > maxFiles {
 				err = fmt.Errorf("%d file descriptors are open, of which there may be %d", open, maxFiles)
 			}
-			return errors.Join(err, strangers(n.disk.Path()))
+			return errors.Join(err, checkNoStrayFiles(n.disk.Path()))
 		})
 	}
 }
@@ -51,7 +51,7 @@ var known = regexp.MustCompile(`^(LOCK|skiff\.json|raft/(log|stable)\.db|raft/wa
 	`state/CURRENT|state/state-[0-9a-f]+/(CURRENT(\.bak)?|LOCK|LOG(\.old)?|MANIFEST-\d+|\d+\.(log|ldb)))$`)
 
 // checkNoStrayFiles returns an error if dir contains unknown files, or more than one state store.
-func strangers(dir string) error {
+func checkNoStrayFiles(dir string) error {
 	states := map[string]bool{}
 	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		switch {

@@ -144,8 +144,8 @@ func (c *Cluster) loseAnswers(ctx context.Context, db *skiff.DB) (err error) {
 // loseAnswer repeats a write with a growing timeout, until the timeout is too short for the reply,
 // but the write still has the wanted result. It returns the token of that write.
 func loseAnswer(ctx context.Context, db *skiff.DB, want error, write func(context.Context) error) (skiff.Token, error) {
-	for patience := time.Duration(0); ctx.Err() == nil; patience = (patience + 10*time.Microsecond) % (20 * time.Millisecond) {
-		short, cancel := context.WithTimeout(ctx, patience)
+	for timeout := time.Duration(0); ctx.Err() == nil; timeout = (timeout + 10*time.Microsecond) % (20 * time.Millisecond) {
+		short, cancel := context.WithTimeout(ctx, timeout)
 		err := write(short)
 		cancel()
 		var lost *skiff.Error

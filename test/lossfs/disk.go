@@ -23,11 +23,11 @@ type disk struct {
 	root   *entry
 	last   uint64 // last number that was assigned to an entry
 
-	trouble trouble
+	faults injectedFaults
 }
 
 // injectedFaults holds the active faults. A failed write changes nothing.
-type trouble struct {
+type injectedFaults struct {
 	full       bool          // no space left
 	failWrites syscall.Errno // 0: writes succeed
 	failSyncs  bool          // with EIO
@@ -66,26 +66,26 @@ func (d *disk) wipe() {
 	d.root = d.newDirectory(0o755)
 }
 
-func (d *disk) set(change func(*trouble)) {
+func (d *disk) set(change func(*injectedFaults)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	change(&d.trouble)
+	change(&d.faults)
 }
 
 // sync makes a file or directory durable, unless a fault prevents that.
 func (d *disk) sync(e *entry) syscall.Errno {
 	d.mu.Lock()
-	slow := d.trouble.slow
+	slow := d.faults.slow
 	d.mu.Unlock()
 	time.Sleep(slow)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
-	case d.trouble.ignore:
-	case d.trouble.failSyncs && e.file != nil:
+	case d.faults.ignore:
+	case d.faults.failSyncs && e.file != nil:
 		e.file.failSync(d.random)
 		return syscall.EIO
-	case d.trouble.failSyncs:
+	case d.faults.failSyncs:
 		return syscall.EIO
 	case e.file != nil:
 		e.file.sync()
@@ -98,10 +98,10 @@ func (d *disk) sync(e *entry) syscall.Errno {
 // writable returns the error of a write, or 0. needsSpace is set for writes that need new pages or
 // names.
 func (d *disk) writable(needsSpace bool) syscall.Errno {
-	if d.trouble.full && needsSpace {
+	if d.faults.full && needsSpace {
 		return syscall.ENOSPC
 	}
-	return d.trouble.failWrites
+	return d.faults.failWrites
 }
 
 // crash applies a loss to all unsynced data. The remaining data becomes durable.
@@ -124,7 +124,7 @@ func (d *disk) loseIn(dir *directory, l loss) {
 }
 
 // crashRandomly calls crash with a random kind of loss, and returns that kind.
-func (d *disk) crashSomehow() loss {
+func (d *disk) crashRandomly() loss {
 	d.mu.Lock()
 	l := losses[d.random.IntN(len(losses))]
 	d.mu.Unlock()

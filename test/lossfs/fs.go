@@ -101,7 +101,7 @@ func (f *FS) Close() error {
 
 // Crash loses some of the unsynced data, and returns a description of the loss.
 func (f *FS) Crash() (what string, err error) {
-	err = f.remount(func() { what = f.disk.crashSomehow().String() })
+	err = f.remount(func() { what = f.disk.crashRandomly().String() })
 	return what, err
 }
 
@@ -119,20 +119,22 @@ func (f *FS) remount(change func()) error {
 }
 
 // Fill makes writes that need space fail with ENOSPC, until Heal.
-func (f *FS) Fill() { f.disk.set(func(t *trouble) { t.full = true }) }
+func (f *FS) Fill() { f.disk.set(func(t *injectedFaults) { t.full = true }) }
 
 // FailWrites makes all changes fail, until Heal.
-func (f *FS) FailWrites(with syscall.Errno) { f.disk.set(func(t *trouble) { t.failWrites = with }) }
+func (f *FS) FailWrites(with syscall.Errno) {
+	f.disk.set(func(t *injectedFaults) { t.failWrites = with })
+}
 
 // FailSyncs makes syncs fail with EIO, until Heal. As in the kernel's own file systems, some of the
 // data then never reaches the disk, not even by later syncs, although it can still be read.
-func (f *FS) FailSyncs() { f.disk.set(func(t *trouble) { t.failSyncs = true }) }
+func (f *FS) FailSyncs() { f.disk.set(func(t *injectedFaults) { t.failSyncs = true }) }
 
 // SlowSyncs makes each sync take longer, until Heal.
-func (f *FS) SlowSyncs(by time.Duration) { f.disk.set(func(t *trouble) { t.slow = by }) }
+func (f *FS) SlowSyncs(by time.Duration) { f.disk.set(func(t *injectedFaults) { t.slow = by }) }
 
 // Heal clears all faults except IgnoreSyncs.
-func (f *FS) Heal() { f.disk.set(func(t *trouble) { *t = trouble{ignore: t.ignore} }) }
+func (f *FS) Heal() { f.disk.set(func(t *injectedFaults) { *t = injectedFaults{ignore: t.ignore} }) }
 
 // IgnoreSyncs makes all later syncs report success without effect, like a disk that lies.
-func (f *FS) IgnoreSyncs() { f.disk.set(func(t *trouble) { t.ignore = true }) }
+func (f *FS) IgnoreSyncs() { f.disk.set(func(t *injectedFaults) { t.ignore = true }) }

@@ -102,7 +102,7 @@ func TestContentAfterCrash(t *testing.T) {
 		},
 		"syncs are ignored": {
 			func(s *script) {
-				s.d.trouble.ignore = true
+				s.d.faults.ignore = true
 				s.create("a")
 				s.write("a", 0, "A")
 				s.sync("a")
@@ -180,11 +180,11 @@ func (s *script) syncNames()       { s.t.Helper(); s.ok(s.d.sync(s.d.root)) }
 
 func (s *script) failSync(name string) {
 	s.t.Helper()
-	s.d.trouble.failSyncs = true
+	s.d.faults.failSyncs = true
 	if failure := s.d.sync(s.file(name)); failure != syscall.EIO {
 		s.t.Fatal(failure)
 	}
-	s.d.trouble.failSyncs = false
+	s.d.faults.failSyncs = false
 }
 
 func (s *script) rename(name, newName string) {

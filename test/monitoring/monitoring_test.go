@@ -40,7 +40,7 @@ const (
 	fourth = "/ip4/10.0.0.4/tcp/9490"
 )
 
-var troubles = map[string]trouble{
+var troubles = map[string]scenario{
 	"a healthy cluster": {nodes: 3, lasts: 20 * time.Minute, each: put, certificates: 365 * day},
 	"all nodes are down": {
 		nodes: 1, lasts: 8 * time.Minute, prepare: kill(0),
@@ -187,7 +187,7 @@ func TestAlertsAreExplained(t *testing.T) {
 // The alerts and the dashboard use metrics and labels that exist.
 func TestMetricsExist(t *testing.T) {
 	t.Parallel()
-	s := trouble{nodes: 1, lasts: time.Minute, certificates: day, prepare: requireFiveVoters}.observe(t)
+	s := scenario{nodes: 1, lasts: time.Minute, certificates: day, prepare: requireFiveVoters}.observe(t)
 	expressions := slices.Concat(slices.Collect(maps.Values(panels(t, troubled[0])))...)
 	for _, rule := range rules(t) {
 		expressions = append(expressions, rule.Expr)
@@ -221,7 +221,7 @@ func selectors(t *testing.T, text string) (all []*parser.VectorSelector) {
 func TestDashboard(t *testing.T) {
 	t.Parallel()
 	scraped := 0
-	s := trouble{nodes: 3, lasts: 7 * time.Minute, certificates: day, each: func(c *clustertest.Cluster) {
+	s := scenario{nodes: 3, lasts: 7 * time.Minute, certificates: day, each: func(c *clustertest.Cluster) {
 		if scraped++; scraped == 24 { // after six minutes
 			clustertest.NoErr(c.T, c.Node(0).TransferLeadership(clustertest.Context(c.T), third))
 		}

@@ -28,7 +28,7 @@ var (
 )
 
 // scenario describes a cluster that has a problem for a while.
-type trouble struct {
+type scenario struct {
 	nodes        int           // voters
 	readReplica  bool          // add a read replica
 	certificates time.Duration // certificate lifetime; 0 for no TLS
@@ -51,10 +51,10 @@ type gauges map[model.LabelValue]model.SampleValue
 
 // busy is a large cluster with many writes, so a rule that mixes it up with another cluster gives
 // wrong results.
-var busy = trouble{nodes: 1, writes: 1e6, gauges: gauges{"skiff_log_commit_index": 1e9, "skiff_applied_index": 1e9}}
+var busy = scenario{nodes: 1, writes: 1e6, gauges: gauges{"skiff_log_commit_index": 1e9, "skiff_applied_index": 1e9}}
 
 // observe runs the scenario's cluster and a healthy cluster, and scrapes both every 15 s.
-func (tr trouble) observe(t *testing.T) *scrapes {
+func (tr scenario) observe(t *testing.T) *scrapes {
 	s := newScrapes()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, neighbor := tr.start(t), busy.start(t)
@@ -79,7 +79,7 @@ func (tr trouble) observe(t *testing.T) *scrapes {
 }
 
 // start returns a running cluster whose first node leads.
-func (tr trouble) start(t *testing.T) *clustertest.Cluster {
+func (tr scenario) start(t *testing.T) *clustertest.Cluster {
 	c := clustertest.OnDisks(t, tr.nodes, 1)
 	c.Options.HeartbeatTimeout = 2 * time.Second
 	c.Options.SnapshotInterval = 10 * time.Second
@@ -105,7 +105,7 @@ func (tr trouble) start(t *testing.T) *clustertest.Cluster {
 }
 
 // metrics returns the metrics of the nodes that were not killed.
-func (tr trouble) metrics(t *testing.T, c *clustertest.Cluster, elapsed time.Duration) model.Vector {
+func (tr scenario) metrics(t *testing.T, c *clustertest.Cluster, elapsed time.Duration) model.Vector {
 	samples := gather(t, slices.DeleteFunc(slices.Clone(c.Nodes), func(n *skiff.Node) bool { return n == nil })...)
 	samples = slices.DeleteFunc(samples, func(s *model.Sample) bool { return s.Metric[model.MetricNameLabel] == tr.without })
 	periods := elapsed.Minutes() / 5

@@ -89,7 +89,7 @@ func (p *Proxy) Close() error {
 
 // accept forwards each accepted connection to the connection that dial returns for it.
 func (p *Proxy) accept(l net.Listener, dial func(net.Conn) (net.Conn, error)) {
-	if !p.keep(l) {
+	if !p.track(l) {
 		return
 	}
 	p.working.Go(func() {
@@ -98,19 +98,19 @@ func (p *Proxy) accept(l net.Listener, dial func(net.Conn) (net.Conn, error)) {
 			if err != nil {
 				return // the listener was closed
 			}
-			p.working.Go(func() { p.lead(c, dial) })
+			p.working.Go(func() { p.forward(c, dial) })
 		}
 	})
 }
 
 // forward dials the far side, and copies data in both directions until either connection is closed.
-func (p *Proxy) lead(near net.Conn, dial func(net.Conn) (net.Conn, error)) {
-	if !p.keep(near) {
+func (p *Proxy) forward(near net.Conn, dial func(net.Conn) (net.Conn, error)) {
+	if !p.track(near) {
 		return
 	}
 	defer p.drop(near)
 	far, err := dial(near)
-	if err != nil || !p.keep(far) {
+	if err != nil || !p.track(far) {
 		return
 	}
 	defer p.drop(far)
@@ -128,7 +128,7 @@ func (p *Proxy) lead(near net.Conn, dial func(net.Conn) (net.Conn, error)) {
 }
 
 // track registers a listener or connection for Close. After Close, it closes c and returns false.
-func (p *Proxy) keep(c io.Closer) bool {
+func (p *Proxy) track(c io.Closer) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.open == nil {

@@ -75,7 +75,7 @@ func NewWriter(e *Env, cmd *cobra.Command) *Client {
 }
 
 // withCommitLevel returns db with the commit level from --commit.
-func (c *Client) committing(db *skiff.DB) (*skiff.DB, error) {
+func (c *Client) withCommitLevel(db *skiff.DB) (*skiff.DB, error) {
 	level, members := skiff.CommitQuorum, []string(nil)
 	for _, word := range commitWords(c.commit) {
 		places, number, _ := strings.Cut(word, "=")
@@ -163,11 +163,11 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 	if err != nil {
 		return err
 	}
-	patience := c.Timeout
-	if patience == c.defaultTimeout { // a default of minutes is too long for a wrong address
-		patience = min(patience, RequestTimeout)
+	dialTimeout := c.Timeout
+	if dialTimeout == c.defaultTimeout { // a default of minutes is too long for a wrong address
+		dialTimeout = min(dialTimeout, RequestTimeout)
 	}
-	dialCtx, cancel := context.WithTimeout(ctx, patience)
+	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 	connected := func() {}
 	if !o.Pin { // no notice if pinned: other nodes have already responded
 		connected = c.ReportWaiting(strings.Join(nodes, ", "))
@@ -185,7 +185,7 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 	case "stale":
 		db = db.WithConsistency(skiff.StaleReads)
 	}
-	if db, err = c.committing(db); err != nil {
+	if db, err = c.withCommitLevel(db); err != nil {
 		return err
 	}
 	err = do(db)

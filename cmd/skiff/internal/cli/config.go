@@ -51,7 +51,7 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		path = getenv("SKIFF_CONFIG")
 	}
 	file, err := ReadConfig(path)
-	if err != nil && !isAboutCommands(cmd) {
+	if err != nil && !isMetaCommand(cmd) {
 		return err
 	}
 	for _, s := range []struct{ flag, variable, inFile string }{
@@ -85,7 +85,7 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 
 // isMetaCommand reports whether cmd is a help, version or completion command. These must work even
 // if the config file is invalid.
-func isAboutCommands(cmd *cobra.Command) bool {
+func isMetaCommand(cmd *cobra.Command) bool {
 	for ; cmd.HasParent(); cmd = cmd.Parent() {
 		if !cmd.Parent().HasParent() {
 			return slices.Contains([]string{"help", "version", "completion", cobra.ShellCompRequestCmd, cobra.ShellCompNoDescRequestCmd}, cmd.Name())

@@ -67,7 +67,7 @@ func (NoInput) Read([]byte) (int, error) {
 
 // ChildStdin returns the standard input for a child process. In a shell script it returns nil (the
 // null device), because os/exec would report the read error of [NoInput] after the child has run.
-func (e *Env) StdinOfCommands() io.Reader {
+func (e *Env) ChildStdin() io.Reader {
 	if _, script := e.Stdin.(NoInput); script {
 		return nil
 	}
@@ -77,7 +77,7 @@ func (e *Env) StdinOfCommands() io.Reader {
 // ChildStderr returns the standard error for a child process. It bypasses the asynchronous log,
 // which may drop lines, and whose pipe would stay open as long as any background process that the
 // child leaves behind.
-func (e *Env) StderrOfCommands() io.Writer {
+func (e *Env) ChildStderr() io.Writer {
 	if f := fileOf(e.Stderr); f != nil {
 		return f
 	}

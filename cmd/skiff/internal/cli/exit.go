@@ -35,7 +35,7 @@ func OutcomeOf(err error) Outcome {
 		return Outcome{8, "unknown_outcome"}
 	case errors.Is(err, skiff.ErrNotEverywhere):
 		return Outcome{10, "not_everywhere"}
-	case errors.Is(err, leveldb.ErrNotFound), errors.Is(err, skiff.ErrNotMember), errors.Is(err, ErrNoSuchRight), errors.Is(err, link.ErrNoPartner), errors.Is(err, mirror.ErrNoMirror), errors.Is(err, skiff.ErrLeaseEnded):
+	case errors.Is(err, leveldb.ErrNotFound), errors.Is(err, skiff.ErrNotMember), errors.Is(err, ErrNoSuchPermission), errors.Is(err, link.ErrNoPartner), errors.Is(err, mirror.ErrNoMirror), errors.Is(err, skiff.ErrLeaseEnded):
 		return Outcome{3, "not_found"}
 	case errors.Is(err, skiff.ErrDenied):
 		return Outcome{9, "denied"}
@@ -80,13 +80,13 @@ func (e *commandError) Error() string { return fmt.Sprintf("exit code %d", e.cod
 func ExitWith(code int) error { return &commandError{code} }
 
 // reportedError wraps an error whose message was already printed.
-type toldError struct{ error }
+type reportedError struct{ error }
 
-func (e *toldError) Unwrap() error { return e.error }
+func (e *reportedError) Unwrap() error { return e.error }
 
 // AlreadyReported wraps an error whose message the command has already printed. The result only
 // determines the exit code.
-func Told(err error) error { return &toldError{err} }
+func AlreadyReported(err error) error { return &reportedError{err} }
 
 // jsonError is the JSON format of errors that the help describes.
 type jsonError struct {
@@ -102,8 +102,8 @@ type jsonError struct {
 // one-line summary (see headlines). On a terminal, the full error is omitted if it would only
 // repeat the summary. Scripts and logs always get both, since they may match either line.
 func Report(w io.Writer, err error, asJSON bool) {
-	var told *toldError
-	if command := new(commandError); err == nil || errors.As(err, &told) || errors.As(err, &command) {
+	var reported *reportedError
+	if command := new(commandError); err == nil || errors.As(err, &reported) || errors.As(err, &command) {
 		return
 	}
 	o := OutcomeOf(err)
@@ -132,7 +132,7 @@ func Report(w io.Writer, err error, asJSON bool) {
 func Messages(err error) []string {
 	lines := strings.Split(err.Error(), "\n")
 	for i, line := range lines {
-		lines[i] = forCommands(strings.ReplaceAll(strings.TrimPrefix(line, "skiff: "), ": skiff: ", ": "))
+		lines[i] = useFlagNames(strings.ReplaceAll(strings.TrimPrefix(line, "skiff: "), ": skiff: ", ": "))
 	}
 	if token := tokenOf(err); token != "" && !errors.Is(err, skiff.ErrSessionExpired) && !errors.Is(err, skiff.ErrNotEverywhere) {
 		lines = append(lines, fmt.Sprintf("'skiff resolve %s' prints its result", token))
@@ -153,4 +153,4 @@ func tokenOf(err error) skiff.Token {
 }
 
 // ErrNoSuchPermission means that the role or permission to revoke does not exist.
-var ErrNoSuchRight = errors.New("not found")
+var ErrNoSuchPermission = errors.New("not found")

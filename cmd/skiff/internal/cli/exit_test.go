@@ -26,7 +26,7 @@ func TestOutcomes(t *testing.T) {
 		{&skiff.Error{Op: "put", Kind: skiff.ErrNotApplied, Err: skiff.ErrNoLeader}, Outcome{5, "no_leader"}},
 		{&skiff.Error{Op: "put", Kind: skiff.ErrNotApplied, Err: context.DeadlineExceeded}, Outcome{1, "error"}},
 		{leveldb.ErrNotFound, Outcome{3, "not_found"}},
-		{Told(leveldb.ErrNotFound), Outcome{3, "not_found"}},
+		{AlreadyReported(leveldb.ErrNotFound), Outcome{3, "not_found"}},
 		{&skiff.Error{Op: "commit", Kind: skiff.ErrConflict}, Outcome{4, "conflict"}},
 		{&skiff.Error{Op: "get", Kind: skiff.ErrNoLeader}, Outcome{5, "no_leader"}},
 		{fmt.Errorf("%w: nodes differ", ErrUnhealthy), Outcome{5, "unhealthy"}},

@@ -29,7 +29,7 @@ var apiName = regexp.MustCompile(`"(?:[^"\\]|\\.)*"` +
 
 // useFlagNames replaces the Go API names in a line of an error message with the equivalent flags
 // and commands.
-func forCommands(line string) string {
+func useFlagNames(line string) string {
 	return apiName.ReplaceAllStringFunc(line, func(found string) string {
 		name, flag, beside := strings.Cut(found, "--")
 		switch {

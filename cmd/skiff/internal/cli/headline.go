@@ -163,14 +163,14 @@ var failedNode = regexp.MustCompile(`(/\S+): ` + skiff.ErrFailed.Error() + `: ([
 // Errno values are not sent over the network, so it searches for their text.
 func nodeWithFullDisk(err error) string {
 	for _, match := range failedNode.FindAllStringSubmatch(withoutQuoted(err.Error()), -1) {
-		if saysDiskFull(match[2]) {
+		if mentionsDiskFull(match[2]) {
 			return address.Short(match[1])
 		}
 	}
 	return ""
 }
 
-func saysDiskFull(text string) bool {
+func mentionsDiskFull(text string) bool {
 	return strings.Contains(text, syscall.ENOSPC.Error()) || strings.Contains(text, syscall.EDQUOT.Error())
 }
 

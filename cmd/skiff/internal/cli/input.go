@@ -57,13 +57,13 @@ func Gunzip(r io.Reader) (io.Reader, error) {
 // in memory. It drops a carriage return before the newline. It also drops a byte-order mark at the
 // start of any line, because concatenated files contain several.
 type Lines struct {
-	Name    string
-	Number  int64 // line on which the current item starts; a CSV row can span several lines
-	within  int64 // line breaks inside the current item
-	max     int
-	warned  int
-	scanner *bufio.Scanner
-	current []byte // the current item, or the start of a line that is too long
+	Name       string
+	Number     int64 // line on which the current item starts; a CSV row can span several lines
+	lineBreaks int64 // line breaks inside the current item
+	max        int
+	warned     int
+	scanner    *bufio.Scanner
+	current    []byte // the current item, or the start of a line that is too long
 }
 
 func NewLines(name string, r io.Reader, max int) *Lines {
@@ -92,12 +92,12 @@ func (l *Lines) Next() ([]byte, error) {
 		case errors.Is(err, bufio.ErrTooLong):
 			err = l.explain(fmt.Errorf("line is longer than %d bytes", l.max))
 		}
-		return nil, &lineError{l.Name, l.Number + l.within + 1, err}
+		return nil, &lineError{l.Name, l.Number + l.lineBreaks + 1, err}
 	}
 	line := l.scanner.Bytes()
 	l.current = line
-	l.Number += l.within + 1
-	l.within = int64(bytes.Count(line, []byte{'\n'}))
+	l.Number += l.lineBreaks + 1
+	l.lineBreaks = int64(bytes.Count(line, []byte{'\n'}))
 	if l.Number == 1 && textfile.IsUTF16(line) {
 		return nil, l.Fail(textfile.ErrUTF16)
 	}

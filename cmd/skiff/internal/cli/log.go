@@ -11,11 +11,11 @@ import (
 )
 
 // logFlushTimeout is how long an exiting command waits for a slow reader of its log.
-const logPatience = 5 * time.Second
+const logFlushTimeout = 5 * time.Second
 
 // UseAsyncLog makes a long-running command write its log (standard error) asynchronously. If the
 // reader of the log blocks or goes away, the command keeps working, and still exits on a signal.
-func RunsForLong(e *Env, cmd *cobra.Command) {
+func UseAsyncLog(e *Env, cmd *cobra.Command) {
 	runE := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		e.Stderr = e.NewLog(e.Stderr, "%d lines are missing here: the log took them too slowly\n")
@@ -38,6 +38,6 @@ func (e *Env) NewLog(w io.Writer, gap string) io.Writer {
 // stuck.
 func (e *Env) FlushLogs() {
 	for _, l := range e.logs {
-		l.Flush(logPatience)
+		l.Flush(logFlushTimeout)
 	}
 }

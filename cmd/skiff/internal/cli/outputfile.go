@@ -104,7 +104,7 @@ func CreateOutput(path string) (*OutputFile, error) {
 	}
 	o := &OutputFile{f, path}
 	if old != nil {
-		if err := o.takeOver(old); err != nil {
+		if err := o.copyOwnerAndMode(old); err != nil {
 			o.Discard()
 			return nil, err
 		}
@@ -120,7 +120,7 @@ func isStdout(file fs.FileInfo) bool {
 // copyOwnerAndMode gives f the owner and mode of the file that it replaces. If the owner cannot be
 // set, which may require root, f loses its group and other permissions, because its group may
 // differ from the old file's.
-func (f *OutputFile) takeOver(old fs.FileInfo) error {
+func (f *OutputFile) copyOwnerAndMode(old fs.FileInfo) error {
 	mode := old.Mode().Perm()
 	if setOwner(f.File, old) != nil {
 		mode &= 0o700

@@ -12,8 +12,8 @@ const ProgressInterval = 250 * time.Millisecond
 
 // Progress shows how much of an input has been read, on a terminal only.
 type Progress struct {
-	bar   *progressbar.ProgressBar
-	begun bool
+	bar     *progressbar.ProgressBar
+	started bool
 }
 
 // NewProgress shows the progress of an input of size bytes; -1 means unknown.
@@ -50,10 +50,10 @@ func NewSteps(w io.Writer, steps int) *Progress {
 
 // Step marks the previous step, if any, as done, and shows the description of the next step.
 func (p *Progress) Step(next string) {
-	if p.begun {
+	if p.started {
 		_ = p.bar.Add(1)
 	}
-	p.begun = true
+	p.started = true
 	p.bar.Describe(next)
 }
 

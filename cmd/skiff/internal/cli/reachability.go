@@ -108,7 +108,7 @@ var causes = []struct{ sign, cause string }{
 
 // causeOf summarizes why a request to a node failed.
 func causeOf(text string) string {
-	if saysDiskFull(text) {
+	if mentionsDiskFull(text) {
 		return "disk full"
 	}
 	for _, c := range causes {

@@ -37,8 +37,8 @@ func LineWarning(line string) string {
 		return ""
 	case s.badJSON != nil:
 		return s.badJSON.Error() + "; it is read as in a shell, which drops quotes and splits at spaces; correct it, or put it into single quotes"
-	case s.needless != "":
-		return "the backslash in " + s.needless + " is dropped, as in a shell; to keep it, put the word into single quotes"
+	case s.needlessEscape != "":
+		return "the backslash in " + s.needlessEscape + " is dropped, as in a shell; to keep it, put the word into single quotes"
 	}
 	return ""
 }
@@ -54,8 +54,8 @@ func ExplainJSON(line string, err error) error {
 
 // splitter divides one line into words.
 type splitter struct {
-	needless string // the first escape sequence whose character needs no backslash
-	badJSON  error  // for the first word that looks like JSON, is invalid, and is not kept verbatim
+	needlessEscape string // the first escape sequence whose character needs no backslash
+	badJSON        error  // for the first word that looks like JSON, is invalid, and is not kept verbatim
 }
 
 func (s *splitter) split(line string) ([]string, error) {
@@ -99,8 +99,8 @@ func (s *splitter) firstWord(line string) (word string, size int, err error) {
 
 // noteEscape records the first unnecessary escape. rest is the text after the backslash.
 func (s *splitter) noteEscape(rest string) {
-	if c, _ := utf8.DecodeRuneInString(rest); s.needless == "" && !strings.ContainsRune(shellSpecial, c) {
-		s.needless = `\` + string(c)
+	if c, _ := utf8.DecodeRuneInString(rest); s.needlessEscape == "" && !strings.ContainsRune(shellSpecial, c) {
+		s.needlessEscape = `\` + string(c)
 	}
 }
 

@@ -31,7 +31,7 @@ type CLI struct {
 
 // On returns a CLI that uses the given nodes.
 func On(nodes ...string) *CLI {
-	return &CLI{Getenv: map[string]string{"SKIFF_NODES": strings.Join(nodes, ","), "SKIFF_TIMEOUT": Patience.String()}}
+	return &CLI{Getenv: map[string]string{"SKIFF_NODES": strings.Join(nodes, ","), "SKIFF_TIMEOUT": Timeout.String()}}
 }
 
 func (c *CLI) Run(t testing.TB, args ...string) Result {
@@ -118,7 +118,7 @@ func StartNode(t testing.TB, address string, o skiff.Options) *skiff.Node {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := node.Stop(Crashed()); err != nil {
+		if err := node.Stop(CanceledContext()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -133,10 +133,10 @@ func Single(t testing.TB) *CLI {
 
 // Timeout bounds operations that are normally quick. It is long enough for any machine load, so
 // only a hung test reaches it.
-const Patience = 5 * time.Minute
+const Timeout = 5 * time.Minute
 
 func Bounded(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -183,7 +183,7 @@ func Unmarshal(t *testing.T, text string, v any) {
 
 // CanceledContext returns a canceled context. Passing it to Stop stops a node immediately, without
 // a leadership transfer.
-func Crashed() context.Context {
+func CanceledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx

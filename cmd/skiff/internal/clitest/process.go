@@ -47,14 +47,14 @@ func StartProcess(t *testing.T, prepare func(*exec.Cmd), args ...string) *exec.C
 }
 
 // SignalAndWait sends signals to a process, and waits for it to exit.
-func End(t *testing.T, cmd *exec.Cmd, signals ...os.Signal) error {
+func SignalAndWait(t *testing.T, cmd *exec.Cmd, signals ...os.Signal) error {
 	t.Helper()
 	for _, s := range signals {
 		if err := cmd.Process.Signal(s); err != nil {
 			t.Error(err)
 		}
 	}
-	defer time.AfterFunc(Patience, func() { _ = cmd.Process.Kill() }).Stop()
+	defer time.AfterFunc(Timeout, func() { _ = cmd.Process.Kill() }).Stop()
 	return cmd.Wait()
 }
 

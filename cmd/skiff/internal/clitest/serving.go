@@ -53,7 +53,7 @@ func (s *Serving) AwaitReady(t *testing.T, address string) {
 // the background.
 func (s *Serving) AwaitLine(t *testing.T, begin string) string {
 	t.Helper()
-	defer time.AfterFunc(Patience, s.Mute).Stop()
+	defer time.AfterFunc(Timeout, s.Mute).Stop()
 	for s.Log.Scan() {
 		if line := s.Log.Text(); strings.HasPrefix(line, begin) {
 			go func() {
@@ -70,7 +70,7 @@ func (s *Serving) AwaitLine(t *testing.T, begin string) string {
 // AwaitLines reads the log until it has seen a line with each of the prefixes, in any order.
 func (s *Serving) AwaitLines(t *testing.T, begins ...string) {
 	t.Helper()
-	defer time.AfterFunc(Patience, s.Mute).Stop()
+	defer time.AfterFunc(Timeout, s.Mute).Stop()
 	for len(begins) > 0 && s.Log.Scan() {
 		begins = slices.DeleteFunc(begins, func(begin string) bool { return strings.HasPrefix(s.Log.Text(), begin) })
 	}
@@ -84,7 +84,7 @@ func (s *Serving) AwaitCode(t *testing.T) int {
 	select {
 	case code := <-s.Code:
 		return code
-	case <-time.After(Patience):
+	case <-time.After(Timeout):
 		t.Fatal("does not end")
 		return 0
 	}
@@ -93,7 +93,7 @@ func (s *Serving) AwaitCode(t *testing.T) int {
 // HTTPAddress waits until the node has printed its HTTP address.
 func (s *Serving) HTTPAddress(t *testing.T) string {
 	t.Helper()
-	defer time.AfterFunc(Patience, s.Mute).Stop()
+	defer time.AfterFunc(Timeout, s.Mute).Stop()
 	for s.Log.Scan() {
 		if address, ok := strings.CutPrefix(s.Log.Text(), "http on "); ok {
 			return address

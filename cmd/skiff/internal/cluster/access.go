@@ -171,12 +171,12 @@ func revoke(cluster skiff.Cluster, ctx context.Context, name string, rights skif
 	}{{"read", role.Read, rights.Read}, {"write", role.Write, rights.Write}, {"create", role.Create, rights.Create}} {
 		for _, p := range r.gone {
 			if !slices.ContainsFunc(r.has, func(has []byte) bool { return bytes.Equal(has, p) }) {
-				return fmt.Errorf("%w: role %q has no right to %s %q, but %s", cli.ErrNoSuchRight, name, r.right, p, quoted(texts(r.has)))
+				return fmt.Errorf("%w: role %q has no right to %s %q, but %s", cli.ErrNoSuchPermission, name, r.right, p, quoted(texts(r.has)))
 			}
 		}
 	}
 	if rights.Administer && !role.Administer {
-		return fmt.Errorf("%w: role %q may not administer", cli.ErrNoSuchRight, name)
+		return fmt.Errorf("%w: role %q may not administer", cli.ErrNoSuchPermission, name)
 	}
 	return cluster.Revoke(ctx, name, rights)
 }
@@ -191,7 +191,7 @@ func roleNamed(ctx context.Context, cluster skiff.Cluster, name string) (skiff.R
 			return r, nil
 		}
 	}
-	return skiff.Role{}, fmt.Errorf("%w: there is no role %q", cli.ErrNoSuchRight, name)
+	return skiff.Role{}, fmt.Errorf("%w: there is no role %q", cli.ErrNoSuchPermission, name)
 }
 
 func newRemoveRoleCmd(e *cli.Env) *cobra.Command {

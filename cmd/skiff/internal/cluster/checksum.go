@@ -16,8 +16,8 @@ import (
 // reaching that index. The request must arrive within it. It starts at minLeadTime, and doubles
 // with each attempt.
 const (
-	aheadTime    = 250 * time.Millisecond
-	longestAhead = time.Second // nodes wait up to twice as long for the index
+	minLeadTime = 250 * time.Millisecond
+	maxLeadTime = time.Second // nodes wait up to twice as long for the index
 )
 
 func NewChecksumCmd(e *cli.Env) *cobra.Command {
@@ -64,8 +64,8 @@ func compareMembers(ctx context.Context, c *cli.Client, cluster string, peers []
 	for i, p := range peers {
 		nodes[i] = p.Address
 	}
-	ahead := aheadTime
-	for index := uint64(0); ; ahead = min(2*ahead, longestAhead) {
+	ahead := minLeadTime
+	for index := uint64(0); ; ahead = min(2*ahead, maxLeadTime) {
 		answers := cli.AskAll(nodes, func(node string) (skiff.Checksum, error) { return checksumOf(ctx, c, cluster, node, index) })
 		verdict, final := compareChecksums(answers)
 		if final {

@@ -111,7 +111,7 @@ func TestCluster(t *testing.T) {
 		}
 	})
 	t.Run("one node down", func(t *testing.T) {
-		if err := nodes[0].Stop(clitest.Crashed()); err != nil {
+		if err := nodes[0].Stop(clitest.CanceledContext()); err != nil {
 			t.Fatal(err)
 		}
 		if got := c.OK(t, "get", "k"); got != "v" {

@@ -20,7 +20,7 @@ func TestTablesOnATerminal(t *testing.T) {
 	for _, command := range []string{"peers", "checksum"} {
 		user, program := clitest.OpenTerminal(t)
 		e := &cli.Env{Stdin: program, Stdout: program, Stderr: program, Getenv: func(string) string { return "" }, Open: cli.Dial}
-		if code := root.Run(t.Context(), e, []string{command, "--node", node, "--timeout", clitest.Patience.String()}); code != 0 {
+		if code := root.Run(t.Context(), e, []string{command, "--node", node, "--timeout", clitest.Timeout.String()}); code != 0 {
 			t.Errorf("%s: exit code %d", command, code)
 		}
 		screen := bufio.NewReader(user)

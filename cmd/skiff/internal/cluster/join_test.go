@@ -18,13 +18,13 @@ func TestJoinWaitsForTheStart(t *testing.T) {
 	}{{time.Second, nil}, {time.Minute, skiff.ErrUnreachable}} {
 		synctest.Test(t, func(t *testing.T) {
 			begin := time.Now()
-			err := onceStarted(t.Context(), func() error {
+			err := retryUntilStarted(t.Context(), func() error {
 				if time.Since(begin) < test.start {
 					return fmt.Errorf("join: %w", skiff.ErrUnreachable)
 				}
 				return nil
 			})
-			if !errors.Is(err, test.want) || time.Since(begin) > 2*startPatience {
+			if !errors.Is(err, test.want) || time.Since(begin) > 2*startTimeout {
 				t.Errorf("a start that takes %v: %v after %v, want %v", test.start, err, time.Since(begin), test.want)
 			}
 		})

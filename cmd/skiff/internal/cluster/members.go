@@ -43,23 +43,23 @@ has enough voters, the node becomes a standby.`,
 			options = append(options, skiff.AsNonvoter)
 		}
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
-			return onceStarted(ctx, func() error { return cluster.Join(ctx, args[0], options...) })
+			return retryUntilStarted(ctx, func() error { return cluster.Join(ctx, args[0], options...) })
 		})
 	}
 	return cmd
 }
 
 // startTimeout is how long "join" retries an unreachable node, which may still be starting.
-const startPatience = 5 * time.Second
+const startTimeout = 5 * time.Second
 
-func onceStarted(ctx context.Context, join func() error) error {
+func retryUntilStarted(ctx context.Context, join func() error) error {
 	for begin := time.Now(); ; {
 		err := join()
-		if !errors.Is(err, skiff.ErrUnreachable) || time.Since(begin) >= startPatience {
+		if !errors.Is(err, skiff.ErrUnreachable) || time.Since(begin) >= startTimeout {
 			return err
 		}
 		select {
-		case <-time.After(startPatience / 20):
+		case <-time.After(startTimeout / 20):
 		case <-ctx.Done():
 			return err
 		}
@@ -102,7 +102,7 @@ nothing can be written, and nobody elected, until others come back.
 			before := voters(ctx, db)
 			err := db.Cluster().Leave(ctx, args[0], options...)
 			if err == nil {
-				tellSurvival(ctx, e, db, before)
+				warnIfLessTolerant(ctx, e, db, before)
 			}
 			if errors.Is(err, skiff.ErrNoLeader) {
 				err = fmt.Errorf("%w; start members that are down until there is a leader, or see 'skiff recover' if a majority is lost permanently", err)

@@ -128,7 +128,7 @@ func wantLine(t *testing.T, lines <-chan string, want string) {
 			if line == want {
 				return
 			}
-		case <-time.After(clitest.Patience):
+		case <-time.After(clitest.Timeout):
 			t.Fatalf("never said %q", want)
 		}
 	}

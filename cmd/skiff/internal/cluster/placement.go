@@ -55,7 +55,7 @@ and 'skiff placement plan' shows what is missing.`,
 				return err
 			}
 			if p.Voters == 0 {
-				if p.Voters, err = presentVoters(ctx, cluster); err != nil {
+				if p.Voters, err = defaultVoterCount(ctx, cluster); err != nil {
 					return err
 				}
 			}
@@ -76,7 +76,7 @@ and 'skiff placement plan' shows what is missing.`,
 
 // defaultVoterCount returns the current number of voters, rounded down to an odd number, but at
 // least 3.
-func presentVoters(ctx context.Context, cluster skiff.Cluster) (int, error) {
+func defaultVoterCount(ctx context.Context, cluster skiff.Cluster) (int, error) {
 	peers, err := cluster.Peers(ctx)
 	voters := len(slices.DeleteFunc(peers, func(p skiff.MemberStatus) bool { return !p.Voter }))
 	if voters%2 == 0 {

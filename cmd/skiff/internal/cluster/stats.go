@@ -72,7 +72,7 @@ func printStats(e *cli.Env, format string, answers []cli.Answer[skiff.Stats]) er
 		return cli.PrintRows(e.Stdout, format, rows, "", nil)
 	}
 	t := tabwriter.NewWriter(e.Stdout, 0, 0, 2, ' ', 0)
-	for _, figure := range statsFigures {
+	for _, figure := range statsLines {
 		fmt.Fprint(t, figure.name)
 		for _, r := range rows {
 			cell := "-"
@@ -93,7 +93,7 @@ func printStats(e *cli.Env, format string, answers []cli.Answer[skiff.Stats]) er
 }
 
 // statsLines defines the lines of the stats table.
-var statsFigures = []struct {
+var statsLines = []struct {
 	name   string
 	cell   func(skiff.Stats) string
 	always bool // also shown for a node whose request failed

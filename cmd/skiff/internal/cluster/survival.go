@@ -24,7 +24,7 @@ func voters(ctx context.Context, db *skiff.DB) (n int) {
 
 // warnIfLessTolerant prints a warning if the cluster now tolerates fewer failures than it did with
 // the previous number of voters, before.
-func tellSurvival(ctx context.Context, e *cli.Env, db *skiff.DB, before int) {
+func warnIfLessTolerant(ctx context.Context, e *cli.Env, db *skiff.DB, before int) {
 	n := voters(ctx, db)
 	if failures := (n - 1) / 2; n > 0 && failures < (before-1)/2 {
 		fmt.Fprintf(e.Stderr, "%d voters are left: the cluster now loses its quorum if it loses %d of them\n", n, failures+1)

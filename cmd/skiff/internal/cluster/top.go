@@ -66,7 +66,7 @@ func top(ctx context.Context, c *cli.Client, e *cli.Env, db *skiff.DB, o topOpti
 	defer ticker.Stop()
 	var before []skiff.MemberStatus
 	for n := 1; ; n++ {
-		peers, err := lookAt(ctx, c, db)
+		peers, err := fetchPeers(ctx, c, db)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -79,7 +79,7 @@ func top(ctx context.Context, c *cli.Client, e *cli.Env, db *skiff.DB, o topOpti
 		}
 		switch {
 		case n == o.count && err != nil:
-			return cli.Told(err)
+			return cli.AlreadyReported(err)
 		case n == o.count:
 			return nil
 		}
@@ -91,7 +91,7 @@ func top(ctx context.Context, c *cli.Client, e *cli.Env, db *skiff.DB, o topOpti
 	}
 }
 
-func lookAt(ctx context.Context, c *cli.Client, db *skiff.DB) ([]skiff.MemberStatus, error) {
+func fetchPeers(ctx context.Context, c *cli.Client, db *skiff.DB) ([]skiff.MemberStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	return db.Cluster().Peers(ctx)

@@ -50,7 +50,7 @@ func TestTopContinuesAfterErrors(t *testing.T) {
 		t.Errorf("line 7 is %q", looked.Text())
 	}
 	go func() { _, _ = io.Copy(io.Discard, stdout) }()
-	if err := nodes[0].Stop(clitest.Crashed()); err != nil {
+	if err := nodes[0].Stop(clitest.CanceledContext()); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {

@@ -47,7 +47,7 @@ func (o *APIOptions) Check(node *skiff.Options, groups bool, insecure bool) erro
 		if err := http.NewCrossOriginProtection().AddTrustedOrigin(sent); err != nil {
 			return cli.Usagef("--api-origin: %w", err)
 		}
-		o.pages = append(o.pages, sent)
+		o.corsOrigins = append(o.corsOrigins, sent)
 	}
 	o.MaxStreams = max(o.Conns/2, 1) // leave the other half for short requests
 	node.MaxClients = max(descriptors.Plan().Clients-o.Conns, 1)
@@ -77,7 +77,7 @@ func (o *APIOptions) Publish(e *cli.Env, security *skiff.TLS, node *skiff.Node) 
 // probesOr serves /healthz and /readyz, and passes all other requests to keys. Load balancers probe
 // the port that they send traffic to. Probes need no token, and may use any Host header. A ServeMux
 // is not used, because it would redirect PUT /kv/a//b to a different key.
-func probesOr(node Probed, keys http.Handler) http.Handler {
+func probesOr(node ProbeTarget, keys http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		probe := Probes["GET "+r.URL.Path]
 		if probe == nil || r.Method != http.MethodGet && r.Method != http.MethodHead {

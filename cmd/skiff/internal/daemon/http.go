@@ -35,8 +35,8 @@ type HTTPOptions struct {
 	hosts   []string // see needTrustedHost
 	Conns   int      // connection limit; 0 derives it from the file descriptor budget
 
-	Protocols []string // ALPN protocols in addition to HTTP/1.1
-	pages     []string // normalized origins that may read why a request was refused (CORS)
+	Protocols   []string // ALPN protocols in addition to HTTP/1.1
+	corsOrigins []string // normalized origins that may read why a request was refused (CORS)
 }
 
 func AddHTTPFlags(flags *pflag.FlagSet) *HTTPOptions {
@@ -98,7 +98,7 @@ func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, security *skiff.T
 }
 
 func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
-	conns := newHTTPConns(cmp.Or(o.Conns, descriptors.Plan().HTTP), o.pages...)
+	conns := newHTTPConns(cmp.Or(o.Conns, descriptors.Plan().HTTP), o.corsOrigins...)
 	return &http.Server{
 		Handler:           conns.limited(handler),
 		ReadHeaderTimeout: 5 * time.Second,
@@ -109,7 +109,7 @@ func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 		IdleTimeout:    620 * time.Second,
 		HTTP2:          web.HTTP2Config(),
 		MaxHeaderBytes: 64 << 10,
-		ConnState:      conns.changed,
+		ConnState:      conns.onStateChange,
 		ErrorLog:       log.New(e.Stderr, "http: ", log.LstdFlags),
 	}
 }
@@ -117,7 +117,7 @@ func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 // Await is like Listen, but retries while the booting machine does not have the address yet. The
 // server decompresses request bodies, such as batches of events.
 func (o *HTTPOptions) Await(ctx context.Context, e *cli.Env, handler http.Handler, security *skiff.TLS) (s *HTTPServer, err error) {
-	err = OnStartingMachine(ctx, e, nil, "", func() error {
+	err = RetryDuringBoot(ctx, e, nil, "", func() error {
 		s, err = o.Listen(e, httputil.Decompress(handler), security)
 		return err
 	})
@@ -193,14 +193,14 @@ func needCertificate(h http.Handler) http.Handler {
 }
 
 // ProbeTarget is the subset of a node's methods that health probes use.
-type Probed interface {
+type ProbeTarget interface {
 	State() skiff.State
 	Stats() skiff.Stats
 }
 
 // addProbes adds /healthz, which fails if the process should be restarted, and /readyz, which fails
 // if it should get no requests.
-func addProbes(mux *http.ServeMux, node Probed) {
+func addProbes(mux *http.ServeMux, node ProbeTarget) {
 	for path, probe := range Probes {
 		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
 			ok, line := probe(node)
@@ -209,12 +209,12 @@ func addProbes(mux *http.ServeMux, node Probed) {
 	}
 }
 
-var Probes = map[string]func(Probed) (ok bool, line string){
-	"GET /healthz": func(node Probed) (bool, string) {
+var Probes = map[string]func(ProbeTarget) (ok bool, line string){
+	"GET /healthz": func(node ProbeTarget) (bool, string) {
 		state := node.State()
 		return state != skiff.StateFailed && state != skiff.StateRemoved, string(state)
 	},
-	"GET /readyz": func(node Probed) (bool, string) {
+	"GET /readyz": func(node ProbeTarget) (bool, string) {
 		s := node.Stats()
 		if !s.Ready {
 			return false, "not ready: " + string(s.State)

@@ -55,14 +55,14 @@ func (h *httpConns) limited(handler http.Handler) http.Handler {
 }
 
 // onStateChange is the http.Server.ConnState hook.
-func (h *httpConns) changed(c net.Conn, state http.ConnState) {
+func (h *httpConns) onStateChange(c net.Conn, state http.ConnState) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	_, known := h.conns[c]
 	switch {
 	case state == http.StateNew:
 		if len(h.conns) >= h.max && !h.closeIdle() {
-			hangUp(c)
+			closeRaw(c)
 			return
 		}
 		h.conns[c] = time.Now()
@@ -89,13 +89,13 @@ func (h *httpConns) closeIdle() bool {
 		return false
 	}
 	delete(h.conns, idlest)
-	hangUp(idlest)
+	closeRaw(idlest)
 	return true
 }
 
 // closeRaw closes the network connection underlying c. It bypasses the TLS shutdown, which can
 // block on the peer.
-func hangUp(c net.Conn) {
+func closeRaw(c net.Conn) {
 	if secured, ok := c.(*tls.Conn); ok {
 		c = secured.NetConn()
 	}

@@ -28,7 +28,7 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 				<-release
 			}
 		}))
-		server.Config.ConnState = conns.changed
+		server.Config.ConnState = conns.onStateChange
 		if secured {
 			server.StartTLS()
 		} else {

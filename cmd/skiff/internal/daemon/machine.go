@@ -18,29 +18,29 @@ import (
 
 // How long, and how often, a service retries while the machine is booting.
 const (
-	machinePatience = 5 * time.Minute
-	machineRetry    = 2 * time.Second
+	bootTimeout       = 5 * time.Minute
+	bootRetryInterval = 2 * time.Second
 )
 
 // RetryDuringBoot calls serve, and retries if it fails because the machine is still booting: the
 // address is not assigned, a name does not resolve, or the clock is not set yet (on a machine
 // without a battery-backed clock). Exiting would not do, because a supervisor gives up after a few
 // restarts. After bootTimeout the error is returned. Other errors are returned immediately.
-func OnStartingMachine(ctx context.Context, e *cli.Env, o *skiff.TLS, addr string, serve func() error) error {
+func RetryDuringBoot(ctx context.Context, e *cli.Env, o *skiff.TLS, addr string, serve func() error) error {
 	begun := time.Now() // monotonic, so unaffected when the wall clock is set
 	told := ""
 	for {
 		err := serve()
-		lacks := lackOfMachine(err, o, addr)
-		if lacks == "" || time.Since(begun) >= machinePatience {
+		lacks := bootProblem(err, o, addr)
+		if lacks == "" || time.Since(begun) >= bootTimeout {
 			return err
 		}
 		if lacks != told {
-			fmt.Fprintf(e.Stderr, "warning: %s: %s; trying again for %v\n", lacks, strings.Join(cli.Messages(err), "; "), machinePatience)
+			fmt.Fprintf(e.Stderr, "warning: %s: %s; trying again for %v\n", lacks, strings.Join(cli.Messages(err), "; "), bootTimeout)
 			told = lacks
 		}
 		select {
-		case <-time.After(machineRetry):
+		case <-time.After(bootRetryInterval):
 		case <-ctx.Done():
 			return nil // stopped by a signal
 		}
@@ -49,13 +49,13 @@ func OnStartingMachine(ctx context.Context, e *cli.Env, o *skiff.TLS, addr strin
 
 // bootProblem describes the boot-time condition that explains err. It returns "" if err has another
 // cause.
-func lackOfMachine(err error, o *skiff.TLS, addr string) string {
+func bootProblem(err error, o *skiff.TLS, addr string) string {
 	_, unresolved := errors.AsType[*net.DNSError](err)
 	var invalid *skiff.OptionError
 	switch {
 	case errors.Is(err, syscall.EADDRNOTAVAIL), unresolved:
 		return "this machine does not have the address yet"
-	case o != nil && errors.As(err, &invalid) && strings.HasPrefix(invalid.Field, "TLS.") && beforeCertificate(o, addr):
+	case o != nil && errors.As(err, &invalid) && strings.HasPrefix(invalid.Field, "TLS.") && certificateNotYetValid(o, addr):
 		return "the clock of this machine may be wrong"
 	}
 	return ""
@@ -63,7 +63,7 @@ func lackOfMachine(err error, o *skiff.TLS, addr string) string {
 
 // certificateNotYetValid reports whether the node's certificate for addr is not valid yet according
 // to the local clock.
-func beforeCertificate(o *skiff.TLS, addr string) bool {
+func certificateNotYetValid(o *skiff.TLS, addr string) bool {
 	layer, err := secure.New(secure.Config(*o))
 	if err == nil {
 		if a, parsed := address.Parse(addr); parsed == nil {

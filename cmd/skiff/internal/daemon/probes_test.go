@@ -41,7 +41,7 @@ func TestProbesOfNodesThatAreNotReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, test := range []struct {
-		node    Probed
+		node    ProbeTarget
 		state   string
 		healthz int
 	}{

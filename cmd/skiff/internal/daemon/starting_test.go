@@ -25,14 +25,14 @@ func TestOnStartingMachine(t *testing.T) {
 		took time.Duration
 	}{
 		{"it has all", nil, nil, 0},
-		{"the address comes", []error{missing, missing}, nil, 2 * machineRetry},
-		{"the name comes", []error{fmt.Errorf("listen: %w", &net.DNSError{Err: "no such host"})}, nil, machineRetry},
-		{"another error", []error{missing}, syscall.EADDRINUSE, machineRetry},
+		{"the address comes", []error{missing, missing}, nil, 2 * bootRetryInterval},
+		{"the name comes", []error{fmt.Errorf("listen: %w", &net.DNSError{Err: "no such host"})}, nil, bootRetryInterval},
+		{"another error", []error{missing}, syscall.EADDRINUSE, bootRetryInterval},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				begun, n := time.Now(), 0
-				err := OnStartingMachine(context.Background(), &cli.Env{Stderr: &strings.Builder{}}, nil, "", func() error {
+				err := RetryDuringBoot(context.Background(), &cli.Env{Stderr: &strings.Builder{}}, nil, "", func() error {
 					if n++; n <= len(test.errs) {
 						return test.errs[n-1]
 					}

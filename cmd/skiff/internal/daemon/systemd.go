@@ -20,7 +20,7 @@ const (
 // WhileCatchingUp checks the node every ten seconds until ctx is done, and calls extend if the node
 // has made progress. Without it, systemd would repeatedly kill a node that needs longer than
 // TimeoutStartSec to catch up.
-func WhileCatchingUp(ctx context.Context, node Probed, extend func()) {
+func WhileCatchingUp(ctx context.Context, node ProbeTarget, extend func()) {
 	last := progressOf(node)
 	for range syncutil.Every(ctx, 10*time.Second) {
 		if now := progressOf(node); now != last {
@@ -31,7 +31,7 @@ func WhileCatchingUp(ctx context.Context, node Probed, extend func()) {
 }
 
 // progressOf returns the counters that advance while a node catches up.
-func progressOf(node Probed) (p struct {
+func progressOf(node ProbeTarget) (p struct {
 	applied  uint64
 	received int64
 }) {

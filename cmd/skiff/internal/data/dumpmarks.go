@@ -21,7 +21,7 @@ import (
 // contains a tab.
 const dumpFormat = 1
 
-type dumpFirst struct {
+type dumpHeader struct {
 	Dump *dumpOrigin `json:"skiff_dump"`
 }
 
@@ -32,7 +32,7 @@ type dumpOrigin struct {
 	Cluster string `json:"cluster"`
 }
 
-type dumpLast struct {
+type dumpTrailer struct {
 	End *dumpEnd `json:"skiff_dump_end"`
 }
 
@@ -43,11 +43,11 @@ type dumpEnd struct {
 }
 
 var (
-	firstLineStart = []byte(`{"skiff_dump":`)
-	lastLineStart  = []byte(`{"skiff_dump_end":`)
+	headerPrefix  = []byte(`{"skiff_dump":`)
+	trailerPrefix = []byte(`{"skiff_dump_end":`)
 )
 
-func isMark(line, start []byte) bool {
+func isMarker(line, start []byte) bool {
 	return bytes.HasPrefix(line, start) && !bytes.ContainsRune(line, '\t')
 }
 
@@ -79,14 +79,14 @@ func (d *dumpLines) Next() ([]byte, error) {
 		return nil, fmt.Errorf("%w, and make dumps with 'skiff dump FILE'", err)
 	case err != nil:
 		return nil, err
-	case d.Number == 1 && isMark(line, firstLineStart):
-		return nil, d.begin(line)
+	case d.Number == 1 && isMarker(line, headerPrefix):
+		return nil, d.readHeader(line)
 	case !d.isDump, d.complete && len(line) == 0:
 		return line, nil
 	case d.complete:
 		return nil, d.Fail(errors.New("more follows after the end of the dump"))
-	case isMark(line, lastLineStart):
-		return nil, d.end(line)
+	case isMarker(line, trailerPrefix):
+		return nil, d.readTrailer(line)
 	}
 	d.add(line)
 	d.records++
@@ -98,8 +98,8 @@ func (d *dumpLines) add(line []byte) {
 	d.sum.Write([]byte{'\n'})
 }
 
-func (d *dumpLines) begin(line []byte) error {
-	var first dumpFirst
+func (d *dumpLines) readHeader(line []byte) error {
+	var first dumpHeader
 	if err := json.Unmarshal(line, &first); err != nil || first.Dump == nil {
 		return d.Fail(errors.New("not the first line of a dump"))
 	}
@@ -111,8 +111,8 @@ func (d *dumpLines) begin(line []byte) error {
 	return d.accept(*first.Dump)
 }
 
-func (d *dumpLines) end(line []byte) error {
-	var last dumpLast
+func (d *dumpLines) readTrailer(line []byte) error {
+	var last dumpTrailer
 	if err := json.Unmarshal(line, &last); err != nil || last.End == nil {
 		return d.Fail(errors.New("not the last line of a dump"))
 	}
@@ -149,7 +149,7 @@ func newDumpWriter(w io.Writer, format string, origin dumpOrigin) (*dumpWriter, 
 	origin.Format = dumpFormat
 	text := io.MultiWriter(w, d.sum)
 	d.RecordWriter = cli.NewRecordWriter(text, format)
-	return d, json.NewEncoder(text).Encode(dumpFirst{&origin})
+	return d, json.NewEncoder(text).Encode(dumpHeader{&origin})
 }
 
 // Close writes the trailer, which marks the dump as complete.
@@ -157,5 +157,5 @@ func (d *dumpWriter) Close() error {
 	if err := d.RecordWriter.Close(); err != nil {
 		return err
 	}
-	return json.NewEncoder(d.to).Encode(dumpLast{&dumpEnd{d.Written, hex.EncodeToString(d.sum.Sum(nil))}})
+	return json.NewEncoder(d.to).Encode(dumpTrailer{&dumpEnd{d.Written, hex.EncodeToString(d.sum.Sum(nil))}})
 }

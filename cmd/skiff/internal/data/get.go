@@ -150,7 +150,7 @@ func printFound(w io.Writer, format string, key []byte, found bool) error {
 		return err
 	}
 	if !found {
-		return cli.Told(leveldb.ErrNotFound)
+		return cli.AlreadyReported(leveldb.ErrNotFound)
 	}
 	return nil
 }

@@ -49,7 +49,7 @@ func TestInterruptedWatch(t *testing.T) {
 			}
 			defer out.Close()
 			ctx, interrupt := context.WithCancel(t.Context())
-			p := commitPrinter{e: &cli.Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: io.Discard}, command: "FIFO=" + fifo + "; " + test.command, patience: test.patience}
+			p := commitPrinter{e: &cli.Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: io.Discard}, command: "FIFO=" + fifo + "; " + test.command, gracePeriod: test.patience}
 			done := make(chan error, 1)
 			go func() { done <- p.run(ctx, skiff.Commit{Version: 7}); in.Close() }()
 			lines := bufio.NewReader(out)

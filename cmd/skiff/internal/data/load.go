@@ -36,7 +36,7 @@ type loadOptions struct {
 	name    string
 
 	owned   func() ([][]byte, error) // returns the prefixes that only their owner may write
-	leftOut int                      // keys of a backup that were skipped because of an owned prefix
+	skipped int                      // keys of a backup that were skipped because of an owned prefix
 }
 
 func NewLoadCmd(e *cli.Env) *cobra.Command {
@@ -199,8 +199,8 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 				fmt.Fprintln(e.Stderr, "keys that had a TTL stay for ever: 'skiff restore' keeps their time, and 'skiff load --ttl' gives one to all keys")
 			}
 		}
-		if o.leftOut > 0 {
-			fmt.Fprintf(e.Stderr, "left out %d keys that only their owner can change, such as a mirror's copy\n", o.leftOut)
+		if o.skipped > 0 {
+			fmt.Fprintf(e.Stderr, "left out %d keys that only their owner can change, such as a mirror's copy\n", o.skipped)
 		}
 		l.appended.warn(ctx, e, db, o.timeout)
 	case l.records > 0:
@@ -220,7 +220,7 @@ func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 	if text, err := cli.Gunzip(f); err == nil { // the load itself reports the error
 		in := cli.NewLines(name, text, o.maxLine)
 		line, err := in.Next()
-		for err == nil && (len(line) == 0 || isMark(line, firstLineStart)) {
+		for err == nil && (len(line) == 0 || isMarker(line, headerPrefix)) {
 			line, err = in.Next()
 		}
 		if _, notJSON := records.DecodeJSON(line); notJSON != nil {

@@ -38,7 +38,7 @@ func (o *loadOptions) text(r io.Reader) (io.Reader, error) {
 		return buffered, nil
 	}
 	o.format.Value = "jsonl"
-	o.leftOut = 0
+	o.skipped = 0
 	t := &backupText{o: o}
 	if t.in, err = backup.NewReader(buffered); err == nil {
 		t.owned, err = o.owned()
@@ -75,7 +75,7 @@ func (t *backupText) add(key, value []byte) error {
 	}
 	key = keyspace.Users.Key(key)
 	if slices.ContainsFunc(t.owned, func(prefix []byte) bool { return bytes.HasPrefix(key, prefix) }) {
-		t.o.leftOut++
+		t.o.skipped++
 		return nil
 	}
 	plain, _ := storage.DecodeValue(value)

@@ -31,7 +31,7 @@ type loader struct {
 	warnings io.Writer      // used only by the goroutine of load
 
 	mu             sync.Mutex
-	underWay       []*loadBatch // in line order, starting at the first unacknowledged batch
+	inFlight       []*loadBatch // in line order, starting at the first unacknowledged batch
 	resume         *resumeFile
 	records, bytes int64 // acknowledged, up to the line in resume
 	existed        int64 // how many of those records writeAbsent skipped
@@ -193,7 +193,7 @@ func (l *loader) submit(ctx context.Context, b *loadBatch) error {
 		return context.Cause(ctx)
 	}
 	l.mu.Lock()
-	l.underWay = append(l.underWay, b)
+	l.inFlight = append(l.inFlight, b)
 	l.mu.Unlock()
 	l.writers.Go(func() { l.finish(b, l.write(ctx, b)) })
 	return nil
@@ -204,7 +204,7 @@ func (l *loader) conflicts(b *loadBatch) []*loadBatch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var found []*loadBatch
-	for _, earlier := range l.underWay {
+	for _, earlier := range l.inFlight {
 		if earlier.overlaps(b) {
 			found = append(found, earlier)
 		}
@@ -220,7 +220,7 @@ func (l *loader) write(ctx context.Context, b *loadBatch) error {
 	db := l.db.WithContext(ctx)
 	for {
 		err := l.put(ctx, db, b)
-		if err == nil || !mayPass(err) {
+		if err == nil || !isRetryable(err) {
 			return err
 		}
 		select {
@@ -240,7 +240,7 @@ func (l *loader) put(ctx context.Context, db *skiff.DB, b *loadBatch) (err error
 }
 
 // isRetryable reports whether a retry of a failed write may succeed.
-func mayPass(err error) bool {
+func isRetryable(err error) bool {
 	for _, kind := range []error{skiff.ErrUnknownOutcome, skiff.ErrNoLeader, skiff.ErrUnreachable, skiff.ErrNotRunning} {
 		if errors.Is(err, kind) {
 			return true
@@ -272,9 +272,9 @@ func (l *loader) finish(b *loadBatch, err error) {
 // past them. The caller must hold l.mu.
 func (l *loader) advance() error {
 	line := l.resume.state.Line
-	for len(l.underWay) > 0 && l.underWay[0].acked {
-		b := l.underWay[0]
-		l.underWay = l.underWay[1:]
+	for len(l.inFlight) > 0 && l.inFlight[0].acked {
+		b := l.inFlight[0]
+		l.inFlight = l.inFlight[1:]
 		<-l.slots
 		l.records += int64(b.Len())
 		l.bytes += int64(b.bytes)

@@ -12,7 +12,7 @@ func TestRepeatableErrors(t *testing.T) {
 		skiff.ErrUnknownOutcome: true, skiff.ErrNoLeader: true, skiff.ErrUnreachable: true, skiff.ErrNotRunning: true,
 		skiff.ErrTooLarge: false, skiff.ErrPeerRefused: false, skiff.ErrFailed: false, leveldb.ErrClosed: false,
 	} {
-		if got := mayPass(&skiff.Error{Op: "write", Kind: kind}); got != want {
+		if got := isRetryable(&skiff.Error{Op: "write", Kind: kind}); got != want {
 			t.Errorf("%v: %v", kind, got)
 		}
 	}

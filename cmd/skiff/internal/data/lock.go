@@ -107,13 +107,13 @@ continues without the lock.
 			} else {
 				err = run()
 			}
-			patience := c.Timeout
+			releaseTimeout := c.Timeout
 			if held.Context().Err() != nil { // the lock is lost, and the cluster may be unreachable
-				patience = time.Second
+				releaseTimeout = time.Second
 			}
-			ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+			releaseCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 			defer cancel()
-			if failed := held.Close(ending); failed != nil && err == nil {
+			if failed := held.Close(releaseCtx); failed != nil && err == nil {
 				err = fmt.Errorf("the lock stays taken for up to %v: %w", o.TTL, failed)
 			}
 			return err
@@ -129,11 +129,11 @@ var errLockLost = errors.New("the lock was lost before the command ended")
 // SIGTERM, and SIGKILL after grace. A shutdown signal to this process also terminates the command.
 func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Duration, args []string) error {
 	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx // it is ended below
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.StdinOfCommands(), e.Stdout, e.StderrOfCommands()
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.ChildStdin(), e.Stdout, e.ChildStderr()
 	cmd.Env = append(cmd.Environ(), fmt.Sprintf("SKIFF_LOCK_TOKEN=%d", held.Token()))
 	grouped := inOwnGroup(e, cmd)
 	signals := make(chan os.Signal, 10)
-	signal.Notify(signals, append(cli.EndingSignals(), syscall.SIGQUIT)...)
+	signal.Notify(signals, append(cli.ShutdownSignals(), syscall.SIGQUIT)...)
 	defer signal.Stop(signals)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -143,17 +143,17 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 	if err := cmd.Start(); err != nil {
 		return cli.Usagef("%w", err)
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	lost, late, interrupted := held.Context().Done(), (<-chan time.Time)(nil), false
-	end := func(s syscall.Signal) {
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	lost, killTimer, interrupted := held.Context().Done(), (<-chan time.Time)(nil), false
+	sendSignal := func(s syscall.Signal) {
 		if err := signalGroup(cmd, s); err != nil { // for example, a command run with sudo
 			fmt.Fprintf(e.Stderr, "skiff: the command could not be ended, and goes on: %v\n", err)
 		}
 	}
 	for {
 		select {
-		case err := <-ended:
+		case err := <-exited:
 			if code := exitCode(cmd.ProcessState); code != 0 {
 				return cli.ExitWith(code)
 			}
@@ -165,17 +165,17 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 			switch {
 			case !grouped && s != syscall.SIGTERM: // the terminal signals the command too, which may choose to continue
 			case interrupted && s == os.Interrupt:
-				end(syscall.SIGKILL)
+				sendSignal(syscall.SIGKILL)
 			default:
-				end(syscall.SIGTERM)
+				sendSignal(syscall.SIGTERM)
 			}
 			interrupted = interrupted || s == os.Interrupt
 		case <-lost:
-			lost, late = nil, time.After(grace)
+			lost, killTimer = nil, time.After(grace)
 			fmt.Fprintln(e.Stderr, "skiff: the lock is lost, so the command has to end")
-			end(syscall.SIGTERM)
-		case <-late:
-			end(syscall.SIGKILL)
+			sendSignal(syscall.SIGTERM)
+		case <-killTimer:
+			sendSignal(syscall.SIGKILL)
 		}
 	}
 }
@@ -184,7 +184,7 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 func printHolders(ctx context.Context, e *cli.Env, db *skiff.DB, name string) error {
 	for holders, err := range lock.Holders(ctx, db, name) {
 		if err != nil && ctx.Err() != nil {
-			return unanswered(err)
+			return holdersUnknownError(err)
 		}
 		if err != nil {
 			return err

@@ -80,13 +80,13 @@ func (r onceRecord) checkSpace(ctx context.Context, now time.Time) error {
 // once calls run and records its success, unless another run succeeded during the last period of
 // length within. timeout limits the requests to the cluster.
 func (r onceRecord) once(ctx context.Context, e *cli.Env, held *lock.Lock, within, timeout time.Duration, run func() error) error {
-	asking, cancel := context.WithTimeout(ctx, timeout)
+	requestCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	now, err := r.now(asking)
+	now, err := r.now(requestCtx)
 	if err != nil {
 		return err
 	}
-	last, version, err := r.last(asking)
+	last, version, err := r.last(requestCtx)
 	if err != nil {
 		return err
 	}
@@ -99,15 +99,15 @@ func (r onceRecord) once(ctx context.Context, e *cli.Env, held *lock.Lock, withi
 		return nil
 	}
 	began := time.Now()
-	if err := r.checkSpace(asking, now); err != nil {
+	if err := r.checkSpace(requestCtx, now); err != nil {
 		return err
 	}
 	if err := run(); err != nil {
 		return err
 	}
-	recording, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	recordCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
-	if err := r.set(recording, now.Add(time.Since(began)), held.Condition()); err != nil {
+	if err := r.set(recordCtx, now.Add(time.Since(began)), held.Condition()); err != nil {
 		return fmt.Errorf("the command has succeeded, but another machine may run it again, since that is not recorded: %w", err)
 	}
 	return nil

@@ -47,7 +47,7 @@ func signalToLock(t *testing.T, signal os.Signal) {
 			t.Error(err)
 		}
 	}()
-	if err := clitest.End(t, lock, signal); lock.ProcessState.ExitCode() != 6 {
+	if err := clitest.SignalAndWait(t, lock, signal); lock.ProcessState.ExitCode() != 6 {
 		t.Errorf("it ends with %v", err)
 	}
 	if line, err := lines.ReadString('\n'); line != "cleaned\n" {

@@ -54,7 +54,7 @@ func TestLostLockOfCommandByAnotherUser(t *testing.T) {
 		}
 	}
 	kill()
-	if err := clitest.End(t, lock); lock.ProcessState.ExitCode() != 128+int(syscall.SIGKILL) {
+	if err := clitest.SignalAndWait(t, lock); lock.ProcessState.ExitCode() != 128+int(syscall.SIGKILL) {
 		t.Errorf("it ends with %v", err)
 	}
 }

@@ -32,7 +32,7 @@ func (l locker) take(ctx context.Context, db *skiff.DB, name string) (*lock.Lock
 		case err == nil || waiting.Err() == nil || ctx.Err() != nil:
 			return held, err
 		case errors.Is(err, skiff.ErrNoLeader):
-			return nil, unanswered(err)
+			return nil, holdersUnknownError(err)
 		}
 	}
 	trying, cancel := context.WithTimeout(ctx, l.timeout)
@@ -42,7 +42,7 @@ func (l locker) take(ctx context.Context, db *skiff.DB, name string) (*lock.Lock
 	case errors.Is(err, lock.ErrTaken):
 		return nil, fmt.Errorf("%w: others have it", skiff.ErrConflict)
 	case err != nil && trying.Err() != nil && ctx.Err() == nil:
-		return nil, unanswered(err)
+		return nil, holdersUnknownError(err)
 	}
 	return held, err
 }
@@ -50,6 +50,6 @@ func (l locker) take(ctx context.Context, db *skiff.DB, name string) (*lock.Lock
 // holdersUnknownError returns the error for a lock whose holders could not be read in time. It does
 // not wrap err, because an unknown outcome in err refers to an internal write, not to a write of
 // the user.
-func unanswered(err error) error {
+func holdersUnknownError(err error) error {
 	return fmt.Errorf("%w: it is not known whether others have the lock: %v", skiff.ErrNoLeader, err) //nolint:errorlint // see above
 }

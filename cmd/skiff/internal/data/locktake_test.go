@@ -63,7 +63,7 @@ func TestLockOnce(t *testing.T) {
 			t.Errorf("%q: %+v", args, r)
 		}
 	}
-	for until := time.Now().Add(clitest.Patience); c.OK(t, "lock", "job", "--once", "1ms", "--", "echo", "next") != "next\n"; {
+	for until := time.Now().Add(clitest.Timeout); c.OK(t, "lock", "job", "--once", "1ms", "--", "echo", "next") != "next\n"; {
 		if time.Now().After(until) {
 			t.Fatal("the command does not run when the time is over")
 		}

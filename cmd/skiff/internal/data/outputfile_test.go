@@ -123,7 +123,7 @@ func TestDumpIntoStdout(t *testing.T) {
 		t.Fatal(err)
 	}
 	dump := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stdout = out }, "dump", link, "--node", c.Getenv["SKIFF_NODES"])
-	if err := clitest.End(t, dump); err != nil {
+	if err := clitest.SignalAndWait(t, dump); err != nil {
 		t.Error(err)
 	}
 	if got, err := os.ReadFile(out.Name()); err != nil || string(got) != want {

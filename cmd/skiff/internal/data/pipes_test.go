@@ -37,7 +37,7 @@ func TestHangupDuringDump(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 	}
-	if err := clitest.End(t, dump, syscall.SIGHUP); err == nil || !strings.Contains(log.String(), "hangup") {
+	if err := clitest.SignalAndWait(t, dump, syscall.SIGHUP); err == nil || !strings.Contains(log.String(), "hangup") {
 		t.Errorf("%v: %s", err, &log)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
@@ -54,7 +54,7 @@ func TestScanWithoutReader(t *testing.T) {
 	_, closed := clitest.BrokenPipes(t)
 	for _, args := range [][]string{{"scan"}, {"dump"}, {"watch", "--with-state"}} {
 		cmd := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stdout = closed }, append(args, "--node", c.Getenv["SKIFF_NODES"])...)
-		exit, ok := errors.AsType[*exec.ExitError](clitest.End(t, cmd))
+		exit, ok := errors.AsType[*exec.ExitError](clitest.SignalAndWait(t, cmd))
 		if !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGPIPE {
 			t.Errorf("%s: %v", args, exit)
 		}

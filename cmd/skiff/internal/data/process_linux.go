@@ -4,4 +4,4 @@ import "syscall"
 
 // killOnParentDeath makes the kernel kill a child process when the thread that started it exits,
 // for example because this process is killed.
-func endsWithThread(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGKILL }
+func killOnParentDeath(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGKILL }

@@ -4,4 +4,4 @@ package data
 
 import "syscall"
 
-func endsWithThread(*syscall.SysProcAttr) {}
+func killOnParentDeath(*syscall.SysProcAttr) {}

@@ -17,7 +17,7 @@ import (
 func inOwnGroup(e *cli.Env, cmd *exec.Cmd) bool {
 	own := !cli.IsTerminal(e.Stdin)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: own}
-	endsWithThread(cmd.SysProcAttr)
+	killOnParentDeath(cmd.SysProcAttr)
 	return own
 }
 

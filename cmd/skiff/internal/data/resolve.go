@@ -60,9 +60,9 @@ func printResolved(w io.Writer, format string, version uint64, err error) error 
 	case errors.Is(err, skiff.ErrUnknownOutcome):
 		return err
 	case errors.Is(err, skiff.ErrConflict):
-		r.Outcome, err = "rejected", cli.Told(err)
+		r.Outcome, err = "rejected", cli.AlreadyReported(err)
 	case errors.Is(err, skiff.ErrNotApplied):
-		r.Outcome, err = "not applied", cli.Told(leveldb.ErrNotFound)
+		r.Outcome, err = "not applied", cli.AlreadyReported(leveldb.ErrNotFound)
 	default:
 		return err
 	}

@@ -77,17 +77,17 @@ To paginate, pass the last key of a page as --after, or as --to with --reverse.`
 
 // scanDirection holds the functions that move an iterator to the first record of a scan, and to the
 // next record.
-type steps struct{ first, next func(iterator.Iterator) bool }
+type scanDirection struct{ first, next func(iterator.Iterator) bool }
 
-func direction(reverse bool) steps {
+func direction(reverse bool) scanDirection {
 	if reverse {
-		return steps{iterator.Iterator.Last, iterator.Iterator.Prev}
+		return scanDirection{iterator.Iterator.Last, iterator.Iterator.Prev}
 	}
-	return steps{iterator.Iterator.First, iterator.Iterator.Next}
+	return scanDirection{iterator.Iterator.First, iterator.Iterator.Next}
 }
 
 // writeRecords writes at most limit records from an iterator. A limit of 0 means all.
-func writeRecords(ctx context.Context, out *cli.RecordWriter, it iterator.Iterator, s steps, limit int, keysOnly bool) error {
+func writeRecords(ctx context.Context, out *cli.RecordWriter, it iterator.Iterator, s scanDirection, limit int, keysOnly bool) error {
 	for ok := s.first(it); ok; ok = s.next(it) {
 		if err := ctx.Err(); err != nil {
 			return err

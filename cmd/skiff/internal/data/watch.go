@@ -67,7 +67,7 @@ applies the changes. COMMAND also runs for empty parts.`,
 		if err != nil {
 			return err
 		}
-		p := commitPrinter{e: e, jsonl: format == "jsonl", command: *command, patience: commandPatience}
+		p := commitPrinter{e: e, jsonl: format == "jsonl", command: *command, gracePeriod: commandGracePeriod}
 		options := []skiff.WatchOption{skiff.After(skiff.Cursor(*after))}
 		if *state {
 			options = append(options, skiff.WithState())
@@ -117,7 +117,7 @@ applies the changes. COMMAND also runs for empty parts.`,
 }
 
 // commandGracePeriod is how long the --exec command may keep running after an interrupt.
-const commandPatience = 10 * time.Second
+const commandGracePeriod = 10 * time.Second
 
 // commitPrinter prints commits, or passes them to a command.
 type commitPrinter struct {
@@ -125,8 +125,8 @@ type commitPrinter struct {
 	jsonl   bool
 	command string
 	// gracePeriod is the time from an interrupt to SIGTERM, and from SIGTERM to SIGKILL.
-	patience time.Duration
-	buf      []byte
+	gracePeriod time.Duration
+	buf         []byte
 }
 
 func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
@@ -160,7 +160,7 @@ func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 // repeats the same commit, so no process of this run may survive until then.
 func (p *commitPrinter) run(ctx context.Context, c skiff.Commit) error {
 	cmd := exec.Command("sh", "-c", p.command) //nolint:noctx // it is ended below
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(records.AppendCommit(p.buf, c)), p.e.Stdout, p.e.StderrOfCommands()
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(records.AppendCommit(p.buf, c)), p.e.Stdout, p.e.ChildStderr()
 	cmd.Env = append(os.Environ(), "SKIFF_CURSOR="+string(c.Cursor))
 	cmd.WaitDelay = time.Second
 	inOwnGroup(p.e, cmd)
@@ -179,31 +179,31 @@ func (p *commitPrinter) run(ctx context.Context, c skiff.Commit) error {
 // await waits for cmd to exit. Once ctx is done, cmd has the grace period to finish. Then cmd and
 // its process group get SIGTERM, and SIGKILL after another grace period.
 func (p *commitPrinter) await(ctx context.Context, cmd *exec.Cmd) (err error) {
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
 	select {
-	case err := <-ended:
+	case err := <-exited:
 		return err
 	case <-ctx.Done():
 	}
 	select {
-	case err := <-ended:
+	case err := <-exited:
 		return err
-	case <-time.After(p.patience):
+	case <-time.After(p.gracePeriod):
 	}
 	_ = signalGroup(cmd, syscall.SIGTERM)
-	late := time.After(p.patience)
+	killTimer := time.After(p.gracePeriod)
 	for running := true; running || groupExists(cmd); {
 		select {
-		case err = <-ended:
+		case err = <-exited:
 			running = false
 		case <-time.After(50 * time.Millisecond): // poll: the exit of other group members is not signaled
-		case <-late:
+		case <-killTimer:
 			if err := signalGroup(cmd, syscall.SIGKILL); err != nil { // for example, a command run with sudo
 				return fmt.Errorf("the command could not be ended, and goes on: %w", err)
 			}
 			if running {
-				err = <-ended
+				err = <-exited
 			}
 			return err
 		}

@@ -156,7 +156,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 
 	slow := clitest.StartProcess(t, func(*exec.Cmd) {}, "backup", file, "--rate", "1000", "-n", node.Address())
 	await(t, func() bool { left, _ := filepath.Glob(file + ".*.tmp"); return len(left) > 0 && size(left[0]) > 0 })
-	_ = clitest.End(t, slow, syscall.SIGKILL)
+	_ = clitest.SignalAndWait(t, slow, syscall.SIGKILL)
 	if now, err := os.ReadFile(file); err != nil || !bytes.Equal(now, old) {
 		t.Errorf("the old backup has changed: %v", err)
 	}
@@ -191,7 +191,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 	if r := c.Run(t, "restore", file, "127.0.0.1:9490", "--dir", restored); r.Code == 0 || !strings.Contains(r.Stderr, "in use") {
 		t.Errorf("two restores into one directory: %+v", r)
 	}
-	_ = clitest.End(t, half, syscall.SIGKILL)
+	_ = clitest.SignalAndWait(t, half, syscall.SIGKILL)
 	_, _ = in.Close(), out.Close()
 	if _, err := os.Stat(restored); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("there is %s: %v", restored, err)
@@ -206,7 +206,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 func await(t *testing.T, done func() bool) {
 	t.Helper()
 	for begin := time.Now(); !done(); {
-		if time.Since(begin) > clitest.Patience {
+		if time.Since(begin) > clitest.Timeout {
 			t.Fatal("nothing happens")
 		}
 	}

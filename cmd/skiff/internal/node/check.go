@@ -58,7 +58,7 @@ the directory, which may be the last copy, and restore a backup.`,
 			return err
 		}
 		if len(report.Problems) > 0 {
-			return cli.Told(errDamaged)
+			return cli.AlreadyReported(errDamaged)
 		}
 		return nil
 	}

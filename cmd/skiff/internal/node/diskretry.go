@@ -12,14 +12,14 @@ import (
 
 // The backoff before a failed node is restarted. It doubles after each attempt.
 const (
-	firstDiskWait = time.Second
-	lastDiskWait  = 30 * time.Second
+	minRestartBackoff = time.Second
+	maxRestartBackoff = 30 * time.Second
 )
 
 // outOfMemoryTimeout is how long a node that is out of memory keeps being restarted, in case other
 // processes free memory. After that the process exits: a new process gets a fresh address space, in
 // which a large log may fit.
-const memoryPatience = time.Minute
+const outOfMemoryTimeout = time.Minute
 
 // errRepairable means that a node has stopped, or was stopped, because its state store is damaged,
 // and that its next start can repair the state store from another member.
@@ -34,45 +34,45 @@ var errRepairable = errors.New("the state is damaged, and a restart repairs it f
 // has never started, so that the user sees the error. It prints the cause of each failure, but does
 // not repeat the same cause while the node keeps failing to start.
 func keepServing(ctx context.Context, e *cli.Env, address string, serve func(context.Context) (started bool, err error)) error {
-	var ever bool
-	var told error
-	wait := firstDiskWait
-	enough := time.Now() // start of the current run of out-of-memory failures
+	var everStarted bool
+	var lastReported error
+	wait := minRestartBackoff
+	lastHadMemory := time.Now() // start of the current run of out-of-memory failures
 	for {
 		begun := time.Now()
 		started, err := serve(ctx)
-		cause := diskError(err)
-		if ever = ever || started; !ever || cause == nil || ctx.Err() != nil {
+		cause := restartableCause(err)
+		if everStarted = everStarted || started; !everStarted || cause == nil || ctx.Err() != nil {
 			return err
 		}
-		if time.Since(begun) >= lastDiskWait {
-			wait, enough = firstDiskWait, time.Now()
+		if time.Since(begun) >= maxRestartBackoff {
+			wait, lastHadMemory = minRestartBackoff, time.Now()
 		}
-		patience := "until that is over"
+		howLong := "until that is over"
 		switch {
 		case cause != syscall.ENOMEM:
-			enough = time.Now()
-		case time.Since(enough) >= memoryPatience:
+			lastHadMemory = time.Now()
+		case time.Since(lastHadMemory) >= outOfMemoryTimeout:
 			return err
 		default:
-			patience = "for a minute"
+			howLong = "for a minute"
 		}
-		if started || cause != told {
-			fmt.Fprintf(e.Stderr, "failed %s: %v; trying again %s\n", address, cause, patience)
-			told = cause
+		if started || cause != lastReported {
+			fmt.Fprintf(e.Stderr, "failed %s: %v; trying again %s\n", address, cause, howLong)
+			lastReported = cause
 		}
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
 			return nil // stopped by a signal
 		}
-		wait = min(2*wait, lastDiskWait)
+		wait = min(2*wait, maxRestartBackoff)
 	}
 }
 
 // restartableCause returns the cause of err if a restart may fix it: a full or broken disk, a
 // damaged state store, too many open files, or a lack of memory. Otherwise it returns nil.
-func diskError(err error) error {
+func restartableCause(err error) error {
 	for _, disk := range []error{errRepairable, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM} {
 		if errors.Is(err, disk) {
 			return disk

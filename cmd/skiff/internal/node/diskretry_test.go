@@ -177,7 +177,7 @@ func TestDiskError(t *testing.T) {
 		{errors.Join(skiff.ErrFailed, syscall.EIO), syscall.EIO},
 		{&skiff.Error{Kind: skiff.ErrFailed, Err: syscall.ENOSPC}, syscall.ENOSPC},
 	} {
-		if got := diskError(test.err); got != test.want {
+		if got := restartableCause(test.err); got != test.want {
 			t.Errorf("%v: %v, want %v", test.err, got, test.want)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 // addGroupUIs serves the web UI of each group at /GROUP/, and an index of the groups at /.
-func addPagesOfGroups(mux *http.ServeMux, groups []*groupServer) {
+func addGroupUIs(mux *http.ServeMux, groups []*groupServer) {
 	links := `<!doctype html><html lang="en"><meta name="viewport" content="width=device-width"><meta name="color-scheme" content="light dark"><title>Skiff</title><h1>Groups</h1><ul>`
 	for _, g := range groups {
 		links += fmt.Sprintf(`<li><a href="%[1]s/">%[1]s</a>`, g.name) // group names need no escaping

@@ -95,7 +95,7 @@ func awaitPage(t *testing.T, url, want string) {
 		if status == http.StatusOK && strings.Contains(body, want) {
 			return
 		}
-		if time.Since(begin) > clitest.Patience {
+		if time.Since(begin) > clitest.Timeout {
 			t.Fatalf("%s has no %q: %d %s", url, want, status, body)
 		}
 		time.Sleep(10 * time.Millisecond)

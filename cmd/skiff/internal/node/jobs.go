@@ -14,7 +14,7 @@ import (
 // remoteDialer returns a function that connects to another cluster. The function uses the TLS
 // settings in files or, if files is nil, the node's own settings, security. flag names the flag
 // that sets files, for a hint in errors.
-func otherDialer(e *cli.Env, security *skiff.TLS, flag string) func(ctx context.Context, nodes []string, files *skiff.TLS) (*skiff.DB, error) {
+func remoteDialer(e *cli.Env, security *skiff.TLS, flag string) func(ctx context.Context, nodes []string, files *skiff.TLS) (*skiff.DB, error) {
 	return func(ctx context.Context, nodes []string, files *skiff.TLS) (*skiff.DB, error) {
 		db, _, err := e.Open(ctx, nodes, skiff.DialOptions{TLS: cmp.Or(files, security)})
 		if files == nil {
@@ -26,12 +26,12 @@ func otherDialer(e *cli.Env, security *skiff.TLS, flag string) func(ctx context.
 
 // serveLinks runs the links of a node's cluster until ctx is done.
 func serveLinks(ctx context.Context, e *cli.Env, node *skiff.Node, security *skiff.TLS, logger *slog.Logger) error {
-	dial := otherDialer(e, security, "--partner-cert")
+	dial := remoteDialer(e, security, "--partner-cert")
 	return link.ServePartners(ctx, node, func(ctx context.Context, p link.Partner) (*skiff.DB, error) { return dial(ctx, p.Nodes, p.TLS) }, logger)
 }
 
 // serveMirrors runs the mirrors stored in a node's cluster until ctx is done.
 func serveMirrors(ctx context.Context, e *cli.Env, node *skiff.Node, security *skiff.TLS, logger *slog.Logger) error {
-	dial := otherDialer(e, security, "--from-cert")
+	dial := remoteDialer(e, security, "--from-cert")
 	return mirror.ServeStored(ctx, node, func(ctx context.Context, m mirror.Stored) (*skiff.DB, error) { return dial(ctx, m.Nodes, m.TLS) }, logger)
 }

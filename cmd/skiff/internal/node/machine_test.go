@@ -13,7 +13,7 @@ import (
 )
 
 // bootTimeout is how long serve retries while the machine is booting.
-const patienceWithMachines = 5 * time.Minute
+const bootTimeout = 5 * time.Minute
 
 // A machine without a battery-backed clock boots with a date before its certificate is valid. serve
 // waits for the clock to be set, and finally returns the error.
@@ -25,9 +25,9 @@ func TestServeBeforeItsCertificate(t *testing.T) {
 		args []string
 		want time.Duration
 	}{
-		"a node":                  {node, patienceWithMachines},
-		"groups":                  {append([]string{"--group", "a,b"}, node...), patienceWithMachines},
-		"the wrong certificate":   {client, patienceWithMachines}, // also not valid yet
+		"a node":                  {node, bootTimeout},
+		"groups":                  {append([]string{"--group", "a,b"}, node...), bootTimeout},
+		"the wrong certificate":   {client, bootTimeout}, // also not valid yet
 		"another kind of mistake": {append([]string{"--expect", "-1"}, node...), 0},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -12,10 +12,10 @@ import (
 // during the whole outage and an alert can fire. It is safe for concurrent use.
 type monitor struct {
 	handlerOf func(*skiff.Node) http.Handler
-	current   atomic.Pointer[monitored]
+	current   atomic.Pointer[monitorTarget]
 }
 
-type monitored struct {
+type monitorTarget struct {
 	node    *skiff.Node
 	handler http.Handler
 }
@@ -24,7 +24,7 @@ type monitored struct {
 // first node becomes current immediately. A later node becomes current when the caller calls
 // started.
 func (m *monitor) prepare(node *skiff.Node) (started func()) {
-	next := &monitored{node, m.handlerOf(node)}
+	next := &monitorTarget{node, m.handlerOf(node)}
 	m.current.CompareAndSwap(nil, next)
 	return func() { m.current.Store(next) }
 }

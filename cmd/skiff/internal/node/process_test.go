@@ -47,11 +47,11 @@ func TestServeWithoutReaderOfItsLog(t *testing.T) {
 			node := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stdout, cmd.Stderr = test.pipe, test.pipe }, args...)
 			c := clitest.On(addresses...)
 			for begin := time.Now(); c.Run(t, "put", "k", "v").Code != 0; {
-				if time.Since(begin) > clitest.Patience {
+				if time.Since(begin) > clitest.Timeout {
 					t.Fatal("the node takes no writes")
 				}
 			}
-			if err := clitest.End(t, node, syscall.SIGTERM); err != nil {
+			if err := clitest.SignalAndWait(t, node, syscall.SIGTERM); err != nil {
 				t.Error(err)
 			}
 		})
@@ -88,7 +88,7 @@ func runUnderSystemd(t *testing.T, args ...string) {
 	defer manager.Close()
 	next := func() string {
 		message := make([]byte, 100)
-		if err := manager.SetReadDeadline(time.Now().Add(clitest.Patience)); err != nil {
+		if err := manager.SetReadDeadline(time.Now().Add(clitest.Timeout)); err != nil {
 			t.Error(err)
 		}
 		n, err := manager.Read(message)
@@ -117,7 +117,7 @@ func runUnderSystemd(t *testing.T, args ...string) {
 			time.Sleep(10 * time.Millisecond)
 		}
 	})
-	if err := clitest.End(t, node); err != nil {
+	if err := clitest.SignalAndWait(t, node); err != nil {
 		t.Error(err)
 	}
 }
@@ -146,7 +146,7 @@ func TestServeWithNohup(t *testing.T) {
 		t.Fatal(err)
 	}
 	clitest.On(addresses...).OK(t, "put", "k", "v")
-	if err := clitest.End(t, node, syscall.SIGTERM); err != nil {
+	if err := clitest.SignalAndWait(t, node, syscall.SIGTERM); err != nil {
 		t.Error(err)
 	}
 }
@@ -163,7 +163,7 @@ func TestServeMoreGroupsThanFilesAllow(t *testing.T) {
 		cmd.Args = append([]string{"sh", "-c", `ulimit -n 200 && exec "$0" "$@"`, cmd.Path}, cmd.Args[1:]...)
 		cmd.Path, cmd.Stderr = "/bin/sh", &log
 	}, "serve", machines[0], "--in-memory", "--group", "a,b,c,d")
-	if err := clitest.End(t, cmd); err == nil || !strings.Contains(log.String(), "raise its limit (ulimit -n)") {
+	if err := clitest.SignalAndWait(t, cmd); err == nil || !strings.Contains(log.String(), "raise its limit (ulimit -n)") {
 		t.Errorf("%v\n%s", err, log.String())
 	}
 }

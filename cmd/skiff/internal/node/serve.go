@@ -116,7 +116,7 @@ Until then, warnings name the nodes that this node is waiting for.`,
 	cli.AddTLSFlags(flags, &tls)
 	insecure := flags.Bool("insecure", false, "allow a non-loopback address without TLS")
 	h, api := daemon.AddHTTPFlags(flags), daemon.AddAPIFlags(flags)
-	addFormerFlags(e, flags, &o)
+	addDeprecatedFlags(e, flags, &o)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var level slog.Level
 		if err := level.UnmarshalText([]byte(logLevel.Value)); err != nil {
@@ -152,7 +152,7 @@ Until then, warnings name the nodes that this node is waiting for.`,
 		o.LogStore = skiff.LogStore(logStore.Value)
 		o.Logger = slog.New(slog.NewTextHandler(e.Stderr, &slog.HandlerOptions{Level: level}))
 		if len(o.Peers)+len(o.Join) == 0 && o.Discover == nil && !o.AwaitJoin {
-			warnAlone(e, flags)
+			warnEmptyPeerFlags(e, flags)
 		}
 		if events {
 			e.Stdout = e.NewLog(e.Stdout, `{"Event":"Missing","Events":%d}`+"\n")
@@ -166,9 +166,9 @@ Until then, warnings name the nodes that this node is waiting for.`,
 		}
 		s := nodeServer{e: e, address: address, options: o, tls: o.TLS, events: events}
 		if len(groups) > 0 {
-			return daemon.OnStartingMachine(ctx, e, o.TLS, address, func() error { return serveGroups(ctx, s, groups, h) })
+			return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveGroups(ctx, s, groups, h) })
 		}
-		return daemon.OnStartingMachine(ctx, e, o.TLS, address, func() error { return serveNode(ctx, s, h, api) })
+		return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveNode(ctx, s, h, api) })
 	}
 	return cmd
 }
@@ -219,7 +219,7 @@ func announce(ctx context.Context, e *cli.Env, name, address string) {
 
 // addDeprecatedFlags adds the old names of renamed flags, which scripts may still use. They are
 // hidden from the help, and each use prints the new name.
-func addFormerFlags(e *cli.Env, flags *pflag.FlagSet, o *skiff.Options) {
+func addDeprecatedFlags(e *cli.Env, flags *pflag.FlagSet, o *skiff.Options) {
 	flags.SetOutput(e.Stderr) // cobra would print deprecation notices to standard output
 	flags.BoolVar(&o.AwaitJoin, "standby", false, "")
 	flags.IntVar(&o.ReadyVoters, "min-consensus", 0, "")
@@ -231,7 +231,7 @@ func addFormerFlags(e *cli.Env, flags *pflag.FlagSet, o *skiff.Options) {
 
 // warnEmptyPeerFlags warns if --peer or --join was given, for example with an empty shell variable.
 // The caller has checked that both lists are empty.
-func warnAlone(e *cli.Env, flags *pflag.FlagSet) {
+func warnEmptyPeerFlags(e *cli.Env, flags *pflag.FlagSet) {
 	for _, name := range []string{"peer", "join"} {
 		if flags.Changed(name) {
 			fmt.Fprintf(e.Stderr, "warning: --%s names nobody: a node without data founds a cluster of one\n", name)
@@ -270,8 +270,8 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	defer func() { err = errors.Join(err, end()) }()
 	if s.events {
 		var printer sync.WaitGroup
-		told := node.Subscribe(eventBuffer)
-		printer.Go(func() { printEvents(e, told) })
+		subscription := node.Subscribe(eventBuffer)
+		printer.Go(func() { printEvents(e, subscription) })
 		defer printer.Wait()
 	}
 	defer func() { // a restart repairs the state from another member
@@ -310,14 +310,14 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 // stay up so that the other nodes can see it. waitReady prints the error once, since it describes
 // the repair.
 func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
-	for told := false; ; told = true {
+	for reported := false; ; reported = true {
 		err := node.WaitReady(ctx)
 		// A leader that is not ready must be the only member of its cluster.
 		alone := errors.Is(err, skiff.ErrPeersDisagree) && node.Leader() == node.Address()
 		if !alone && !errors.Is(err, skiff.ErrRolledBack) || ctx.Err() != nil || errors.Is(err, skiff.ErrFailed) {
 			return err
 		}
-		if !told {
+		if !reported {
 			fmt.Fprintf(e.Stderr, "waiting %s: %v\n", node.Address(), err)
 		}
 		select {
@@ -340,7 +340,7 @@ func (s *nodeServer) watch(ctx context.Context, node *skiff.Node) error {
 	if err == nil {
 		fmt.Fprintf(e.Stderr, "ready %s\n", node.Address())
 		s.ready()
-		err = s.awaitEnd(ctx, node)
+		err = s.awaitStop(ctx, node)
 	}
 	if errors.Is(err, skiff.ErrDiverged) {
 		// A restart would fail again. While the process runs, "peers" and "checksum" can show the
@@ -361,7 +361,7 @@ func (s *nodeServer) watch(ctx context.Context, node *skiff.Node) error {
 
 // awaitStop waits for a reason to stop the node. It returns nil when ctx is done, the node's error
 // if the node stopped itself, and errRepairable when a restart would repair the node.
-func (s *nodeServer) awaitEnd(ctx context.Context, node *skiff.Node) error {
+func (s *nodeServer) awaitStop(ctx context.Context, node *skiff.Node) error {
 	events := node.Subscribe(16, skiff.KindRepairable, skiff.KindJoined)
 	defer events.Close()
 	for {

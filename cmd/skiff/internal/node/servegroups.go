@@ -69,7 +69,7 @@ func serveGroups(ctx context.Context, common nodeServer, names []string, h *daem
 	if _, err := skiff.New(groups[0].address, groups[0].options); err != nil {
 		return err // a wrong option is reported once, not for each group
 	}
-	server, err := h.Listen(common.e, handlerOfGroups(h, groups), o.TLS)
+	server, err := h.Listen(common.e, groupsHandler(h, groups), o.TLS)
 	if err != nil {
 		return err
 	}
@@ -117,8 +117,8 @@ func newGroupServers(common nodeServer, network *skiff.Network, names []string, 
 // run serves the group. It returns nil when ctx is done or the node was removed from its cluster.
 func (g *groupServer) run(ctx context.Context) error {
 	err := keepServing(ctx, g.e, g.address, g.serve)
-	before := errors.Is(err, skiff.ErrNodeRemoved) // removed before this start; not a failure
-	if err != nil && !before {
+	alreadyRemoved := errors.Is(err, skiff.ErrNodeRemoved) // removed before this start; not a failure
+	if err != nil && !alreadyRemoved {
 		if ctx.Err() == nil {
 			fmt.Fprintf(g.e.Stderr, "failed %s: %v\n", g.address, err)
 			g.failed.Store(true)
@@ -126,11 +126,11 @@ func (g *groupServer) run(ctx context.Context) error {
 		}
 		return fmt.Errorf("group %s: %w", g.name, err)
 	}
-	if before || ctx.Err() == nil {
+	if alreadyRemoved || ctx.Err() == nil {
 		g.removed.Store(true)
 		g.ready()
 	}
-	if before {
+	if alreadyRemoved {
 		fmt.Fprintf(g.e.Stderr, "removed %s: %v\n", g.address, err)
 	}
 	return nil
@@ -138,7 +138,7 @@ func (g *groupServer) run(ctx context.Context) error {
 
 // groupsHandler serves the web UIs and metrics of all groups, and probes with one line per group.
 // Metrics get a "group" label.
-func handlerOfGroups(o *daemon.HTTPOptions, groups []*groupServer) http.Handler {
+func groupsHandler(o *daemon.HTTPOptions, groups []*groupServer) http.Handler {
 	mux, private := o.Mux(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var all []prometheus.Collector
 		for _, g := range groups {
@@ -150,7 +150,7 @@ func handlerOfGroups(o *daemon.HTTPOptions, groups []*groupServer) http.Handler 
 		}
 		daemon.MetricsHandler(all...).ServeHTTP(w, r)
 	}))
-	addPagesOfGroups(private, groups)
+	addGroupUIs(private, groups)
 	for path, probe := range daemon.Probes {
 		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
 			all, lines := true, make([]string, len(groups))
@@ -164,7 +164,7 @@ func handlerOfGroups(o *daemon.HTTPOptions, groups []*groupServer) http.Handler 
 	return mux
 }
 
-func (g *groupServer) probe(probe func(daemon.Probed) (bool, string)) (ok bool, line string) {
+func (g *groupServer) probe(probe func(daemon.ProbeTarget) (bool, string)) (ok bool, line string) {
 	switch {
 	case g.removed.Load():
 		return true, string(skiff.StateRemoved)

@@ -87,7 +87,7 @@ func TestNoErrorNamesGoOptions(t *testing.T) {
 			eachText(t, file, func(text string, option bool) {
 				texts++
 				if option {
-					text = inFlags(serve, &skiff.OptionError{Field: "Dir", Reason: text})
+					text = optionErrorText(serve, &skiff.OptionError{Field: "Dir", Reason: text})
 				}
 				text = strings.Join(cli.Messages(errors.New(text)), "\n")
 				for _, other := range notInCommands {

@@ -42,7 +42,7 @@ standard input.`,
 			s.stdin = cli.NoInput{}
 			return runScript(cmd.Context(), e, s, cli.NewLines("standard input", io.NopCloser(e.Stdin), maxScriptLine), false)
 		}
-		return s.converse(cmd.Context())
+		return s.runInteractive(cmd.Context())
 	}
 	return cmd
 }
@@ -57,14 +57,14 @@ type clusterShell struct {
 }
 
 // runInteractive prompts for commands until the user quits.
-func (s *clusterShell) converse(ctx context.Context) error {
+func (s *clusterShell) runInteractive(ctx context.Context) error {
 	var err error
 	if s.terminal, err = liner.TerminalMode(); err != nil {
 		return err
 	}
 	s.stdin = s.outer.Stdin
 	fmt.Fprintln(s.outer.Stdout, "'help' lists the commands, TAB completes, 'quit' or Ctrl-D exits.")
-	return converse(ctx, s.outer, s)
+	return runInteractive(ctx, s.outer, s)
 }
 
 func (s *clusterShell) prompt() string { return "skiff> " }
@@ -91,7 +91,7 @@ func (s *clusterShell) run(ctx context.Context, line string) error {
 			return err
 		}
 	}
-	out := &lineEnd{to: s.outer.Stdout}
+	out := &lineTerminator{to: s.outer.Stdout}
 	e := s.env(out)
 	if s.terminal != nil {
 		e.Stdout = s.outer.Stdout // on a terminal, commands print the final newline themselves
@@ -141,19 +141,19 @@ func (s *clusterShell) getenv(name string) string {
 
 // lineTerminator adds a missing newline after the output of a command in a script, so that the next
 // command's output starts on a new line. Values need not end with a newline.
-type lineEnd struct {
+type lineTerminator struct {
 	to   io.Writer
 	open bool // the output so far does not end with a newline
 }
 
-func (l *lineEnd) Write(b []byte) (int, error) {
+func (l *lineTerminator) Write(b []byte) (int, error) {
 	if len(b) > 0 {
 		l.open = !bytes.HasSuffix(b, []byte("\n"))
 	}
 	return l.to.Write(b)
 }
 
-func (l *lineEnd) end() error {
+func (l *lineTerminator) end() error {
 	if !l.open {
 		return nil
 	}

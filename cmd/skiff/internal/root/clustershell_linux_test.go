@@ -22,7 +22,7 @@ func TestShellAtATerminal(t *testing.T) {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true} // so that Ctrl-C sends a signal
 	}, "shell")
 	_ = program.Close() // so that the terminal reaches EOF when the process exits
-	defer time.AfterFunc(clitest.Patience, func() { _ = cmd.Process.Kill() }).Stop()
+	defer time.AfterFunc(clitest.Timeout, func() { _ = cmd.Process.Kill() }).Stop()
 	shown := bufio.NewReader(user)
 	await := func(text string) {
 		t.Helper()

@@ -108,7 +108,7 @@ func demo(ctx context.Context, e *cli.Env, dir string, tls *skiff.TLS, o demoOpt
 	defer func() { err = errors.Join(err, cluster.Stop()) }()
 	s := newShell(e, cluster)
 	if interactive {
-		return s.converse(ctx)
+		return s.runInteractive(ctx)
 	}
 	buffered := bufio.NewReader(in)
 	if script == "-" {
@@ -143,7 +143,7 @@ func runScript(ctx context.Context, e *cli.Env, r runner, in *cli.Lines, keepGoi
 		case err != nil:
 			fmt.Fprintf(e.Stderr, "skiff: %s:%d: %s\n", in.Name, in.Number, strings.Join(cli.Messages(err), "; "))
 			if first == nil {
-				first = cli.Told(err)
+				first = cli.AlreadyReported(err)
 			}
 		}
 	}

@@ -23,8 +23,8 @@ const DemoSize = 3
 
 // DemoCluster is a cluster in this process.
 type DemoCluster struct {
-	nodes []*demoNode
-	lines *demoLines
+	nodes   []*demoNode
+	network *demoNetwork
 }
 
 // demoNode is a node of a DemoCluster. The shell and the web UI use it concurrently.
@@ -47,7 +47,7 @@ func StartDemoCluster(ctx context.Context, dir string, tls *skiff.TLS) (_ *DemoC
 	if err != nil {
 		return nil, err
 	}
-	c := &DemoCluster{lines: &demoLines{addresses: addresses, cut: map[[2]int]bool{}, open: map[*demoConn]struct{}{}}}
+	c := &DemoCluster{network: &demoNetwork{addresses: addresses, cut: map[[2]int]bool{}, open: map[*demoConn]struct{}{}}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, c.Stop())
@@ -58,7 +58,7 @@ func StartDemoCluster(ctx context.Context, dir string, tls *skiff.TLS) (_ *DemoC
 			Dir:       filepath.Join(dir, fmt.Sprintf("node%d", i+1)),
 			Peers:     addresses,
 			TLS:       tls,
-			Transport: demoTransport{demoLines: c.lines, node: i},
+			Transport: demoTransport{demoNetwork: c.network, node: i},
 		}}
 		if err := n.start(ctx); err != nil {
 			return nil, err
@@ -119,7 +119,7 @@ func (n *demoNode) kill() error {
 	n.changing.Lock()
 	defer n.changing.Unlock()
 	n.killed.Store(true)
-	return n.Node().Stop(ended())
+	return n.Node().Stop(canceledContext())
 }
 
 // restart starts the node if it was killed.
@@ -134,8 +134,8 @@ func (n *demoNode) restart(ctx context.Context) error {
 
 // heal heals all partitions, and restarts the killed nodes.
 func (c *DemoCluster) heal(ctx context.Context) error {
-	for _, link := range c.lines.Cuts() {
-		c.lines.Cut(link[0], link[1], false)
+	for _, link := range c.network.Cuts() {
+		c.network.Cut(link[0], link[1], false)
 	}
 	for _, n := range c.nodes {
 		if err := n.restart(ctx); err != nil {
@@ -146,7 +146,7 @@ func (c *DemoCluster) heal(ctx context.Context) error {
 }
 
 // canceledContext returns a canceled context, which makes Node.Stop stop immediately.
-func ended() context.Context {
+func canceledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx

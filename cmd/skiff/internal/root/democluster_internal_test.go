@@ -22,8 +22,8 @@ func TestFindsTheLeaderWhileANodeIsCutOff(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	cluster.lines.Cut(0, 1, true)
-	cluster.lines.Cut(0, 2, true)
+	cluster.network.Cut(0, 1, true)
+	cluster.network.Cut(0, 2, true)
 	for cluster.nodes[0].Node().Stats().Ready {
 		time.Sleep(10 * time.Millisecond)
 	}

@@ -16,7 +16,7 @@ import (
 // demoNetwork tracks the connections and partitions between the nodes of a demo. A network link is
 // identified by the indexes of its two nodes in addresses, lower index first. It is safe for
 // concurrent use.
-type demoLines struct {
+type demoNetwork struct {
 	addresses []string
 
 	mu   sync.Mutex
@@ -25,14 +25,14 @@ type demoLines struct {
 }
 
 // Cuts implements console.Playground.
-func (l *demoLines) Cuts() [][2]int {
+func (l *demoNetwork) Cuts() [][2]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Collect(maps.Keys(l.cut))
 }
 
 // Cut implements console.Playground.
-func (l *demoLines) Cut(a, b int, cut bool) {
+func (l *demoNetwork) Cut(a, b int, cut bool) {
 	line := [2]int{a, b}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -42,7 +42,7 @@ func (l *demoLines) Cut(a, b int, cut bool) {
 	}
 	l.cut[line] = true
 	for c := range l.open {
-		if c.line == line {
+		if c.link == line {
 			_ = c.Conn.Close() // both nodes notice the close
 		}
 	}
@@ -51,15 +51,15 @@ func (l *demoLines) Cut(a, b int, cut bool) {
 // demoTransport is the transport of one node.
 type demoTransport struct {
 	sockets.Transport
-	*demoLines
+	*demoNetwork
 	node int
 }
 
 // demoConn is a connection from one node to another.
 type demoConn struct {
 	net.Conn
-	lines *demoLines
-	line  [2]int
+	network *demoNetwork
+	link    [2]int
 }
 
 // Dial implements skiff.Transport.
@@ -69,10 +69,10 @@ func (t demoTransport) Dial(ctx context.Context, address multiaddr.Multiaddr) (n
 		return nil, err
 	}
 	to := slices.Index(t.addresses, address.String())
-	c := &demoConn{conn, t.demoLines, [2]int{min(t.node, to), max(t.node, to)}}
+	c := &demoConn{conn, t.demoNetwork, [2]int{min(t.node, to), max(t.node, to)}}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.cut[c.line] {
+	if t.cut[c.link] {
 		return nil, errors.Join(errors.New("the line is cut"), conn.Close())
 	}
 	t.open[c] = struct{}{}
@@ -81,8 +81,8 @@ func (t demoTransport) Dial(ctx context.Context, address multiaddr.Multiaddr) (n
 
 // Close implements net.Conn.
 func (c *demoConn) Close() error {
-	c.lines.mu.Lock()
-	defer c.lines.mu.Unlock()
-	delete(c.lines.open, c)
+	c.network.mu.Lock()
+	defer c.network.mu.Unlock()
+	delete(c.network.open, c)
 	return c.Conn.Close()
 }

@@ -17,20 +17,20 @@ import (
 )
 
 // demoPlayground implements console.Playground, through which the web UI controls the demo.
-type demoPage struct {
-	*demoLines
+type demoPlayground struct {
+	*demoNetwork
 	nodes []*demoNode
 }
 
-func (p demoPage) Nodes() (nodes []*skiff.Node) {
+func (p demoPlayground) Nodes() (nodes []*skiff.Node) {
 	for _, n := range p.nodes {
 		nodes = append(nodes, n.Node())
 	}
 	return nodes
 }
 
-func (p demoPage) Stop(i int) error                       { return p.nodes[i].kill() }
-func (p demoPage) Start(ctx context.Context, i int) error { return p.nodes[i].restart(ctx) }
+func (p demoPlayground) Stop(i int) error                       { return p.nodes[i].kill() }
+func (p demoPlayground) Start(ctx context.Context, i int) error { return p.nodes[i].restart(ctx) }
 
 // ServeDemo serves the web UI of a demo until the caller calls end. It listens on loopback, unless
 // SKIFF_DEMO_HTTP sets another host:port, which is necessary in a container.
@@ -43,7 +43,7 @@ func ServeDemo(e *cli.Env, c *DemoCluster) (url string, end func() error, err er
 	if host, port, _ := net.SplitHostPort(address); net.ParseIP(host).IsUnspecified() {
 		address = "127.0.0.1:" + port // browsers refuse a wildcard address
 	}
-	server := &http.Server{Handler: console.Play(demoPage{c.lines, c.nodes}), ReadHeaderTimeout: 5 * time.Second, ErrorLog: log.New(e.Stderr, "http: ", log.LstdFlags)}
+	server := &http.Server{Handler: console.Play(demoPlayground{c.network, c.nodes}), ReadHeaderTimeout: 5 * time.Second, ErrorLog: log.New(e.Stderr, "http: ", log.LstdFlags)}
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	return "http://" + address, func() error {

@@ -62,7 +62,7 @@ func TestDemoPage(t *testing.T) {
 			if strings.HasPrefix(v.Head, head) && strings.Count(state, `["colour","green"]`) == copies {
 				return v.Leader
 			}
-			if time.Since(begun) > clitest.Patience {
+			if time.Since(begun) > clitest.Timeout {
 				t.Fatalf("the page does not say %q with %d copies: %s", head, copies, state)
 			}
 		}

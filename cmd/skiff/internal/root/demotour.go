@@ -37,7 +37,7 @@ func (s *shell) runTour(ctx context.Context) error {
 
 // inputNoticeDelay is how long the demo waits for standard input before it prints a notice. A piped
 // script arrives sooner, so it gets no extra output.
-const inputPatience = time.Second
+const inputNoticeDelay = time.Second
 
 // awaitInput waits for the first byte of standard input, or EOF. After inputNoticeDelay, it starts
 // the web UI, and prints a notice to standard error. The caller must call stop.
@@ -47,11 +47,11 @@ func (s *shell) awaitInput(in *bufio.Reader, hasTour bool) (stop func() error) {
 		defer close(begun)
 		_, _ = in.Peek(1) // a pipe returns its error again to the next read
 	}()
-	defer s.leaveKilled()
+	defer s.failOverIfKilled()
 	select {
 	case <-begun:
 		return func() error { return nil }
-	case <-time.After(inputPatience):
+	case <-time.After(inputNoticeDelay):
 	}
 	url, stop, err := ServeDemo(s.outer, s.cluster)
 	if err != nil {

@@ -171,7 +171,7 @@ func TestHeadlineCountsOnlyVoters(t *testing.T) {
 	if err := replica.WaitReady(clitest.Bounded(t)); err != nil {
 		t.Fatal(err)
 	}
-	if err := nodes[1].Stop(clitest.Crashed()); err != nil {
+	if err := nodes[1].Stop(clitest.CanceledContext()); err != nil {
 		t.Fatal(err)
 	}
 	// Counting the voters needs a response within the timeout, which a busy machine may miss.

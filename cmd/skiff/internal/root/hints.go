@@ -15,7 +15,7 @@ import (
 
 // commandSynonyms maps each command to names that users may type instead, mostly because other
 // tools use them. The error for such a name suggests the command.
-var otherNames = map[string][]string{
+var commandSynonyms = map[string][]string{
 	"has":   {"exists"},
 	"put":   {"set", "write", "insert", "update"},
 	"get":   {"read", "cat", "show"},
@@ -34,7 +34,7 @@ var otherNames = map[string][]string{
 func suggestCommands(root *cobra.Command) {
 	root.SuggestionsMinimumDistance = 1
 	for _, c := range root.Commands() {
-		c.SuggestFor = otherNames[c.Name()]
+		c.SuggestFor = commandSynonyms[c.Name()]
 	}
 }
 
@@ -61,7 +61,7 @@ func explainUsage(cmd *cobra.Command, err error) error {
 	case strings.Contains(text, "missing unit in duration"):
 		return fmt.Errorf("%w; a duration needs a unit, as in 5s or 10m", err)
 	case strings.Contains(text, didYouMean):
-		return errors.New(meantFirst(text))
+		return errors.New(synonymsFirst(text))
 	case surplus != nil && cmd.HasParent() && !cmd.HasSubCommands() && cmd.Flag("prefix") != nil:
 		return fmt.Errorf("'%s' takes no argument %s; for the keys that begin with it, use --prefix", cmd.CommandPath(), surplus[1])
 	case surplus != nil && cmd.HasParent() && !cmd.HasSubCommands():
@@ -75,11 +75,11 @@ const didYouMean = "Did you mean this?\n"
 
 // synonymsFirst reorders Cobra's suggestions: commands that list the typed name in commandSynonyms
 // come before commands that are only spelled similarly.
-func meantFirst(text string) string {
+func synonymsFirst(text string) string {
 	problem, list, _ := strings.Cut(text, didYouMean)
 	typed := strings.Split(problem, `"`)[1]
 	similar := func(name string) int {
-		if slices.Contains(otherNames[name], typed) {
+		if slices.Contains(commandSynonyms[name], typed) {
 			return 0
 		}
 		return 1
@@ -91,7 +91,7 @@ func meantFirst(text string) string {
 
 // optionErrorText returns the message of an OptionError, with option names replaced by the flags of
 // cmd that set them.
-func inFlags(cmd *cobra.Command, invalid *skiff.OptionError) string {
+func optionErrorText(cmd *cobra.Command, invalid *skiff.OptionError) string {
 	flagOf := func(option string) string {
 		flag := cli.FlagOf(option)
 		if first, _, _ := strings.Cut(flag[2:], " "); cmd.Flags().Lookup(first) == nil {

@@ -25,7 +25,7 @@ func TestInterruptInDemo(t *testing.T) {
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = program, program, program
 	}, "demo")
 	program.Close() // so that the terminal reaches EOF when the demo exits
-	defer time.AfterFunc(clitest.Patience, func() { _ = demo.Process.Kill() }).Stop()
+	defer time.AfterFunc(clitest.Timeout, func() { _ = demo.Process.Kill() }).Stop()
 	screen := bufio.NewReader(user)
 	await := func(pattern string) {
 		t.Helper()
@@ -69,7 +69,7 @@ func TestInterruptInDemo(t *testing.T) {
 	enter("get greeting --consistency stale")
 	await("hello")
 	enter("quit")
-	if err := clitest.End(t, demo); err != nil {
+	if err := clitest.SignalAndWait(t, demo); err != nil {
 		t.Error(err)
 	}
 }

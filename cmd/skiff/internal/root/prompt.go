@@ -15,14 +15,14 @@ import (
 )
 
 // runInteractive serves the web UI, and runs the commands that the user types.
-func (s *shell) converse(ctx context.Context) (err error) {
+func (s *shell) runInteractive(ctx context.Context) (err error) {
 	url, end, err := ServeDemo(s.outer, s.cluster)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, end()) }()
 	s.welcome(url)
-	return converse(ctx, s.outer, s)
+	return runInteractive(ctx, s.outer, s)
 }
 
 // runner executes command lines from a user or a script.
@@ -34,7 +34,7 @@ type runner interface {
 
 // runInteractive runs the commands that the user types. The history is kept only in memory, because
 // it contains values.
-func converse(ctx context.Context, e *cli.Env, r runner) error {
+func runInteractive(ctx context.Context, e *cli.Env, r runner) error {
 	catchInterrupts()
 	terminal := liner.NewLiner()
 	defer func() { _ = terminal.Close() }() // the terminal may be gone

@@ -129,7 +129,7 @@ func offeredExitCodes() (lines []string) {
 		"skiff.ErrNotEverywhere":  skiff.ErrNotEverywhere,
 		"leveldb.ErrNotFound":     leveldb.ErrNotFound,
 		"skiff.ErrNotMember":      skiff.ErrNotMember,
-		"a role without rights":   cli.ErrNoSuchRight,
+		"a role without rights":   cli.ErrNoSuchPermission,
 		"link.ErrNoPartner":       link.ErrNoPartner,
 		"mirror.ErrNoMirror":      mirror.ErrNoMirror,
 		"skiff.ErrLeaseEnded":     skiff.ErrLeaseEnded,

@@ -24,7 +24,7 @@ import (
 // linker, if any.
 func Main(linked string) {
 	linkedCommit = linked
-	ctx, stop := signal.NotifyContext(context.Background(), cli.EndingSignals()...)
+	ctx, stop := signal.NotifyContext(context.Background(), cli.ShutdownSignals()...)
 	context.AfterFunc(ctx, stop) // a second signal kills the process immediately
 	os.Exit(Run(ctx, cli.ProcessEnv(), os.Args[1:]))
 }
@@ -58,7 +58,7 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	case err != nil && !reached:
 		err = cli.Usagef("%w", explainUsage(cmd, err))
 	case errors.As(err, &invalid):
-		err = cli.Usagef("%w", errors.New(strings.Replace(err.Error(), invalid.Error(), inFlags(cmd, invalid), 1)))
+		err = cli.Usagef("%w", errors.New(strings.Replace(err.Error(), invalid.Error(), optionErrorText(cmd, invalid), 1)))
 	}
 	return cmd, err
 }
@@ -86,14 +86,14 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 	top.GroupID, watch.GroupID, mirror.GroupID, link.GroupID, outbox.GroupID, lock.GroupID = "Cluster:", "Data:", "Cluster:", "Cluster:", "Data:", "Data:"
 	root.AddCommand(top, watch, mirror, link, outbox, lock)
 	demo, serve := newDemoCmd(e), node.NewServeCmd(e)
-	refuseOn(runtime.GOOS, demo, serve)
+	disableOnWindows(runtime.GOOS, demo, serve)
 	addGroup(root, "Nodes:", demo, serve, node.NewCertCmd(e), node.NewCheckCmd(e), node.NewCompactCmd(e), node.NewBackupCmd(e), node.NewRestoreCmd(e), node.NewRecoverCmd(e), node.NewRelocateCmd(e))
 	shell := newShellCmd(e)
 	shell.GroupID = "Cluster:"
 	root.AddCommand(shell)
 	for _, cmd := range root.Commands() {
 		if slices.Contains([]string{"serve", "mirror", "watch", "top", "load", "dump", "backup", "bench", "lock"}, cmd.Name()) {
-			cli.RunsForLong(e, cmd)
+			cli.UseAsyncLog(e, cmd)
 		}
 	}
 	addHelp(root)

@@ -35,7 +35,7 @@ func newShell(e *cli.Env, c *DemoCluster) *shell {
 
 // prompt returns a prompt that shows the current node.
 func (s *shell) prompt() string {
-	s.leaveKilled() // the node may have been stopped in the web UI
+	s.failOverIfKilled() // the node may have been stopped in the web UI
 	return fmt.Sprintf("skiff %d> ", s.current.number)
 }
 

@@ -74,7 +74,7 @@ func (s *shell) newOnCmd() *cobra.Command {
 			}
 			defer func(before *demoNode) {
 				s.current = before
-				s.leaveKilled()
+				s.failOverIfKilled()
 			}(s.current)
 			s.current = n
 			return s.execute(ctx, command)
@@ -150,7 +150,7 @@ func (s *shell) newKillCmd() *cobra.Command {
 			if err := n.kill(); err != nil {
 				return err
 			}
-			s.leaveKilled()
+			s.failOverIfKilled()
 			fmt.Fprintf(s.inner.Stdout, "killed node %d\n", n.number)
 			return nil
 		},
@@ -158,7 +158,7 @@ func (s *shell) newKillCmd() *cobra.Command {
 }
 
 // failOverIfKilled selects a running node, if there is one, when the current node has been killed.
-func (s *shell) leaveKilled() {
+func (s *shell) failOverIfKilled() {
 	if !s.current.killed.Load() {
 		return
 	}

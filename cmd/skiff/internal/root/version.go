@@ -36,7 +36,7 @@ GOFLAGS"). To set it in those cases:
 				return err
 			}
 			platform := runtime.GOOS + "/" + runtime.GOARCH
-			commit := builtFrom()
+			commit := buildCommit()
 			if format != "table" {
 				return cli.PrintJSON(e.Stdout, struct {
 					Version  string `json:"version"`
@@ -64,15 +64,15 @@ var linkedCommit string
 // file with the commit; see .gitattributes.
 //
 //go:embed commit.txt
-var archived string
+var archiveCommitFile string
 
 // buildCommit returns the commit that the binary was built from, or "" if it is unknown.
-func builtFrom() string {
+func buildCommit() string {
 	built := ""
 	if info, ok := debug.ReadBuildInfo(); ok {
 		built = commitOf(info)
 	}
-	return cmp.Or(linkedCommit, built, archivedCommit(archived))
+	return cmp.Or(linkedCommit, built, archivedCommit(archiveCommitFile))
 }
 
 // archivedCommit returns the commit in the content of commit.txt, or "" if it still contains the

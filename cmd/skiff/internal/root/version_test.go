@@ -45,7 +45,7 @@ func TestCommitOfAnArchive(t *testing.T) {
 	if got := archivedCommit(head + "0123456789\n"); got != head {
 		t.Errorf("got %q, want %q", got, head)
 	}
-	if got := archivedCommit(archived); got != "" {
+	if got := archivedCommit(archiveCommitFile); got != "" {
 		t.Errorf("a clone has the commit of an archive, %q", got)
 	}
 }

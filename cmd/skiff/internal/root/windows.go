@@ -8,7 +8,7 @@ import (
 
 // disableOnWindows makes the commands fail with an explanation if system is "windows". Windows
 // cannot sync a directory, so a node there could lose files that contain acknowledged writes.
-func refuseOn(system string, commands ...*cobra.Command) {
+func disableOnWindows(system string, commands ...*cobra.Command) {
 	if system != "windows" {
 		return
 	}

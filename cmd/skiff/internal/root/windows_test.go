@@ -17,7 +17,7 @@ func TestCommandsThatRunNodes(t *testing.T) {
 			Use: "serve ADDRESS", Short: "Run a node", Args: cobra.ExactArgs(1), SilenceErrors: true, SilenceUsage: true,
 			RunE: func(*cobra.Command, []string) error { ran = true; return nil },
 		}
-		refuseOn(system, cmd)
+		disableOnWindows(system, cmd)
 		cmd.SetArgs([]string{"127.0.0.1:9490"})
 		err := cmd.Execute()
 		if ran == refused || (err != nil) != refused {

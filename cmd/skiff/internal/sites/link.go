@@ -38,14 +38,14 @@ other as a partner.`,
 }
 
 // remoteTLS holds the TLS flags for connections to another cluster.
-type otherTLS struct {
+type remoteTLS struct {
 	skiff.TLS
 	prefix string // common prefix of the flag names
 }
 
 // addRemoteTLSFlags adds the TLS flags for connections to a link's partner or a mirror's source.
-func addOtherTLSFlags(flags *pflag.FlagSet, prefix, cluster string) *otherTLS {
-	o := &otherTLS{prefix: "--" + prefix}
+func addRemoteTLSFlags(flags *pflag.FlagSet, prefix, cluster string) *remoteTLS {
+	o := &remoteTLS{prefix: "--" + prefix}
 	flags.StringVar(&o.CAFile, prefix+"-ca", "", "`file` with the CA certificate of the "+cluster)
 	flags.StringVar(&o.CertFile, prefix+"-cert", "", "client certificate `file` for the "+cluster+" (default: the usual certificate)")
 	flags.StringVar(&o.KeyFile, prefix+"-key", "", "private key `file` for that certificate")
@@ -54,7 +54,7 @@ func addOtherTLSFlags(flags *pflag.FlagSet, prefix, cluster string) *otherTLS {
 }
 
 // options returns nil if no flag is set. A client with an access token needs no certificate.
-func (o *otherTLS) options(token bool) (*skiff.TLS, error) {
+func (o *remoteTLS) options(token bool) (*skiff.TLS, error) {
 	switch {
 	case o.TLS == skiff.TLS{}:
 		return nil, nil
@@ -86,7 +86,7 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 	resolve := cli.Choice{Words: names}
 	cli.AddChoice(cmd, cmd.Flags(), &resolve, "resolve", "", "conflict resolution: which value to keep (default latest)")
 	accept := cmd.Flags().Bool("accept", false, "start even if the clusters have different values for some keys")
-	files := addOtherTLSFlags(cmd.Flags(), "partner", "partner")
+	files := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		nodes, err := canonicalNodes(args[1:])
@@ -170,7 +170,7 @@ A link that another cluster added is listed on that cluster.`,
 }
 
 // maxClockSkew is the clock difference between two clusters above which "link status" reports it.
-const maxClocks = 3 * time.Second
+const maxClockSkew = 3 * time.Second
 
 // LinkRow is a line of "link status".
 type LinkRow struct {
@@ -214,7 +214,7 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 	case r.Refused > 0 && p.Status.Refusal != nil:
 		refusal := *p.Status.Refusal
 		r.State = fmt.Sprintf("running, but keys are refused: %d, such as %.100q %s: %s", r.Refused, refusal.Key, sideOf(refusal), refusal.Reason)
-	case p.Status.Clocks.Abs() > maxClocks:
+	case p.Status.Clocks.Abs() > maxClockSkew:
 		r.State = fmt.Sprintf("running, but the clocks differ by %v", p.Status.Clocks.Abs().Round(time.Second))
 	}
 	return r
@@ -242,12 +242,12 @@ func withPartner(ctx context.Context, c *cli.Client, name string, do func(db, th
 		if err != nil {
 			return err
 		}
-		return atOther(ctx, c, p.TLS, p.Nodes, func(there *skiff.DB) error { return do(db, there, p) })
+		return withRemote(ctx, c, p.TLS, p.Nodes, func(there *skiff.DB) error { return do(db, there, p) })
 	})
 }
 
 // withRemote connects to another cluster, checks that it has a quorum, and runs do.
-func atOther(ctx context.Context, c *cli.Client, o *skiff.TLS, nodes []string, do func(there *skiff.DB) error) error {
+func withRemote(ctx context.Context, c *cli.Client, o *skiff.TLS, nodes []string, do func(there *skiff.DB) error) error {
 	err := c.With(o).Dial(ctx, nodes, skiff.DialOptions{}, func(there *skiff.DB) error {
 		if err := checkQuorum(there); err != nil {
 			return err
@@ -284,7 +284,7 @@ owns and values that are too large. The link would skip those.`,
 		Args:    cobra.MinimumNArgs(1),
 	}
 	prefix := cmd.Flags().String("prefix", "", "compare the keys with this `prefix`")
-	files := addOtherTLSFlags(cmd.Flags(), "partner", "partner")
+	files := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		security, err := files.options(false)
@@ -295,7 +295,7 @@ owns and values that are too large. The link would skip those.`,
 			if err := checkQuorum(db); err != nil {
 				return err
 			}
-			return atOther(cmd.Context(), c, security, args, func(there *skiff.DB) error {
+			return withRemote(cmd.Context(), c, security, args, func(there *skiff.DB) error {
 				p, err := link.Compare(cmd.Context(), db, there, []byte(*prefix))
 				if err != nil {
 					return err
@@ -385,7 +385,7 @@ overwritten.`,
 			if err := link.RemovePartner(ctx, db, args[0]); err != nil {
 				return err
 			}
-			tellKeysStay(e, "the partner")
+			warnTTLKeysRemain(e, "the partner")
 			return nil
 		})
 	}

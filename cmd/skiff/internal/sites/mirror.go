@@ -25,9 +25,9 @@ import (
 )
 
 // mirrorEndpoints connects a command to the source and the target of a mirror.
-type mirrorEnds struct {
+type mirrorEndpoints struct {
 	from, to *cli.Client
-	fromTLS  *otherTLS
+	fromTLS  *remoteTLS
 	node     []string // the target, unless --to or --to-dir is given
 	dir      string   // directory of a goleveldb target
 	into     string
@@ -36,9 +36,9 @@ type mirrorEnds struct {
 }
 
 // addTargetFlags adds the flags that identify a mirror by its target.
-func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEnds {
+func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEndpoints {
 	flags := cmd.Flags()
-	m := &mirrorEnds{from: cli.BareClient(e, cmd), to: cli.BareClient(e, cmd)}
+	m := &mirrorEndpoints{from: cli.BareClient(e, cmd), to: cli.BareClient(e, cmd)}
 	cli.AddList(flags, &m.to.Nodes, "to", "", "node `addresses` of the target cluster")
 	flags.StringVar(&m.dir, "to-dir", "", "use a plain goleveldb in this `directory` as the target")
 	flags.StringVar(&m.into, "into", "", "key `prefix` in the target (default: the same as in the source)")
@@ -51,18 +51,18 @@ func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEnds {
 
 // addNodeFlag adds --node as an alias for --to, so that the target can also come from SKIFF_NODES
 // or the config file.
-func (m *mirrorEnds) addNodeFlag(flags *pflag.FlagSet) {
+func (m *mirrorEndpoints) addNodeFlag(flags *pflag.FlagSet) {
 	cli.AddList(flags, &m.node, "node", "n", "alias for --to; also SKIFF_NODES")
 }
 
-func (m *mirrorEnds) addSourceFlags(flags *pflag.FlagSet) {
+func (m *mirrorEndpoints) addSourceFlags(flags *pflag.FlagSet) {
 	cli.AddList(flags, &m.from.Nodes, "from", "", "node `addresses` of the source cluster")
 	flags.StringVar(&m.from.TokenFile, "from-token-file", "", "`file` with an access token for the source")
-	m.fromTLS = addOtherTLSFlags(flags, "from", "source")
+	m.fromTLS = addRemoteTLSFlags(flags, "from", "source")
 }
 
 // source connects to the source.
-func (m *mirrorEnds) source(ctx context.Context, do func(*skiff.DB) error) error {
+func (m *mirrorEndpoints) source(ctx context.Context, do func(*skiff.DB) error) error {
 	if len(m.from.Nodes) == 0 {
 		return cli.Usagef("no source is named: use --from")
 	}
@@ -83,7 +83,7 @@ func (m *mirrorEnds) source(ctx context.Context, do func(*skiff.DB) error) error
 }
 
 // target opens the target.
-func (m *mirrorEnds) target(ctx context.Context, create bool, do func(mirror.Target) error) error {
+func (m *mirrorEndpoints) target(ctx context.Context, create bool, do func(mirror.Target) error) error {
 	if m.dir == "" && !m.toFlag.Changed {
 		m.to.Nodes = m.node
 	}
@@ -119,7 +119,7 @@ func checkDir(dir string, create bool) error {
 }
 
 // statuses returns the status of each mirror into a target. It gives up after --timeout.
-func (m *mirrorEnds) statuses(ctx context.Context, target mirror.Target) ([]mirror.Status, error) {
+func (m *mirrorEndpoints) statuses(ctx context.Context, target mirror.Target) ([]mirror.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.to.Timeout)
 	defer cancel()
 	return mirror.Statuses(ctx, target)
@@ -127,7 +127,7 @@ func (m *mirrorEnds) statuses(ctx context.Context, target mirror.Target) ([]mirr
 
 // selectMirror returns the status of the mirror that --into names. Without --into, the target must
 // have exactly one mirror.
-func (m *mirrorEnds) name(ctx context.Context, target mirror.Target) (mirror.Status, error) {
+func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target) (mirror.Status, error) {
 	all, err := m.statuses(ctx, target)
 	if err != nil {
 		return mirror.Status{}, err
@@ -150,7 +150,7 @@ func (m *mirrorEnds) name(ctx context.Context, target mirror.Target) (mirror.Sta
 	return mirror.Status{}, cli.Usagef("name one mirror with --into; the target has %s", strings.Join(names, ", "))
 }
 
-func (m *mirrorEnds) both(ctx context.Context, create bool, do func(*skiff.DB, mirror.Target) error) error {
+func (m *mirrorEndpoints) both(ctx context.Context, create bool, do func(*skiff.DB, mirror.Target) error) error {
 	return m.source(ctx, func(source *skiff.DB) error {
 		return m.target(ctx, create, func(target mirror.Target) error { return do(source, target) })
 	})
@@ -234,7 +234,7 @@ func (s *mirrorSelection) apply(o *mirror.Options) error {
 // mirrorRun is a run of "skiff mirror".
 type mirrorRun struct {
 	e        *cli.Env
-	ends     *mirrorEnds
+	ends     *mirrorEndpoints
 	selected *mirrorSelection
 	options  mirror.Options
 	every    time.Duration
@@ -298,12 +298,12 @@ func (r *mirrorRun) once(ctx context.Context) error {
 		o := r.options
 		bar := cli.NewProgress(r.e.Stderr, -1)
 		defer bar.Done()
-		copying, trouble := false, ""
+		copying, lastError := false, ""
 		o.OnProgress = func(s mirror.Status) {
 			r.status.Store(&s)
-			if now := fmt.Sprint(s.Trouble); (s.Trouble == nil) != (trouble == "") {
-				if trouble = now; s.Trouble == nil {
-					trouble, now = "", "it continues"
+			if now := fmt.Sprint(s.Trouble); (s.Trouble == nil) != (lastError == "") {
+				if lastError = now; s.Trouble == nil {
+					lastError, now = "", "it continues"
 				}
 				fmt.Fprintf(r.e.Stderr, "%s %s\n", time.Now().Format(time.DateTime), now)
 			}
@@ -434,7 +434,7 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
 	force := cmd.Flags().Bool("force", false, "promote even if the replica is incomplete")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return ends.target(cmd.Context(), false, func(target mirror.Target) error {
-			s, err := ends.name(cmd.Context(), target)
+			s, err := ends.selectMirror(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
@@ -449,7 +449,7 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
 			if err := mirror.Promote(ctx, target, s.Into, *force); err != nil {
 				return err
 			}
-			tellKeysStay(e, "the source")
+			warnTTLKeysRemain(e, "the source")
 			return nil
 		})
 	}
@@ -475,7 +475,7 @@ changed in the source and are not replicated yet; they are not compared.`,
 			return err
 		}
 		return ends.both(cmd.Context(), false, func(source *skiff.DB, target mirror.Target) error {
-			s, err := ends.name(cmd.Context(), target)
+			s, err := ends.selectMirror(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
@@ -513,7 +513,7 @@ func PrintMirrorReport(e *cli.Env, format string, r *mirror.Report) error {
 		}
 	}
 	if r.Wrong+r.Extra > 0 {
-		return cli.Told(cli.ErrUnhealthy)
+		return cli.AlreadyReported(cli.ErrUnhealthy)
 	}
 	return nil
 }

@@ -81,7 +81,7 @@ To update a mirror, add it again. Omitted flags keep their values, except
 	flags := cmd.Flags()
 	var from []string
 	cli.AddList(flags, &from, "from", "", "node `addresses` of the source cluster")
-	files := addOtherTLSFlags(flags, "from", "source")
+	files := addRemoteTLSFlags(flags, "from", "source")
 	selected := addSelectionFlags(flags)
 	into := flags.String("into", "", "key `prefix` in the target (default: the same as in the source)")
 	rate := flags.Int64("rate", 0, "rate limit in `bytes` per second (0: no limit)")

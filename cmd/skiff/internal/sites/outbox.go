@@ -48,7 +48,7 @@ type outboxDir struct {
 	dir, prefix string
 	options     outbox.Options
 	flags       *pflag.FlagSet
-	givesWay    bool // the command yields the outbox to waiting commands, and never asks for it
+	yields      bool // the command yields the outbox to waiting commands, and never asks for it
 }
 
 // addOutboxDir adds --dir and the client flags to cmd.
@@ -68,13 +68,13 @@ func (o *outboxDir) addEventFlags() {
 const (
 	// openTimeout is how long a command waits for a single holder to close the outbox. The timeout
 	// restarts whenever another process opens the outbox.
-	openPatience = 3 * time.Second
+	openTimeout = 3 * time.Second
 	// openRetry is the polling interval for opening the outbox. There is no way to wait for a file
 	// lock with a timeout.
 	openRetry = 20 * time.Millisecond
 	// flushTimeSlice is how long "outbox flush" keeps the outbox while other commands wait. It lets
 	// the flush make progress over a slow connection.
-	flushTurn = 2 * time.Second
+	flushTimeSlice = 2 * time.Second
 	// waitingFile exists in the directory while a command waits for the outbox. It tells the holder
 	// to stop delivering, since a delivery can block for as long as a node is unresponsive.
 	waitingFile = "skiff-outbox-waiting"
@@ -90,7 +90,7 @@ func (o *outboxDir) lastOpened() time.Time {
 }
 
 // hasWaiter reports whether another command is waiting for the outbox.
-func (o *outboxDir) isAwaited() bool {
+func (o *outboxDir) hasWaiter() bool {
 	_, err := os.Stat(filepath.Join(o.dir, waitingFile))
 	return err == nil
 }
@@ -120,10 +120,10 @@ func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.
 		if at := o.lastOpened(); !at.Equal(opened) { // the holder has changed
 			begun, opened = time.Now(), at
 		}
-		if time.Since(begun) > openPatience {
+		if time.Since(begun) > openTimeout {
 			return nil, fmt.Errorf("%w; while 'skiff outbox serve' has it open, POST events to its --http address, and GET /status there", err)
 		}
-		if !o.givesWay {
+		if !o.yields {
 			_ = os.WriteFile(waiting, nil, 0o600) // best effort: the holder just keeps the outbox longer
 		}
 		select {
@@ -180,7 +180,7 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 		connected, offline := context.WithCancelCause(cmd.Context())
 		defer offline(nil)
 		box, err := o.Open(cmd.Context(), true, func(ctx context.Context) (*skiff.DB, error) {
-			ctx, cancel := context.WithTimeout(ctx, putPatience)
+			ctx, cancel := context.WithTimeout(ctx, putDeliveryTime)
 			defer cancel()
 			db, err := o.connect(ctx, skiff.DialOptions{RequestTimeout: 10 * time.Millisecond}) // does not wait for nodes that are down
 			if err != nil {
@@ -209,13 +209,13 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 }
 
 // putDeliveryTime is how long "outbox put" spends delivering events.
-const putPatience = time.Second
+const putDeliveryTime = time.Second
 
 // deliverSome delivers events for up to putDeliveryTime. It stops early if another command waits
 // for the outbox, or if ctx is canceled because there is no connection. It returns the reason why
 // delivery is stalled, unless the cluster is simply unreachable.
 func (o *outboxDir) deliverSome(ctx context.Context, box *outbox.Outbox) error {
-	for begun := time.Now(); time.Since(begun) < putPatience && ctx.Err() == nil && !o.isAwaited(); {
+	for begun := time.Now(); time.Since(begun) < putDeliveryTime && ctx.Err() == nil && !o.hasWaiter(); {
 		limited, cancel := context.WithTimeout(ctx, openRetry)
 		err := box.Flush(limited)
 		cancel()
@@ -337,7 +337,7 @@ the outbox.`,
 		if err := o.Check(); err != nil {
 			return err
 		}
-		o.givesWay = true
+		o.yields = true
 		return o.flush(cmd.Context(), e)
 	}
 	return cmd
@@ -390,7 +390,7 @@ func (o *outboxDir) deliverAll(ctx context.Context, e *cli.Env, box *outbox.Outb
 			return true, err
 		}
 		s := box.Status()
-		if s.Trouble != nil || o.isAwaited() && time.Since(begun) > flushTurn {
+		if s.Trouble != nil || o.hasWaiter() && time.Since(begun) > flushTimeSlice {
 			return false, s.Trouble
 		}
 		bar.Show(all-s.Bytes, all)

@@ -91,7 +91,7 @@ Other addresses need one of these:
 		}
 		return errors.Join(err, s.box.Close())
 	}
-	cli.RunsForLong(e, cmd)
+	cli.UseAsyncLog(e, cmd)
 	return cmd
 }
 
@@ -133,13 +133,13 @@ func (s *outboxServer) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /{$}", s.post)
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
-		answerJSON(w, http.StatusOK, func(w io.Writer) { _ = cli.PrintJSON(w, stateOfOutbox(s.box)) })
+		respondJSON(w, http.StatusOK, func(w io.Writer) { _ = cli.PrintJSON(w, stateOfOutbox(s.box)) })
 	})
 	// Protect against CSRF: any web page can make a browser send requests to this machine.
 	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !s.permits(r) {
 			w.Header().Set("WWW-Authenticate", "Bearer")
-			answerError(w, http.StatusUnauthorized, errors.New("this needs a client certificate, or the token of --http-token-file; without them, the URL has to name localhost or an IP address"))
+			respondError(w, http.StatusUnauthorized, errors.New("this needs a client certificate, or the token of --http-token-file; without them, the URL has to name localhost or an IP address"))
 			return
 		}
 		mux.ServeHTTP(w, r)
@@ -153,7 +153,7 @@ func (s *outboxServer) permits(r *http.Request) bool {
 		return true
 	}
 	if s.token == "" {
-		return r.TLS == nil && namesMachine(r.Host)
+		return r.TLS == nil && isIPOrLocalhost(r.Host)
 	}
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	return strings.EqualFold(scheme, "Bearer") && subtle.ConstantTimeCompare([]byte(token), []byte(s.token)) == 1
@@ -162,7 +162,7 @@ func (s *outboxServer) permits(r *http.Request) bool {
 // isIPOrLocalhost reports whether a Host header is empty, localhost or an IP address. Other names
 // may come from DNS rebinding: a web page points its own name at this machine, and then counts as
 // same-origin.
-func namesMachine(host string) bool {
+func isIPOrLocalhost(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}
@@ -172,31 +172,31 @@ func namesMachine(host string) bool {
 func (s *outboxServer) post(w http.ResponseWriter, r *http.Request) {
 	event, err := io.ReadAll(http.MaxBytesReader(w, r.Body, int64(s.maxEvent)))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		answerError(w, http.StatusRequestEntityTooLarge, fmt.Errorf("an event may have %d bytes", s.maxEvent))
+		respondError(w, http.StatusRequestEntityTooLarge, fmt.Errorf("an event may have %d bytes", s.maxEvent))
 		return
 	}
 	if err == nil && len(event) == 0 {
 		err = errors.New("it is empty")
 	}
 	if err != nil {
-		answerError(w, http.StatusBadRequest, fmt.Errorf("the body has to be the event: %w", err))
+		respondError(w, http.StatusBadRequest, fmt.Errorf("the body has to be the event: %w", err))
 		return
 	}
 	// Ignore cancellation: a client may half-close the connection after its request, which cancels
 	// the request's context.
 	key, err := s.box.Put(context.WithoutCancel(r.Context()), event)
 	if err != nil {
-		answerError(w, http.StatusInsufficientStorage, err)
+		respondError(w, http.StatusInsufficientStorage, err)
 		return
 	}
-	answerJSON(w, http.StatusCreated, func(w io.Writer) {
+	respondJSON(w, http.StatusCreated, func(w io.Writer) {
 		_, _ = w.Write(append(records.AppendJSON(nil, records.Record{Key: key, KeyOnly: true}), '\n'))
 	})
 }
 
 // respondError sends err as a JSON response.
-func answerError(w http.ResponseWriter, status int, err error) {
-	answerJSON(w, status, func(w io.Writer) { _ = cli.PrintJSON(w, PostError{err.Error()}) })
+func respondError(w http.ResponseWriter, status int, err error) {
+	respondJSON(w, status, func(w io.Writer) { _ = cli.PrintJSON(w, PostError{err.Error()}) })
 }
 
 // PostError is the response of "outbox serve" if an event is not stored.
@@ -206,7 +206,7 @@ type PostError struct {
 
 // respondJSON sends a JSON response, whose body write produces. Write errors can be ignored, since
 // they mean that the client is gone.
-func answerJSON(w http.ResponseWriter, status int, write func(io.Writer)) {
+func respondJSON(w http.ResponseWriter, status int, write func(io.Writer)) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)

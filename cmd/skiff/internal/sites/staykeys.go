@@ -9,6 +9,6 @@ import (
 // warnTTLKeysRemain warns that keys which another cluster wrote with a TTL will not expire after
 // replication from that cluster stops. While it runs, a mirror or link must not expire such keys by
 // itself, because the other cluster may write them again.
-func tellKeysStay(e *cli.Env, writer string) {
+func warnTTLKeysRemain(e *cli.Env, writer string) {
 	fmt.Fprintf(e.Stderr, "keys that %s wrote with a TTL stay here for ever, unless they are written again; only a backup by 'skiff backup' keeps their time\n", writer)
 }
