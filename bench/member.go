@@ -167,5 +167,5 @@ func memberDir(dir string, index int) string { return filepath.Join(dir, strconv
 const memberTimeout = 30 * time.Minute
 
 func memberContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(context.Background(), memberTimeout, errors.New("the benchmark lost patience"))
+	return context.WithTimeoutCause(context.Background(), memberTimeout, errors.New("timed out waiting for a member"))
 }

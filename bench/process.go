@@ -116,7 +116,7 @@ func (p *process) exec(command string) (float64, error) {
 	}
 	seconds, err := strconv.ParseFloat(answer, 64)
 	if err != nil {
-		return 0, fmt.Errorf("a member was to %s: %s", command, answer)
+		return 0, fmt.Errorf("member command %s failed: %s", command, answer)
 	}
 	return seconds, nil
 }

@@ -96,7 +96,7 @@ func measureSingleNode(r *sizeResult, dir string) error {
 		return fmt.Errorf("snapshot: %w", err)
 	}
 	if r.RestartInOrder, err = measureRestarts(g, write, (*process).stop); err != nil {
-		return fmt.Errorf("restart in order: %w", err)
+		return fmt.Errorf("graceful restart: %w", err)
 	}
 	kill := func(p *process) error { p.kill(); return nil }
 	if r.RestartAfterKill, err = measureRestarts(g, write, kill); err != nil {

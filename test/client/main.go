@@ -120,5 +120,5 @@ func watch(db *skiff.DB) error {
 			seen[name]++
 		}
 	}
-	return errors.New("watch: it has ended")
+	return errors.New("watch: closed unexpectedly")
 }

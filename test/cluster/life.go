@@ -56,7 +56,7 @@ func (l *nodeRun) connect(address string) {
 // Dial implements skiff.Transport.
 func (l *nodeRun) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn, error) {
 	if l.over.Err() != nil {
-		return nil, fmt.Errorf("dial %s, which has ended: %w", address, syscall.ECONNREFUSED)
+		return nil, fmt.Errorf("dial %s, which has stopped: %w", address, syscall.ECONNREFUSED)
 	}
 	return outside{}.Dial(ctx, address)
 }

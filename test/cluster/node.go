@@ -117,9 +117,9 @@ func (c *Cluster) watch(n *node, p *process.Process) {
 	switch {
 	case n.process != p: // it was stopped by the test
 	case n.mayExit || n.ignoresSyncs:
-		c.t.Logf("node %d has ended by itself: %v", n.number, p.Err())
+		c.t.Logf("node %d has exited by itself: %v", n.number, p.Err())
 	default:
-		c.t.Errorf("node %d has ended by itself: %v", n.number, p.Err())
+		c.t.Errorf("node %d has exited by itself: %v", n.number, p.Err())
 	}
 }
 

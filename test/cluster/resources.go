@@ -36,10 +36,10 @@ func (c *Cluster) CheckResources() {
 		if memory > maxMemory && !process.Race {
 			c.t.Errorf("node %d uses %d MB of memory, and may use %d", i, memory>>20, maxMemory>>20)
 		}
-		c.eventually(fmt.Sprintf("node %d has nothing too many", i), func(context.Context) error {
+		c.eventually(fmt.Sprintf("node %d has no excess files or descriptors", i), func(context.Context) error {
 			open, err := p.Files()
 			if err == nil && open > maxFiles {
-				err = fmt.Errorf("%d file descriptors are open, of which there may be %d", open, maxFiles)
+				err = fmt.Errorf("%d file descriptors are open, the limit is %d", open, maxFiles)
 			}
 			return errors.Join(err, checkNoStrayFiles(n.disk.Path()))
 		})
@@ -64,7 +64,7 @@ func checkNoStrayFiles(dir string) error {
 		}
 		name, err := filepath.Rel(dir, path)
 		if err != nil || !known.MatchString(name) {
-			return fmt.Errorf("there is %s", name)
+			return fmt.Errorf("unexpected file %s", name)
 		}
 		if state, inState := strings.CutPrefix(filepath.Dir(name), "state/"); inState {
 			states[state] = true

@@ -90,7 +90,7 @@ func (c *Client) withCommitLevel(db *skiff.DB) (*skiff.DB, error) {
 		case spread != nil:
 			n, err := strconv.Atoi(number)
 			if err != nil || n < 1 {
-				return nil, Usagef("--commit %s: %q is no number of %s", word, number, places)
+				return nil, Usagef("--commit %s: %q is not a valid number of %s", word, number, places)
 			}
 			level = spread(n)
 		case !strings.Contains(word, ":") && !strings.HasPrefix(word, "/"):

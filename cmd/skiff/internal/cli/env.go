@@ -62,7 +62,7 @@ func fileOf(stream any) *os.File {
 type NoInput struct{}
 
 func (NoInput) Read([]byte) (int, error) {
-	return 0, errors.New("standard input has the commands of the shell: name a file, or skip a question with --yes")
+	return 0, errors.New("standard input is in use for the shell's script: name a file, or skip a confirmation with --yes")
 }
 
 // ChildStdin returns the standard input for a child process. In a shell script it returns nil (the

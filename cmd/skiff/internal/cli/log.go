@@ -18,7 +18,7 @@ const logFlushTimeout = 5 * time.Second
 func UseAsyncLog(e *Env, cmd *cobra.Command) {
 	runE := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		e.Stderr = e.NewLog(e.Stderr, "%d lines are missing here: the log took them too slowly\n")
+		e.Stderr = e.NewLog(e.Stderr, "%d log lines were dropped: the reader of standard error is too slow\n")
 		return runE(cmd, args)
 	}
 }

@@ -45,7 +45,7 @@ func TLSOptions(o *skiff.TLS, token bool) (*skiff.TLS, error) {
 // this cluster's certificate or no certificate.
 func WithOtherCertificate(err error, flag string) error {
 	if errors.Is(err, skiff.ErrPeerRefused) && (strings.Contains(err.Error(), "certificate") || strings.Contains(err.Error(), "only connections with TLS")) {
-		return fmt.Errorf("%w; to connect with a certificate of that cluster's authority, use %s", err, flag)
+		return fmt.Errorf("%w; to connect with a certificate from that cluster's CA, use %s", err, flag)
 	}
 	return err
 }

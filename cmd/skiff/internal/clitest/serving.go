@@ -63,7 +63,7 @@ func (s *Serving) AwaitLine(t *testing.T, begin string) string {
 			return line
 		}
 	}
-	t.Fatalf("never says %q", begin)
+	t.Fatalf("the log never shows %q", begin)
 	return ""
 }
 
@@ -75,7 +75,7 @@ func (s *Serving) AwaitLines(t *testing.T, begins ...string) {
 		begins = slices.DeleteFunc(begins, func(begin string) bool { return strings.HasPrefix(s.Log.Text(), begin) })
 	}
 	if len(begins) > 0 {
-		t.Fatalf("never says %q", begins)
+		t.Fatalf("the log never shows %q", begins)
 	}
 }
 
@@ -85,7 +85,7 @@ func (s *Serving) AwaitCode(t *testing.T) int {
 	case code := <-s.Code:
 		return code
 	case <-time.After(Timeout):
-		t.Fatal("does not end")
+		t.Fatal("the command does not exit")
 		return 0
 	}
 }

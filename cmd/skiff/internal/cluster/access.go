@@ -80,7 +80,7 @@ func (r *rightsFlags) rights() (skiff.Rights, error) {
 		rights.Create = append(rights.Create, []byte(p))
 	}
 	if len(rights.Read)+len(rights.Write)+len(rights.Create) == 0 && !r.administer {
-		return skiff.Rights{}, cli.Usagef("no right is named: use --read, --write, --create or --administer")
+		return skiff.Rights{}, cli.Usagef("no permission is named: use --read, --write, --create or --administer")
 	}
 	return rights, nil
 }
@@ -123,7 +123,7 @@ func newRightsCmd(e *cli.Env, name, short string, change func(skiff.Cluster, con
 				flags.reportAll(e, args[0])
 			}
 			if name == "grant" && rights.Administer && !enforced(roles) {
-				fmt.Fprintln(e.Stderr, "warning: the cluster checks rights from now on, and refuses clients without a role that has them; `skiff access list` shows the roles")
+				fmt.Fprintln(e.Stderr, "warning: permissions are enforced from now on: clients need a role with the required permission; `skiff access list` shows the roles")
 				return nil
 			}
 			warnUnlessEnforced(e, roles)
@@ -171,12 +171,12 @@ func revoke(cluster skiff.Cluster, ctx context.Context, name string, rights skif
 	}{{"read", role.Read, rights.Read}, {"write", role.Write, rights.Write}, {"create", role.Create, rights.Create}} {
 		for _, p := range r.gone {
 			if !slices.ContainsFunc(r.has, func(has []byte) bool { return bytes.Equal(has, p) }) {
-				return fmt.Errorf("%w: role %q has no right to %s %q, but %s", cli.ErrNoSuchPermission, name, r.right, p, quoted(texts(r.has)))
+				return fmt.Errorf("%w: role %q has no permission to %s %q; it has %s", cli.ErrNoSuchPermission, name, r.right, p, quoted(texts(r.has)))
 			}
 		}
 	}
 	if rights.Administer && !role.Administer {
-		return fmt.Errorf("%w: role %q may not administer", cli.ErrNoSuchPermission, name)
+		return fmt.Errorf("%w: role %q does not have the admin permission", cli.ErrNoSuchPermission, name)
 	}
 	return cluster.Revoke(ctx, name, rights)
 }

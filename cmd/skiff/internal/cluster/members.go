@@ -91,8 +91,8 @@ Removing a member needs a leader. After a permanent loss of quorum, see
 			options = append(options, skiff.ForceLeave)
 		}
 		if *force && !*sure {
-			fmt.Fprintf(e.Stderr, `This removes %s even if those that are left and alive are no majority. Then
-nothing can be written, and nobody elected, until others come back.
+			fmt.Fprintf(e.Stderr, `This removes %s even if the remaining live members are not a quorum. The
+cluster then has no leader and accepts no writes until other members return.
 `, args[0])
 			if err := cli.Confirm(cmd.Context(), e); err != nil {
 				return err

@@ -189,7 +189,7 @@ func newPlacementClearCmd(e *cli.Env) *cobra.Command {
 			peers, err := cluster.Peers(ctx)
 			for _, p := range peers {
 				if p.Standby {
-					fmt.Fprintf(e.Stderr, "%s has no vote, and gets none by itself now; 'skiff join' gives it one\n", p.Address)
+					fmt.Fprintf(e.Stderr, "%s stays a nonvoter, and is no longer promoted automatically; 'skiff join' promotes it\n", p.Address)
 				}
 			}
 			return err

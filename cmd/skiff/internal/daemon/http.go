@@ -51,7 +51,7 @@ func AddHTTPFlags(flags *pflag.FlagSet) *HTTPOptions {
 // memory contents. allowed disables the check.
 func (o *HTTPOptions) CheckExposure(allowed bool) error {
 	if _, _, err := net.SplitHostPort(o.Address); o.pprof && err == nil && !o.Local() && !allowed {
-		return cli.Usagef("everybody who can reach %s could read the profiles, which have content of the memory: use TLS, or --insecure", o.Address)
+		return cli.Usagef("everybody who can reach %s could read the profiles, which expose memory contents: use TLS, or --insecure", o.Address)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func TestDumpIntoANewCluster(t *testing.T) {
 		load := []string{"load", "--format", format}
 		for input, c := range map[string]*clitest.CLI{file: fresh, "-": fresh.With(old.OK(t, "dump", "--format", format))} {
 			r := c.Run(t, append(load, input)...)
-			if r.Code != 2 || !strings.Contains(r.Stderr, "--new-versions") || !strings.Contains(r.Stderr, "could come again") {
+			if r.Code != 2 || !strings.Contains(r.Stderr, "--new-versions") || !strings.Contains(r.Stderr, "could be reused") {
 				t.Errorf("%s from %s: %+v", format, input, r)
 			}
 		}
@@ -51,7 +51,7 @@ func TestDumpAndLoadNameWhatIsMissing(t *testing.T) {
 	for name, r := range map[string]clitest.Result{
 		"dump": dump, "dump FILE": save, "load -": c.With(dump.Stdout).Run(t, "load", "-"), "load FILE": c.Run(t, "load", file),
 	} {
-		if r.Code != 0 || !strings.Contains(r.Stderr, "rights and policies") || !strings.Contains(r.Stderr, "'skiff backup'") {
+		if r.Code != 0 || !strings.Contains(r.Stderr, "permissions and policies") || !strings.Contains(r.Stderr, "'skiff backup'") {
 			t.Errorf("%s: exit code %d, %q", name, r.Code, r.Stderr)
 		}
 	}
@@ -77,13 +77,13 @@ func TestTruncatedDump(t *testing.T) {
 		text, want string
 		loaded     int // number of records loaded from a pipe
 	}{
-		"without its end":    {strings.Join(lines[:len(lines)-1], ""), "was cut off", 5},
-		"its first line":     {lines[0], "was cut off", 0},
+		"without its end":    {strings.Join(lines[:len(lines)-1], ""), "is truncated", 5},
+		"its first line":     {lines[0], "is truncated", 0},
 		"nothing":            {"", "is empty", 0},
 		"half a line":        {strings.Join(lines[:3], "") + lines[3][:10], "", 2},
 		"a line is missing":  {without(3), "was changed", 4},
 		"a changed value":    {strings.Replace(dump, `:"value"`, `:"other"`, 1), "was changed", 5},
-		"more follows":       {dump + lines[2], "more follows", 5},
+		"more follows":       {dump + lines[2], "after the end of the dump", 5},
 		"half its last line": {strings.TrimSuffix(dump, "\"}}\n"), "not the last line", 5},
 	} {
 		t.Run(name, func(t *testing.T) {

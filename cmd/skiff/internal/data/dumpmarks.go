@@ -74,7 +74,7 @@ func (d *dumpLines) Next() ([]byte, error) {
 	case errors.Is(err, io.EOF) && d.Number == 0:
 		return nil, fmt.Errorf("%s is empty: the dump that should be there has failed", d.Name)
 	case errors.Is(err, io.EOF) && d.isDump && !d.complete:
-		return nil, fmt.Errorf("%s was cut off: a dump ends with a line that says so, and this one ends after %d records", d.Name, d.records)
+		return nil, fmt.Errorf("%s is truncated: the dump's last line is missing after %d records", d.Name, d.records)
 	case errors.Is(err, textfile.ErrUTF16):
 		return nil, fmt.Errorf("%w, and make dumps with 'skiff dump FILE'", err)
 	case err != nil:
@@ -84,7 +84,7 @@ func (d *dumpLines) Next() ([]byte, error) {
 	case !d.isDump, d.complete && len(line) == 0:
 		return line, nil
 	case d.complete:
-		return nil, d.Fail(errors.New("more follows after the end of the dump"))
+		return nil, d.Fail(errors.New("unexpected data after the end of the dump"))
 	case isMarker(line, trailerPrefix):
 		return nil, d.readTrailer(line)
 	}

@@ -191,16 +191,16 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 	case err == nil:
 		fmt.Fprintln(e.Stderr, summary(l.records, l.bytes, time.Since(start)))
 		if o.ifAbsent {
-			fmt.Fprintf(e.Stderr, "%d of them were left out, since their keys exist\n", l.existed)
+			fmt.Fprintf(e.Stderr, "%d of them were skipped, since their keys exist\n", l.existed)
 		}
 		if input.isDump {
-			fmt.Fprintln(e.Stderr, "rights and policies were not loaded: 'skiff restore' makes a cluster with those in a backup of 'skiff backup'")
+			fmt.Fprintln(e.Stderr, "permissions and policies were not loaded: to keep them, use 'skiff backup' and 'skiff restore'")
 			if o.ttl == 0 {
-				fmt.Fprintln(e.Stderr, "keys that had a TTL stay for ever: 'skiff restore' keeps their time, and 'skiff load --ttl' gives one to all keys")
+				fmt.Fprintln(e.Stderr, "keys that had a TTL never expire: 'skiff restore' keeps TTLs, and 'skiff load --ttl' sets one for all keys")
 			}
 		}
 		if o.skipped > 0 {
-			fmt.Fprintf(e.Stderr, "left out %d keys that only their owner can change, such as a mirror's copy\n", o.skipped)
+			fmt.Fprintf(e.Stderr, "skipped %d keys that only their owner can change, such as a mirror's replica\n", o.skipped)
 		}
 		l.appended.warn(ctx, e, db, o.timeout)
 	case l.records > 0:
@@ -261,9 +261,9 @@ func (o *loadOptions) accept(ctx context.Context, db *skiff.DB, name string, fro
 	if err != nil || version >= from.Version {
 		return err
 	}
-	return cli.Usagef("%s was dumped from cluster %s at version %d, and cluster %s is only at version %d: a version that somebody has read before "+
-		"could come again and stand for something else. If nobody uses old versions or appended keys, load it with --new-versions. "+
-		"A new cluster that goes on with the old versions can be made from a backup, by 'skiff restore'",
+	return cli.Usagef("%s was dumped from cluster %s at version %d, and cluster %s is only at version %d: a version that a client has already read "+
+		"could be reused for different data. If no client uses old versions or appended keys, load it with --new-versions. "+
+		"To create a cluster that continues the old versions, restore a backup with 'skiff restore'",
 		name, from.Cluster, from.Version, cluster, version)
 }
 

@@ -101,7 +101,7 @@ func TestLoadOfAbsentKeys(t *testing.T) {
 	c.OK(t, "del", "--prefix", "key-3")
 	c.OK(t, "put", "key-50", "new")
 	r := c.With(in.String()).Run(t, "load", "-", "--format", "tsv", "--batch", "30", "--if-absent")
-	if r.Code != 0 || !strings.Contains(r.Stderr, "90 of them were left out") {
+	if r.Code != 0 || !strings.Contains(r.Stderr, "90 of them were skipped") {
 		t.Errorf("%+v", r)
 	}
 	if got, want := c.OK(t, "scan"), strings.Replace(in.String(), "key-50\told", "key-50\tnew", 1); got != want {

@@ -42,7 +42,7 @@ func loadLevelDB(ctx context.Context, e *cli.Env, db *skiff.DB, o *loadOptions) 
 				fmt.Fprintf(e.Stderr, "%d records are loaded already\n", p.Keys)
 			}
 			if p.Changed {
-				fmt.Fprintln(e.Stderr, "the directory has changed since an interrupted load, so this one begins again; keys that were deleted there since can still be in the cluster")
+				fmt.Fprintln(e.Stderr, "the directory has changed since an interrupted load, so the load starts over; keys that were deleted from it since then may still be in the cluster")
 			}
 		}
 		bar.Show(p.Bytes, p.Total)

@@ -18,10 +18,10 @@ func TestDumpOfKeysWithTTL(t *testing.T) {
 	c := clitest.Single(t)
 	c.OK(t, "put", "session", "v", "--ttl", "1h")
 	dump := filepath.Join(t.TempDir(), "dump")
-	if r := c.Run(t, "dump", dump); r.Code != 0 || !strings.Contains(r.Stderr, "the times at which keys end") {
+	if r := c.Run(t, "dump", dump); r.Code != 0 || !strings.Contains(r.Stderr, "without TTLs") {
 		t.Errorf("%+v", r)
 	}
-	if r := c.Run(t, "load", dump); r.Code != 0 || !strings.Contains(r.Stderr, "keys that had a TTL stay for ever") {
+	if r := c.Run(t, "load", dump); r.Code != 0 || !strings.Contains(r.Stderr, "keys that had a TTL never expire") {
 		t.Errorf("%+v", r)
 	}
 	if r := c.Run(t, "load", dump, "--ttl", "1s"); r.Code != 0 || strings.Contains(r.Stderr, "TTL") {

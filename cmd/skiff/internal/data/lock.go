@@ -114,7 +114,7 @@ continues without the lock.
 			releaseCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 			defer cancel()
 			if failed := held.Close(releaseCtx); failed != nil && err == nil {
-				err = fmt.Errorf("the lock stays taken for up to %v: %w", o.TTL, failed)
+				err = fmt.Errorf("the lock stays held for up to %v: %w", o.TTL, failed)
 			}
 			return err
 		})
@@ -123,7 +123,7 @@ continues without the lock.
 }
 
 // errLockLost means that the command may have run briefly without holding the lock.
-var errLockLost = errors.New("the lock was lost before the command ended")
+var errLockLost = errors.New("the lock was lost before the command exited")
 
 // runLocked runs a command, and waits for it to exit. If the lock is lost, the command gets
 // SIGTERM, and SIGKILL after grace. A shutdown signal to this process also terminates the command.
@@ -148,7 +148,7 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 	lost, killTimer, interrupted := held.Context().Done(), (<-chan time.Time)(nil), false
 	sendSignal := func(s syscall.Signal) {
 		if err := signalGroup(cmd, s); err != nil { // for example, a command run with sudo
-			fmt.Fprintf(e.Stderr, "skiff: the command could not be ended, and goes on: %v\n", err)
+			fmt.Fprintf(e.Stderr, "skiff: the command could not be killed, and is still running: %v\n", err)
 		}
 	}
 	for {
@@ -172,7 +172,7 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 			interrupted = interrupted || s == os.Interrupt
 		case <-lost:
 			lost, killTimer = nil, time.After(grace)
-			fmt.Fprintln(e.Stderr, "skiff: the lock is lost, so the command has to end")
+			fmt.Fprintln(e.Stderr, "skiff: the lock is lost; terminating the command")
 			sendSignal(syscall.SIGTERM)
 		case <-killTimer:
 			sendSignal(syscall.SIGKILL)

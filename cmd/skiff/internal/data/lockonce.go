@@ -95,7 +95,7 @@ func (r onceRecord) once(ctx context.Context, e *cli.Env, held *lock.Lock, withi
 	// comparison with the waiting time covers that case. A record far in the future is ignored.
 	ago := now.Sub(last)
 	if version > held.Token() || ago > -within && ago < max(within, time.Since(r.queued)) {
-		fmt.Fprintf(e.Stderr, "skiff: the command is not run: one with the lock %q has ended successfully %v ago\n", r.name, max(ago, 0).Round(time.Second))
+		fmt.Fprintf(e.Stderr, "skiff: the command is not run: a command under the lock %q succeeded %v ago\n", r.name, max(ago, 0).Round(time.Second))
 		return nil
 	}
 	began := time.Now()
@@ -121,7 +121,7 @@ func checkOnce(cmd *cobra.Command, within time.Duration, places int) error {
 	case within <= 0:
 		return cli.Usagef("--once has to be positive")
 	case places > 1:
-		return cli.Usagef("--once is for a lock with one place")
+		return cli.Usagef("--once requires --places 1")
 	}
 	return nil
 }

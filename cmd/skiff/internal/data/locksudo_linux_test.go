@@ -48,7 +48,7 @@ func TestLostLockOfCommandByAnotherUser(t *testing.T) {
 		}
 		return false
 	})
-	for said := ""; !strings.Contains(said, "could not be ended"); {
+	for said := ""; !strings.Contains(said, "could not be killed"); {
 		if said, err = lines.ReadString('\n'); err != nil || strings.Contains(said, "is ended") {
 			t.Fatalf("%q, %v", said, err)
 		}

@@ -200,7 +200,7 @@ func (p *commitPrinter) await(ctx context.Context, cmd *exec.Cmd) (err error) {
 		case <-time.After(50 * time.Millisecond): // poll: the exit of other group members is not signaled
 		case <-killTimer:
 			if err := signalGroup(cmd, syscall.SIGKILL); err != nil { // for example, a command run with sudo
-				return fmt.Errorf("the command could not be ended, and goes on: %w", err)
+				return fmt.Errorf("the command could not be killed, and is still running: %w", err)
 			}
 			if running {
 				err = <-exited

@@ -83,7 +83,7 @@ func writeBackup(ctx context.Context, e *cli.Env, db *skiff.DB, name string, per
 		// Retry if the node's state is corrupt. The loop is finite: the client reports this pair of
 		// errors at most once per node.
 		if again = name != "-" && errors.Is(err, skiff.ErrCorrupt) && errors.Is(err, skiff.ErrViewLost); again {
-			fmt.Fprintf(e.Stderr, "warning: %v; the backup begins again at another node\n", err)
+			fmt.Fprintf(e.Stderr, "warning: %v; restarting the backup at another node\n", err)
 		}
 	}
 	if errors.Is(err, skiff.ErrViewLost) {

@@ -50,7 +50,7 @@ func TestBackupCommands(t *testing.T) {
 	if err := node.DB().Owners().Put([]byte("k"), []byte("a mirror"), nil); err != nil {
 		t.Fatal(err)
 	}
-	if r := c.Run(t, "load", file); r.Code != 0 || !strings.Contains(r.Stderr, "left out 1 keys") {
+	if r := c.Run(t, "load", file); r.Code != 0 || !strings.Contains(r.Stderr, "skipped 1 keys") {
 		t.Errorf("load: %+v", r)
 	}
 	if got := c.OK(t, "scan"); got != "k\tchanged\nl\tw\n" {

@@ -102,7 +102,7 @@ func (f *certFiles) authority() (*secure.Authority, error) {
 	certFile, keyFile := f.names("ca")
 	cert, err := secure.ReadPEM(certFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w; make an authority first, with \"skiff cert ca --dir %s\"", err, f.dir)
+		return nil, fmt.Errorf("%w; create a CA first, with \"skiff cert ca --dir %s\"", err, f.dir)
 	}
 	key, keyErr := secure.ReadPEM(keyFile)
 	if err := errors.Join(err, keyErr); err != nil {

@@ -234,7 +234,7 @@ func addDeprecatedFlags(e *cli.Env, flags *pflag.FlagSet, o *skiff.Options) {
 func warnEmptyPeerFlags(e *cli.Env, flags *pflag.FlagSet) {
 	for _, name := range []string{"peer", "join"} {
 		if flags.Changed(name) {
-			fmt.Fprintf(e.Stderr, "warning: --%s names nobody: a node without data founds a cluster of one\n", name)
+			fmt.Fprintf(e.Stderr, "warning: --%s is empty: a node without data bootstraps a single-node cluster\n", name)
 		}
 	}
 }

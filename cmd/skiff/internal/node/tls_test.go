@@ -18,7 +18,7 @@ func TestCert(t *testing.T) {
 	t.Parallel()
 	c, dir := &clitest.CLI{}, t.TempDir()
 	if r := c.Run(t, "cert", "node", "a.example", "--dir", dir); r.Code != 1 || !strings.Contains(r.Stderr, "skiff cert ca") {
-		t.Errorf("without an authority: %+v", r)
+		t.Errorf("without a CA: %+v", r)
 	}
 	if got, want := c.OK(t, "cert", "ca", "--dir", dir), dir+"/ca-key.pem\n"+dir+"/ca.pem\n"; got != want {
 		t.Errorf("the files are %q, want %q", got, want)
@@ -149,7 +149,7 @@ func TestAccess(t *testing.T) {
 		t.Errorf("a client gives itself the first rights: %+v", r)
 	}
 	for _, first := range []bool{true, false} {
-		if r := with(node, "access", "grant", "root", "--administer"); r.Code != 0 || strings.Contains(r.Stderr, "checks rights from now on") != first {
+		if r := with(node, "access", "grant", "root", "--administer"); r.Code != 0 || strings.Contains(r.Stderr, "permissions are enforced from now on") != first {
 			t.Errorf("the first administrator: %v, %+v", first, r)
 		}
 	}
@@ -187,7 +187,7 @@ func TestAccess(t *testing.T) {
 	if got := ok(node, "access", "list", "-o", "jsonl"); !strings.Contains(got, `"create":["event/"]`) {
 		t.Errorf("the list is %s", got)
 	}
-	if r := with(node, "access", "revoke", "till", "--create", "events/"); r.Code == 0 || !strings.Contains(r.Stderr, `no right to create "events/", but "event/"`) {
+	if r := with(node, "access", "revoke", "till", "--create", "events/"); r.Code == 0 || !strings.Contains(r.Stderr, `no permission to create "events/"; it has "event/"`) {
 		t.Errorf("a misspelt prefix: %+v", r)
 	}
 	ok(node, "access", "revoke", "till", "--create", "event/")

@@ -50,7 +50,7 @@ func TestShellOfFailures(t *testing.T) {
 		text string
 	}{
 		"get nosuch\nput never v\n": {3, "standard input:1: "},
-		"put k v\nput k -\n":        {1, "standard input has the commands of the shell"},
+		"put k v\nput k -\n":        {1, "standard input is in use for the shell's script"},
 		"frobnicate\n":              {2, "unknown command"},
 		"serve 127.0.0.1:1\n":       {2, "unknown command"},
 		"put 'k v\n":                {2, "standard input:1: "},

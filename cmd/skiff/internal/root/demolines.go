@@ -73,7 +73,7 @@ func (t demoTransport) Dial(ctx context.Context, address multiaddr.Multiaddr) (n
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.cut[c.link] {
-		return nil, errors.Join(errors.New("the line is cut"), conn.Close())
+		return nil, errors.Join(errors.New("the network link is partitioned"), conn.Close())
 	}
 	t.open[c] = struct{}{}
 	return c, nil

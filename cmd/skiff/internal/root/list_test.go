@@ -55,7 +55,7 @@ func TestListOfNobody(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := clitest.StartServe(t, addresses[0], "--in-memory", "--peer", "")
-	if line := s.AwaitLine(t, "warning: --peer"); !strings.Contains(line, "founds a cluster of one") {
+	if line := s.AwaitLine(t, "warning: --peer"); !strings.Contains(line, "bootstraps a single-node cluster") {
 		t.Error(line)
 	}
 	s.Stop()

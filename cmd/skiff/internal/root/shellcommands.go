@@ -105,7 +105,7 @@ func (s *shell) newFailsCmd() *cobra.Command {
 		func(ctx context.Context, code string, command []string) error {
 			want, err := strconv.Atoi(code)
 			if err != nil {
-				return cli.Usagef("exit code %q is no number", code)
+				return cli.Usagef("exit code %q is not a number", code)
 			}
 			err = s.execute(ctx, command)
 			if got := cli.OutcomeOf(err); got.Code != want {

@@ -44,7 +44,7 @@ func TestLink(t *testing.T) {
 	}
 	a.OK(t, "link", "renew")
 	a.OK(t, "link", "sync", "paris")
-	if r := a.Run(t, "link", "remove", "paris"); r.Code != 0 || !strings.Contains(r.Stderr, "with a TTL stay here for ever") {
+	if r := a.Run(t, "link", "remove", "paris"); r.Code != 0 || !strings.Contains(r.Stderr, "with a TTL never expire here") {
 		t.Errorf("remove: %+v", r)
 	}
 	if r := a.Run(t, "link", "sync", "paris"); r.Code != 3 {
@@ -131,7 +131,7 @@ func TestOtherAuthority(t *testing.T) {
 		}
 		here.OK(t, append(args, files(test.prefix)...)...)
 		if r := here.Run(t, append(args, files(test.prefix)[:2]...)...); r.Code != 2 {
-			t.Errorf("%q with an authority only: %+v", args, r)
+			t.Errorf("%q with only a CA: %+v", args, r)
 		}
 	}
 	here.OK(t, slices.Concat([]string{"mirror", "add", "all", "--from", addresses[1]}, clients[0], files("--from-"))...)

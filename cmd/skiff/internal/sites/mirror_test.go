@@ -44,7 +44,7 @@ func TestMirror(t *testing.T) {
 	if r := both.Run(t, "mirror", "verify", "--from", restored, "--to", target); r.Code != 1 || !strings.Contains(r.Stderr, "restored") {
 		t.Errorf("verify with a restored source: %+v", r)
 	}
-	if r := both.Run(t, "mirror", "promote", "--yes", "--to", target, "--into", "copy/"); r.Code != 0 || !strings.Contains(r.Stderr, "with a TTL stay here for ever") {
+	if r := both.Run(t, "mirror", "promote", "--yes", "--to", target, "--into", "copy/"); r.Code != 0 || !strings.Contains(r.Stderr, "with a TTL never expire here") {
 		t.Errorf("promote: %+v", r)
 	}
 	to.OK(t, "put", "copy/2", "z")
