@@ -156,8 +156,8 @@ func (o *benchOptions) measureAt(ctx context.Context, db *skiff.DB, target bench
 			}
 			rows = append(rows, BenchRow{
 				Operation: name, At: target.role, Address: target.address, Clients: clients,
-				Count: m.latencies.total, PerSecond: float64(m.latencies.total) / m.took.Seconds(),
-				P50: milliseconds(m.latencies.quantile(0.50)), P99: milliseconds(m.latencies.quantile(0.99)),
+				Count: m.latencies.Count(), PerSecond: float64(m.latencies.Count()) / m.took.Seconds(),
+				P50: milliseconds(m.latencies.Quantile(0.50)), P99: milliseconds(m.latencies.Quantile(0.99)),
 			})
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/base/latency"
 )
 
 // measurement runs an operation repeatedly in several concurrent clients.
@@ -15,7 +17,7 @@ type measurement struct {
 	count     int64 // total number of operations; replaces duration if above 0
 
 	mu        sync.Mutex
-	latencies histogram
+	latencies latency.Distribution
 	err       error // first error of an operation, which stops the measurement
 	took      time.Duration
 }
@@ -48,17 +50,17 @@ func (m *measurement) run(ctx context.Context) {
 
 // client runs the operation as long as more returns true.
 func (m *measurement) client(more func() bool) error {
-	var latencies histogram
+	var latencies latency.Distribution
 	var err error
 	for err == nil && more() {
 		begin := time.Now()
 		if err = m.operation(); err == nil {
-			latencies.add(time.Since(begin))
+			latencies.Add(time.Since(begin))
 		}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.latencies.merge(&latencies)
+	m.latencies.Merge(&latencies)
 	if m.err == nil {
 		m.err = err
 	}
