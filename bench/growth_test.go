@@ -27,7 +27,7 @@ func TestGrowthOutlastsFailures(t *testing.T) {
 	}
 }
 
-func TestGrowthEndsAtALostKey(t *testing.T) {
+func TestGrowthAbortsOnLostKey(t *testing.T) {
 	var g growthRun
 	if err := g.repeat(func() error { return leveldb.ErrNotFound }); !errors.Is(err, leveldb.ErrNotFound) || g.failed > 0 {
 		t.Errorf("%v, after %d failures that were only counted", err, g.failed)

@@ -60,7 +60,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func TestFigure(t *testing.T) {
+func TestSig3(t *testing.T) {
 	for x, want := range map[float64]string{0: "0", 0.01234: "0.0123", 1: "1.00", 9.996: "10.0", 99.96: "100", 1005.1: "1,010", 1_234_567: "1,230,000", -5888: "-5,890"} {
 		if got := sig3(x); got != want {
 			t.Errorf("%v: %s, want %s", x, got, want)

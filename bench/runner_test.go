@@ -45,7 +45,7 @@ func TestRepeatForCountsErrorsApart(t *testing.T) {
 	})
 }
 
-func TestQuietness(t *testing.T) {
+func TestIdleThreshold(t *testing.T) {
 	for _, c := range []struct {
 		name                 string
 		from, until, blocked time.Duration // the process uses CPU in from..until, and waits for the disk until blocked

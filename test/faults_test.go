@@ -30,7 +30,7 @@ func TestLoseLeaders(t *testing.T) {
 
 // Long-running processes leak no resources while their connections break. Unused connections are
 // closed.
-func TestNothingGrows(t *testing.T) {
+func TestNoResourceLeaks(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Options{Flags: append([]string{"--inactivity-timeout", "1s"}, small...)})
 	for round := range 3 {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAllPlacesHaveTheLatestPrice(t *testing.T) {
+func TestAllSitesHaveTheLatestPrice(t *testing.T) {
 	var out strings.Builder
 	if err := run(t.Context(), &out, 3); err != nil {
 		t.Fatal(err)

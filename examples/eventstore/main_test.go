@@ -141,7 +141,7 @@ func TestAnOrderGetsOneSeat(t *testing.T) {
 
 // A reader that follows a stream written by Append misses no events, whichever nodes the events are
 // written through.
-func TestPlacesGrow(t *testing.T) {
+func TestFollowerMissesNoAppends(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	onNodes(t, func(dbs []*skiff.DB) error {

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 }
 
 // Notes written on a single machine are still there after the move to three machines.
-func TestNotesComeAlong(t *testing.T) {
+func TestNotesSurviveMoveToCluster(t *testing.T) {
 	addresses, err := freeport.Addresses(6)
 	if err != nil {
 		t.Fatal(err)

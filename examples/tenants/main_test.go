@@ -104,7 +104,7 @@ func TestLostDisks(t *testing.T) {
 }
 
 // A new database rejects clients to which the operator has granted no permissions.
-func TestNewDatabaseHasRights(t *testing.T) {
+func TestNewDatabaseEnforcesPermissions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx := clustertest.Context(t)

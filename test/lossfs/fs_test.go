@@ -147,7 +147,7 @@ func writeSynced(t *testing.T, path, content string) {
 	ok(t, dir.Close())
 }
 
-func TestTrouble(t *testing.T) {
+func TestInjectedFaults(t *testing.T) {
 	f, path := mount(t)
 	file, err := os.Create(filepath.Join(path, "a"))
 	ok(t, err)

@@ -49,7 +49,7 @@ func TestOutput(t *testing.T) {
 }
 
 // A process outlives the thread on which Start was called.
-func TestStartOnAThreadThatEnds(t *testing.T) {
+func TestStartOnAThreadThatExits(t *testing.T) {
 	for range 20 { // the main thread never exits, so one attempt is not enough
 		started := make(chan *Process)
 		go func() {

@@ -96,7 +96,7 @@ func ipOf(a net.Addr) netip.Addr { return a.(*net.TCPAddr).AddrPort().Addr() }
 
 // If one end closes, so does the other. A connection to a host without a listener is closed
 // immediately.
-func TestEnds(t *testing.T) {
+func TestCloseIsForwarded(t *testing.T) {
 	if err := netlab.Missing(); err != nil {
 		t.Skip(err)
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // A signal interrupts the confirmation prompt.
-func TestConfirmEndsWithItsContext(t *testing.T) {
+func TestConfirmIsCanceledByContext(t *testing.T) {
 	in, out := io.Pipe()
 	defer out.Close()
 	ctx, cancel := context.WithCancel(t.Context())

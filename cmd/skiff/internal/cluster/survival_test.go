@@ -9,7 +9,7 @@ import (
 )
 
 // "leave" warns when the cluster tolerates fewer failures than before.
-func TestLeaveTellsSurvival(t *testing.T) {
+func TestLeaveWarnsOfLowerFaultTolerance(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	nodes := clitest.StartNodes(t, 4)

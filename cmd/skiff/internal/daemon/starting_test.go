@@ -15,7 +15,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-func TestOnStartingMachine(t *testing.T) {
+func TestRetryDuringBoot(t *testing.T) {
 	t.Parallel()
 	missing := &net.OpError{Op: "listen", Err: os.NewSyscallError("bind", syscall.EADDRNOTAVAIL)}
 	for _, test := range []struct {

@@ -106,9 +106,9 @@ func TestTruncatedDump(t *testing.T) {
 	c.With(strings.ReplaceAll(dump, "\n", "\r\n")).OK(t, "load", "-")
 }
 
-// TestDumpOfKeysLikeItsSyntax checks that a dump loads even if its keys look like its header or
+// TestDumpOfKeysThatLookLikeMarkers checks that a dump loads even if its keys look like its header or
 // trailer.
-func TestDumpOfKeysLikeItsSyntax(t *testing.T) {
+func TestDumpOfKeysThatLookLikeMarkers(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	for _, mark := range []string{`{"skiff_dump":`, `{"skiff_dump_end":`} {

@@ -22,8 +22,8 @@ func inUTF16(text string, order binary.AppendByteOrder) string {
 	return string(b)
 }
 
-// TestInputOfWindows checks each kind of input with a byte-order mark, and in UTF-16.
-func TestInputOfWindows(t *testing.T) {
+// TestWindowsEncodings checks each kind of input with a byte-order mark, and in UTF-16.
+func TestWindowsEncodings(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	file := filepath.Join(t.TempDir(), "file")

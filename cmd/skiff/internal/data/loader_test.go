@@ -7,7 +7,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 )
 
-func TestRepeatableErrors(t *testing.T) {
+func TestRetryableErrors(t *testing.T) {
 	for kind, want := range map[error]bool{
 		skiff.ErrUnknownOutcome: true, skiff.ErrNoLeader: true, skiff.ErrUnreachable: true, skiff.ErrNotRunning: true,
 		skiff.ErrTooLarge: false, skiff.ErrPeerRefused: false, skiff.ErrFailed: false, leveldb.ErrClosed: false,

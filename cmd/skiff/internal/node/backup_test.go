@@ -90,7 +90,7 @@ func decode(t *testing.T, text string, v any) {
 }
 
 // Files that are not complete backups are rejected before anything is written.
-func TestFilesThatAreNoBackups(t *testing.T) {
+func TestInvalidBackupFiles(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "v")

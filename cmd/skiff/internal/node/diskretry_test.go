@@ -167,7 +167,7 @@ func TestKeepServingWaitIsBounded(t *testing.T) {
 	})
 }
 
-func TestDiskError(t *testing.T) {
+func TestRestartableCause(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ err, want error }{
 		{nil, nil},

@@ -79,7 +79,7 @@ func TestServeHTTP(t *testing.T) {
 }
 
 // An invalid address is rejected before the node opens its directory.
-func TestServeHTTPWhereItCannot(t *testing.T) {
+func TestServeRejectsInvalidHTTPAddress(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
 	if err != nil {

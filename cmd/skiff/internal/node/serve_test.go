@@ -46,7 +46,7 @@ func TestServe(t *testing.T) {
 }
 
 // Scripts written for commit 12eff52 use the old flag names.
-func TestFormerFlagsOfServe(t *testing.T) {
+func TestDeprecatedServeFlags(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
 	if err != nil {

@@ -40,9 +40,9 @@ func TestShellOfARunningCluster(t *testing.T) {
 	}
 }
 
-// TestShellOfFailures checks that a script stops at the first failed command, with that command's
+// TestShellScriptStopsAtFailure checks that a script stops at the first failed command, with that command's
 // exit code.
-func TestShellOfFailures(t *testing.T) {
+func TestShellScriptStopsAtFailure(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	for script, want := range map[string]struct {

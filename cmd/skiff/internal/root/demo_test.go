@@ -84,7 +84,7 @@ func TestDemoKillsTheCurrentNode(t *testing.T) {
 	}
 }
 
-func TestDemoOfFailures(t *testing.T) {
+func TestDemoScriptFailures(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	dir := t.TempDir()

@@ -10,7 +10,7 @@ import (
 
 // Users can partition a node in the web UI. The shell must still find the leader of the other
 // nodes.
-func TestFindsTheLeaderWhileANodeIsCutOff(t *testing.T) {
+func TestFindsLeaderDuringPartition(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	cluster, err := StartDemoCluster(t.Context(), t.TempDir(), nil)

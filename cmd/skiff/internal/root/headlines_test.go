@@ -89,7 +89,7 @@ func TestHeadlinesOfTLS(t *testing.T) {
 	wantHeadline(t, put(client[:2]), 9, "permission denied: access token is not valid…"+notApplied, "refused by")
 }
 
-func TestHeadlineWhenNobodyListens(t *testing.T) {
+func TestHeadlineOfRefusedConnection(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)

@@ -48,7 +48,7 @@ func TestAddressesOnLines(t *testing.T) {
 }
 
 // TestEmptyPeerList checks that an empty variable in a list of peers causes a warning.
-func TestListOfNobody(t *testing.T) {
+func TestEmptyPeerList(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
 	if err != nil {

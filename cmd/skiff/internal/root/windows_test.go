@@ -7,9 +7,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// TestCommandsThatRunNodes checks that these commands fail on Windows whatever their arguments, and
+// TestNodeCommandsFailOnWindows checks that these commands fail on Windows whatever their arguments, and
 // that the error names alternatives.
-func TestCommandsThatRunNodes(t *testing.T) {
+func TestNodeCommandsFailOnWindows(t *testing.T) {
 	t.Parallel()
 	for system, refused := range map[string]bool{"windows": true, "linux": false, "darwin": false} {
 		ran := false

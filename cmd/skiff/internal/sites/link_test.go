@@ -54,7 +54,7 @@ func TestLink(t *testing.T) {
 
 // A mirror owns a prefix in a linked cluster. The partner's keys under that prefix are listed as
 // refused, and all other keys are replicated.
-func TestLinkBesideMirror(t *testing.T) {
+func TestLinkWithMirroredPrefix(t *testing.T) {
 	t.Parallel()
 	source, here, there := clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address()
 	a, b := clitest.On(here), clitest.On(there)
@@ -95,7 +95,7 @@ func TestLinkWithoutQuorum(t *testing.T) {
 
 // Two clusters use different CAs. A client with the first cluster's certificate reaches the second
 // cluster with a separate certificate.
-func TestOtherAuthority(t *testing.T) {
+func TestRemoteClusterWithOtherCA(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(2)

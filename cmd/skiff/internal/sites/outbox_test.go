@@ -93,7 +93,7 @@ func silentNode(t *testing.T) string {
 }
 
 // Concurrent commands all store their events, even while a delivery waits for an unresponsive node.
-func TestOutboxPutsAtOnce(t *testing.T) {
+func TestConcurrentOutboxPuts(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "outbox")
@@ -118,7 +118,7 @@ func TestOutboxPutsAtOnce(t *testing.T) {
 
 // A flush yields the outbox to other commands, and still fails after --timeout without a
 // connection.
-func TestOutboxFlushGivesWay(t *testing.T) {
+func TestOutboxFlushYields(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(1) // nothing listens there, so flush retries
