@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 )
 
-// group is a cluster whose members are separate processes. It is used by one goroutine.
+// group is a cluster whose members are separate processes. It is not safe for concurrent use.
 type group struct {
 	options []memberOptions
 	members []*process // nil for a member that was never started
@@ -46,7 +46,7 @@ func openGroup(system, dir string, nodes int, change func(*memberOptions)) (*gro
 		}
 	}
 	for i, m := range g.members {
-		if _, _, err := m.serves(); err != nil {
+		if _, _, err := m.awaitServing(); err != nil {
 			g.close()
 			return nil, fmt.Errorf("member %d of %s: %w", i, system, err)
 		}
@@ -70,7 +70,7 @@ func (g *group) restart(i int) error {
 	if err := g.start(i); err != nil {
 		return err
 	}
-	_, _, err := g.members[i].serves()
+	_, _, err := g.members[i].awaitServing()
 	return err
 }
 
@@ -85,7 +85,7 @@ func (g *group) close() {
 
 // leader waits until there is a leader, and returns it. All members must be running.
 func (g *group) leader() (int, error) {
-	for deadline := time.Now().Add(memberPatience); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(memberTimeout); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
 		for i, m := range g.members {
 			leads, err := m.leads()
 			if err != nil {
@@ -99,10 +99,10 @@ func (g *group) leader() (int, error) {
 	return 0, errors.New("no member leads")
 }
 
-// orderAll sends a command to all members, one after the other.
-func (g *group) orderAll(command string) error {
+// execAll sends a command to each member in turn.
+func (g *group) execAll(command string) error {
 	for _, m := range g.members {
-		if _, err := m.order(command); err != nil {
+		if _, err := m.exec(command); err != nil {
 			return err
 		}
 	}
@@ -111,20 +111,20 @@ func (g *group) orderAll(command string) error {
 
 // mark writes a new key, and returns it.
 func (g *group) mark(c groupClient) (string, error) {
-	ctx, cancel := patiently()
+	ctx, cancel := memberContext()
 	defer cancel()
 	g.marks++
 	key := fmt.Sprintf("mark-%011d", g.marks)
 	return key, c.putUntil(ctx, []byte(key), []byte("x"))
 }
 
-// sync writes a key, and waits until each member has it, and so all earlier writes.
+// sync writes a key, and waits until every member has applied it, and thus all earlier writes.
 func (g *group) sync(c groupClient) error {
 	key, err := g.mark(c)
 	if err != nil {
 		return err
 	}
-	return g.orderAll("await " + key)
+	return g.execAll("await " + key)
 }
 
 // dial connects a client to all members.
@@ -144,7 +144,7 @@ type groupClient struct {
 	close func() error
 }
 
-// putUntil retries a write until it is acknowledged or ctx ends.
+// putUntil retries a write until it is acknowledged or ctx is done.
 func (c groupClient) putUntil(ctx context.Context, key, value []byte) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, putTimeout)

@@ -11,13 +11,13 @@ import (
 	"time"
 )
 
-// process is the parent's view of a child process. It is used by one goroutine. Every process
-// must be killed in the end, even if it was stopped or killed before.
+// process is the parent's handle of a child process. It is not safe for concurrent use. The caller
+// must finally call kill, even if the process was already stopped or killed.
 type process struct {
 	command *exec.Cmd
 	stdin   io.WriteCloser
 	begun   time.Time
-	lines   chan line // closed when the process has ended and err is set
+	lines   chan line // closed after the process has exited and err is set
 	err     error
 	exited  bool // set by kill
 }
@@ -72,14 +72,13 @@ func (p *process) next() (line, error) {
 			return l, fmt.Errorf("the process has exited: %w", errors.Join(io.ErrUnexpectedEOF, p.err))
 		}
 		return l, nil
-	case <-time.After(memberPatience):
-		return line{}, fmt.Errorf("the process has not answered for %v", memberPatience)
+	case <-time.After(memberTimeout):
+		return line{}, fmt.Errorf("the process has not answered for %v", memberTimeout)
 	}
 }
 
-// reaches waits until the process reports a stage of its start, and returns the time since the
-// exec.
-func (p *process) reaches(stage string) (time.Duration, error) {
+// awaitStage waits until the process reports a startup stage, and returns the time since the exec.
+func (p *process) awaitStage(stage string) (time.Duration, error) {
 	l, err := p.next()
 	if err == nil && l.text != stage {
 		err = fmt.Errorf("the process says %q", l.text)
@@ -90,10 +89,10 @@ func (p *process) reaches(stage string) (time.Duration, error) {
 	return l.at.Sub(p.begun), nil
 }
 
-// serves waits for both stages of a member's start.
-func (p *process) serves() (local, linearizable time.Duration, err error) {
-	if local, err = p.reaches("local"); err == nil {
-		linearizable, err = p.reaches("linearizable")
+// awaitServing waits for both startup stages of a member, and returns the time to each.
+func (p *process) awaitServing() (local, linearizable time.Duration, err error) {
+	if local, err = p.awaitStage("local"); err == nil {
+		linearizable, err = p.awaitStage("linearizable")
 	}
 	return local, linearizable, err
 }
@@ -109,15 +108,15 @@ func (p *process) ask(command string) (string, error) {
 	return l.text, nil
 }
 
-// order sends a command, and returns its duration in seconds, measured by the member.
-func (p *process) order(command string) (float64, error) {
+// exec sends a command, and returns its duration in seconds, as measured by the member.
+func (p *process) exec(command string) (float64, error) {
 	answer, err := p.ask(command)
 	if err != nil {
 		return 0, err
 	}
 	seconds, err := strconv.ParseFloat(answer, 64)
 	if err != nil {
-		return 0, fmt.Errorf("a member was to %s: %s", command, answer)
+		return 0, fmt.Errorf("member command %s failed: %s", command, answer)
 	}
 	return seconds, nil
 }
@@ -131,9 +130,9 @@ func (p *process) use() (procUse, error) { return useOf(p.command.Process.Pid) }
 
 func (p *process) resetPeak() error { return resetPeak(p.command.Process.Pid) }
 
-// kill kills the process with SIGKILL, and waits until it has ended.
+// kill kills the process with SIGKILL, and waits until it has exited.
 func (p *process) kill() {
-	_ = p.command.Process.Kill() // fails if the process has ended
+	_ = p.command.Process.Kill() // fails if the process has already exited
 	for range p.lines {
 		continue
 	}

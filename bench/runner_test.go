@@ -23,7 +23,7 @@ func TestRepeatFor(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			workers := []*worker{{}, {}}
 			op := func(*worker) error { time.Sleep(c.latency); return nil }
-			repeatFor(100*ms, op, workers) // must leave nothing to the next one
+			repeatFor(100*ms, op, workers) // must not affect the next run
 			b := repeatFor(100*ms, op, workers)
 			if b.ops != c.ops || b.elapsed != c.elapsed || workers[0].took[0] != c.latency {
 				t.Errorf("%s: %+v, latencies %v", c.name, b, workers[0].took)
@@ -45,10 +45,10 @@ func TestRepeatForCountsErrorsApart(t *testing.T) {
 	})
 }
 
-func TestQuietness(t *testing.T) {
+func TestIdleThreshold(t *testing.T) {
 	for _, c := range []struct {
 		name                 string
-		from, until, blocked time.Duration // the process computes from..until, and waits for the disk until blocked
+		from, until, blocked time.Duration // the process uses CPU in from..until, and waits for the disk until blocked
 		least                time.Duration
 		busy, waited         time.Duration
 	}{
@@ -64,7 +64,7 @@ func TestQuietness(t *testing.T) {
 				now := time.Since(begun)
 				return now/10 + max(0, min(now, c.until)-c.from)
 			}
-			q := quietness{window: 20 * ms, share: 0.25, limit: time.Second}
+			q := idleThreshold{window: 20 * ms, share: 0.25, limit: time.Second}
 			busy := q.await(c.least, cpu, func() bool { return time.Since(begun) < c.blocked })
 			if waited := time.Since(begun); busy != c.busy || waited != c.waited {
 				t.Errorf("%s: busy for %v of %v, want %v of %v", c.name, busy, waited, c.busy, c.waited)

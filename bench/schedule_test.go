@@ -21,7 +21,8 @@ func TestTurnsDependOnSeedAndCase(t *testing.T) {
 	}
 }
 
-// No system has a favoured position, or always inherits the background work of the same other one.
+// No system has a favoured position in the order, or always follows the same system and inherits
+// its background work.
 func TestTurnsAreFair(t *testing.T) {
 	const n, rounds = 4, 4000
 	var position, follows [n][n]int
@@ -44,7 +45,7 @@ func TestTurnsAreFair(t *testing.T) {
 	}
 }
 
-// scripted is a contestant that logs its slices. The rate of each is its position in the log.
+// scripted is a subject that logs its slices. The rate of each slice is its position in the log.
 type scripted struct {
 	name               string
 	log                *[]string
@@ -61,10 +62,10 @@ func (s *scripted) slice() error {
 
 func (s *scripted) end() (measurement, error) { return measurement{Rates: s.rates}, nil }
 
-func entrantsOf(log *[]string, all ...*scripted) (entrants []entrant) {
+func entrantsOf(log *[]string, all ...*scripted) (entrants []namedSubject) {
 	for _, s := range all {
 		s.log = log
-		entrants = append(entrants, entrant{s.name, s})
+		entrants = append(entrants, namedSubject{s.name, s})
 	}
 	return entrants
 }

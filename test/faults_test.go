@@ -30,7 +30,7 @@ func TestLoseLeaders(t *testing.T) {
 
 // Long-running processes leak no resources while their connections break. Unused connections are
 // closed.
-func TestNothingGrows(t *testing.T) {
+func TestNoResourceLeaks(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Options{Flags: append([]string{"--inactivity-timeout", "1s"}, small...)})
 	for round := range 3 {
@@ -43,7 +43,7 @@ func TestNothingGrows(t *testing.T) {
 	}
 }
 
-// pulledCable disconnects a node, which notices that immediately.
+// pulledCable takes a node's network interface down, which the node notices immediately.
 var pulledCable = nemesis.Fault{
 	Name: "a cable is pulled", Kind: nemesis.OnNetwork, Possible: func(s nemesis.System) bool {
 		_, ok := s.(unplugger)

@@ -7,8 +7,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Event is an event of a node, as printed by skiff serve --events. It has the fields that tests
-// use, of all kinds of events.
+// Event is an event of a node, as printed by skiff serve --events. It contains the fields that
+// tests use, from all kinds of events.
 type Event struct {
 	Event     skiff.EventKind
 	Node      string
@@ -19,7 +19,7 @@ type Event struct {
 	Err       string // of Warning
 }
 
-// listeners wait for events of one node. They are safe for concurrent use.
+// listeners holds the waiters for the events of one node. It is safe for concurrent use.
 type listeners struct {
 	mu      sync.Mutex
 	waiting map[chan struct{}]func(Event) bool
@@ -37,7 +37,7 @@ func (l *listeners) await(wanted func(Event) bool) <-chan struct{} {
 	return came
 }
 
-func (l *listeners) tell(e Event) {
+func (l *listeners) notify(e Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for came, wanted := range l.waiting {
@@ -60,8 +60,8 @@ type leaders struct {
 	leader string
 }
 
-// heard updates the leader from an event.
-func (l *leaders) heard(e Event) {
+// observe updates the leader from an event.
+func (l *leaders) observe(e Event) {
 	leader := e.Leader
 	if e.Event == skiff.KindLeading {
 		leader = e.Node
@@ -79,8 +79,8 @@ func (l *leaders) latest() string {
 	return l.leader
 }
 
-// hear handles a line that a node prints to standard output.
-func (c *Cluster) hear(n *node, line []byte) {
+// handleOutput handles a line that a node prints to standard output.
+func (c *Cluster) handleOutput(n *node, line []byte) {
 	var e Event
 	if err := json.Unmarshal(line, &e); err != nil {
 		c.t.Errorf("node %d prints %q: %v", n.number, line, err)
@@ -88,10 +88,10 @@ func (c *Cluster) hear(n *node, line []byte) {
 	}
 	switch e.Event {
 	case skiff.KindStarted:
-		n.born()
+		n.onStarted()
 	case skiff.KindStopped:
-		c.must(n.died(), "node %d", n.number)
+		c.must(n.onStopped(), "node %d", n.number)
 	}
-	c.leaders.heard(e)
-	n.tell(e)
+	c.leaders.observe(e)
+	n.notify(e)
 }

@@ -20,7 +20,7 @@ type Lossy struct{ *Cluster }
 
 var _ nemesis.Disks = Lossy{}
 
-// NewLossy is like New, with such disks.
+// NewLossy is like New, but puts each node's data on a lossfs file system.
 func NewLossy(t testing.TB, o Options) Lossy {
 	t.Helper()
 	if err := lossfs.Missing(); err != nil {
@@ -30,7 +30,7 @@ func NewLossy(t testing.TB, o Options) Lossy {
 	return Lossy{New(t, o)}
 }
 
-// lossyDisk is a separate file system with the data directory.
+// lossyDisk is a separate file system that holds the data directory.
 type lossyDisk struct {
 	t testing.TB
 	*lossfs.FS
@@ -59,19 +59,19 @@ func (c Lossy) disk(i int) *lossyDisk { return c.node(i).disk.(*lossyDisk) }
 
 // FillDisk implements nemesis.Disks.
 func (c Lossy) FillDisk(i int) {
-	c.node(i).excuse()
+	c.node(i).allowExit()
 	c.disk(i).Fill()
 }
 
 // FailDisk implements nemesis.Disks.
 func (c Lossy) FailDisk(i int) {
-	c.node(i).excuse()
+	c.node(i).allowExit()
 	c.disk(i).FailSyncs()
 }
 
 // FailWrites makes all writes of a node fail with EIO, until HealDisk.
 func (c Lossy) FailWrites(i int) {
-	c.node(i).excuse()
+	c.node(i).allowExit()
 	c.disk(i).FailWrites(syscall.EIO)
 }
 
@@ -88,20 +88,20 @@ func (c Lossy) IgnoreSyncs() {
 		c.disk(i).IgnoreSyncs()
 		n := c.node(i)
 		n.mu.Lock()
-		n.lies = true
+		n.ignoresSyncs = true
 		n.mu.Unlock()
 	}
 }
 
-// AllSettle waits until all nodes answer a linearizable read. It returns false if one has stopped
-// by itself, has failed, or does not answer in time.
+// AllSettle waits until all nodes serve a linearizable read. It returns false if a node has exited
+// by itself, has failed, or does not respond in time.
 func (c Lossy) AllSettle() bool {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	for _, i := range c.Members() {
 		for err := c.read(ctx, i); err != nil; err = c.read(ctx, i) {
-			if ctx.Err() != nil || errors.Is(err, skiff.ErrFailed) || slices.ContainsFunc(c.Members(), c.hasEnded) {
+			if ctx.Err() != nil || errors.Is(err, skiff.ErrFailed) || slices.ContainsFunc(c.Members(), c.hasExited) {
 				return false
 			}
 			time.Sleep(10 * time.Millisecond)
@@ -121,4 +121,4 @@ func (c Lossy) read(ctx context.Context, i int) error {
 	return err
 }
 
-func (c Lossy) hasEnded(i int) bool { return c.node(i).current() == nil }
+func (c Lossy) hasExited(i int) bool { return c.node(i).current() == nil }

@@ -25,17 +25,17 @@ type node struct {
 	host    *netlab.Host
 	address string
 	disk    Disk     // nil after the node was removed
-	flags   []string // of skiff serve, for this node
-	command string   // path of the command skiff
-	log     *os.File // its standard error, across restarts
+	flags   []string // flags of skiff serve, for this node only
+	command string   // path of the skiff binary
+	log     *os.File // the node's standard error, across restarts
 	removed bool     // guarded by Cluster.mu
 
-	mu      sync.Mutex
-	process *process.Process // nil while the node is to be down
-	life    *life            // nil while the node is not running in the process
-	former  retired
-	excused bool // the process may end by itself, because of an injected fault
-	lies    bool // its disk ignores syncs, so the process may always end by itself
+	mu           sync.Mutex
+	process      *process.Process // nil while the test keeps the node down
+	run          *nodeRun         // nil while the process is not running the node
+	former       retired
+	mayExit      bool // an injected fault may make the process exit
+	ignoresSyncs bool // the disk ignores syncs, so the process may exit at any time
 }
 
 // newNode creates a node with a host and a disk, without starting it.
@@ -69,8 +69,8 @@ const port = 9490
 
 func address(ip netip.Addr) string { return fmt.Sprintf("/ip4/%s/tcp/%d", ip, port) }
 
-// start starts a node's process, which must not be running. The other members are passed by a flag,
-// --peer or --join.
+// start starts a node's process, which must not be running. others is the flag that lists the other
+// members: --peer or --join.
 func (c *Cluster) start(n *node, others string) {
 	c.t.Helper()
 	fmt.Fprintf(n.log, "--- start %s\n", time.Now().Format(time.RFC3339Nano))
@@ -84,23 +84,23 @@ func (c *Cluster) start(n *node, others string) {
 		}
 	}
 	command = append(append(command, c.options.Flags...), n.flags...)
-	n.mu.Lock() // until n.process is set, which the events need
+	n.mu.Lock() // event handlers must wait until n.process is set
 	defer n.mu.Unlock()
 	log := n.log
 	if c.full != nil {
 		log = c.full
 	}
-	p, err := process.Start(command, func(line []byte) { c.hear(n, line) }, log)
+	p, err := process.Start(command, func(line []byte) { c.handleOutput(n, line) }, log)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	n.process, n.excused = p, false
+	n.process, n.mayExit = p, false
 	go c.watch(n, p)
 }
 
-// Exchange restarts a node with another command skiff, such as that of another version. "" means today's. The
-// node has all data afterwards, and votes.
-func (c *Cluster) Exchange(i int, command string) {
+// SwapBinary restarts a node with another skiff binary, such as a released version. "" means the
+// current version. It waits until the node has caught up and is a voter.
+func (c *Cluster) SwapBinary(i int, command string) {
 	c.t.Helper()
 	c.Stop(i)
 	c.node(i).command = cmp.Or(command, c.binary)
@@ -109,34 +109,35 @@ func (c *Cluster) Exchange(i int, command string) {
 	c.awaitVoter(c.node(i))
 }
 
-// watch reports a process that ends by itself.
+// watch reports a process that exits by itself.
 func (c *Cluster) watch(n *node, p *process.Process) {
 	<-p.Done()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
 	case n.process != p: // it was stopped by the test
-	case n.excused || n.lies:
-		c.t.Logf("node %d has ended by itself: %v", n.number, p.Err())
+	case n.mayExit || n.ignoresSyncs:
+		c.t.Logf("node %d has exited by itself: %v", n.number, p.Err())
 	default:
-		c.t.Errorf("node %d has ended by itself: %v", n.number, p.Err())
+		c.t.Errorf("node %d has exited by itself: %v", n.number, p.Err())
 	}
 }
 
-// born and died handle the node's events Started and Stopped. A process can start its node again.
-func (n *node) born() {
+// onStarted and onStopped handle the node's Started and Stopped events. One process can restart its
+// node several times.
+func (n *node) onStarted() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.process != nil { // else the test is stopping it
-		n.life = newLife(n.address)
+	if n.process != nil { // otherwise the test is stopping it
+		n.run = newNodeRun(n.address)
 	}
 }
 
-func (n *node) died() error {
+func (n *node) onStopped() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	l := n.life
-	n.life = nil
+	l := n.run
+	n.run = nil
 	if l == nil {
 		return nil
 	}
@@ -158,17 +159,17 @@ func (n *node) current() *process.Process {
 	}
 }
 
-// handle returns the handle of the node's current life, or nil.
+// handle returns the handle of the node's current run, or nil.
 func (n *node) handle() *skiff.DB {
 	if n.current() == nil {
 		return nil
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.life == nil {
+	if n.run == nil {
 		return nil
 	}
-	return n.life.handle.Load()
+	return n.run.handle.Load()
 }
 
 // release marks the node as down, and returns its process, or nil if it was down already.
@@ -180,13 +181,13 @@ func (n *node) release() *process.Process {
 	return p
 }
 
-// Excuse allows a node to end by itself, until its next start.
-func (c *Cluster) Excuse(i int) { c.node(i).excuse() }
+// AllowExit allows a node's process to exit by itself, until its next start.
+func (c *Cluster) AllowExit(i int) { c.node(i).allowExit() }
 
-func (n *node) excuse() {
+func (n *node) allowExit() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.excused = true
+	n.mayExit = true
 }
 
 // kill kills the process, and reports whether the node was up.
@@ -199,7 +200,7 @@ func (n *node) kill() (wasUp bool, err error) {
 		return true, err
 	}
 	<-p.Done()
-	return true, n.died()
+	return true, n.onStopped()
 }
 
 // crash simulates a power loss of the node's host, including its disk.
@@ -222,11 +223,11 @@ func (n *node) stop() error {
 	}
 	select {
 	case <-p.Done():
-		return errors.Join(p.Err(), n.died())
+		return errors.Join(p.Err(), n.onStopped())
 	case <-time.After(settleTime):
 		err := p.Signal(syscall.SIGKILL)
 		<-p.Done()
-		return errors.Join(fmt.Errorf("not within %v", settleTime), err, n.died())
+		return errors.Join(fmt.Errorf("not within %v", settleTime), err, n.onStopped())
 	}
 }
 

@@ -12,12 +12,12 @@ import (
 	"github.com/skiffdb/skiff/test/process"
 )
 
-// maxMemory is the limit for a node's process with little data. The race detector multiplies the
-// usage.
+// maxMemory is the memory limit of a node's process with little data, in bytes. It does not apply
+// under the race detector, which multiplies the usage.
 const maxMemory = 300 << 20
 
-// maxFiles is the limit of open file descriptors of an idle node. It needs about 15 for itself, one
-// for each connection, and a varying number for the tables of the state.
+// maxFiles is the limit of open file descriptors of an idle node. The node needs about 15 for
+// itself, one for each connection, and a varying number for the tables of the state store.
 const maxFiles = 60
 
 // CheckResources fails the test if a node uses too much memory or too many file descriptors, or has
@@ -36,12 +36,12 @@ func (c *Cluster) CheckResources() {
 		if memory > maxMemory && !process.Race {
 			c.t.Errorf("node %d uses %d MB of memory, and may use %d", i, memory>>20, maxMemory>>20)
 		}
-		c.eventually(fmt.Sprintf("node %d has nothing too many", i), func(context.Context) error {
+		c.eventually(fmt.Sprintf("node %d has no excess files or descriptors", i), func(context.Context) error {
 			open, err := p.Files()
 			if err == nil && open > maxFiles {
-				err = fmt.Errorf("%d file descriptors are open, of which there may be %d", open, maxFiles)
+				err = fmt.Errorf("%d file descriptors are open, the limit is %d", open, maxFiles)
 			}
-			return errors.Join(err, strangers(n.disk.Path()))
+			return errors.Join(err, checkNoStrayFiles(n.disk.Path()))
 		})
 	}
 }
@@ -50,13 +50,13 @@ func (c *Cluster) CheckResources() {
 var known = regexp.MustCompile(`^(LOCK|skiff\.json|raft/(log|stable)\.db|raft/wal/(wal-meta\.db|[0-9a-f-]+\.wal)|` +
 	`state/CURRENT|state/state-[0-9a-f]+/(CURRENT(\.bak)?|LOCK|LOG(\.old)?|MANIFEST-\d+|\d+\.(log|ldb)))$`)
 
-// strangers returns an error if there are unknown files, or more than one state.
-func strangers(dir string) error {
+// checkNoStrayFiles returns an error if dir contains unknown files, or more than one state store.
+func checkNoStrayFiles(dir string) error {
 	states := map[string]bool{}
 	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			return nil // deleted meanwhile
+			return nil // deleted concurrently
 		case err != nil:
 			return err
 		case entry.IsDir():
@@ -64,7 +64,7 @@ func strangers(dir string) error {
 		}
 		name, err := filepath.Rel(dir, path)
 		if err != nil || !known.MatchString(name) {
-			return fmt.Errorf("there is %s", name)
+			return fmt.Errorf("unexpected file %s", name)
 		}
 		if state, inState := strings.CutPrefix(filepath.Dir(name), "state/"); inState {
 			states[state] = true

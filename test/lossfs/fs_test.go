@@ -41,7 +41,7 @@ func ok(t *testing.T, err error) {
 	}
 }
 
-// A file returns what was written to it, by reads and by a mapping.
+// Data written to a file can be read back, both by read calls and through a memory mapping.
 func TestContent(t *testing.T) {
 	_, path := mount(t)
 	file, err := os.Create(filepath.Join(path, "a"))
@@ -147,7 +147,7 @@ func writeSynced(t *testing.T, path, content string) {
 	ok(t, dir.Close())
 }
 
-func TestTrouble(t *testing.T) {
+func TestInjectedFaults(t *testing.T) {
 	f, path := mount(t)
 	file, err := os.Create(filepath.Join(path, "a"))
 	ok(t, err)

@@ -94,8 +94,9 @@ func connect(t *testing.T, from, to *netlab.Host) (near, far net.Conn) {
 
 func ipOf(a net.Addr) netip.Addr { return a.(*net.TCPAddr).AddrPort().Addr() }
 
-// If one end closes, so does the other. A connection to a host without a listener ends immediately.
-func TestEnds(t *testing.T) {
+// If one end closes, so does the other. A connection to a host without a listener is closed
+// immediately.
+func TestCloseIsForwarded(t *testing.T) {
 	if err := netlab.Missing(); err != nil {
 		t.Skip(err)
 	}

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// The prompt for a confirmation does not block a signal.
-func TestConfirmEndsWithItsContext(t *testing.T) {
+// A signal interrupts the confirmation prompt.
+func TestConfirmIsCanceledByContext(t *testing.T) {
 	in, out := io.Pipe()
 	defer out.Close()
 	ctx, cancel := context.WithCancel(t.Context())

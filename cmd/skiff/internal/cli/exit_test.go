@@ -26,7 +26,7 @@ func TestOutcomes(t *testing.T) {
 		{&skiff.Error{Op: "put", Kind: skiff.ErrNotApplied, Err: skiff.ErrNoLeader}, Outcome{5, "no_leader"}},
 		{&skiff.Error{Op: "put", Kind: skiff.ErrNotApplied, Err: context.DeadlineExceeded}, Outcome{1, "error"}},
 		{leveldb.ErrNotFound, Outcome{3, "not_found"}},
-		{Told(leveldb.ErrNotFound), Outcome{3, "not_found"}},
+		{AlreadyReported(leveldb.ErrNotFound), Outcome{3, "not_found"}},
 		{&skiff.Error{Op: "commit", Kind: skiff.ErrConflict}, Outcome{4, "conflict"}},
 		{&skiff.Error{Op: "get", Kind: skiff.ErrNoLeader}, Outcome{5, "no_leader"}},
 		{fmt.Errorf("%w: nodes differ", ErrUnhealthy), Outcome{5, "unhealthy"}},
@@ -39,11 +39,12 @@ func TestOutcomes(t *testing.T) {
 	}
 }
 
-// TestKindsOfWriteErrorsInJSON checks that a program can see whether a write may be repeated.
+// TestKindsOfWriteErrorsInJSON checks that the JSON error tells a program whether a write is safe
+// to retry.
 func TestKindsOfWriteErrorsInJSON(t *testing.T) {
 	for _, test := range []struct {
 		err  *skiff.Error
-		want string // the fields after the text
+		want string // the JSON fields after the message
 	}{
 		{&skiff.Error{Kind: skiff.ErrNotApplied}, `"kind":"error","exit":1,"not_applied":true}`},
 		{&skiff.Error{Kind: skiff.ErrNotApplied, Err: skiff.ErrNoLeader}, `"kind":"no_leader","exit":5,"not_applied":true}`},

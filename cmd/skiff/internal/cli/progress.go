@@ -12,8 +12,8 @@ const ProgressInterval = 250 * time.Millisecond
 
 // Progress shows how much of an input has been read, on a terminal only.
 type Progress struct {
-	bar   *progressbar.ProgressBar
-	begun bool
+	bar     *progressbar.ProgressBar
+	started bool
 }
 
 // NewProgress shows the progress of an input of size bytes; -1 means unknown.
@@ -48,22 +48,22 @@ func NewSteps(w io.Writer, steps int) *Progress {
 	)}
 }
 
-// Step shows what is done next, after the first call also that a step is done.
+// Step marks the previous step, if any, as done, and shows the description of the next step.
 func (p *Progress) Step(next string) {
-	if p.begun {
+	if p.started {
 		_ = p.bar.Add(1)
 	}
-	p.begun = true
+	p.started = true
 	p.bar.Describe(next)
 }
 
-// Write counts what was read.
+// Write advances the bar by len(b) bytes.
 func (p *Progress) Write(b []byte) (int, error) {
 	_ = p.bar.Add(len(b))
 	return len(b), nil
 }
 
-// Show shows how much was read of a size that may change.
+// Show sets the bytes read and the total size, which may change between calls.
 func (p *Progress) Show(read, size int64) {
 	p.bar.ChangeMax64(max(read, size, 1))
 	_ = p.bar.Set64(read)

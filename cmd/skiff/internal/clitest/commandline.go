@@ -31,7 +31,7 @@ type CLI struct {
 
 // On returns a CLI that uses the given nodes.
 func On(nodes ...string) *CLI {
-	return &CLI{Getenv: map[string]string{"SKIFF_NODES": strings.Join(nodes, ","), "SKIFF_TIMEOUT": Patience.String()}}
+	return &CLI{Getenv: map[string]string{"SKIFF_NODES": strings.Join(nodes, ","), "SKIFF_TIMEOUT": Timeout.String()}}
 }
 
 func (c *CLI) Run(t testing.TB, args ...string) Result {
@@ -55,8 +55,8 @@ func (c *CLI) OK(t testing.TB, args ...string) string {
 	return r.Stdout
 }
 
-// Transfer makes a node the leader. On a busy machine it may not take over in time, which is a refusal, or no node
-// may lead for a while.
+// Transfer makes a node the leader. It retries when the transfer is refused or there is no leader:
+// on a busy machine, the node may not take over in time.
 func (c *CLI) Transfer(t testing.TB, to string) {
 	t.Helper()
 	for {
@@ -70,7 +70,8 @@ func (c *CLI) Transfer(t testing.TB, to string) {
 	}
 }
 
-// Leader returns the leader as soon as there is one: on a busy machine an election can come at any time.
+// Leader waits for a leader and returns its address. On a busy machine, an election can happen at
+// any time.
 func (c *CLI) Leader(t testing.TB) string {
 	t.Helper()
 	for {
@@ -84,7 +85,7 @@ func (c *CLI) Leader(t testing.TB) string {
 	}
 }
 
-// With returns a CLI with another standard input.
+// With returns a copy of c with the given standard input.
 func (c *CLI) With(stdin string) *CLI { return &CLI{stdin, c.Getenv} }
 
 // StartNodes starts a cluster in memory, and returns its nodes when they are ready.
@@ -117,24 +118,25 @@ func StartNode(t testing.TB, address string, o skiff.Options) *skiff.Node {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := node.Stop(Crashed()); err != nil {
+		if err := node.Stop(CanceledContext()); err != nil {
 			t.Error(err)
 		}
 	})
 	return node
 }
 
-// Single starts a cluster of one.
+// Single starts a single-node cluster, and returns a CLI for it.
 func Single(t testing.TB) *CLI {
 	t.Helper()
 	return On(StartNodes(t, 1)[0].Address())
 }
 
-// Patience is for what takes a moment, however busy the machine is. Only a test that hangs waits so long.
-const Patience = 5 * time.Minute
+// Timeout bounds operations that are normally quick. It is long enough for any machine load, so
+// only a hung test reaches it.
+const Timeout = 5 * time.Minute
 
 func Bounded(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -147,7 +149,8 @@ func AddressesOf(nodes []*skiff.Node) []string {
 	return addresses
 }
 
-// MakeCertificates makes an authority, and certificates for a node on 127.0.0.1 and for a client.
+// MakeCertificates creates a CA, a certificate for a node on 127.0.0.1, and a client certificate.
+// It returns their directory, and the TLS flags for the node and the client.
 func MakeCertificates(t *testing.T) (dir string, node, client []string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -178,8 +181,9 @@ func Unmarshal(t *testing.T, text string, v any) {
 	}
 }
 
-// Crashed returns a context that has ended. A node that stops with it does so at once, without a leadership transfer.
-func Crashed() context.Context {
+// CanceledContext returns a canceled context. Passing it to Stop stops a node immediately, without
+// a leadership transfer.
+func CanceledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx

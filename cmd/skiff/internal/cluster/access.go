@@ -40,7 +40,7 @@ Changes take effect immediately on all nodes.`,
 	return cli.AsGroup(cmd)
 }
 
-// rightsFlags are the flags for rights.
+// rightsFlags holds the permission flags of grant and revoke.
 type rightsFlags struct {
 	read, write, create          []string
 	readAll, writeAll, createAll bool
@@ -80,12 +80,13 @@ func (r *rightsFlags) rights() (skiff.Rights, error) {
 		rights.Create = append(rights.Create, []byte(p))
 	}
 	if len(rights.Read)+len(rights.Write)+len(rights.Create) == 0 && !r.administer {
-		return skiff.Rights{}, cli.Usagef("no right is named: use --read, --write, --create or --administer")
+		return skiff.Rights{}, cli.Usagef("no permission is named: use --read, --write, --create or --administer")
 	}
 	return rights, nil
 }
 
-// reportAll reports that an empty prefix means all keys: it may come from a variable that is not set.
+// reportAll warns that an empty prefix means all keys. The prefix may come from an unset shell
+// variable.
 func (r *rightsFlags) reportAll(e *cli.Env, role string) {
 	for _, f := range []struct {
 		name     string
@@ -122,7 +123,7 @@ func newRightsCmd(e *cli.Env, name, short string, change func(skiff.Cluster, con
 				flags.reportAll(e, args[0])
 			}
 			if name == "grant" && rights.Administer && !enforced(roles) {
-				fmt.Fprintln(e.Stderr, "warning: the cluster checks rights from now on, and refuses clients without a role that has them; `skiff access list` shows the roles")
+				fmt.Fprintln(e.Stderr, "warning: permissions are enforced from now on: clients need a role with the required permission; `skiff access list` shows the roles")
 				return nil
 			}
 			warnUnlessEnforced(e, roles)
@@ -146,7 +147,7 @@ func warnUnlessEnforced(e *cli.Env, roles []skiff.Role) {
 // changeRoles runs change, and warns if the cluster does not enforce the result.
 func changeRoles(ctx context.Context, e *cli.Env, c *cli.Client, change func(context.Context, skiff.Cluster) error) error {
 	return c.Cluster(ctx, func(ctx context.Context, cluster skiff.Cluster) error {
-		roles, err := cluster.Roles(ctx) // first, since the caller may remove its own role
+		roles, err := cluster.Roles(ctx) // before the change: the caller may remove its own role
 		if err == nil {
 			err = change(ctx, cluster)
 		}
@@ -157,7 +158,8 @@ func changeRoles(ctx context.Context, e *cli.Env, c *cli.Client, change func(con
 	})
 }
 
-// revoke takes rights from a role, all of which it must have: a misspelt one would stay in force.
+// revoke removes permissions from a role. It fails unless the role has all of them, because a typo
+// would otherwise leave the intended permission in force.
 func revoke(cluster skiff.Cluster, ctx context.Context, name string, rights skiff.Rights) error {
 	role, err := roleNamed(ctx, cluster, name)
 	if err != nil {
@@ -169,12 +171,12 @@ func revoke(cluster skiff.Cluster, ctx context.Context, name string, rights skif
 	}{{"read", role.Read, rights.Read}, {"write", role.Write, rights.Write}, {"create", role.Create, rights.Create}} {
 		for _, p := range r.gone {
 			if !slices.ContainsFunc(r.has, func(has []byte) bool { return bytes.Equal(has, p) }) {
-				return fmt.Errorf("%w: role %q has no right to %s %q, but %s", cli.ErrNoSuchRight, name, r.right, p, quoted(texts(r.has)))
+				return fmt.Errorf("%w: role %q has no permission to %s %q; it has %s", cli.ErrNoSuchPermission, name, r.right, p, quoted(texts(r.has)))
 			}
 		}
 	}
 	if rights.Administer && !role.Administer {
-		return fmt.Errorf("%w: role %q may not administer", cli.ErrNoSuchRight, name)
+		return fmt.Errorf("%w: role %q does not have the admin permission", cli.ErrNoSuchPermission, name)
 	}
 	return cluster.Revoke(ctx, name, rights)
 }
@@ -189,7 +191,7 @@ func roleNamed(ctx context.Context, cluster skiff.Cluster, name string) (skiff.R
 			return r, nil
 		}
 	}
-	return skiff.Role{}, fmt.Errorf("%w: there is no role %q", cli.ErrNoSuchRight, name)
+	return skiff.Role{}, fmt.Errorf("%w: there is no role %q", cli.ErrNoSuchPermission, name)
 }
 
 func newRemoveRoleCmd(e *cli.Env) *cobra.Command {

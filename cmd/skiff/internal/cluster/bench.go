@@ -87,7 +87,7 @@ func (o *benchOptions) validate() error {
 	return nil
 }
 
-// benchTarget is a node to measure at.
+// benchTarget is a node that the benchmark sends requests to.
 type benchTarget struct{ role, address string }
 
 // benchTargets returns the leader and, if there is one, a follower.
@@ -140,7 +140,7 @@ func bench(ctx context.Context, c *cli.Client, targets []benchTarget, o *benchOp
 	return rows, err
 }
 
-// measureAt measures all operations with all numbers of clients at one node.
+// measureAt measures every operation at every client count against one node.
 func (o *benchOptions) measureAt(ctx context.Context, db *skiff.DB, target benchTarget) ([]BenchRow, error) {
 	var rows []BenchRow
 	for _, name := range o.operations {
@@ -156,8 +156,8 @@ func (o *benchOptions) measureAt(ctx context.Context, db *skiff.DB, target bench
 			}
 			rows = append(rows, BenchRow{
 				Operation: name, At: target.role, Address: target.address, Clients: clients,
-				Count: m.latencies.total, PerSecond: float64(m.latencies.total) / m.took.Seconds(),
-				P50: milliseconds(m.latencies.quantile(0.50)), P99: milliseconds(m.latencies.quantile(0.99)),
+				Count: m.latencies.Count(), PerSecond: float64(m.latencies.Count()) / m.took.Seconds(),
+				P50: milliseconds(m.latencies.Quantile(0.50)), P99: milliseconds(m.latencies.Quantile(0.99)),
 			})
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// Tables about members fit on a terminal of 80 columns.
+// The member tables fit on an 80-column terminal.
 func TestTablesOnATerminal(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -20,7 +20,7 @@ func TestTablesOnATerminal(t *testing.T) {
 	for _, command := range []string{"peers", "checksum"} {
 		user, program := clitest.OpenTerminal(t)
 		e := &cli.Env{Stdin: program, Stdout: program, Stderr: program, Getenv: func(string) string { return "" }, Open: cli.Dial}
-		if code := root.Run(t.Context(), e, []string{command, "--node", node, "--timeout", clitest.Patience.String()}); code != 0 {
+		if code := root.Run(t.Context(), e, []string{command, "--node", node, "--timeout", clitest.Timeout.String()}); code != 0 {
 			t.Errorf("%s: exit code %d", command, code)
 		}
 		screen := bufio.NewReader(user)

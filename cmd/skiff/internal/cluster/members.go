@@ -43,24 +43,23 @@ has enough voters, the node becomes a standby.`,
 			options = append(options, skiff.AsNonvoter)
 		}
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
-			return onceStarted(ctx, func() error { return cluster.Join(ctx, args[0], options...) })
+			return retryUntilStarted(ctx, func() error { return cluster.Join(ctx, args[0], options...) })
 		})
 	}
 	return cmd
 }
 
-// startPatience is the time that "join" waits for a node that does not answer, because the node may
-// have been started just before.
-const startPatience = 5 * time.Second
+// startTimeout is how long "join" retries an unreachable node, which may still be starting.
+const startTimeout = 5 * time.Second
 
-func onceStarted(ctx context.Context, join func() error) error {
+func retryUntilStarted(ctx context.Context, join func() error) error {
 	for begin := time.Now(); ; {
 		err := join()
-		if !errors.Is(err, skiff.ErrUnreachable) || time.Since(begin) >= startPatience {
+		if !errors.Is(err, skiff.ErrUnreachable) || time.Since(begin) >= startTimeout {
 			return err
 		}
 		select {
-		case <-time.After(startPatience / 20):
+		case <-time.After(startTimeout / 20):
 		case <-ctx.Done():
 			return err
 		}
@@ -92,8 +91,8 @@ Removing a member needs a leader. After a permanent loss of quorum, see
 			options = append(options, skiff.ForceLeave)
 		}
 		if *force && !*sure {
-			fmt.Fprintf(e.Stderr, `This removes %s even if those that are left and alive are no majority. Then
-nothing can be written, and nobody elected, until others come back.
+			fmt.Fprintf(e.Stderr, `This removes %s even if the remaining live members are not a quorum. The
+cluster then has no leader and accepts no writes until other members return.
 `, args[0])
 			if err := cli.Confirm(cmd.Context(), e); err != nil {
 				return err
@@ -103,7 +102,7 @@ nothing can be written, and nobody elected, until others come back.
 			before := voters(ctx, db)
 			err := db.Cluster().Leave(ctx, args[0], options...)
 			if err == nil {
-				tellSurvival(ctx, e, db, before)
+				warnIfLessTolerant(ctx, e, db, before)
 			}
 			if errors.Is(err, skiff.ErrNoLeader) {
 				err = fmt.Errorf("%w; start members that are down until there is a leader, or see 'skiff recover' if a majority is lost permanently", err)

@@ -55,7 +55,7 @@ and 'skiff placement plan' shows what is missing.`,
 				return err
 			}
 			if p.Voters == 0 {
-				if p.Voters, err = presentVoters(ctx, cluster); err != nil {
+				if p.Voters, err = defaultVoterCount(ctx, cluster); err != nil {
 					return err
 				}
 			}
@@ -74,8 +74,9 @@ and 'skiff placement plan' shows what is missing.`,
 	return cmd
 }
 
-// presentVoters returns how many members vote, without the last one of an even number, but at least 3.
-func presentVoters(ctx context.Context, cluster skiff.Cluster) (int, error) {
+// defaultVoterCount returns the current number of voters, rounded down to an odd number, but at
+// least 3.
+func defaultVoterCount(ctx context.Context, cluster skiff.Cluster) (int, error) {
 	peers, err := cluster.Peers(ctx)
 	voters := len(slices.DeleteFunc(peers, func(p skiff.MemberStatus) bool { return !p.Voter }))
 	if voters%2 == 0 {
@@ -188,7 +189,7 @@ func newPlacementClearCmd(e *cli.Env) *cobra.Command {
 			peers, err := cluster.Peers(ctx)
 			for _, p := range peers {
 				if p.Standby {
-					fmt.Fprintf(e.Stderr, "%s has no vote, and gets none by itself now; 'skiff join' gives it one\n", p.Address)
+					fmt.Fprintf(e.Stderr, "%s stays a nonvoter, and is no longer promoted automatically; 'skiff join' promotes it\n", p.Address)
 				}
 			}
 			return err

@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// top continues until it is interrupted, which is not an error, also when all nodes stop meanwhile.
+// top keeps running even if all nodes stop. It exits without an error when it is interrupted.
 func TestTopContinuesAfterErrors(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -50,7 +50,7 @@ func TestTopContinuesAfterErrors(t *testing.T) {
 		t.Errorf("line 7 is %q", looked.Text())
 	}
 	go func() { _, _ = io.Copy(io.Discard, stdout) }()
-	if err := nodes[0].Stop(clitest.Crashed()); err != nil {
+	if err := nodes[0].Stop(clitest.CanceledContext()); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {

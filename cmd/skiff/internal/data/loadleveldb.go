@@ -12,7 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/importleveldb"
 )
 
-// checkLevelDB returns an error if flags for files are given with --leveldb, or the other way round.
+// checkLevelDB rejects flags that apply only to files if --leveldb is set, and vice versa.
 func (o *loadOptions) checkLevelDB(cmd *cobra.Command) error {
 	if o.levelDB == "" {
 		if cmd.Flags().Changed("name") {
@@ -28,7 +28,8 @@ func (o *loadOptions) checkLevelDB(cmd *cobra.Command) error {
 	return nil
 }
 
-// loadLevelDB loads a directory, and prints what an earlier load has done, and how it went.
+// loadLevelDB imports a goleveldb directory. It reports the progress of an earlier, interrupted
+// import, and prints a summary at the end.
 func loadLevelDB(ctx context.Context, e *cli.Env, db *skiff.DB, o *loadOptions) error {
 	bar := cli.NewProgress(e.Stderr, -1)
 	defer bar.Done()
@@ -41,7 +42,7 @@ func loadLevelDB(ctx context.Context, e *cli.Env, db *skiff.DB, o *loadOptions) 
 				fmt.Fprintf(e.Stderr, "%d records are loaded already\n", p.Keys)
 			}
 			if p.Changed {
-				fmt.Fprintln(e.Stderr, "the directory has changed since an interrupted load, so this one begins again; keys that were deleted there since can still be in the cluster")
+				fmt.Fprintln(e.Stderr, "the directory has changed since an interrupted load, so the load starts over; keys that were deleted from it since then may still be in the cluster")
 			}
 		}
 		bar.Show(p.Bytes, p.Total)

@@ -90,10 +90,10 @@ continues without the lock.
 		if *holders {
 			return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error { return printHolders(ctx, e, db, args[0]) })
 		}
-		if _, err := exec.LookPath(args[1]); err != nil { // it may take long until it could be started
+		if _, err := exec.LookPath(args[1]); err != nil { // fail now, not after a long wait for the lock
 			return cli.Usagef("%w", err)
 		}
-		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGQUIT) // the lock would stay taken if that ended this process at once
+		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGQUIT) // by default, SIGQUIT would exit without releasing the lock
 		defer stop()
 		return c.Session(ctx, func(db *skiff.DB) error {
 			record := newOnceRecord(db, args[0])
@@ -107,14 +107,14 @@ continues without the lock.
 			} else {
 				err = run()
 			}
-			patience := c.Timeout
-			if held.Context().Err() != nil { // it is lost, and the cluster may be out of reach
-				patience = time.Second
+			releaseTimeout := c.Timeout
+			if held.Context().Err() != nil { // the lock is lost, and the cluster may be unreachable
+				releaseTimeout = time.Second
 			}
-			ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+			releaseCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 			defer cancel()
-			if failed := held.Close(ending); failed != nil && err == nil {
-				err = fmt.Errorf("the lock stays taken for up to %v: %w", o.TTL, failed)
+			if failed := held.Close(releaseCtx); failed != nil && err == nil {
+				err = fmt.Errorf("the lock stays held for up to %v: %w", o.TTL, failed)
 			}
 			return err
 		})
@@ -122,37 +122,38 @@ continues without the lock.
 	return cmd
 }
 
-// errLockLost means that a command may have gone on for a moment without its lock.
-var errLockLost = errors.New("the lock was lost before the command ended")
+// errLockLost means that the command may have run briefly without holding the lock.
+var errLockLost = errors.New("the lock was lost before the command exited")
 
-// runLocked runs a command until it ends, which it has to do soon when the lock is lost. What ends this process ends the command.
+// runLocked runs a command, and waits for it to exit. If the lock is lost, the command gets
+// SIGTERM, and SIGKILL after grace. A shutdown signal to this process also terminates the command.
 func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Duration, args []string) error {
 	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx // it is ended below
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.StdinOfCommands(), e.Stdout, e.StderrOfCommands()
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.ChildStdin(), e.Stdout, e.ChildStderr()
 	cmd.Env = append(cmd.Environ(), fmt.Sprintf("SKIFF_LOCK_TOKEN=%d", held.Token()))
 	grouped := inOwnGroup(e, cmd)
 	signals := make(chan os.Signal, 10)
-	signal.Notify(signals, append(cli.EndingSignals(), syscall.SIGQUIT)...)
+	signal.Notify(signals, append(cli.ShutdownSignals(), syscall.SIGQUIT)...)
 	defer signal.Stop(signals)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	runtime.LockOSThread() // the command ends with the thread that has started it
+	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
 	defer runtime.UnlockOSThread()
 	if err := cmd.Start(); err != nil {
 		return cli.Usagef("%w", err)
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	lost, late, interrupted := held.Context().Done(), (<-chan time.Time)(nil), false
-	end := func(s syscall.Signal) {
-		if err := signalGroup(cmd, s); err != nil { // as one that "sudo" has started
-			fmt.Fprintf(e.Stderr, "skiff: the command could not be ended, and goes on: %v\n", err)
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	lost, killTimer, interrupted := held.Context().Done(), (<-chan time.Time)(nil), false
+	sendSignal := func(s syscall.Signal) {
+		if err := signalGroup(cmd, s); err != nil { // for example, a command run with sudo
+			fmt.Fprintf(e.Stderr, "skiff: the command could not be killed, and is still running: %v\n", err)
 		}
 	}
 	for {
 		select {
-		case err := <-ended:
+		case err := <-exited:
 			if code := exitCode(cmd.ProcessState); code != 0 {
 				return cli.ExitWith(code)
 			}
@@ -162,19 +163,19 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 			return err
 		case s := <-signals:
 			switch {
-			case !grouped && s != syscall.SIGTERM: // a terminal sends it to both, and the command may want to go on
+			case !grouped && s != syscall.SIGTERM: // the terminal signals the command too, which may choose to continue
 			case interrupted && s == os.Interrupt:
-				end(syscall.SIGKILL)
+				sendSignal(syscall.SIGKILL)
 			default:
-				end(syscall.SIGTERM)
+				sendSignal(syscall.SIGTERM)
 			}
 			interrupted = interrupted || s == os.Interrupt
 		case <-lost:
-			lost, late = nil, time.After(grace)
-			fmt.Fprintln(e.Stderr, "skiff: the lock is lost, so the command has to end")
-			end(syscall.SIGTERM)
-		case <-late:
-			end(syscall.SIGKILL)
+			lost, killTimer = nil, time.After(grace)
+			fmt.Fprintln(e.Stderr, "skiff: the lock is lost; terminating the command")
+			sendSignal(syscall.SIGTERM)
+		case <-killTimer:
+			sendSignal(syscall.SIGKILL)
 		}
 	}
 }
@@ -183,7 +184,7 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 func printHolders(ctx context.Context, e *cli.Env, db *skiff.DB, name string) error {
 	for holders, err := range lock.Holders(ctx, db, name) {
 		if err != nil && ctx.Err() != nil {
-			return unanswered(err)
+			return holdersUnknownError(err)
 		}
 		if err != nil {
 			return err

@@ -25,7 +25,7 @@ func TestHangupDuringDump(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Peers: addresses}) // it waits for the other one, and so does the dump
+	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Peers: addresses}) // waits for its missing peer, so the dump blocks
 	dir := t.TempDir()
 	var log bytes.Buffer
 	dump := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stderr = &log }, "dump", filepath.Join(dir, "dump"), "--node", addresses[0], "--timeout", "1m")
@@ -37,7 +37,7 @@ func TestHangupDuringDump(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 	}
-	if err := clitest.End(t, dump, syscall.SIGHUP); err == nil || !strings.Contains(log.String(), "hangup") {
+	if err := clitest.SignalAndWait(t, dump, syscall.SIGHUP); err == nil || !strings.Contains(log.String(), "hangup") {
 		t.Errorf("%v: %s", err, &log)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
@@ -45,7 +45,8 @@ func TestHangupDuringDump(t *testing.T) {
 	}
 }
 
-// TestScanWithoutReader checks that commands whose output nobody reads end as others do: by SIGPIPE.
+// TestScanWithoutReader checks that a command whose output pipe is closed dies by SIGPIPE, like
+// other Unix tools.
 func TestScanWithoutReader(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -53,7 +54,7 @@ func TestScanWithoutReader(t *testing.T) {
 	_, closed := clitest.BrokenPipes(t)
 	for _, args := range [][]string{{"scan"}, {"dump"}, {"watch", "--with-state"}} {
 		cmd := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stdout = closed }, append(args, "--node", c.Getenv["SKIFF_NODES"])...)
-		exit, ok := errors.AsType[*exec.ExitError](clitest.End(t, cmd))
+		exit, ok := errors.AsType[*exec.ExitError](clitest.SignalAndWait(t, cmd))
 		if !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGPIPE {
 			t.Errorf("%s: %v", args, exit)
 		}

@@ -24,7 +24,7 @@ import (
 	"github.com/skiffdb/skiff/link"
 )
 
-// A backup has everything, can be loaded, and becomes a new cluster.
+// A backup is complete, can be loaded, and can be restored as a new cluster.
 func TestBackupCommands(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -50,7 +50,7 @@ func TestBackupCommands(t *testing.T) {
 	if err := node.DB().Owners().Put([]byte("k"), []byte("a mirror"), nil); err != nil {
 		t.Fatal(err)
 	}
-	if r := c.Run(t, "load", file); r.Code != 0 || !strings.Contains(r.Stderr, "left out 1 keys") {
+	if r := c.Run(t, "load", file); r.Code != 0 || !strings.Contains(r.Stderr, "skipped 1 keys") {
 		t.Errorf("load: %+v", r)
 	}
 	if got := c.OK(t, "scan"); got != "k\tchanged\nl\tw\n" {
@@ -89,8 +89,8 @@ func decode(t *testing.T, text string, v any) {
 	}
 }
 
-// Files that are no complete backups are refused before anything is written.
-func TestFilesThatAreNoBackups(t *testing.T) {
+// Files that are not complete backups are rejected before anything is written.
+func TestInvalidBackupFiles(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "v")
@@ -135,7 +135,8 @@ func wantFiles(t *testing.T, dir string, names ...string) {
 	}
 }
 
-// After kill -9 in the middle, there is the old backup, and no directory. The next run needs no help.
+// After kill -9, the old backup is intact, and the restore directory does not exist. The next run
+// needs no manual cleanup.
 func TestKilledBackupAndRestore(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -155,7 +156,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 
 	slow := clitest.StartProcess(t, func(*exec.Cmd) {}, "backup", file, "--rate", "1000", "-n", node.Address())
 	await(t, func() bool { left, _ := filepath.Glob(file + ".*.tmp"); return len(left) > 0 && size(left[0]) > 0 })
-	_ = clitest.End(t, slow, syscall.SIGKILL)
+	_ = clitest.SignalAndWait(t, slow, syscall.SIGKILL)
 	if now, err := os.ReadFile(file); err != nil || !bytes.Equal(now, old) {
 		t.Errorf("the old backup has changed: %v", err)
 	}
@@ -190,7 +191,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 	if r := c.Run(t, "restore", file, "127.0.0.1:9490", "--dir", restored); r.Code == 0 || !strings.Contains(r.Stderr, "in use") {
 		t.Errorf("two restores into one directory: %+v", r)
 	}
-	_ = clitest.End(t, half, syscall.SIGKILL)
+	_ = clitest.SignalAndWait(t, half, syscall.SIGKILL)
 	_, _ = in.Close(), out.Close()
 	if _, err := os.Stat(restored); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("there is %s: %v", restored, err)
@@ -205,7 +206,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 func await(t *testing.T, done func() bool) {
 	t.Helper()
 	for begin := time.Now(); !done(); {
-		if time.Since(begin) > clitest.Patience {
+		if time.Since(begin) > clitest.Timeout {
 			t.Fatal("nothing happens")
 		}
 	}

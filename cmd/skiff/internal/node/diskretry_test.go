@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// A node that was stopped by its disk is restarted until that succeeds, there is another error, or
+// A node that stopped because of its disk is restarted until it succeeds, another error occurs, or
 // a signal arrives.
 func TestKeepServing(t *testing.T) {
 	t.Parallel()
@@ -36,7 +36,7 @@ func TestKeepServing(t *testing.T) {
 		name   string
 		lives  []life          // the runs of the node, in order
 		signal time.Duration   // when the signal arrives
-		begins []time.Duration // when the runs begin
+		begins []time.Duration // start times of the runs
 		lines  []string        // output on standard error
 		want   error
 	}{
@@ -150,7 +150,7 @@ func TestKeepServing(t *testing.T) {
 	}
 }
 
-// The wait is at most half a minute.
+// The backoff is at most 30 s.
 func TestKeepServingWaitIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -167,7 +167,7 @@ func TestKeepServingWaitIsBounded(t *testing.T) {
 	})
 }
 
-func TestDiskError(t *testing.T) {
+func TestRestartableCause(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ err, want error }{
 		{nil, nil},
@@ -177,7 +177,7 @@ func TestDiskError(t *testing.T) {
 		{errors.Join(skiff.ErrFailed, syscall.EIO), syscall.EIO},
 		{&skiff.Error{Kind: skiff.ErrFailed, Err: syscall.ENOSPC}, syscall.ENOSPC},
 	} {
-		if got := diskError(test.err); got != test.want {
+		if got := restartableCause(test.err); got != test.want {
 			t.Errorf("%v: %v, want %v", test.err, got, test.want)
 		}
 	}

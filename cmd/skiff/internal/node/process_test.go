@@ -21,8 +21,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// TestServeWithoutReaderOfItsLog checks that a node works, and ends after a signal, if nobody reads its log
-// and its events from the first line on.
+// TestServeWithoutReaderOfItsLog checks that a node works, and exits on a signal, even if its log
+// and its events are never read.
 func TestServeWithoutReaderOfItsLog(t *testing.T) {
 	t.Parallel()
 	full, closed := clitest.BrokenPipes(t)
@@ -37,7 +37,7 @@ func TestServeWithoutReaderOfItsLog(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			if test.pipe == full {
-				testmode.OnlyDeep(t) // the process waits for a while before it gives the last lines up
+				testmode.OnlyDeep(t) // slow: the process waits before it drops the last lines
 			}
 			addresses, err := freeport.Addresses(1)
 			if err != nil {
@@ -47,19 +47,19 @@ func TestServeWithoutReaderOfItsLog(t *testing.T) {
 			node := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stdout, cmd.Stderr = test.pipe, test.pipe }, args...)
 			c := clitest.On(addresses...)
 			for begin := time.Now(); c.Run(t, "put", "k", "v").Code != 0; {
-				if time.Since(begin) > clitest.Patience {
+				if time.Since(begin) > clitest.Timeout {
 					t.Fatal("the node takes no writes")
 				}
 			}
-			if err := clitest.End(t, node, syscall.SIGTERM); err != nil {
+			if err := clitest.SignalAndWait(t, node, syscall.SIGTERM); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 }
 
-// TestServeUnderSystemd checks the messages for Type=notify, and that SIGHUP, which systemd and closed
-// terminals may repeat, ends the node in an orderly way.
+// TestServeUnderSystemd checks the notifications for Type=notify. It also checks that SIGHUP shuts
+// the node down gracefully, even if it is repeated, as by systemd or a closed terminal.
 func TestServeUnderSystemd(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -88,7 +88,7 @@ func runUnderSystemd(t *testing.T, args ...string) {
 	defer manager.Close()
 	next := func() string {
 		message := make([]byte, 100)
-		if err := manager.SetReadDeadline(time.Now().Add(clitest.Patience)); err != nil {
+		if err := manager.SetReadDeadline(time.Now().Add(clitest.Timeout)); err != nil {
 			t.Error(err)
 		}
 		n, err := manager.Read(message)
@@ -97,7 +97,7 @@ func runUnderSystemd(t *testing.T, args ...string) {
 		}
 		return string(message[:n])
 	}
-	stuck, _ := clitest.BrokenPipes(t) // so the process waits a while before it ends
+	stuck, _ := clitest.BrokenPipes(t) // delays the exit of the process
 	node := clitest.StartProcess(t, func(cmd *exec.Cmd) {
 		cmd.Env, cmd.Stderr = append(cmd.Env, "NOTIFY_SOCKET="+socket), stuck
 	}, args...)
@@ -113,16 +113,17 @@ func runUnderSystemd(t *testing.T, args ...string) {
 	var again sync.WaitGroup
 	defer again.Wait()
 	again.Go(func() {
-		for node.Process.Signal(syscall.SIGHUP) == nil { // until it has ended
+		for node.Process.Signal(syscall.SIGHUP) == nil { // until the process has exited
 			time.Sleep(10 * time.Millisecond)
 		}
 	})
-	if err := clitest.End(t, node); err != nil {
+	if err := clitest.SignalAndWait(t, node); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestServeWithNohup checks that a node survives the end of its terminal if SIGHUP was ignored at its start.
+// TestServeWithNohup checks that a node survives the loss of its terminal if it was started with
+// SIGHUP ignored.
 func TestServeWithNohup(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
@@ -145,12 +146,12 @@ func TestServeWithNohup(t *testing.T) {
 		t.Fatal(err)
 	}
 	clitest.On(addresses...).OK(t, "put", "k", "v")
-	if err := clitest.End(t, node, syscall.SIGTERM); err != nil {
+	if err := clitest.SignalAndWait(t, node, syscall.SIGTERM); err != nil {
 		t.Error(err)
 	}
 }
 
-// A process that cannot have enough open files for all of its groups says so at once.
+// If the file descriptor limit is too low for all groups, the process reports that immediately.
 func TestServeMoreGroupsThanFilesAllow(t *testing.T) {
 	t.Parallel()
 	machines, err := freeport.Addresses(1)
@@ -162,7 +163,7 @@ func TestServeMoreGroupsThanFilesAllow(t *testing.T) {
 		cmd.Args = append([]string{"sh", "-c", `ulimit -n 200 && exec "$0" "$@"`, cmd.Path}, cmd.Args[1:]...)
 		cmd.Path, cmd.Stderr = "/bin/sh", &log
 	}, "serve", machines[0], "--in-memory", "--group", "a,b,c,d")
-	if err := clitest.End(t, cmd); err == nil || !strings.Contains(log.String(), "raise its limit (ulimit -n)") {
+	if err := clitest.SignalAndWait(t, cmd); err == nil || !strings.Contains(log.String(), "raise its limit (ulimit -n)") {
 		t.Errorf("%v\n%s", err, log.String())
 	}
 }

@@ -89,7 +89,7 @@ const recoverWarning = `  WRITES ARE LOST if other nodes acknowledged them and t
 
   MAKE A COPY of the directory first, while the node is down.`
 
-// afterRecovery returns what to do next, with this node and the others.
+// afterRecovery returns instructions for the next steps on this node and the other old members.
 func afterRecovery(r skiff.RecoverReport) string {
 	others := slices.DeleteFunc(slices.Clone(r.OldMembers), func(a string) bool { return a == r.Address })
 	if len(others) == 0 {
@@ -97,7 +97,7 @@ func afterRecovery(r skiff.RecoverReport) string {
 	}
 	return fmt.Sprintf("Now start the node as before. Move the data directories of %s away, and start them with --join %s. "+
 		"Keep these directories until you have checked the data: they may have writes that this one lacks. "+
-		"Do not recover them too: each would be a cluster of its own, and none would take writes beside another.", strings.Join(others, ", "), r.Address)
+		"Do not recover them too: each would become a separate cluster, and they would refuse writes to prevent split brain.", strings.Join(others, ", "), r.Address)
 }
 
 func printRecoverTable(w io.Writer, r skiff.RecoverReport) error {

@@ -45,8 +45,8 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// Scripts for commit 12eff52 use former names of flags.
-func TestFormerFlagsOfServe(t *testing.T) {
+// Scripts written for commit 12eff52 use the old flag names.
+func TestDeprecatedServeFlags(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 )
 
-// TestShellOfARunningCluster shows that the shell runs the commands of skiff with its own flags, from a script too.
+// TestShellOfARunningCluster checks that the shell's flags apply to the commands that it runs, also
+// from a script.
 func TestShellOfARunningCluster(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -39,8 +40,9 @@ func TestShellOfARunningCluster(t *testing.T) {
 	}
 }
 
-// TestShellOfFailures shows that a script ends with the first command that fails, with its exit code.
-func TestShellOfFailures(t *testing.T) {
+// TestShellScriptStopsAtFailure checks that a script stops at the first failed command, with that command's
+// exit code.
+func TestShellScriptStopsAtFailure(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	for script, want := range map[string]struct {
@@ -48,7 +50,7 @@ func TestShellOfFailures(t *testing.T) {
 		text string
 	}{
 		"get nosuch\nput never v\n": {3, "standard input:1: "},
-		"put k v\nput k -\n":        {1, "standard input has the commands of the shell"},
+		"put k v\nput k -\n":        {1, "standard input is in use for the shell's script"},
 		"frobnicate\n":              {2, "unknown command"},
 		"serve 127.0.0.1:1\n":       {2, "unknown command"},
 		"put 'k v\n":                {2, "standard input:1: "},

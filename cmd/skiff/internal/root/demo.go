@@ -19,7 +19,7 @@ import (
 // maxScriptLine is the maximum size of a line of a script in bytes.
 const maxScriptLine = 1 << 20
 
-// demoOptions say where the demo's commands come from.
+// demoOptions controls where the demo reads its commands, and how it runs them.
 type demoOptions struct {
 	script    string // a file, "-", or empty for standard input or the prompt
 	keepGoing bool
@@ -77,8 +77,8 @@ runs a short tour: write, kill the leader, read, restart, compare checksums.`,
 	return cmd
 }
 
-// withDemoDir runs do with dir. If that is empty, it uses a temporary directory, and deletes it at
-// the end.
+// withDemoDir calls do with dir. If dir is "", it uses a temporary directory, and deletes it
+// afterwards.
 func withDemoDir(dir string, do func(dir string) error) (err error) {
 	if dir != "" {
 		return do(dir)
@@ -108,7 +108,7 @@ func demo(ctx context.Context, e *cli.Env, dir string, tls *skiff.TLS, o demoOpt
 	defer func() { err = errors.Join(err, cluster.Stop()) }()
 	s := newShell(e, cluster)
 	if interactive {
-		return s.converse(ctx)
+		return s.runInteractive(ctx)
 	}
 	buffered := bufio.NewReader(in)
 	if script == "-" {
@@ -143,7 +143,7 @@ func runScript(ctx context.Context, e *cli.Env, r runner, in *cli.Lines, keepGoi
 		case err != nil:
 			fmt.Fprintf(e.Stderr, "skiff: %s:%d: %s\n", in.Name, in.Number, strings.Join(cli.Messages(err), "; "))
 			if first == nil {
-				first = cli.Told(err)
+				first = cli.AlreadyReported(err)
 			}
 		}
 	}

@@ -8,8 +8,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// On the page, people can cut a node off. The shell finds the leader of the others.
-func TestFindsTheLeaderWhileANodeIsCutOff(t *testing.T) {
+// Users can partition a node in the web UI. The shell must still find the leader of the other
+// nodes.
+func TestFindsLeaderDuringPartition(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	cluster, err := StartDemoCluster(t.Context(), t.TempDir(), nil)
@@ -21,8 +22,8 @@ func TestFindsTheLeaderWhileANodeIsCutOff(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	cluster.lines.Cut(0, 1, true)
-	cluster.lines.Cut(0, 2, true)
+	cluster.network.Cut(0, 1, true)
+	cluster.network.Cut(0, 2, true)
 	for cluster.nodes[0].Node().Stats().Ready {
 		time.Sleep(10 * time.Millisecond)
 	}

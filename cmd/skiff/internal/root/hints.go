@@ -13,9 +13,9 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// otherNames are what people type for a command that has another name, mostly since another tool calls it
-// that. The error then names the right one.
-var otherNames = map[string][]string{
+// commandSynonyms maps each command to names that users may type instead, mostly because other
+// tools use them. The error for such a name suggests the command.
+var commandSynonyms = map[string][]string{
 	"has":   {"exists"},
 	"put":   {"set", "write", "insert", "update"},
 	"get":   {"read", "cat", "show"},
@@ -30,15 +30,15 @@ var otherNames = map[string][]string{
 	"leave": {"remove"},
 }
 
-// suggestCommands makes the errors for unknown commands name the right ones.
+// suggestCommands makes the error for an unknown command suggest similar commands.
 func suggestCommands(root *cobra.Command) {
 	root.SuggestionsMinimumDistance = 1
 	for _, c := range root.Commands() {
-		c.SuggestFor = otherNames[c.Name()]
+		c.SuggestFor = commandSynonyms[c.Name()]
 	}
 }
 
-// explainUsage adds what to type to an error of the command line itself.
+// explainUsage rewrites a command line parsing error so that it says what to type instead.
 func explainUsage(cmd *cobra.Command, err error) error {
 	text := err.Error()
 	surplus := regexp.MustCompile(`^unknown command (".*") for `).FindStringSubmatch(text)
@@ -61,7 +61,7 @@ func explainUsage(cmd *cobra.Command, err error) error {
 	case strings.Contains(text, "missing unit in duration"):
 		return fmt.Errorf("%w; a duration needs a unit, as in 5s or 10m", err)
 	case strings.Contains(text, didYouMean):
-		return errors.New(meantFirst(text))
+		return errors.New(synonymsFirst(text))
 	case surplus != nil && cmd.HasParent() && !cmd.HasSubCommands() && cmd.Flag("prefix") != nil:
 		return fmt.Errorf("'%s' takes no argument %s; for the keys that begin with it, use --prefix", cmd.CommandPath(), surplus[1])
 	case surplus != nil && cmd.HasParent() && !cmd.HasSubCommands():
@@ -70,15 +70,16 @@ func explainUsage(cmd *cobra.Command, err error) error {
 	return err
 }
 
-// didYouMean begins Cobra's list of commands with similar names.
+// didYouMean is the heading of Cobra's list of suggestions.
 const didYouMean = "Did you mean this?\n"
 
-// meantFirst moves the commands that have the typed name in otherNames before those whose names are only similar.
-func meantFirst(text string) string {
+// synonymsFirst reorders Cobra's suggestions: commands that list the typed name in commandSynonyms
+// come before commands that are only spelled similarly.
+func synonymsFirst(text string) string {
 	problem, list, _ := strings.Cut(text, didYouMean)
 	typed := strings.Split(problem, `"`)[1]
 	similar := func(name string) int {
-		if slices.Contains(otherNames[name], typed) {
+		if slices.Contains(commandSynonyms[name], typed) {
 			return 0
 		}
 		return 1
@@ -88,8 +89,9 @@ func meantFirst(text string) string {
 	return problem + didYouMean + "\t" + strings.Join(names, "\n\t") + "\n"
 }
 
-// inFlags returns the text of an error about an option with the flags that set the options it names.
-func inFlags(cmd *cobra.Command, invalid *skiff.OptionError) string {
+// optionErrorText returns the message of an OptionError, with option names replaced by the flags of
+// cmd that set them.
+func optionErrorText(cmd *cobra.Command, invalid *skiff.OptionError) string {
 	flagOf := func(option string) string {
 		flag := cli.FlagOf(option)
 		if first, _, _ := strings.Cut(flag[2:], " "); cmd.Flags().Lookup(first) == nil {
@@ -97,7 +99,7 @@ func inFlags(cmd *cobra.Command, invalid *skiff.OptionError) string {
 		}
 		return flag
 	}
-	field, _, _ := strings.Cut(invalid.Field, "[") // an element of a list
+	field, _, _ := strings.Cut(invalid.Field, "[") // strip the index of a list element
 	name := flagOf(field)
 	switch {
 	case name == "" && (strings.ToLower(field) == field || field == "Discover"): // an argument, which the reason names

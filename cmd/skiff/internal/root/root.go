@@ -20,11 +20,12 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/sites"
 )
 
-// Main executes the command line of this process, and ends it. linked is the commit that the linker has set, if any.
+// Main executes the command line of this process, and exits. linked is the commit set by the
+// linker, if any.
 func Main(linked string) {
 	linkedCommit = linked
-	ctx, stop := signal.NotifyContext(context.Background(), cli.EndingSignals()...)
-	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	ctx, stop := signal.NotifyContext(context.Background(), cli.ShutdownSignals()...)
+	context.AfterFunc(ctx, stop) // a second signal kills the process immediately
 	os.Exit(Run(ctx, cli.ProcessEnv(), os.Args[1:]))
 }
 
@@ -57,7 +58,7 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	case err != nil && !reached:
 		err = cli.Usagef("%w", explainUsage(cmd, err))
 	case errors.As(err, &invalid):
-		err = cli.Usagef("%w", errors.New(strings.Replace(err.Error(), invalid.Error(), inFlags(cmd, invalid), 1)))
+		err = cli.Usagef("%w", errors.New(strings.Replace(err.Error(), invalid.Error(), optionErrorText(cmd, invalid), 1)))
 	}
 	return cmd, err
 }
@@ -80,19 +81,19 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 	root.Short = "A replicated key-value store"
 	root.Version = skiff.Version
 	root.SetVersionTemplate("skiff {{.Version}}\n")
-	// Not in the demo, which prints the output of a command only at its end:
+	// The demo lacks these commands, because it buffers a command's output until the command exits.
 	top, watch, mirror, link, outbox, lock := cluster.NewTopCmd(e), data.NewWatchCmd(e), sites.NewMirrorCmd(e), sites.NewLinkCmd(e), sites.NewOutboxCmd(e), data.NewLockCmd(e)
 	top.GroupID, watch.GroupID, mirror.GroupID, link.GroupID, outbox.GroupID, lock.GroupID = "Cluster:", "Data:", "Cluster:", "Cluster:", "Data:", "Data:"
 	root.AddCommand(top, watch, mirror, link, outbox, lock)
 	demo, serve := newDemoCmd(e), node.NewServeCmd(e)
-	refuseOn(runtime.GOOS, demo, serve)
+	disableOnWindows(runtime.GOOS, demo, serve)
 	addGroup(root, "Nodes:", demo, serve, node.NewCertCmd(e), node.NewCheckCmd(e), node.NewCompactCmd(e), node.NewBackupCmd(e), node.NewRestoreCmd(e), node.NewRecoverCmd(e), node.NewRelocateCmd(e))
 	shell := newShellCmd(e)
 	shell.GroupID = "Cluster:"
 	root.AddCommand(shell)
 	for _, cmd := range root.Commands() {
 		if slices.Contains([]string{"serve", "mirror", "watch", "top", "load", "dump", "backup", "bench", "lock"}, cmd.Name()) {
-			cli.RunsForLong(e, cmd)
+			cli.UseAsyncLog(e, cmd)
 		}
 	}
 	addHelp(root)
@@ -100,7 +101,8 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 	return root
 }
 
-// newBaseCmd returns a command with the settings, and the commands for a running cluster.
+// newBaseCmd returns a root command with the global flags, and the commands that the demo's shell
+// also offers.
 func newBaseCmd(e *cli.Env) *cobra.Command {
 	base := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 	flags := base.PersistentFlags()

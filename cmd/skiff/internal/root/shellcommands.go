@@ -25,7 +25,7 @@ func (s *shell) newNodesCmd() *cobra.Command {
 	}
 }
 
-// nodeRow is a node in the list of the demo.
+// nodeRow is a row of the demo's "nodes" command.
 type nodeRow struct {
 	Number  int         `json:"number"`
 	Address string      `json:"address"`
@@ -57,7 +57,8 @@ func (s *shell) newUseCmd() *cobra.Command {
 	}
 }
 
-// find returns a node by name. For "leader" and "follower" it waits a moment for a leader.
+// find returns a node by name. For "leader" and "follower", it waits up to cli.RequestTimeout for a
+// leader.
 func (s *shell) find(ctx context.Context, name string) (*demoNode, error) {
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
@@ -73,7 +74,7 @@ func (s *shell) newOnCmd() *cobra.Command {
 			}
 			defer func(before *demoNode) {
 				s.current = before
-				s.leaveKilled()
+				s.failOverIfKilled()
 			}(s.current)
 			s.current = n
 			return s.execute(ctx, command)
@@ -104,7 +105,7 @@ func (s *shell) newFailsCmd() *cobra.Command {
 		func(ctx context.Context, code string, command []string) error {
 			want, err := strconv.Atoi(code)
 			if err != nil {
-				return cli.Usagef("exit code %q is no number", code)
+				return cli.Usagef("exit code %q is not a number", code)
 			}
 			err = s.execute(ctx, command)
 			if got := cli.OutcomeOf(err); got.Code != want {
@@ -149,15 +150,15 @@ func (s *shell) newKillCmd() *cobra.Command {
 			if err := n.kill(); err != nil {
 				return err
 			}
-			s.leaveKilled()
+			s.failOverIfKilled()
 			fmt.Fprintf(s.inner.Stdout, "killed node %d\n", n.number)
 			return nil
 		},
 	}
 }
 
-// leaveKilled moves from a killed node to one that runs, if there is one, as a client does.
-func (s *shell) leaveKilled() {
+// failOverIfKilled selects a running node, if there is one, when the current node has been killed.
+func (s *shell) failOverIfKilled() {
 	if !s.current.killed.Load() {
 		return
 	}

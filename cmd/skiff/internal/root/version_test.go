@@ -28,7 +28,7 @@ func TestCommit(t *testing.T) {
 	}
 }
 
-// An archive has the commit in a file, since Go finds no repository there.
+// A git archive stores the commit in a file, since Go finds no repository there.
 func TestCommitOfAnArchive(t *testing.T) {
 	t.Parallel()
 	git := func(args ...string) string {
@@ -45,7 +45,7 @@ func TestCommitOfAnArchive(t *testing.T) {
 	if got := archivedCommit(head + "0123456789\n"); got != head {
 		t.Errorf("got %q, want %q", got, head)
 	}
-	if got := archivedCommit(archived); got != "" {
+	if got := archivedCommit(archiveCommitFile); got != "" {
 		t.Errorf("a clone has the commit of an archive, %q", got)
 	}
 }

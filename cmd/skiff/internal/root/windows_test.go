@@ -7,8 +7,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// TestCommandsThatRunNodes checks that they are refused on Windows with what works instead, whatever their arguments are.
-func TestCommandsThatRunNodes(t *testing.T) {
+// TestNodeCommandsFailOnWindows checks that these commands fail on Windows whatever their arguments, and
+// that the error names alternatives.
+func TestNodeCommandsFailOnWindows(t *testing.T) {
 	t.Parallel()
 	for system, refused := range map[string]bool{"windows": true, "linux": false, "darwin": false} {
 		ran := false
@@ -16,7 +17,7 @@ func TestCommandsThatRunNodes(t *testing.T) {
 			Use: "serve ADDRESS", Short: "Run a node", Args: cobra.ExactArgs(1), SilenceErrors: true, SilenceUsage: true,
 			RunE: func(*cobra.Command, []string) error { ran = true; return nil },
 		}
-		refuseOn(system, cmd)
+		disableOnWindows(system, cmd)
 		cmd.SetArgs([]string{"127.0.0.1:9490"})
 		err := cmd.Execute()
 		if ran == refused || (err != nil) != refused {

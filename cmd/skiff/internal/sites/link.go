@@ -37,15 +37,15 @@ other as a partner.`,
 	return cmd
 }
 
-// otherTLS has the flags for the certificates with which a cluster connects to another one.
-type otherTLS struct {
+// remoteTLS holds the TLS flags for connections to another cluster.
+type remoteTLS struct {
 	skiff.TLS
-	prefix string // of the names of the flags
+	prefix string // common prefix of the flag names
 }
 
-// addOtherTLSFlags adds the flags for connections to a partner, or to the source of a mirror.
-func addOtherTLSFlags(flags *pflag.FlagSet, prefix, cluster string) *otherTLS {
-	o := &otherTLS{prefix: "--" + prefix}
+// addRemoteTLSFlags adds the TLS flags for connections to a link's partner or a mirror's source.
+func addRemoteTLSFlags(flags *pflag.FlagSet, prefix, cluster string) *remoteTLS {
+	o := &remoteTLS{prefix: "--" + prefix}
 	flags.StringVar(&o.CAFile, prefix+"-ca", "", "`file` with the CA certificate of the "+cluster)
 	flags.StringVar(&o.CertFile, prefix+"-cert", "", "client certificate `file` for the "+cluster+" (default: the usual certificate)")
 	flags.StringVar(&o.KeyFile, prefix+"-key", "", "private key `file` for that certificate")
@@ -54,7 +54,7 @@ func addOtherTLSFlags(flags *pflag.FlagSet, prefix, cluster string) *otherTLS {
 }
 
 // options returns nil if no flag is set. A client with an access token needs no certificate.
-func (o *otherTLS) options(token bool) (*skiff.TLS, error) {
+func (o *remoteTLS) options(token bool) (*skiff.TLS, error) {
 	switch {
 	case o.TLS == skiff.TLS{}:
 		return nil, nil
@@ -86,7 +86,7 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 	resolve := cli.Choice{Words: names}
 	cli.AddChoice(cmd, cmd.Flags(), &resolve, "resolve", "", "conflict resolution: which value to keep (default latest)")
 	accept := cmd.Flags().Bool("accept", false, "start even if the clusters have different values for some keys")
-	files := addOtherTLSFlags(cmd.Flags(), "partner", "partner")
+	files := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		nodes, err := canonicalNodes(args[1:])
@@ -169,8 +169,8 @@ A link that another cluster added is listed on that cluster.`,
 	return cmd
 }
 
-// maxClocks is a difference between the clocks of two clusters that needs a correction.
-const maxClocks = 3 * time.Second
+// maxClockSkew is the clock difference between two clusters above which "link status" reports it.
+const maxClockSkew = 3 * time.Second
 
 // LinkRow is a line of "link status".
 type LinkRow struct {
@@ -180,8 +180,8 @@ type LinkRow struct {
 	Nodes     []string `json:"nodes"`
 	Sent      *float64 `json:"sent"`      // seconds, nil if not known
 	Received  *float64 `json:"received"`  // seconds, nil if not known
-	Conflicts int64    `json:"conflicts"` // since the link has begun to run
-	Refused   int64    `json:"refused"`   // keys
+	Conflicts int64    `json:"conflicts"` // since the link started running
+	Refused   int64    `json:"refused"`   // number of refused keys
 	Waiting   int64    `json:"waiting"`   // hot keys, in both directions
 	State     string   `json:"state"`
 }
@@ -214,7 +214,7 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 	case r.Refused > 0 && p.Status.Refusal != nil:
 		refusal := *p.Status.Refusal
 		r.State = fmt.Sprintf("running, but keys are refused: %d, such as %.100q %s: %s", r.Refused, refusal.Key, sideOf(refusal), refusal.Reason)
-	case p.Status.Clocks.Abs() > maxClocks:
+	case p.Status.Clocks.Abs() > maxClockSkew:
 		r.State = fmt.Sprintf("running, but the clocks differ by %v", p.Status.Clocks.Abs().Round(time.Second))
 	}
 	return r
@@ -224,7 +224,7 @@ func waitingState(count int64, hot *link.HotKey, direction string) string {
 	return fmt.Sprintf("running, but hot keys wait for a pause in their writes: %d, such as %.100q, which cannot be %s", count, hot.Key, direction)
 }
 
-// age prints seconds as a duration.
+// age formats seconds as a duration, or as "-" if seconds is nil.
 func age(seconds *float64) string {
 	if seconds == nil {
 		return "-"
@@ -232,7 +232,7 @@ func age(seconds *float64) string {
 	return time.Duration(*seconds * float64(time.Second)).Round(time.Second).String()
 }
 
-// withPartner runs do with a connection to the partner that has a name.
+// withPartner runs do with connections to this cluster and to the named partner.
 func withPartner(ctx context.Context, c *cli.Client, name string, do func(db, there *skiff.DB, p link.Partner) error) error {
 	return c.Session(ctx, func(db *skiff.DB) error {
 		if err := checkQuorum(db); err != nil {
@@ -242,12 +242,12 @@ func withPartner(ctx context.Context, c *cli.Client, name string, do func(db, th
 		if err != nil {
 			return err
 		}
-		return atOther(ctx, c, p.TLS, p.Nodes, func(there *skiff.DB) error { return do(db, there, p) })
+		return withRemote(ctx, c, p.TLS, p.Nodes, func(there *skiff.DB) error { return do(db, there, p) })
 	})
 }
 
-// atOther runs do with a connection to another cluster that has quorum.
-func atOther(ctx context.Context, c *cli.Client, o *skiff.TLS, nodes []string, do func(there *skiff.DB) error) error {
+// withRemote connects to another cluster, checks that it has a quorum, and runs do.
+func withRemote(ctx context.Context, c *cli.Client, o *skiff.TLS, nodes []string, do func(there *skiff.DB) error) error {
 	err := c.With(o).Dial(ctx, nodes, skiff.DialOptions{}, func(there *skiff.DB) error {
 		if err := checkQuorum(there); err != nil {
 			return err
@@ -260,8 +260,8 @@ func atOther(ctx context.Context, c *cli.Client, o *skiff.TLS, nodes []string, d
 	return err
 }
 
-// checkQuorum returns an error if a cluster has no quorum within the timeout of a request. What links do has no timeout, and would
-// wait without a word.
+// checkQuorum returns an error if a cluster has no quorum within the request timeout. Link
+// operations have no timeout, and would otherwise hang silently.
 func checkQuorum(db *skiff.DB) error {
 	s, err := db.GetSnapshot()
 	if err == nil {
@@ -284,7 +284,7 @@ owns and values that are too large. The link would skip those.`,
 		Args:    cobra.MinimumNArgs(1),
 	}
 	prefix := cmd.Flags().String("prefix", "", "compare the keys with this `prefix`")
-	files := addOtherTLSFlags(cmd.Flags(), "partner", "partner")
+	files := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		security, err := files.options(false)
@@ -295,7 +295,7 @@ owns and values that are too large. The link would skip those.`,
 			if err := checkQuorum(db); err != nil {
 				return err
 			}
-			return atOther(cmd.Context(), c, security, args, func(there *skiff.DB) error {
+			return withRemote(cmd.Context(), c, security, args, func(there *skiff.DB) error {
 				p, err := link.Compare(cmd.Context(), db, there, []byte(*prefix))
 				if err != nil {
 					return err
@@ -385,7 +385,7 @@ overwritten.`,
 			if err := link.RemovePartner(ctx, db, args[0]); err != nil {
 				return err
 			}
-			tellKeysStay(e, "the partner")
+			warnTTLKeysRemain(e, "the partner")
 			return nil
 		})
 	}
@@ -492,7 +492,7 @@ type LostRow struct {
 	Key     string    `json:"key"`
 	Lost    *string   `json:"lost"` // nil for a deletion
 	Written time.Time `json:"written"`
-	Kept    time.Time `json:"kept"` // when what was kept was written
+	Kept    time.Time `json:"kept"` // write time of the winning value
 }
 
 func printLost(w io.Writer, format string, l link.Lost) error {
@@ -508,7 +508,7 @@ func printLost(w io.Writer, format string, l link.Lost) error {
 	if l.Kept.Deleted {
 		kept = "a deletion"
 	}
-	// The values are whole, unless they would fill a screen.
+	// Truncate long values only on a terminal.
 	shown := -1
 	if cli.IsTerminal(w) {
 		shown = 100
@@ -517,7 +517,8 @@ func printLost(w io.Writer, format string, l link.Lost) error {
 	return err
 }
 
-// describeVersion prints at most a number of bytes of a value; -1 means all.
+// describeVersion formats a value or a deletion. It truncates the value to most bytes; -1 means no
+// limit.
 func describeVersion(v link.Version, most int) string {
 	switch {
 	case v.Deleted:

@@ -44,7 +44,7 @@ func TestLink(t *testing.T) {
 	}
 	a.OK(t, "link", "renew")
 	a.OK(t, "link", "sync", "paris")
-	if r := a.Run(t, "link", "remove", "paris"); r.Code != 0 || !strings.Contains(r.Stderr, "with a TTL stay here for ever") {
+	if r := a.Run(t, "link", "remove", "paris"); r.Code != 0 || !strings.Contains(r.Stderr, "with a TTL never expire here") {
 		t.Errorf("remove: %+v", r)
 	}
 	if r := a.Run(t, "link", "sync", "paris"); r.Code != 3 {
@@ -52,8 +52,9 @@ func TestLink(t *testing.T) {
 	}
 }
 
-// A mirror owns a prefix of a linked cluster. What the other one has there is listed, and all else arrives.
-func TestLinkBesideMirror(t *testing.T) {
+// A mirror owns a prefix in a linked cluster. The partner's keys under that prefix are listed as
+// refused, and all other keys are replicated.
+func TestLinkWithMirroredPrefix(t *testing.T) {
 	t.Parallel()
 	source, here, there := clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address()
 	a, b := clitest.On(here), clitest.On(there)
@@ -75,7 +76,7 @@ func TestLinkBesideMirror(t *testing.T) {
 	}
 }
 
-// Commands that need another cluster end if that one has lost its quorum, and say so.
+// Commands that need another cluster fail with an explanation if that cluster has lost its quorum.
 func TestLinkWithoutQuorum(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -92,8 +93,9 @@ func TestLinkWithoutQuorum(t *testing.T) {
 	}
 }
 
-// Two clusters have an authority each. A client with the certificates of one reaches the other one with those for it.
-func TestOtherAuthority(t *testing.T) {
+// Two clusters use different CAs. A client with the first cluster's certificate reaches the second
+// cluster with a separate certificate.
+func TestRemoteClusterWithOtherCA(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(2)
@@ -129,7 +131,7 @@ func TestOtherAuthority(t *testing.T) {
 		}
 		here.OK(t, append(args, files(test.prefix)...)...)
 		if r := here.Run(t, append(args, files(test.prefix)[:2]...)...); r.Code != 2 {
-			t.Errorf("%q with an authority only: %+v", args, r)
+			t.Errorf("%q with only a CA: %+v", args, r)
 		}
 	}
 	here.OK(t, slices.Concat([]string{"mirror", "add", "all", "--from", addresses[1]}, clients[0], files("--from-"))...)

@@ -24,21 +24,21 @@ import (
 	"github.com/skiffdb/skiff/skiffprom"
 )
 
-// mirrorEnds connects a command to the source and the target of a mirror.
-type mirrorEnds struct {
+// mirrorEndpoints connects a command to the source and the target of a mirror.
+type mirrorEndpoints struct {
 	from, to *cli.Client
-	fromTLS  *otherTLS
-	node     []string // the target, unless to or dir is given
-	dir      string   // a goleveldb as the target
+	fromTLS  *remoteTLS
+	node     []string // the target, unless --to or --to-dir is given
+	dir      string   // directory of a goleveldb target
 	into     string
 
 	toFlag, intoFlag *pflag.Flag
 }
 
-// addTargetFlags adds the flags that name a mirror by its target.
-func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEnds {
+// addTargetFlags adds the flags that identify a mirror by its target.
+func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEndpoints {
 	flags := cmd.Flags()
-	m := &mirrorEnds{from: cli.BareClient(e, cmd), to: cli.BareClient(e, cmd)}
+	m := &mirrorEndpoints{from: cli.BareClient(e, cmd), to: cli.BareClient(e, cmd)}
 	cli.AddList(flags, &m.to.Nodes, "to", "", "node `addresses` of the target cluster")
 	flags.StringVar(&m.dir, "to-dir", "", "use a plain goleveldb in this `directory` as the target")
 	flags.StringVar(&m.into, "into", "", "key `prefix` in the target (default: the same as in the source)")
@@ -49,19 +49,20 @@ func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEnds {
 	return m
 }
 
-// addNodeFlag adds --node, which also takes the target from the settings.
-func (m *mirrorEnds) addNodeFlag(flags *pflag.FlagSet) {
+// addNodeFlag adds --node as an alias for --to, so that the target can also come from SKIFF_NODES
+// or the config file.
+func (m *mirrorEndpoints) addNodeFlag(flags *pflag.FlagSet) {
 	cli.AddList(flags, &m.node, "node", "n", "alias for --to; also SKIFF_NODES")
 }
 
-func (m *mirrorEnds) addSourceFlags(flags *pflag.FlagSet) {
+func (m *mirrorEndpoints) addSourceFlags(flags *pflag.FlagSet) {
 	cli.AddList(flags, &m.from.Nodes, "from", "", "node `addresses` of the source cluster")
 	flags.StringVar(&m.from.TokenFile, "from-token-file", "", "`file` with an access token for the source")
-	m.fromTLS = addOtherTLSFlags(flags, "from", "source")
+	m.fromTLS = addRemoteTLSFlags(flags, "from", "source")
 }
 
 // source connects to the source.
-func (m *mirrorEnds) source(ctx context.Context, do func(*skiff.DB) error) error {
+func (m *mirrorEndpoints) source(ctx context.Context, do func(*skiff.DB) error) error {
 	if len(m.from.Nodes) == 0 {
 		return cli.Usagef("no source is named: use --from")
 	}
@@ -82,7 +83,7 @@ func (m *mirrorEnds) source(ctx context.Context, do func(*skiff.DB) error) error
 }
 
 // target opens the target.
-func (m *mirrorEnds) target(ctx context.Context, create bool, do func(mirror.Target) error) error {
+func (m *mirrorEndpoints) target(ctx context.Context, create bool, do func(mirror.Target) error) error {
 	if m.dir == "" && !m.toFlag.Changed {
 		m.to.Nodes = m.node
 	}
@@ -103,7 +104,8 @@ func (m *mirrorEnds) target(ctx context.Context, create bool, do func(mirror.Tar
 	return errors.Join(do(mirror.LevelDB(db)), db.Close())
 }
 
-// checkDir returns an error unless a directory has a goleveldb, or one may be created there.
+// checkDir returns an error unless dir contains a goleveldb. With create, dir may also be empty or
+// missing.
 func checkDir(dir string, create bool) error {
 	entries, err := os.ReadDir(dir)
 	isDB := slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == "CURRENT" })
@@ -116,15 +118,16 @@ func checkDir(dir string, create bool) error {
 	return fmt.Errorf("%s has no goleveldb, but other files", dir)
 }
 
-// statuses returns the mirrors into a target, within --timeout.
-func (m *mirrorEnds) statuses(ctx context.Context, target mirror.Target) ([]mirror.Status, error) {
+// statuses returns the status of each mirror into a target. It gives up after --timeout.
+func (m *mirrorEndpoints) statuses(ctx context.Context, target mirror.Target) ([]mirror.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.to.Timeout)
 	defer cancel()
 	return mirror.Statuses(ctx, target)
 }
 
-// name returns which of the mirrors into a target is meant: that of --into, or the only one.
-func (m *mirrorEnds) name(ctx context.Context, target mirror.Target) (mirror.Status, error) {
+// selectMirror returns the status of the mirror that --into names. Without --into, the target must
+// have exactly one mirror.
+func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target) (mirror.Status, error) {
 	all, err := m.statuses(ctx, target)
 	if err != nil {
 		return mirror.Status{}, err
@@ -147,7 +150,7 @@ func (m *mirrorEnds) name(ctx context.Context, target mirror.Target) (mirror.Sta
 	return mirror.Status{}, cli.Usagef("name one mirror with --into; the target has %s", strings.Join(names, ", "))
 }
 
-func (m *mirrorEnds) both(ctx context.Context, create bool, do func(*skiff.DB, mirror.Target) error) error {
+func (m *mirrorEndpoints) both(ctx context.Context, create bool, do func(*skiff.DB, mirror.Target) error) error {
 	return m.source(ctx, func(source *skiff.DB) error {
 		return m.target(ctx, create, func(target mirror.Target) error { return do(source, target) })
 	})
@@ -187,7 +190,8 @@ of the target's keys, or lacks keys that no mirror wrote. Restart it with
 	return cmd
 }
 
-// mirrorSelection has the flags for what a mirror copies, and may replace.
+// mirrorSelection holds the flags that select which keys a mirror copies, and whether it may delete
+// keys in the target.
 type mirrorSelection struct {
 	flags          *pflag.FlagSet
 	prefix         string
@@ -204,7 +208,7 @@ func addSelectionFlags(flags *pflag.FlagSet) *mirrorSelection {
 	return s
 }
 
-// apply sets the options that are given.
+// apply copies the flags to o. An omitted --prefix or --exclude keeps the value in o.
 func (s *mirrorSelection) apply(o *mirror.Options) error {
 	if o.Prefix == nil || s.flags.Changed("prefix") {
 		o.Prefix = []byte(s.prefix)
@@ -230,7 +234,7 @@ func (s *mirrorSelection) apply(o *mirror.Options) error {
 // mirrorRun is a run of "skiff mirror".
 type mirrorRun struct {
 	e        *cli.Env
-	ends     *mirrorEnds
+	ends     *mirrorEndpoints
 	selected *mirrorSelection
 	options  mirror.Options
 	every    time.Duration
@@ -268,7 +272,7 @@ func (r *mirrorRun) latest() mirror.Status {
 	return mirror.Status{}
 }
 
-// repeat runs the mirror, with --every again and again.
+// repeat runs the mirror once or, with --every, periodically.
 func (r *mirrorRun) repeat(ctx context.Context) error {
 	for {
 		r.options.Once, r.options.Every = r.options.Once || r.every > 0, r.every
@@ -278,7 +282,7 @@ func (r *mirrorRun) repeat(ctx context.Context) error {
 			return err
 		case err != nil && !errors.Is(err, skiff.ErrUnreachable) && !errors.Is(err, skiff.ErrNoLeader):
 			return err
-		case err != nil: // the line may be down until the next time
+		case err != nil: // the network may be back by the next run
 			cli.Report(r.e.Stderr, err, false)
 		}
 		select {
@@ -294,12 +298,12 @@ func (r *mirrorRun) once(ctx context.Context) error {
 		o := r.options
 		bar := cli.NewProgress(r.e.Stderr, -1)
 		defer bar.Done()
-		copying, trouble := false, ""
+		copying, lastError := false, ""
 		o.OnProgress = func(s mirror.Status) {
 			r.status.Store(&s)
-			if now := fmt.Sprint(s.Trouble); (s.Trouble == nil) != (trouble == "") {
-				if trouble = now; s.Trouble == nil {
-					trouble, now = "", "it continues"
+			if now := fmt.Sprint(s.Trouble); (s.Trouble == nil) != (lastError == "") {
+				if lastError = now; s.Trouble == nil {
+					lastError, now = "", "it continues"
 				}
 				fmt.Fprintf(r.e.Stderr, "%s %s\n", time.Now().Format(time.DateTime), now)
 			}
@@ -367,13 +371,13 @@ type MirrorRow struct {
 	Delay   *float64 `json:"delay"` // seconds, nil before the first copy is complete
 	State   string   `json:"state"`
 
-	Name    string     `json:"name"`    // of a stored mirror, "" for others
-	Nodes   []string   `json:"nodes"`   // of its source
-	Stopped *time.Time `json:"stopped"` // since when nobody has run the mirror, nil while somebody does
-	Reason  string     `json:"reason"`  // for the state, "" if nothing is wrong
+	Name    string     `json:"name"`    // name of a stored mirror, otherwise ""
+	Nodes   []string   `json:"nodes"`   // addresses of a stored mirror's source
+	Stopped *time.Time `json:"stopped"` // since when no process has run the mirror; nil while it runs
+	Reason  string     `json:"reason"`  // explains State; "" if nothing is wrong
 }
 
-// maxDelay is the delay after which a mirror that waits for its source counts as stopped.
+// maxDelay is the replication lag above which a mirror that reports an error counts as stopped.
 const maxDelay = 30 * time.Second
 
 func rowOf(s mirror.Status) MirrorRow {
@@ -430,7 +434,7 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
 	force := cmd.Flags().Bool("force", false, "promote even if the replica is incomplete")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return ends.target(cmd.Context(), false, func(target mirror.Target) error {
-			s, err := ends.name(cmd.Context(), target)
+			s, err := ends.selectMirror(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
@@ -445,7 +449,7 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
 			if err := mirror.Promote(ctx, target, s.Into, *force); err != nil {
 				return err
 			}
-			tellKeysStay(e, "the source")
+			warnTTLKeysRemain(e, "the source")
 			return nil
 		})
 	}
@@ -471,7 +475,7 @@ changed in the source and are not replicated yet; they are not compared.`,
 			return err
 		}
 		return ends.both(cmd.Context(), false, func(source *skiff.DB, target mirror.Target) error {
-			s, err := ends.name(cmd.Context(), target)
+			s, err := ends.selectMirror(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
@@ -509,7 +513,7 @@ func PrintMirrorReport(e *cli.Env, format string, r *mirror.Report) error {
 		}
 	}
 	if r.Wrong+r.Extra > 0 {
-		return cli.Told(cli.ErrUnhealthy)
+		return cli.AlreadyReported(cli.ErrUnhealthy)
 	}
 	return nil
 }

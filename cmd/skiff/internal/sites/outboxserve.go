@@ -91,31 +91,33 @@ Other addresses need one of these:
 		}
 		return errors.Join(err, s.box.Close())
 	}
-	cli.RunsForLong(e, cmd)
+	cli.UseAsyncLog(e, cmd)
 	return cmd
 }
 
 // maxPosts bounds the connections of "outbox serve". Each can hold an event in memory.
 const maxPosts = 256
 
-// outboxServer takes events over HTTP.
+// outboxServer accepts events over HTTP.
 type outboxServer struct {
 	box      *outbox.Outbox
 	maxEvent int
-	token    string // "" if clients need none
+	token    string // bearer token; "" if not required
 }
 
-// security returns the certificates for HTTPS, or nil for plain HTTP. The error is about an address that everybody could use.
+// security returns the TLS settings for HTTPS, or nil for plain HTTP. It returns an error if the
+// address is not loopback, and clients would need neither a certificate nor a token.
 func (s *outboxServer) security(c *cli.Client, h *daemon.HTTPOptions) (*skiff.TLS, error) {
 	if _, _, err := net.SplitHostPort(h.Address); err != nil {
 		return nil, cli.Usagef("--http: %w", err)
 	}
 	o, err := c.Complete(skiff.DialOptions{})
 	if err != nil || h.Local() {
-		return nil, err // programs of this machine need no certificates
+		return nil, err // local programs need no certificates
 	}
 	if o.TLS != nil && o.TLS.CertFile != "" {
-		// The certificate of a client of the cluster has no host, so no client could verify it here.
+		// A client certificate names no host, so HTTP clients could not verify it as a server
+		// certificate.
 		pair, err := tls.LoadX509KeyPair(o.TLS.CertFile, o.TLS.KeyFile)
 		if err != nil || len(pair.Leaf.DNSNames)+len(pair.Leaf.IPAddresses) > 0 {
 			return o.TLS, err
@@ -131,34 +133,36 @@ func (s *outboxServer) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /{$}", s.post)
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
-		answerJSON(w, http.StatusOK, func(w io.Writer) { _ = cli.PrintJSON(w, stateOfOutbox(s.box)) })
+		respondJSON(w, http.StatusOK, func(w io.Writer) { _ = cli.PrintJSON(w, stateOfOutbox(s.box)) })
 	})
-	// Browsers send requests of any page to this machine, too.
+	// Protect against CSRF: any web page can make a browser send requests to this machine.
 	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !s.permits(r) {
 			w.Header().Set("WWW-Authenticate", "Bearer")
-			answerError(w, http.StatusUnauthorized, errors.New("this needs a client certificate, or the token of --http-token-file; without them, the URL has to name localhost or an IP address"))
+			respondError(w, http.StatusUnauthorized, errors.New("this needs a client certificate, or the token of --http-token-file; without them, the URL has to name localhost or an IP address"))
 			return
 		}
 		mux.ServeHTTP(w, r)
 	}))
 }
 
-// permits reports whether a client has the token or a certificate, if it needs one.
+// permits reports whether a request is authorized. It needs a verified client certificate or the
+// token. If no token is set, plain HTTP to localhost or an IP address is also allowed.
 func (s *outboxServer) permits(r *http.Request) bool {
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		return true
 	}
 	if s.token == "" {
-		return r.TLS == nil && namesMachine(r.Host)
+		return r.TLS == nil && isIPOrLocalhost(r.Host)
 	}
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	return strings.EqualFold(scheme, "Bearer") && subtle.ConstantTimeCompare([]byte(token), []byte(s.token)) == 1
 }
 
-// namesMachine reports whether a request is for an address or localhost. A page in a browser can give a name of its own any
-// address, and then counts as of the same origin.
-func namesMachine(host string) bool {
+// isIPOrLocalhost reports whether a Host header is empty, localhost or an IP address. Other names
+// may come from DNS rebinding: a web page points its own name at this machine, and then counts as
+// same-origin.
+func isIPOrLocalhost(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}
@@ -168,39 +172,41 @@ func namesMachine(host string) bool {
 func (s *outboxServer) post(w http.ResponseWriter, r *http.Request) {
 	event, err := io.ReadAll(http.MaxBytesReader(w, r.Body, int64(s.maxEvent)))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		answerError(w, http.StatusRequestEntityTooLarge, fmt.Errorf("an event may have %d bytes", s.maxEvent))
+		respondError(w, http.StatusRequestEntityTooLarge, fmt.Errorf("an event may have %d bytes", s.maxEvent))
 		return
 	}
 	if err == nil && len(event) == 0 {
 		err = errors.New("it is empty")
 	}
 	if err != nil {
-		answerError(w, http.StatusBadRequest, fmt.Errorf("the body has to be the event: %w", err))
+		respondError(w, http.StatusBadRequest, fmt.Errorf("the body has to be the event: %w", err))
 		return
 	}
-	// A client that has sent everything may close its half of the connection, which ends the context.
+	// Ignore cancellation: a client may half-close the connection after its request, which cancels
+	// the request's context.
 	key, err := s.box.Put(context.WithoutCancel(r.Context()), event)
 	if err != nil {
-		answerError(w, http.StatusInsufficientStorage, err)
+		respondError(w, http.StatusInsufficientStorage, err)
 		return
 	}
-	answerJSON(w, http.StatusCreated, func(w io.Writer) {
+	respondJSON(w, http.StatusCreated, func(w io.Writer) {
 		_, _ = w.Write(append(records.AppendJSON(nil, records.Record{Key: key, KeyOnly: true}), '\n'))
 	})
 }
 
-// answerError answers with the text of an error.
-func answerError(w http.ResponseWriter, status int, err error) {
-	answerJSON(w, status, func(w io.Writer) { _ = cli.PrintJSON(w, PostError{err.Error()}) })
+// respondError sends err as a JSON response.
+func respondError(w http.ResponseWriter, status int, err error) {
+	respondJSON(w, status, func(w io.Writer) { _ = cli.PrintJSON(w, PostError{err.Error()}) })
 }
 
-// PostError is what "outbox serve" answers if an event is not stored.
+// PostError is the response of "outbox serve" if an event is not stored.
 type PostError struct {
 	Error string `json:"error"`
 }
 
-// answerJSON answers with what write writes. Its errors mean that the client is gone.
-func answerJSON(w http.ResponseWriter, status int, write func(io.Writer)) {
+// respondJSON sends a JSON response, whose body write produces. Write errors can be ignored, since
+// they mean that the client is gone.
+func respondJSON(w http.ResponseWriter, status int, write func(io.Writer)) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)

@@ -15,26 +15,26 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// life is the time between a node's start and its end, with a handle for it. After the end the
-// handle reaches no node, not even the restarted one.
-type life struct {
+// nodeRun is one run of a node, from its start until it stops, with a client handle for that run.
+// Once the run is over, the handle cannot reach any node, not even the restarted node.
+type nodeRun struct {
 	outside
 	connecting sync.WaitGroup
-	handle     atomic.Pointer[skiff.DB] // nil until the node answers
+	handle     atomic.Pointer[skiff.DB] // nil until the node responds
 	over       context.Context
 	end        context.CancelFunc
 	ended      time.Time // set by retired.add
 }
 
-func newLife(address string) *life {
-	l := &life{}
+func newNodeRun(address string) *nodeRun {
+	l := &nodeRun{}
 	l.over, l.end = context.WithCancel(context.Background())
 	l.connecting.Go(func() { l.connect(address) })
 	return l
 }
 
-// connect creates the handle. It retries for as long as the node is cut off.
-func (l *life) connect(address string) {
+// connect creates the handle. It retries for as long as the node is unreachable.
+func (l *nodeRun) connect(address string) {
 	for l.over.Err() == nil {
 		ctx, cancel := context.WithTimeout(l.over, 5*time.Second)
 		db, err := skiff.Dial(ctx, []string{address}, skiff.DialOptions{
@@ -54,21 +54,21 @@ func (l *life) connect(address string) {
 }
 
 // Dial implements skiff.Transport.
-func (l *life) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn, error) {
+func (l *nodeRun) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn, error) {
 	if l.over.Err() != nil {
-		return nil, fmt.Errorf("dial %s, which has ended: %w", address, syscall.ECONNREFUSED)
+		return nil, fmt.Errorf("dial %s, which has stopped: %w", address, syscall.ECONNREFUSED)
 	}
 	return outside{}.Dial(ctx, address)
 }
 
-// retired are lives that have ended, whose handles may still be in use.
-type retired []*life
+// retired holds finished runs whose handles may still be in use.
+type retired []*nodeRun
 
 // longestHold is longer than any use of a handle.
 const longestHold = 3 * time.Minute
 
-// add adds a life that has ended, and closes handles that are no longer in use.
-func (r *retired) add(l *life) error {
+// add retires a finished run, and closes the handles that were retired more than longestHold ago.
+func (r *retired) add(l *nodeRun) error {
 	l.end()
 	l.ended = time.Now()
 	*r = append(*r, l)
@@ -89,7 +89,7 @@ func (r retired) close() error {
 	return errors.Join(errs...)
 }
 
-func (l *life) close() error {
+func (l *nodeRun) close() error {
 	l.end()
 	l.connecting.Wait()
 	if db := l.handle.Load(); db != nil {
