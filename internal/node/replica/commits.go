@@ -19,10 +19,15 @@ const betweenCommits = 3 * time.Millisecond
 // before are committed.
 const dense = 2 * time.Millisecond
 
+// eager is how long a follower requests every commit after a pause during which no entry was
+// applied. The writers are then probably waiting for this node's watchers, so each pause would
+// delay them.
+const eager = time.Second
+
 // followCommits makes this node apply entries as soon as they are committed while there are watches, and soon after
 // for stale reads. A follower would otherwise learn of the last ones only with the leader's next message, 100 ms later or more.
 func (r *Replica) followCommits() {
-	var asked time.Time
+	var asked, eagerSince time.Time
 	for try := 0; r.ctx.Err() == nil; {
 		switch {
 		case r.config.Feed.Watchers() == 0:
@@ -31,8 +36,10 @@ func (r *Replica) followCommits() {
 			case <-time.After(time.Duration(len(r.raft.Servers())) * betweenCommits):
 			case <-r.ctx.Done():
 			}
-		case time.Since(asked) < dense:
-			r.awaitPause()
+		case time.Since(asked) < dense && time.Since(eagerSince) >= eager:
+			if !r.awaitPause() {
+				eagerSince = time.Now()
+			}
 		}
 		asked = time.Now()
 		changed := r.LeaderChanged()
@@ -53,12 +60,15 @@ func (r *Replica) followCommits() {
 	}
 }
 
-// awaitPause waits until no entry was applied for a moment.
-func (r *Replica) awaitPause() {
+// awaitPause waits until no entry has been applied for the time dense. It reports whether any entry
+// was applied during the call.
+func (r *Replica) awaitPause() bool {
+	first := r.state.Applied()
 	for before := uint64(0); before < r.state.Applied() && r.ctx.Err() == nil; {
 		before = r.state.Applied()
 		time.Sleep(dense)
 	}
+	return r.state.Applied() > first
 }
 
 // awaitCommit waits until the leader has committed the next entry, or there was none for some time.
