@@ -43,18 +43,19 @@ func newMarks(c *Client) *marks {
 	return &marks{client: c, watches: map[*Watch]struct{}{}, asked: map[string]bool{}, changed: make(chan struct{}, 1)}
 }
 
-// add gets marks for a watch until remove is called.
-func (m *marks) add(w *Watch) {
+// add gets marks for a watch until remove is called. It returns the number of watches.
+func (m *marks) add(w *Watch) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, known := m.watches[w]; known {
-		return
+		return len(m.watches)
 	}
 	m.watches[w] = struct{}{}
 	if !m.running {
 		m.running = m.client.start(m.run)
 	}
 	signal(m.changed)
+	return len(m.watches)
 }
 
 func (m *marks) remove(w *Watch) {

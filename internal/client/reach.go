@@ -19,6 +19,7 @@ import (
 type connecting struct {
 	done chan struct{} // closed when the rest is set
 	conn *rpc.Conn
+	poll *sharedPoll // nil if err is set
 	err  error
 }
 
@@ -77,7 +78,9 @@ func (c *Client) connecting(node string) *connecting {
 	c.wg.Go(func() {
 		defer close(a.done)
 		a.conn, a.err = c.peers.Conn(c.ctx, node) // has a timeout of its own
-		a.err = c.useless(node, a.err)
+		if a.err = c.useless(node, a.err); a.err == nil {
+			a.poll = &sharedPoll{client: c, node: node, conn: a.conn, waiting: map[uint64]chan<- answer{}}
+		}
 	})
 	return a
 }

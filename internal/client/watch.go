@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -23,12 +24,17 @@ type Watch struct {
 	client   *Client
 	progress time.Duration
 	waiting  []feed.Commit
-	poll     *poll // waits for changes, also between two calls of Next; nil if there is none
-	marked   chan mark
+	// cancelPoll cancels the request for the next changes, which can outlast a call of Next. It is
+	// nil if there is no such request. Each request, cancelled or not, sends one value to answers.
+	cancelPoll func()
+	answers    chan answer
+	sharing    bool // the request is part of a sharedPoll
+	marked     chan mark
 
 	// Only the current poll uses them:
 	request protocol.WatchRequest
-	node    string // that keeps the watch; "" if none does
+	node    string      // that keeps the watch; "" if none does
+	shared  *sharedPoll // nil if the next request must be a separate one
 
 	mu      sync.Mutex
 	reached feed.Place // after the commits in waiting
@@ -39,12 +45,6 @@ type Watch struct {
 	id      uint64     // of the watch there
 }
 
-// poll is a request for the next changes.
-type poll struct {
-	cancel context.CancelFunc
-	answer chan answer
-}
-
 type answer struct {
 	reply protocol.WatchReply
 	err   error
@@ -53,7 +53,7 @@ type answer struct {
 // Watch returns a watch of the ranges of names in a request. It must be closed.
 func (c *Client) Watch(r protocol.WatchRequest) *Watch {
 	r.Marks = true
-	return &Watch{client: c, progress: r.Progress, marked: make(chan mark, 1), request: r}
+	return &Watch{client: c, progress: r.Progress, answers: make(chan answer, 1), marked: make(chan mark, 1), request: r}
 }
 
 // Begin begins after a place in the history, or now, and returns where.
@@ -96,18 +96,25 @@ func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 // await returns what comes first: changes, or a progress mark.
 func (w *Watch) await(ctx context.Context) (protocol.WatchReply, error) {
 	for {
-		if w.poll == nil {
-			w.poll = w.begin(ctx)
+		watches := w.client.marks.add(w)
+		if w.cancelPoll == nil {
+			w.begin(ctx, watches > 1)
+		}
+		var done <-chan struct{} // a separate request notices it by itself, and has a better error
+		if w.sharing {
+			done = ctx.Done()
 		}
 		w.wait()
 		select {
-		case a := <-w.poll.answer:
+		case <-done:
+			w.end()
+			w.leave()
+			return protocol.WatchReply{}, errs.ContextError(ctx)
+		case a := <-w.answers:
 			w.endWait(a.err == nil && len(a.reply.Commits) == 0)
-			w.poll = nil
-			if a.reply.Stale {
-				w.client.lost(w.node) // another one may do better
+			if w.cancelPoll = nil; w.accept(a) {
+				return a.reply, a.err
 			}
-			return a.reply, a.err
 		case m := <-w.marked:
 			if m.state != protocol.WatchEnded && !m.stale {
 				return protocol.WatchReply{Index: m.place.Index, Hashes: []uint64{m.place.Hash}}, nil
@@ -122,9 +129,25 @@ func (w *Watch) await(ctx context.Context) (protocol.WatchReply, error) {
 	}
 }
 
+// accept processes the answer to a request. It returns false if another request is needed.
+func (w *Watch) accept(a answer) bool {
+	if !a.reply.Shared {
+		w.shared = nil
+	}
+	switch {
+	case errors.Is(a.err, errPollFailed):
+		w.leave()
+		return false
+	case errors.Is(a.err, errSeparate):
+		return false
+	case a.reply.Stale:
+		w.client.lost(w.node) // another node may reach the leader
+	}
+	return true
+}
+
 // wait begins a wait for changes or a mark.
 func (w *Watch) wait() {
-	w.client.marks.add(w)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.waits++
@@ -147,24 +170,30 @@ func (w *Watch) endWait(marked bool) {
 	}
 }
 
-// begin sends a request for the next changes.
-func (w *Watch) begin(ctx context.Context) *poll {
+// begin requests the next changes. If share is set, it uses the sharedPoll where possible. A
+// client's only watch is faster with a separate request.
+func (w *Watch) begin(ctx context.Context, share bool) {
+	if w.sharing = share && w.shared != nil && w.node == w.client.Node() && ctx.Err() == nil; w.sharing {
+		shared, id := w.shared, w.request.ID
+		w.cancelPoll = func() { shared.cancel(id) }
+		shared.resume(id, w.reached.Index, w.answers)
+		return
+	}
 	ctx, cancel := context.WithCancel(ctx)
-	p := &poll{cancel: cancel, answer: make(chan answer, 1)}
-	go func() { // end waits for it, or Next
+	w.cancelPoll = cancel
+	go func() { // end or Next waits for its answer
 		defer cancel()
 		reply, err := w.ask(ctx)
-		p.answer <- answer{reply, err}
+		w.answers <- answer{reply, err}
 	}()
-	return p
 }
 
-// end gives up the current poll, if there is one.
+// end cancels the request for the next changes, if there is one.
 func (w *Watch) end() {
-	if w.poll != nil {
-		w.poll.cancel()
-		<-w.poll.answer
-		w.poll = nil
+	if w.cancelPoll != nil {
+		w.cancelPoll()
+		<-w.answers
+		w.cancelPoll = nil
 	}
 }
 
@@ -187,7 +216,10 @@ func (w *Watch) ask(ctx context.Context) (reply protocol.WatchReply, err error) 
 			return protocol.TooSlow(ctx, err)
 		}
 		reply = protocol.WatchReply{}
-		return msgpackutil.Unmarshal(data, &reply)
+		if err = msgpackutil.Unmarshal(data, &reply); err == nil && reply.Shared {
+			w.shared = w.client.sharedPollAt(node)
+		}
+		return err
 	})
 	return reply, err
 }
@@ -198,8 +230,9 @@ func (w *Watch) leave() {
 		return
 	}
 	node, id := w.node, binary.BigEndian.AppendUint64(nil, w.request.ID)
-	w.node = ""
-	w.client.background(func(ctx context.Context) { _, _ = w.client.askOne(ctx, node, protocol.MethodCloseWatch, id) })
+	w.node, w.shared = "", nil
+	// No timeout: a watch that was resumed in a sharedPoll does not expire at the node.
+	w.client.Go(func(ctx context.Context) { _, _ = w.client.askOne(ctx, node, protocol.MethodCloseWatch, id) })
 }
 
 // Close ends the watch.

@@ -48,6 +48,10 @@ func run(name string, addresses []string) error {
 	if err != nil {
 		return err
 	}
+	go func() { // a second watch makes the client use shared requests, if the node supports them
+		for range db.Watch(context.Background(), nil) {
+		}
+	}()
 	failed := make(chan error, 2)
 	go func() { failed <- watch(db) }()
 	go func() { failed <- write(stopped, db, name) }()

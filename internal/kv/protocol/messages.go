@@ -149,6 +149,9 @@ type WatchReply struct {
 	// Hashes are those of the commits, or the one for Index if there are none. Nodes of earlier versions
 	// send none.
 	Hashes []uint64
+	// Shared means that the client may request the next changes with MethodPoll. Nodes up to
+	// version 0.8.0 never set it.
+	Shared bool `msgpack:",omitempty"`
 }
 
 // Place returns the place up to which the reply has the changes.

@@ -24,6 +24,7 @@ type conn struct {
 	quota     *quota
 	views     *held[database.View]
 	watches   *held[*heldWatch]
+	shared    *sharedPoll
 	sessions  session.Opened
 	turnCalls protocol.TurnCalls
 
@@ -62,6 +63,7 @@ func (c *conn) Close() {
 	c.trusted.remove(c.secured)
 	c.views.closeAll()
 	c.watches.closeAll()
+	c.shared.workers.Wait()
 }
 
 // sent is called when a successful reply has been copied into the send queue, or was dropped.
@@ -69,7 +71,7 @@ func (c *conn) sent(method byte, reply []byte) {
 	switch method {
 	case protocol.MethodPing:
 		return
-	case protocol.MethodGet, protocol.MethodViewGet, protocol.MethodScan, protocol.MethodWatch, protocol.MethodHash, protocol.MethodBackup:
+	case protocol.MethodGet, protocol.MethodViewGet, protocol.MethodScan, protocol.MethodWatch, protocol.MethodPoll, protocol.MethodHash, protocol.MethodBackup:
 		c.quota.sent(len(reply))
 	}
 	if method == protocol.MethodScan {
@@ -94,7 +96,7 @@ func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []
 		return nil, err
 	}
 	defer expire()
-	ctx, end, err := c.node.Begin(ctx, method == protocol.MethodWatch)
+	ctx, end, err := c.node.Begin(ctx, isLongPoll(method))
 	if err != nil {
 		if method == protocol.MethodSubmit {
 			err = errs.WithCause(errs.ErrNotApplied, err)
@@ -104,6 +106,11 @@ func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []
 	defer end()
 	reply, err = c.dispatch(ctx, method, payload)
 	return reply, protocol.EncodeError(err)
+}
+
+// isLongPoll reports whether requests of a method wait for changes, possibly forever.
+func isLongPoll(method byte) bool {
+	return method == protocol.MethodWatch || method == protocol.MethodPoll
 }
 
 func (c *conn) dispatch(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
@@ -133,6 +140,7 @@ var requests = protocol.Table[*conn]{
 	protocol.MethodHash:      withMemory((*quota).scan, protocol.Typed((*conn).hash)), // which bounds how many are made at a time
 
 	protocol.MethodWatch:      (*conn).watch,
+	protocol.MethodPoll:       (*conn).poll,
 	protocol.MethodMarks:      protocol.Typed((*conn).marks),
 	protocol.MethodCloseWatch: (*conn).closeWatch,
 

@@ -60,11 +60,12 @@ func (s *Server) Accept(g rpc.Guest) (wire.Config, rpc.Session) {
 		quota:     quota,
 		views:     newHeld(protocol.MaxViews, s.node.ViewTimeout, database.View.Release),
 		watches:   newHeld(maxWatches, s.node.ViewTimeout, func(w *heldWatch) { w.Close(); quota.watches.Release(w.room) }),
+		shared:    newSharedPoll(),
 		turnCalls: make(protocol.TurnCalls, protocol.MaxTurnCallsEach),
 		used:      time.Now(),
 	}
 	return wire.Config{
 		Handler: c.serve, Together: c.getTogether, TogetherMethod: protocol.MethodGet, Sent: c.sent, Budget: c.quota.requests,
-		Waits: func(method byte) bool { return method == protocol.MethodWatch }, MaxMessage: s.node.MaxMessage, MaxServing: maxRequests,
+		Waits: isLongPoll, MaxMessage: s.node.MaxMessage, MaxServing: maxRequests,
 	}, c
 }

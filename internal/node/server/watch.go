@@ -27,10 +27,30 @@ const abandoned = time.Second
 // heldWatch is a watch that a node keeps for a client between two requests.
 type heldWatch struct {
 	database.Watch
-	room     int        // of quota.watches
-	mu       sync.Mutex // one request at a time
-	sentUpTo uint64     // the client was sent everything up to this entry
-	dropped  bool       // the last request has failed: what it has taken has to come again
+	room int // of quota.watches
+
+	// For the worker of a sharedPoll:
+	ctx         context.Context // cancelled by Close
+	cancel      context.CancelFunc
+	startWorker sync.Once
+	resumed     chan uint64 // receives the index after which the client wants the next changes
+
+	mu        sync.Mutex // one request at a time
+	sentUpTo  uint64     // the client was sent everything up to this entry
+	quietUpTo uint64     // if above sentUpTo, the watch has no changes between the two
+	dropped   bool       // the last request has failed: what it has taken has to come again
+	failure   error      // the error that the worker has left for the next request
+	unshared  int        // how many more replies tell the client to use separate requests
+}
+
+// unsharedReplies is the number of replies for which a watch keeps using separate requests after a
+// large reply. A large result in a sharedPoll costs a round trip and a second read of the log.
+const unsharedReplies = 16
+
+// Close closes the watch, and makes its worker exit.
+func (w *heldWatch) Close() {
+	w.cancel()
+	w.Watch.Close()
 }
 
 // watch is a long poll: it replies when there are changes, or after Progress. The client may have lost the last
@@ -66,14 +86,16 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 		return nil, nil
 	}
 	w := &heldWatch{
-		Watch: c.db.Watch(r),
-		room:  1 + protocol.RangesSize(r.Ranges)/perWatch,
+		Watch:   c.db.Watch(r),
+		room:    1 + protocol.RangesSize(r.Ranges)/perWatch,
+		resumed: make(chan uint64, 1),
 	}
 	after, err := w.Begin(ctx, feed.Place{Index: r.After, Hash: r.Hash}, r.Now)
 	if err != nil {
 		return nil, err
 	}
 	w.sentUpTo = after.Index
+	w.ctx, w.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	c.watches.close(r.ID) // one that has ended, since the client has not continued it for long
 	c.watches.makeRoom(abandoned)
 	if !c.quota.watches.TryAcquire(w.room) {
@@ -92,7 +114,7 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 		}
 		return nil, err
 	}
-	return msgpack.Marshal(&protocol.WatchReply{Index: after.Index, Hashes: []uint64{after.Hash}})
+	return msgpack.Marshal(&protocol.WatchReply{Index: after.Index, Hashes: []uint64{after.Hash}, Shared: true})
 }
 
 // marks returns which watches have everything up to the latest entry. A reply and another request for each of them would take ten
@@ -142,13 +164,7 @@ func (c *conn) closeWatch(_ context.Context, payload []byte) ([]byte, error) {
 func (w *heldWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.dropped || w.sentUpTo != after {
-		if err := w.Rewind(after); err != nil {
-			return nil, err
-		}
-	}
-	w.dropped = true
-	first, stale, err := w.Next(ctx)
+	first, stale, err := w.nextAfter(ctx, after)
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +185,12 @@ func (w *heldWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, e
 			return nil, err
 		}
 		r := replyWith(commits, stale)
-		index = r.Index
+		if !isSmall(commits) {
+			w.unshared = unsharedReplies
+		} else if w.unshared > 0 {
+			w.unshared--
+		}
+		index, r.Shared = r.Index, w.unshared == 0
 		return msgpack.Marshal(&r)
 	})
 	if err != nil {
@@ -177,6 +198,58 @@ func (w *heldWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, e
 	}
 	w.sentUpTo, w.dropped = index, false
 	return reply, nil
+}
+
+// nextAfter waits for the first commit after an index. The caller holds mu, and clears dropped
+// unless it drops the commit.
+func (w *heldWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commit, stale bool, err error) {
+	if err, w.failure = w.failure, nil; err != nil {
+		return c, false, err
+	}
+	if w.dropped || after < w.sentUpTo || after > max(w.sentUpTo, w.quietUpTo) {
+		if err := w.Rewind(after); err != nil {
+			return c, false, err
+		}
+	}
+	w.sentUpTo, w.quietUpTo, w.dropped = after, 0, true
+	return w.Next(ctx)
+}
+
+// pollSmall is poll for a sharedPoll. If the reply would be large, pollSmall returns nil and keeps
+// the commits for the next call of poll. The caller holds mu.
+func (w *heldWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
+	first, stale, err := w.nextAfter(w.ctx, after)
+	if err != nil {
+		return nil, err
+	}
+	if err := q.scans.Acquire(w.ctx, 1); err != nil {
+		return nil, err
+	}
+	defer q.scans.Release(1)
+	commits, err := w.Gather(w.ctx, first)
+	if err != nil {
+		return nil, err
+	}
+	if !isSmall(commits) {
+		// Do not rewind to after: the log may no longer reach back to an idle watch's last change.
+		err := w.Rewind(first.Index - 1)
+		w.quietUpTo, w.dropped = first.Index-1, err != nil
+		return nil, err
+	}
+	r := replyWith(commits, stale)
+	r.Shared = true
+	reply, err := msgpack.Marshal(&r)
+	w.sentUpTo, w.dropped = r.Index, err != nil
+	return reply, err
+}
+
+// isSmall reports whether a reply with the commits has at most smallReply bytes.
+func isSmall(commits []feed.Commit) bool {
+	size := 128 // more than an empty reply
+	for i := range commits {
+		size += commits[i].Size() // more than its encoding
+	}
+	return size <= smallReply
 }
 
 // replyWith returns the reply with some commits, or with one that has no changes.

@@ -63,6 +63,7 @@ func TestEveryRequestNeedsRights(t *testing.T) {
 			protocol.MethodCheckToken:   make([]byte, len(access.Token{})), // which no role has
 			protocol.MethodHash:         nil,
 			protocol.MethodMarks:        nil, // needs a watch
+			protocol.MethodPoll:         nil,
 			protocol.MethodBackup:       nil,
 			protocol.MethodLimits:       nil,
 			protocol.MethodReached:      clustertest.Marshal(reach.Request{}),

@@ -37,7 +37,7 @@ func testRequestsForMarks(t *testing.T, earlier bool) {
 	network := memnet.New()
 	changed := clustertest.WithClientHandler(t.Context(), func(serve wire.Handler) wire.Handler {
 		return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
-			if method == protocol.MethodWatch || method == protocol.MethodMarks {
+			if method == protocol.MethodWatch || method == protocol.MethodPoll || method == protocol.MethodMarks {
 				requests.Add(1)
 			}
 			if earlier && method == protocol.MethodMarks {

@@ -1,0 +1,161 @@
+package client
+
+import (
+	"errors"
+	"runtime"
+	"slices"
+	"sync"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/rpc"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
+)
+
+// sharedPoll waits for the changes of many watches on one connection with a few MethodPoll
+// requests. See [protocol.PollRequest] for the protocol. It is safe for concurrent use.
+//
+// A connection has at most one sharedPoll, because any request may return any watch's result.
+type sharedPoll struct {
+	client *Client
+	node   string
+	conn   *rpc.Conn
+
+	mu       sync.Mutex
+	waiting  map[uint64]chan<- answer // the resumed watches, by ID
+	unsent   protocol.PollRequest     // resumptions for the next request
+	requests int                      // in flight, or about to be sent
+	starting bool                     // a request is about to be sent, and will take unsent
+}
+
+// The errors with which a sharedPoll answers a watch. Both lead to a MethodWatch request.
+var (
+	errSeparate   = errors.New("the result needs a separate request")
+	errPollFailed = errors.New("the result may be lost") // the watch needs a new ID
+)
+
+// maxResumed limits the watches in one request. The node does not charge a waiting request to the
+// connection's memory if it is smaller than 4 KiB.
+const maxResumed = 200
+
+// sharedPollAt returns the sharedPoll of the open connection to a node, or nil if there is none.
+func (c *Client) sharedPollAt(node string) *sharedPoll {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	a := c.links[node]
+	if a == nil {
+		return nil
+	}
+	select {
+	case <-a.done:
+		return a.poll
+	default:
+		return nil
+	}
+}
+
+// resume requests the changes of a watch after a log index. Exactly one answer is sent to the
+// channel, which must have room for it.
+func (p *sharedPoll) resume(id, after uint64, to chan<- answer) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.waiting[id] = to
+	p.unsent.IDs, p.unsent.After = append(p.unsent.IDs, id), append(p.unsent.After, after)
+	p.startRequest()
+}
+
+// cancel answers a watch with errPollFailed, unless it has been answered already.
+func (p *sharedPoll) cancel(id uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.deliver(id, answer{err: errPollFailed})
+}
+
+// startRequest starts a request if there are unsent resumptions, or too few requests wait at the
+// node. The caller holds mu.
+func (p *sharedPoll) startRequest() {
+	if p.starting || len(p.unsent.IDs) == 0 && p.requests >= min(len(p.waiting), protocol.MaxPolls) {
+		return
+	}
+	if p.starting = p.client.start(p.request); p.starting {
+		p.requests++
+	} else {
+		p.failAll()
+	}
+}
+
+// request sends one request, and passes the results to their watches.
+func (p *sharedPoll) request() {
+	runtime.Gosched() // let the other watches that the same reply has woken resume too
+	reply, replies, err := p.call(p.takeUnsent())
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.requests--
+	// A connection that was closed before the request, for example as idle, is not the node's fault.
+	if len(p.waiting) > 0 && (errors.Is(err, wire.ErrConnLost) || protocol.RetryElsewhere(err)) {
+		p.client.lost(p.node)
+	}
+	if err != nil {
+		p.failAll()
+		return
+	}
+	for _, id := range reply.Separate {
+		p.deliver(id, answer{err: errSeparate})
+	}
+	for i, result := range reply.Results {
+		for _, id := range result.IDs {
+			own := replies[i]
+			own.Commits = slices.Clone(own.Commits) // Next modifies the slice, but not the changes
+			p.deliver(id, answer{reply: own})
+		}
+	}
+	p.startRequest()
+}
+
+func (p *sharedPoll) takeUnsent() (r protocol.PollRequest) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	n := min(len(p.unsent.IDs), maxResumed)
+	r.IDs, p.unsent.IDs = p.unsent.IDs[:n], p.unsent.IDs[n:]
+	r.After, p.unsent.After = p.unsent.After[:n], p.unsent.After[n:]
+	p.starting = false
+	p.startRequest()
+	return r
+}
+
+// call returns the reply to a request, and the decoded form of each of its results.
+func (p *sharedPoll) call(r protocol.PollRequest) (reply protocol.PollReply, replies []protocol.WatchReply, err error) {
+	payload, err := msgpack.Marshal(&r)
+	if err != nil {
+		return reply, nil, err
+	}
+	ctx := p.client.ctx
+	data, _, err := p.client.peers.CallOn(ctx, p.conn, p.node, protocol.MethodPoll, protocol.WithDeadline(ctx, payload))
+	if err != nil {
+		return reply, nil, err
+	}
+	err = msgpackutil.Unmarshal(data, &reply)
+	replies = make([]protocol.WatchReply, len(reply.Results))
+	for i := 0; i < len(replies) && err == nil; i++ {
+		err = msgpackutil.Unmarshal(reply.Results[i].Reply, &replies[i])
+	}
+	return reply, replies, err
+}
+
+// deliver answers a watch, if it still waits. The caller holds mu.
+func (p *sharedPoll) deliver(id uint64, a answer) {
+	if to := p.waiting[id]; to != nil {
+		delete(p.waiting, id)
+		to <- a
+	}
+}
+
+// failAll answers all watches with errPollFailed. The caller holds mu.
+func (p *sharedPoll) failAll() {
+	p.unsent = protocol.PollRequest{}
+	for id := range p.waiting {
+		p.deliver(id, answer{err: errPollFailed})
+	}
+}
