@@ -119,8 +119,12 @@ func (db *DB) grant(ctx context.Context, q lease.Request) (lease.Lease, error) {
 	if err := db.require(ctx, command.LevelLeases); err != nil {
 		return lease.Lease{}, db.wrap(ctx, "begin lease", err)
 	}
-	q.Op = lease.Grant
+	first := lease.FirstCheckOf(ctx)
+	q.Op, q.CheckFirst = lease.Grant, first != nil
 	reply, err := requestLease.at(ctx, db.backend, q)
+	if first != nil {
+		*first = reply.First
+	}
 	return reply.Lease, db.wrap(ctx, "begin lease", err)
 }
 

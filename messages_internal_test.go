@@ -8,6 +8,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/rangehash"
 	"github.com/skiffdb/skiff/internal/kv/reach"
@@ -64,6 +65,7 @@ func TestMessagesStayCompatible(t *testing.T) {
 		new(membership.Hello), new(membership.Process), new(membership.Status), new(storage.Position), new(membership.Change),
 		new(status), new(protocol.ClusterView), new(protocol.ScanRequest), new(protocol.ScanReply), new(Checksum), new([]MemberStatus), new(leveldb.DBStats),
 		new(protocol.HistoryRequest), new(protocol.HistoryReply), new(protocol.WatchRequest), new(protocol.WatchReply), new(protocol.MarksRequest), new(protocol.MarksReply),
+		new(protocol.PollRequest), new(protocol.PollReply), new(lease.Request), new(lease.Reply),
 		new(protocol.HashRequest), new(rangehash.Hash), new(session.Limits), new(reach.Request), new(reach.Reply), new(diskspace.Report),
 	} {
 		fill(reflect.ValueOf(message).Elem())

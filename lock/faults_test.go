@@ -47,7 +47,7 @@ func TestLocksUnderFaults(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, uint64(100+i)))
 			running.Go(func() {
 				for n := 0; working.Err() == nil; n++ {
-					lease(working, t, c, rnd, fmt.Sprintf("lease/%d/%d", i, n))
+					checkLease(working, t, c, rnd, fmt.Sprintf("lease/%d/%d", i, n))
 					leases.add()
 				}
 			})
@@ -172,8 +172,8 @@ func (r *room) write(ctx context.Context, db *skiff.DB, l *lock.Lock) {
 	}
 }
 
-// lease renews a lease for a while by its id, and checks when its key is gone.
-func lease(ctx context.Context, t *testing.T, c *skifftest.Cluster, rnd *rand.Rand, key string) {
+// checkLease renews a lease for a while by its id, and checks when its key is gone.
+func checkLease(ctx context.Context, t *testing.T, c *skifftest.Cluster, rnd *rand.Rand, key string) {
 	db := c.Client()
 	ttl := time.Duration(1000+rnd.IntN(4000)) * time.Millisecond
 	sent := time.Now()

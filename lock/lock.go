@@ -31,6 +31,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
@@ -102,7 +103,8 @@ func take(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) 
 		}
 	}
 	entry := entry{o.Places, o.Value}
-	lease, key, err := queueOf(db).AppendLeased(ctx, o.TTL, prefixOf(name), entry.encode())
+	checked, first := lease.WithFirstCheck(ctx)
+	lease, key, err := queueOf(db).AppendLeased(checked, o.TTL, prefixOf(name), entry.encode())
 	if err != nil {
 		return nil, err
 	}
@@ -115,6 +117,9 @@ func take(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) 
 		}
 	}()
 	l.lease, l.key, l.token = lease, key, command.VersionOf(key)
+	if *first { // later keys sort after this one, so it stays first
+		return l, nil
+	}
 	waiting, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(lease.Context(), func() { cancel(context.Cause(lease.Context())) })()

@@ -111,6 +111,7 @@ func (k *Keeper) Do(ctx context.Context, q Request) (r Reply, err error) {
 	case Grant:
 		if len(q.Name) > 0 {
 			r.Lease, err = t.grantWithKey(ctx, q)
+			r.First = err == nil && q.CheckFirst && k.isFirst(q.Name, r.Lease.Key)
 		} else {
 			r.Lease, err = t.grant(ctx, q.TTL)
 		}

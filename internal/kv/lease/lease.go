@@ -55,12 +55,14 @@ type Request struct {
 	// ID, so the request can be repeated. Leaders before version 0.7.0 return a lease with another ID, and append nothing.
 	Name, Value []byte        `msgpack:",omitempty"`
 	Caller      access.Caller `msgpack:",omitempty"`
+	CheckFirst  bool          `msgpack:",omitempty"` // requests Reply.First
 }
 
 // Reply has the lease that the request was about, or the list.
 type Reply struct {
 	Lease  Lease
 	Leases []Lease
+	First  bool `msgpack:",omitempty"` // see [WithFirstCheck]
 }
 
 // Lease is the status of a lease.

@@ -1,0 +1,69 @@
+package lock_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/kv/lease"
+	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/lock"
+)
+
+// Taking a free lock opens no view, because the leader confirms that the caller is first in the
+// queue. Leaders up to version 0.8.0 do not, and the caller reads the queue.
+func TestFreeLockNeedsNoView(t *testing.T) {
+	for name, oldLeader := range map[string]bool{"current leader": false, "old leader": true} {
+		t.Run(name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				var views atomic.Int64
+				intercepted := clustertest.WithClientHandler(t.Context(), func(serve wire.Handler) wire.Handler {
+					return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+						if method == protocol.MethodOpenView {
+							views.Add(1)
+						}
+						if method == protocol.MethodLease && oldLeader {
+							payload = withoutFirstCheck(t, payload)
+						}
+						return serve(ctx, method, payload)
+					}
+				})
+				c := clustertest.Prepare(t, 1, nil)
+				c.Nodes[0] = c.NewNode(0)
+				clustertest.NoErr(t, c.Node(0).Start(intercepted))
+				c.WaitReady()
+				db := clustertest.Dial(c)
+				for range 3 {
+					views.Store(0)
+					held, err := lock.Take(t.Context(), db, "job", lock.Options{})
+					clustertest.NoErr(t, err)
+					if n := views.Load(); (n > 0) != oldLeader {
+						t.Errorf("taking a free lock opened %d views", n)
+					}
+					_, err = db.WriteIf(t.Context(), nil, held.Condition())
+					clustertest.NoErr(t, err)
+					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					if _, err := lock.Take(ctx, db, "job", lock.Options{}); !errors.Is(err, context.DeadlineExceeded) {
+						t.Errorf("taking a held lock: %v", err)
+					}
+					cancel()
+					leave(t, held)
+				}
+			})
+		})
+	}
+}
+
+// withoutFirstCheck returns a lease request as an old leader decodes it.
+func withoutFirstCheck(t *testing.T, payload []byte) []byte {
+	const deadlineSize = 4
+	var q lease.Request
+	clustertest.NoErr(t, msgpackutil.Unmarshal(payload[deadlineSize:], &q))
+	q.CheckFirst = false
+	return append(payload[:deadlineSize:deadlineSize], clustertest.Marshal(q)...)
+}
