@@ -19,8 +19,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// While nodes crash and links are cut, nobody has a lock while another one may rely on it, no token comes twice, and nobody writes
-// with an old one. No lease ends early, and all end.
+// Under crashes and partitions, a lock never has two valid holders, fencing tokens increase, and
+// writes with an old token fail. Every lease expires, and none expires early.
 func TestLocksUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -54,7 +54,7 @@ func TestLocksUnderFaults(t *testing.T) {
 		}
 		for working.Err() == nil && !t.Failed() {
 			c.Shake(min(5*time.Second, duration))
-			time.Sleep(10 * time.Second) // each new leader gives all leases their whole time again
+			time.Sleep(10 * time.Second) // each new leader restarts the TTL of all leases
 		}
 		running.Wait()
 		time.Sleep(time.Minute)
@@ -84,20 +84,21 @@ func (c *counter) add() {
 	c.n++
 }
 
-// room is what a lock protects.
+// room is the critical section that the lock protects.
 type room struct {
 	t                     *testing.T
 	mu                    sync.Mutex
-	inside                *lock.Lock // who has entered last
+	inside                *lock.Lock // the latest holder
 	token                 uint64
 	visits, lost, refused int
 }
 
-// visit takes the lock for a while. Some processes stand still meanwhile, and go on as if they had it.
+// visit holds the lock for a random time. Some holders simulate a pause, and then continue as if
+// they still held the lock.
 func (r *room) visit(ctx context.Context, c *skifftest.Cluster, rnd *rand.Rand) {
 	db, still := c.Client(), rnd.IntN(4) == 0
 	members := c.Members()
-	if node := c.DB(members[rnd.IntN(len(members))]); node != nil && !still { // it is up
+	if node := c.DB(members[rnd.IntN(len(members))]); node != nil && !still { // the node is running
 		db = node
 	}
 	if still {
@@ -116,7 +117,7 @@ func (r *room) visit(ctx context.Context, c *skifftest.Cluster, rnd *rand.Rand) 
 	r.enter(l)
 	stay := time.Duration(rnd.IntN(3000)) * time.Millisecond
 	if still {
-		_ = db.Close() // nobody renews the lease
+		_ = db.Close() // stops the lease's keep-alives
 		time.Sleep(3 * stay)
 	}
 	select {
@@ -130,7 +131,7 @@ func (r *room) visit(ctx context.Context, c *skifftest.Cluster, rnd *rand.Rand) 
 	r.leave(l)
 	closing, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_ = l.Close(closing) // otherwise it ends by itself
+	_ = l.Close(closing) // otherwise the lease expires
 }
 
 func (r *room) leave(l *lock.Lock) {

@@ -13,18 +13,19 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Holder is a process that has a lock.
+// Holder is a process that holds a lock.
 type Holder struct {
 	Value []byte // see [Options.Value]
 	key   string
 }
 
-// Holders returns the holders of a lock, in the order in which they got it, and again after each change. In an election, the only
-// holder is the elected process. The loop ends after an error, and with that of ctx.
+// Holders yields the holders of a lock in the order in which they acquired it, first the current
+// list and then a new list after each change. In an election, the only holder is the leader. The
+// sequence stops after yielding an error, which includes ctx's error when ctx is done.
 func Holders(ctx context.Context, db *skiff.DB, name string) iter.Seq2[[]Holder, error] {
 	return func(yield func([]Holder, error) bool) {
 		f := follower{queue: queueOf(db), prefix: prefixOf(name)}
-		for err := skiff.ErrCompacted; errors.Is(err, skiff.ErrCompacted); { // the node was away for long
+		for err := skiff.ErrCompacted; errors.Is(err, skiff.ErrCompacted); { // the node was offline for too long
 			if err = f.follow(ctx, yield); err != nil && !errors.Is(err, skiff.ErrCompacted) {
 				yield(nil, err)
 			}
@@ -32,7 +33,7 @@ func Holders(ctx context.Context, db *skiff.DB, name string) iter.Seq2[[]Holder,
 	}
 }
 
-// follower returns the holders of a lock.
+// holderWatcher tracks the holders of a lock.
 type follower struct {
 	queue  *skiff.DB
 	prefix []byte
@@ -40,7 +41,7 @@ type follower struct {
 	last   []Holder
 }
 
-// follow returns nil when the loop has ended.
+// follow yields the holders after each change. It returns nil if the caller leaves the loop.
 func (f *follower) follow(ctx context.Context, yield func([]Holder, error) bool) error {
 	first := true
 	for commit, err := range f.queue.Watch(ctx, util.BytesPrefix(f.prefix)) {
@@ -56,7 +57,7 @@ func (f *follower) follow(ctx context.Context, yield func([]Holder, error) bool)
 			return err
 		}
 		if f.begun && slices.EqualFunc(now, f.last, func(a, b Holder) bool { return a.key == b.key }) {
-			continue // somebody else has begun or ceased to wait
+			continue // only the waiters have changed
 		}
 		if f.begun, f.last = true, now; !yield(now, nil) {
 			return nil

@@ -10,18 +10,19 @@
 //
 // # Paused processes
 //
-// A process can be paused for longer than its lock lasts, for example because its machine is suspended. It does not notice, and
-// continues as if it had the lock, although another process has it. No lock over a network can prevent that. So the system that the
-// lock protects has to refuse late requests:
-//
+// A process can be paused for longer than its lock's TTL, for example because its machine is
+// suspended. It then continues as if it held the lock, although another process holds it. No
+// distributed lock can prevent that, so the protected system must reject late requests:
 //   - For data in the cluster, write with [Lock.Condition].
-//   - For any other system, send [Lock.Token] along. The system then refuses a token that is lower than the greatest one so far.
+//   - For any other system, send the fencing token, [Lock.Token]. That system must reject a token
+//     that is lower than the highest it has seen.
 //
-// A process that is not paused needs neither: [Lock.Context] ends before another process can have the lock, unless the lock's lease is
-// ended from outside, for example by `skiff lease revoke`.
+// A process that is never paused needs neither. [Lock.Context] is cancelled before another process
+// can acquire the lock, unless the lock's lease is revoked externally, for example by `skiff lease
+// revoke`.
 //
-// Locks are stored in the extension "user/lock", see [skiff.DB.Extension]. So a client needs the right to write the users' keys that
-// begin with the lock's name.
+// Locks are stored in the extension "user/lock", see [skiff.DB.Extension]. A client therefore needs
+// write permission for the user keys that begin with the lock's name.
 package lock
 
 import (
@@ -35,41 +36,48 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// ErrTaken means that other processes have the lock.
+// ErrTaken means that other processes hold the lock.
 var ErrTaken = errors.New("lock: others have it")
 
-// Options are the options of [Take] and [Try]. The zero value is a lock for one process.
+// Options configures [Take] and [Try]. The zero value is an exclusive lock.
 type Options struct {
-	// TTL is how long the lock stays taken after the process has died or cannot reach the cluster any more. Default 15 s, at least
-	// 1 s. With a short one, an election of the cluster's leader can cost the lock.
+	// TTL is how long the lock stays held after the process has died or lost contact with the
+	// cluster. The default is 15 s, and the minimum is 1 s. With a short TTL, the lock can expire
+	// during a Raft leader election.
 	TTL time.Duration
-	// Places is the number of processes that can have the lock at the same time. Default 1. All of them should give the same number.
-	// While they do not, nobody shares the lock with more than it has asked for.
+	// Places is the number of semaphore permits: how many processes can hold the lock at the same
+	// time. The default is 1. All callers should use the same number. If they differ, each holder's
+	// limit is respected.
 	Places int
 	// Value describes the holder to other processes, for example by its address. See [Holders].
 	Value []byte
 }
 
-// Lock is a lock that this process has, or one of its [Options.Places]. It is safe for concurrent use. The caller must close it.
+// Lock is a held lock, or one permit of a semaphore, see [Options.Places]. It is safe for
+// concurrent use. The caller must close it.
 type Lock struct {
 	lease *skiff.Lease
-	queue *skiff.DB // without the lease
+	queue *skiff.DB // not bound to the lease
 	key   []byte
 	token uint64
 }
 
-// Take waits until the process has the lock. Processes get it in the order of their calls. The error is that of ctx when it ends, or
-// one of [skiff.DB.NewLease], [skiff.DB.Append] and [skiff.DB.Watch].
+// Take blocks until it acquires the lock. Callers acquire it in the order of their calls. Take
+// returns ctx's error if ctx is done, or an error from [skiff.DB.NewLease], [skiff.DB.Append] or
+// [skiff.DB.Watch].
 //
-// When ctx ends, the error does not say whether others have the lock, or whether the cluster has no quorum. [Try] does.
+// If ctx expires, the error does not say whether the lock was held or the cluster had no quorum.
+// [Try] distinguishes the two.
 //
-// Take may be called concurrently. On one connection of [skiff.Dial], 256 calls can wait; further ones fail with [skiff.ErrRejected].
+// Take may be called concurrently. On one connection of [skiff.Dial], 256 calls can wait; further
+// calls fail with [skiff.ErrRejected].
 func Take(ctx context.Context, db *skiff.DB, name string, o Options) (*Lock, error) {
 	return acquire(ctx, db, name, o, true)
 }
 
-// Try takes the lock if it is free. If others have it, or come first in its queue, the error is [ErrTaken]. Try does not wait for them, but
-// it waits for a leader until ctx ends, as all methods with a context do. Other errors are those of [Take].
+// Try acquires the lock if it is free. It returns [ErrTaken] if other processes hold the lock or
+// are ahead in its queue. Try does not wait for them, but it does wait for a Raft leader until ctx
+// is done. Its other errors are the same as for [Take].
 func Try(ctx context.Context, db *skiff.DB, name string, o Options) (*Lock, error) {
 	return acquire(ctx, db, name, o, false)
 }
@@ -89,7 +97,8 @@ func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait boo
 		if !errors.Is(err, skiff.ErrLeaseEnded) || ctx.Err() != nil {
 			return l, err
 		}
-		// The cluster could not be reached for so long that the place in the queue is lost.
+		// The lease expired while the cluster was unreachable, which removed the queue entry. Queue
+		// again.
 	}
 }
 
@@ -97,7 +106,8 @@ func take(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) 
 	// Stale reads may lack the key that is written below.
 	l := &Lock{queue: queueOf(db).WithConsistency(skiff.LinearizableReads)}
 	if !wait {
-		// A try that cannot succeed must not enter the queue: the next one would find it there, and fail, too.
+		// A Try that cannot succeed must not enter the queue, or its entry would make the next Try
+		// fail too.
 		if now, err := holders(ctx, l.queue, prefixOf(name)); err != nil || len(now) >= o.Places {
 			return nil, cmp.Or(err, ErrTaken)
 		}
@@ -110,10 +120,10 @@ func take(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) 
 	}
 	defer func() {
 		if lease.Context().Err() != nil && ctx.Err() == nil {
-			err = skiff.ErrLeaseEnded // whatever else that has caused
+			err = skiff.ErrLeaseEnded // the cause of any other error
 		}
 		if err != nil {
-			_ = lease.Close(ctx) // who comes after should not have to wait for its end
+			_ = lease.Close(ctx) // so that later callers need not wait for it to expire
 		}
 	}()
 	l.lease, l.key, l.token = lease, key, command.VersionOf(key)
@@ -129,18 +139,19 @@ func take(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) 
 	return l, nil
 }
 
-// Context returns a context that ends before another process can have this place, and when the lock is closed. See [skiff.Lease.Context].
+// Context returns a context that is cancelled when the lock is closed, and before another process
+// can acquire this lock or permit. See [skiff.Lease.Context].
 func (l *Lock) Context() context.Context { return l.lease.Context() }
 
-// Token returns the fencing token. Each later holder of the same lock has a greater one.
+// Token returns the fencing token. Each later holder of the same lock has a greater token.
 func (l *Lock) Token() uint64 { return l.token }
 
-// Condition returns the condition that this place in the lock is still taken, for [skiff.DB.WriteIf]. If it is not, the write fails with
-// [skiff.ErrConflict].
+// Condition returns a condition for [skiff.DB.WriteIf] that holds as long as this lock or permit is
+// held. Otherwise the write fails with [skiff.ErrConflict].
 func (l *Lock) Condition() skiff.Condition {
 	return l.queue.Also(nil, skiff.IfVersion(l.key, l.token))
 }
 
-// Close releases the lock, also if ctx has ended, see [skiff.Lease.Close]. After an error, it stays taken for [Options.TTL] at most. It may
-// be called more than once.
+// Close releases the lock, even if ctx is already done, see [skiff.Lease.Close]. After an error,
+// the lock is released when [Options.TTL] expires. Close may be called more than once.
 func (l *Lock) Close(ctx context.Context) error { return l.lease.Close(ctx) }

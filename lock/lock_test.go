@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Those who wait get the lock one after the other, in the order in which they came.
+// Waiters acquire the lock one at a time, in FIFO order.
 func TestOrder(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -57,8 +57,8 @@ func TestOrder(t *testing.T) {
 	})
 }
 
-// Callers of one process that ask at the same moment get different tokens, although their writes share log entries. Each later holder
-// has a greater one. Handles with stale reads do, too.
+// Concurrent callers in one process receive increasing tokens, although their writes share log
+// entries. That also holds for handles with stale reads.
 func TestTokensOfManyCallers(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
@@ -83,7 +83,7 @@ func TestTokensOfManyCallers(t *testing.T) {
 	})
 }
 
-// A semaphore has as many holders as places. Others see who they are.
+// A semaphore has at most as many holders as permits, and Holders lists them.
 func TestPlaces(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1, rareHeartbeats)
@@ -150,7 +150,7 @@ func leave(t *testing.T, l *lock.Lock) {
 	}
 }
 
-// While processes give different numbers of places, nobody shares the lock with more than it expects.
+// If callers set different numbers of permits, each holder's limit is respected.
 func TestDifferentPlaces(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -167,7 +167,7 @@ func TestDifferentPlaces(t *testing.T) {
 			}()
 			time.Sleep(time.Second)
 		}
-		for _, want := range []int{2, 1, 1, 1} { // after each that leaves
+		for _, want := range []int{2, 1, 1, 1} { // before each release
 			time.Sleep(time.Hour)
 			if len(took) != want {
 				t.Fatalf("%d have got the lock, want %d", len(took), want)
@@ -179,7 +179,8 @@ func TestDifferentPlaces(t *testing.T) {
 	})
 }
 
-// A process that cannot reach the cluster loses its lock. Its context ends first, and what it writes with its condition is refused.
+// A partitioned holder loses its lock. Its context is cancelled first, and its conditional writes
+// are rejected.
 func TestHolderIsCutOff(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
@@ -213,7 +214,7 @@ func TestHolderIsCutOff(t *testing.T) {
 	})
 }
 
-// A program gives its lock back when it ends, with a context that has ended, too.
+// Close releases the lock even with a cancelled context, as during a program's shutdown.
 func TestCloseAtTheEnd(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
@@ -239,7 +240,8 @@ func TestCloseAtTheEnd(t *testing.T) {
 	})
 }
 
-// Who waits keeps its place while its node is away for longer than the others keep the history.
+// A waiter keeps its position in the queue while its node is partitioned, even if the other nodes
+// truncate their logs past it.
 func TestWaitAtNodeThatIsAway(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -281,7 +283,8 @@ func TestWaitAtNodeThatIsAway(t *testing.T) {
 	})
 }
 
-// Who gives up leaves the queue at once, and locks whose names begin alike have nothing to do with each other.
+// A waiter that times out leaves the queue at once. Locks are independent even if one name is a
+// prefix of the other.
 func TestQueuesAreSeparate(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		take := func(ctx context.Context, name string) (*lock.Lock, error) {
@@ -310,8 +313,9 @@ func TestQueuesAreSeparate(t *testing.T) {
 	})
 }
 
-// Copies of a process that were resumed from one memory can draw the same random numbers. The lock that one of them takes stays its own,
-// if another one asks later, or for another lock.
+// Clones of a process that were resumed from one memory snapshot can draw the same random numbers.
+// One clone keeps its lock if another clone requests the same lock later, or a different lock at
+// the same time.
 func TestCopiesOfAProcess(t *testing.T) {
 	for name, second := range map[string]struct {
 		lock  string

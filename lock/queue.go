@@ -18,16 +18,18 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// A lock is a queue of keys that begin with its name, each of which lives as long as a lease. The first ones have the lock.
+// A lock is a queue of keys that begin with the lock's name. Each key is attached to its caller's
+// lease. The keys at the head of the queue are the holders.
 
-// suffixLen is the length of what [skiff.DB.Append] adds to a key.
+// suffixLen is the length of the suffix that [skiff.DB.Append] adds to a key.
 const suffixLen = 20
 
 func queueOf(db *skiff.DB) *skiff.DB { return db.Extension(keyspace.LockExtension) }
 
 func prefixOf(name string) []byte { return append([]byte(name), 0) }
 
-// isIn reports whether a key that begins with a prefix is of that lock, and not of one with a longer name.
+// belongsTo reports whether a key with a lock's prefix belongs to that lock, and not to a lock with
+// a longer name.
 func isIn(key, prefix []byte) bool { return len(key) == len(prefix)+suffixLen }
 
 // entry is the value of a key in the queue.
@@ -50,7 +52,8 @@ func decodeEntry(b []byte) (entry, error) {
 	return entry{int(places), bytes.Clone(b[n:])}, nil
 }
 
-// awaitTurn returns nil when the lock has one of its places. If it has none yet, and must not wait, the error is ErrTaken.
+// awaitTurn waits until the caller holds the lock. If wait is false, it returns ErrTaken instead of
+// waiting.
 func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, places int, wait bool) error {
 	first, err := l.beforeCheaply(ctx, prefix, places)
 	for err == nil && first != nil {
@@ -62,8 +65,9 @@ func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, places int, wait bo
 	return err
 }
 
-// beforeCheaply is before for a lock that is probably free: that needs no message to the leader. If an old state has the lock's key, and not too
-// many before it, that holds from then on, since the queue only grows behind the key.
+// blockerOptimistic is like blocker, but first tries a stale read, which needs no request to the
+// leader. If a stale state contains the caller's key and shows it as a holder, the caller is still
+// a holder, because new keys are only appended behind it.
 func (l *Lock) beforeCheaply(ctx context.Context, prefix []byte, places int) (first []byte, err error) {
 	first, err = l.beforeIn(ctx, l.queue.WithConsistency(skiff.StaleReads), prefix, places)
 	if err != nil || first != nil {
@@ -72,14 +76,19 @@ func (l *Lock) beforeCheaply(ctx context.Context, prefix []byte, places int) (fi
 	return nil, nil
 }
 
-// before returns nil if the lock has a place, and otherwise the first of the keys that have to leave for that. If those before it have
-// asked for fewer places, the smallest number counts: so each holder shares the lock with as many others as it expects. The error is
-// [skiff.ErrLeaseEnded] if the lock's own key is gone.
+// blocker returns nil if the caller holds the lock. Otherwise it returns the nearest preceding key
+// that blocks the caller: the caller cannot acquire the lock until a key from that one onwards is
+// deleted. The smallest number of permits among those keys and the caller applies, so that each
+// holder's limit is respected.
+//
+// For example, with the queue a b c d and two permits each, the blocker of d is b.
+//
+// The error is [skiff.ErrLeaseEnded] if the caller's own key is gone.
 func (l *Lock) before(ctx context.Context, prefix []byte, places int) (first []byte, err error) {
 	return l.beforeIn(ctx, l.queue, prefix, places)
 }
 
-// beforeIn is before for what a handle reads.
+// blockerIn is like blocker, but reads through the given handle.
 func (l *Lock) beforeIn(ctx context.Context, queue *skiff.DB, prefix []byte, places int) (first []byte, err error) {
 	err = read(ctx, queue, &util.Range{Start: prefix, Limit: append(bytes.Clone(l.key), 0)}, func(it iterator.Iterator) error {
 		first, err = l.firstBefore(it, prefix, places)
@@ -89,7 +98,7 @@ func (l *Lock) beforeIn(ctx context.Context, queue *skiff.DB, prefix []byte, pla
 }
 
 func (l *Lock) firstBefore(it iterator.Iterator, prefix []byte, places int) (first []byte, err error) {
-	// Former holders leave deleted keys, which First passes several times as fast as Prev.
+	// Former holders leave tombstones, which First skips several times as fast as Prev.
 	if it.First() && bytes.Equal(it.Key(), l.key) {
 		return nil, nil
 	}
@@ -112,8 +121,9 @@ func (l *Lock) firstBefore(it iterator.Iterator, prefix []byte, places int) (fir
 	return nil, it.Error()
 }
 
-// read calls fn with an iterator, again if that is lost with its node, or if the client has too many open. So the locks of a client wait
-// for each other.
+// read calls fn with an iterator. It retries if the iterator's node fails, or if the client has too
+// many open iterators. In the second case, the client's lock calls wait for each other instead of
+// failing.
 func read(ctx context.Context, queue *skiff.DB, keys *util.Range, fn func(iterator.Iterator) error) error {
 	for {
 		it := queue.WithContext(ctx).NewIterator(keys, nil)
@@ -130,12 +140,13 @@ func read(ctx context.Context, queue *skiff.DB, keys *util.Range, fn func(iterat
 	}
 }
 
-// awaitChange returns the result of before when that is not first any more. It watches only the keys from there on: when somebody
-// leaves the queue, only as many others wake up as the lock has places.
+// awaitChange waits until the result of blocker differs from first, and returns that result. It
+// watches only the keys from first up to the caller's key, so a release wakes only as many waiters
+// as the lock has permits.
 func (l *Lock) awaitChange(ctx context.Context, prefix []byte, places int, first []byte) ([]byte, error) {
 	begun := false
 	for commit, err := range l.queue.Watch(ctx, &util.Range{Start: first, Limit: l.key}) {
-		if errors.Is(err, skiff.ErrCompacted) { // the node was away for long
+		if errors.Is(err, skiff.ErrCompacted) { // the node was offline for too long
 			return l.before(ctx, prefix, places)
 		}
 		if err != nil {
@@ -143,7 +154,7 @@ func (l *Lock) awaitChange(ctx context.Context, prefix []byte, places int, first
 		}
 		next := first
 		switch {
-		case !begun: // what has changed before, the watch does not return
+		case !begun: // the watch does not return earlier changes
 			begun = true
 			next, err = l.before(ctx, prefix, places)
 		case len(commit.Changes) > 0:

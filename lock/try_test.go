@@ -15,7 +15,8 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Try gets a free lock, and ErrTaken only if others have it: without quorum nobody knows that.
+// Try acquires a free lock, and returns ErrTaken only if the lock is held. Without a quorum it
+// cannot know that, and returns another error.
 func TestTry(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
@@ -52,7 +53,8 @@ func TestTry(t *testing.T) {
 	})
 }
 
-// A try that fails writes nothing. In the queue, it would make the next one fail, so that with many of them nobody got a free lock.
+// A failed Try writes nothing. Its queue entry would make the next Try fail, so frequent calls
+// could all fail on a free lock.
 func TestFailedTryStaysOutOfTheQueue(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
@@ -82,7 +84,7 @@ func TestFailedTryStaysOutOfTheQueue(t *testing.T) {
 	})
 }
 
-// A client can take thousands of free locks at once, more than it may have iterators.
+// A client can take thousands of free locks at once, which exceeds its limit of open iterators.
 func TestManyLocksOfOneClient(t *testing.T) {
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -43,7 +43,7 @@ func RemoveWaiters(ctx context.Context, db *skiff.DB, name string, value []byte)
 	return nil
 }
 
-// queued is an entry with its key.
+// queueEntry is an entry with its key.
 type queued struct {
 	entry
 	key []byte
@@ -66,8 +66,8 @@ func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []q
 	return entries, err
 }
 
-// blockersOf returns conditions under which the entry after those ahead is still waiting, and nil
-// if it is a holder. The rule is that of [Lock.before].
+// blockersOf returns the conditions under which the entry that follows ahead is still a waiter, or
+// nil if it is a holder. It applies the same rule as [Lock.blocker].
 func blockersOf(ahead []queued, places int) (blockers []skiff.Condition) {
 	for _, e := range slices.Backward(ahead) {
 		blockers = append(blockers, skiff.IfPresent(e.key))

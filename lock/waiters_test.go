@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// enqueue appends entries such as "a2", with the value "a" and 2 places, and returns their keys.
+// enqueue appends entries such as "a2", with the value "a" and 2 permits, and returns their keys.
 func enqueue(t *testing.T, db *skiff.DB, name, entries string) (keys [][]byte) {
 	t.Helper()
 	for e := range strings.FieldsSeq(entries) {
@@ -53,7 +53,8 @@ func TestRemoveWaiters(t *testing.T) {
 	})
 }
 
-// The holder leaves at each step of the call. Its successor is removed before that, or not at all.
+// The holder releases the lock at each step of RemoveWaiters. Its successor is removed before the
+// release, or not at all.
 func TestRemoveWaitersWhileHolderLeaves(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		const delay = 10 * time.Millisecond

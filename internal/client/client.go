@@ -1,10 +1,10 @@
-// Package client is a client of a cluster: it sends requests to the nodes, and follows changes of
-// the membership and of the leader.
+// Package client is the remote client of a cluster. It sends requests to the nodes, and tracks the
+// membership and the leader.
 //
-// Reads go to one node, the node in use. Writes go to the leader, if there is a connection to it,
-// and otherwise through the node in use. If that node is lost, stops or cannot help, the client
-// switches to the next one and repeats the request there. All requests but writes are idempotent,
-// and writes are applied at most once because of their sessions.
+// Reads go to the current node. Writes go to the leader if the client has a connection to it, and
+// otherwise to the current node, which forwards them. If the current node is unreachable, stops or
+// cannot serve a request, the client fails over to the next node and retries there. Retries are
+// safe: sessions deduplicate writes, and all other requests are idempotent.
 package client
 
 import (
@@ -28,25 +28,26 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Config configures a Client. All fields but Pinned, Discover and Security are required.
+// Config configures a Client. All fields are required unless their comment says otherwise.
 type Config struct {
-	Nodes []string // canonical addresses; at least one without Discover
-	// Discover finds canonical addresses to ask, with an error if some may be missing; nil if there is no such source.
+	Nodes []string // canonical addresses; may be empty if Discover is set
+	// Discover returns canonical addresses of possible nodes, and an error if the list may be
+	// incomplete. It may be nil.
 	Discover  func(context.Context) ([]string, error)
-	Pinned    bool // use no other nodes, and send writes through the node in use
+	Pinned    bool // optional: use only Nodes, and send writes to the current node
 	Transport rpc.Transport
 	Security  *secure.Layer // nil without TLS
 	Token, As string        // see wire.Preface; may be empty
-	Timeout   time.Duration // of connecting, and of a request without data
-	Idle      time.Duration // after which a connection is closed
-	Patience  time.Duration // how long Connect retries while nobody listens, and AwaitView while no view closes
+	Timeout   time.Duration // for a dial, and for a request without data
+	Idle      time.Duration // idle time after which a connection is closed
+	Patience  time.Duration // how long Connect retries unreachable nodes, and AwaitView waits for a view to close
 	RetryWait time.Duration // see session.RetryPolicy
 	// RetryCount is the maximum number of retries, 0 for no limit.
 	RetryCount int
 }
 
-// Client is a client of a cluster. Keys are names, see package keyspace. Errors are those of
-// packages session, protocol and below, and those of goleveldb. It is safe for concurrent use.
+// Client is a client of a cluster. Its keys are stored names, see package keyspace. It returns the
+// errors of goleveldb and of packages errs, session and protocol. It is safe for concurrent use.
 type Client struct {
 	config    Config
 	ctx       context.Context
@@ -54,33 +55,33 @@ type Client struct {
 	peers     *rpc.Pool
 	retry     session.RetryPolicy
 	writer    *session.Writer
-	large     *session.Writer // for large writes, which wait for others at the leader
-	polite    *session.Writer // for writes in the background
+	large     *session.Writer // for large writes, which the leader queues
+	polite    *session.Writer // for background (low-priority) writes
 	turnCalls protocol.TurnCalls
 	timeout   time.Duration // see Config.Timeout
 	pinned    bool
 	given     []string       // Config.Nodes
-	stale     chan struct{}  // has a token when follow should ask for the members
-	wg        sync.WaitGroup // background goroutines; grows under mu
-	cluster   *cluster       // shared with the children
+	stale     chan struct{}  // signalled to make followMembers refresh the member list
+	wg        sync.WaitGroup // background goroutines; add to it only under mu
+	cluster   *cluster       // shared with the clients that As returns
 	marks     *marks
 	slots     viewSlots
 
 	mu        sync.Mutex
-	nodes     []string             // known addresses; reads go to the first
-	strangers map[string]bool      // those that belonged to another cluster when last asked
-	damaged   map[string]time.Time // when a view has met damage at a node
-	asked     string               // the node of the latest request; "" if it was lost since
-	leader    string               // writes go there; "" if unknown
-	direct    time.Time            // the client does not connect to the leader earlier, see Spread
+	nodes     []string             // known addresses; the first is the current node
+	strangers map[string]bool      // nodes that belonged to another cluster at the last dial
+	damaged   map[string]time.Time // when a view read corrupt data, by node
+	asked     string               // node of the latest request; "" after a failover from it
+	leader    string               // receives writes; "" if unknown
+	direct    time.Time            // earliest time to dial the leader, see Spread
 	links     map[string]*connecting
-	children  map[string]*Client // made by As
+	children  map[string]*Client // created by As, by role
 
-	lastView   atomic.Uint64 // the latest id of a view; the client assigns them
-	answerTime atomic.Int64  // the latest round trip, as a time.Duration
+	lastView   atomic.Uint64 // last ID that the client assigned to a view or watch
+	answerTime atomic.Int64  // latest round-trip time, as a time.Duration
 }
 
-// New returns a client. [Client.Connect] connects it.
+// New returns a client that is not connected yet, see [Client.Connect].
 func New(o Config) *Client {
 	c := &Client{
 		config: o, damaged: map[string]time.Time{},
@@ -110,7 +111,8 @@ func (c *Client) newWriter(send func(context.Context, []byte) (command.Result, e
 	})
 }
 
-// Close ends the client, with leveldb.ErrClosed for requests under way. It waits for all goroutines.
+// Close closes the client and waits for its goroutines. Requests in flight fail with
+// leveldb.ErrClosed.
 func (c *Client) Close() {
 	c.mu.Lock()
 	c.cancel(leveldb.ErrClosed)
@@ -130,8 +132,8 @@ func (c *Client) Close() {
 	c.peers.Close()
 }
 
-// As returns a client that may do only what c and a role may both do. It has connections of its own,
-// and is closed with c.
+// As returns a client whose permissions are the intersection of c's and a role's. The new client
+// has its own connections, and is closed with c.
 func (c *Client) As(role string) *Client {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -162,8 +164,8 @@ func (c *Client) As(role string) *Client {
 	return child
 }
 
-// endSession ends the session of a writer, so that short-lived clients do not fill the cluster's table
-// of sessions. If that fails, the session expires by itself.
+// endSession closes a writer's session, so that short-lived clients do not fill the cluster's
+// session table. If the request fails, the session expires later.
 func (c *Client) endSession(w *session.Writer) {
 	if end := w.EndSession(); end != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), min(c.timeout, time.Second))
@@ -172,7 +174,8 @@ func (c *Client) endSession(w *session.Writer) {
 	}
 }
 
-// start runs fn in a goroutine until the client ends. Close waits for it. It returns false if the client is closed.
+// start runs fn in a goroutine that Close waits for. It returns false, without running fn, if the
+// client is closed.
 func (c *Client) start(fn func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -183,11 +186,12 @@ func (c *Client) start(fn func()) bool {
 	return true
 }
 
-// Go runs fn in a goroutine, with a context that ends when the client closes. Close waits for it.
+// Go runs fn in a goroutine, unless the client is closed. Close cancels fn's context and waits for
+// fn.
 func (c *Client) Go(fn func(context.Context)) { c.start(func() { fn(c.ctx) }) }
 
-// background runs a short request in a goroutine. Only Close waits for it. It returns false if
-// the client is closed.
+// background is like Go for a short request: fn's context also expires after Config.Timeout. It
+// returns false if the client is closed.
 func (c *Client) background(fn func(context.Context)) bool {
 	return c.start(func() {
 		ctx, cancel := context.WithTimeout(c.ctx, c.timeout)
@@ -196,8 +200,8 @@ func (c *Client) background(fn func(context.Context)) bool {
 	})
 }
 
-// tokenClusterID returns the cluster's id for tokens. If the client does not know it yet, it asks
-// for it in the background.
+// tokenClusterID returns the cluster ID for write tokens. If the ID is not known yet, it returns
+// zero and triggers a refresh in the background.
 func (c *Client) tokenClusterID() wire.ClusterID {
 	id := c.cluster.known()
 	if id.IsZero() {
@@ -206,7 +210,7 @@ func (c *Client) tokenClusterID() wire.ClusterID {
 	return id
 }
 
-// signal puts a token into a channel that has room for one.
+// signal does a non-blocking send on a channel with capacity 1.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -16,7 +16,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// A read whose connection is lost each time, before or after it was sent, returns errs.ErrUnreachable.
+// A read that loses its connection, before or after the request was sent, returns
+// errs.ErrUnreachable.
 func TestReadWithoutReplyIsUnreachable(t *testing.T) {
 	for _, lost := range []error{wire.ErrConnLost, wire.ErrNotSent} {
 		c := New(Config{Nodes: []string{"node"}, Pinned: true, RetryWait: time.Millisecond, RetryCount: 2})
@@ -24,7 +25,7 @@ func TestReadWithoutReplyIsUnreachable(t *testing.T) {
 		attempts := 0
 		err := c.repeat(t.Context(), func(context.Context, string) error {
 			if attempts++; attempts > 1 {
-				return errs.ErrUnreachable // has less information
+				return errs.ErrUnreachable // less informative than the first error
 			}
 			return fmt.Errorf("%w: %w", lost, syscall.ECONNRESET)
 		})
@@ -34,7 +35,8 @@ func TestReadWithoutReplyIsUnreachable(t *testing.T) {
 	}
 }
 
-// endsWith is a context that ends when a connection fails. Its Done channel stays open.
+// expiresWithConn is a context whose Err reports a timeout once a connection has failed. Its Done
+// channel stays open.
 type endsWith struct {
 	context.Context
 	conn *rpc.Conn
@@ -47,14 +49,14 @@ func (c endsWith) Err() error {
 	return nil
 }
 
-// If the context ends and the connection is lost at the same time, a read in a view returns the
-// error of the context.
+// A read in a view returns the context's error if the context expires and the connection fails at
+// the same time.
 func TestViewReadWithEndedContextAndLostConnection(t *testing.T) {
 	near, far := net.Pipe()
 	conn := rpc.NewConn(near, rpc.MaxRequests, errs.ContextError)
 	defer conn.Close()
 	go func() {
-		_, _ = far.Read(make([]byte, 1)) // of the request
+		_, _ = far.Read(make([]byte, 1)) // wait for the request
 		_ = far.Close()
 	}()
 	c := New(Config{Nodes: []string{"node"}, Pinned: true})
@@ -66,7 +68,7 @@ func TestViewReadWithEndedContextAndLostConnection(t *testing.T) {
 	}
 }
 
-// The client keeps the addresses that it was given, the node in use, and the order of the others. It
+// A new member list keeps the configured addresses, the current node and the failover order, and
 // drops former members.
 func TestLearn(t *testing.T) {
 	for _, test := range []struct {

@@ -10,15 +10,15 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// cluster is the id of the cluster that a client uses. Once the client has learned it, it never
-// changes: another cluster at the same addresses, founded after all nodes have lost their data, has
-// neither the keys nor the sessions that the client knows. Connections to it are refused, see package
+// clusterIdentity holds the ID of the client's cluster, which never changes once it is known. If
+// all nodes lose their data and bootstrap a new cluster at the same addresses, that cluster has
+// neither the client's keys nor its sessions. Connections to it are therefore refused, see package
 // rpc. It is safe for concurrent use.
 type cluster struct {
 	id atomic.Pointer[wire.ClusterID]
 }
 
-// known returns the id, zero while it is not known.
+// known returns the ID, or zero if it is not known yet.
 func (c *cluster) known() wire.ClusterID {
 	if id := c.id.Load(); id != nil {
 		return *id
@@ -26,8 +26,8 @@ func (c *cluster) known() wire.ClusterID {
 	return wire.ClusterID{}
 }
 
-// is reports whether a node with this id, zero if it knows none, can belong to the cluster. The first
-// id becomes that of the cluster.
+// accepts reports whether a node with this cluster ID may belong to the cluster. A zero ID means
+// that the node has none yet, and is accepted. The first non-zero ID becomes the cluster's ID.
 func (c *cluster) is(id wire.ClusterID) bool {
 	if id.IsZero() {
 		return true
@@ -36,8 +36,8 @@ func (c *cluster) is(id wire.ClusterID) bool {
 	return c.known() == id
 }
 
-// useless makes the error of an attempt to connect one after which no other attempt can help: all
-// nodes know the same access tokens, and all known nodes may belong to another cluster.
+// classifyDialError marks a dial error as permanent if no retry can succeed. That is the case if
+// the access token was refused, or if all known nodes belong to another cluster.
 func (c *Client) useless(node string, err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -15,9 +15,9 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc"
 )
 
-// Connect finds a node that answers, and learns the other members from it. From then on the client
-// uses nodes of that cluster only, and follows its membership. Connect closes the connections to the other addresses, which could be
-// of another cluster.
+// Connect finds a reachable node and fetches the member list from it. The client then uses only
+// nodes of that cluster, and tracks its membership. Connect closes the connections to the other
+// addresses, which could belong to another cluster.
 func (c *Client) Connect(ctx context.Context) error {
 	places, found, answer, err := c.findNode(ctx)
 	if err != nil {
@@ -39,8 +39,9 @@ func (c *Client) Connect(ctx context.Context) error {
 	return nil
 }
 
-// findNode returns the first good answer, the addresses that were asked, and the position of the one that answered. Programs
-// are often started together with their database, so it tries again while the cluster may start, for Config.Patience.
+// findNode returns the addresses that it tried, the index of the first usable node, and that node's
+// reply. Programs often start together with their database, so findNode retries for Config.Patience
+// while the errors suggest that the cluster is starting.
 func (c *Client) findNode(ctx context.Context) (places []string, found int, answer protocol.ClusterView, err error) {
 	begun := time.Now()
 	for try := 0; ; try++ {
@@ -50,7 +51,7 @@ func (c *Client) findNode(ctx context.Context) (places []string, found int, answ
 		switch {
 		case found >= 0:
 			return places, found, answer, nil
-		case ctx.Err() != nil && err != nil: // the errors of this attempt say only that
+		case ctx.Err() != nil && err != nil: // this attempt's errors only repeat ctx's error
 			return nil, 0, answer, fmt.Errorf("%w; last attempt: %w", errs.ContextError(ctx), err)
 		}
 		err = errors.Join(append(failures, failed)...)
@@ -63,11 +64,11 @@ func (c *Client) findNode(ctx context.Context) (places []string, found int, answ
 	}
 }
 
-// maxDiscovered is the number of discovered addresses that are used, above that of any cluster.
+// maxDiscovered limits the number of discovered addresses. It exceeds the size of any cluster.
 const maxDiscovered = 256
 
-// discover returns the addresses from Config.Discover that are not given. An error is ErrUnreachable: the source may know
-// some later.
+// discover returns the addresses from Config.Discover that are not in Config.Nodes. Its error is
+// ErrUnreachable, because a later lookup may succeed.
 func (c *Client) discover(ctx context.Context) ([]string, error) {
 	if c.config.Discover == nil {
 		return nil, nil
@@ -84,7 +85,8 @@ func (c *Client) discover(ctx context.Context) ([]string, error) {
 	return all[:min(len(all), maxDiscovered)], nil
 }
 
-// rediscover asks for the members at the discovered addresses. Only those of the cluster that the client knows count.
+// rediscover fetches the member list from a discovered address. It ignores a reply from another
+// cluster.
 func (c *Client) rediscover() {
 	places, err := c.discover(c.ctx)
 	if err != nil {
@@ -95,20 +97,21 @@ func (c *Client) rediscover() {
 		return
 	}
 	c.mu.Lock()
-	c.nodes = append([]string{places[found]}, c.nodes...) // learn keeps it, and those of the rest that are members
+	c.nodes = append([]string{places[found]}, c.nodes...) // updateMembers keeps the first node
 	c.mu.Unlock()
 	c.learn(answer)
 }
 
-// mayStart reports whether the errors of the addresses can be those of a cluster that starts, or is silent for a while.
+// mayBeStarting reports whether the errors are consistent with a cluster that is starting or
+// briefly unresponsive.
 func mayStart(failures []error) bool {
 	return slices.ContainsFunc(failures, func(err error) bool { return rpc.NobodyThere(err) || rpc.Silent(err) }) &&
 		!slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, errs.ErrPeerRefused) })
 }
 
-// firstAnswer asks the addresses in order, see [rpc.First], and returns the first good answer and the
-// position of its address. If there is none, found is -1, and failures has the error of each address that
-// was asked.
+// firstAnswer probes the addresses in order, see [rpc.First], and returns the index and the reply
+// of the first usable node. If no node is usable, found is -1, and failures holds the error of each
+// probed address.
 func (c *Client) firstAnswer(ctx context.Context, places []string) (found int, answer protocol.ClusterView, failures []error) {
 	var first sync.Once
 	found = -1
@@ -125,7 +128,8 @@ func (c *Client) firstAnswer(ctx context.Context, places []string) (found int, a
 	return found, answer, failures
 }
 
-// introduction asks a node about its cluster. The error says why the client cannot use the node.
+// probe requests a node's view of its cluster. The error explains why the client cannot use the
+// node.
 func (c *Client) introduction(ctx context.Context, node string) (protocol.ClusterView, error) {
 	d, err := c.askCluster(ctx, node)
 	if err == nil && d.Waiting != "" && !c.pinned {

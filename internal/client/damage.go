@@ -11,10 +11,10 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// damageMemory is how long a client remembers that a view has met damage at a node.
+// damageMemory is how long a client remembers that a view read corrupt data at a node.
 const damageMemory = time.Hour
 
-// repeatRead is repeat, and tries a read that meets damage once at each node.
+// readWithFailover is like withFailover, but also retries after ErrCorrupt, once per node.
 func (c *Client) repeatRead(ctx context.Context, attempt func(ctx context.Context, node string) error) error {
 	var damaged []string
 	for {
@@ -33,10 +33,12 @@ func (c *Client) repeatRead(ctx context.Context, attempt func(ctx context.Contex
 	}
 }
 
-// viewDamaged is called when a view that was opened at a time has met damage at its node. It makes
-// the client use another node. If there is one to try, the error also matches ErrViewLost, so that
-// callers which can begin again do so. That happens once per node: a view that was opened after the
-// damage was known had no better place.
+// viewDamaged fails over from a node at which a view has read corrupt data, and returns the read's
+// error. opened is when the view was opened.
+//
+// If a node without known corruption remains, the error also matches ErrViewLost, which makes
+// callers retry with a new view. That happens once per node: if the view was opened after the
+// corruption was known, the client had no better node.
 func (c *Client) viewDamaged(node string, opened time.Time, err error) error {
 	c.lost(node)
 	c.mu.Lock()

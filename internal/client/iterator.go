@@ -13,40 +13,41 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 )
 
-// firstPieceBytes is the size of the first fetch of an iterator, and of the first one after First, Last and Seek. Each further
-// one is twice as large, up to protocol.MaxScanBytes, so that both a single key and a full scan are cheap.
+// firstPageBytes is the size of an iterator's first page, and of the first page after First, Last
+// or Seek. The size doubles with each page up to protocol.MaxScanBytes, so that both a single key
+// and a full scan are cheap.
 const firstPieceBytes = 16 << 10
 
-// iterator iterates over a remote view and fetches one piece at a time. It behaves like
-// goleveldb's iterators; like them, it is not safe for concurrent use.
+// iterator iterates over a remote view, one page at a time. It behaves like goleveldb's iterators,
+// and is not safe for concurrent use.
 type iterator struct {
 	util.BasicReleaser
 	view    *View
 	context func() context.Context
 	slice   util.Range
-	keys    bool // only, without values
+	keys    bool // request keys without values
 
-	// piece has consecutive pairs in ascending order. at is the index of the current one.
+	// page holds consecutive pairs in ascending order. at is the index of the current pair.
 	piece       []protocol.Pair
-	first, last bool // whether the piece has the first and the last pair of the range
+	first, last bool // whether the page contains the range's first and last pair
 	at          int
 	where       iteratorPlace
 	pieceBytes  int
-	ahead       *prefetch // of the pairs after the piece; nil if they were not requested
+	ahead       *prefetch // request for the next page; nil if none is in flight
 	err         error
 }
 
-// scanned is the result of one request for a piece.
+// scanResult is the result of a request for one page.
 type scanned struct {
 	pairs []protocol.Pair
-	more  bool // the range can have further pairs
+	more  bool // the range may have more pairs
 	err   error
 }
 
-// prefetch is a request that is under way while the caller uses the piece before it.
+// prefetch is a request for the next page, which runs while the caller reads the current page.
 type prefetch struct {
 	cancel context.CancelFunc
-	result chan scanned // has room for it
+	result chan scanned // buffered
 }
 
 type iteratorPlace uint8
@@ -64,15 +65,16 @@ func (it *iterator) usable() bool {
 	return it.err == nil
 }
 
-// fetch loads a piece from the start of r, or from its end if backward is set, and moves to the
+// fetch loads a page from the start of r, or from its end if backward is set, and moves to the
 // first pair in that direction.
 func (it *iterator) fetch(r util.Range, backward bool) bool {
 	it.cancelPrefetch()
 	return it.enter(it.scan(it.context(), r, backward, it.pieceBytes), r, backward)
 }
 
-// fetchNext moves to the first pair after the piece. Once pieces have their full size, the node reads the following one while the
-// caller works. Before that, callers often stop early, and the node would read in vain.
+// fetchNext moves to the first pair after the current page. Once pages have reached their maximum
+// size, it also prefetches the following page. Prefetching earlier would often waste a read,
+// because many callers stop early.
 func (it *iterator) fetchNext() bool {
 	r, long := it.rest(), it.pieceBytes == protocol.MaxScanBytes
 	s, ok := it.prefetched()
@@ -86,7 +88,7 @@ func (it *iterator) fetchNext() bool {
 	return ok
 }
 
-// rest returns the range after the piece, which begins with the smallest key after its last one.
+// rest returns the part of the iterator's range that follows the current page.
 func (it *iterator) rest() util.Range {
 	return util.Range{Start: append(slices.Clone(it.piece[len(it.piece)-1].Key), 0), Limit: it.slice.Limit}
 }
@@ -105,7 +107,8 @@ func (it *iterator) beginPrefetch() {
 	}
 }
 
-// prefetched waits for the piece after this one, if it was requested. If that has failed, the caller repeats it and gets a current error.
+// prefetched waits for the prefetched page. ok is false if there was no prefetch or it failed. The
+// caller then sends the request again, so that any error is current.
 func (it *iterator) prefetched() (s scanned, ok bool) {
 	if it.ahead == nil {
 		return s, false
@@ -122,7 +125,7 @@ func (it *iterator) cancelPrefetch() {
 	}
 }
 
-// enter moves to the first pair, in the direction of the scan, of a piece of r.
+// enter makes a page of r the current page, and moves to its first pair in the scan direction.
 func (it *iterator) enter(s scanned, r util.Range, backward bool) bool {
 	if s.err != nil {
 		it.err = s.err
@@ -141,21 +144,22 @@ func (it *iterator) enter(s scanned, r util.Range, backward bool) bool {
 	return len(it.piece) > 0 || it.leave(end)
 }
 
-// take moves within the piece.
+// take moves to a pair of the current page.
 func (it *iterator) take(at int) bool {
 	it.view.renew()
 	it.at, it.where = at, onPair
 	return true
 }
 
-// leave moves beyond the first or last pair.
+// leave moves before the first pair or after the last pair.
 func (it *iterator) leave(to iteratorPlace) bool {
 	it.cancelPrefetch()
 	it.piece, it.where = nil, to
 	return false
 }
 
-// scan requests a piece of about size bytes. It uses no field that changes, so it can run beside moves.
+// scan requests a page of about size bytes. It reads only immutable fields, so it may run
+// concurrently with other methods.
 func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size int) scanned {
 	payload, err := msgpack.Marshal(&protocol.ScanRequest{View: it.view.id, Range: r, Backward: backward, MaxBytes: size, KeysOnly: it.keys})
 	if err != nil {
@@ -169,13 +173,13 @@ func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size 
 	if err != nil {
 		return scanned{err: err}
 	}
-	for _, p := range pairs { // keyspace.Space.Key depends on it
+	for _, p := range pairs { // keyspace.Space.Key requires keys within the range
 		if bytes.Compare(p.Key, r.Start) < 0 || r.Limit != nil && bytes.Compare(p.Key, r.Limit) >= 0 {
 			return scanned{err: fmt.Errorf("%w: a reply has key %.100q, which is outside of the range", protocol.ErrMalformed, p.Key)}
 		}
 		size -= protocol.ScanSize(p.Key, p.Value)
 	}
-	return scanned{pairs: pairs, more: size <= 0 || it.keys} // of keys alone, the client does not know what the values have counted
+	return scanned{pairs: pairs, more: size <= 0 || it.keys} // omitted values count towards size, and their lengths are unknown
 }
 
 func (it *iterator) First() bool {

@@ -12,19 +12,20 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 )
 
-// marks gets the progress marks of a client's idle watches: one request to a node for all that have waited there for long. The
-// requests of the watches go on waiting meanwhile, so a mark takes a tenth of the time that a reply and a request of its own take.
+// progressPoller fetches progress notifications for a client's idle watches, with one request per
+// node for all watches that are due. The watches' long polls stay open. A notification thus costs a
+// tenth of what a reply and a new long poll would cost.
 type marks struct {
 	client *Client
 
 	mu      sync.Mutex
 	watches map[*Watch]struct{}
-	asked   map[string]bool // nodes with a request under way: a silent one holds up only its own watches
+	asked   map[string]bool // nodes with a request in flight; an unresponsive node delays only its own watches
 	running bool
-	changed chan struct{} // has a token when a watch may need a mark earlier than the others
+	changed chan struct{} // signalled when a watch may be due earlier than run expects
 }
 
-// mark is what a node says of one watch.
+// notification is a node's report on the progress of one watch.
 type mark struct {
 	node  string
 	place feed.Place
@@ -32,10 +33,11 @@ type mark struct {
 	stale bool
 }
 
-// idle is a watch whose loop waits. A mark is for this wait alone: it proves that there was nothing new after the wait began.
+// idleWatch identifies one wait of a watch for changes. A notification is valid only for that wait:
+// it proves that nothing has changed since the wait began.
 type idle struct {
 	watch *Watch
-	id    uint64 // at the node
+	id    uint64 // the watch's ID at the node
 	wait  uint64
 }
 
@@ -43,7 +45,7 @@ func newMarks(c *Client) *marks {
 	return &marks{client: c, watches: map[*Watch]struct{}{}, asked: map[string]bool{}, changed: make(chan struct{}, 1)}
 }
 
-// add gets marks for a watch until remove is called. It returns the number of watches.
+// add fetches notifications for a watch until remove is called. It returns the number of watches.
 func (m *marks) add(w *Watch) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -64,7 +66,7 @@ func (m *marks) remove(w *Watch) {
 	delete(m.watches, w)
 }
 
-// run asks for the marks until there are no watches.
+// run requests notifications until no watch is left.
 func (m *marks) run() {
 	for {
 		wait, ok := m.untilDue()
@@ -80,14 +82,14 @@ func (m *marks) run() {
 					m.ask(node, idle)
 				})
 			}
-		case <-m.changed: // a new watch may want marks more often
+		case <-m.changed: // a new watch may have a shorter interval
 		case <-m.client.ctx.Done():
 		}
 		due.Stop()
 	}
 }
 
-// untilDue returns in which time a watch may want a mark. ok is false if run has to end.
+// untilDue returns the time until the next watch may be due. ok is false if run must exit.
 func (m *marks) untilDue() (wait time.Duration, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -99,8 +101,9 @@ func (m *marks) untilDue() (wait time.Duration, ok bool) {
 	return wait, m.running
 }
 
-// due returns the watches to ask for, by node, and notes that the nodes are asked. Those that are due soon come along with one that
-// is, and so remain together.
+// due returns the watches that need a notification, by node, and marks those nodes as having a
+// request in flight. A node's watches that are due within half their interval are included, so that
+// their schedules converge.
 func (m *marks) due() map[string][]idle {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -120,15 +123,16 @@ func (m *marks) due() map[string][]idle {
 	return due
 }
 
-// answered ends a request to a node.
+// answered records that the request to a node has completed.
 func (m *marks) answered(node string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.asked, node)
-	signal(m.changed) // others there may be due earlier than run expects
+	signal(m.changed) // the node's other watches may be due already
 }
 
-// ask gets the marks of watches at one node. Nodes before version 0.7.0 do not know the request, and return marks by themselves.
+// request fetches the notifications for the watches at one node. Nodes before version 0.7.0 reject
+// the request, and send notifications in reply to the long polls instead.
 func (m *marks) ask(node string, watches []idle) {
 	var request protocol.MarksRequest
 	patience := time.Hour
@@ -145,7 +149,7 @@ func (m *marks) ask(node string, watches []idle) {
 	data, err := m.client.askOne(ctx, node, protocol.MethodMarks, payload)
 	var reply protocol.MarksReply
 	if err != nil || msgpackutil.Unmarshal(data, &reply) != nil || !reply.Stale && len(reply.States) != len(watches) {
-		return // if the node is lost, the watches notice it by themselves
+		return // the long polls detect a failed node themselves
 	}
 	for n, i := range watches {
 		result := mark{node: node, stale: reply.Stale, place: feed.Place{Index: reply.Index, Hash: reply.Hash}}
@@ -158,7 +162,8 @@ func (m *marks) ask(node string, watches []idle) {
 	}
 }
 
-// untilDue returns in which time the watch may want a mark. For those at the asked nodes, it is too early to tell.
+// untilDue returns the time until the watch may need a notification. It returns the full interval
+// if the watch is not waiting, or if a request to its node is in flight.
 func (w *Watch) untilDue(asked map[string]bool) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -168,7 +173,8 @@ func (w *Watch) untilDue(asked map[string]bool) time.Duration {
 	return time.Until(w.due)
 }
 
-// wants returns the node that can give the watch a mark, "" if it needs none by then.
+// nodeIfDue returns the watch's node if the watch needs a notification by the given time, and
+// otherwise "".
 func (w *Watch) wants(by time.Time) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -178,7 +184,7 @@ func (w *Watch) wants(by time.Time) string {
 	return w.at
 }
 
-// asked returns the current wait, for which a mark is requested.
+// beginNotification schedules the next notification, and returns the current wait.
 func (w *Watch) asked(now time.Time) idle {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -186,12 +192,12 @@ func (w *Watch) asked(now time.Time) idle {
 	return idle{w, w.id, w.waits}
 }
 
-// give ends a wait with a mark, unless it has ended already.
+// notify completes a wait with a notification, unless the wait is over.
 func (w *Watch) give(wait uint64, m mark) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.idle && w.waits == wait {
 		w.idle = false
-		w.marked <- m // there is room: wait has emptied it
+		w.marked <- m // does not block: wait has drained the channel
 	}
 }

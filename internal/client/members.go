@@ -15,21 +15,21 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// FollowEvery is the longest interval at which a client asks for the members. Each client has
-// another one, between half of it and this, so that clients which were started together do not ask
+// FollowEvery is the longest interval between a client's requests for the member list. Each client
+// picks a random interval from half of it upwards, so that clients that start together do not ask
 // together.
 const FollowEvery = 30 * time.Second
 
-// nameless is the interval while a cluster that is being founded has no id yet: without the id, the
-// client would not notice that another cluster takes its place.
+// bootstrapInterval replaces that interval while a bootstrapping cluster has no ID yet. Without the
+// ID, the client would not notice if another cluster replaced it.
 const nameless = time.Second
 
-// follow updates the members while the client is in use. It also switches to another node if the
-// current one does not answer, since callers may have too little time to notice it.
+// followMembers refreshes the member list while the client is in use. It also fails over from an
+// unresponsive node, because the callers' deadlines may be too short to detect one.
 func (c *Client) follow() {
-	var seen uint64 // calls, up to its own latest
+	var seen uint64 // peers.Uses after the last refresh
 	interval := FollowEvery/2 + rand.N(FollowEvery/2)
-	var looked time.Time // for members at discovered addresses
+	var looked time.Time // time of the last rediscover
 	for failures, unanswered := 0, 0; ; {
 		wait := interval
 		if c.cluster.known().IsZero() {
@@ -55,11 +55,11 @@ func (c *Client) follow() {
 		switch {
 		case err == nil && c.learn(v):
 			failures = 0
-		case err == nil: // connected before the client knew its cluster
+		case err == nil: // a node of another cluster, dialled before the ID was known
 			c.peers.HangUp(node)
 			c.lost(node)
 		case c.ctx.Err() == nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, wire.ErrConnLost)):
-			c.lost(node) // which also makes follow ask the next node
+			c.lost(node) // also triggers a refresh at the next node
 			_ = session.RetryPolicy{Wait: c.retry.Wait}.Pause(c.ctx, failures, nil)
 			failures++
 		}
@@ -67,9 +67,9 @@ func (c *Client) follow() {
 	}
 }
 
-// learn updates the known nodes. It keeps the addresses in Config.Nodes, the node in use, and the
-// order, in which the client tries the nodes. It reports whether v is of the client's cluster; if not,
-// it changes nothing.
+// updateMembers updates the known nodes from a node's reply. It keeps the addresses in
+// Config.Nodes, the current node and the failover order. If v describes another cluster, it changes
+// nothing and returns false.
 func (c *Client) learn(v protocol.ClusterView) bool {
 	if !c.cluster.is(v.ClusterID) {
 		return false
@@ -98,16 +98,16 @@ func knowsMembers(v protocol.ClusterView) bool {
 	return len(v.Members) > 0 && (v.Node == "" || slices.Contains(v.Members, v.Node)) // old nodes send no Node
 }
 
-// FindMembers switches to a node with a usable member list, if the node in use has none. It reports
-// whether the node in use has one then.
+// FindMembers switches to a node with a usable member list, unless the current node has one. It
+// reports whether the current node has a usable list afterwards.
 func (c *Client) FindMembers(ctx context.Context) bool {
 	node := c.Node()
 	v, err := c.askCluster(ctx, node)
 	return err == nil && knowsMembers(v) || c.switchFrom(ctx, node, v.Leader)
 }
 
-// switchFrom leaves a node without a usable member list for another known node or the leader, and
-// reports whether one of them has such a list.
+// switchFrom switches from the node empty, which has no usable member list, to another known node
+// or the leader. It reports whether it found a node with a usable list.
 func (c *Client) switchFrom(ctx context.Context, empty, leader string) (switched bool) {
 	c.mu.Lock()
 	others := slices.DeleteFunc(slices.Clone(c.nodes), func(a string) bool { return a == empty })
@@ -127,7 +127,7 @@ func (c *Client) switchFrom(ctx context.Context, empty, leader string) (switched
 	return switched
 }
 
-// prefer makes node the one in use.
+// prefer makes node the current node.
 func (c *Client) prefer(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -135,7 +135,7 @@ func (c *Client) prefer(node string) {
 	c.nodes = append([]string{node}, others...)
 }
 
-// Node returns the address of the node in use.
+// Node returns the address of the current node.
 func (c *Client) Node() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,7 +143,7 @@ func (c *Client) Node() string {
 }
 
 // inUse returns the node of the latest request. For a client that only writes, that is the leader,
-// so that it needs no other connection.
+// so refreshing the member list needs no second connection.
 func (c *Client) inUse() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -156,7 +156,8 @@ func (c *Client) using(node string) {
 	c.asked = node
 }
 
-// lost switches to the next node, unless another request has already done so.
+// failOver makes the next node the current node, unless another request has already left the failed
+// node.
 func (c *Client) lost(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -170,18 +171,18 @@ func (c *Client) lost(node string) {
 		c.nodes = append(c.nodes[1:len(c.nodes):len(c.nodes)], node)
 		signal(c.stale)
 	} else if c.config.Discover != nil {
-		signal(c.stale) // which finds others
+		signal(c.stale) // makes followMembers discover other nodes
 	}
 }
 
-// known returns how many nodes the client knows.
+// nodeCount returns the number of known nodes.
 func (c *Client) known() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.nodes)
 }
 
-// hasOthers reports whether the client knows another node than the one in use.
+// hasOthers reports whether the client knows more than one node.
 func (c *Client) hasOthers() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,20 +10,20 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc"
 )
 
-// A client may not reach each member: a node can be down, or have an address that is not routable
-// from the client, as behind a port forward. Then connecting ends with a timeout. So a request
-// waits for a connection only for a moment if there is another node. The dial continues in the
-// background, for later requests.
+// Some members may be unreachable: a node can be down, or its address may not be routable from the
+// client, for example behind a port forward. Dialling such a node takes until the timeout. So if
+// the client knows other nodes, a request waits only briefly for a connection. The dial continues
+// in the background for later requests.
 
-// connecting is an attempt to connect to a node, with its result.
+// dialAttempt is an attempt to connect to a node, and its result.
 type connecting struct {
-	done chan struct{} // closed when the rest is set
+	done chan struct{} // closed when the other fields are set
 	conn *rpc.Conn
 	poll *sharedPoll // nil if err is set
 	err  error
 }
 
-// over reports whether a new attempt is due.
+// needsRetry reports whether the attempt has failed, or its connection is no longer usable.
 func (a *connecting) over() bool {
 	select {
 	case <-a.done:
@@ -33,8 +33,8 @@ func (a *connecting) over() bool {
 	}
 }
 
-// reach returns the connection to a node, and opens one if necessary. It returns an error after
-// patience has passed.
+// connTo returns the connection to a node, and dials if necessary. It returns ErrUnreachable if the
+// dial takes longer than wait.
 func (c *Client) reach(ctx context.Context, node string, patience time.Duration) (*rpc.Conn, error) {
 	a := c.connecting(node)
 	select {
@@ -61,7 +61,8 @@ func notYetReached(node string) error {
 	return fmt.Errorf("%w: %s: no connection yet", errs.ErrUnreachable, node)
 }
 
-// connecting returns the current attempt to connect to a node. It begins a new one if necessary.
+// currentDial returns the current attempt to connect to a node, and starts a new attempt if
+// necessary.
 func (c *Client) connecting(node string) *connecting {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,7 +78,7 @@ func (c *Client) connecting(node string) *connecting {
 	}
 	c.wg.Go(func() {
 		defer close(a.done)
-		a.conn, a.err = c.peers.Conn(c.ctx, node) // has a timeout of its own
+		a.conn, a.err = c.peers.Conn(c.ctx, node) // has its own timeout
 		if a.err = c.useless(node, a.err); a.err == nil {
 			a.poll = &sharedPoll{client: c, node: node, conn: a.conn, waiting: map[uint64]chan<- answer{}}
 		}
@@ -85,8 +86,8 @@ func (c *Client) connecting(node string) *connecting {
 	return a
 }
 
-// denied makes the refusal of an access token an ErrDenied. All nodes know the same tokens, so
-// another attempt is useless.
+// denied converts a refused access token to ErrDenied. All nodes know the same tokens, so a retry
+// cannot succeed.
 func denied(err error) error {
 	if errors.Is(err, rpc.ErrToken) {
 		return errs.WithCause(errs.ErrDenied, err)
@@ -94,13 +95,14 @@ func denied(err error) error {
 	return err
 }
 
-// patience returns how long a request waits for a connection to a node: a moment, longer if nodes
-// answer slowly, and until the attempt has ended if there is no other node.
+// dialWait returns how long a request waits for a connection. With other nodes to try, that is
+// rpc.Stagger or three round trips, whichever is longer. Otherwise the request waits for the dial's
+// result.
 func (c *Client) patience() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.nodes) > 1 {
 		return max(rpc.Stagger, 3*time.Duration(c.answerTime.Load()))
 	}
-	return 2 * c.timeout // more than an attempt takes
+	return 2 * c.timeout // longer than any dial
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
-// The consistency of a read is a byte of the protocol, see the public type Consistency.
+// The parameter cons is the read consistency as encoded in the protocol, see skiff.Consistency.
 
 // Get returns the value and the version of a key.
 func (c *Client) Get(ctx context.Context, cons byte, key []byte, _ *opt.ReadOptions) ([]byte, uint64, error) {
@@ -28,17 +28,17 @@ func (c *Client) TimeOf(ctx context.Context, cons byte, version uint64) (int64, 
 	return protocol.DecodeTime(reply, err)
 }
 
-// Property returns a property of the goleveldb of the node in use.
+// Property returns a goleveldb property of the current node's state store.
 func (c *Client) Property(ctx context.Context, name string) (string, error) {
 	reply, err := c.Call(ctx, protocol.MethodProperty, []byte(name))
 	return string(reply), err
 }
 
-// CheckToken returns session.ErrDenied unless a role has an access token.
+// CheckToken returns errs.ErrDenied unless an access token, given by its hash, belongs to a role.
 func (c *Client) CheckToken(ctx context.Context, hash access.Token) error {
 	_, err := c.Call(ctx, protocol.MethodCheckToken, hash[:])
 	if protocol.IsUnknown(err, protocol.MethodCheckToken) {
-		return nil // an earlier version, whose callers have every right until the cluster checks them
+		return nil // before version 0.7.0; the token is checked only when the cluster enforces permissions
 	}
 	return err
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc"
 )
 
-// Call sends an idempotent request to the node in use, and to the next one if that is lost.
+// Call sends an idempotent request to the current node, and fails over if necessary.
 func (c *Client) Call(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
 	err = c.repeat(ctx, func(ctx context.Context, node string) (err error) {
 		reply, err = c.askOne(ctx, node, method, payload)
@@ -25,8 +25,8 @@ func (c *Client) Call(ctx context.Context, method byte, payload []byte) (reply [
 	return reply, err
 }
 
-// read is Call for reads, which other nodes may answer sooner: it switches to the next node if one
-// gives up because it is behind the leader.
+// read is Call for reads. It also fails over if a node times out, for example because it lags
+// behind the leader, or if the node's data is corrupt.
 func (c *Client) read(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
 	err = c.repeatRead(ctx, func(ctx context.Context, node string) (err error) {
 		reply, err = c.askOne(ctx, node, method, payload)
@@ -35,7 +35,7 @@ func (c *Client) read(ctx context.Context, method byte, payload []byte) (reply [
 	return reply, err
 }
 
-// Ask sends a request and decodes the reply, both in msgpack.
+// Ask is Call with a request and a reply in msgpack.
 func (c *Client) Ask(ctx context.Context, method byte, request, reply any) error {
 	payload, err := msgpack.Marshal(request)
 	if err != nil {
@@ -48,8 +48,8 @@ func (c *Client) Ask(ctx context.Context, method byte, request, reply any) error
 	return msgpackutil.Unmarshal(data, reply)
 }
 
-// Change changes the membership or the leader. After an attempt that may have had an effect it sets
-// Again, so that a change which was already made is no error.
+// Change changes the membership or transfers the leadership. After an attempt that may have taken
+// effect, it sets ch.Again, so that the retry succeeds if the change is already made.
 func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 	again := false
 	return c.repeat(ctx, func(ctx context.Context, node string) error {
@@ -59,7 +59,7 @@ func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 			return err
 		}
 		_, err = c.askOne(ctx, node, protocol.MethodAdmin, payload)
-		// A node that waits to be added to a cluster has changed nothing, and another one may.
+		// A node that still waits for admission has changed nothing, so Again stays unset.
 		answer := protocol.DecodeError(err)
 		waits := errors.Is(answer, errs.ErrNotMember) && errors.Is(answer, errs.ErrNoLeader)
 		again = again || !waits && !errors.Is(err, errs.ErrUnreachable) && !errors.Is(err, errs.ErrPeerRefused)
@@ -67,7 +67,8 @@ func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 	})
 }
 
-// askOne sends a request to one node, once.
+// callNode sends a request to one node, without failover. It redials once if the connection was
+// closed before the request was sent.
 func (c *Client) askOne(ctx context.Context, node string, method byte, payload []byte) ([]byte, error) {
 	for again := false; ; again = true {
 		conn, err := c.reach(ctx, node, c.patience())
@@ -82,9 +83,9 @@ func (c *Client) askOne(ctx context.Context, node string, method byte, payload [
 	}
 }
 
-// repeat calls attempt with one node after the other, until it succeeds or returns an error that
-// other nodes would return too. It needs no context that ends with the client: Close ends the
-// connections, and so each attempt.
+// withFailover calls attempt with one node after another. It returns on success, after an error
+// that every node would return, when ctx is done, or when the retries are used up. ctx need not be
+// cancelled with the client: Close closes the connections, which fails every attempt.
 func (c *Client) repeat(ctx context.Context, attempt func(ctx context.Context, node string) error) error {
 	if ctx.Err() != nil {
 		return errs.ContextError(ctx)

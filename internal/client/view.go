@@ -24,27 +24,27 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// View is the client's side of a view that a node holds open. It implements txn.View and is safe
-// for concurrent use.
+// View is the client's handle for a read view that a node holds open. It implements txn.View and is
+// safe for concurrent use.
 type View struct {
 	client *Client
 	node   string
-	conn   *rpc.Conn // when it is closed, the node closes the view
+	conn   *rpc.Conn // the node closes the view with this connection
 	id     uint64
 	opened time.Time
-	index  uint64       // of the last log entry in the view
-	users  atomic.Int64 // iterators, and the snapshot or transaction itself
-	slot   bool         // it holds one of client.slots
+	index  uint64       // last log index in the view
+	users  atomic.Int64 // reference count: iterators, and the snapshot or transaction
+	slot   bool         // whether the view holds one of client.slots
 
-	reminder *time.Timer // sets due, after RenewView
+	reminder *time.Timer // sets due after RenewView
 	due      atomic.Bool // the next call of renew sends a request
 }
 
-// RenewView is the interval of requests that keep a view open while an iterator uses pairs that it
-// already has. Without them the node would close the view as idle.
+// RenewView is the interval of keep-alive requests for a view while an iterator reads buffered
+// pairs. Without them, the node would close the view as idle.
 const RenewView = 10 * time.Second
 
-// renew is called for each pair that an iterator takes from the pairs that it already has.
+// renew sends a keep-alive if one is due. An iterator calls it for each buffered pair.
 func (v *View) renew() {
 	if !v.due.Load() || !v.due.CompareAndSwap(true, false) { // cheaper than reading the clock
 		return
@@ -55,8 +55,8 @@ func (v *View) renew() {
 	})
 }
 
-// View opens a view on a node. It lives as long as the connection to that node: afterwards its error
-// is errs.ErrViewLost.
+// View opens a read view at the current node. Once the connection to that node is closed, reads in
+// the view fail with errs.ErrViewLost.
 func (c *Client) View(ctx context.Context, cons byte) (*View, error) {
 	var v *View
 	err := c.repeatRead(ctx, func(ctx context.Context, node string) (err error) {
@@ -95,7 +95,8 @@ func (c *Client) openView(ctx context.Context, node string, cons byte) (*View, e
 	return v, nil
 }
 
-// useConn returns the connection to a node. It is not closed as idle before its Release.
+// useConn returns the connection to a node. The connection is not closed as idle until the caller
+// calls its Release method.
 func (c *Client) useConn(ctx context.Context, node string) (*rpc.Conn, error) {
 	c.peers.CountUse()
 	for {
@@ -147,7 +148,7 @@ func (v *View) Has(ctx context.Context, key []byte, _ *opt.ReadOptions) (bool, e
 	return protocol.DecodeBool(v.call(ctx, protocol.MethodViewHas, v.withID(key)))
 }
 
-// Hash requests a hash of the pairs from the beginning of a range of names on, see package rangehash.
+// Hash returns a hash of the first pairs in a range of names, see package rangehash.
 func (v *View) Hash(ctx context.Context, names util.Range, trim int, size int64) (h rangehash.Hash, err error) {
 	request, err := msgpack.Marshal(&protocol.HashRequest{View: v.id, Range: names, Trim: trim, Size: size})
 	if err != nil {
@@ -160,7 +161,7 @@ func (v *View) Hash(ctx context.Context, names util.Range, trim int, size int64)
 	return h, msgpackutil.Unmarshal(reply, &h)
 }
 
-// Backup requests the piece of a backup after a stored key.
+// Backup returns the piece of a backup that follows a stored key.
 func (v *View) Backup(ctx context.Context, after []byte) (p backup.Piece, err error) {
 	reply, err := v.call(ctx, protocol.MethodBackup, v.withID(after))
 	if err != nil {
@@ -174,7 +175,7 @@ func (v *View) Iterator(ctx func() context.Context, slice *util.Range, _ *opt.Re
 	return v.iterate(ctx, slice, false)
 }
 
-// Keys returns an iterator for which the node leaves values out.
+// Keys returns an iterator for which the node omits the values.
 func (v *View) Keys(ctx func() context.Context, slice *util.Range, _ *opt.ReadOptions) txn.VersionedIterator {
 	return v.iterate(ctx, slice, true)
 }
@@ -188,8 +189,8 @@ func (v *View) iterate(ctx func() context.Context, slice *util.Range, keys bool)
 	return it
 }
 
-// Release closes the view after its last user has released it. It does not wait for the node, which
-// also closes the view when the connection ends.
+// Release drops a reference, and closes the view after the last one. It does not wait for the
+// node's reply. If the request fails, the node closes the view with the connection.
 func (v *View) Release() {
 	if v.users.Add(-1) > 0 {
 		return
@@ -201,6 +202,6 @@ func (v *View) Release() {
 		_, _ = v.conn.Call(ctx, protocol.MethodCloseView, protocol.WithDeadline(ctx, v.withID(nil)))
 	})
 	if !started {
-		v.client.slots.closed(v) // the next in the queue finds the client closed
+		v.client.slots.closed(v) // wakes the next waiter, which finds the client closed
 	}
 }

@@ -14,8 +14,9 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/session"
 )
 
-// viewSlots queues the transactions of a client that exceed the node's limit of open views.
-// Snapshots and iterators take no slot, so the node can still refuse a transaction that has one.
+// viewSlots queues a client's transactions when they exceed the node's limit of open views.
+// Snapshots and iterators take no slot, so the node can still refuse a transaction that holds a
+// slot.
 type viewSlots struct {
 	free       *semaphore.Weighted
 	lastClosed atomic.Pointer[time.Time] // when the client last closed a view of any kind
@@ -23,9 +24,9 @@ type viewSlots struct {
 
 var errNoSlot = fmt.Errorf("waiting for one of this client's %d open snapshots, iterators and transactions to close", protocol.MaxViews)
 
-// AwaitView is View, but waits if the client has too many views open. It waits as long as views
-// keep closing. After Config.Patience without that it returns the node's refusal, because the
-// holders may be waiting for this caller.
+// AwaitView is like View, but waits if the client has too many open views. It waits as long as
+// views keep closing. If no view closes for Config.Patience, it returns the node's refusal, because
+// the views' owners may be waiting for this caller.
 func (c *Client) AwaitView(ctx context.Context, cons byte) (*View, error) {
 	begun := time.Now()
 	left := func() time.Duration {
@@ -47,7 +48,7 @@ func (c *Client) AwaitView(ctx context.Context, cons byte) (*View, error) {
 	return v, err
 }
 
-// await takes a slot, in the order of arrival. It returns false when ctx ends or no time is left.
+// await acquires a slot, in FIFO order. It returns false if ctx is done or no time is left.
 func (s *viewSlots) await(ctx context.Context, left func() time.Duration) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

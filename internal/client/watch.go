@@ -17,9 +17,9 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Watch is the client's side of a watch. The node that serves it keeps it between two requests. If that
-// node is lost, or is cut off from the others, the next one continues after what has arrived. Its methods
-// must not be called concurrently.
+// Watch is the client's side of a watch. It fetches changes by long polling, and the node keeps the
+// watch open between requests. If the node fails or loses contact with the cluster, the watch
+// resumes at the next node, after the last change received. It is not safe for concurrent use.
 type Watch struct {
 	client   *Client
 	progress time.Duration
@@ -31,18 +31,18 @@ type Watch struct {
 	sharing    bool // the request is part of a sharedPoll
 	marked     chan mark
 
-	// Only the current poll uses them:
+	// While a separate request is in flight, only its goroutine uses these fields:
 	request protocol.WatchRequest
-	node    string      // that keeps the watch; "" if none does
+	node    string      // holds the watch open; "" if no node does
 	shared  *sharedPoll // nil if the next request must be a separate one
 
 	mu      sync.Mutex
-	reached feed.Place // after the commits in waiting
-	waits   uint64     // counts the times that Next has begun to wait
-	idle    bool       // Next waits
-	due     time.Time  // when it wants a mark
-	at      string     // the node with the poll's request
-	id      uint64     // of the watch there
+	reached feed.Place // position after the buffered commits
+	waits   uint64     // number of waits that Next has begun
+	idle    bool       // whether Next is waiting
+	due     time.Time  // when the next progress notification is due
+	at      string     // copy of node for the progressPoller
+	id      uint64     // copy of request.ID for the progressPoller
 }
 
 type answer struct {
@@ -50,13 +50,14 @@ type answer struct {
 	err   error
 }
 
-// Watch returns a watch of the ranges of names in a request. It must be closed.
+// Watch returns a watch for the ranges of names in a request. The caller must close it.
 func (c *Client) Watch(r protocol.WatchRequest) *Watch {
 	r.Marks = true
 	return &Watch{client: c, progress: r.Progress, answers: make(chan answer, 1), marked: make(chan mark, 1), request: r}
 }
 
-// Begin begins after a place in the history, or now, and returns where.
+// Begin starts the watch after a position, or at the latest entry if now is set. It returns the
+// start position.
 func (w *Watch) Begin(ctx context.Context, after feed.Place, now bool) (feed.Place, error) {
 	w.reached, w.request.Now, w.request.Begin = after, now, true
 	reply, err := w.ask(ctx)
@@ -64,7 +65,8 @@ func (w *Watch) Begin(ctx context.Context, after feed.Place, now bool) (feed.Pla
 	return w.reach(reply.Place()), err
 }
 
-// reach notes up to where the client has everything. It keeps the hash of a place that the node does not know.
+// advance records that the client has all changes up to p. If p repeats the index without a hash,
+// advance keeps the known hash.
 func (w *Watch) reach(p feed.Place) feed.Place {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -74,8 +76,9 @@ func (w *Watch) reach(p feed.Place) feed.Place {
 	return w.reached
 }
 
-// Next returns the next commit, or one without changes after a while. stale means that the node could
-// not prove that there are no others. All calls must have the same context.
+// Next returns the next commit, or a progress notification, which is a commit without changes.
+// stale means that the node could not confirm that it is up to date. All calls must use the same
+// context.
 func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error) {
 	if len(w.waiting) == 0 {
 		reply, err := w.await(ctx)
@@ -89,11 +92,11 @@ func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 			return feed.Commit{Index: at.Index, Hash: at.Hash}, reply.Stale, nil
 		}
 	}
-	c, w.waiting[0], w.waiting = w.waiting[0], feed.Commit{}, w.waiting[1:] // the caller may drop a large one
+	c, w.waiting[0], w.waiting = w.waiting[0], feed.Commit{}, w.waiting[1:] // do not retain a large commit
 	return c, false, nil
 }
 
-// await returns what comes first: changes, or a progress mark.
+// await returns the next changes or the next progress notification, whichever comes first.
 func (w *Watch) await(ctx context.Context) (protocol.WatchReply, error) {
 	for {
 		watches := w.client.marks.add(w)
@@ -146,7 +149,7 @@ func (w *Watch) accept(a answer) bool {
 	return true
 }
 
-// wait begins a wait for changes or a mark.
+// wait begins a wait for changes or a progress notification.
 func (w *Watch) wait() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -156,7 +159,7 @@ func (w *Watch) wait() {
 		w.due = time.Now().Add(w.progress)
 	}
 	select {
-	case <-w.marked: // for an earlier wait
+	case <-w.marked: // left over from an earlier wait
 	default:
 	}
 }
@@ -181,7 +184,7 @@ func (w *Watch) begin(ctx context.Context, share bool) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	w.cancelPoll = cancel
-	go func() { // end or Next waits for its answer
+	go func() { // await or cancelRequest waits for its answer
 		defer cancel()
 		reply, err := w.ask(ctx)
 		w.answers <- answer{reply, err}
@@ -224,7 +227,7 @@ func (w *Watch) ask(ctx context.Context) (reply protocol.WatchReply, err error) 
 	return reply, err
 }
 
-// leave tells the node that it need not keep the watch any more.
+// closeAtNode asks the node, in the background, to close its side of the watch.
 func (w *Watch) leave() {
 	if w.node == "" {
 		return
@@ -235,14 +238,14 @@ func (w *Watch) leave() {
 	w.client.Go(func(ctx context.Context) { _, _ = w.client.askOne(ctx, node, protocol.MethodCloseWatch, id) })
 }
 
-// Close ends the watch.
+// Close closes the watch.
 func (w *Watch) Close() {
 	w.client.marks.remove(w)
 	w.end()
 	w.leave()
 }
 
-// ClusterID returns the cluster's id.
+// ClusterID returns the cluster's ID, and requests it if it is not known yet.
 func (c *Client) ClusterID(ctx context.Context) (wire.ClusterID, error) {
 	if id := c.cluster.known(); !id.IsZero() {
 		return id, nil
@@ -256,7 +259,7 @@ func (c *Client) ClusterID(ctx context.Context) (wire.ClusterID, error) {
 		if err := msgpackutil.Unmarshal(data, &v); err != nil {
 			return err
 		}
-		if v.ClusterID.IsZero() { // such as one that has lost its disk; another one knows more
+		if v.ClusterID.IsZero() { // for example after the loss of its disk; try another node
 			return fmt.Errorf("%w: the node does not know its cluster yet", errs.ErrNoLeader)
 		}
 		return nil

@@ -29,9 +29,9 @@ func (c *Client) Resolve(ctx context.Context, token session.Token) (session.Rece
 	return c.writer.Resolve(ctx, token)
 }
 
-// send makes one attempt to apply a command. It sends the command to the leader if there is a
-// connection, and otherwise to the node in use, which forwards it. It does not wait for a
-// connection to the leader, whose address may not be reachable from here.
+// send makes one attempt to apply a command. It sends the command to the leader if a connection is
+// open, and otherwise to the current node, which forwards it. It never waits for a dial to the
+// leader, whose address may be unreachable from the client.
 func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 	c.mu.Lock()
 	to, leader, early := c.nodes[0], c.leader, time.Now().Before(c.direct)
@@ -55,12 +55,12 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 	return command.DecodeResult(result)
 }
 
-// Spread is the time over which clients connect to a new leader. If thousands of them connected at
-// once, the leader could do nothing else. Until then, the node in use forwards their writes, so
-// that a client which writes only once never connects to the leader.
+// Spread is the period over which clients spread their dials to a new leader. Thousands of
+// simultaneous dials would overload it. Until a client dials, the current node forwards its writes,
+// so a client that writes only once never connects to the leader.
 const Spread = 4 * time.Second
 
-// follows records the leader. The caller holds mu.
+// setLeader records the leader's address. The caller holds mu.
 func (c *Client) follows(leader string) {
 	if leader == c.leader {
 		return
@@ -68,11 +68,12 @@ func (c *Client) follows(leader string) {
 	c.leader, c.direct = leader, time.Now().Add(rand.N(Spread))
 	if leader != "" && !c.pinned && !slices.Contains(c.nodes, leader) {
 		c.nodes = append(slices.Clip(c.nodes), leader)
-		signal(c.stale) // others may be new, too
+		signal(c.stale) // other members may be new too
 	}
 }
 
-// failedAt chooses the node for the next attempt, and returns the error of this one.
+// failedAt handles a failed write attempt. It fails over if another node may succeed, and returns
+// the attempt's error.
 func (c *Client) failedAt(to string, err error) error {
 	c.mu.Lock()
 	if c.leader == to {
@@ -89,14 +90,15 @@ func (c *Client) failedAt(to string, err error) error {
 	return &session.NodeError{Node: to, Err: protocol.SendError(err)}
 }
 
-// TakeTurn waits for a turn at a key, see internal/kv/txn/keyqueue.
+// TakeTurn waits in the per-key queue of a hot key, and returns the ID of the caller's turn. See
+// internal/kv/txn/keyqueue.
 func (c *Client) TakeTurn(ctx context.Context, key []byte) (uint64, error) {
 	return c.turnCalls.Take(ctx, func() (uint64, error) {
 		return protocol.DecodeTurn(c.askOne(ctx, c.Node(), protocol.MethodTakeTurn, key))
 	})
 }
 
-// EndTurn ends a turn.
+// EndTurn releases a turn to the next caller in its queue.
 func (c *Client) EndTurn(ctx context.Context, id uint64) {
 	_, _ = c.askOne(ctx, c.Node(), protocol.MethodEndTurn, protocol.EncodeTurn(id))
 }

@@ -6,30 +6,33 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// Commit is what one log entry has changed. It is shared between watchers and never changes.
+// Commit holds the changes of one log entry. It is shared between watchers and immutable.
 type Commit struct {
 	_msgpack struct{} `msgpack:",as_array"` //nolint:unused // read by msgpack
 
 	Index   uint64
 	Time    int64 // microseconds since 1970, 0 if not known
 	Changes []Change
-	// Previous means that the changes have the previous values that the state keeps.
+	// Previous means that the changes include the previous values, for the keys for which the state
+	// store retains them.
 	Previous bool
 
-	// Hash is that of the entry, or in a commit without changes that of the last write up to it, see [Place].
-	// It travels beside the commits, because arrays cannot get new fields.
+	// Hash is the entry's hash. In a commit without changes, it is the hash of the last write up to
+	// Index, see [Position]. It is sent separately, because a struct encoded as an array cannot
+	// gain fields.
 	Hash uint64 `msgpack:"-"`
 }
 
-// Place is a place in the history: after an entry. The hash is that of the last write up to there. It differs
-// in another history with as many entries, such as that of a cluster that went on from an older copy of its
-// disks. It is 0 if it is not known, and while some members cannot read it.
+// Position is the point in the history after the entry at Index. Hash identifies the last write up
+// to that entry. It distinguishes histories of equal length, for example after a cluster was rolled
+// back and accepted other writes. Hash is 0 if it is unknown, and while some members run a version
+// that cannot read it.
 type Place struct{ Index, Hash uint64 }
 
-// Place returns the place after a commit.
+// Position returns the position after the commit.
 func (c *Commit) Place() Place { return Place{c.Index, c.Hash} }
 
-// SetHashes sets the hashes of commits that have arrived. Members of earlier versions send none.
+// SetHashes sets the hashes of received commits. Members of earlier versions send no hashes.
 func SetHashes(commits []Commit, hashes []uint64) {
 	for i := range min(len(commits), len(hashes)) {
 		commits[i].Hash = hashes[i]
@@ -44,11 +47,11 @@ type Change struct {
 	Value   []byte
 	Deleted bool
 
-	Previous        []byte // the value before, nil if it was too large
+	Previous        []byte // the previous value; nil if it was too large
 	PreviousVersion uint64 // 0: the key did not exist
 }
 
-// Size returns about how much memory a commit takes.
+// Size returns the approximate memory use of a commit, in bytes.
 func (c *Commit) Size() (n int) {
 	for _, ch := range c.Changes {
 		n += len(ch.Name) + len(ch.Value) + len(ch.Previous) + 128
@@ -56,7 +59,7 @@ func (c *Commit) Size() (n int) {
 	return n
 }
 
-// Part returns the part of a commit in some ranges. It has no changes if there is none.
+// Part returns a commit with only the changes in the ranges. It may have no changes.
 func (c *Commit) Part(ranges []util.Range) Commit {
 	if !slices.ContainsFunc(c.Changes, func(ch Change) bool { return !containsAny(ranges, ch.Name) }) {
 		return *c

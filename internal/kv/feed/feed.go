@@ -1,9 +1,10 @@
-// Package feed is the change feed: it passes changes of the state to watchers, in log order.
+// Package feed is the change feed: it delivers changes of the state to watchers, in log order.
 //
-// The history is the log itself. A [Feed] reads each new entry once, and passes it to the watchers of
-// the keys that it has changed. Watchers that begin in the past share a [pass] over the log, until they
-// have caught up: thousands may come back at once. Only one that is too slow reads the log by itself.
-// What the log no longer has comes from another member.
+// The Raft log is the history. A [Feed] reads each new entry once, and queues it for the watchers
+// of the changed keys. Watchers that start in the past share a [logScanner] until they have caught
+// up, because thousands may reconnect at once. A watcher that consumes too slowly is detached, and
+// reads the log itself. Entries that the local log no longer contains are fetched from another
+// member.
 package feed
 
 import (
@@ -18,16 +19,16 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// ErrCompacted means that the log no longer has an entry.
+// ErrCompacted means that the log no longer contains a required entry.
 var ErrCompacted = errors.New("history compacted")
 
-// ErrUnknownVersion means that a watch is to begin after a version that the history does not have.
+// ErrUnknownVersion means that a watch's start position is not part of this cluster's history.
 var ErrUnknownVersion = errors.New("wrong cursor")
 
-// CompactedError is an ErrCompacted with what is left.
+// CompactedError is an ErrCompacted that says which entries remain.
 type CompactedError struct {
-	Wanted uint64 // the log index of the first entry that is missing
-	Oldest uint64 // the oldest one that some reachable member has, 0 if that is not known
+	Wanted uint64 // index of the first missing entry
+	Oldest uint64 // oldest index at any reachable member; 0 if unknown
 }
 
 func (e *CompactedError) Error() string {
@@ -37,49 +38,52 @@ func (e *CompactedError) Error() string {
 	return fmt.Sprintf("%v: no member that answers has version %d; the oldest that is left is %d", ErrCompacted, e.Wanted, e.Oldest)
 }
 
-// Is makes it an ErrCompacted.
+// Is reports whether target is ErrCompacted.
 func (e *CompactedError) Is(target error) bool { return target == ErrCompacted }
 
 // Source is the history of the state. It is safe for concurrent use.
 type Source interface {
-	// Applied returns the index of the last entry in the state. Advanced returns a channel that is
-	// closed when it grows next, or is index already.
+	// Applied returns the index of the last applied entry. Advanced returns a channel that is
+	// closed when the applied index next grows, or at once if it has reached index.
 	Applied() uint64
 	Advanced(index uint64) <-chan struct{}
-	// Read returns what an applied entry has changed, nil if nothing. The error is ErrCompacted if
-	// the log does not have it any more.
+	// Read returns the changes of an applied entry, or nil if it has none. The error is
+	// ErrCompacted if the log no longer contains the entry.
 	Read(index uint64) (*Commit, error)
-	// Fetch returns commits from index on from another member, and the index that follows them.
+	// Fetch requests the commits from index onwards from another member. next is the first index
+	// that the result does not cover.
 	Fetch(ctx context.Context, index uint64, ranges []util.Range) (commits []Commit, next uint64, err error)
 }
 
-// maxNear is how many entries a watcher may be behind to share a pass with those that were away for a
-// moment. They do not wait for one that needs more, which may take minutes.
+// maxNear is the lag, in entries, that separates the two catch-up queues. Watchers that were
+// disconnected briefly thus do not wait for a scan that may take minutes.
 const maxNear = 100_000
 
-// maxAlone is how many watchers read the log by themselves at a time, so that the others go on.
+// maxDetachedReads limits concurrent log reads by detached watchers, so that they do not starve the
+// other watchers.
 const maxAlone = 8
 
-// Feed has the watchers of a node. It is safe for concurrent use.
+// Feed serves the watchers of a node. It is safe for concurrent use.
 type Feed struct {
 	source Source
-	ctx    context.Context // ends with the node
-	wg     *syncutil.Group // for the goroutines of passes, which run while there are watchers
-	alone  chan struct{}   // has a token for each watcher that reads the log by itself
+	ctx    context.Context // cancelled when the node stops
+	wg     *syncutil.Group // for the scanners' goroutines
+	alone  chan struct{}   // semaphore for reads by detached watchers
 
-	open  atomic.Int64 // watchers
+	open  atomic.Int64 // number of open watchers
 	begun chan struct{}
 
 	mu        sync.Mutex
-	live      *pass // follows the state; nil if there is none
-	near, far lane  // of watchers that are behind
+	live      *pass // follows the applied index; nil if no watcher needs it
+	near, far lane  // for lagging watchers, see maxNear
 }
 
-// lane has the watchers that are behind. Those that need entries from before the running pass wait for the
-// following one: so each pass comes to its end, however many begin meanwhile.
+// catchUpQueue holds the scanners for lagging watchers. A watcher that needs entries that the
+// running scanner has already passed waits for the following scanner. A running scanner never moves
+// back, so it finishes however many watchers arrive.
 type lane struct{ running, following *pass }
 
-// New returns a feed that ends with ctx. It starts its goroutines on wg.
+// New returns a feed that stops when ctx is done. It starts its goroutines on wg.
 func New(ctx context.Context, wg *syncutil.Group, source Source) *Feed {
 	return &Feed{source: source, ctx: ctx, wg: wg, alone: make(chan struct{}, maxAlone), begun: make(chan struct{}, 1)}
 }
@@ -87,10 +91,11 @@ func New(ctx context.Context, wg *syncutil.Group, source Source) *Feed {
 // Watchers returns the number of watchers that are not closed.
 func (f *Feed) Watchers() int { return int(f.open.Load()) }
 
-// Begun returns a channel that has a token when there may be a first watcher.
+// Begun returns a channel that is signalled when the number of watchers rises from 0 to 1. The
+// signal may be outdated.
 func (f *Feed) Begun() <-chan struct{} { return f.begun }
 
-// attach gives a watcher to a pass that brings it all it needs. The caller holds mu.
+// attach adds a watcher to a scanner that will read all entries that it needs. The caller holds mu.
 func (f *Feed) attach(w *Watcher) {
 	applied := f.source.Applied()
 	switch {
@@ -107,7 +112,7 @@ func (f *Feed) attach(w *Watcher) {
 	}
 }
 
-// catchUp gives a watcher that is behind to a pass of a lane. The caller holds mu.
+// catchUp adds a lagging watcher to a scanner of a catch-up queue. The caller holds mu.
 func (f *Feed) catchUp(l *lane, w *Watcher) {
 	if l.running != nil && l.running.at < w.next {
 		l.running.add(w)
@@ -123,7 +128,7 @@ func (f *Feed) catchUp(l *lane, w *Watcher) {
 	}
 }
 
-// next starts the following pass of a lane, if there is one. The caller holds mu.
+// next starts the following scanner of a catch-up queue, if there is one. The caller holds mu.
 func (f *Feed) next(l *lane) {
 	l.running, l.following = l.following, nil
 	if l.running != nil {

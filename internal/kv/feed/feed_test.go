@@ -18,15 +18,15 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// memory is a history in memory.
+// memory is an in-memory Source.
 type memory struct {
 	mu      sync.Mutex
 	applied uint64
-	first   uint64 // the oldest entry that is left
-	others  uint64 // the oldest one that another member has
+	first   uint64 // oldest index in the local log
+	others  uint64 // oldest index at other members
 	commits map[uint64]*Commit
 	grown   chan struct{}
-	takes   time.Duration // what Read takes
+	takes   time.Duration // duration of each Read
 	reads   int           // calls of Read
 	fetched int           // calls of Fetch
 }
@@ -101,8 +101,8 @@ func (m *memory) Fetch(_ context.Context, index uint64, ranges []util.Range) (co
 
 func prefix(s string) util.Range { return *util.BytesPrefix([]byte(s)) }
 
-// Each watcher gets exactly the commits of its ranges, whatever its pace, and however much of the log is
-// left.
+// Each watcher receives exactly the commits of its ranges, at any pace, and however far the log is
+// truncated.
 func TestWatchersGetTheWholeHistory(t *testing.T) {
 	testmode.OnlyFull(t)
 	seeds := uint64(4)
@@ -205,7 +205,7 @@ func describe(c Commit) string {
 	return b.String()
 }
 
-// A watcher ends with its context, with the node, and with Close.
+// Next returns when its context is cancelled, when the node stops, and when the watcher is closed.
 func TestNextEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node, stop := context.WithCancel(t.Context())
@@ -244,7 +244,7 @@ func TestNextEnds(t *testing.T) {
 	})
 }
 
-// An idle watcher costs little, and a commit is passed only to those whose keys it has.
+// A commit wakes only the watchers of its keys, and closed watchers leave nothing behind.
 func TestManyWatchers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -281,7 +281,8 @@ func TestManyWatchers(t *testing.T) {
 	})
 }
 
-// However many watchers need proofs that nothing has changed, each entry is read once, and each proof is one.
+// Progress notifications cause no additional log reads, however many watchers request them. Each
+// one covers the requested index.
 func TestMarksCostNoReads(t *testing.T) {
 	testmode.OnlyFull(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -319,7 +320,8 @@ func TestMarksCostNoReads(t *testing.T) {
 	})
 }
 
-// A watcher that waits is current only when the feed has read the last entry, and none of its names has changed.
+// A waiting watcher is current only if the feed has read the last entry, and none of the watcher's
+// keys has changed.
 func TestCurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -361,8 +363,9 @@ func TestCurrent(t *testing.T) {
 	})
 }
 
-// Watchers that come back at once, such as after a restart, share the reading of what they have missed. So they do if
-// the log has lost it, and another member has to send it. One that comes too late does not keep the others from that.
+// Watchers that resume together, for example after a restart, share the reads of the entries that
+// they missed. That also holds if the entries must be fetched from another member. A watcher whose
+// position is compacted does not affect the others.
 func TestCrowdComesBack(t *testing.T) {
 	const entries, watchers = 3000, 1000
 	for name, left := range map[string]struct{ log, others uint64 }{
@@ -425,7 +428,7 @@ func crowd(ctx context.Context, m *memory) (f *Feed, stop func()) {
 	return New(ctx, &wg, m), wg.Wait
 }
 
-// All watch the same names: each commit wakes everybody.
+// All watchers watch the same keys, so each commit wakes all of them.
 func BenchmarkFanOut(b *testing.B) {
 	ctx, cancel := context.WithCancel(b.Context())
 	var wg syncutil.Group

@@ -6,13 +6,15 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// fetched has commits from another member, for entries that the log no longer has. Its zero value is empty.
+// fetchBuffer holds commits from another member, for entries that the local log no longer contains.
+// The zero value is empty.
 type fetched struct {
-	from, next uint64 // it knows of the entries from the one to before the other
+	from, next uint64 // the buffer covers the indexes [from, next)
 	commits    []Commit
 }
 
-// get returns what an entry has changed, nil if nothing. Entries must be asked for in ascending order.
+// get returns an entry's changes, or nil if it has none. known is false if the buffer does not
+// cover the index. Indexes must be requested in ascending order.
 func (f *fetched) get(index uint64) (c *Commit, known bool) {
 	for len(f.commits) > 0 && f.commits[0].Index < index {
 		f.commits[0] = Commit{}
@@ -23,14 +25,14 @@ func (f *fetched) get(index uint64) (c *Commit, known bool) {
 	}
 	f.from = index + 1
 	if len(f.commits) > 0 && f.commits[0].Index == index {
-		first := f.commits[0] // others may keep it
+		first := f.commits[0] // a copy, because the caller may retain it
 		f.commits[0], f.commits = Commit{}, f.commits[1:]
 		return &first, true
 	}
 	return nil, true
 }
 
-// fetch asks for the entries from one on, and returns what that one has changed.
+// fetch refills the buffer from index onwards, and returns the changes of that entry.
 func (f *fetched) fetch(ctx context.Context, source Source, index uint64, ranges []util.Range) (*Commit, error) {
 	commits, next, err := source.Fetch(ctx, index, ranges)
 	if err != nil {

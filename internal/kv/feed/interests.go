@@ -7,12 +7,13 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// interests finds the watchers of a name by a lookup for each length of a prefix that there is. Those that wait for the same lock
-// watch ranges without a prefix of their own, but with one in common. Its zero value is empty.
+// watcherIndex finds the watchers of a name, with one map lookup per distinct prefix length. Each
+// range is indexed by the common prefix of its names. That also works for ranges that are not
+// prefix ranges, such as the ranges that the waiters of a lock watch. The zero value is empty.
 type interests struct {
 	all      map[*Watcher]struct{}
-	prefixes map[string]map[*Watcher]struct{} // by what all names in a range begin with
-	lengths  map[int]int                      // how many prefixes have a length
+	prefixes map[string]map[*Watcher]struct{} // by the CommonPrefix of each range
+	lengths  map[int]int                      // number of prefixes, by length
 }
 
 func (i *interests) add(w *Watcher) {
@@ -50,7 +51,7 @@ func (i *interests) remove(w *Watcher) {
 	}
 }
 
-// each calls fn with each watcher of a name, perhaps more than once. fn may remove the watcher.
+// each calls fn for each watcher of a name, possibly more than once. fn may remove the watcher.
 func (i *interests) each(name []byte, fn func(*Watcher)) {
 	for length := range i.lengths {
 		if length > len(name) {
@@ -72,15 +73,15 @@ func contains(r util.Range, name []byte) bool {
 	return bytes.Compare(name, r.Start) >= 0 && (r.Limit == nil || bytes.Compare(name, r.Limit) < 0)
 }
 
-// CommonPrefix returns what all names in a range begin with.
+// CommonPrefix returns a prefix that all names in a range share.
 func CommonPrefix(r util.Range) []byte {
-	last := r.Limit // names end before it
+	last := r.Limit // exclusive
 	n := 0
 	for n < len(r.Start) && n < len(last) && r.Start[n] == last[n] {
 		n++
 	}
 	if n < len(r.Start) && bytes.Equal(util.BytesPrefix(r.Start[:n+1]).Limit, last) {
-		n++ // as in the range of a prefix, whose limit has the next byte there
+		n++ // a prefix range: its limit is the prefix with the last byte incremented
 	}
 	return r.Start[:n]
 }

@@ -7,13 +7,14 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// pass reads the log from a place on, each entry once for all its watchers. Its fields are guarded by [Feed].mu.
+// logScanner reads the log from a start index, once for all attached watchers. Its fields are
+// guarded by [Feed].mu.
 type pass struct {
-	lane     *lane  // nil for the live pass
-	at       uint64 // the watchers know of everything up to this entry; changed by run only, once the pass runs
+	lane     *lane  // nil for the live scanner
+	at       uint64 // last index delivered; once started, only the scanner's goroutine changes it
 	attached interests
 	recent   recent
-	marks    map[uint64]chan struct{} // each is closed when the pass has come to an entry, or has ended
+	marks    map[uint64]chan struct{} // by index, see reached
 }
 
 func (p *pass) add(w *Watcher) {
@@ -21,7 +22,8 @@ func (p *pass) add(w *Watcher) {
 	p.attached.add(w)
 }
 
-// reached returns a channel that is closed when the pass has come to an entry, or has ended. It is nil if the pass is there.
+// reached returns a channel that is closed when the scanner has delivered an index, or has stopped.
+// It returns nil if the index was already delivered.
 func (p *pass) reached(index uint64) <-chan struct{} {
 	if p.at >= index {
 		return nil
@@ -37,13 +39,13 @@ func (p *pass) reached(index uint64) <-chan struct{} {
 	return mark
 }
 
-// start reads for the watchers of a pass until there are none, or the live pass does it.
+// start runs a scanner until it has no watchers, or has handed them to the live scanner.
 func (f *Feed) start(p *pass) {
 	f.wg.Go(func() {
 		var other fetched
 		for f.goesOn(p) {
 			c, err := f.read(p, &other)
-			if errors.Is(err, ErrCompacted) { // such as after a snapshot transfer
+			if errors.Is(err, ErrCompacted) { // for example after a snapshot transfer
 				if f.scatter(p) {
 					continue
 				}
@@ -54,7 +56,8 @@ func (f *Feed) start(p *pass) {
 	})
 }
 
-// goesOn reports whether a pass is still needed. One that has caught up becomes the live pass, or gives its watchers to that.
+// keepRunning reports whether a scanner is still needed, and retires it otherwise. A scanner that
+// has caught up becomes the live scanner, or hands its watchers to the existing one.
 func (f *Feed) goesOn(p *pass) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -86,7 +89,7 @@ func (f *Feed) goesOn(p *pass) bool {
 
 var everything = []util.Range{{}}
 
-// read returns what the next entry of a pass has changed, when that is applied.
+// read waits until a scanner's next entry is applied, and returns its changes.
 func (f *Feed) read(p *pass, other *fetched) (*Commit, error) {
 	index := p.at + 1
 	for f.source.Applied() < index {
@@ -102,7 +105,8 @@ func (f *Feed) read(p *pass, other *fetched) (*Commit, error) {
 	return f.source.Read(index)
 }
 
-// scatter makes the watchers of a pass read by themselves if they are few: so they ask another member only for what they need.
+// detachIfFew detaches a scanner's watchers if there are only a few, and reports whether it did.
+// Detached watchers fetch only their own ranges from another member.
 func (f *Feed) scatter(p *pass) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -115,7 +119,7 @@ func (f *Feed) scatter(p *pass) bool {
 	return true
 }
 
-// deliver tells the watchers of a pass about its next entry.
+// deliver passes a scanner's next entry, or the error from reading it, to the watchers.
 func (f *Feed) deliver(p *pass, c *Commit, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -138,13 +142,14 @@ func (f *Feed) deliver(p *pass, c *Commit, err error) {
 	}
 }
 
-// fail returns an error to the watchers that need the next entry, and goes on at the first one that the others need.
+// fail passes an error to the watchers that need the next entry. The scanner then skips to the
+// first entry that the remaining watchers need.
 func (p *pass) fail(err error) {
 	missing, at := p.at+1, uint64(math.MaxUint64)
 	for w := range p.attached.all {
 		if w.next > missing {
 			at = min(at, w.next-1)
-			w.wake() // reached may have become true
+			w.wake() // the skip may pass the index that it waits for
 			continue
 		}
 		if len(w.queue) == 0 {

@@ -5,10 +5,11 @@ import (
 	"slices"
 )
 
-// maxRecent is how many bytes of commits a pass keeps for its watchers. Those that need older ones read the log.
+// maxRecent is the size of a scanner's commit cache, in bytes. Watchers read older commits from the
+// log.
 const maxRecent = 16 << 20
 
-// recent has the latest commits. Its zero value is empty.
+// commitCache holds the latest commits of a scanner. The zero value is empty.
 type recent struct {
 	commits []*Commit // ascending
 	bytes   int

@@ -9,39 +9,40 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// maxQueued is how many commits may wait for a watcher. One that does not take them is detached then,
-// and reads the log by itself.
+// maxQueued limits a watcher's queue of commits. If the queue overflows, the watcher is detached
+// and reads the log itself.
 const maxQueued = 256
 
-// maxTaken is about how many bytes of commits a watcher takes from the queue at once.
+// maxTaken is roughly how many bytes of commits a watcher takes from its queue at a time.
 const maxTaken = 64 << 10
 
-// Never is a time that does not pass. It costs no timer: the scheduler searches tens of thousands of them again and again.
+// Never is a timeout that never expires. It uses no timer, because tens of thousands of timers slow
+// down the Go scheduler.
 const Never = time.Duration(math.MaxInt64)
 
-// Watcher gets the changes in some ranges of names. Only Close may be called concurrently with other
-// methods.
+// Watcher receives the changes in some ranges of names. Only Close and Current may be called
+// concurrently with other methods.
 type Watcher struct {
 	feed   *Feed
 	ranges []util.Range
-	woken  chan struct{} // has a token after a change of what follows
+	woken  chan struct{} // signalled when the fields guarded by feed.mu change
 
 	// Used by Next only:
-	taken   []Commit // from the queue
+	taken   []Commit // dequeued, but not returned yet
 	fetched fetched
 	idle    *time.Timer
 
 	// Guarded by feed.mu.
-	pass   *pass // brings further entries into the queue; nil if none does
-	waits  bool  // Next has returned everything from before the queue, and waits for more
-	alone  bool  // it reads them by itself until it has caught up
+	pass   *pass // fills the queue; nil if the watcher is not attached
+	waits  bool  // Next has returned everything before the queue, and is waiting
+	alone  bool  // the watcher reads the log itself until it has caught up
 	closed bool
-	next   uint64   // everything before this entry was taken from the queue, or read
-	queue  []uint64 // entries with changes for the watcher
-	err    error    // comes after the queue
+	next   uint64   // first index that was neither dequeued nor read
+	queue  []uint64 // indexes of entries with changes for this watcher
+	err    error    // returned once the queue is empty
 }
 
-// Watch returns a watcher for the entries after an index. It must be closed.
+// Watch returns a watcher for the entries after an index. The caller must close it.
 func (f *Feed) Watch(ranges []util.Range, after uint64) *Watcher {
 	if f.open.Add(1) == 1 {
 		select {
@@ -55,7 +56,7 @@ func (f *Feed) Watch(ranges []util.Range, after uint64) *Watcher {
 // ErrClosed is the error of Next after Close.
 var ErrClosed = errors.New("watch closed")
 
-// Close ends the watcher, and a call of Next.
+// Close closes the watcher. A pending call of Next returns ErrClosed.
 func (w *Watcher) Close() {
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
@@ -66,7 +67,7 @@ func (w *Watcher) Close() {
 	w.leave()
 }
 
-// Rewind makes the watcher continue after an index, as if it had taken nothing later.
+// Rewind makes the watcher continue after an index, and drops its buffered commits.
 func (w *Watcher) Rewind(after uint64) {
 	w.taken, w.fetched = nil, fetched{}
 	w.feed.mu.Lock()
@@ -75,7 +76,7 @@ func (w *Watcher) Rewind(after uint64) {
 	w.leave()
 }
 
-// Holds reports whether the watcher has commits that Next has not returned yet.
+// Holds reports whether the watcher has buffered commits that Next has not returned yet.
 func (w *Watcher) Holds() bool { return len(w.taken)+len(w.fetched.commits) > 0 }
 
 // Position returns the index up to which Next has returned everything.
@@ -88,7 +89,8 @@ func (w *Watcher) Position() uint64 {
 	return w.next - 1
 }
 
-// leave takes the watcher from its pass, and wakes it. What is in the queue remains. The caller holds feed.mu.
+// unsubscribe removes the watcher from its scanner, and wakes it. The queue is kept. The caller
+// holds feed.mu.
 func (w *Watcher) leave() {
 	if w.pass != nil {
 		w.pass.attached.remove(w)
@@ -108,9 +110,9 @@ func (w *Watcher) wake() {
 func (w *Watcher) push(index uint64) {
 	switch last := len(w.queue) - 1; {
 	case w.pass == nil || index < w.next:
-		return // it has got this one already
+		return // already delivered
 	case last >= 0 && w.queue[last] == index:
-		return // several of its changes are for this watcher
+		return // the entry has several changes for this watcher
 	case last+1 == maxQueued:
 		w.goAlone()
 		return
@@ -119,7 +121,8 @@ func (w *Watcher) push(index uint64) {
 	w.wake()
 }
 
-// goAlone makes the watcher read by itself what waits in the queue, and what follows. The caller holds feed.mu.
+// detach drops the queue, and makes the watcher read the queued and all later entries from the log
+// itself. The caller holds feed.mu.
 func (w *Watcher) goAlone() {
 	w.next = max(w.next, w.pass.at+1)
 	if len(w.queue) > 0 {
@@ -129,9 +132,12 @@ func (w *Watcher) goAlone() {
 	w.leave()
 }
 
-// Next returns the next commit with changes in the ranges, with those only. If there is none for a
-// while, and the watcher has everything up to the entry at reach, it returns a Commit without changes:
-// there were none up to its Index. reach must be applied. After Never, it returns changes only.
+// Next returns the next commit that has changes in the watcher's ranges, reduced to those changes.
+//
+// If no commit arrives within the timeout, and the watcher has read the log up to the index reach,
+// Next returns a progress notification: a Commit without changes, which means that there were none
+// up to its Index. The entry at reach must be applied. With the timeout Never, Next returns only
+// changes.
 func (w *Watcher) Next(ctx context.Context, while time.Duration, reach uint64) (Commit, error) {
 	var idle <-chan time.Time
 	for over := while <= 0; ; {
@@ -173,8 +179,8 @@ func (w *Watcher) Next(ctx context.Context, while time.Duration, reach uint64) (
 	}
 }
 
-// Current reports whether Next waits, and there were no changes up to an entry, which must be applied. It may be called
-// concurrently with Next, and waits until the feed has read the entry.
+// Current reports whether Next is waiting, and has returned all changes up to an index, which must
+// be applied. It waits until the feed has read that entry. It may be called concurrently with Next.
 func (w *Watcher) Current(ctx context.Context, index uint64) bool {
 	for {
 		current, reached := w.current(index)
@@ -191,7 +197,8 @@ func (w *Watcher) Current(ctx context.Context, index uint64) bool {
 	}
 }
 
-// current is Current for what the feed knows. It returns a channel if that is not enough.
+// current is Current without waiting. If reached is not nil, the caller must wait for it and check
+// again.
 func (w *Watcher) current(index uint64) (current bool, reached <-chan struct{}) {
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
@@ -212,17 +219,18 @@ func (w *Watcher) startIdle(while time.Duration) {
 	}
 }
 
-// todo is what a watcher does next.
+// step is the next action of Next. If no flag is set, Next waits.
 type todo struct {
-	taken   bool            // return what was taken from the queue
+	taken   bool            // return a dequeued commit
 	read    bool            // read the entry at index
-	over    bool            // return that the watcher has all changes up to index
-	index   uint64          // otherwise wait: the watcher has all changes up to here
-	reached <-chan struct{} // closed when it has more, see [pass.reached]
+	over    bool            // return a progress notification for index
+	index   uint64          // unless read is set, the watcher has all changes up to here
+	reached <-chan struct{} // closed when the scanner has come to reach, see [logScanner.reached]
 }
 
-// take moves the queue to taken, as far as the pass still has the commits, and returns what to do next. over means that Next does
-// not wait if the watcher has everything up to reach.
+// take moves queued commits to taken, as far as they are still cached, and returns the next step.
+// over means that the timeout has expired, so Next must not wait once the watcher has come to
+// reach.
 func (w *Watcher) take(over bool, reach uint64) (t todo, err error) {
 	f := w.feed
 	f.mu.Lock()
@@ -260,14 +268,15 @@ func (w *Watcher) take(over bool, reach uint64) (t todo, err error) {
 	if w.pass == nil {
 		f.attach(w)
 	}
-	w.next = max(w.pass.at+1, w.next) // so that Position never goes back
+	w.next = max(w.pass.at+1, w.next) // so that Position never decreases
 	t = todo{index: w.next - 1, reached: w.pass.reached(reach)}
 	t.over = over && t.index >= reach
-	w.waits = !t.over // what Next has returned may still be on its way, and a mark of Current must not overtake it
+	w.waits = !t.over // a result of Next may still be in transit, and a notification based on Current must not overtake it
 	return t, nil
 }
 
-// read returns what an entry has changed in the ranges. After an error the entry is the next one again.
+// read returns an entry's changes in the watcher's ranges. After an error, the watcher is rewound
+// so that it reads the entry again.
 func (w *Watcher) read(ctx context.Context, index uint64) (Commit, error) {
 	c, err := w.readAlone(ctx, index)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Encode encodes a reply, and passes on its error.
+// Encode encodes a reply in msgpack, or returns err if it is not nil.
 func Encode[Reply any](reply Reply, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
@@ -17,8 +17,9 @@ func Encode[Reply any](reply Reply, err error) ([]byte, error) {
 	return msgpack.Marshal(&reply)
 }
 
-// WithDeadline prepends the time limit of a client's request, in milliseconds; 0 means no limit.
-// The node gets 90% of the remaining time, so that its error still arrives if it finds no leader.
+// WithDeadline prepends a request's timeout to its payload, in milliseconds; 0 means none. The
+// timeout is 90% of ctx's remaining time, so that the node's error still reaches the client if the
+// node finds no leader.
 func WithDeadline(ctx context.Context, payload []byte) []byte {
 	var ms uint32
 	if deadline, ok := ctx.Deadline(); ok {
@@ -28,7 +29,8 @@ func WithDeadline(ctx context.Context, payload []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(payload)), ms), payload...)
 }
 
-// CutDeadline is the inverse of WithDeadline. It returns ctx with the limit.
+// CutDeadline is the inverse of WithDeadline. It returns a context with the timeout, and the rest
+// of the payload.
 func CutDeadline(ctx context.Context, payload []byte) (context.Context, context.CancelFunc, []byte, error) {
 	if len(payload) < 4 {
 		return ctx, nil, nil, ErrMalformed
@@ -41,7 +43,7 @@ func CutDeadline(ctx context.Context, payload []byte) (context.Context, context.
 	return ctx, cancel, payload[4:], nil
 }
 
-// ShortestLimit returns the shortest time limit of requests that may have one, and longest if there is none.
+// ShortestLimit returns the shortest timeout among the requests, but at most longest.
 func ShortestLimit(requests [][]byte, longest time.Duration) time.Duration {
 	for _, payload := range requests {
 		if len(payload) < 4 {
@@ -54,7 +56,7 @@ func ShortestLimit(requests [][]byte, longest time.Duration) time.Duration {
 	return longest
 }
 
-// CutGet returns the consistency and the key of a request to read a value, without its time limit.
+// CutGet returns the consistency and the key of a MethodGet request. It skips the leading timeout.
 func CutGet(payload []byte) (consistency byte, key []byte, err error) {
 	if len(payload) < 4 {
 		return 0, nil, ErrMalformed
@@ -62,8 +64,7 @@ func CutGet(payload []byte) (consistency byte, key []byte, err error) {
 	return CutConsistency(payload[4:])
 }
 
-// WithCaller returns a payload of the length of a caller's name in one byte, the name, and its
-// command.
+// WithCaller encodes a caller's name, prefixed by its length in one byte, followed by the command.
 func WithCaller(caller string, cmd []byte) []byte {
 	payload := make([]byte, 0, 1+len(caller)+len(cmd))
 	return append(append(append(payload, byte(len(caller))), caller...), cmd...)
@@ -78,8 +79,8 @@ func CutCaller(payload []byte) (caller string, cmd []byte, err error) {
 	return string(payload[1:end]), payload[end:], nil
 }
 
-// WithLeader returns a reply to MethodSubmit: the length of the leader's address in one byte, the
-// address, so that the client can send its next commands there, and the result.
+// WithLeader encodes a reply to MethodSubmit: the leader's address, prefixed by its length in one
+// byte, followed by the result. The client can send its next commands to that address.
 func WithLeader(leader string, result []byte) []byte {
 	if len(leader) > 255 {
 		leader = ""
@@ -96,15 +97,15 @@ func CutLeader(reply []byte) (leader string, result []byte, err error) {
 	return string(reply[1:end]), reply[end:], nil
 }
 
-// The consistency of reads, see the public type Consistency.
+// The read consistency levels, see skiff.Consistency.
 const (
 	LinearizableReads = 0
 	LeaseReads        = 1
-	StaleReads        = 2 // wait for nobody
+	StaleReads        = 2 // read the local state without waiting
 	MaxConsistency    = StaleReads
 )
 
-// CutConsistency returns the consistency at the beginning of a request to read, and the rest.
+// CutConsistency splits a read request into the leading consistency and the rest.
 func CutConsistency(payload []byte) (consistency byte, rest []byte, err error) {
 	if len(payload) == 0 || payload[0] > MaxConsistency {
 		return 0, nil, ErrMalformed
@@ -117,7 +118,7 @@ func EncodeVersioned(value []byte, version uint64) []byte {
 	return append(binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(value)), version), value...)
 }
 
-// DecodeVersioned decodes the reply of a request, and passes on its error.
+// DecodeVersioned is the inverse of EncodeVersioned. It returns err if that is not nil.
 func DecodeVersioned(reply []byte, err error) ([]byte, uint64, error) {
 	switch {
 	case err != nil:
@@ -128,7 +129,7 @@ func DecodeVersioned(reply []byte, err error) ([]byte, uint64, error) {
 	return reply[8:], binary.BigEndian.Uint64(reply), nil
 }
 
-// EncodeBool encodes the answer to a question.
+// EncodeBool encodes a boolean reply.
 func EncodeBool(b bool) []byte {
 	if b {
 		return []byte{1}
@@ -136,7 +137,7 @@ func EncodeBool(b bool) []byte {
 	return []byte{0}
 }
 
-// DecodeBool decodes the reply of a request, and passes on its error.
+// DecodeBool is the inverse of EncodeBool. It returns err if that is not nil.
 func DecodeBool(reply []byte, err error) (bool, error) {
 	switch {
 	case err != nil:
@@ -150,7 +151,7 @@ func DecodeBool(reply []byte, err error) (bool, error) {
 // EncodeTime encodes microseconds since 1970.
 func EncodeTime(t int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(t)) }
 
-// DecodeTime decodes the reply of a request, and passes on its error.
+// DecodeTime is the inverse of EncodeTime. It returns err if that is not nil.
 func DecodeTime(reply []byte, err error) (int64, error) {
 	switch {
 	case err != nil:

@@ -16,17 +16,18 @@ import (
 // ErrMalformed means that a request or a reply cannot be decoded.
 var ErrMalformed = errors.New("malformed request")
 
-// Unknown returns the error of a node that does not know a method. Nodes of all versions return it in these words.
+// Unknown returns the error for an unknown method. Its text is part of the protocol: all versions
+// return and compare it.
 func Unknown(method byte) error { return fmt.Errorf("%w: method %d", ErrMalformed, method) }
 
-// IsUnknown reports whether err is a node's answer that it does not know a method.
+// IsUnknown reports whether err is a node's reply that it does not know a method.
 func IsUnknown(err error, method byte) bool {
 	return err != nil && err.Error() == Unknown(method).Error()
 }
 
-// remoteErrors lists the errors that errors.Is still finds after they were sent over the network.
-// The index is the code of the error, which is part of the protocol. An error is sent with the
-// codes of all entries that it matches.
+// remoteErrors lists the sentinel errors that errors.Is still matches after transmission. An
+// entry's index is its error code, which is part of the protocol. An error is sent with the codes
+// of all entries that it matches.
 var remoteErrors = []error{
 	1:  errs.ErrUnknownOutcome,
 	2:  errs.ErrConflict,
@@ -61,7 +62,7 @@ var remoteErrors = []error{
 	31: errs.ErrNoSpace,
 }
 
-// EncodeError returns err in the form in which it is sent, nil for nil.
+// EncodeError returns the wire form of err, or nil if err is nil.
 func EncodeError(err error) error {
 	if err == nil {
 		return nil
@@ -105,7 +106,7 @@ type remoteFailure struct {
 func (e *remoteFailure) Error() string   { return e.text }
 func (e *remoteFailure) Unwrap() []error { return e.kinds }
 
-// IsLevelDB reports whether err is an error of goleveldb that callers compare with ==.
+// IsLevelDB reports whether err is a goleveldb error that callers compare with ==.
 func IsLevelDB(err error) bool {
 	switch err {
 	case leveldb.ErrNotFound, leveldb.ErrClosed, leveldb.ErrReadOnly,

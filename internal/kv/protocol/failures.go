@@ -25,8 +25,8 @@ func SendError(err error) error {
 	return err
 }
 
-// NoAnswer makes the error of a lost connection an ErrUnreachable. It is for idempotent requests,
-// for which it does not matter whether the request was sent.
+// NoAnswer converts a connection failure to ErrUnreachable. Use it only for idempotent requests,
+// where it does not matter whether the request was sent.
 func NoAnswer(node string, err error) error {
 	if errors.Is(err, wire.ErrConnLost) || errors.Is(err, wire.ErrNotSent) {
 		err = fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, node, err)
@@ -39,8 +39,9 @@ func HasStopped(err error) bool {
 	return errors.Is(err, errs.ErrNotRunning) || errors.Is(err, errs.ErrFailed) || errors.Is(err, errs.ErrNodeRemoved) || errors.Is(err, errs.ErrNodeReplaced)
 }
 
-// RemoteStopped replaces the kind of an answer which means that another node has stopped, because
-// ErrNotRunning and the like would mean this node here. kind is ErrNoLeader or ErrUnreachable.
+// RemoteStopped converts a reply that says that the remote node has stopped. The caller would take
+// ErrNotRunning and similar errors to mean the local node, so they are replaced by kind, which is
+// ErrNoLeader or ErrUnreachable. Other errors are returned unchanged.
 func RemoteStopped(kind error, node string, answer error) error {
 	if !HasStopped(answer) || errors.Is(answer, errs.ErrUnreachable) { // ErrUnreachable: a third node has stopped
 		return answer
@@ -52,7 +53,8 @@ func RemoteStopped(kind error, node string, answer error) error {
 	return err
 }
 
-// TooSlow marks the error of a node that gave up before the caller's context ended.
+// TooSlow marks a timeout that the node reported before the caller's context expired, so that
+// RetryElsewhere is true for it.
 func TooSlow(ctx context.Context, err error) error {
 	if rpc.Answered(err) && ctx.Err() == nil && errors.Is(DecodeError(err), context.DeadlineExceeded) {
 		return fmt.Errorf("%w: %w", errTooSlow, err)
@@ -62,7 +64,8 @@ func TooSlow(ctx context.Context, err error) error {
 
 var errTooSlow = errors.New("too slow")
 
-// RetryElsewhere reports whether an error is about the node that returned it only.
+// RetryElsewhere reports whether an error is specific to the node that returned it, so that another
+// node may succeed.
 func RetryElsewhere(err error) bool {
 	if errors.Is(err, errTooSlow) {
 		return true

@@ -11,28 +11,29 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// ClusterView is what a client needs to know about a cluster. All clients ask for it when they
-// connect and regularly, so it has to be cheap, unlike statistics.
+// ClusterView describes a cluster to a client. Every client requests it when connecting and
+// periodically, so it must be much cheaper than statistics.
 type ClusterView struct {
 	ClusterID wire.ClusterID // zero while not known
 	Leader    string         // empty if none is known
 	Members   []string
 	Waiting   string // why the node is not a member yet; empty for a member
-	Node      string `msgpack:",omitempty"` // the node's own address, which can be another one than the client has dialled
+	Node      string `msgpack:",omitempty"` // the node's own address, which may differ from the dialled address
 }
 
-// ScanRequest requests the pairs from one end of a range in a view.
+// ScanRequest requests a page of pairs from one end of a range in a view.
 type ScanRequest struct {
 	View     uint64
 	Range    util.Range // a nil Limit is open-ended
 	Backward bool       // from the end of the range, in descending order
 	MaxBytes int
-	// KeysOnly leaves values out. They count towards MaxBytes nevertheless, which bounds what the node reads. Older nodes
-	// send them.
+	// KeysOnly omits the values. They still count towards MaxBytes, which bounds how much the node
+	// reads. Older nodes ignore it.
 	KeysOnly bool
 }
 
-// ScanReply has the pairs in the order of the iteration. [ScanWriter] writes it, and [DecodeScan] reads it.
+// ScanReply holds the pairs in iteration order. [ScanWriter] encodes it, and [DecodeScan] decodes
+// it.
 type ScanReply struct{ Pairs []Pair }
 
 // Pair is a key with its value and version.
@@ -43,26 +44,27 @@ type Pair struct {
 	Version    uint64
 }
 
-// HashRequest requests a hash of the pairs from the beginning of a range in a view on, see package rangehash.
+// HashRequest requests a hash of the first pairs of a range in a view, see package rangehash.
 type HashRequest struct {
 	View  uint64
 	Range util.Range // of names
 	Trim  int
-	Size  int64 // at most MaxHashBytes count
+	Size  int64 // capped at MaxHashBytes
 }
 
 // MaxHashBytes bounds the time that a HashRequest takes.
 const MaxHashBytes = 8 << 20
 
-// MaxScanBytes is the maximum size of a piece, also if the client requests more. One pair may
+// MaxScanBytes is the maximum size of a page, even if the client requests more. The last pair may
 // exceed it.
 const MaxScanBytes = 1 << 20
 
-// ScanSize is what a pair counts in a piece. A node of any version ends a piece early only when its pairs count as much as
-// the request allows, so clients know from a smaller one that there are no more pairs.
+// ScanSize returns how many bytes a pair counts towards a page. Nodes of all versions stop before
+// the end of the range only when the page has reached the requested size. A smaller page therefore
+// tells the client that there are no more pairs.
 func ScanSize(key, value []byte) int { return len(key) + len(value) + 16 }
 
-// HistoryRequest requests what log entries from an index on have changed in some ranges of names.
+// HistoryRequest requests the changes in some ranges of names, from the log index From onwards.
 type HistoryRequest struct {
 	From   uint64
 	Ranges []util.Range
@@ -70,8 +72,8 @@ type HistoryRequest struct {
 	OnlyHash bool
 }
 
-// HistoryReply has the changes before the entry at Next. If Next is the requested index, the node does
-// not have the entry any more, and Oldest is the first one of its log.
+// HistoryReply holds the changes before the index Next. If Next equals the requested index, the
+// node no longer has that entry, and Oldest is the first index of its log.
 type HistoryReply struct {
 	Commits      []feed.Commit
 	Next, Oldest uint64
@@ -79,32 +81,35 @@ type HistoryReply struct {
 	Before       uint64   // hash of the last write before the requested index, 0 if it is not known
 }
 
-// WatchRequest requests the next changes in some ranges of names. The node keeps the watch under an id
-// that the client has chosen, for the next request.
+// WatchRequest requests the next changes in some ranges of names. The node keeps the watch open for
+// the next request, under an ID that the client chooses.
 type WatchRequest struct {
 	ID     uint64
 	Ranges []util.Range
-	// After is the log index up to which the client has everything. With Now the watch begins after the
-	// latest entry instead. The reply has the index.
+	// After is the log index up to which the client has all changes. If Now is set, the watch
+	// starts after the latest entry instead, and the reply contains that index.
 	After uint64
 	Now   bool
-	// Hash is that of the last write up to After, see [feed.Place].
+	// Hash identifies the last write up to After, see [feed.Position].
 	Hash uint64
-	// Begin is set in the first request. The node answers at once.
+	// Begin is set in the first request, to which the node replies without waiting for changes.
 	Begin bool
-	// Progress is the time without changes after which the node answers, unless the client asks with MethodMarks.
+	// Progress is the interval of progress notifications. If Marks is set, the client requests them
+	// with MethodMarks instead.
 	Progress time.Duration
-	Previous bool // with previous values
-	Marks    bool // the client asks with MethodMarks; nodes before version 0.7.0 do not know it
+	Previous bool // include previous values
+	Marks    bool // the client uses MethodMarks; ignored before version 0.7.0
 }
 
-// MarksRequest asks for progress marks of watches whose requests wait at the node.
+// MarksRequest requests progress notifications for watches that are waiting for changes at the
+// node.
 type MarksRequest struct{ IDs []uint64 }
 
-// MarksReply has a state for each watch of the request.
+// MarksReply holds one state for each watch of the request.
 type MarksReply struct {
-	// Index is that of an entry with everything that was acknowledged before the request, and Hash that of the last write
-	// up to it. Stale means that the node cannot prove that there is nothing later; then there are no states.
+	// Index includes every write acknowledged before the request, and Hash identifies the last
+	// write up to Index. Stale means that the node cannot confirm that it is up to date; States is
+	// then empty.
 	Index, Hash uint64
 	Stale       bool
 	States      []byte
@@ -112,18 +117,18 @@ type MarksReply struct {
 
 // States of a watch in a MarksReply.
 const (
-	WatchBehind  byte = iota // changes are on the way, or the node does not know yet
+	WatchBehind  byte = iota // changes are in transit, or the node cannot tell yet
 	WatchCurrent             // there were no changes up to Index
-	WatchEnded               // the client has to begin it again, which returns the error if there is one
+	WatchEnded               // the client must reopen the watch, which returns any error
 )
 
 // Bounds of the ranges of a watch.
 const (
 	maxWatchRanges = 64
-	maxWatchBytes  = 1 << 20 // of all ends of ranges
+	maxWatchBytes  = 1 << 20 // total size of all start and limit keys
 )
 
-// RangesSize returns how many bytes the names of ranges have.
+// RangesSize returns the total size of the ranges' start and limit keys, in bytes.
 func RangesSize(ranges []util.Range) (n int) {
 	for _, r := range ranges {
 		n += len(r.Start) + len(r.Limit)
@@ -131,7 +136,7 @@ func RangesSize(ranges []util.Range) (n int) {
 	return n
 }
 
-// CheckRanges returns an error if a watch has too many ranges.
+// CheckRanges returns ErrRejected if a watch's ranges are too many or too large.
 func CheckRanges(ranges []util.Range) error {
 	size := RangesSize(ranges)
 	if len(ranges) > maxWatchRanges || size > maxWatchBytes {
@@ -140,21 +145,21 @@ func CheckRanges(ranges []util.Range) error {
 	return nil
 }
 
-// WatchReply has the changes up to the entry at Index. It has none if there were none for a while, or
-// if the node cannot prove that Index is recent.
+// WatchReply holds the changes up to Index. A reply without commits is a progress notification.
+// Stale means that the node cannot confirm that Index is recent.
 type WatchReply struct {
 	Commits []feed.Commit
 	Index   uint64
 	Stale   bool
-	// Hashes are those of the commits, or the one for Index if there are none. Nodes of earlier versions
-	// send none.
+	// Hashes holds the hash of each commit, or the hash for Index if there are no commits. Nodes of
+	// earlier versions leave it empty.
 	Hashes []uint64
 	// Shared means that the client may request the next changes with MethodPoll. Nodes up to
 	// version 0.8.0 never set it.
 	Shared bool `msgpack:",omitempty"`
 }
 
-// Place returns the place up to which the reply has the changes.
+// Position returns the position up to which the reply contains all changes.
 func (r *WatchReply) Place() feed.Place {
 	p := feed.Place{Index: r.Index}
 	if n := len(r.Hashes); n > 0 {

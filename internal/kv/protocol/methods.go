@@ -10,7 +10,7 @@ const (
 	MethodPing = rpc.MethodPing // checks that the process is alive
 
 	// From other nodes. Those marked "leader" fail on any other node.
-	MethodReach     byte = 9  // → number of voters that are alive; leader
+	MethodReach     byte = 9  // → number of live voters; leader
 	MethodHello     byte = 10 // address of the sender if it has data, or nothing → membership.Hello
 	MethodPropose   byte = 11 // command → result; leader
 	MethodReadIndex byte = 12 // consistency, applied index → commitment; leader
@@ -24,19 +24,19 @@ const (
 	MethodWeaken      byte = 19 // duration in milliseconds
 	MethodProposeFor  byte = 40 // name of a caller, see WithCaller, command → result; leader
 	MethodClock       byte = 41 // → the receiver's clock, in microseconds since 1970
-	MethodTakeTurn    byte = 37 // key → id of a turn there, when it has come; also from clients
+	MethodTakeTurn    byte = 37 // key → turn ID, once the caller heads the key's queue; also from clients
 	MethodHistory     byte = 45 // HistoryRequest → HistoryReply
 	MethodCommitted   byte = 49 // index → commitment, once the entry there is committed; leader
 	MethodCompare     byte = 57 // membership.Entry → membership.Comparison
-	MethodEndTurn     byte = 38 // id of a turn; also from clients
+	MethodEndTurn     byte = 38 // turn ID; also from clients
 	MethodLease       byte = 58 // lease.Request → lease.Reply; leader; also from clients, at any node
 	MethodStandNow    byte = 36 // term of the leader that sends it; the receiver starts an election
-	MethodConnections byte = 61 // addresses of members → those to which the receiver can connect, from version 0.7.0 on
+	MethodConnections byte = 61 // member addresses → the subset that the receiver can connect to; since version 0.7.0
 	MethodAdmitted    byte = 62 // membership.Admission of the receiver, which cannot connect to the leader, from version 0.7.0 on
 	MethodSpace       byte = 63 // → diskspace.Report, from version 0.8.0 on
-	MethodHung        byte = 64 // address of the sender, whose disk hangs; leader; from version 0.8.0 on
+	MethodHung        byte = 64 // address of the sender, whose disk is hung; leader; since version 0.8.0
 
-	// From clients. Each request begins with its time limit, see WithDeadline.
+	// From clients. Each request starts with its timeout, see WithDeadline.
 	MethodSubmit    byte = 20 // command → leader and result
 	MethodGet       byte = 21 // consistency, key → version, value
 	MethodHas       byte = 22 // consistency, key → 0 or 1
@@ -58,7 +58,7 @@ const (
 	MethodRights    byte = 43 // → access.Table
 
 	MethodChangeRights byte = 44 // []access.Change
-	MethodWatch        byte = 46 // WatchRequest → WatchReply, a long poll: when there are changes, or after Progress
+	MethodWatch        byte = 46 // WatchRequest → WatchReply, a long poll for one watch
 	MethodCloseWatch   byte = 47 // watch id
 	MethodKeepPrevious byte = 48 // prefixes of names
 	MethodHash         byte = 50 // HashRequest → rangehash.Hash

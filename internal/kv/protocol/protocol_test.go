@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// An error keeps its kinds however often it is forwarded.
+// An error matches the same sentinels however often it is forwarded.
 func FuzzDecodeError(f *testing.F) {
 	for code := range remoteErrors {
 		f.Add("text", []byte{byte(code)})

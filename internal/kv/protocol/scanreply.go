@@ -11,10 +11,12 @@ import (
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
 )
 
-// A scan has thousands of pairs, for each of which a general encoder takes longer than the state takes to read it. So
-// replies are written and read by hand. They are those of msgpack nevertheless.
+// A scan returns thousands of pairs, and the generic msgpack encoder takes longer per pair than the
+// state store takes to read it. So scan replies are encoded and decoded by hand. They are still
+// valid msgpack.
 
-// scanHead begins a ScanReply: a map with the field Pairs. The length of that array follows, in four bytes.
+// scanHead is the start of a ScanReply: a map with the field Pairs. The array's length follows in
+// four bytes.
 var scanHead = []byte{msgpcode.FixedMapLow | 1, msgpcode.FixedStrLow | 5, 'P', 'a', 'i', 'r', 's', msgpcode.Array32}
 
 // ScanWriter encodes a ScanReply.
@@ -23,19 +25,20 @@ type ScanWriter struct {
 	pairs   uint32
 }
 
-// scanBuffers has memory for large replies, which are used again: to clear new memory takes as long as to send it.
+// scanBuffers pools the buffers of large replies, because zeroing new memory takes as long as
+// sending it.
 var scanBuffers = sync.Pool{New: func() any {
 	b := make([]byte, 0, scanRoom(MaxScanBytes))
 	return &b
 }}
 
-// largeScan is the size of a piece from which on its buffer is used again.
+// largeScan is the smallest page size that uses a pooled buffer.
 const largeScan = 64 << 10
 
-// scanRoom is the capacity for a piece. Its last pair can be more than what is left.
+// scanCapacity returns the buffer capacity for a page, whose last pair may exceed the page size.
 func scanRoom(size int) int { return size + size/16 + 4<<10 }
 
-// NewScanWriter returns a writer for a piece of size bytes, at most MaxScanBytes.
+// NewScanWriter returns a writer for a page of size bytes. size must not exceed MaxScanBytes.
 func NewScanWriter(size int) *ScanWriter {
 	w := new(ScanWriter)
 	if size < largeScan {
@@ -60,7 +63,8 @@ func (w *ScanWriter) Pairs() int { return int(w.pairs) }
 
 // Bytes returns the reply. No pairs can be added afterwards.
 //
-// Replies wait for their client, and are counted by their length. So a short one does not keep a buffer for a long one.
+// A reply is charged by its length while it waits to be sent, so a short reply is copied out of a
+// large buffer.
 func (w *ScanWriter) Bytes() []byte {
 	binary.BigEndian.PutUint32(w.encoded[len(scanHead):], w.pairs)
 	if 2*len(w.encoded) < cap(w.encoded) {
@@ -70,7 +74,7 @@ func (w *ScanWriter) Bytes() []byte {
 	return w.encoded
 }
 
-// ReuseScan takes a reply that nobody uses any more.
+// ReuseScan returns a reply's buffer to the pool. The reply must no longer be in use.
 func ReuseScan(reply []byte) {
 	if cap(reply) == scanRoom(MaxScanBytes) {
 		reply = reply[:0]
@@ -90,23 +94,23 @@ func appendBytes(buf, b []byte) []byte {
 	return append(buf, b...)
 }
 
-// DecodeScan returns the pairs of a ScanReply. They are parts of b.
+// DecodeScan returns the pairs of a ScanReply. Their keys and values may alias b.
 func DecodeScan(b []byte) ([]Pair, error) {
 	if pairs, ok := cutPairs(b); ok {
 		return pairs, nil
 	}
-	var reply ScanReply // of another version, or damaged
+	var reply ScanReply // encoded by another version, or malformed
 	err := msgpackutil.Unmarshal(b, &reply)
 	return reply.Pairs, err
 }
 
-// cutPairs returns false for anything that a ScanWriter does not write.
+// cutPairs decodes a ScanWriter's output. It returns false for any other encoding.
 func cutPairs(b []byte) ([]Pair, bool) {
 	rest, ok := bytes.CutPrefix(b, scanHead)
 	if !ok || len(rest) < 4 {
 		return nil, false
 	}
-	const least = 1 + 1 + 1 + 9 // bytes of a pair
+	const least = 1 + 1 + 1 + 9 // size of the smallest pair
 	n := int64(binary.BigEndian.Uint32(rest))
 	if rest = rest[4:]; n > int64(len(rest)/least) {
 		return nil, false

@@ -26,7 +26,8 @@ func written(pairs []Pair) []byte {
 	return w.Bytes()
 }
 
-// Members and clients of earlier versions read and write a ScanReply with msgpack, and those of later ones can add fields.
+// The hand-written encoding is compatible with msgpack, which earlier versions use. Later versions
+// may add fields.
 func TestScanReplyIsMsgpack(t *testing.T) {
 	for _, pairs := range [][]Pair{{}, samplePairs} {
 		var old ScanReply
@@ -59,7 +60,7 @@ func TestScanReplyFits(t *testing.T) {
 	}
 }
 
-// DecodeScan reads the same as msgpack, and refuses the same.
+// DecodeScan accepts and rejects the same inputs as msgpack, with the same results.
 func FuzzDecodeScan(f *testing.F) {
 	f.Add(written(nil))
 	f.Add(written(samplePairs[:2]))

@@ -10,10 +10,10 @@ import (
 // A Handler answers the requests of one method at a server.
 type Handler[Server any] func(s Server, ctx context.Context, payload []byte) (reply []byte, err error)
 
-// Table has the handler of each method that a server knows.
+// Table maps each method that a server knows to its handler.
 type Table[Server any] map[byte]Handler[Server]
 
-// Answer answers a request. Its error is not encoded.
+// Answer dispatches a request to its handler. The error is not encoded for the wire.
 func (t Table[Server]) Answer(ctx context.Context, s Server, method byte, payload []byte) ([]byte, error) {
 	handle := t[method]
 	if handle == nil {
@@ -22,7 +22,7 @@ func (t Table[Server]) Answer(ctx context.Context, s Server, method byte, payloa
 	return handle(s, ctx, payload)
 }
 
-// None is a request without content, or a reply.
+// None is an empty request or reply.
 type None = *struct{}
 
 // Typed returns the handler for a request and a reply in msgpack.
@@ -38,12 +38,12 @@ func Typed[Server, Request, Reply any](answer func(Server, context.Context, Requ
 	}
 }
 
-// Asked makes the function for Typed of one that takes no request.
+// NoRequest adapts a function that takes no request for Typed.
 func Asked[Server, Reply any](answer func(Server, context.Context) (Reply, error)) func(Server, context.Context, None) (Reply, error) {
 	return func(s Server, ctx context.Context, _ None) (Reply, error) { return answer(s, ctx) }
 }
 
-// Done makes the function for Typed of one that returns only an error.
+// NoReply adapts a function that returns only an error for Typed.
 func Done[Server, Request any](do func(Server, context.Context, Request) error) func(Server, context.Context, Request) (struct{}, error) {
 	return func(s Server, ctx context.Context, request Request) (struct{}, error) {
 		return struct{}{}, do(s, ctx, request)

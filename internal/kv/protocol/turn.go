@@ -7,21 +7,23 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// Transactions that conflict on the same key, or on the first key of the same range, retry one
-// after the other. The leader has the queue. Turns are only advice, see internal/kv/txn/keyqueue: a
-// transaction that gets no turn retries without one.
+// Transactions that conflict on the same key, or on the first key of the same range, retry one at a
+// time, in a per-key queue at the leader. A transaction at the head of the queue has the turn.
+// Turns are advisory, see internal/kv/txn/keyqueue: a transaction that gets no turn retries without
+// one.
 
-// TurnCalls bounds the requests of a node or client that wait for a turn, so that they cannot block
-// its other requests. Further ones wait in order.
+// TurnCalls is a semaphore for the requests of a node or client that wait for a turn, so that they
+// cannot block its other requests. Further requests wait in FIFO order.
 type TurnCalls chan struct{}
 
-// The requests that may wait for a node or client, and for each client at a node.
+// The number of requests that may wait for a turn: sent by one node or client, and served for one
+// client connection.
 const (
 	MaxTurnCalls     = 256
 	MaxTurnCallsEach = MaxTurnCalls / 8
 )
 
-// Take calls wait when there is room.
+// Take acquires a slot, calls wait, and releases the slot.
 func (c TurnCalls) Take(ctx context.Context, wait func() (id uint64, err error)) (id uint64, err error) {
 	select {
 	case c <- struct{}{}:

@@ -11,12 +11,13 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// betweenCommits is how long a follower without watches waits before it asks for the next commit, for each member of the
-// cluster: the leader gets about three hundred such requests per second, however many followers there are.
+// betweenCommits, times the number of members, is how long a follower without watches waits between
+// requests for the commit index. The leader thus receives about 300 such requests per second,
+// however many followers there are.
 const betweenCommits = 3 * time.Millisecond
 
-// dense is the time between entries below which a follower need not ask: each message of the leader says that the entries
-// before are committed.
+// dense is the interval between entries below which a follower need not request the commit index,
+// because each AppendEntries request carries it.
 const dense = 2 * time.Millisecond
 
 // eager is how long a follower requests every commit after a pause during which no entry was
@@ -24,8 +25,10 @@ const dense = 2 * time.Millisecond
 // delay them.
 const eager = time.Second
 
-// followCommits makes this node apply entries as soon as they are committed while there are watches, and soon after
-// for stale reads. A follower would otherwise learn of the last ones only with the leader's next message, 100 ms later or more.
+// followCommits long-polls the leader for the commit index. With watches, this node applies entries
+// as soon as they are committed. Without watches, it applies them soon after, for stale reads. A
+// follower would otherwise learn that the last entries are committed only from the leader's next
+// message, 100 ms or more later.
 func (r *Replica) followCommits() {
 	var asked, eagerSince time.Time
 	for try := 0; r.ctx.Err() == nil; {
@@ -43,7 +46,7 @@ func (r *Replica) followCommits() {
 		}
 		asked = time.Now()
 		changed := r.LeaderChanged()
-		leads := func(context.Context) error { return ErrUnknownLeader } // which it could follow
+		leads := func(context.Context) error { return ErrUnknownLeader } // a leader has no leader to follow
 		switch r.AtLeader(r.ctx, leads, r.awaitCommit) {
 		case nil:
 			try = 0
@@ -71,7 +74,8 @@ func (r *Replica) awaitPause() bool {
 	return r.state.Applied() > first
 }
 
-// awaitCommit waits until the leader has committed the next entry, or there was none for some time.
+// awaitCommit waits until the leader has committed the next entry, and this node has applied it. It
+// returns nil if no entry is committed within InactivityTimeout.
 func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
 	waiting, cancel := context.WithTimeout(ctx, r.config.InactivityTimeout)
 	defer cancel()
@@ -83,7 +87,7 @@ func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
 		return err
 	}
 	known, err := decodeCommitment(reply)
-	if err == nil && known.term == 0 { // the leader has changed, or needs that entry no more
+	if err == nil && known.term == 0 { // the leader has changed, or no longer has that entry
 		err = errs.ErrNoLeader
 	}
 	if err != nil {
@@ -93,7 +97,8 @@ func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
 	return r.AwaitApplied(waiting, known.entry.Index)
 }
 
-// serveCommitted answers when this node, the leader, has committed an entry.
+// serveCommitted serves MethodCommitted at the leader. It replies once the requested index is
+// committed and applied.
 func (r *Replica) serveCommitted(ctx context.Context, payload []byte) ([]byte, error) {
 	if len(payload) != 8 {
 		return nil, protocol.ErrMalformed
@@ -115,13 +120,13 @@ func (r *Replica) commitmentOf(c consensus.Committed) commitment {
 
 // commitment is the leader's statement that an entry is committed.
 type commitment struct {
-	term  uint64           // the leader's; 0 if only the entry's index is set
-	entry storage.Position // of the entry
-	// applied is the last entry in the leader's state, with the hash of its history.
+	term  uint64           // the leader's term; 0 if only entry.Index is set
+	entry storage.Position // the committed entry
+	// applied is the leader's last applied entry, with the hash of its history.
 	applied storage.Point
 }
 
-// by returns the statement for raft. It must have a term.
+// by returns the commitment in the form that package consensus takes. c.term must not be 0.
 func (c commitment) by(leader string) consensus.Committed {
 	return consensus.Committed{Leader: leader, Term: c.term, Index: c.entry.Index, EntryTerm: c.entry.Term}
 }

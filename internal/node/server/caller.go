@@ -11,7 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// callerOf returns on whose behalf a client's requests run. The caller "" may do everything.
+// callerOf returns the identity under which a client's requests run. The empty caller has all
+// permissions.
 func (s *Server) callerOf(g rpc.Guest) access.Caller {
 	var c access.Caller
 	switch {
@@ -37,7 +38,7 @@ func (s *Server) callerOf(g rpc.Guest) access.Caller {
 	return c
 }
 
-// isMember reports whether a client has the certificate of a member.
+// isMember reports whether a client has presented a member's certificate.
 func (s *Server) isMember(c *secure.Accepted) bool {
 	if !c.HasCertificate() {
 		return false
@@ -50,15 +51,16 @@ func (s *Server) isMember(c *secure.Accepted) bool {
 	return false
 }
 
-// trusted are the connections of clients that may do more than the rights of a role, for as long as holds returns true. The
-// zero value is empty.
+// credentialChecks tracks the connections whose credentials can become invalid without a change to
+// a role's permissions. Each connection has a function that reports whether its credential is still
+// valid. The zero value is empty.
 type trusted struct {
 	mu    sync.Mutex
 	conns map[*secure.Accepted]func() (holds bool)
 }
 
-// trust notes what a client is trusted for, if that can end before its connection does: the certificate of a member, or an
-// access token in a cluster that does not check rights.
+// trackCredential registers a connection for Distrust if its credential can become invalid. That
+// applies to a member's certificate, and to an access token in a cluster without access control.
 func (s *Server) trust(g rpc.Guest, c access.Caller) {
 	var holds func() bool
 	switch {
@@ -71,7 +73,7 @@ func (s *Server) trust(g rpc.Guest, c access.Caller) {
 		return
 	}
 	s.trusted.add(g.Secured, holds)
-	if !holds() { // since the node has checked it
+	if !holds() { // it may have become invalid since the handshake
 		_ = g.Secured.Close()
 	}
 }
@@ -97,12 +99,12 @@ func (t *trusted) all() map[*secure.Accepted]func() bool {
 	return maps.Clone(t.conns)
 }
 
-// Distrust closes the connections of clients whose member has left, or whose access token was revoked. They can connect
-// again, with what they still have.
+// Distrust closes the connections that use the certificate of a removed member, or a revoked access
+// token. The clients may reconnect with their remaining credentials.
 func (s *Server) Distrust() {
 	for c, holds := range s.trusted.all() {
 		if !holds() {
-			_ = c.Close() // which ends its requests
+			_ = c.Close() // cancels its requests
 		}
 	}
 }

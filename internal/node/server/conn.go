@@ -29,8 +29,8 @@ type conn struct {
 	turnCalls protocol.TurnCalls
 
 	mu   sync.Mutex
-	busy int       // requests whose reply is not queued yet, without pings
-	used time.Time // when the last of them ended
+	busy int       // requests whose reply is not queued yet, except pings
+	used time.Time // when the last such request completed
 }
 
 // begin counts a request as busy until end is called.
@@ -47,8 +47,8 @@ func (c *conn) end() {
 	c.used = time.Now()
 }
 
-// Idle implements rpc.Session. A connection with open views is never idle, because closing it would
-// close them.
+// Idle implements rpc.Session. A connection with open views or watches is never idle, because
+// closing it would close them.
 func (c *conn) Idle() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -80,7 +80,7 @@ func (c *conn) sent(method byte, reply []byte) {
 	c.end()
 }
 
-// serve handles a request. Its errors are encoded.
+// serve handles a request. It returns errors in their wire encoding.
 func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
 	if method == protocol.MethodPing {
 		return nil, nil
@@ -126,7 +126,8 @@ func (c *conn) dispatch(ctx context.Context, method byte, payload []byte) (reply
 	return c.db.Answer(ctx, method, payload)
 }
 
-// requests has those that need something of their connection: memory, a view, a watch, or a turn.
+// requests holds the handlers that need per-connection state: a memory quota, a view, a watch, or a
+// slot to wait in a per-key queue.
 var requests = protocol.Table[*conn]{
 	protocol.MethodSubmit: (*conn).submit,
 	protocol.MethodGet:    (*conn).get,
@@ -137,7 +138,7 @@ var requests = protocol.Table[*conn]{
 	protocol.MethodViewGet:   withMemory((*quota).read, (*conn).getInView),
 	protocol.MethodScan:      withMemory((*quota).scan, (*conn).scan),
 	protocol.MethodBackup:    withMemory((*quota).scan, (*conn).backup),
-	protocol.MethodHash:      withMemory((*quota).scan, protocol.Typed((*conn).hash)), // which bounds how many are made at a time
+	protocol.MethodHash:      withMemory((*quota).scan, protocol.Typed((*conn).hash)), // limits concurrent hashes
 
 	protocol.MethodWatch:      (*conn).watch,
 	protocol.MethodPoll:       (*conn).poll,
@@ -148,7 +149,7 @@ var requests = protocol.Table[*conn]{
 	protocol.MethodEndTurn:  (*conn).endTurn,
 }
 
-// withMemory makes a request wait until there is memory for its reply.
+// withMemory wraps a handler so that its reply is charged to the connection's quota.
 func withMemory(wait func(*quota, context.Context, func() ([]byte, error)) ([]byte, error), answer protocol.Handler[*conn]) protocol.Handler[*conn] {
 	return func(c *conn, ctx context.Context, payload []byte) ([]byte, error) {
 		return wait(c.quota, ctx, func() ([]byte, error) { return answer(c, ctx, payload) })

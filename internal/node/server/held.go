@@ -10,15 +10,15 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// Errors of held, beside errs.ErrViewLost.
+// Errors of registry, in addition to errs.ErrViewLost.
 var (
 	errUnknown   = errors.New("no such view")
 	errDuplicate = errors.New("a view with this id is open")
 )
 
-// held has the views, or the watches, that a node holds for one connection of a client, under ids of the
-// client's choice. A view from which nobody reads ends after a timeout, because it keeps on disk what is
-// overwritten meanwhile. It is safe for concurrent use.
+// registry holds the views, or the watches, of one client connection, under IDs that the client
+// chooses. An entry expires if it is not read for a timeout, because an open view keeps overwritten
+// data on disk. It is safe for concurrent use.
 type held[V any] struct {
 	limit   int
 	timeout time.Duration
@@ -29,32 +29,34 @@ type held[V any] struct {
 	byID   map[uint64]*entry[V]
 }
 
-// entry is a view. Its fields are guarded by held.mu.
+// entry is a view or a watch. Its mutable fields are guarded by registry.mu.
 type entry[V any] struct {
 	view    V
-	ended   bool        // the client still has to close it
-	readers int         // calls of read under way
-	unread  *time.Timer // ends the view; stopped while there are readers
-	until   time.Time   // when it does: it may have fired just before a read
+	ended   bool        // the ID stays in use until the client closes it
+	readers int         // reads in progress
+	unread  *time.Timer // expires the entry; stopped during reads
+	until   time.Time   // rechecked by the timer, which may have fired just before a read
 }
 
-// newHeld returns a holder of at most limit views, which calls release when one ends.
+// newRegistry returns a registry for at most limit entries. It calls release when an entry is
+// closed or expires.
 func newHeld[V any](limit int, timeout time.Duration, release func(V)) *held[V] {
 	return &held[V]{limit: limit, timeout: timeout, release: release, byID: map[uint64]*entry[V]{}}
 }
 
-// add holds a view. After an error it remains the caller's to release. If ctx has ended, the client
-// has given up, and may have sent already that the view is to be closed, or the node stops.
+// add registers a value. After an error, the caller must release the value. add fails if ctx is
+// done: either the node is stopping, or the client has cancelled the request and may already have
+// asked to close the ID.
 func (s *held[V]) add(ctx context.Context, id uint64, view V) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case ctx.Err() != nil:
-		return errs.ContextError(ctx) // the client goes on elsewhere if the node stops
+		return errs.ContextError(ctx) // the client fails over if the node is stopping
 	case s.byID[id] != nil:
 		return errDuplicate
 	case s.closed || len(s.byID) >= s.limit:
-		// The client must not take it for a lost node, and try another one.
+		// ErrRejected keeps the client from treating this as a node failure and failing over.
 		return fmt.Errorf("%w: %w: a client may have %d snapshots and iterators open", errs.ErrRejected, errs.ErrViewLost, s.limit)
 	}
 	h := &entry[V]{view: view, until: time.Now().Add(s.timeout)}
@@ -63,7 +65,8 @@ func (s *held[V]) add(ctx context.Context, id uint64, view V) error {
 	return nil
 }
 
-// makeRoom ends one of too many views: the one from which nobody has read for the longest time, if that is longer than idle.
+// evictIdle removes the least recently read entry if the registry is full, and that entry has not
+// been read for longer than idle.
 func (s *held[V]) makeRoom(idle time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,7 +86,7 @@ func (s *held[V]) makeRoom(idle time.Duration) {
 	}
 }
 
-// expire ends a view unless somebody has read from it in the meantime.
+// expire releases an entry, unless it has been read since the timer was set.
 func (s *held[V]) expire(h *entry[V]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -92,7 +95,7 @@ func (s *held[V]) expire(h *entry[V]) {
 	}
 }
 
-// read calls fn with a view, which does not time out meanwhile.
+// read calls fn with an entry's value. The entry does not expire during the call.
 func (s *held[V]) read(id uint64, fn func(V) error) error {
 	h, err := s.beginRead(id)
 	if err != nil {
@@ -126,7 +129,7 @@ func (s *held[V]) endRead(h *entry[V]) {
 	}
 }
 
-// close ends the view with an id, if there is one.
+// close releases and removes an entry, if it exists.
 func (s *held[V]) close(id uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -136,7 +139,7 @@ func (s *held[V]) close(id uint64) {
 	}
 }
 
-// any reports whether there is a view that has not ended.
+// any reports whether any entry is still open.
 func (s *held[V]) any() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -148,7 +151,7 @@ func (s *held[V]) any() bool {
 	return false
 }
 
-// closeAll ends all views when the connection has ended. No other is added after that.
+// closeAll releases all entries when the connection is closed. Later calls of add fail.
 func (s *held[V]) closeAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 
 const timeout = time.Minute
 
-// newTwoHeld returns a holder of two views, and the views that it has released.
+// newRegistryOfTwo returns a registry for two views, and the list of views that it has released.
 func newTwoHeld() (*held[string], *[]string) {
 	var released []string
 	return newHeld(2, timeout, func(v string) { released = append(released, v) }), &released
@@ -36,7 +36,7 @@ func TestIdleViewTimesOut(t *testing.T) {
 		if !slices.Equal(*released, []string{"unread"}) || !errors.Is(read(h, 2), errs.ErrViewLost) {
 			t.Errorf("released are %q, and reading returns %v", *released, read(h, 2))
 		}
-		// It lasts as long as a read does.
+		// A view does not expire during a read.
 		_ = h.read(1, func(string) error {
 			time.Sleep(3 * timeout)
 			if len(*released) != 1 {
@@ -45,11 +45,11 @@ func TestIdleViewTimesOut(t *testing.T) {
 			return nil
 		})
 		time.Sleep(timeout + time.Second)
-		synctest.Wait() // for the timer's goroutine, which releases
+		synctest.Wait() // for the timer's goroutine, which releases the view
 		if !slices.Equal(*released, []string{"unread", "read"}) || h.any() {
 			t.Errorf("released are %q, and any is %v", *released, h.any())
 		}
-		// The client still closes what has ended; that releases nothing again.
+		// Closing an expired view does not release it again.
 		h.close(1)
 		if err := read(h, 1); !errors.Is(err, errUnknown) || len(*released) != 2 {
 			t.Errorf("after Close: %v, released are %q", err, *released)
@@ -82,7 +82,7 @@ func TestHeldViewsAreLimited(t *testing.T) {
 	}
 }
 
-// A view that the client has left behind makes room for another one. Those that it uses do not.
+// A full registry evicts an abandoned view, but no view that is in use.
 func TestHeldViewsMakeRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, released := newTwoHeld()
@@ -96,7 +96,7 @@ func TestHeldViewsMakeRoom(t *testing.T) {
 		}
 		_ = h.read(2, func(string) error {
 			h.makeRoom(time.Second)
-			h.makeRoom(time.Second) // there is room already
+			h.makeRoom(time.Second) // no longer full
 			return h.add(t.Context(), 3, "new")
 		})
 		h.makeRoom(time.Second)

@@ -7,38 +7,38 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// memory limits the memory that requests of clients use in a node. A request first needs room for
-// itself, and then for its reply, which has a separate budget. So a request that waits for the
-// second already has the first, and one that has both waits only until the client has read the
-// reply. Requests of other nodes have a budget of their own in package rpc: no node waits for memory
-// that clients use.
+// memory limits the memory that client requests use on a node. Requests and replies have separate
+// budgets, which are acquired in that order. A request that holds both waits only for the client to
+// read the reply, so requests cannot deadlock. Requests from other nodes have their own budget in
+// package rpc, and never wait for clients.
 type memory struct {
 	requests, replies *budget.Memory
-	// reads and scans limit how many replies are created at a time, since their sizes are not known
-	// yet. Scans can take long if much was deleted, so reads do not wait for them.
+	// reads and scans limit how many replies are built concurrently, since a reply's size is
+	// unknown until then. Scans can be slow after many deletions, so reads have a separate limit.
 	reads, scans *budget.Pool
-	// watches limits those that the node keeps between two requests.
+	// watches limits the open watches, in units of perWatch.
 	watches *budget.Pool
 }
 
-// How many replies are created at a time, in total and for one connection. Each may need three
-// times the largest value.
+// The number of replies that may be built concurrently, in total and per connection. Each may need
+// three times the size of the largest value.
 const (
 	maxMaking     = 16
 	maxMakingEach = 8
 )
 
-// perRequest is more than what a request or a reply needs besides a batch or a value.
+// perRequest is an upper bound for the size of a request or reply, excluding its batch or value.
 const perRequest = 1 << 20
 
-// A watch takes perWatch of ClientMemory, and as much again for each perWatch bytes in its ranges. It needs three times as much, as
-// requests do.
+// A watch is charged perWatch bytes of ClientMemory, plus perWatch for every perWatch bytes in its
+// ranges. As with requests, its actual memory use is three times the charge.
 const (
 	perWatch      = 4 << 10
-	maxWatchRooms = 4 * maxWatches // for one connection
+	maxWatchRooms = 4 * maxWatches // per connection
 )
 
-// newMemory returns a memory of this many bytes. The largest batch and the largest reply always fit.
+// newMemory returns a budget of the given number of bytes. The largest batch and the largest reply
+// always fit.
 func newMemory(bytes, largestBatch, largestReply int64) *memory {
 	return &memory{
 		requests: budget.NewMemory(bytes/2, largestBatch+perRequest),
@@ -49,13 +49,13 @@ func newMemory(bytes, largestBatch, largestReply int64) *memory {
 	}
 }
 
-// Shared is the memory for clients of several nodes. One node can use at most half of it.
+// Shared is a budget for the clients of several nodes. One node can use at most half of it.
 type Shared struct{ all *memory }
 
-// NewShared returns a memory of this many bytes.
+// NewShared returns a shared budget of the given number of bytes.
 func NewShared(bytes int64) *Shared { return &Shared{newMemory(bytes, 0, 0)} }
 
-// half returns the memory of one of the nodes.
+// half returns one node's part of the budget.
 func (s *Shared) half(largestBatch, largestReply int64) *memory {
 	return &memory{
 		requests: s.all.requests.Half(largestBatch + perRequest),
@@ -69,10 +69,10 @@ func (s *Shared) half(largestBatch, largestReply int64) *memory {
 // held returns how many bytes requests and replies use.
 func (m *memory) held() int64 { return m.requests.Held() + m.replies.Held() }
 
-// quota is the part of a memory that one connection may use. It is safe for concurrent use.
+// quota is one connection's share of a memory budget. It is safe for concurrent use.
 type quota struct {
 	requests *budget.MemoryShare // for wire.Config.Budget
-	watches  *budget.Share       // in parts of perWatch
+	watches  *budget.Share       // in units of perWatch
 
 	replies      *budget.MemoryShare
 	reads, scans *budget.Share
@@ -89,19 +89,21 @@ func (m *memory) newQuota() *quota {
 // smallReply is the size in bytes up to which a reply counts as part of its request.
 const smallReply = 4 << 10
 
-// read calls fn, and returns its reply when there is room for it. fn must have no side effects: if there
-// is no room, read drops the reply and calls fn again when there is, so that no value waits in memory. The
-// reply keeps its room until sent is called.
+// read calls fn, and returns its reply once the reply fits into the budget. The reply is charged
+// until sent is called.
+//
+// fn must have no side effects. If the reply does not fit, read drops it, waits for memory and
+// calls fn again, so that waiting requests hold no values.
 func (q *quota) read(ctx context.Context, fn func() ([]byte, error)) ([]byte, error) {
 	return q.fit(ctx, q.reads, fn)
 }
 
-// scan is read for a reply that can take long to create.
+// scan is like read for a reply that can be slow to build.
 func (q *quota) scan(ctx context.Context, fn func() ([]byte, error)) ([]byte, error) {
 	return q.fit(ctx, q.scans, fn)
 }
 
-// sent releases the room of a reply of n bytes that read or scan has returned.
+// sent releases the charge for a reply of n bytes that read or scan has returned.
 func (q *quota) sent(n int) {
 	if n > smallReply {
 		q.replies.Release(n)
@@ -112,7 +114,7 @@ func (q *quota) fit(ctx context.Context, making *budget.Share, fn func() ([]byte
 	for room := 0; ; {
 		reply, fits, err := q.try(ctx, making, room, fn)
 		if room > 0 && (err != nil || len(reply) != room) {
-			q.replies.Release(room) // the value has changed meanwhile
+			q.replies.Release(room) // the reply's size has changed
 		}
 		if err != nil || fits {
 			return reply, err
@@ -125,8 +127,8 @@ func (q *quota) fit(ctx context.Context, making *budget.Share, fn func() ([]byte
 	}
 }
 
-// try creates a reply, and reports whether there is room for it. room is the room that it already
-// has.
+// try builds a reply, and reports whether it fits into the budget. reserved is the number of bytes
+// that the caller has already acquired.
 func (q *quota) try(ctx context.Context, making *budget.Share, room int, fn func() ([]byte, error)) (reply []byte, fits bool, err error) {
 	if err := making.Acquire(ctx, 1); err != nil {
 		return nil, false, errs.ContextError(ctx)

@@ -5,11 +5,11 @@ import (
 	"testing/synctest"
 )
 
-// A reply that found no room is created again, and has room for its new size.
+// A reply that did not fit is built again, and is charged with its new size.
 func TestValueChangesWhileReadWaits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const all = 36 << 20 // more than there is
+		const all = 36 << 20 // more than the budget
 		r := newMemory(16<<20, 16<<20, 9<<20)
 		mine, other := r.newQuota(), r.newQuota()
 		noError(t, other.replies.Acquire(t.Context(), all))
@@ -41,7 +41,7 @@ func TestValueChangesWhileReadWaits(t *testing.T) {
 	})
 }
 
-// The clients of one node leave half of a shared memory to those of other nodes.
+// The clients of one node leave half of a shared budget to the clients of other nodes.
 func TestSharedMemory(t *testing.T) {
 	const all = 64 << 20
 	shared := NewShared(all)
@@ -50,7 +50,7 @@ func TestSharedMemory(t *testing.T) {
 		for q := greedy.memory.newQuota(); q.requests.TryAcquire(1 << 20); {
 		}
 	}
-	if held := greedy.MemoryHeld(); held == 0 || held > all/4 { // another half is for replies
+	if held := greedy.MemoryHeld(); held == 0 || held > all/4 { // half of the node's part is for replies
 		t.Errorf("the greedy ones hold %d MiB of %d", held>>20, all>>20)
 	}
 	if !other.memory.newQuota().requests.TryAcquire(1 << 20) {

@@ -10,8 +10,8 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 )
 
-// get returns the latest value of a key. It waits for memory only when the state is recent enough, so that no
-// request holds any while there is no leader.
+// get returns the latest value of a key. It acquires memory only after the state is recent enough,
+// so that requests hold no reply memory while there is no leader.
 func (c *conn) get(ctx context.Context, payload []byte) (reply []byte, err error) {
 	consistency, key, err := protocol.CutConsistency(payload)
 	if err != nil {
@@ -33,9 +33,9 @@ func (c *conn) value(key []byte) ([]byte, error) {
 	return protocol.EncodeVersioned(value, version), nil
 }
 
-// getTogether implements wire.Together for gets: one proof that the state is recent enough is for all of a
-// consistency. It answers what need not wait any more. If there is no leader for a while, or no memory, get does the
-// rest, which knows the deadline of each client.
+// getTogether is the connection's batch handler for gets. All gets with the same consistency share
+// one wait for a recent state. If that wait takes too long, or a reply does not fit into the
+// budget, the request is left to get, which applies the request's own deadline.
 func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(int, []byte, error)) {
 	c.begin()
 	defer c.end()
@@ -52,7 +52,7 @@ func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(i
 	}
 	c.getAlike(ctx, protocol.StaleReads, gets[protocol.StaleReads], answer)
 	if len(requests) == 1 {
-		return // what waits has all of its time with the handler
+		return // get serves a single request, with its full deadline
 	}
 	ctx, cancel := context.WithTimeout(ctx, protocol.ShortestLimit(requests, c.node.Patience)/4)
 	defer cancel()
@@ -61,7 +61,7 @@ func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(i
 	}
 }
 
-// get is one of the requests that came together.
+// batchedGet is one request of a batch.
 type get struct {
 	i   int
 	key []byte
@@ -85,8 +85,8 @@ func (c *conn) getAlike(ctx context.Context, consistency byte, gets []get, answe
 	}
 }
 
-// await returns when the node's state is recent enough. The node does not wait for the rest of getTogether when it stops:
-// a client that does not read its replies could hold that up.
+// await blocks until the node's state is recent enough. Only this part of getTogether delays a
+// stopping node. Otherwise a client that does not read its replies could block the shutdown.
 func (c *conn) await(ctx context.Context, consistency byte) error {
 	if consistency == protocol.StaleReads {
 		return c.db.Await(ctx, consistency)

@@ -35,8 +35,8 @@ func (leaderless) GetApplied(key []byte) ([]byte, uint64, error) {
 
 func (l leaderless) CountRead(time.Time, byte, error) { *l.counted++ }
 
-// Requests that came together do not wait for each other: stale reads need no leader, and those that need one are
-// left to the handler before their time is up.
+// The gets of a batch do not delay each other. Stale reads are answered without a leader. The other
+// reads are passed to the single-request handler before their deadline.
 func TestGetsThatCameTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		counted := 0
@@ -76,7 +76,7 @@ func TestGetsThatCameTogether(t *testing.T) {
 	})
 }
 
-// A single request that needs a leader has all of its time with the handler.
+// A single get that needs a leader is passed to the single-request handler at once.
 func TestGetThatCameAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		counted := 0

@@ -1,21 +1,22 @@
 // Package server serves the requests of remote clients. The other side is package client.
 //
-// [Server.Accept] identifies the caller that has opened a connection, and gets the [Database] with the rights of that
-// caller. Each request then goes through conn.serve, which ends it with the client's deadline or with the node:
+// [Server.Accept] identifies the caller of a new connection, and obtains a [Database] with the
+// caller's permissions. Each request then passes through conn.serve, which cancels it at the
+// client's deadline or when the node stops:
+//   - write.go makes one attempt to apply a command. The client's session retries it.
+//   - read.go returns the latest value of a key. Gets that arrive together bypass conn.serve, and
+//     share one wait for a recent state (conn.getTogether).
+//   - view.go reads from a read view, which the node holds open for the client.
+//   - watch.go returns the changes of one watch, which stays open between requests. poll.go returns
+//     the changes of many watches in one reply.
+//   - [Database.Answer] serves all requests that need no per-connection state, such as statistics.
 //
-//   - write.go makes one attempt to apply a command. The client's session repeats it.
-//   - read.go returns the latest value of a key. Gets that arrive at once do not go through conn.serve, but share one
-//     wait for a recent state (conn.getTogether).
-//   - view.go reads from a view, which the node holds open for the client.
-//   - watch.go returns changes. The node holds the watch between two requests.
-//   - [Database.Answer] has all that needs nothing of the connection, such as statistics.
-//
-// node.go lists what all of them need of the node.
+// node.go defines the dependencies on the node.
 //
 // Invariants:
-//
-//   - Whatever a client makes a node hold has a bound for its connection: requests and replies in memory, views,
-//     watches, sessions, and requests that wait for a turn. All but sessions end with the connection.
+//   - Every resource that a client can make a node hold is bounded per connection: requests and
+//     replies in memory, views, watches, sessions, and requests that wait in a per-key queue. All
+//     but sessions are released when the connection closes.
 //   - No request makes the node panic.
 package server
 
@@ -47,7 +48,7 @@ func New(n Node) *Server {
 // MemoryHeld returns how many bytes the requests of clients and their replies use.
 func (s *Server) MemoryHeld() int64 { return s.memory.held() }
 
-// maxRequests is the maximum number of requests of one connection at the same time.
+// maxRequests is the maximum number of concurrent requests per connection.
 const maxRequests = 1024
 
 // Accept returns the handlers for a new connection from a client.

@@ -26,7 +26,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
-// connect returns a function that sends requests of one client, and the state of its connection.
+// connect returns a function that sends one client's requests, and the state of the client's
+// connection.
 func connect(t *testing.T, db Database) (ask func(method byte, payload []byte) ([]byte, error), session rpc.Session) {
 	t.Helper()
 	config, session, _ := accept(t, db)
@@ -39,7 +40,8 @@ func connect(t *testing.T, db Database) (ask func(method byte, payload []byte) (
 	}, session
 }
 
-// accept returns what serves one client. The node would wait for the running requests when it stops.
+// accept returns the handlers for one client. running counts the requests that a stopping node
+// would wait for.
 func accept(t *testing.T, db Database) (config wire.Config, session rpc.Session, running *atomic.Int32) {
 	running = new(atomic.Int32)
 	s := New(Node{
@@ -60,7 +62,7 @@ type fake struct {
 	Database
 	watch   *fakeWatch
 	opening func() // called by View, unless it is nil
-	latest  error  // of Latest
+	latest  error  // returned by Latest
 }
 
 func (f fake) Latest(context.Context) (feed.Place, error) { return feed.Place{}, f.latest }
@@ -115,7 +117,7 @@ func TestConnectionWithViewIsInUse(t *testing.T) {
 	})
 }
 
-// What a client begins on a node that stops meanwhile, it begins at another one.
+// If the node stops while a client opens a view or a watch, the error makes the client fail over.
 func TestBeginningWhileNodeStops(t *testing.T) {
 	watch, err := msgpack.Marshal(&protocol.WatchRequest{ID: 1, Ranges: make([]util.Range, 1), Begin: true})
 	noError(t, err)
@@ -137,7 +139,8 @@ func TestBeginningWhileNodeStops(t *testing.T) {
 	}
 }
 
-// Idle watches become stale at a node that is cut off. From one that stops, they go on at another one without a stale mark.
+// A node without a leader reports idle watches as stale. A stopping node returns an error instead,
+// so that they fail over without a stale notification.
 func TestMarksWithoutProof(t *testing.T) {
 	for _, test := range []struct {
 		latest error
@@ -165,8 +168,8 @@ func TestMarksWithoutProof(t *testing.T) {
 type fakeWatch struct {
 	database.Watch
 	opening func() // called by Begin, unless it is nil
-	at      uint64 // the index of the last commit that it has returned
-	fails   error  // of Gather, once
+	at      uint64 // index of the last commit returned
+	fails   error  // returned by the next Gather
 	rewinds int
 }
 
@@ -198,7 +201,7 @@ func (w *fakeWatch) Rewind(after uint64) error {
 
 func (w *fakeWatch) Close() {}
 
-// A client gets each commit, also if a reply is lost or a request fails.
+// A client receives every commit, even if a reply is lost or a request fails.
 func TestWatchContinuesWhereClientIs(t *testing.T) {
 	w := &fakeWatch{}
 	ask, _ := connect(t, fake{watch: w})
@@ -207,7 +210,7 @@ func TestWatchContinuesWhereClientIs(t *testing.T) {
 		after   uint64
 		fails   error
 		want    []uint64
-		rewinds int // so far: otherwise the node would read everything twice
+		rewinds int // cumulative; needless rewinds would read everything twice
 	}{
 		{after: 0, want: []uint64{1, 2}},
 		{after: 2, want: []uint64{3, 4}},
@@ -234,7 +237,8 @@ func TestWatchContinuesWhereClientIs(t *testing.T) {
 	}
 }
 
-// Watches with many ranges take more room. A watch that another node has served until now is not refused for good when there is none.
+// A watch with large ranges is charged more. If the quota is used up, a new watch is rejected, but
+// a watch that has failed over to this node is told to try another node.
 func TestRoomForWatches(t *testing.T) {
 	ask, _ := connect(t, fake{watch: &fakeWatch{}})
 	large := []util.Range{{Start: make([]byte, 1<<20)}}

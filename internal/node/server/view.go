@@ -45,7 +45,7 @@ func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
 	return nil, err
 }
 
-// cutID returns the id of a view at the beginning of a request, and the rest.
+// cutID splits a request into the leading view ID and the rest.
 func cutID(payload []byte) (id uint64, rest []byte, err error) {
 	if len(payload) < 8 {
 		return 0, nil, protocol.ErrMalformed

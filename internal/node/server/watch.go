@@ -20,14 +20,14 @@ import (
 // maxWatches is the maximum number of watches per connection.
 const maxWatches = 256
 
-// abandoned is after which time without a request a watch makes room for another one. A client that has gone to another node and
-// comes back closes the old ones a moment later, or not at all.
+// abandonedAfter is the time without a request after which a watch may be evicted for a new watch.
+// A client that fails over and returns closes its old watches late, or never.
 const abandoned = time.Second
 
-// heldWatch is a watch that a node keeps for a client between two requests.
+// remoteWatch is a watch that the node keeps open between a client's requests.
 type heldWatch struct {
 	database.Watch
-	room int // of quota.watches
+	room int // units acquired from quota.watches
 
 	// For the worker of a sharedPoll:
 	ctx         context.Context // cancelled by Close
@@ -36,9 +36,9 @@ type heldWatch struct {
 	resumed     chan uint64 // receives the index after which the client wants the next changes
 
 	mu        sync.Mutex // one request at a time
-	sentUpTo  uint64     // the client was sent everything up to this entry
+	sentUpTo  uint64     // all changes up to this index were sent to the client
 	quietUpTo uint64     // if above sentUpTo, the watch has no changes between the two
-	dropped   bool       // the last request has failed: what it has taken has to come again
+	dropped   bool       // the last request failed, so its commits must be read again
 	failure   error      // the error that the worker has left for the next request
 	unshared  int        // how many more replies tell the client to use separate requests
 }
@@ -53,8 +53,9 @@ func (w *heldWatch) Close() {
 	w.Watch.Close()
 }
 
-// watch is a long poll: it replies when there are changes, or after Progress. The client may have lost the last
-// reply: each request has the index up to which it has everything.
+// watch serves MethodWatch, a long poll that replies when there are changes or a progress
+// notification is due. A reply can be lost, so each request states the index up to which the client
+// has all changes.
 func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err error) {
 	var r protocol.WatchRequest
 	if err := msgpackutil.Unmarshal(payload, &r); err != nil {
@@ -75,12 +76,13 @@ func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err err
 		return err
 	})
 	if errors.Is(err, errUnknown) || errors.Is(err, errs.ErrViewLost) {
-		err = fmt.Errorf("%w: the watch was closed", errs.ErrNotRunning) // the client begins another one
+		err = fmt.Errorf("%w: the watch was closed", errs.ErrNotRunning) // the client reopens it
 	}
 	return reply, err
 }
 
-// beginWatch begins a watch that the node does not know. The reply is for a request that begins one.
+// beginWatch opens a watch, unless the request continues a watch that is open. The reply is used
+// only if r.Begin is set.
 func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, error) {
 	if !r.Begin && c.watches.read(r.ID, func(*heldWatch) error { return nil }) == nil {
 		return nil, nil
@@ -96,13 +98,13 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 	}
 	w.sentUpTo = after.Index
 	w.ctx, w.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	c.watches.close(r.ID) // one that has ended, since the client has not continued it for long
+	c.watches.close(r.ID) // the ID may belong to an expired watch
 	c.watches.makeRoom(abandoned)
 	if !c.quota.watches.TryAcquire(w.room) {
 		w.Close()
 		kind := errs.ErrRejected
 		if !r.Begin {
-			kind = errs.ErrNotRunning // a watch that was served until now goes on at another node
+			kind = errs.ErrNotRunning // makes an established watch fail over instead of failing
 		}
 		return nil, fmt.Errorf("%w: this node has as many watches as its memory for clients has room for", kind)
 	}
@@ -117,24 +119,24 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 	return msgpack.Marshal(&protocol.WatchReply{Index: after.Index, Hashes: []uint64{after.Hash}, Shared: true})
 }
 
-// marks returns which watches have everything up to the latest entry. A reply and another request for each of them would take ten
-// times as long.
+// marks serves MethodMarks: it reports which watches have delivered all changes up to the latest
+// entry. That costs a tenth of a reply and a new long poll for each watch.
 func (c *conn) marks(ctx context.Context, r protocol.MarksRequest) (reply protocol.MarksReply, err error) {
 	if len(r.IDs) > maxWatches || !c.watches.any() {
 		return reply, protocol.ErrMalformed
 	}
 	latest, err := c.db.Latest(ctx)
 	switch {
-	case protocol.HasStopped(err): // the watches go on at another node, which has the proof
+	case protocol.HasStopped(err): // the watches fail over to a node that can confirm their progress
 		return reply, err
 	case err != nil:
 		return protocol.MarksReply{Stale: true}, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.node.Patience) // one that is far behind must not hold up the others
+	ctx, cancel := context.WithTimeout(ctx, c.node.Patience) // a lagging watch must not block the others
 	defer cancel()
 	reply = protocol.MarksReply{Index: latest.Index, Hash: latest.Hash, States: make([]byte, len(r.IDs))}
 	for i, id := range r.IDs {
-		_ = c.watches.read(id, func(w *heldWatch) error { // one that has ended replies by itself
+		_ = c.watches.read(id, func(w *heldWatch) error { // the long poll reports a closed watch
 			reply.States[i] = stateOf(w.Current(ctx, latest.Index))
 			return nil
 		})
@@ -160,7 +162,7 @@ func (c *conn) closeWatch(_ context.Context, payload []byte) ([]byte, error) {
 	return nil, nil
 }
 
-// poll waits for changes after an index, and returns the reply with them when there is room for it in memory.
+// poll waits for changes after an index, and returns the reply once it fits into the memory budget.
 func (w *heldWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -171,7 +173,7 @@ func (w *heldWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, e
 	var index uint64
 	again := false
 	reply, err := q.scan(ctx, func() ([]byte, error) {
-		if again { // there was no room for the reply
+		if again { // the first reply did not fit, and was dropped
 			if err := w.Rewind(first.Index - 1); err != nil {
 				return nil, err
 			}
@@ -252,7 +254,7 @@ func isSmall(commits []feed.Commit) bool {
 	return size <= smallReply
 }
 
-// replyWith returns the reply with some commits, or with one that has no changes.
+// replyWith returns the reply for a list of commits, or for a single commit without changes.
 func replyWith(commits []feed.Commit, stale bool) protocol.WatchReply {
 	last := commits[len(commits)-1]
 	r := protocol.WatchReply{Index: last.Index, Stale: stale}

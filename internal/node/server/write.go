@@ -12,7 +12,7 @@ import (
 // submit makes one attempt to apply a client's command.
 func (c *conn) submit(ctx context.Context, cmd []byte) ([]byte, error) {
 	decoded, err := c.node.Decode(cmd)
-	if err == nil && (decoded.Kind == command.KindAccess || decoded.Kind == command.KindPrevious) { // they have methods of their own
+	if err == nil && (decoded.Kind == command.KindAccess || decoded.Kind == command.KindPrevious) { // these have their own methods
 		err = errs.WithCause(errs.ErrNotApplied, protocol.ErrMalformed)
 	}
 	if err != nil {
@@ -39,12 +39,13 @@ func (c *conn) submit(ctx context.Context, cmd []byte) ([]byte, error) {
 	return c.result(res), nil
 }
 
-// result encodes a result, with the leader, to which the client can send its next commands.
+// result encodes a result with the leader's address, to which the client can send its next
+// commands.
 func (c *conn) result(r command.Result) []byte {
 	return protocol.WithLeader(c.node.Leader(), command.EncodeResult(r))
 }
 
-// countDenied counts and logs the writes of a command to which the client had no right.
+// countDenied counts and logs the writes of a command that were rejected for lack of permission.
 func (c *conn) countDenied(cmd *command.Command, res command.Result) {
 	for _, o := range res.Outcomes {
 		for _, r := range o.Rejected {
@@ -53,7 +54,8 @@ func (c *conn) countDenied(cmd *command.Command, res command.Result) {
 				continue
 			}
 			denial := &access.DeniedError{Caller: c.caller}
-			// A client that uses a number twice gets the result of another write.
+			// A client that reuses a sequence number receives another write's result, so check the
+			// bounds.
 			if i := r.Write - cmd.Seq; i < uint64(len(cmd.Writes)) {
 				if needs := access.Needs(cmd.Writes[i].Ops, cmd.Writes[i].Conditions); missing < len(needs) {
 					denial.Need = needs[missing]
