@@ -24,7 +24,7 @@ type Holder struct {
 // sequence stops after yielding an error, which includes ctx's error when ctx is done.
 func Holders(ctx context.Context, db *skiff.DB, name string) iter.Seq2[[]Holder, error] {
 	return func(yield func([]Holder, error) bool) {
-		f := follower{queue: queueOf(db), prefix: prefixOf(name)}
+		f := holderWatcher{queue: queueOf(db), prefix: prefixOf(name)}
 		for err := skiff.ErrCompacted; errors.Is(err, skiff.ErrCompacted); { // the node was offline for too long
 			if err = f.follow(ctx, yield); err != nil && !errors.Is(err, skiff.ErrCompacted) {
 				yield(nil, err)
@@ -34,7 +34,7 @@ func Holders(ctx context.Context, db *skiff.DB, name string) iter.Seq2[[]Holder,
 }
 
 // holderWatcher tracks the holders of a lock.
-type follower struct {
+type holderWatcher struct {
 	queue  *skiff.DB
 	prefix []byte
 	begun  bool
@@ -42,7 +42,7 @@ type follower struct {
 }
 
 // follow yields the holders after each change. It returns nil if the caller leaves the loop.
-func (f *follower) follow(ctx context.Context, yield func([]Holder, error) bool) error {
+func (f *holderWatcher) follow(ctx context.Context, yield func([]Holder, error) bool) error {
 	first := true
 	for commit, err := range f.queue.Watch(ctx, util.BytesPrefix(f.prefix)) {
 		if err != nil {
@@ -76,7 +76,7 @@ func holders(ctx context.Context, queue *skiff.DB, prefix []byte) (now []Holder,
 
 func firstHolders(it iterator.Iterator, prefix []byte) (now []Holder, err error) {
 	for places := math.MaxInt; it.Next(); {
-		if !isIn(it.Key(), prefix) {
+		if !belongsTo(it.Key(), prefix) {
 			continue
 		}
 		e, err := decodeEntry(it.Value())

@@ -30,7 +30,7 @@ func prefixOf(name string) []byte { return append([]byte(name), 0) }
 
 // belongsTo reports whether a key with a lock's prefix belongs to that lock, and not to a lock with
 // a longer name.
-func isIn(key, prefix []byte) bool { return len(key) == len(prefix)+suffixLen }
+func belongsTo(key, prefix []byte) bool { return len(key) == len(prefix)+suffixLen }
 
 // entry is the value of a key in the queue.
 type entry struct {
@@ -55,7 +55,7 @@ func decodeEntry(b []byte) (entry, error) {
 // awaitTurn waits until the caller holds the lock. If wait is false, it returns ErrTaken instead of
 // waiting.
 func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, places int, wait bool) error {
-	first, err := l.beforeCheaply(ctx, prefix, places)
+	first, err := l.blockerOptimistic(ctx, prefix, places)
 	for err == nil && first != nil {
 		if !wait {
 			return ErrTaken
@@ -68,10 +68,10 @@ func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, places int, wait bo
 // blockerOptimistic is like blocker, but first tries a stale read, which needs no request to the
 // leader. If a stale state contains the caller's key and shows it as a holder, the caller is still
 // a holder, because new keys are only appended behind it.
-func (l *Lock) beforeCheaply(ctx context.Context, prefix []byte, places int) (first []byte, err error) {
-	first, err = l.beforeIn(ctx, l.queue.WithConsistency(skiff.StaleReads), prefix, places)
+func (l *Lock) blockerOptimistic(ctx context.Context, prefix []byte, places int) (first []byte, err error) {
+	first, err = l.blockerIn(ctx, l.queue.WithConsistency(skiff.StaleReads), prefix, places)
 	if err != nil || first != nil {
-		return l.before(ctx, prefix, places)
+		return l.blocker(ctx, prefix, places)
 	}
 	return nil, nil
 }
@@ -84,20 +84,20 @@ func (l *Lock) beforeCheaply(ctx context.Context, prefix []byte, places int) (fi
 // For example, with the queue a b c d and two permits each, the blocker of d is b.
 //
 // The error is [skiff.ErrLeaseEnded] if the caller's own key is gone.
-func (l *Lock) before(ctx context.Context, prefix []byte, places int) (first []byte, err error) {
-	return l.beforeIn(ctx, l.queue, prefix, places)
+func (l *Lock) blocker(ctx context.Context, prefix []byte, places int) (first []byte, err error) {
+	return l.blockerIn(ctx, l.queue, prefix, places)
 }
 
 // blockerIn is like blocker, but reads through the given handle.
-func (l *Lock) beforeIn(ctx context.Context, queue *skiff.DB, prefix []byte, places int) (first []byte, err error) {
+func (l *Lock) blockerIn(ctx context.Context, queue *skiff.DB, prefix []byte, places int) (first []byte, err error) {
 	err = read(ctx, queue, &util.Range{Start: prefix, Limit: append(bytes.Clone(l.key), 0)}, func(it iterator.Iterator) error {
-		first, err = l.firstBefore(it, prefix, places)
+		first, err = l.findBlocker(it, prefix, places)
 		return err
 	})
 	return first, err
 }
 
-func (l *Lock) firstBefore(it iterator.Iterator, prefix []byte, places int) (first []byte, err error) {
+func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, places int) (first []byte, err error) {
 	// Former holders leave tombstones, which First skips several times as fast as Prev.
 	if it.First() && bytes.Equal(it.Key(), l.key) {
 		return nil, nil
@@ -106,7 +106,7 @@ func (l *Lock) firstBefore(it iterator.Iterator, prefix []byte, places int) (fir
 		return nil, cmp.Or(it.Error(), skiff.ErrLeaseEnded)
 	}
 	for n := 0; it.Prev(); {
-		if !isIn(it.Key(), prefix) {
+		if !belongsTo(it.Key(), prefix) {
 			continue
 		}
 		e, err := decodeEntry(it.Value())
@@ -147,7 +147,7 @@ func (l *Lock) awaitChange(ctx context.Context, prefix []byte, places int, first
 	begun := false
 	for commit, err := range l.queue.Watch(ctx, &util.Range{Start: first, Limit: l.key}) {
 		if errors.Is(err, skiff.ErrCompacted) { // the node was offline for too long
-			return l.before(ctx, prefix, places)
+			return l.blocker(ctx, prefix, places)
 		}
 		if err != nil {
 			return nil, err
@@ -156,9 +156,9 @@ func (l *Lock) awaitChange(ctx context.Context, prefix []byte, places int, first
 		switch {
 		case !begun: // the watch does not return earlier changes
 			begun = true
-			next, err = l.before(ctx, prefix, places)
+			next, err = l.blocker(ctx, prefix, places)
 		case len(commit.Changes) > 0:
-			next, err = l.beforeCheaply(ctx, prefix, places)
+			next, err = l.blockerOptimistic(ctx, prefix, places)
 		}
 		if err != nil || !bytes.Equal(next, first) {
 			return next, err

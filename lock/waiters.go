@@ -44,22 +44,22 @@ func RemoveWaiters(ctx context.Context, db *skiff.DB, name string, value []byte)
 }
 
 // queueEntry is an entry with its key.
-type queued struct {
+type queueEntry struct {
 	entry
 	key []byte
 }
 
-func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []queued, err error) {
+func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []queueEntry, err error) {
 	err = read(ctx, queue, util.BytesPrefix(prefix), func(it iterator.Iterator) error {
 		for entries = nil; it.Next(); {
-			if !isIn(it.Key(), prefix) {
+			if !belongsTo(it.Key(), prefix) {
 				continue
 			}
 			e, err := decodeEntry(it.Value())
 			if err != nil {
 				return err
 			}
-			entries = append(entries, queued{e, bytes.Clone(it.Key())})
+			entries = append(entries, queueEntry{e, bytes.Clone(it.Key())})
 		}
 		return it.Error()
 	})
@@ -68,7 +68,7 @@ func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []q
 
 // blockersOf returns the conditions under which the entry that follows ahead is still a waiter, or
 // nil if it is a holder. It applies the same rule as [Lock.blocker].
-func blockersOf(ahead []queued, places int) (blockers []skiff.Condition) {
+func blockersOf(ahead []queueEntry, places int) (blockers []skiff.Condition) {
 	for _, e := range slices.Backward(ahead) {
 		blockers = append(blockers, skiff.IfPresent(e.key))
 		if places = min(places, e.places); len(blockers) >= places {

@@ -49,47 +49,47 @@ type Config struct {
 // Client is a client of a cluster. Its keys are stored names, see package keyspace. It returns the
 // errors of goleveldb and of packages errs, session and protocol. It is safe for concurrent use.
 type Client struct {
-	config    Config
-	ctx       context.Context
-	cancel    context.CancelCauseFunc
-	peers     *rpc.Pool
-	retry     session.RetryPolicy
-	writer    *session.Writer
-	large     *session.Writer // for large writes, which the leader queues
-	polite    *session.Writer // for background (low-priority) writes
-	turnCalls protocol.TurnCalls
-	timeout   time.Duration // see Config.Timeout
-	pinned    bool
-	given     []string       // Config.Nodes
-	stale     chan struct{}  // signalled to make followMembers refresh the member list
-	wg        sync.WaitGroup // background goroutines; add to it only under mu
-	cluster   *cluster       // shared with the clients that As returns
-	marks     *marks
-	slots     viewSlots
+	config           Config
+	ctx              context.Context
+	cancel           context.CancelCauseFunc
+	peers            *rpc.Pool
+	retry            session.RetryPolicy
+	writer           *session.Writer
+	largeWriter      *session.Writer // for large writes, which the leader queues
+	backgroundWriter *session.Writer // for background (low-priority) writes
+	turnCalls        protocol.TurnCalls
+	timeout          time.Duration // see Config.Timeout
+	pinned           bool
+	seeds            []string         // Config.Nodes
+	refresh          chan struct{}    // signalled to make followMembers refresh the member list
+	wg               sync.WaitGroup   // background goroutines; add to it only under mu
+	cluster          *clusterIdentity // shared with the clients that As returns
+	progress         *progressPoller
+	slots            viewSlots
 
-	mu        sync.Mutex
-	nodes     []string             // known addresses; the first is the current node
-	strangers map[string]bool      // nodes that belonged to another cluster at the last dial
-	damaged   map[string]time.Time // when a view read corrupt data, by node
-	asked     string               // node of the latest request; "" after a failover from it
-	leader    string               // receives writes; "" if unknown
-	direct    time.Time            // earliest time to dial the leader, see Spread
-	links     map[string]*connecting
-	children  map[string]*Client // created by As, by role
+	mu           sync.Mutex
+	nodes        []string             // known addresses; the first is the current node
+	foreign      map[string]bool      // nodes that belonged to another cluster at the last dial
+	damaged      map[string]time.Time // when a view read corrupt data, by node
+	lastUsed     string               // node of the latest request; "" after a failover from it
+	leader       string               // receives writes; "" if unknown
+	dialLeaderAt time.Time            // earliest time to dial the leader, see Spread
+	dials        map[string]*dialAttempt
+	children     map[string]*Client // created by As, by role
 
-	lastView   atomic.Uint64 // last ID that the client assigned to a view or watch
-	answerTime atomic.Int64  // latest round-trip time, as a time.Duration
+	lastID    atomic.Uint64 // last ID that the client assigned to a view or watch
+	roundTrip atomic.Int64  // latest round-trip time, as a time.Duration
 }
 
 // New returns a client that is not connected yet, see [Client.Connect].
 func New(o Config) *Client {
 	c := &Client{
 		config: o, damaged: map[string]time.Time{},
-		nodes: o.Nodes, given: o.Nodes, pinned: o.Pinned, stale: make(chan struct{}, 1), links: map[string]*connecting{},
+		nodes: o.Nodes, seeds: o.Nodes, pinned: o.Pinned, refresh: make(chan struct{}, 1), dials: map[string]*dialAttempt{},
 		retry:   session.RetryPolicy{Wait: o.RetryWait, Count: o.RetryCount, Polling: true},
-		timeout: o.Timeout, cluster: &cluster{}, strangers: map[string]bool{},
+		timeout: o.Timeout, cluster: &clusterIdentity{}, foreign: map[string]bool{},
 	}
-	c.marks = newMarks(c)
+	c.progress = newProgressPoller(c)
 	c.slots.free = semaphore.NewWeighted(protocol.MaxViews)
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.peers = rpc.NewClientPool(rpc.ClientConfig{
@@ -98,8 +98,8 @@ func New(o Config) *Client {
 		Token: o.Token, As: o.As,
 	})
 	c.turnCalls = make(protocol.TurnCalls, protocol.MaxTurnCalls)
-	c.writer, c.large = c.newWriter(c.send), c.newWriter(c.send)
-	c.polite = c.newWriter(func(ctx context.Context, cmd []byte) (command.Result, error) {
+	c.writer, c.largeWriter = c.newWriter(c.send), c.newWriter(c.send)
+	c.backgroundWriter = c.newWriter(func(ctx context.Context, cmd []byte) (command.Result, error) {
 		return c.send(ctx, command.InBackground(cmd))
 	})
 	return c
@@ -121,7 +121,7 @@ func (c *Client) Close() {
 	for _, child := range children {
 		child.Close()
 	}
-	writers := []*session.Writer{c.writer, c.large, c.polite}
+	writers := []*session.Writer{c.writer, c.largeWriter, c.backgroundWriter}
 	for _, w := range writers {
 		w.Close(leveldb.ErrClosed)
 	}
@@ -156,7 +156,7 @@ func (c *Client) As(role string) *Client {
 		child.cancel(leveldb.ErrClosed)
 		return child
 	}
-	child.wg.Go(child.follow)
+	child.wg.Go(child.followMembers)
 	if c.children == nil {
 		c.children = map[string]*Client{}
 	}
@@ -205,7 +205,7 @@ func (c *Client) background(fn func(context.Context)) bool {
 func (c *Client) tokenClusterID() wire.ClusterID {
 	id := c.cluster.known()
 	if id.IsZero() {
-		signal(c.stale)
+		signal(c.refresh)
 	}
 	return id
 }

@@ -23,7 +23,7 @@ func TestReadWithoutReplyIsUnreachable(t *testing.T) {
 		c := New(Config{Nodes: []string{"node"}, Pinned: true, RetryWait: time.Millisecond, RetryCount: 2})
 		defer c.Close()
 		attempts := 0
-		err := c.repeat(t.Context(), func(context.Context, string) error {
+		err := c.withFailover(t.Context(), func(context.Context, string) error {
 			if attempts++; attempts > 1 {
 				return errs.ErrUnreachable // less informative than the first error
 			}
@@ -37,12 +37,12 @@ func TestReadWithoutReplyIsUnreachable(t *testing.T) {
 
 // expiresWithConn is a context whose Err reports a timeout once a connection has failed. Its Done
 // channel stays open.
-type endsWith struct {
+type expiresWithConn struct {
 	context.Context
 	conn *rpc.Conn
 }
 
-func (c endsWith) Err() error {
+func (c expiresWithConn) Err() error {
 	if c.conn.Err() != nil {
 		return context.DeadlineExceeded
 	}
@@ -62,7 +62,7 @@ func TestViewReadWithEndedContextAndLostConnection(t *testing.T) {
 	c := New(Config{Nodes: []string{"node"}, Pinned: true})
 	defer c.Close()
 	v := &View{client: c, node: "node", conn: conn}
-	_, _, err := v.Get(endsWith{t.Context(), conn}, []byte("k"), nil)
+	_, _, err := v.Get(expiresWithConn{t.Context(), conn}, []byte("k"), nil)
 	if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, wire.ErrConnLost) {
 		t.Errorf("%v: want %v, after %v", err, context.DeadlineExceeded, wire.ErrConnLost)
 	}
@@ -85,7 +85,7 @@ func TestLearn(t *testing.T) {
 	} {
 		c := New(Config{Nodes: test.given, Pinned: test.pinned})
 		c.nodes = test.known
-		c.learn(protocol.ClusterView{Members: test.answer})
+		c.updateMembers(protocol.ClusterView{Members: test.answer})
 		if !slices.Equal(c.nodes, test.want) {
 			t.Errorf("%s: %v, want %v", test.name, c.nodes, test.want)
 		}

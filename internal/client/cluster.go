@@ -14,12 +14,12 @@ import (
 // all nodes lose their data and bootstrap a new cluster at the same addresses, that cluster has
 // neither the client's keys nor its sessions. Connections to it are therefore refused, see package
 // rpc. It is safe for concurrent use.
-type cluster struct {
+type clusterIdentity struct {
 	id atomic.Pointer[wire.ClusterID]
 }
 
 // known returns the ID, or zero if it is not known yet.
-func (c *cluster) known() wire.ClusterID {
+func (c *clusterIdentity) known() wire.ClusterID {
 	if id := c.id.Load(); id != nil {
 		return *id
 	}
@@ -28,7 +28,7 @@ func (c *cluster) known() wire.ClusterID {
 
 // accepts reports whether a node with this cluster ID may belong to the cluster. A zero ID means
 // that the node has none yet, and is accepted. The first non-zero ID becomes the cluster's ID.
-func (c *cluster) is(id wire.ClusterID) bool {
+func (c *clusterIdentity) accepts(id wire.ClusterID) bool {
 	if id.IsZero() {
 		return true
 	}
@@ -38,16 +38,16 @@ func (c *cluster) is(id wire.ClusterID) bool {
 
 // classifyDialError marks a dial error as permanent if no retry can succeed. That is the case if
 // the access token was refused, or if all known nodes belong to another cluster.
-func (c *Client) useless(node string, err error) error {
+func (c *Client) classifyDialError(node string, err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !errors.Is(err, rpc.ErrOtherCluster) {
-		delete(c.strangers, node)
+		delete(c.foreign, node)
 		return denied(err)
 	}
-	c.strangers[node] = true
+	c.foreign[node] = true
 	for _, other := range c.nodes {
-		if !c.strangers[other] {
+		if !c.foreign[other] {
 			return err
 		}
 	}

@@ -19,43 +19,43 @@ import (
 // nodes of that cluster, and tracks its membership. Connect closes the connections to the other
 // addresses, which could belong to another cluster.
 func (c *Client) Connect(ctx context.Context) error {
-	places, found, answer, err := c.findNode(ctx)
+	addrs, found, answer, err := c.findNode(ctx)
 	if err != nil {
 		return err
 	}
 	c.mu.Lock()
-	c.nodes = slices.Concat(places[found:], places[:found])
+	c.nodes = slices.Concat(addrs[found:], addrs[:found])
 	c.mu.Unlock()
-	c.learn(answer)
+	c.updateMembers(answer)
 	if !knowsMembers(answer) {
-		c.switchFrom(ctx, places[found], answer.Leader)
+		c.switchFrom(ctx, addrs[found], answer.Leader)
 	}
-	for _, node := range places {
+	for _, node := range addrs {
 		if node != c.Node() {
 			c.peers.HangUp(node)
 		}
 	}
-	c.wg.Go(c.follow)
+	c.wg.Go(c.followMembers)
 	return nil
 }
 
 // findNode returns the addresses that it tried, the index of the first usable node, and that node's
 // reply. Programs often start together with their database, so findNode retries for Config.Patience
 // while the errors suggest that the cluster is starting.
-func (c *Client) findNode(ctx context.Context) (places []string, found int, answer protocol.ClusterView, err error) {
+func (c *Client) findNode(ctx context.Context) (addrs []string, found int, answer protocol.ClusterView, err error) {
 	begun := time.Now()
 	for try := 0; ; try++ {
 		discovered, failed := c.discover(ctx)
-		places = slices.Concat(c.given, discovered)
-		found, answer, failures := c.firstAnswer(ctx, places)
+		addrs = slices.Concat(c.seeds, discovered)
+		found, answer, failures := c.firstAnswer(ctx, addrs)
 		switch {
 		case found >= 0:
-			return places, found, answer, nil
+			return addrs, found, answer, nil
 		case ctx.Err() != nil && err != nil: // this attempt's errors only repeat ctx's error
 			return nil, 0, answer, fmt.Errorf("%w; last attempt: %w", errs.ContextError(ctx), err)
 		}
 		err = errors.Join(append(failures, failed)...)
-		if ctx.Err() != nil || len(places) > 0 && !mayStart(failures) || time.Since(begun) >= c.config.Patience {
+		if ctx.Err() != nil || len(addrs) > 0 && !mayBeStarting(failures) || time.Since(begun) >= c.config.Patience {
 			return nil, 0, answer, err
 		}
 		if stop := c.retry.Pause(ctx, try, nil); stop != nil {
@@ -81,30 +81,30 @@ func (c *Client) discover(ctx context.Context) ([]string, error) {
 		return nil, fmt.Errorf("%w: %w", errs.ErrUnreachable, err)
 	}
 	slices.Sort(all)
-	all = slices.DeleteFunc(slices.Compact(all), func(a string) bool { return slices.Contains(c.given, a) })
+	all = slices.DeleteFunc(slices.Compact(all), func(a string) bool { return slices.Contains(c.seeds, a) })
 	return all[:min(len(all), maxDiscovered)], nil
 }
 
 // rediscover fetches the member list from a discovered address. It ignores a reply from another
 // cluster.
 func (c *Client) rediscover() {
-	places, err := c.discover(c.ctx)
+	addrs, err := c.discover(c.ctx)
 	if err != nil {
 		return
 	}
-	found, answer, _ := c.firstAnswer(c.ctx, places)
-	if found < 0 || !c.cluster.is(answer.ClusterID) {
+	found, answer, _ := c.firstAnswer(c.ctx, addrs)
+	if found < 0 || !c.cluster.accepts(answer.ClusterID) {
 		return
 	}
 	c.mu.Lock()
-	c.nodes = append([]string{places[found]}, c.nodes...) // updateMembers keeps the first node
+	c.nodes = append([]string{addrs[found]}, c.nodes...) // updateMembers keeps the first node
 	c.mu.Unlock()
-	c.learn(answer)
+	c.updateMembers(answer)
 }
 
 // mayBeStarting reports whether the errors are consistent with a cluster that is starting or
 // briefly unresponsive.
-func mayStart(failures []error) bool {
+func mayBeStarting(failures []error) bool {
 	return slices.ContainsFunc(failures, func(err error) bool { return rpc.NobodyThere(err) || rpc.Silent(err) }) &&
 		!slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, errs.ErrPeerRefused) })
 }
@@ -112,12 +112,12 @@ func mayStart(failures []error) bool {
 // firstAnswer probes the addresses in order, see [rpc.First], and returns the index and the reply
 // of the first usable node. If no node is usable, found is -1, and failures holds the error of each
 // probed address.
-func (c *Client) firstAnswer(ctx context.Context, places []string) (found int, answer protocol.ClusterView, failures []error) {
+func (c *Client) firstAnswer(ctx context.Context, addrs []string) (found int, answer protocol.ClusterView, failures []error) {
 	var first sync.Once
 	found = -1
-	failures = make([]error, len(places))
-	rpc.First(ctx, places, func(ctx context.Context, i int, node string) bool {
-		d, err := c.introduction(ctx, node)
+	failures = make([]error, len(addrs))
+	rpc.First(ctx, addrs, func(ctx context.Context, i int, node string) bool {
+		d, err := c.probe(ctx, node)
 		if err != nil {
 			failures[i] = err
 			return false
@@ -130,7 +130,7 @@ func (c *Client) firstAnswer(ctx context.Context, places []string) (found int, a
 
 // probe requests a node's view of its cluster. The error explains why the client cannot use the
 // node.
-func (c *Client) introduction(ctx context.Context, node string) (protocol.ClusterView, error) {
+func (c *Client) probe(ctx context.Context, node string) (protocol.ClusterView, error) {
 	d, err := c.askCluster(ctx, node)
 	if err == nil && d.Waiting != "" && !c.pinned {
 		err = fmt.Errorf("%w: %s is %s", errs.ErrNotMember, node, d.Waiting)
@@ -149,7 +149,7 @@ func (c *Client) askCluster(ctx context.Context, node string) (v protocol.Cluste
 		}
 		return v, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, node, protocol.DecodeError(err))
 	}
-	c.answerTime.Store(int64(time.Since(begun)))
+	c.roundTrip.Store(int64(time.Since(begun)))
 	err = msgpackutil.Unmarshal(reply, &v)
 	return v, err
 }

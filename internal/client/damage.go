@@ -15,19 +15,19 @@ import (
 const damageMemory = time.Hour
 
 // readWithFailover is like withFailover, but also retries after ErrCorrupt, once per node.
-func (c *Client) repeatRead(ctx context.Context, attempt func(ctx context.Context, node string) error) error {
+func (c *Client) readWithFailover(ctx context.Context, attempt func(ctx context.Context, node string) error) error {
 	var damaged []string
 	for {
 		var asked string
-		err := c.repeat(ctx, func(ctx context.Context, node string) error {
+		err := c.withFailover(ctx, func(ctx context.Context, node string) error {
 			asked = node
 			return attempt(ctx, node)
 		})
 		if err == nil || ctx.Err() != nil || !errors.Is(err, errs.ErrCorrupt) || slices.Contains(damaged, asked) {
 			return err
 		}
-		c.lost(asked)
-		if damaged = append(damaged, asked); len(damaged) >= c.known() {
+		c.failOver(asked)
+		if damaged = append(damaged, asked); len(damaged) >= c.nodeCount() {
 			return err
 		}
 	}
@@ -40,7 +40,7 @@ func (c *Client) repeatRead(ctx context.Context, attempt func(ctx context.Contex
 // callers retry with a new view. That happens once per node: if the view was opened after the
 // corruption was known, the client had no better node.
 func (c *Client) viewDamaged(node string, opened time.Time, err error) error {
-	c.lost(node)
+	c.failOver(node)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	known := func(node string) bool { return time.Since(c.damaged[node]) < damageMemory }

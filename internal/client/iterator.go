@@ -16,29 +16,29 @@ import (
 // firstPageBytes is the size of an iterator's first page, and of the first page after First, Last
 // or Seek. The size doubles with each page up to protocol.MaxScanBytes, so that both a single key
 // and a full scan are cheap.
-const firstPieceBytes = 16 << 10
+const firstPageBytes = 16 << 10
 
 // iterator iterates over a remote view, one page at a time. It behaves like goleveldb's iterators,
 // and is not safe for concurrent use.
 type iterator struct {
 	util.BasicReleaser
-	view    *View
-	context func() context.Context
-	slice   util.Range
-	keys    bool // request keys without values
+	view     *View
+	context  func() context.Context
+	slice    util.Range
+	keysOnly bool // request keys without values
 
 	// page holds consecutive pairs in ascending order. at is the index of the current pair.
-	piece       []protocol.Pair
+	page        []protocol.Pair
 	first, last bool // whether the page contains the range's first and last pair
 	at          int
-	where       iteratorPlace
-	pieceBytes  int
+	where       iteratorPosition
+	pageBytes   int
 	ahead       *prefetch // request for the next page; nil if none is in flight
 	err         error
 }
 
 // scanResult is the result of a request for one page.
-type scanned struct {
+type scanResult struct {
 	pairs []protocol.Pair
 	more  bool // the range may have more pairs
 	err   error
@@ -47,13 +47,13 @@ type scanned struct {
 // prefetch is a request for the next page, which runs while the caller reads the current page.
 type prefetch struct {
 	cancel context.CancelFunc
-	result chan scanned // buffered
+	result chan scanResult // buffered
 }
 
-type iteratorPlace uint8
+type iteratorPosition uint8
 
 const (
-	beforeFirst iteratorPlace = iota
+	beforeFirst iteratorPosition = iota
 	onPair
 	afterLast
 )
@@ -69,17 +69,17 @@ func (it *iterator) usable() bool {
 // first pair in that direction.
 func (it *iterator) fetch(r util.Range, backward bool) bool {
 	it.cancelPrefetch()
-	return it.enter(it.scan(it.context(), r, backward, it.pieceBytes), r, backward)
+	return it.enter(it.scan(it.context(), r, backward, it.pageBytes), r, backward)
 }
 
 // fetchNext moves to the first pair after the current page. Once pages have reached their maximum
 // size, it also prefetches the following page. Prefetching earlier would often waste a read,
 // because many callers stop early.
 func (it *iterator) fetchNext() bool {
-	r, long := it.rest(), it.pieceBytes == protocol.MaxScanBytes
+	r, long := it.rest(), it.pageBytes == protocol.MaxScanBytes
 	s, ok := it.prefetched()
 	if !ok {
-		s = it.scan(it.context(), r, false, it.pieceBytes)
+		s = it.scan(it.context(), r, false, it.pageBytes)
 	}
 	ok = it.enter(s, r, false)
 	if ok && long && !it.last {
@@ -90,12 +90,12 @@ func (it *iterator) fetchNext() bool {
 
 // rest returns the part of the iterator's range that follows the current page.
 func (it *iterator) rest() util.Range {
-	return util.Range{Start: append(slices.Clone(it.piece[len(it.piece)-1].Key), 0), Limit: it.slice.Limit}
+	return util.Range{Start: append(slices.Clone(it.page[len(it.page)-1].Key), 0), Limit: it.slice.Limit}
 }
 
 func (it *iterator) beginPrefetch() {
 	ctx, cancel := context.WithCancel(it.context())
-	r, result := it.rest(), make(chan scanned, 1)
+	r, result := it.rest(), make(chan scanResult, 1)
 	it.ahead = &prefetch{cancel, result}
 	client := it.view.client
 	started := client.start(func() {
@@ -109,7 +109,7 @@ func (it *iterator) beginPrefetch() {
 
 // prefetched waits for the prefetched page. ok is false if there was no prefetch or it failed. The
 // caller then sends the request again, so that any error is current.
-func (it *iterator) prefetched() (s scanned, ok bool) {
+func (it *iterator) prefetched() (s scanResult, ok bool) {
 	if it.ahead == nil {
 		return s, false
 	}
@@ -126,22 +126,22 @@ func (it *iterator) cancelPrefetch() {
 }
 
 // enter makes a page of r the current page, and moves to its first pair in the scan direction.
-func (it *iterator) enter(s scanned, r util.Range, backward bool) bool {
+func (it *iterator) enter(s scanResult, r util.Range, backward bool) bool {
 	if s.err != nil {
 		it.err = s.err
 		return it.leave(afterLast)
 	}
-	it.piece, it.where, it.at = s.pairs, onPair, 0
-	it.pieceBytes = min(2*it.pieceBytes, protocol.MaxScanBytes)
+	it.page, it.where, it.at = s.pairs, onPair, 0
+	it.pageBytes = min(2*it.pageBytes, protocol.MaxScanBytes)
 	it.first, it.last = bytes.Equal(r.Start, it.slice.Start), !s.more
 	end := afterLast
 	if backward {
-		slices.Reverse(it.piece)
-		it.at = len(it.piece) - 1
+		slices.Reverse(it.page)
+		it.at = len(it.page) - 1
 		it.first, it.last = !s.more, bytes.Equal(r.Limit, it.slice.Limit)
 		end = beforeFirst
 	}
-	return len(it.piece) > 0 || it.leave(end)
+	return len(it.page) > 0 || it.leave(end)
 }
 
 // take moves to a pair of the current page.
@@ -152,54 +152,54 @@ func (it *iterator) take(at int) bool {
 }
 
 // leave moves before the first pair or after the last pair.
-func (it *iterator) leave(to iteratorPlace) bool {
+func (it *iterator) leave(to iteratorPosition) bool {
 	it.cancelPrefetch()
-	it.piece, it.where = nil, to
+	it.page, it.where = nil, to
 	return false
 }
 
 // scan requests a page of about size bytes. It reads only immutable fields, so it may run
 // concurrently with other methods.
-func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size int) scanned {
-	payload, err := msgpack.Marshal(&protocol.ScanRequest{View: it.view.id, Range: r, Backward: backward, MaxBytes: size, KeysOnly: it.keys})
+func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size int) scanResult {
+	payload, err := msgpack.Marshal(&protocol.ScanRequest{View: it.view.id, Range: r, Backward: backward, MaxBytes: size, KeysOnly: it.keysOnly})
 	if err != nil {
-		return scanned{err: err}
+		return scanResult{err: err}
 	}
 	reply, err := it.view.call(ctx, protocol.MethodScan, payload)
 	if err != nil {
-		return scanned{err: err}
+		return scanResult{err: err}
 	}
 	pairs, err := protocol.DecodeScan(reply)
 	if err != nil {
-		return scanned{err: err}
+		return scanResult{err: err}
 	}
 	for _, p := range pairs { // keyspace.Space.Key requires keys within the range
 		if bytes.Compare(p.Key, r.Start) < 0 || r.Limit != nil && bytes.Compare(p.Key, r.Limit) >= 0 {
-			return scanned{err: fmt.Errorf("%w: a reply has key %.100q, which is outside of the range", protocol.ErrMalformed, p.Key)}
+			return scanResult{err: fmt.Errorf("%w: a reply has key %.100q, which is outside of the range", protocol.ErrMalformed, p.Key)}
 		}
 		size -= protocol.ScanSize(p.Key, p.Value)
 	}
-	return scanned{pairs: pairs, more: size <= 0 || it.keys} // omitted values count towards size, and their lengths are unknown
+	return scanResult{pairs: pairs, more: size <= 0 || it.keysOnly} // omitted values count towards size, and their lengths are unknown
 }
 
 func (it *iterator) First() bool {
-	it.pieceBytes = firstPieceBytes
+	it.pageBytes = firstPageBytes
 	switch {
 	case !it.usable():
 		return false
-	case len(it.piece) > 0 && it.first:
+	case len(it.page) > 0 && it.first:
 		return it.take(0)
 	}
 	return it.fetch(it.slice, false)
 }
 
 func (it *iterator) Last() bool {
-	it.pieceBytes = firstPieceBytes
+	it.pageBytes = firstPageBytes
 	switch {
 	case !it.usable():
 		return false
-	case len(it.piece) > 0 && it.last:
-		return it.take(len(it.piece) - 1)
+	case len(it.page) > 0 && it.last:
+		return it.take(len(it.page) - 1)
 	}
 	return it.fetch(it.slice, true)
 }
@@ -208,9 +208,9 @@ func (it *iterator) Seek(key []byte) bool {
 	if !it.usable() {
 		return false
 	}
-	it.pieceBytes = firstPieceBytes
-	i, found := slices.BinarySearchFunc(it.piece, key, func(p protocol.Pair, key []byte) int { return bytes.Compare(p.Key, key) })
-	if found || i > 0 && i < len(it.piece) { // the pairs are consecutive
+	it.pageBytes = firstPageBytes
+	i, found := slices.BinarySearchFunc(it.page, key, func(p protocol.Pair, key []byte) int { return bytes.Compare(p.Key, key) })
+	if found || i > 0 && i < len(it.page) { // the pairs are consecutive
 		return it.take(i)
 	}
 	r := it.slice
@@ -226,7 +226,7 @@ func (it *iterator) Next() bool {
 		return false
 	case it.where == beforeFirst:
 		return it.First()
-	case it.at+1 < len(it.piece):
+	case it.at+1 < len(it.page):
 		return it.take(it.at + 1)
 	case it.last:
 		return it.leave(afterLast)
@@ -245,7 +245,7 @@ func (it *iterator) Prev() bool {
 	case it.first:
 		return it.leave(beforeFirst)
 	}
-	return it.fetch(util.Range{Start: it.slice.Start, Limit: it.piece[it.at].Key}, true)
+	return it.fetch(util.Range{Start: it.slice.Start, Limit: it.page[it.at].Key}, true)
 }
 
 func (it *iterator) Valid() bool {
@@ -256,7 +256,7 @@ func (it *iterator) current() protocol.Pair {
 	if !it.Valid() {
 		return protocol.Pair{}
 	}
-	return it.piece[it.at]
+	return it.page[it.at]
 }
 
 func (it *iterator) Key() []byte { return it.current().Key }

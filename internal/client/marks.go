@@ -15,38 +15,38 @@ import (
 // progressPoller fetches progress notifications for a client's idle watches, with one request per
 // node for all watches that are due. The watches' long polls stay open. A notification thus costs a
 // tenth of what a reply and a new long poll would cost.
-type marks struct {
+type progressPoller struct {
 	client *Client
 
-	mu      sync.Mutex
-	watches map[*Watch]struct{}
-	asked   map[string]bool // nodes with a request in flight; an unresponsive node delays only its own watches
-	running bool
-	changed chan struct{} // signalled when a watch may be due earlier than run expects
+	mu       sync.Mutex
+	watches  map[*Watch]struct{}
+	inFlight map[string]bool // nodes with a request in flight; an unresponsive node delays only its own watches
+	running  bool
+	changed  chan struct{} // signalled when a watch may be due earlier than run expects
 }
 
 // notification is a node's report on the progress of one watch.
-type mark struct {
-	node  string
-	place feed.Place
-	state byte // see protocol.MarksReply
-	stale bool
+type notification struct {
+	node     string
+	position feed.Place
+	state    byte // see protocol.MarksReply
+	stale    bool
 }
 
 // idleWatch identifies one wait of a watch for changes. A notification is valid only for that wait:
 // it proves that nothing has changed since the wait began.
-type idle struct {
+type idleWatch struct {
 	watch *Watch
 	id    uint64 // the watch's ID at the node
 	wait  uint64
 }
 
-func newMarks(c *Client) *marks {
-	return &marks{client: c, watches: map[*Watch]struct{}{}, asked: map[string]bool{}, changed: make(chan struct{}, 1)}
+func newProgressPoller(c *Client) *progressPoller {
+	return &progressPoller{client: c, watches: map[*Watch]struct{}{}, inFlight: map[string]bool{}, changed: make(chan struct{}, 1)}
 }
 
 // add fetches notifications for a watch until remove is called. It returns the number of watches.
-func (m *marks) add(w *Watch) int {
+func (m *progressPoller) add(w *Watch) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, known := m.watches[w]; known {
@@ -60,14 +60,14 @@ func (m *marks) add(w *Watch) int {
 	return len(m.watches)
 }
 
-func (m *marks) remove(w *Watch) {
+func (m *progressPoller) remove(w *Watch) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.watches, w)
 }
 
 // run requests notifications until no watch is left.
-func (m *marks) run() {
+func (m *progressPoller) run() {
 	for {
 		wait, ok := m.untilDue()
 		if !ok {
@@ -79,7 +79,7 @@ func (m *marks) run() {
 			for node, idle := range m.due() {
 				m.client.start(func() {
 					defer m.answered(node)
-					m.ask(node, idle)
+					m.request(node, idle)
 				})
 			}
 		case <-m.changed: // a new watch may have a shorter interval
@@ -90,13 +90,13 @@ func (m *marks) run() {
 }
 
 // untilDue returns the time until the next watch may be due. ok is false if run must exit.
-func (m *marks) untilDue() (wait time.Duration, ok bool) {
+func (m *progressPoller) untilDue() (wait time.Duration, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.running = len(m.watches) > 0 && m.client.ctx.Err() == nil
 	wait = time.Hour
 	for w := range m.watches {
-		wait = min(wait, w.untilDue(m.asked))
+		wait = min(wait, w.untilDue(m.inFlight))
 	}
 	return wait, m.running
 }
@@ -104,60 +104,60 @@ func (m *marks) untilDue() (wait time.Duration, ok bool) {
 // due returns the watches that need a notification, by node, and marks those nodes as having a
 // request in flight. A node's watches that are due within half their interval are included, so that
 // their schedules converge.
-func (m *marks) due() map[string][]idle {
+func (m *progressPoller) due() map[string][]idleWatch {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now, nodes := time.Now(), map[string]bool{}
 	for w := range m.watches {
-		if node := w.wants(now); node != "" && !m.asked[node] {
+		if node := w.nodeIfDue(now); node != "" && !m.inFlight[node] {
 			nodes[node] = true
 		}
 	}
-	due := map[string][]idle{}
+	due := map[string][]idleWatch{}
 	for w := range m.watches {
-		if node := w.wants(now.Add(w.progress / 2)); nodes[node] {
-			due[node] = append(due[node], w.asked(now))
-			m.asked[node] = true
+		if node := w.nodeIfDue(now.Add(w.progress / 2)); nodes[node] {
+			due[node] = append(due[node], w.beginNotification(now))
+			m.inFlight[node] = true
 		}
 	}
 	return due
 }
 
 // answered records that the request to a node has completed.
-func (m *marks) answered(node string) {
+func (m *progressPoller) answered(node string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.asked, node)
+	delete(m.inFlight, node)
 	signal(m.changed) // the node's other watches may be due already
 }
 
 // request fetches the notifications for the watches at one node. Nodes before version 0.7.0 reject
 // the request, and send notifications in reply to the long polls instead.
-func (m *marks) ask(node string, watches []idle) {
+func (m *progressPoller) request(node string, watches []idleWatch) {
 	var request protocol.MarksRequest
-	patience := time.Hour
+	interval := time.Hour
 	for _, i := range watches {
 		request.IDs = append(request.IDs, i.id)
-		patience = min(patience, i.watch.progress)
+		interval = min(interval, i.watch.progress)
 	}
-	ctx, cancel := context.WithTimeout(m.client.ctx, max(patience, m.client.timeout))
+	ctx, cancel := context.WithTimeout(m.client.ctx, max(interval, m.client.timeout))
 	defer cancel()
 	payload, err := msgpack.Marshal(&request)
 	if err != nil {
 		return
 	}
-	data, err := m.client.askOne(ctx, node, protocol.MethodMarks, payload)
+	data, err := m.client.callNode(ctx, node, protocol.MethodMarks, payload)
 	var reply protocol.MarksReply
 	if err != nil || msgpackutil.Unmarshal(data, &reply) != nil || !reply.Stale && len(reply.States) != len(watches) {
 		return // the long polls detect a failed node themselves
 	}
 	for n, i := range watches {
-		result := mark{node: node, stale: reply.Stale, place: feed.Place{Index: reply.Index, Hash: reply.Hash}}
+		result := notification{node: node, stale: reply.Stale, position: feed.Place{Index: reply.Index, Hash: reply.Hash}}
 		if !reply.Stale {
 			result.state = reply.States[n]
 		}
 		if result.stale || result.state != protocol.WatchBehind {
-			i.watch.give(i.wait, result)
+			i.watch.notify(i.wait, result)
 		}
 	}
 }
@@ -175,7 +175,7 @@ func (w *Watch) untilDue(asked map[string]bool) time.Duration {
 
 // nodeIfDue returns the watch's node if the watch needs a notification by the given time, and
 // otherwise "".
-func (w *Watch) wants(by time.Time) string {
+func (w *Watch) nodeIfDue(by time.Time) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.idle || w.due.After(by) {
@@ -185,19 +185,19 @@ func (w *Watch) wants(by time.Time) string {
 }
 
 // beginNotification schedules the next notification, and returns the current wait.
-func (w *Watch) asked(now time.Time) idle {
+func (w *Watch) beginNotification(now time.Time) idleWatch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.due = now.Add(w.progress)
-	return idle{w, w.id, w.waits}
+	return idleWatch{w, w.id, w.waits}
 }
 
 // notify completes a wait with a notification, unless the wait is over.
-func (w *Watch) give(wait uint64, m mark) {
+func (w *Watch) notify(wait uint64, m notification) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.idle && w.waits == wait {
 		w.idle = false
-		w.marked <- m // does not block: wait has drained the channel
+		w.notified <- m // does not block: wait has drained the channel
 	}
 }

@@ -22,25 +22,25 @@ const FollowEvery = 30 * time.Second
 
 // bootstrapInterval replaces that interval while a bootstrapping cluster has no ID yet. Without the
 // ID, the client would not notice if another cluster replaced it.
-const nameless = time.Second
+const bootstrapInterval = time.Second
 
 // followMembers refreshes the member list while the client is in use. It also fails over from an
 // unresponsive node, because the callers' deadlines may be too short to detect one.
-func (c *Client) follow() {
+func (c *Client) followMembers() {
 	var seen uint64 // peers.Uses after the last refresh
 	interval := FollowEvery/2 + rand.N(FollowEvery/2)
-	var looked time.Time // time of the last rediscover
+	var discovered time.Time // time of the last rediscover
 	for failures, unanswered := 0, 0; ; {
 		wait := interval
 		if c.cluster.known().IsZero() {
-			wait = nameless
+			wait = bootstrapInterval
 		}
 		select {
 		case <-time.After(wait):
 			if c.peers.Uses() == seen {
 				continue // let the idle connection be closed
 			}
-		case <-c.stale:
+		case <-c.refresh:
 		case <-c.ctx.Done():
 			return
 		}
@@ -48,18 +48,18 @@ func (c *Client) follow() {
 		v, err := c.askCluster(c.ctx, node)
 		if unanswered++; err == nil {
 			unanswered = 0
-		} else if c.config.Discover != nil && unanswered >= c.known() && time.Since(looked) > time.Second {
+		} else if c.config.Discover != nil && unanswered >= c.nodeCount() && time.Since(discovered) > time.Second {
 			c.rediscover()
-			unanswered, looked = 0, time.Now()
+			unanswered, discovered = 0, time.Now()
 		}
 		switch {
-		case err == nil && c.learn(v):
+		case err == nil && c.updateMembers(v):
 			failures = 0
 		case err == nil: // a node of another cluster, dialled before the ID was known
 			c.peers.HangUp(node)
-			c.lost(node)
+			c.failOver(node)
 		case c.ctx.Err() == nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, wire.ErrConnLost)):
-			c.lost(node) // also triggers a refresh at the next node
+			c.failOver(node) // also triggers a refresh at the next node
 			_ = session.RetryPolicy{Wait: c.retry.Wait}.Pause(c.ctx, failures, nil)
 			failures++
 		}
@@ -70,14 +70,14 @@ func (c *Client) follow() {
 // updateMembers updates the known nodes from a node's reply. It keeps the addresses in
 // Config.Nodes, the current node and the failover order. If v describes another cluster, it changes
 // nothing and returns false.
-func (c *Client) learn(v protocol.ClusterView) bool {
-	if !c.cluster.is(v.ClusterID) {
+func (c *Client) updateMembers(v protocol.ClusterView) bool {
+	if !c.cluster.accepts(v.ClusterID) {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.pinned && len(v.Members) > 0 {
-		known := slices.Concat(c.given, v.Members)
+		known := slices.Concat(c.seeds, v.Members)
 		nodes := c.nodes[:1:1]
 		for _, a := range slices.Concat(c.nodes, known) {
 			if slices.Contains(known, a) && !slices.Contains(nodes, a) {
@@ -87,7 +87,7 @@ func (c *Client) learn(v protocol.ClusterView) bool {
 		c.nodes = nodes
 	}
 	if c.leader == "" {
-		c.follows(v.Leader)
+		c.setLeader(v.Leader)
 	}
 	return true
 }
@@ -117,11 +117,11 @@ func (c *Client) switchFrom(ctx context.Context, empty, leader string) (switched
 	}
 	var first sync.Once
 	rpc.First(ctx, others, func(ctx context.Context, _ int, node string) bool {
-		v, err := c.introduction(ctx, node)
-		if err != nil || !knowsMembers(v) || !c.cluster.is(v.ClusterID) {
+		v, err := c.probe(ctx, node)
+		if err != nil || !knowsMembers(v) || !c.cluster.accepts(v.ClusterID) {
 			return false
 		}
-		first.Do(func() { c.prefer(node); switched = c.learn(v) })
+		first.Do(func() { c.prefer(node); switched = c.updateMembers(v) })
 		return true
 	})
 	return switched
@@ -147,36 +147,36 @@ func (c *Client) Node() string {
 func (c *Client) inUse() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return cmp.Or(c.asked, c.nodes[0])
+	return cmp.Or(c.lastUsed, c.nodes[0])
 }
 
-func (c *Client) using(node string) {
+func (c *Client) setLastUsed(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.asked = node
+	c.lastUsed = node
 }
 
 // failOver makes the next node the current node, unless another request has already left the failed
 // node.
-func (c *Client) lost(node string) {
+func (c *Client) failOver(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.asked == node {
-		c.asked = ""
+	if c.lastUsed == node {
+		c.lastUsed = ""
 	}
 	if c.leader == node {
 		c.leader = ""
 	}
 	if c.nodes[0] == node && len(c.nodes) > 1 {
 		c.nodes = append(c.nodes[1:len(c.nodes):len(c.nodes)], node)
-		signal(c.stale)
+		signal(c.refresh)
 	} else if c.config.Discover != nil {
-		signal(c.stale) // makes followMembers discover other nodes
+		signal(c.refresh) // makes followMembers discover other nodes
 	}
 }
 
 // nodeCount returns the number of known nodes.
-func (c *Client) known() int {
+func (c *Client) nodeCount() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.nodes)

@@ -44,7 +44,7 @@ const maxResumed = 200
 func (c *Client) sharedPollAt(node string) *sharedPoll {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	a := c.links[node]
+	a := c.dials[node]
 	if a == nil {
 		return nil
 	}
@@ -95,7 +95,7 @@ func (p *sharedPoll) request() {
 	p.requests--
 	// A connection that was closed before the request, for example as idle, is not the node's fault.
 	if len(p.waiting) > 0 && (errors.Is(err, wire.ErrConnLost) || protocol.RetryElsewhere(err)) {
-		p.client.lost(p.node)
+		p.client.failOver(p.node)
 	}
 	if err != nil {
 		p.failAll()

@@ -16,7 +16,7 @@ import (
 // in the background for later requests.
 
 // dialAttempt is an attempt to connect to a node, and its result.
-type connecting struct {
+type dialAttempt struct {
 	done chan struct{} // closed when the other fields are set
 	conn *rpc.Conn
 	poll *sharedPoll // nil if err is set
@@ -24,7 +24,7 @@ type connecting struct {
 }
 
 // needsRetry reports whether the attempt has failed, or its connection is no longer usable.
-func (a *connecting) over() bool {
+func (a *dialAttempt) needsRetry() bool {
 	select {
 	case <-a.done:
 		return a.err != nil || !a.conn.Usable()
@@ -35,17 +35,17 @@ func (a *connecting) over() bool {
 
 // connTo returns the connection to a node, and dials if necessary. It returns ErrUnreachable if the
 // dial takes longer than wait.
-func (c *Client) reach(ctx context.Context, node string, patience time.Duration) (*rpc.Conn, error) {
-	a := c.connecting(node)
+func (c *Client) connTo(ctx context.Context, node string, wait time.Duration) (*rpc.Conn, error) {
+	a := c.currentDial(node)
 	select {
 	case <-a.done:
 		return a.conn, a.err
 	default:
 	}
-	if patience <= 0 {
+	if wait <= 0 {
 		return nil, notYetReached(node)
 	}
-	enough := time.NewTimer(patience)
+	enough := time.NewTimer(wait)
 	defer enough.Stop()
 	select {
 	case <-a.done:
@@ -63,15 +63,15 @@ func notYetReached(node string) error {
 
 // currentDial returns the current attempt to connect to a node, and starts a new attempt if
 // necessary.
-func (c *Client) connecting(node string) *connecting {
+func (c *Client) currentDial(node string) *dialAttempt {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	a := c.links[node]
-	if a != nil && !a.over() {
+	a := c.dials[node]
+	if a != nil && !a.needsRetry() {
 		return a
 	}
-	a = &connecting{done: make(chan struct{}), err: c.ctx.Err()}
-	c.links[node] = a
+	a = &dialAttempt{done: make(chan struct{}), err: c.ctx.Err()}
+	c.dials[node] = a
 	if a.err != nil {
 		close(a.done)
 		return a
@@ -79,7 +79,7 @@ func (c *Client) connecting(node string) *connecting {
 	c.wg.Go(func() {
 		defer close(a.done)
 		a.conn, a.err = c.peers.Conn(c.ctx, node) // has its own timeout
-		if a.err = c.useless(node, a.err); a.err == nil {
+		if a.err = c.classifyDialError(node, a.err); a.err == nil {
 			a.poll = &sharedPoll{client: c, node: node, conn: a.conn, waiting: map[uint64]chan<- answer{}}
 		}
 	})
@@ -98,11 +98,11 @@ func denied(err error) error {
 // dialWait returns how long a request waits for a connection. With other nodes to try, that is
 // rpc.Stagger or three round trips, whichever is longer. Otherwise the request waits for the dial's
 // result.
-func (c *Client) patience() time.Duration {
+func (c *Client) dialWait() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.nodes) > 1 {
-		return max(rpc.Stagger, 3*time.Duration(c.answerTime.Load()))
+		return max(rpc.Stagger, 3*time.Duration(c.roundTrip.Load()))
 	}
 	return 2 * c.timeout // longer than any dial
 }

@@ -18,8 +18,8 @@ import (
 
 // Call sends an idempotent request to the current node, and fails over if necessary.
 func (c *Client) Call(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
-	err = c.repeat(ctx, func(ctx context.Context, node string) (err error) {
-		reply, err = c.askOne(ctx, node, method, payload)
+	err = c.withFailover(ctx, func(ctx context.Context, node string) (err error) {
+		reply, err = c.callNode(ctx, node, method, payload)
 		return err
 	})
 	return reply, err
@@ -28,8 +28,8 @@ func (c *Client) Call(ctx context.Context, method byte, payload []byte) (reply [
 // read is Call for reads. It also fails over if a node times out, for example because it lags
 // behind the leader, or if the node's data is corrupt.
 func (c *Client) read(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
-	err = c.repeatRead(ctx, func(ctx context.Context, node string) (err error) {
-		reply, err = c.askOne(ctx, node, method, payload)
+	err = c.readWithFailover(ctx, func(ctx context.Context, node string) (err error) {
+		reply, err = c.callNode(ctx, node, method, payload)
 		return protocol.TooSlow(ctx, err)
 	})
 	return reply, err
@@ -52,13 +52,13 @@ func (c *Client) Ask(ctx context.Context, method byte, request, reply any) error
 // effect, it sets ch.Again, so that the retry succeeds if the change is already made.
 func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 	again := false
-	return c.repeat(ctx, func(ctx context.Context, node string) error {
+	return c.withFailover(ctx, func(ctx context.Context, node string) error {
 		ch.Again = again
 		payload, err := ch.Encode()
 		if err != nil {
 			return err
 		}
-		_, err = c.askOne(ctx, node, protocol.MethodAdmin, payload)
+		_, err = c.callNode(ctx, node, protocol.MethodAdmin, payload)
 		// A node that still waits for admission has changed nothing, so Again stays unset.
 		answer := protocol.DecodeError(err)
 		waits := errors.Is(answer, errs.ErrNotMember) && errors.Is(answer, errs.ErrNoLeader)
@@ -69,13 +69,13 @@ func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 
 // callNode sends a request to one node, without failover. It redials once if the connection was
 // closed before the request was sent.
-func (c *Client) askOne(ctx context.Context, node string, method byte, payload []byte) ([]byte, error) {
+func (c *Client) callNode(ctx context.Context, node string, method byte, payload []byte) ([]byte, error) {
 	for again := false; ; again = true {
-		conn, err := c.reach(ctx, node, c.patience())
+		conn, err := c.connTo(ctx, node, c.dialWait())
 		if err != nil {
 			return nil, err
 		}
-		c.using(node)
+		c.setLastUsed(node)
 		reply, closed, err := c.peers.CallOn(ctx, conn, node, method, protocol.WithDeadline(ctx, payload))
 		if !closed || again {
 			return reply, err
@@ -86,7 +86,7 @@ func (c *Client) askOne(ctx context.Context, node string, method byte, payload [
 // withFailover calls attempt with one node after another. It returns on success, after an error
 // that every node would return, when ctx is done, or when the retries are used up. ctx need not be
 // cancelled with the client: Close closes the connections, which fails every attempt.
-func (c *Client) repeat(ctx context.Context, attempt func(ctx context.Context, node string) error) error {
+func (c *Client) withFailover(ctx context.Context, attempt func(ctx context.Context, node string) error) error {
 	if ctx.Err() != nil {
 		return errs.ContextError(ctx)
 	}
@@ -104,14 +104,14 @@ func (c *Client) repeat(ctx context.Context, attempt func(ctx context.Context, n
 		case session.Useless(err):
 			return err
 		case ctx.Err() != nil && !rpc.Answered(err):
-			signal(c.stale) // check whether the node is alive
+			signal(c.refresh) // check whether the node is alive
 			if ctx.Err() == context.Canceled && errors.Is(err, errs.ContextError(ctx)) {
 				err = nil // unlike a timeout, a cancellation says nothing about the node
 			}
 			return session.GaveUp(errs.ContextError(ctx), cmp.Or(last, err))
 		}
 		last = session.BetterError(last, &session.NodeError{Node: node, Err: protocol.NoAnswer(node, protocol.DecodeError(err))})
-		c.lost(node)
+		c.failOver(node)
 		stop := c.retry.Pause(ctx, try, c.ctx.Done())
 		switch {
 		case c.ctx.Err() != nil:

@@ -36,8 +36,8 @@ type View struct {
 	users  atomic.Int64 // reference count: iterators, and the snapshot or transaction
 	slot   bool         // whether the view holds one of client.slots
 
-	reminder *time.Timer // sets due after RenewView
-	due      atomic.Bool // the next call of renew sends a request
+	renewTimer *time.Timer // sets due after RenewView
+	due        atomic.Bool // the next call of renew sends a request
 }
 
 // RenewView is the interval of keep-alive requests for a view while an iterator reads buffered
@@ -49,7 +49,7 @@ func (v *View) renew() {
 	if !v.due.Load() || !v.due.CompareAndSwap(true, false) { // cheaper than reading the clock
 		return
 	}
-	v.reminder.Reset(RenewView)
+	v.renewTimer.Reset(RenewView)
 	v.client.background(func(ctx context.Context) {
 		_, _ = v.conn.Call(ctx, protocol.MethodViewHas, protocol.WithDeadline(ctx, v.withID(nil))) // any read renews the view
 	})
@@ -59,7 +59,7 @@ func (v *View) renew() {
 // the view fail with errs.ErrViewLost.
 func (c *Client) View(ctx context.Context, cons byte) (*View, error) {
 	var v *View
-	err := c.repeatRead(ctx, func(ctx context.Context, node string) (err error) {
+	err := c.readWithFailover(ctx, func(ctx context.Context, node string) (err error) {
 		v, err = c.openView(ctx, node, cons)
 		return err
 	})
@@ -74,8 +74,8 @@ func (c *Client) openView(ctx context.Context, node string, cons byte) (*View, e
 	if err != nil {
 		return nil, err
 	}
-	v := &View{client: c, node: node, conn: conn, id: c.lastView.Add(1), opened: time.Now()}
-	v.reminder = time.AfterFunc(RenewView, func() { v.due.Store(true) })
+	v := &View{client: c, node: node, conn: conn, id: c.lastID.Add(1), opened: time.Now()}
+	v.renewTimer = time.AfterFunc(RenewView, func() { v.due.Store(true) })
 	v.users.Store(1)
 	reply, err := conn.Call(ctx, protocol.MethodOpenView, protocol.WithDeadline(ctx, v.withID([]byte{cons})))
 	switch {
@@ -86,7 +86,7 @@ func (c *Client) openView(ctx context.Context, node string, cons byte) (*View, e
 		if ctx.Err() != nil {
 			v.Release() // the node may have opened it
 		} else {
-			v.reminder.Stop()
+			v.renewTimer.Stop()
 			conn.Release()
 		}
 		return nil, protocol.TooSlow(ctx, err)
@@ -100,7 +100,7 @@ func (c *Client) openView(ctx context.Context, node string, cons byte) (*View, e
 func (c *Client) useConn(ctx context.Context, node string) (*rpc.Conn, error) {
 	c.peers.CountUse()
 	for {
-		conn, err := c.reach(ctx, node, c.patience())
+		conn, err := c.connTo(ctx, node, c.dialWait())
 		if err != nil || conn.Hold() == nil {
 			return conn, err
 		}
@@ -182,7 +182,7 @@ func (v *View) Keys(ctx func() context.Context, slice *util.Range, _ *opt.ReadOp
 
 func (v *View) iterate(ctx func() context.Context, slice *util.Range, keys bool) *iterator {
 	v.users.Add(1)
-	it := &iterator{view: v, context: ctx, keys: keys, pieceBytes: firstPieceBytes}
+	it := &iterator{view: v, context: ctx, keysOnly: keys, pageBytes: firstPageBytes}
 	if slice != nil {
 		it.slice = util.Range{Start: slices.Clone(slice.Start), Limit: slices.Clone(slice.Limit)}
 	}
@@ -195,7 +195,7 @@ func (v *View) Release() {
 	if v.users.Add(-1) > 0 {
 		return
 	}
-	v.reminder.Stop()
+	v.renewTimer.Stop()
 	started := v.client.background(func(ctx context.Context) {
 		defer v.client.slots.closed(v)
 		defer v.conn.Release()

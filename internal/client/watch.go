@@ -23,26 +23,26 @@ import (
 type Watch struct {
 	client   *Client
 	progress time.Duration
-	waiting  []feed.Commit
+	buffered []feed.Commit
 	// cancelPoll cancels the request for the next changes, which can outlast a call of Next. It is
 	// nil if there is no such request. Each request, cancelled or not, sends one value to answers.
 	cancelPoll func()
 	answers    chan answer
 	sharing    bool // the request is part of a sharedPoll
-	marked     chan mark
+	notified   chan notification
 
 	// While a separate request is in flight, only its goroutine uses these fields:
 	request protocol.WatchRequest
 	node    string      // holds the watch open; "" if no node does
 	shared  *sharedPoll // nil if the next request must be a separate one
 
-	mu      sync.Mutex
-	reached feed.Place // position after the buffered commits
-	waits   uint64     // number of waits that Next has begun
-	idle    bool       // whether Next is waiting
-	due     time.Time  // when the next progress notification is due
-	at      string     // copy of node for the progressPoller
-	id      uint64     // copy of request.ID for the progressPoller
+	mu       sync.Mutex
+	position feed.Place // position after the buffered commits
+	waits    uint64     // number of waits that Next has begun
+	idle     bool       // whether Next is waiting
+	due      time.Time  // when the next progress notification is due
+	at       string     // copy of node for the progressPoller
+	id       uint64     // copy of request.ID for the progressPoller
 }
 
 type answer struct {
@@ -53,55 +53,55 @@ type answer struct {
 // Watch returns a watch for the ranges of names in a request. The caller must close it.
 func (c *Client) Watch(r protocol.WatchRequest) *Watch {
 	r.Marks = true
-	return &Watch{client: c, progress: r.Progress, answers: make(chan answer, 1), marked: make(chan mark, 1), request: r}
+	return &Watch{client: c, progress: r.Progress, answers: make(chan answer, 1), notified: make(chan notification, 1), request: r}
 }
 
 // Begin starts the watch after a position, or at the latest entry if now is set. It returns the
 // start position.
 func (w *Watch) Begin(ctx context.Context, after feed.Place, now bool) (feed.Place, error) {
-	w.reached, w.request.Now, w.request.Begin = after, now, true
-	reply, err := w.ask(ctx)
+	w.position, w.request.Now, w.request.Begin = after, now, true
+	reply, err := w.call(ctx)
 	w.request.Now, w.request.Begin = false, false
-	return w.reach(reply.Place()), err
+	return w.advance(reply.Place()), err
 }
 
 // advance records that the client has all changes up to p. If p repeats the index without a hash,
 // advance keeps the known hash.
-func (w *Watch) reach(p feed.Place) feed.Place {
+func (w *Watch) advance(p feed.Place) feed.Place {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if p.Hash != 0 || p.Index != w.reached.Index {
-		w.reached = p
+	if p.Hash != 0 || p.Index != w.position.Index {
+		w.position = p
 	}
-	return w.reached
+	return w.position
 }
 
 // Next returns the next commit, or a progress notification, which is a commit without changes.
 // stale means that the node could not confirm that it is up to date. All calls must use the same
 // context.
 func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error) {
-	if len(w.waiting) == 0 {
+	if len(w.buffered) == 0 {
 		reply, err := w.await(ctx)
 		if err != nil {
 			return c, false, err
 		}
 		feed.SetHashes(reply.Commits, reply.Hashes)
-		w.waiting = reply.Commits
-		at := w.reach(reply.Place())
-		if len(w.waiting) == 0 {
+		w.buffered = reply.Commits
+		at := w.advance(reply.Place())
+		if len(w.buffered) == 0 {
 			return feed.Commit{Index: at.Index, Hash: at.Hash}, reply.Stale, nil
 		}
 	}
-	c, w.waiting[0], w.waiting = w.waiting[0], feed.Commit{}, w.waiting[1:] // do not retain a large commit
+	c, w.buffered[0], w.buffered = w.buffered[0], feed.Commit{}, w.buffered[1:] // do not retain a large commit
 	return c, false, nil
 }
 
 // await returns the next changes or the next progress notification, whichever comes first.
 func (w *Watch) await(ctx context.Context) (protocol.WatchReply, error) {
 	for {
-		watches := w.client.marks.add(w)
+		watches := w.client.progress.add(w)
 		if w.cancelPoll == nil {
-			w.begin(ctx, watches > 1)
+			w.startRequest(ctx, watches > 1)
 		}
 		var done <-chan struct{} // a separate request notices it by itself, and has a better error
 		if w.sharing {
@@ -110,23 +110,23 @@ func (w *Watch) await(ctx context.Context) (protocol.WatchReply, error) {
 		w.wait()
 		select {
 		case <-done:
-			w.end()
-			w.leave()
+			w.cancelRequest()
+			w.closeAtNode()
 			return protocol.WatchReply{}, errs.ContextError(ctx)
 		case a := <-w.answers:
 			w.endWait(a.err == nil && len(a.reply.Commits) == 0)
 			if w.cancelPoll = nil; w.accept(a) {
 				return a.reply, a.err
 			}
-		case m := <-w.marked:
+		case m := <-w.notified:
 			if m.state != protocol.WatchEnded && !m.stale {
-				return protocol.WatchReply{Index: m.place.Index, Hashes: []uint64{m.place.Hash}}, nil
+				return protocol.WatchReply{Index: m.position.Index, Hashes: []uint64{m.position.Hash}}, nil
 			}
-			w.end()
-			w.leave()
+			w.cancelRequest()
+			w.closeAtNode()
 			if m.stale {
-				w.client.lost(m.node)
-				return protocol.WatchReply{Index: w.reached.Index, Stale: true}, nil
+				w.client.failOver(m.node)
+				return protocol.WatchReply{Index: w.position.Index, Stale: true}, nil
 			}
 		}
 	}
@@ -139,12 +139,12 @@ func (w *Watch) accept(a answer) bool {
 	}
 	switch {
 	case errors.Is(a.err, errPollFailed):
-		w.leave()
+		w.closeAtNode()
 		return false
 	case errors.Is(a.err, errSeparate):
 		return false
 	case a.reply.Stale:
-		w.client.lost(w.node) // another node may reach the leader
+		w.client.failOver(w.node) // another node may reach the leader
 	}
 	return true
 }
@@ -159,40 +159,40 @@ func (w *Watch) wait() {
 		w.due = time.Now().Add(w.progress)
 	}
 	select {
-	case <-w.marked: // left over from an earlier wait
+	case <-w.notified: // left over from an earlier wait
 	default:
 	}
 }
 
-func (w *Watch) endWait(marked bool) {
+func (w *Watch) endWait(notified bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.idle = false
-	if marked {
+	if notified {
 		w.due = time.Now().Add(w.progress)
 	}
 }
 
-// begin requests the next changes. If share is set, it uses the sharedPoll where possible. A
+// startRequest requests the next changes. If share is set, it uses the sharedPoll where possible. A
 // client's only watch is faster with a separate request.
-func (w *Watch) begin(ctx context.Context, share bool) {
+func (w *Watch) startRequest(ctx context.Context, share bool) {
 	if w.sharing = share && w.shared != nil && w.node == w.client.Node() && ctx.Err() == nil; w.sharing {
 		shared, id := w.shared, w.request.ID
 		w.cancelPoll = func() { shared.cancel(id) }
-		shared.resume(id, w.reached.Index, w.answers)
+		shared.resume(id, w.position.Index, w.answers)
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	w.cancelPoll = cancel
 	go func() { // await or cancelRequest waits for its answer
 		defer cancel()
-		reply, err := w.ask(ctx)
+		reply, err := w.call(ctx)
 		w.answers <- answer{reply, err}
 	}()
 }
 
-// end cancels the request for the next changes, if there is one.
-func (w *Watch) end() {
+// cancelRequest cancels the request for the next changes, if there is one.
+func (w *Watch) cancelRequest() {
 	if w.cancelPoll != nil {
 		w.cancelPoll()
 		<-w.answers
@@ -200,21 +200,21 @@ func (w *Watch) end() {
 	}
 }
 
-func (w *Watch) ask(ctx context.Context) (reply protocol.WatchReply, err error) {
-	err = w.client.repeat(ctx, func(ctx context.Context, node string) error {
+func (w *Watch) call(ctx context.Context) (reply protocol.WatchReply, err error) {
+	err = w.client.withFailover(ctx, func(ctx context.Context, node string) error {
 		if node != w.node {
-			w.leave()
-			w.node, w.request.ID = node, w.client.lastView.Add(1)
+			w.closeAtNode()
+			w.node, w.request.ID = node, w.client.lastID.Add(1)
 		}
 		w.mu.Lock()
 		w.at, w.id = w.node, w.request.ID
-		w.request.After, w.request.Hash = w.reached.Index, w.reached.Hash
+		w.request.After, w.request.Hash = w.position.Index, w.position.Hash
 		w.mu.Unlock()
 		payload, err := msgpack.Marshal(&w.request)
 		if err != nil {
 			return err
 		}
-		data, err := w.client.askOne(ctx, node, protocol.MethodWatch, payload)
+		data, err := w.client.callNode(ctx, node, protocol.MethodWatch, payload)
 		if err != nil {
 			return protocol.TooSlow(ctx, err)
 		}
@@ -228,21 +228,21 @@ func (w *Watch) ask(ctx context.Context) (reply protocol.WatchReply, err error) 
 }
 
 // closeAtNode asks the node, in the background, to close its side of the watch.
-func (w *Watch) leave() {
+func (w *Watch) closeAtNode() {
 	if w.node == "" {
 		return
 	}
 	node, id := w.node, binary.BigEndian.AppendUint64(nil, w.request.ID)
 	w.node, w.shared = "", nil
 	// No timeout: a watch that was resumed in a sharedPoll does not expire at the node.
-	w.client.Go(func(ctx context.Context) { _, _ = w.client.askOne(ctx, node, protocol.MethodCloseWatch, id) })
+	w.client.Go(func(ctx context.Context) { _, _ = w.client.callNode(ctx, node, protocol.MethodCloseWatch, id) })
 }
 
 // Close closes the watch.
 func (w *Watch) Close() {
-	w.client.marks.remove(w)
-	w.end()
-	w.leave()
+	w.client.progress.remove(w)
+	w.cancelRequest()
+	w.closeAtNode()
 }
 
 // ClusterID returns the cluster's ID, and requests it if it is not known yet.
@@ -251,8 +251,8 @@ func (c *Client) ClusterID(ctx context.Context) (wire.ClusterID, error) {
 		return id, nil
 	}
 	var v protocol.ClusterView
-	err := c.repeat(ctx, func(ctx context.Context, node string) error {
-		data, err := c.askOne(ctx, node, protocol.MethodCluster, nil)
+	err := c.withFailover(ctx, func(ctx context.Context, node string) error {
+		data, err := c.callNode(ctx, node, protocol.MethodCluster, nil)
 		if err != nil {
 			return protocol.TooSlow(ctx, err)
 		}
@@ -267,6 +267,6 @@ func (c *Client) ClusterID(ctx context.Context) (wire.ClusterID, error) {
 	if err != nil {
 		return wire.ClusterID{}, err
 	}
-	c.learn(v)
+	c.updateMembers(v)
 	return c.cluster.known(), nil
 }

@@ -17,9 +17,9 @@ import (
 func (c *Client) Write(ctx context.Context, w *session.Write) (session.Receipt, error) {
 	switch {
 	case w.Background:
-		return c.polite.Write(ctx, w)
+		return c.backgroundWriter.Write(ctx, w)
 	case w.IsLarge():
-		return c.large.Write(ctx, w)
+		return c.largeWriter.Write(ctx, w)
 	}
 	return c.writer.Write(ctx, w)
 }
@@ -34,14 +34,14 @@ func (c *Client) Resolve(ctx context.Context, token session.Token) (session.Rece
 // leader, whose address may be unreachable from the client.
 func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 	c.mu.Lock()
-	to, leader, early := c.nodes[0], c.leader, time.Now().Before(c.direct)
+	to, leader, early := c.nodes[0], c.leader, time.Now().Before(c.dialLeaderAt)
 	c.mu.Unlock()
 	if leader != "" && leader != to && !c.pinned && !early {
-		if _, err := c.reach(ctx, leader, 0); err == nil {
+		if _, err := c.connTo(ctx, leader, 0); err == nil {
 			to = leader
 		}
 	}
-	reply, err := c.askOne(ctx, to, protocol.MethodSubmit, cmd)
+	reply, err := c.callNode(ctx, to, protocol.MethodSubmit, cmd)
 	if err != nil {
 		return command.Result{}, c.failedAt(to, err)
 	}
@@ -50,7 +50,7 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 		return command.Result{}, fmt.Errorf("%s: %w", to, err)
 	}
 	c.mu.Lock()
-	c.follows(leader)
+	c.setLeader(leader)
 	c.mu.Unlock()
 	return command.DecodeResult(result)
 }
@@ -61,14 +61,14 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 const Spread = 4 * time.Second
 
 // setLeader records the leader's address. The caller holds mu.
-func (c *Client) follows(leader string) {
+func (c *Client) setLeader(leader string) {
 	if leader == c.leader {
 		return
 	}
-	c.leader, c.direct = leader, time.Now().Add(rand.N(Spread))
+	c.leader, c.dialLeaderAt = leader, time.Now().Add(rand.N(Spread))
 	if leader != "" && !c.pinned && !slices.Contains(c.nodes, leader) {
 		c.nodes = append(slices.Clip(c.nodes), leader)
-		signal(c.stale) // other members may be new too
+		signal(c.refresh) // other members may be new too
 	}
 }
 
@@ -86,7 +86,7 @@ func (c *Client) failedAt(to string, err error) error {
 	if session.Useless(err) {
 		return err
 	}
-	c.lost(to)
+	c.failOver(to)
 	return &session.NodeError{Node: to, Err: protocol.SendError(err)}
 }
 
@@ -94,11 +94,11 @@ func (c *Client) failedAt(to string, err error) error {
 // internal/kv/txn/keyqueue.
 func (c *Client) TakeTurn(ctx context.Context, key []byte) (uint64, error) {
 	return c.turnCalls.Take(ctx, func() (uint64, error) {
-		return protocol.DecodeTurn(c.askOne(ctx, c.Node(), protocol.MethodTakeTurn, key))
+		return protocol.DecodeTurn(c.callNode(ctx, c.Node(), protocol.MethodTakeTurn, key))
 	})
 }
 
 // EndTurn releases a turn to the next caller in its queue.
 func (c *Client) EndTurn(ctx context.Context, id uint64) {
-	_, _ = c.askOne(ctx, c.Node(), protocol.MethodEndTurn, protocol.EncodeTurn(id))
+	_, _ = c.callNode(ctx, c.Node(), protocol.MethodEndTurn, protocol.EncodeTurn(id))
 }

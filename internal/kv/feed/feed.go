@@ -61,31 +61,31 @@ const maxNear = 100_000
 
 // maxDetachedReads limits concurrent log reads by detached watchers, so that they do not starve the
 // other watchers.
-const maxAlone = 8
+const maxDetachedReads = 8
 
 // Feed serves the watchers of a node. It is safe for concurrent use.
 type Feed struct {
-	source Source
-	ctx    context.Context // cancelled when the node stops
-	wg     *syncutil.Group // for the scanners' goroutines
-	alone  chan struct{}   // semaphore for reads by detached watchers
+	source        Source
+	ctx           context.Context // cancelled when the node stops
+	wg            *syncutil.Group // for the scanners' goroutines
+	detachedReads chan struct{}   // semaphore for reads by detached watchers
 
 	open  atomic.Int64 // number of open watchers
 	begun chan struct{}
 
 	mu        sync.Mutex
-	live      *pass // follows the applied index; nil if no watcher needs it
-	near, far lane  // for lagging watchers, see maxNear
+	live      *logScanner  // follows the applied index; nil if no watcher needs it
+	near, far catchUpQueue // for lagging watchers, see maxNear
 }
 
 // catchUpQueue holds the scanners for lagging watchers. A watcher that needs entries that the
 // running scanner has already passed waits for the following scanner. A running scanner never moves
 // back, so it finishes however many watchers arrive.
-type lane struct{ running, following *pass }
+type catchUpQueue struct{ running, following *logScanner }
 
 // New returns a feed that stops when ctx is done. It starts its goroutines on wg.
 func New(ctx context.Context, wg *syncutil.Group, source Source) *Feed {
-	return &Feed{source: source, ctx: ctx, wg: wg, alone: make(chan struct{}, maxAlone), begun: make(chan struct{}, 1)}
+	return &Feed{source: source, ctx: ctx, wg: wg, detachedReads: make(chan struct{}, maxDetachedReads), begun: make(chan struct{}, 1)}
 }
 
 // Watchers returns the number of watchers that are not closed.
@@ -102,7 +102,7 @@ func (f *Feed) attach(w *Watcher) {
 	case f.live != nil && f.live.at < w.next:
 		f.live.add(w)
 	case f.live == nil && applied < w.next:
-		f.live = &pass{at: applied}
+		f.live = &logScanner{at: applied}
 		f.live.add(w)
 		f.start(f.live)
 	case applied-w.next < maxNear:
@@ -113,13 +113,13 @@ func (f *Feed) attach(w *Watcher) {
 }
 
 // catchUp adds a lagging watcher to a scanner of a catch-up queue. The caller holds mu.
-func (f *Feed) catchUp(l *lane, w *Watcher) {
+func (f *Feed) catchUp(l *catchUpQueue, w *Watcher) {
 	if l.running != nil && l.running.at < w.next {
 		l.running.add(w)
 		return
 	}
 	if l.following == nil {
-		l.following = &pass{lane: l, at: w.next - 1}
+		l.following = &logScanner{queue: l, at: w.next - 1}
 	}
 	l.following.at = min(l.following.at, w.next-1)
 	l.following.add(w)
@@ -129,7 +129,7 @@ func (f *Feed) catchUp(l *lane, w *Watcher) {
 }
 
 // next starts the following scanner of a catch-up queue, if there is one. The caller holds mu.
-func (f *Feed) next(l *lane) {
+func (f *Feed) next(l *catchUpQueue) {
 	l.running, l.following = l.following, nil
 	if l.running != nil {
 		f.start(l.running)

@@ -206,7 +206,7 @@ func describe(c Commit) string {
 }
 
 // Next returns when its context is cancelled, when the node stops, and when the watcher is closed.
-func TestNextEnds(t *testing.T) {
+func TestNextReturnsOnCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node, stop := context.WithCancel(t.Context())
 		caller, leave := context.WithCancel(t.Context())
@@ -288,7 +288,7 @@ func TestMarksCostNoReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		m := newMemory()
-		f, stop := crowd(ctx, m)
+		f, stop := newFeed(ctx, m)
 		const entries = 1000
 		var waiting sync.WaitGroup
 		for i := range 500 {
@@ -326,7 +326,7 @@ func TestCurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		m := newMemory()
-		f, stop := crowd(ctx, m)
+		f, stop := newFeed(ctx, m)
 		w := f.Watch([]util.Range{prefix("a")}, 0)
 		if w.Current(ctx, 0) {
 			t.Error("a watcher is current before it waits")
@@ -366,7 +366,7 @@ func TestCurrent(t *testing.T) {
 // Watchers that resume together, for example after a restart, share the reads of the entries that
 // they missed. That also holds if the entries must be fetched from another member. A watcher whose
 // position is compacted does not affect the others.
-func TestCrowdComesBack(t *testing.T) {
+func TestWatchersResumeTogether(t *testing.T) {
 	const entries, watchers = 3000, 1000
 	for name, left := range map[string]struct{ log, others uint64 }{
 		"the log has all": {1, 1}, "the log is empty": {entries + 1, 1}, "one is too late": {500, 500},
@@ -380,7 +380,7 @@ func TestCrowdComesBack(t *testing.T) {
 					m.apply("busy", fmt.Sprintf("%03d/", i%watchers))
 				}
 				m.first, m.others = left.log, left.others
-				f, stop := crowd(ctx, m)
+				f, stop := newFeed(ctx, m)
 				var back sync.WaitGroup
 				for i := range watchers {
 					back.Go(func() {
@@ -423,7 +423,7 @@ func TestCrowdComesBack(t *testing.T) {
 	}
 }
 
-func crowd(ctx context.Context, m *memory) (f *Feed, stop func()) {
+func newFeed(ctx context.Context, m *memory) (f *Feed, stop func()) {
 	var wg syncutil.Group
 	return New(ctx, &wg, m), wg.Wait
 }

@@ -8,14 +8,14 @@ import (
 
 // fetchBuffer holds commits from another member, for entries that the local log no longer contains.
 // The zero value is empty.
-type fetched struct {
+type fetchBuffer struct {
 	from, next uint64 // the buffer covers the indexes [from, next)
 	commits    []Commit
 }
 
 // get returns an entry's changes, or nil if it has none. known is false if the buffer does not
 // cover the index. Indexes must be requested in ascending order.
-func (f *fetched) get(index uint64) (c *Commit, known bool) {
+func (f *fetchBuffer) get(index uint64) (c *Commit, known bool) {
 	for len(f.commits) > 0 && f.commits[0].Index < index {
 		f.commits[0] = Commit{}
 		f.commits = f.commits[1:]
@@ -33,12 +33,12 @@ func (f *fetched) get(index uint64) (c *Commit, known bool) {
 }
 
 // fetch refills the buffer from index onwards, and returns the changes of that entry.
-func (f *fetched) fetch(ctx context.Context, source Source, index uint64, ranges []util.Range) (*Commit, error) {
+func (f *fetchBuffer) fetch(ctx context.Context, source Source, index uint64, ranges []util.Range) (*Commit, error) {
 	commits, next, err := source.Fetch(ctx, index, ranges)
 	if err != nil {
 		return nil, err
 	}
-	*f = fetched{from: index, next: next, commits: commits}
+	*f = fetchBuffer{from: index, next: next, commits: commits}
 	c, _ := f.get(index)
 	return c, nil
 }

@@ -10,15 +10,15 @@ import (
 // watcherIndex finds the watchers of a name, with one map lookup per distinct prefix length. Each
 // range is indexed by the common prefix of its names. That also works for ranges that are not
 // prefix ranges, such as the ranges that the waiters of a lock watch. The zero value is empty.
-type interests struct {
+type watcherIndex struct {
 	all      map[*Watcher]struct{}
 	prefixes map[string]map[*Watcher]struct{} // by the CommonPrefix of each range
 	lengths  map[int]int                      // number of prefixes, by length
 }
 
-func (i *interests) add(w *Watcher) {
+func (i *watcherIndex) add(w *Watcher) {
 	if i.all == nil {
-		*i = interests{map[*Watcher]struct{}{}, map[string]map[*Watcher]struct{}{}, map[int]int{}}
+		*i = watcherIndex{map[*Watcher]struct{}{}, map[string]map[*Watcher]struct{}{}, map[int]int{}}
 	}
 	i.all[w] = struct{}{}
 	for _, r := range w.ranges {
@@ -33,7 +33,7 @@ func (i *interests) add(w *Watcher) {
 	}
 }
 
-func (i *interests) remove(w *Watcher) {
+func (i *watcherIndex) remove(w *Watcher) {
 	delete(i.all, w)
 	for _, r := range w.ranges {
 		prefix := CommonPrefix(r)
@@ -52,7 +52,7 @@ func (i *interests) remove(w *Watcher) {
 }
 
 // each calls fn for each watcher of a name, possibly more than once. fn may remove the watcher.
-func (i *interests) each(name []byte, fn func(*Watcher)) {
+func (i *watcherIndex) each(name []byte, fn func(*Watcher)) {
 	for length := range i.lengths {
 		if length > len(name) {
 			continue

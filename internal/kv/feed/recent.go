@@ -10,12 +10,12 @@ import (
 const maxRecent = 16 << 20
 
 // commitCache holds the latest commits of a scanner. The zero value is empty.
-type recent struct {
+type commitCache struct {
 	commits []*Commit // ascending
 	bytes   int
 }
 
-func (r *recent) add(c *Commit) {
+func (r *commitCache) add(c *Commit) {
 	r.commits = append(r.commits, c)
 	r.bytes += c.Size()
 	for r.bytes > maxRecent && len(r.commits) > 1 {
@@ -25,7 +25,7 @@ func (r *recent) add(c *Commit) {
 	}
 }
 
-func (r *recent) get(index uint64) *Commit {
+func (r *commitCache) get(index uint64) *Commit {
 	i, found := slices.BinarySearchFunc(r.commits, index, func(c *Commit, index uint64) int { return cmp.Compare(c.Index, index) })
 	if !found {
 		return nil

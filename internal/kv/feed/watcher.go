@@ -29,17 +29,17 @@ type Watcher struct {
 
 	// Used by Next only:
 	taken   []Commit // dequeued, but not returned yet
-	fetched fetched
+	fetched fetchBuffer
 	idle    *time.Timer
 
 	// Guarded by feed.mu.
-	pass   *pass // fills the queue; nil if the watcher is not attached
-	waits  bool  // Next has returned everything before the queue, and is waiting
-	alone  bool  // the watcher reads the log itself until it has caught up
-	closed bool
-	next   uint64   // first index that was neither dequeued nor read
-	queue  []uint64 // indexes of entries with changes for this watcher
-	err    error    // returned once the queue is empty
+	scanner  *logScanner // fills the queue; nil if the watcher is not attached
+	waits    bool        // Next has returned everything before the queue, and is waiting
+	detached bool        // the watcher reads the log itself until it has caught up
+	closed   bool
+	next     uint64   // first index that was neither dequeued nor read
+	queue    []uint64 // indexes of entries with changes for this watcher
+	err      error    // returned once the queue is empty
 }
 
 // Watch returns a watcher for the entries after an index. The caller must close it.
@@ -64,16 +64,16 @@ func (w *Watcher) Close() {
 		w.feed.open.Add(-1)
 	}
 	w.closed, w.queue = true, nil
-	w.leave()
+	w.unsubscribe()
 }
 
 // Rewind makes the watcher continue after an index, and drops its buffered commits.
 func (w *Watcher) Rewind(after uint64) {
-	w.taken, w.fetched = nil, fetched{}
+	w.taken, w.fetched = nil, fetchBuffer{}
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
-	w.next, w.alone, w.waits, w.queue, w.err = after+1, false, false, nil, nil
-	w.leave()
+	w.next, w.detached, w.waits, w.queue, w.err = after+1, false, false, nil, nil
+	w.unsubscribe()
 }
 
 // Holds reports whether the watcher has buffered commits that Next has not returned yet.
@@ -91,10 +91,10 @@ func (w *Watcher) Position() uint64 {
 
 // unsubscribe removes the watcher from its scanner, and wakes it. The queue is kept. The caller
 // holds feed.mu.
-func (w *Watcher) leave() {
-	if w.pass != nil {
-		w.pass.attached.remove(w)
-		w.pass = nil
+func (w *Watcher) unsubscribe() {
+	if w.scanner != nil {
+		w.scanner.attached.remove(w)
+		w.scanner = nil
 	}
 	w.wake()
 }
@@ -109,12 +109,12 @@ func (w *Watcher) wake() {
 // push adds an entry to the queue. The caller holds feed.mu.
 func (w *Watcher) push(index uint64) {
 	switch last := len(w.queue) - 1; {
-	case w.pass == nil || index < w.next:
+	case w.scanner == nil || index < w.next:
 		return // already delivered
 	case last >= 0 && w.queue[last] == index:
 		return // the entry has several changes for this watcher
 	case last+1 == maxQueued:
-		w.goAlone()
+		w.detach()
 		return
 	}
 	w.queue = append(w.queue, index)
@@ -123,13 +123,13 @@ func (w *Watcher) push(index uint64) {
 
 // detach drops the queue, and makes the watcher read the queued and all later entries from the log
 // itself. The caller holds feed.mu.
-func (w *Watcher) goAlone() {
-	w.next = max(w.next, w.pass.at+1)
+func (w *Watcher) detach() {
+	w.next = max(w.next, w.scanner.at+1)
 	if len(w.queue) > 0 {
 		w.next = w.queue[0]
 	}
-	w.alone, w.queue = true, nil
-	w.leave()
+	w.detached, w.queue = true, nil
+	w.unsubscribe()
 }
 
 // Next returns the next commit that has changes in the watcher's ranges, reduced to those changes.
@@ -138,9 +138,9 @@ func (w *Watcher) goAlone() {
 // Next returns a progress notification: a Commit without changes, which means that there were none
 // up to its Index. The entry at reach must be applied. With the timeout Never, Next returns only
 // changes.
-func (w *Watcher) Next(ctx context.Context, while time.Duration, reach uint64) (Commit, error) {
+func (w *Watcher) Next(ctx context.Context, timeout time.Duration, reach uint64) (Commit, error) {
 	var idle <-chan time.Time
-	for over := while <= 0; ; {
+	for over := timeout <= 0; ; {
 		if len(w.taken) > 0 {
 			c := w.taken[0]
 			w.taken[0] = Commit{}
@@ -161,8 +161,8 @@ func (w *Watcher) Next(ctx context.Context, while time.Duration, reach uint64) (
 		case t.over:
 			return Commit{Index: t.index}, nil
 		}
-		if idle == nil && !over && while != Never {
-			w.startIdle(while)
+		if idle == nil && !over && timeout != Never {
+			w.startIdle(timeout)
 			defer w.idle.Stop()
 			idle = w.idle.C
 		}
@@ -203,24 +203,24 @@ func (w *Watcher) current(index uint64) (current bool, reached <-chan struct{}) 
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
 	switch {
-	case !w.waits || w.pass == nil:
+	case !w.waits || w.scanner == nil:
 		return false, nil
 	case len(w.queue) > 0:
 		return w.queue[0] > index, nil
 	}
-	return true, w.pass.reached(index)
+	return true, w.scanner.reached(index)
 }
 
-func (w *Watcher) startIdle(while time.Duration) {
+func (w *Watcher) startIdle(timeout time.Duration) {
 	if w.idle == nil {
-		w.idle = time.NewTimer(while)
+		w.idle = time.NewTimer(timeout)
 	} else {
-		w.idle.Reset(while)
+		w.idle.Reset(timeout)
 	}
 }
 
 // step is the next action of Next. If no flag is set, Next waits.
-type todo struct {
+type step struct {
 	taken   bool            // return a dequeued commit
 	read    bool            // read the entry at index
 	over    bool            // return a progress notification for index
@@ -231,7 +231,7 @@ type todo struct {
 // take moves queued commits to taken, as far as they are still cached, and returns the next step.
 // over means that the timeout has expired, so Next must not wait once the watcher has come to
 // reach.
-func (w *Watcher) take(over bool, reach uint64) (t todo, err error) {
+func (w *Watcher) take(over bool, reach uint64) (t step, err error) {
 	f := w.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -242,8 +242,8 @@ func (w *Watcher) take(over bool, reach uint64) (t todo, err error) {
 	case f.ctx.Err() != nil:
 		return t, context.Cause(f.ctx)
 	}
-	for size := 0; len(w.queue) > 0 && w.pass != nil && size < maxTaken; {
-		c := w.pass.recent.get(w.queue[0])
+	for size := 0; len(w.queue) > 0 && w.scanner != nil && size < maxTaken; {
+		c := w.scanner.recent.get(w.queue[0])
 		if c == nil {
 			break
 		}
@@ -253,23 +253,23 @@ func (w *Watcher) take(over bool, reach uint64) (t todo, err error) {
 	}
 	switch {
 	case len(w.taken) > 0:
-		return todo{taken: true}, nil
+		return step{taken: true}, nil
 	case len(w.queue) > 0:
 		w.next, w.queue = w.queue[0]+1, w.queue[1:]
-		return todo{read: true, index: w.next - 1}, nil
+		return step{read: true, index: w.next - 1}, nil
 	case w.err != nil:
 		err, w.err = w.err, nil
 		return t, err
 	}
-	if w.alone = w.alone && w.next <= f.source.Applied(); w.alone {
+	if w.detached = w.detached && w.next <= f.source.Applied(); w.detached {
 		w.next++
-		return todo{read: true, index: w.next - 1}, nil
+		return step{read: true, index: w.next - 1}, nil
 	}
-	if w.pass == nil {
+	if w.scanner == nil {
 		f.attach(w)
 	}
-	w.next = max(w.pass.at+1, w.next) // so that Position never decreases
-	t = todo{index: w.next - 1, reached: w.pass.reached(reach)}
+	w.next = max(w.scanner.at+1, w.next) // so that Position never decreases
+	t = step{index: w.next - 1, reached: w.scanner.reached(reach)}
 	t.over = over && t.index >= reach
 	w.waits = !t.over // a result of Next may still be in transit, and a notification based on Current must not overtake it
 	return t, nil
@@ -278,7 +278,7 @@ func (w *Watcher) take(over bool, reach uint64) (t todo, err error) {
 // read returns an entry's changes in the watcher's ranges. After an error, the watcher is rewound
 // so that it reads the entry again.
 func (w *Watcher) read(ctx context.Context, index uint64) (Commit, error) {
-	c, err := w.readAlone(ctx, index)
+	c, err := w.readEntry(ctx, index)
 	if err != nil {
 		w.Rewind(index - 1)
 		return Commit{}, err
@@ -289,19 +289,19 @@ func (w *Watcher) read(ctx context.Context, index uint64) (Commit, error) {
 	return c.Part(w.ranges), nil
 }
 
-func (w *Watcher) readAlone(ctx context.Context, index uint64) (*Commit, error) {
+func (w *Watcher) readEntry(ctx context.Context, index uint64) (*Commit, error) {
 	if c, known := w.fetched.get(index); known {
 		return c, nil
 	}
 	select {
-	case w.feed.alone <- struct{}{}:
+	case w.feed.detachedReads <- struct{}{}:
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	case <-w.feed.ctx.Done():
 		return nil, context.Cause(w.feed.ctx)
 	}
 	c, err := w.feed.source.Read(index)
-	<-w.feed.alone
+	<-w.feed.detachedReads
 	if errors.Is(err, ErrCompacted) {
 		return w.fetched.fetch(ctx, w.feed.source, index, w.ranges)
 	}

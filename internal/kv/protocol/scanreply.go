@@ -28,7 +28,7 @@ type ScanWriter struct {
 // scanBuffers pools the buffers of large replies, because zeroing new memory takes as long as
 // sending it.
 var scanBuffers = sync.Pool{New: func() any {
-	b := make([]byte, 0, scanRoom(MaxScanBytes))
+	b := make([]byte, 0, scanCapacity(MaxScanBytes))
 	return &b
 }}
 
@@ -36,13 +36,13 @@ var scanBuffers = sync.Pool{New: func() any {
 const largeScan = 64 << 10
 
 // scanCapacity returns the buffer capacity for a page, whose last pair may exceed the page size.
-func scanRoom(size int) int { return size + size/16 + 4<<10 }
+func scanCapacity(size int) int { return size + size/16 + 4<<10 }
 
 // NewScanWriter returns a writer for a page of size bytes. size must not exceed MaxScanBytes.
 func NewScanWriter(size int) *ScanWriter {
 	w := new(ScanWriter)
 	if size < largeScan {
-		w.encoded = make([]byte, 0, scanRoom(size))
+		w.encoded = make([]byte, 0, scanCapacity(size))
 	} else {
 		w.encoded = *scanBuffers.Get().(*[]byte)
 	}
@@ -76,7 +76,7 @@ func (w *ScanWriter) Bytes() []byte {
 
 // ReuseScan returns a reply's buffer to the pool. The reply must no longer be in use.
 func ReuseScan(reply []byte) {
-	if cap(reply) == scanRoom(MaxScanBytes) {
+	if cap(reply) == scanCapacity(MaxScanBytes) {
 		reply = reply[:0]
 		scanBuffers.Put(&reply)
 	}

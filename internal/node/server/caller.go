@@ -54,31 +54,31 @@ func (s *Server) isMember(c *secure.Accepted) bool {
 // credentialChecks tracks the connections whose credentials can become invalid without a change to
 // a role's permissions. Each connection has a function that reports whether its credential is still
 // valid. The zero value is empty.
-type trusted struct {
+type credentialChecks struct {
 	mu    sync.Mutex
 	conns map[*secure.Accepted]func() (holds bool)
 }
 
 // trackCredential registers a connection for Distrust if its credential can become invalid. That
 // applies to a member's certificate, and to an access token in a cluster without access control.
-func (s *Server) trust(g rpc.Guest, c access.Caller) {
-	var holds func() bool
+func (s *Server) trackCredential(g rpc.Guest, c access.Caller) {
+	var valid func() bool
 	switch {
 	case c == "":
-		holds = func() bool { return s.isMember(g.Secured) }
+		valid = func() bool { return s.isMember(g.Secured) }
 	case g.Secured != nil && !g.Secured.Plain() && !g.Secured.HasCertificate():
 		token := access.HashToken(g.Token)
-		holds = func() bool { return s.node.Admits(token) }
+		valid = func() bool { return s.node.Admits(token) }
 	default:
 		return
 	}
-	s.trusted.add(g.Secured, holds)
-	if !holds() { // it may have become invalid since the handshake
+	s.credentials.add(g.Secured, valid)
+	if !valid() { // it may have become invalid since the handshake
 		_ = g.Secured.Close()
 	}
 }
 
-func (t *trusted) add(c *secure.Accepted, holds func() bool) {
+func (t *credentialChecks) add(c *secure.Accepted, holds func() bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.conns == nil {
@@ -87,13 +87,13 @@ func (t *trusted) add(c *secure.Accepted, holds func() bool) {
 	t.conns[c] = holds
 }
 
-func (t *trusted) remove(c *secure.Accepted) {
+func (t *credentialChecks) remove(c *secure.Accepted) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.conns, c)
 }
 
-func (t *trusted) all() map[*secure.Accepted]func() bool {
+func (t *credentialChecks) all() map[*secure.Accepted]func() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.conns)
@@ -102,8 +102,8 @@ func (t *trusted) all() map[*secure.Accepted]func() bool {
 // Distrust closes the connections that use the certificate of a removed member, or a revoked access
 // token. The clients may reconnect with their remaining credentials.
 func (s *Server) Distrust() {
-	for c, holds := range s.trusted.all() {
-		if !holds() {
+	for c, valid := range s.credentials.all() {
+		if !valid() {
 			_ = c.Close() // cancels its requests
 		}
 	}

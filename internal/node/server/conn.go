@@ -22,8 +22,8 @@ type conn struct {
 	caller    access.Caller
 	db        Database
 	quota     *quota
-	views     *held[database.View]
-	watches   *held[*heldWatch]
+	views     *registry[database.View]
+	watches   *registry[*remoteWatch]
 	shared    *sharedPoll
 	sessions  session.Opened
 	turnCalls protocol.TurnCalls
@@ -60,7 +60,7 @@ func (c *conn) Idle() time.Duration {
 
 // Close implements rpc.Session.
 func (c *conn) Close() {
-	c.trusted.remove(c.secured)
+	c.credentials.remove(c.secured)
 	c.views.closeAll()
 	c.watches.closeAll()
 	c.shared.workers.Wait()

@@ -19,7 +19,7 @@ var (
 // registry holds the views, or the watches, of one client connection, under IDs that the client
 // chooses. An entry expires if it is not read for a timeout, because an open view keeps overwritten
 // data on disk. It is safe for concurrent use.
-type held[V any] struct {
+type registry[V any] struct {
 	limit   int
 	timeout time.Duration
 	release func(V)
@@ -31,23 +31,23 @@ type held[V any] struct {
 
 // entry is a view or a watch. Its mutable fields are guarded by registry.mu.
 type entry[V any] struct {
-	view    V
-	ended   bool        // the ID stays in use until the client closes it
-	readers int         // reads in progress
-	unread  *time.Timer // expires the entry; stopped during reads
-	until   time.Time   // rechecked by the timer, which may have fired just before a read
+	value     V
+	released  bool        // the ID stays in use until the client closes it
+	readers   int         // reads in progress
+	idleTimer *time.Timer // expires the entry; stopped during reads
+	expiry    time.Time   // rechecked by the timer, which may have fired just before a read
 }
 
 // newRegistry returns a registry for at most limit entries. It calls release when an entry is
 // closed or expires.
-func newHeld[V any](limit int, timeout time.Duration, release func(V)) *held[V] {
-	return &held[V]{limit: limit, timeout: timeout, release: release, byID: map[uint64]*entry[V]{}}
+func newRegistry[V any](limit int, timeout time.Duration, release func(V)) *registry[V] {
+	return &registry[V]{limit: limit, timeout: timeout, release: release, byID: map[uint64]*entry[V]{}}
 }
 
 // add registers a value. After an error, the caller must release the value. add fails if ctx is
 // done: either the node is stopping, or the client has cancelled the request and may already have
 // asked to close the ID.
-func (s *held[V]) add(ctx context.Context, id uint64, view V) error {
+func (s *registry[V]) add(ctx context.Context, id uint64, view V) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -59,15 +59,15 @@ func (s *held[V]) add(ctx context.Context, id uint64, view V) error {
 		// ErrRejected keeps the client from treating this as a node failure and failing over.
 		return fmt.Errorf("%w: %w: a client may have %d snapshots and iterators open", errs.ErrRejected, errs.ErrViewLost, s.limit)
 	}
-	h := &entry[V]{view: view, until: time.Now().Add(s.timeout)}
-	h.unread = time.AfterFunc(s.timeout, func() { s.expire(h) })
+	h := &entry[V]{value: view, expiry: time.Now().Add(s.timeout)}
+	h.idleTimer = time.AfterFunc(s.timeout, func() { s.expire(h) })
 	s.byID[id] = h
 	return nil
 }
 
 // evictIdle removes the least recently read entry if the registry is full, and that entry has not
 // been read for longer than idle.
-func (s *held[V]) makeRoom(idle time.Duration) {
+func (s *registry[V]) evictIdle(idle time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.byID) < s.limit {
@@ -76,75 +76,75 @@ func (s *held[V]) makeRoom(idle time.Duration) {
 	var oldest uint64
 	var found *entry[V]
 	for id, h := range s.byID {
-		if h.readers == 0 && (found == nil || h.until.Before(found.until)) {
+		if h.readers == 0 && (found == nil || h.expiry.Before(found.expiry)) {
 			oldest, found = id, h
 		}
 	}
-	if found != nil && time.Until(found.until) < s.timeout-idle {
-		s.end(found)
+	if found != nil && time.Until(found.expiry) < s.timeout-idle {
+		s.releaseEntry(found)
 		delete(s.byID, oldest)
 	}
 }
 
 // expire releases an entry, unless it has been read since the timer was set.
-func (s *held[V]) expire(h *entry[V]) {
+func (s *registry[V]) expire(h *entry[V]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if h.readers == 0 && !time.Now().Before(h.until) {
-		s.end(h)
+	if h.readers == 0 && !time.Now().Before(h.expiry) {
+		s.releaseEntry(h)
 	}
 }
 
 // read calls fn with an entry's value. The entry does not expire during the call.
-func (s *held[V]) read(id uint64, fn func(V) error) error {
+func (s *registry[V]) read(id uint64, fn func(V) error) error {
 	h, err := s.beginRead(id)
 	if err != nil {
 		return err
 	}
 	defer s.endRead(h)
-	return fn(h.view)
+	return fn(h.value)
 }
 
-func (s *held[V]) beginRead(id uint64) (*entry[V], error) {
+func (s *registry[V]) beginRead(id uint64) (*entry[V], error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	h := s.byID[id]
 	switch {
 	case h == nil:
 		return nil, errUnknown
-	case h.ended:
+	case h.released:
 		return nil, fmt.Errorf("%w: it was idle for %v", errs.ErrViewLost, s.timeout)
 	}
 	h.readers++
-	h.unread.Stop()
+	h.idleTimer.Stop()
 	return h, nil
 }
 
-func (s *held[V]) endRead(h *entry[V]) {
+func (s *registry[V]) endRead(h *entry[V]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if h.readers--; h.readers == 0 && !h.ended {
-		h.until = time.Now().Add(s.timeout)
-		h.unread.Reset(s.timeout)
+	if h.readers--; h.readers == 0 && !h.released {
+		h.expiry = time.Now().Add(s.timeout)
+		h.idleTimer.Reset(s.timeout)
 	}
 }
 
 // close releases and removes an entry, if it exists.
-func (s *held[V]) close(id uint64) {
+func (s *registry[V]) close(id uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h := s.byID[id]; h != nil {
-		s.end(h)
+		s.releaseEntry(h)
 		delete(s.byID, id)
 	}
 }
 
 // any reports whether any entry is still open.
-func (s *held[V]) any() bool {
+func (s *registry[V]) any() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, h := range s.byID {
-		if !h.ended {
+		if !h.released {
 			return true
 		}
 	}
@@ -152,19 +152,19 @@ func (s *held[V]) any() bool {
 }
 
 // closeAll releases all entries when the connection is closed. Later calls of add fail.
-func (s *held[V]) closeAll() {
+func (s *registry[V]) closeAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
 	for _, h := range s.byID {
-		s.end(h)
+		s.releaseEntry(h)
 	}
 }
 
-func (s *held[V]) end(h *entry[V]) {
-	h.unread.Stop()
-	if !h.ended {
-		h.ended = true
-		s.release(h.view)
+func (s *registry[V]) releaseEntry(h *entry[V]) {
+	h.idleTimer.Stop()
+	if !h.released {
+		h.released = true
+		s.release(h.value)
 	}
 }

@@ -14,16 +14,16 @@ import (
 const timeout = time.Minute
 
 // newRegistryOfTwo returns a registry for two views, and the list of views that it has released.
-func newTwoHeld() (*held[string], *[]string) {
+func newRegistryOfTwo() (*registry[string], *[]string) {
 	var released []string
-	return newHeld(2, timeout, func(v string) { released = append(released, v) }), &released
+	return newRegistry(2, timeout, func(v string) { released = append(released, v) }), &released
 }
 
-func read(h *held[string], id uint64) error { return h.read(id, func(string) error { return nil }) }
+func read(h *registry[string], id uint64) error { return h.read(id, func(string) error { return nil }) }
 
 func TestIdleViewTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, released := newTwoHeld()
+		h, released := newRegistryOfTwo()
 		if err := errors.Join(h.add(t.Context(), 1, "read"), h.add(t.Context(), 2, "unread")); err != nil {
 			t.Fatal(err)
 		}
@@ -57,8 +57,8 @@ func TestIdleViewTimesOut(t *testing.T) {
 	})
 }
 
-func TestHeldViewsAreLimited(t *testing.T) {
-	h, released := newTwoHeld()
+func TestRegistryIsLimited(t *testing.T) {
+	h, released := newRegistryOfTwo()
 	gaveUp, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, test := range []struct {
@@ -83,23 +83,23 @@ func TestHeldViewsAreLimited(t *testing.T) {
 }
 
 // A full registry evicts an abandoned view, but no view that is in use.
-func TestHeldViewsMakeRoom(t *testing.T) {
+func TestRegistryEvictsIdleView(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, released := newTwoHeld()
+		h, released := newRegistryOfTwo()
 		if err := errors.Join(h.add(t.Context(), 1, "left"), h.add(t.Context(), 2, "used")); err != nil {
 			t.Fatal(err)
 		}
-		h.makeRoom(time.Second)
+		h.evictIdle(time.Second)
 		time.Sleep(2 * time.Second)
 		if len(*released) > 0 {
 			t.Fatalf("released at once: %q", *released)
 		}
 		_ = h.read(2, func(string) error {
-			h.makeRoom(time.Second)
-			h.makeRoom(time.Second) // no longer full
+			h.evictIdle(time.Second)
+			h.evictIdle(time.Second) // no longer full
 			return h.add(t.Context(), 3, "new")
 		})
-		h.makeRoom(time.Second)
+		h.evictIdle(time.Second)
 		if !slices.Equal(*released, []string{"left"}) || read(h, 3) != nil {
 			t.Errorf("released are %q", *released)
 		}

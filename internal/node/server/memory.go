@@ -23,8 +23,8 @@ type memory struct {
 // The number of replies that may be built concurrently, in total and per connection. Each may need
 // three times the size of the largest value.
 const (
-	maxMaking     = 16
-	maxMakingEach = 8
+	maxBuilding     = 16
+	maxBuildingEach = 8
 )
 
 // perRequest is an upper bound for the size of a request or reply, excluding its batch or value.
@@ -34,7 +34,7 @@ const perRequest = 1 << 20
 // ranges. As with requests, its actual memory use is three times the charge.
 const (
 	perWatch      = 4 << 10
-	maxWatchRooms = 4 * maxWatches // per connection
+	maxWatchUnits = 4 * maxWatches // per connection
 )
 
 // newMemory returns a budget of the given number of bytes. The largest batch and the largest reply
@@ -43,9 +43,9 @@ func newMemory(bytes, largestBatch, largestReply int64) *memory {
 	return &memory{
 		requests: budget.NewMemory(bytes/2, largestBatch+perRequest),
 		replies:  budget.NewMemory(bytes/2, largestReply+perRequest),
-		reads:    budget.NewPool(maxMaking, maxMakingEach),
-		scans:    budget.NewPool(maxMaking, maxMakingEach),
-		watches:  budget.NewPool(max(bytes/perWatch, 2*maxWatchRooms), maxWatchRooms),
+		reads:    budget.NewPool(maxBuilding, maxBuildingEach),
+		scans:    budget.NewPool(maxBuilding, maxBuildingEach),
+		watches:  budget.NewPool(max(bytes/perWatch, 2*maxWatchUnits), maxWatchUnits),
 	}
 }
 
@@ -60,9 +60,9 @@ func (s *Shared) half(largestBatch, largestReply int64) *memory {
 	return &memory{
 		requests: s.all.requests.Half(largestBatch + perRequest),
 		replies:  s.all.replies.Half(largestReply + perRequest),
-		reads:    s.all.reads.Half(maxMakingEach / 2),
-		scans:    s.all.scans.Half(maxMakingEach / 2),
-		watches:  s.all.watches.Half(maxWatchRooms),
+		reads:    s.all.reads.Half(maxBuildingEach / 2),
+		scans:    s.all.scans.Half(maxBuildingEach / 2),
+		watches:  s.all.watches.Half(maxWatchUnits),
 	}
 }
 
@@ -110,18 +110,18 @@ func (q *quota) sent(n int) {
 	}
 }
 
-func (q *quota) fit(ctx context.Context, making *budget.Share, fn func() ([]byte, error)) ([]byte, error) {
-	for room := 0; ; {
-		reply, fits, err := q.try(ctx, making, room, fn)
-		if room > 0 && (err != nil || len(reply) != room) {
-			q.replies.Release(room) // the reply's size has changed
+func (q *quota) fit(ctx context.Context, building *budget.Share, fn func() ([]byte, error)) ([]byte, error) {
+	for reserved := 0; ; {
+		reply, fits, err := q.try(ctx, building, reserved, fn)
+		if reserved > 0 && (err != nil || len(reply) != reserved) {
+			q.replies.Release(reserved) // the reply's size has changed
 		}
 		if err != nil || fits {
 			return reply, err
 		}
-		room = len(reply)
+		reserved = len(reply)
 		reply = nil //nolint:ineffassign,wastedassign // free the memory while waiting
-		if err := q.replies.Acquire(ctx, room); err != nil {
+		if err := q.replies.Acquire(ctx, reserved); err != nil {
 			return nil, errs.ContextError(ctx)
 		}
 	}
@@ -129,14 +129,14 @@ func (q *quota) fit(ctx context.Context, making *budget.Share, fn func() ([]byte
 
 // try builds a reply, and reports whether it fits into the budget. reserved is the number of bytes
 // that the caller has already acquired.
-func (q *quota) try(ctx context.Context, making *budget.Share, room int, fn func() ([]byte, error)) (reply []byte, fits bool, err error) {
-	if err := making.Acquire(ctx, 1); err != nil {
+func (q *quota) try(ctx context.Context, building *budget.Share, reserved int, fn func() ([]byte, error)) (reply []byte, fits bool, err error) {
+	if err := building.Acquire(ctx, 1); err != nil {
 		return nil, false, errs.ContextError(ctx)
 	}
-	defer making.Release(1)
+	defer building.Release(1)
 	if reply, err = fn(); err != nil {
 		return nil, false, err
 	}
 	n := len(reply)
-	return reply, n <= smallReply || n == room || q.replies.TryAcquire(n), nil
+	return reply, n <= smallReply || n == reserved || q.replies.TryAcquire(n), nil
 }

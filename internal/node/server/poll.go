@@ -84,12 +84,12 @@ func (c *conn) resume(id, after uint64) bool {
 	if err != nil {
 		return false
 	}
-	e.view.startWorker.Do(func() {
+	e.value.startWorker.Do(func() {
 		c.shared.running.Add(1)
 		c.shared.workers.Go(func() { c.runWorker(id, e) })
 	})
 	select {
-	case e.view.resumed <- after:
+	case e.value.resumed <- after:
 		return true
 	default: // the client has resumed the watch again without waiting for its result
 		c.watches.endRead(e)
@@ -98,9 +98,9 @@ func (c *conn) resume(id, after uint64) bool {
 }
 
 // runWorker produces one result for each resumption of a watch, until the watch is closed.
-func (c *conn) runWorker(id uint64, e *entry[*heldWatch]) {
+func (c *conn) runWorker(id uint64, e *entry[*remoteWatch]) {
 	defer c.shared.workerExited()
-	for w := e.view; ; c.watches.endRead(e) {
+	for w := e.value; ; c.watches.endRead(e) {
 		select {
 		case after := <-w.resumed:
 			select {
@@ -116,7 +116,7 @@ func (c *conn) runWorker(id uint64, e *entry[*heldWatch]) {
 
 // nextResult waits for the next reply of a watch. If that is large or an error, nextResult returns
 // nil and leaves it to the client's next separate request.
-func (c *conn) nextResult(w *heldWatch, after uint64) (reply []byte) {
+func (c *conn) nextResult(w *remoteWatch, after uint64) (reply []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	defer func() {

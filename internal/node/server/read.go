@@ -44,30 +44,30 @@ func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(i
 			_ = c.panicked(protocol.MethodGet, p)
 		}
 	}()
-	var gets [protocol.MaxConsistency + 1][]get
+	var gets [protocol.MaxConsistency + 1][]batchedGet
 	for i, request := range requests {
 		if consistency, key, err := protocol.CutGet(request); err == nil {
-			gets[consistency] = append(gets[consistency], get{i, key})
+			gets[consistency] = append(gets[consistency], batchedGet{i, key})
 		}
 	}
-	c.getAlike(ctx, protocol.StaleReads, gets[protocol.StaleReads], answer)
+	c.getWithConsistency(ctx, protocol.StaleReads, gets[protocol.StaleReads], answer)
 	if len(requests) == 1 {
 		return // get serves a single request, with its full deadline
 	}
 	ctx, cancel := context.WithTimeout(ctx, protocol.ShortestLimit(requests, c.node.Patience)/4)
 	defer cancel()
 	for consistency := range byte(protocol.StaleReads) {
-		c.getAlike(ctx, consistency, gets[consistency], answer)
+		c.getWithConsistency(ctx, consistency, gets[consistency], answer)
 	}
 }
 
 // batchedGet is one request of a batch.
-type get struct {
+type batchedGet struct {
 	i   int
 	key []byte
 }
 
-func (c *conn) getAlike(ctx context.Context, consistency byte, gets []get, answer func(int, []byte, error)) {
+func (c *conn) getWithConsistency(ctx context.Context, consistency byte, gets []batchedGet, answer func(int, []byte, error)) {
 	begun := time.Now()
 	if len(gets) == 0 || c.await(ctx, consistency) != nil {
 		return

@@ -37,7 +37,7 @@ func (l leaderless) CountRead(time.Time, byte, error) { *l.counted++ }
 
 // The gets of a batch do not delay each other. Stale reads are answered without a leader. The other
 // reads are passed to the single-request handler before their deadline.
-func TestGetsThatCameTogether(t *testing.T) {
+func TestBatchedGets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		counted := 0
 		config, session, running := accept(t, leaderless{counted: &counted})
@@ -77,7 +77,7 @@ func TestGetsThatCameTogether(t *testing.T) {
 }
 
 // A single get that needs a leader is passed to the single-request handler at once.
-func TestGetThatCameAlone(t *testing.T) {
+func TestBatchOfOneGet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		counted := 0
 		config, _, _ := accept(t, leaderless{counted: &counted})

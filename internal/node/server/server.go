@@ -31,9 +31,9 @@ import (
 
 // Server serves the clients of a node. It is safe for concurrent use.
 type Server struct {
-	node    Node
-	memory  *memory
-	trusted trusted
+	node        Node
+	memory      *memory
+	credentials credentialChecks
 }
 
 // New returns a server without connections.
@@ -54,13 +54,13 @@ const maxRequests = 1024
 // Accept returns the handlers for a new connection from a client.
 func (s *Server) Accept(g rpc.Guest) (wire.Config, rpc.Session) {
 	caller := s.callerOf(g)
-	s.trust(g, caller)
+	s.trackCredential(g, caller)
 	quota := s.memory.newQuota()
 	c := &conn{
 		Server: s, secured: g.Secured, caller: caller, db: s.node.Database(caller),
 		quota:     quota,
-		views:     newHeld(protocol.MaxViews, s.node.ViewTimeout, database.View.Release),
-		watches:   newHeld(maxWatches, s.node.ViewTimeout, func(w *heldWatch) { w.Close(); quota.watches.Release(w.room) }),
+		views:     newRegistry(protocol.MaxViews, s.node.ViewTimeout, database.View.Release),
+		watches:   newRegistry(maxWatches, s.node.ViewTimeout, func(w *remoteWatch) { w.Close(); quota.watches.Release(w.units) }),
 		shared:    newSharedPoll(),
 		turnCalls: make(protocol.TurnCalls, protocol.MaxTurnCallsEach),
 		used:      time.Now(),

@@ -118,7 +118,7 @@ func TestConnectionWithViewIsInUse(t *testing.T) {
 }
 
 // If the node stops while a client opens a view or a watch, the error makes the client fail over.
-func TestBeginningWhileNodeStops(t *testing.T) {
+func TestOpenWhileNodeStops(t *testing.T) {
 	watch, err := msgpack.Marshal(&protocol.WatchRequest{ID: 1, Ranges: make([]util.Range, 1), Begin: true})
 	noError(t, err)
 	for _, test := range []struct {
@@ -141,7 +141,7 @@ func TestBeginningWhileNodeStops(t *testing.T) {
 
 // A node without a leader reports idle watches as stale. A stopping node returns an error instead,
 // so that they fail over without a stale notification.
-func TestMarksWithoutProof(t *testing.T) {
+func TestProgressWithoutLeader(t *testing.T) {
 	for _, test := range []struct {
 		latest error
 		stale  bool
@@ -202,7 +202,7 @@ func (w *fakeWatch) Rewind(after uint64) error {
 func (w *fakeWatch) Close() {}
 
 // A client receives every commit, even if a reply is lost or a request fails.
-func TestWatchContinuesWhereClientIs(t *testing.T) {
+func TestWatchResumesAtClientPosition(t *testing.T) {
 	w := &fakeWatch{}
 	ask, _ := connect(t, fake{watch: w})
 	failure := errors.New("no room")
@@ -239,7 +239,7 @@ func TestWatchContinuesWhereClientIs(t *testing.T) {
 
 // A watch with large ranges is charged more. If the quota is used up, a new watch is rejected, but
 // a watch that has failed over to this node is told to try another node.
-func TestRoomForWatches(t *testing.T) {
+func TestWatchQuota(t *testing.T) {
 	ask, _ := connect(t, fake{watch: &fakeWatch{}})
 	large := []util.Range{{Start: make([]byte, 1<<20)}}
 	begin := func(id uint64, begin bool) error {

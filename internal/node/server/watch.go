@@ -22,12 +22,12 @@ const maxWatches = 256
 
 // abandonedAfter is the time without a request after which a watch may be evicted for a new watch.
 // A client that fails over and returns closes its old watches late, or never.
-const abandoned = time.Second
+const abandonedAfter = time.Second
 
 // remoteWatch is a watch that the node keeps open between a client's requests.
-type heldWatch struct {
+type remoteWatch struct {
 	database.Watch
-	room int // units acquired from quota.watches
+	units int // units acquired from quota.watches
 
 	// For the worker of a sharedPoll:
 	ctx         context.Context // cancelled by Close
@@ -48,7 +48,7 @@ type heldWatch struct {
 const unsharedReplies = 16
 
 // Close closes the watch, and makes its worker exit.
-func (w *heldWatch) Close() {
+func (w *remoteWatch) Close() {
 	w.cancel()
 	w.Watch.Close()
 }
@@ -71,7 +71,7 @@ func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err err
 	if reply, err := c.beginWatch(ctx, r); err != nil || r.Begin {
 		return reply, err
 	}
-	err = c.watches.read(r.ID, func(w *heldWatch) (err error) {
+	err = c.watches.read(r.ID, func(w *remoteWatch) (err error) {
 		reply, err = w.poll(ctx, r.After, c.quota)
 		return err
 	})
@@ -84,12 +84,12 @@ func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err err
 // beginWatch opens a watch, unless the request continues a watch that is open. The reply is used
 // only if r.Begin is set.
 func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, error) {
-	if !r.Begin && c.watches.read(r.ID, func(*heldWatch) error { return nil }) == nil {
+	if !r.Begin && c.watches.read(r.ID, func(*remoteWatch) error { return nil }) == nil {
 		return nil, nil
 	}
-	w := &heldWatch{
+	w := &remoteWatch{
 		Watch:   c.db.Watch(r),
-		room:    1 + protocol.RangesSize(r.Ranges)/perWatch,
+		units:   1 + protocol.RangesSize(r.Ranges)/perWatch,
 		resumed: make(chan uint64, 1),
 	}
 	after, err := w.Begin(ctx, feed.Place{Index: r.After, Hash: r.Hash}, r.Now)
@@ -99,8 +99,8 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 	w.sentUpTo = after.Index
 	w.ctx, w.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	c.watches.close(r.ID) // the ID may belong to an expired watch
-	c.watches.makeRoom(abandoned)
-	if !c.quota.watches.TryAcquire(w.room) {
+	c.watches.evictIdle(abandonedAfter)
+	if !c.quota.watches.TryAcquire(w.units) {
 		w.Close()
 		kind := errs.ErrRejected
 		if !r.Begin {
@@ -110,7 +110,7 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 	}
 	if err := c.watches.add(ctx, r.ID, w); err != nil {
 		w.Close()
-		c.quota.watches.Release(w.room)
+		c.quota.watches.Release(w.units)
 		if errors.Is(err, errs.ErrViewLost) {
 			err = fmt.Errorf("%w: a client can have %d watches on one connection", errs.ErrRejected, maxWatches)
 		}
@@ -136,7 +136,7 @@ func (c *conn) marks(ctx context.Context, r protocol.MarksRequest) (reply protoc
 	defer cancel()
 	reply = protocol.MarksReply{Index: latest.Index, Hash: latest.Hash, States: make([]byte, len(r.IDs))}
 	for i, id := range r.IDs {
-		_ = c.watches.read(id, func(w *heldWatch) error { // the long poll reports a closed watch
+		_ = c.watches.read(id, func(w *remoteWatch) error { // the long poll reports a closed watch
 			reply.States[i] = stateOf(w.Current(ctx, latest.Index))
 			return nil
 		})
@@ -163,7 +163,7 @@ func (c *conn) closeWatch(_ context.Context, payload []byte) ([]byte, error) {
 }
 
 // poll waits for changes after an index, and returns the reply once it fits into the memory budget.
-func (w *heldWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, error) {
+func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	first, stale, err := w.nextAfter(ctx, after)
@@ -204,7 +204,7 @@ func (w *heldWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, e
 
 // nextAfter waits for the first commit after an index. The caller holds mu, and clears dropped
 // unless it drops the commit.
-func (w *heldWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commit, stale bool, err error) {
+func (w *remoteWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commit, stale bool, err error) {
 	if err, w.failure = w.failure, nil; err != nil {
 		return c, false, err
 	}
@@ -219,7 +219,7 @@ func (w *heldWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commit,
 
 // pollSmall is poll for a sharedPoll. If the reply would be large, pollSmall returns nil and keeps
 // the commits for the next call of poll. The caller holds mu.
-func (w *heldWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
+func (w *remoteWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
 	first, stale, err := w.nextAfter(w.ctx, after)
 	if err != nil {
 		return nil, err
