@@ -33,7 +33,7 @@ var featureBugs = []bug{
 		name: "a client's idle watch calls older values current",
 		edits: []edit{{
 			file: "internal/kv/feed/watcher.go",
-			old:  "return true, w.pass.reached(index)",
+			old:  "return true, w.scanner.reached(index)",
 			new:  "return true, nil",
 		}},
 		says: `its watcher is current: true`, of: "internal/kv/feed", test: "TestCurrent", alone: true,
