@@ -17,7 +17,7 @@ import (
 // a holder.
 //
 // The entry of a process that died while it waited stays until its TTL expires, and blocks the lock
-// if its turn comes. A restarted process with a unique value, such as its address, can call
+// if it reaches the head. A restarted process with a unique value, such as its address, can call
 // RemoveWaiters before [Take] to avoid that. A removed waiter that is alive queues again.
 func RemoveWaiters(ctx context.Context, db *skiff.DB, name string, value []byte) error {
 	queue := queueOf(db).WithConsistency(skiff.LinearizableReads)

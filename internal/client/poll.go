@@ -40,7 +40,8 @@ var (
 // connection's memory if it is smaller than 4 KiB.
 const maxResumed = 200
 
-// sharedPollAt returns the sharedPoll of the open connection to a node, or nil if there is none.
+// sharedPollAt returns the sharedPoll of the latest connection to a node, or nil without a
+// connection.
 func (c *Client) sharedPollAt(node string) *sharedPoll {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -57,7 +58,7 @@ func (c *Client) sharedPollAt(node string) *sharedPoll {
 }
 
 // resume requests the changes of a watch after a log index. Exactly one answer is sent to the
-// channel, which must have room for it.
+// channel, which must not block.
 func (p *sharedPoll) resume(id, after uint64, to chan<- answer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -34,7 +34,7 @@ type notification struct {
 }
 
 // idleWatch identifies one wait of a watch for changes. A notification is valid only for that wait:
-// it proves that nothing has changed since the wait began.
+// it proves that nothing has changed since the wait started.
 type idleWatch struct {
 	watch *Watch
 	id    uint64 // the watch's ID at the node

@@ -38,7 +38,7 @@ type Watch struct {
 
 	mu       sync.Mutex
 	position feed.Place // position after the buffered commits
-	waits    uint64     // number of waits that Next has begun
+	waits    uint64     // number of waits that Next has started
 	idle     bool       // whether Next is waiting
 	due      time.Time  // when the next progress notification is due
 	at       string     // copy of node for the progressPoller
@@ -103,7 +103,7 @@ func (w *Watch) await(ctx context.Context) (protocol.WatchReply, error) {
 		if w.cancelPoll == nil {
 			w.startRequest(ctx, watches > 1)
 		}
-		var done <-chan struct{} // a separate request notices it by itself, and has a better error
+		var done <-chan struct{} // a separate request watches ctx itself, and reports more detail
 		if w.sharing {
 			done = ctx.Done()
 		}
@@ -149,7 +149,7 @@ func (w *Watch) accept(a answer) bool {
 	return true
 }
 
-// wait begins a wait for changes or a progress notification.
+// wait starts a wait for changes or a progress notification.
 func (w *Watch) wait() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -98,7 +98,7 @@ func (c *Client) TakeTurn(ctx context.Context, key []byte) (uint64, error) {
 	})
 }
 
-// EndTurn releases a turn to the next caller in its queue.
+// EndTurn leaves a per-key queue, and admits the next caller.
 func (c *Client) EndTurn(ctx context.Context, id uint64) {
 	_, _ = c.callNode(ctx, c.Node(), protocol.MethodEndTurn, protocol.EncodeTurn(id))
 }

@@ -25,7 +25,7 @@ var ErrCompacted = errors.New("history compacted")
 // ErrUnknownVersion means that a watch's start position is not part of this cluster's history.
 var ErrUnknownVersion = errors.New("wrong cursor")
 
-// CompactedError is an ErrCompacted that says which entries remain.
+// CompactedError is an ErrCompacted with the missing index and the oldest available index.
 type CompactedError struct {
 	Wanted uint64 // index of the first missing entry
 	Oldest uint64 // oldest index at any reachable member; 0 if unknown

@@ -78,7 +78,7 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 }
 
 // resume makes a watch produce its next result, and reports whether it will. The watch counts as
-// being read until the result is collected, so it cannot expire meanwhile.
+// being read until the result is collected, so it cannot expire before then.
 func (c *conn) resume(id, after uint64) bool {
 	e, err := c.watches.beginRead(id)
 	if err != nil {
