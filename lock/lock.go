@@ -90,7 +90,7 @@ func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait boo
 		o.Places = 1
 	}
 	if name == "" || o.Places < 0 {
-		return nil, errors.New("lock: a lock has a name, and at least one place")
+		return nil, errors.New("lock: the name must not be empty, and Options.Places must not be negative")
 	}
 	for {
 		l, err := take(ctx, db, name, o, wait)

@@ -51,5 +51,5 @@ func (c *Client) classifyDialError(node string, err error) error {
 			return err
 		}
 	}
-	return fmt.Errorf("%w: %w; if the cluster was founded anew or recovered, open a new client to use it", errs.ErrOtherCluster, err)
+	return fmt.Errorf("%w: %w; if the cluster was bootstrapped again or recovered, open a new client to use it", errs.ErrOtherCluster, err)
 }

@@ -33,9 +33,9 @@ type CompactedError struct {
 
 func (e *CompactedError) Error() string {
 	if e.Oldest == 0 {
-		return fmt.Sprintf("%v: no member that answers has version %d", ErrCompacted, e.Wanted)
+		return fmt.Sprintf("%v: no reachable member has version %d", ErrCompacted, e.Wanted)
 	}
-	return fmt.Sprintf("%v: no member that answers has version %d; the oldest that is left is %d", ErrCompacted, e.Wanted, e.Oldest)
+	return fmt.Sprintf("%v: no reachable member has version %d; the oldest available version is %d", ErrCompacted, e.Wanted, e.Oldest)
 }
 
 // Is reports whether target is ErrCompacted.

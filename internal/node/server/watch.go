@@ -106,7 +106,7 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 		if !r.Begin {
 			kind = errs.ErrNotRunning // makes an established watch fail over instead of failing
 		}
-		return nil, fmt.Errorf("%w: this node has as many watches as its memory for clients has room for", kind)
+		return nil, fmt.Errorf("%w: too many watches for this node's client memory", kind)
 	}
 	if err := c.watches.add(ctx, r.ID, w); err != nil {
 		w.Close()

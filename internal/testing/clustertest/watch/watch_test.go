@@ -256,7 +256,7 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 				break
 			}
 		}
-		if !errors.Is(err, skiff.ErrCompacted) || !strings.Contains(err.Error(), "the oldest that is left is") {
+		if !errors.Is(err, skiff.ErrCompacted) || !strings.Contains(err.Error(), "the oldest available version is") {
 			t.Errorf("without the member that has the history: %v", err)
 		}
 	})
