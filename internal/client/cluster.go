@@ -26,8 +26,9 @@ func (c *clusterIdentity) known() wire.ClusterID {
 	return wire.ClusterID{}
 }
 
-// accepts reports whether a node with this cluster ID may belong to the cluster. A zero ID means
-// that the node has none yet, and is accepted. The first non-zero ID becomes the cluster's ID.
+// accepts reports whether a node with this cluster ID may belong to the cluster. A node that does
+// not know its cluster yet sends a zero ID, and is accepted. The first non-zero ID becomes the
+// cluster's ID.
 func (c *clusterIdentity) accepts(id wire.ClusterID) bool {
 	if id.IsZero() {
 		return true

@@ -47,8 +47,8 @@ type Source interface {
 	// closed when the applied index next grows, or at once if it has reached index.
 	Applied() uint64
 	Advanced(index uint64) <-chan struct{}
-	// Read returns the changes of an applied entry, or nil if it has none. The error is
-	// ErrCompacted if the log no longer contains the entry.
+	// Read returns the changes of an applied entry, or nil for an entry without changes. The error
+	// is ErrCompacted if the log no longer contains the entry.
 	Read(index uint64) (*Commit, error)
 	// Fetch requests the commits from index onwards from another member. next is the first index
 	// that the result does not cover.

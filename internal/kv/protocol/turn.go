@@ -8,15 +8,15 @@ import (
 )
 
 // Transactions that conflict on the same key, or on the first key of the same range, retry one at a
-// time, in a per-key queue at the leader. A transaction at the head of the queue has the turn.
-// Turns are advisory, see internal/kv/txn/keyqueue: a transaction that gets no turn retries without
-// one.
+// time, in a per-key queue at the leader. The transaction at the head of the queue holds an
+// advisory lock, which the protocol calls a turn. A transaction that fails to acquire the lock
+// retries without it, see internal/kv/txn/keyqueue.
 
-// TurnCalls is a semaphore for the requests of a node or client that wait for a turn, so that they
-// cannot block its other requests. Further requests wait in FIFO order.
+// TurnCalls is a semaphore for a node's or client's MethodTakeTurn requests, so that they cannot
+// block its other requests. Further requests wait in FIFO order.
 type TurnCalls chan struct{}
 
-// The number of requests that may wait for a turn: sent by one node or client, and served for one
+// The limits of concurrent MethodTakeTurn requests: sent by one node or client, and served for one
 // client connection.
 const (
 	MaxTurnCalls     = 256
@@ -34,7 +34,7 @@ func (c TurnCalls) Take(ctx context.Context, wait func() (id uint64, err error))
 	return wait()
 }
 
-// EncodeTurn encodes the id of a turn.
+// EncodeTurn encodes the ID that MethodTakeTurn returns.
 func EncodeTurn(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
 
 // DecodeTurn returns the id in a reply to MethodTakeTurn, or in a request of MethodEndTurn.

@@ -15,7 +15,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
-// conn is the state of one connection from a client. It implements rpc.Session, and is safe for concurrent use.
+// conn is the state of one client connection. It implements rpc.Session, and is safe for
+// concurrent use.
 type conn struct {
 	*Server
 	secured   *secure.Accepted // nil for a node without TLS
