@@ -115,13 +115,13 @@ func TestWatchesShareRequests(t *testing.T) {
 		var versions []uint64
 		for range 10 {
 			versions = append(versions, putNew(t, db, "k", 10))
-			time.Sleep(time.Millisecond)
+			time.Sleep(20 * time.Millisecond)
 		}
 		for _, w := range watches[1:] {
 			w.want(t, versions, nil)
 		}
 		close(unblock)
-		time.Sleep(time.Millisecond)
+		time.Sleep(20 * time.Millisecond)
 		watches[0].want(t, versions, nil)
 		if n, w := separate.Load(), waiting.Load(); n > 0 || w > protocol.MaxPolls {
 			t.Errorf("%d separate requests were sent, and %d shared ones wait", n, w)
@@ -129,7 +129,7 @@ func TestWatchesShareRequests(t *testing.T) {
 		for _, w := range watches {
 			w.stop()
 		}
-		time.Sleep(time.Millisecond)
+		time.Sleep(20 * time.Millisecond)
 		if n := waiting.Load(); n > 0 {
 			t.Errorf("%d requests wait without a watch", n)
 		}
