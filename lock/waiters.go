@@ -17,7 +17,7 @@ import (
 // a holder.
 //
 // The entry of a process that died while it waited stays until its TTL expires, and blocks the lock
-// if its turn comes. A restarted process with a unique value, such as its address, can call
+// if it reaches the head. A restarted process with a unique value, such as its address, can call
 // RemoveWaiters before [Take] to avoid that. A removed waiter that is alive queues again.
 func RemoveWaiters(ctx context.Context, db *skiff.DB, name string, value []byte) error {
 	queue := queueOf(db).WithConsistency(skiff.LinearizableReads)
@@ -43,32 +43,32 @@ func RemoveWaiters(ctx context.Context, db *skiff.DB, name string, value []byte)
 	return nil
 }
 
-// queued is an entry with its key.
-type queued struct {
+// queueEntry is an entry with its key.
+type queueEntry struct {
 	entry
 	key []byte
 }
 
-func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []queued, err error) {
+func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []queueEntry, err error) {
 	err = read(ctx, queue, util.BytesPrefix(prefix), func(it iterator.Iterator) error {
 		for entries = nil; it.Next(); {
-			if !isIn(it.Key(), prefix) {
+			if !belongsTo(it.Key(), prefix) {
 				continue
 			}
 			e, err := decodeEntry(it.Value())
 			if err != nil {
 				return err
 			}
-			entries = append(entries, queued{e, bytes.Clone(it.Key())})
+			entries = append(entries, queueEntry{e, bytes.Clone(it.Key())})
 		}
 		return it.Error()
 	})
 	return entries, err
 }
 
-// blockersOf returns conditions under which the entry after those ahead is still waiting, and nil
-// if it is a holder. The rule is that of [Lock.before].
-func blockersOf(ahead []queued, places int) (blockers []skiff.Condition) {
+// blockersOf returns the conditions under which the entry that follows ahead is still a waiter, or
+// nil if it is a holder. It applies the same rule as [Lock.blocker].
+func blockersOf(ahead []queueEntry, places int) (blockers []skiff.Condition) {
 	for _, e := range slices.Backward(ahead) {
 		blockers = append(blockers, skiff.IfPresent(e.key))
 		if places = min(places, e.places); len(blockers) >= places {

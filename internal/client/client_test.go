@@ -16,15 +16,16 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// A read whose connection is lost each time, before or after it was sent, returns errs.ErrUnreachable.
+// A read that loses its connection, before or after the request was sent, returns
+// errs.ErrUnreachable.
 func TestReadWithoutReplyIsUnreachable(t *testing.T) {
 	for _, lost := range []error{wire.ErrConnLost, wire.ErrNotSent} {
 		c := New(Config{Nodes: []string{"node"}, Pinned: true, RetryWait: time.Millisecond, RetryCount: 2})
 		defer c.Close()
 		attempts := 0
-		err := c.repeat(t.Context(), func(context.Context, string) error {
+		err := c.withFailover(t.Context(), func(context.Context, string) error {
 			if attempts++; attempts > 1 {
-				return errs.ErrUnreachable // has less information
+				return errs.ErrUnreachable // less informative than the first error
 			}
 			return fmt.Errorf("%w: %w", lost, syscall.ECONNRESET)
 		})
@@ -34,39 +35,40 @@ func TestReadWithoutReplyIsUnreachable(t *testing.T) {
 	}
 }
 
-// endsWith is a context that ends when a connection fails. Its Done channel stays open.
-type endsWith struct {
+// expiresWithConn is a context whose Err reports a timeout once a connection has failed. Its Done
+// channel stays open.
+type expiresWithConn struct {
 	context.Context
 	conn *rpc.Conn
 }
 
-func (c endsWith) Err() error {
+func (c expiresWithConn) Err() error {
 	if c.conn.Err() != nil {
 		return context.DeadlineExceeded
 	}
 	return nil
 }
 
-// If the context ends and the connection is lost at the same time, a read in a view returns the
-// error of the context.
+// A read in a view returns the context's error if the context expires and the connection fails at
+// the same time.
 func TestViewReadWithEndedContextAndLostConnection(t *testing.T) {
 	near, far := net.Pipe()
 	conn := rpc.NewConn(near, rpc.MaxRequests, errs.ContextError)
 	defer conn.Close()
 	go func() {
-		_, _ = far.Read(make([]byte, 1)) // of the request
+		_, _ = far.Read(make([]byte, 1)) // wait for the request
 		_ = far.Close()
 	}()
 	c := New(Config{Nodes: []string{"node"}, Pinned: true})
 	defer c.Close()
 	v := &View{client: c, node: "node", conn: conn}
-	_, _, err := v.Get(endsWith{t.Context(), conn}, []byte("k"), nil)
+	_, _, err := v.Get(expiresWithConn{t.Context(), conn}, []byte("k"), nil)
 	if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, wire.ErrConnLost) {
 		t.Errorf("%v: want %v, after %v", err, context.DeadlineExceeded, wire.ErrConnLost)
 	}
 }
 
-// The client keeps the addresses that it was given, the node in use, and the order of the others. It
+// A new member list keeps the configured addresses, the current node and the failover order, and
 // drops former members.
 func TestLearn(t *testing.T) {
 	for _, test := range []struct {
@@ -83,7 +85,7 @@ func TestLearn(t *testing.T) {
 	} {
 		c := New(Config{Nodes: test.given, Pinned: test.pinned})
 		c.nodes = test.known
-		c.learn(protocol.ClusterView{Members: test.answer})
+		c.updateMembers(protocol.ClusterView{Members: test.answer})
 		if !slices.Equal(c.nodes, test.want) {
 			t.Errorf("%s: %v, want %v", test.name, c.nodes, test.want)
 		}

@@ -15,46 +15,47 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc"
 )
 
-// Connect finds a node that answers, and learns the other members from it. From then on the client
-// uses nodes of that cluster only, and follows its membership. Connect closes the connections to the other addresses, which could be
-// of another cluster.
+// Connect finds a reachable node and fetches the member list from it. The client then uses only
+// nodes of that cluster, and tracks its membership. Connect closes the connections to the other
+// addresses, which could belong to another cluster.
 func (c *Client) Connect(ctx context.Context) error {
-	places, found, answer, err := c.findNode(ctx)
+	addrs, found, answer, err := c.findNode(ctx)
 	if err != nil {
 		return err
 	}
 	c.mu.Lock()
-	c.nodes = slices.Concat(places[found:], places[:found])
+	c.nodes = slices.Concat(addrs[found:], addrs[:found])
 	c.mu.Unlock()
-	c.learn(answer)
+	c.updateMembers(answer)
 	if !knowsMembers(answer) {
-		c.switchFrom(ctx, places[found], answer.Leader)
+		c.switchFrom(ctx, addrs[found], answer.Leader)
 	}
-	for _, node := range places {
+	for _, node := range addrs {
 		if node != c.Node() {
 			c.peers.HangUp(node)
 		}
 	}
-	c.wg.Go(c.follow)
+	c.wg.Go(c.followMembers)
 	return nil
 }
 
-// findNode returns the first good answer, the addresses that were asked, and the position of the one that answered. Programs
-// are often started together with their database, so it tries again while the cluster may start, for Config.Patience.
-func (c *Client) findNode(ctx context.Context) (places []string, found int, answer protocol.ClusterView, err error) {
+// findNode returns the addresses that it tried, the index of the first usable node, and that node's
+// reply. Programs often start together with their database, so findNode retries for Config.Patience
+// while the errors suggest that the cluster is starting.
+func (c *Client) findNode(ctx context.Context) (addrs []string, found int, answer protocol.ClusterView, err error) {
 	begun := time.Now()
 	for try := 0; ; try++ {
 		discovered, failed := c.discover(ctx)
-		places = slices.Concat(c.given, discovered)
-		found, answer, failures := c.firstAnswer(ctx, places)
+		addrs = slices.Concat(c.seeds, discovered)
+		found, answer, failures := c.firstAnswer(ctx, addrs)
 		switch {
 		case found >= 0:
-			return places, found, answer, nil
-		case ctx.Err() != nil && err != nil: // the errors of this attempt say only that
+			return addrs, found, answer, nil
+		case ctx.Err() != nil && err != nil: // this attempt's errors only repeat ctx's error
 			return nil, 0, answer, fmt.Errorf("%w; last attempt: %w", errs.ContextError(ctx), err)
 		}
 		err = errors.Join(append(failures, failed)...)
-		if ctx.Err() != nil || len(places) > 0 && !mayStart(failures) || time.Since(begun) >= c.config.Patience {
+		if ctx.Err() != nil || len(addrs) > 0 && !mayBeStarting(failures) || time.Since(begun) >= c.config.Patience {
 			return nil, 0, answer, err
 		}
 		if stop := c.retry.Pause(ctx, try, nil); stop != nil {
@@ -63,11 +64,11 @@ func (c *Client) findNode(ctx context.Context) (places []string, found int, answ
 	}
 }
 
-// maxDiscovered is the number of discovered addresses that are used, above that of any cluster.
+// maxDiscovered limits the number of discovered addresses. It exceeds the size of any cluster.
 const maxDiscovered = 256
 
-// discover returns the addresses from Config.Discover that are not given. An error is ErrUnreachable: the source may know
-// some later.
+// discover returns the addresses from Config.Discover that are not in Config.Nodes. Its error is
+// ErrUnreachable, because a later lookup may succeed.
 func (c *Client) discover(ctx context.Context) ([]string, error) {
 	if c.config.Discover == nil {
 		return nil, nil
@@ -80,41 +81,43 @@ func (c *Client) discover(ctx context.Context) ([]string, error) {
 		return nil, fmt.Errorf("%w: %w", errs.ErrUnreachable, err)
 	}
 	slices.Sort(all)
-	all = slices.DeleteFunc(slices.Compact(all), func(a string) bool { return slices.Contains(c.given, a) })
+	all = slices.DeleteFunc(slices.Compact(all), func(a string) bool { return slices.Contains(c.seeds, a) })
 	return all[:min(len(all), maxDiscovered)], nil
 }
 
-// rediscover asks for the members at the discovered addresses. Only those of the cluster that the client knows count.
+// rediscover fetches the member list from a discovered address. It ignores a reply from another
+// cluster.
 func (c *Client) rediscover() {
-	places, err := c.discover(c.ctx)
+	addrs, err := c.discover(c.ctx)
 	if err != nil {
 		return
 	}
-	found, answer, _ := c.firstAnswer(c.ctx, places)
-	if found < 0 || !c.cluster.is(answer.ClusterID) {
+	found, answer, _ := c.firstAnswer(c.ctx, addrs)
+	if found < 0 || !c.cluster.accepts(answer.ClusterID) {
 		return
 	}
 	c.mu.Lock()
-	c.nodes = append([]string{places[found]}, c.nodes...) // learn keeps it, and those of the rest that are members
+	c.nodes = append([]string{addrs[found]}, c.nodes...) // updateMembers keeps the first node
 	c.mu.Unlock()
-	c.learn(answer)
+	c.updateMembers(answer)
 }
 
-// mayStart reports whether the errors of the addresses can be those of a cluster that starts, or is silent for a while.
-func mayStart(failures []error) bool {
+// mayBeStarting reports whether the errors are consistent with a cluster that is starting or
+// briefly unresponsive.
+func mayBeStarting(failures []error) bool {
 	return slices.ContainsFunc(failures, func(err error) bool { return rpc.NobodyThere(err) || rpc.Silent(err) }) &&
 		!slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, errs.ErrPeerRefused) })
 }
 
-// firstAnswer asks the addresses in order, see [rpc.First], and returns the first good answer and the
-// position of its address. If there is none, found is -1, and failures has the error of each address that
-// was asked.
-func (c *Client) firstAnswer(ctx context.Context, places []string) (found int, answer protocol.ClusterView, failures []error) {
+// firstAnswer probes the addresses in order, see [rpc.First], and returns the index and the reply
+// of the first usable node. If no node is usable, found is -1, and failures holds the error of each
+// probed address.
+func (c *Client) firstAnswer(ctx context.Context, addrs []string) (found int, answer protocol.ClusterView, failures []error) {
 	var first sync.Once
 	found = -1
-	failures = make([]error, len(places))
-	rpc.First(ctx, places, func(ctx context.Context, i int, node string) bool {
-		d, err := c.introduction(ctx, node)
+	failures = make([]error, len(addrs))
+	rpc.First(ctx, addrs, func(ctx context.Context, i int, node string) bool {
+		d, err := c.probe(ctx, node)
 		if err != nil {
 			failures[i] = err
 			return false
@@ -125,8 +128,9 @@ func (c *Client) firstAnswer(ctx context.Context, places []string) (found int, a
 	return found, answer, failures
 }
 
-// introduction asks a node about its cluster. The error says why the client cannot use the node.
-func (c *Client) introduction(ctx context.Context, node string) (protocol.ClusterView, error) {
+// probe requests a node's view of its cluster. The error explains why the client cannot use the
+// node.
+func (c *Client) probe(ctx context.Context, node string) (protocol.ClusterView, error) {
 	d, err := c.askCluster(ctx, node)
 	if err == nil && d.Waiting != "" && !c.pinned {
 		err = fmt.Errorf("%w: %s is %s", errs.ErrNotMember, node, d.Waiting)
@@ -145,7 +149,7 @@ func (c *Client) askCluster(ctx context.Context, node string) (v protocol.Cluste
 		}
 		return v, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, node, protocol.DecodeError(err))
 	}
-	c.answerTime.Store(int64(time.Since(begun)))
+	c.roundTrip.Store(int64(time.Since(begun)))
 	err = msgpackutil.Unmarshal(reply, &v)
 	return v, err
 }

@@ -17,9 +17,9 @@ import (
 func (c *Client) Write(ctx context.Context, w *session.Write) (session.Receipt, error) {
 	switch {
 	case w.Background:
-		return c.polite.Write(ctx, w)
+		return c.backgroundWriter.Write(ctx, w)
 	case w.IsLarge():
-		return c.large.Write(ctx, w)
+		return c.largeWriter.Write(ctx, w)
 	}
 	return c.writer.Write(ctx, w)
 }
@@ -29,19 +29,19 @@ func (c *Client) Resolve(ctx context.Context, token session.Token) (session.Rece
 	return c.writer.Resolve(ctx, token)
 }
 
-// send makes one attempt to apply a command. It sends the command to the leader if there is a
-// connection, and otherwise to the node in use, which forwards it. It does not wait for a
-// connection to the leader, whose address may not be reachable from here.
+// send makes one attempt to apply a command. It sends the command to the leader if a connection is
+// open, and otherwise to the current node, which forwards it. It never waits for a dial to the
+// leader, whose address may be unreachable from the client.
 func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 	c.mu.Lock()
-	to, leader, early := c.nodes[0], c.leader, time.Now().Before(c.direct)
+	to, leader, early := c.nodes[0], c.leader, time.Now().Before(c.dialLeaderAt)
 	c.mu.Unlock()
 	if leader != "" && leader != to && !c.pinned && !early {
-		if _, err := c.reach(ctx, leader, 0); err == nil {
+		if _, err := c.connTo(ctx, leader, 0); err == nil {
 			to = leader
 		}
 	}
-	reply, err := c.askOne(ctx, to, protocol.MethodSubmit, cmd)
+	reply, err := c.callNode(ctx, to, protocol.MethodSubmit, cmd)
 	if err != nil {
 		return command.Result{}, c.failedAt(to, err)
 	}
@@ -50,29 +50,30 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 		return command.Result{}, fmt.Errorf("%s: %w", to, err)
 	}
 	c.mu.Lock()
-	c.follows(leader)
+	c.setLeader(leader)
 	c.mu.Unlock()
 	return command.DecodeResult(result)
 }
 
-// Spread is the time over which clients connect to a new leader. If thousands of them connected at
-// once, the leader could do nothing else. Until then, the node in use forwards their writes, so
-// that a client which writes only once never connects to the leader.
+// Spread is the period over which clients spread their dials to a new leader. Thousands of
+// simultaneous dials would overload it. Until a client dials, the current node forwards its writes,
+// so a client that writes only once never connects to the leader.
 const Spread = 4 * time.Second
 
-// follows records the leader. The caller holds mu.
-func (c *Client) follows(leader string) {
+// setLeader records the leader's address. The caller holds mu.
+func (c *Client) setLeader(leader string) {
 	if leader == c.leader {
 		return
 	}
-	c.leader, c.direct = leader, time.Now().Add(rand.N(Spread))
+	c.leader, c.dialLeaderAt = leader, time.Now().Add(rand.N(Spread))
 	if leader != "" && !c.pinned && !slices.Contains(c.nodes, leader) {
 		c.nodes = append(slices.Clip(c.nodes), leader)
-		signal(c.stale) // others may be new, too
+		signal(c.refresh) // other members may be new too
 	}
 }
 
-// failedAt chooses the node for the next attempt, and returns the error of this one.
+// failedAt handles a failed write attempt. It fails over if another node may succeed, and returns
+// the attempt's error.
 func (c *Client) failedAt(to string, err error) error {
 	c.mu.Lock()
 	if c.leader == to {
@@ -85,18 +86,19 @@ func (c *Client) failedAt(to string, err error) error {
 	if session.Useless(err) {
 		return err
 	}
-	c.lost(to)
+	c.failOver(to)
 	return &session.NodeError{Node: to, Err: protocol.SendError(err)}
 }
 
-// TakeTurn waits for a turn at a key, see internal/kv/txn/keyqueue.
+// TakeTurn waits in the per-key queue of a hot key, and returns the ID of the caller's turn. See
+// internal/kv/txn/keyqueue.
 func (c *Client) TakeTurn(ctx context.Context, key []byte) (uint64, error) {
 	return c.turnCalls.Take(ctx, func() (uint64, error) {
-		return protocol.DecodeTurn(c.askOne(ctx, c.Node(), protocol.MethodTakeTurn, key))
+		return protocol.DecodeTurn(c.callNode(ctx, c.Node(), protocol.MethodTakeTurn, key))
 	})
 }
 
-// EndTurn ends a turn.
+// EndTurn leaves a per-key queue, and admits the next caller.
 func (c *Client) EndTurn(ctx context.Context, id uint64) {
-	_, _ = c.askOne(ctx, c.Node(), protocol.MethodEndTurn, protocol.EncodeTurn(id))
+	_, _ = c.callNode(ctx, c.Node(), protocol.MethodEndTurn, protocol.EncodeTurn(id))
 }

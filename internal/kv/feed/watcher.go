@@ -9,39 +9,40 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// maxQueued is how many commits may wait for a watcher. One that does not take them is detached then,
-// and reads the log by itself.
+// maxQueued limits a watcher's queue of commits. If the queue overflows, the watcher is detached
+// and reads the log itself.
 const maxQueued = 256
 
-// maxTaken is about how many bytes of commits a watcher takes from the queue at once.
+// maxTaken is roughly how many bytes of commits a watcher takes from its queue at a time.
 const maxTaken = 64 << 10
 
-// Never is a time that does not pass. It costs no timer: the scheduler searches tens of thousands of them again and again.
+// Never is a timeout that never expires. It uses no timer, because tens of thousands of timers slow
+// down the Go scheduler.
 const Never = time.Duration(math.MaxInt64)
 
-// Watcher gets the changes in some ranges of names. Only Close may be called concurrently with other
-// methods.
+// Watcher receives the changes in some ranges of names. Only Close and Current may be called
+// concurrently with other methods.
 type Watcher struct {
 	feed   *Feed
 	ranges []util.Range
-	woken  chan struct{} // has a token after a change of what follows
+	woken  chan struct{} // signalled when the fields guarded by feed.mu change
 
 	// Used by Next only:
-	taken   []Commit // from the queue
-	fetched fetched
+	taken   []Commit // dequeued, but not returned yet
+	fetched fetchBuffer
 	idle    *time.Timer
 
 	// Guarded by feed.mu.
-	pass   *pass // brings further entries into the queue; nil if none does
-	waits  bool  // Next has returned everything from before the queue, and waits for more
-	alone  bool  // it reads them by itself until it has caught up
-	closed bool
-	next   uint64   // everything before this entry was taken from the queue, or read
-	queue  []uint64 // entries with changes for the watcher
-	err    error    // comes after the queue
+	scanner  *logScanner // fills the queue; nil if the watcher is not attached
+	waits    bool        // Next has returned everything before the queue, and is waiting
+	detached bool        // the watcher reads the log itself until it has caught up
+	closed   bool
+	next     uint64   // first index that was neither dequeued nor read
+	queue    []uint64 // indexes of entries with changes for this watcher
+	err      error    // returned once the queue is empty
 }
 
-// Watch returns a watcher for the entries after an index. It must be closed.
+// Watch returns a watcher for the entries after an index. The caller must close it.
 func (f *Feed) Watch(ranges []util.Range, after uint64) *Watcher {
 	if f.open.Add(1) == 1 {
 		select {
@@ -55,7 +56,7 @@ func (f *Feed) Watch(ranges []util.Range, after uint64) *Watcher {
 // ErrClosed is the error of Next after Close.
 var ErrClosed = errors.New("watch closed")
 
-// Close ends the watcher, and a call of Next.
+// Close closes the watcher. A pending call of Next returns ErrClosed.
 func (w *Watcher) Close() {
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
@@ -63,19 +64,19 @@ func (w *Watcher) Close() {
 		w.feed.open.Add(-1)
 	}
 	w.closed, w.queue = true, nil
-	w.leave()
+	w.unsubscribe()
 }
 
-// Rewind makes the watcher continue after an index, as if it had taken nothing later.
+// Rewind makes the watcher continue after an index, and drops its buffered commits.
 func (w *Watcher) Rewind(after uint64) {
-	w.taken, w.fetched = nil, fetched{}
+	w.taken, w.fetched = nil, fetchBuffer{}
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
-	w.next, w.alone, w.waits, w.queue, w.err = after+1, false, false, nil, nil
-	w.leave()
+	w.next, w.detached, w.waits, w.queue, w.err = after+1, false, false, nil, nil
+	w.unsubscribe()
 }
 
-// Holds reports whether the watcher has commits that Next has not returned yet.
+// Holds reports whether the watcher has buffered commits that Next has not returned yet.
 func (w *Watcher) Holds() bool { return len(w.taken)+len(w.fetched.commits) > 0 }
 
 // Position returns the index up to which Next has returned everything.
@@ -88,11 +89,12 @@ func (w *Watcher) Position() uint64 {
 	return w.next - 1
 }
 
-// leave takes the watcher from its pass, and wakes it. What is in the queue remains. The caller holds feed.mu.
-func (w *Watcher) leave() {
-	if w.pass != nil {
-		w.pass.attached.remove(w)
-		w.pass = nil
+// unsubscribe removes the watcher from its scanner, and wakes it. The queue is kept. The caller
+// holds feed.mu.
+func (w *Watcher) unsubscribe() {
+	if w.scanner != nil {
+		w.scanner.attached.remove(w)
+		w.scanner = nil
 	}
 	w.wake()
 }
@@ -107,34 +109,38 @@ func (w *Watcher) wake() {
 // push adds an entry to the queue. The caller holds feed.mu.
 func (w *Watcher) push(index uint64) {
 	switch last := len(w.queue) - 1; {
-	case w.pass == nil || index < w.next:
-		return // it has got this one already
+	case w.scanner == nil || index < w.next:
+		return // already delivered
 	case last >= 0 && w.queue[last] == index:
-		return // several of its changes are for this watcher
+		return // the entry has several changes for this watcher
 	case last+1 == maxQueued:
-		w.goAlone()
+		w.detach()
 		return
 	}
 	w.queue = append(w.queue, index)
 	w.wake()
 }
 
-// goAlone makes the watcher read by itself what waits in the queue, and what follows. The caller holds feed.mu.
-func (w *Watcher) goAlone() {
-	w.next = max(w.next, w.pass.at+1)
+// detach drops the queue, and makes the watcher read the queued and all later entries from the log
+// itself. The caller holds feed.mu.
+func (w *Watcher) detach() {
+	w.next = max(w.next, w.scanner.at+1)
 	if len(w.queue) > 0 {
 		w.next = w.queue[0]
 	}
-	w.alone, w.queue = true, nil
-	w.leave()
+	w.detached, w.queue = true, nil
+	w.unsubscribe()
 }
 
-// Next returns the next commit with changes in the ranges, with those only. If there is none for a
-// while, and the watcher has everything up to the entry at reach, it returns a Commit without changes:
-// there were none up to its Index. reach must be applied. After Never, it returns changes only.
-func (w *Watcher) Next(ctx context.Context, while time.Duration, reach uint64) (Commit, error) {
+// Next returns the next commit that has changes in the watcher's ranges, reduced to those changes.
+//
+// If no commit arrives within the timeout, and the watcher has read the log up to the index reach,
+// Next returns a progress notification: a Commit without changes, which means that there were none
+// up to its Index. The entry at reach must be applied. With the timeout Never, Next returns only
+// changes.
+func (w *Watcher) Next(ctx context.Context, timeout time.Duration, reach uint64) (Commit, error) {
 	var idle <-chan time.Time
-	for over := while <= 0; ; {
+	for over := timeout <= 0; ; {
 		if len(w.taken) > 0 {
 			c := w.taken[0]
 			w.taken[0] = Commit{}
@@ -155,8 +161,8 @@ func (w *Watcher) Next(ctx context.Context, while time.Duration, reach uint64) (
 		case t.over:
 			return Commit{Index: t.index}, nil
 		}
-		if idle == nil && !over && while != Never {
-			w.startIdle(while)
+		if idle == nil && !over && timeout != Never {
+			w.startIdle(timeout)
 			defer w.idle.Stop()
 			idle = w.idle.C
 		}
@@ -173,8 +179,8 @@ func (w *Watcher) Next(ctx context.Context, while time.Duration, reach uint64) (
 	}
 }
 
-// Current reports whether Next waits, and there were no changes up to an entry, which must be applied. It may be called
-// concurrently with Next, and waits until the feed has read the entry.
+// Current reports whether Next is waiting, and has returned all changes up to an index, which must
+// be applied. It waits until the feed has read that entry. It may be called concurrently with Next.
 func (w *Watcher) Current(ctx context.Context, index uint64) bool {
 	for {
 		current, reached := w.current(index)
@@ -191,39 +197,41 @@ func (w *Watcher) Current(ctx context.Context, index uint64) bool {
 	}
 }
 
-// current is Current for what the feed knows. It returns a channel if that is not enough.
+// current is Current without waiting. If reached is not nil, the caller must wait for it and check
+// again.
 func (w *Watcher) current(index uint64) (current bool, reached <-chan struct{}) {
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
 	switch {
-	case !w.waits || w.pass == nil:
+	case !w.waits || w.scanner == nil:
 		return false, nil
 	case len(w.queue) > 0:
 		return w.queue[0] > index, nil
 	}
-	return true, w.pass.reached(index)
+	return true, w.scanner.reached(index)
 }
 
-func (w *Watcher) startIdle(while time.Duration) {
+func (w *Watcher) startIdle(timeout time.Duration) {
 	if w.idle == nil {
-		w.idle = time.NewTimer(while)
+		w.idle = time.NewTimer(timeout)
 	} else {
-		w.idle.Reset(while)
+		w.idle.Reset(timeout)
 	}
 }
 
-// todo is what a watcher does next.
-type todo struct {
-	taken   bool            // return what was taken from the queue
+// step is the next action of Next. If no flag is set, Next waits.
+type step struct {
+	taken   bool            // return a dequeued commit
 	read    bool            // read the entry at index
-	over    bool            // return that the watcher has all changes up to index
-	index   uint64          // otherwise wait: the watcher has all changes up to here
-	reached <-chan struct{} // closed when it has more, see [pass.reached]
+	over    bool            // return a progress notification for index
+	index   uint64          // unless read is set, the watcher has all changes up to here
+	reached <-chan struct{} // closed when the scanner has come to reach, see [logScanner.reached]
 }
 
-// take moves the queue to taken, as far as the pass still has the commits, and returns what to do next. over means that Next does
-// not wait if the watcher has everything up to reach.
-func (w *Watcher) take(over bool, reach uint64) (t todo, err error) {
+// take moves queued commits to taken, as far as they are still cached, and returns the next step.
+// over means that the timeout has expired, so Next must not wait once the watcher has come to
+// reach.
+func (w *Watcher) take(over bool, reach uint64) (t step, err error) {
 	f := w.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -234,8 +242,8 @@ func (w *Watcher) take(over bool, reach uint64) (t todo, err error) {
 	case f.ctx.Err() != nil:
 		return t, context.Cause(f.ctx)
 	}
-	for size := 0; len(w.queue) > 0 && w.pass != nil && size < maxTaken; {
-		c := w.pass.recent.get(w.queue[0])
+	for size := 0; len(w.queue) > 0 && w.scanner != nil && size < maxTaken; {
+		c := w.scanner.recent.get(w.queue[0])
 		if c == nil {
 			break
 		}
@@ -245,31 +253,32 @@ func (w *Watcher) take(over bool, reach uint64) (t todo, err error) {
 	}
 	switch {
 	case len(w.taken) > 0:
-		return todo{taken: true}, nil
+		return step{taken: true}, nil
 	case len(w.queue) > 0:
 		w.next, w.queue = w.queue[0]+1, w.queue[1:]
-		return todo{read: true, index: w.next - 1}, nil
+		return step{read: true, index: w.next - 1}, nil
 	case w.err != nil:
 		err, w.err = w.err, nil
 		return t, err
 	}
-	if w.alone = w.alone && w.next <= f.source.Applied(); w.alone {
+	if w.detached = w.detached && w.next <= f.source.Applied(); w.detached {
 		w.next++
-		return todo{read: true, index: w.next - 1}, nil
+		return step{read: true, index: w.next - 1}, nil
 	}
-	if w.pass == nil {
+	if w.scanner == nil {
 		f.attach(w)
 	}
-	w.next = max(w.pass.at+1, w.next) // so that Position never goes back
-	t = todo{index: w.next - 1, reached: w.pass.reached(reach)}
+	w.next = max(w.scanner.at+1, w.next) // so that Position never decreases
+	t = step{index: w.next - 1, reached: w.scanner.reached(reach)}
 	t.over = over && t.index >= reach
-	w.waits = !t.over // what Next has returned may still be on its way, and a mark of Current must not overtake it
+	w.waits = !t.over // a result of Next may still be in transit, and a notification based on Current must not overtake it
 	return t, nil
 }
 
-// read returns what an entry has changed in the ranges. After an error the entry is the next one again.
+// read returns an entry's changes in the watcher's ranges. After an error, the watcher is rewound
+// so that it reads the entry again.
 func (w *Watcher) read(ctx context.Context, index uint64) (Commit, error) {
-	c, err := w.readAlone(ctx, index)
+	c, err := w.readEntry(ctx, index)
 	if err != nil {
 		w.Rewind(index - 1)
 		return Commit{}, err
@@ -280,19 +289,19 @@ func (w *Watcher) read(ctx context.Context, index uint64) (Commit, error) {
 	return c.Part(w.ranges), nil
 }
 
-func (w *Watcher) readAlone(ctx context.Context, index uint64) (*Commit, error) {
+func (w *Watcher) readEntry(ctx context.Context, index uint64) (*Commit, error) {
 	if c, known := w.fetched.get(index); known {
 		return c, nil
 	}
 	select {
-	case w.feed.alone <- struct{}{}:
+	case w.feed.detachedReads <- struct{}{}:
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	case <-w.feed.ctx.Done():
 		return nil, context.Cause(w.feed.ctx)
 	}
 	c, err := w.feed.source.Read(index)
-	<-w.feed.alone
+	<-w.feed.detachedReads
 	if errors.Is(err, ErrCompacted) {
 		return w.fetched.fetch(ctx, w.feed.source, index, w.ranges)
 	}

@@ -65,12 +65,14 @@ type Request struct {
 	// ID, and append nothing.
 	Name, Value []byte        `msgpack:",omitempty"`
 	Caller      access.Caller `msgpack:",omitempty"`
+	CheckFirst  bool          `msgpack:",omitempty"` // requests Reply.First
 }
 
 // Reply holds the lease that the request referred to, or the result of List.
 type Reply struct {
 	Lease  Lease
 	Leases []Lease
+	First  bool `msgpack:",omitempty"` // see [WithFirstCheck]
 }
 
 // Lease is the status of a lease.

@@ -15,21 +15,23 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
-// conn is the state of one connection from a client. It implements rpc.Session, and is safe for concurrent use.
+// conn is the state of one client connection. It implements rpc.Session, and is safe for
+// concurrent use.
 type conn struct {
 	*Server
 	secured   *secure.Accepted // nil for a node without TLS
 	caller    access.Caller
 	db        Database
 	quota     *quota
-	views     *held[database.View]
-	watches   *held[*heldWatch]
+	views     *registry[database.View]
+	watches   *registry[*remoteWatch]
+	shared    *sharedPoll
 	sessions  session.Opened
 	turnCalls protocol.TurnCalls
 
 	mu   sync.Mutex
-	busy int       // requests whose reply is not queued yet, without pings
-	used time.Time // when the last of them ended
+	busy int       // requests whose reply is not queued yet, except pings
+	used time.Time // when the last such request completed
 }
 
 // begin counts a request as busy until end is called.
@@ -46,8 +48,8 @@ func (c *conn) end() {
 	c.used = time.Now()
 }
 
-// Idle implements rpc.Session. A connection with open views is never idle, because closing it would
-// close them.
+// Idle implements rpc.Session. A connection with open views or watches is never idle, because
+// closing it would close them.
 func (c *conn) Idle() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -59,9 +61,10 @@ func (c *conn) Idle() time.Duration {
 
 // Close implements rpc.Session.
 func (c *conn) Close() {
-	c.trusted.remove(c.secured)
+	c.credentials.remove(c.secured)
 	c.views.closeAll()
 	c.watches.closeAll()
+	c.shared.workers.Wait()
 }
 
 // sent is called when a successful reply has been copied into the send queue, or was dropped.
@@ -69,7 +72,7 @@ func (c *conn) sent(method byte, reply []byte) {
 	switch method {
 	case protocol.MethodPing:
 		return
-	case protocol.MethodGet, protocol.MethodViewGet, protocol.MethodScan, protocol.MethodWatch, protocol.MethodHash, protocol.MethodBackup:
+	case protocol.MethodGet, protocol.MethodViewGet, protocol.MethodScan, protocol.MethodWatch, protocol.MethodPoll, protocol.MethodHash, protocol.MethodBackup:
 		c.quota.sent(len(reply))
 	}
 	if method == protocol.MethodScan {
@@ -78,7 +81,7 @@ func (c *conn) sent(method byte, reply []byte) {
 	c.end()
 }
 
-// serve handles a request. Its errors are encoded.
+// serve handles a request. It returns errors in their wire encoding.
 func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
 	if method == protocol.MethodPing {
 		return nil, nil
@@ -94,7 +97,7 @@ func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []
 		return nil, err
 	}
 	defer expire()
-	ctx, end, err := c.node.Begin(ctx, method == protocol.MethodWatch)
+	ctx, end, err := c.node.Begin(ctx, isLongPoll(method))
 	if err != nil {
 		if method == protocol.MethodSubmit {
 			err = errs.WithCause(errs.ErrNotApplied, err)
@@ -104,6 +107,11 @@ func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []
 	defer end()
 	reply, err = c.dispatch(ctx, method, payload)
 	return reply, protocol.EncodeError(err)
+}
+
+// isLongPoll reports whether requests of a method wait for changes, possibly forever.
+func isLongPoll(method byte) bool {
+	return method == protocol.MethodWatch || method == protocol.MethodPoll
 }
 
 func (c *conn) dispatch(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
@@ -119,7 +127,8 @@ func (c *conn) dispatch(ctx context.Context, method byte, payload []byte) (reply
 	return c.db.Answer(ctx, method, payload)
 }
 
-// requests has those that need something of their connection: memory, a view, a watch, or a turn.
+// requests holds the handlers that need per-connection state: a memory quota, a view, a watch, or a
+// slot to wait in a per-key queue.
 var requests = protocol.Table[*conn]{
 	protocol.MethodSubmit: (*conn).submit,
 	protocol.MethodGet:    (*conn).get,
@@ -130,9 +139,10 @@ var requests = protocol.Table[*conn]{
 	protocol.MethodViewGet:   withMemory((*quota).read, (*conn).getInView),
 	protocol.MethodScan:      withMemory((*quota).scan, (*conn).scan),
 	protocol.MethodBackup:    withMemory((*quota).scan, (*conn).backup),
-	protocol.MethodHash:      withMemory((*quota).scan, protocol.Typed((*conn).hash)), // which bounds how many are made at a time
+	protocol.MethodHash:      withMemory((*quota).scan, protocol.Typed((*conn).hash)), // limits concurrent hashes
 
 	protocol.MethodWatch:      (*conn).watch,
+	protocol.MethodPoll:       (*conn).poll,
 	protocol.MethodMarks:      protocol.Typed((*conn).marks),
 	protocol.MethodCloseWatch: (*conn).closeWatch,
 
@@ -140,7 +150,7 @@ var requests = protocol.Table[*conn]{
 	protocol.MethodEndTurn:  (*conn).endTurn,
 }
 
-// withMemory makes a request wait until there is memory for its reply.
+// withMemory wraps a handler so that its reply is charged to the connection's quota.
 func withMemory(wait func(*quota, context.Context, func() ([]byte, error)) ([]byte, error), answer protocol.Handler[*conn]) protocol.Handler[*conn] {
 	return func(c *conn, ctx context.Context, payload []byte) ([]byte, error) {
 		return wait(c.quota, ctx, func() ([]byte, error) { return answer(c, ctx, payload) })

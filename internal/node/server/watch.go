@@ -20,21 +20,42 @@ import (
 // maxWatches is the maximum number of watches per connection.
 const maxWatches = 256
 
-// abandoned is after which time without a request a watch makes room for another one. A client that has gone to another node and
-// comes back closes the old ones a moment later, or not at all.
-const abandoned = time.Second
+// abandonedAfter is the time without a request after which a watch may be evicted for a new watch.
+// A client that fails over and returns closes its old watches late, or never.
+const abandonedAfter = time.Second
 
-// heldWatch is a watch that a node keeps for a client between two requests.
-type heldWatch struct {
+// remoteWatch is a watch that the node keeps open between a client's requests.
+type remoteWatch struct {
 	database.Watch
-	room     int        // of quota.watches
-	mu       sync.Mutex // one request at a time
-	sentUpTo uint64     // the client was sent everything up to this entry
-	dropped  bool       // the last request has failed: what it has taken has to come again
+	units int // units acquired from quota.watches
+
+	// For the worker of a sharedPoll:
+	ctx         context.Context // cancelled by Close
+	cancel      context.CancelFunc
+	startWorker sync.Once
+	resumed     chan uint64 // receives the index after which the client wants the next changes
+
+	mu        sync.Mutex // one request at a time
+	sentUpTo  uint64     // all changes up to this index were sent to the client
+	quietUpTo uint64     // if above sentUpTo, the watch has no changes between the two
+	dropped   bool       // the last request failed, so its commits must be read again
+	failure   error      // the error that the worker has left for the next request
+	unshared  int        // how many more replies tell the client to use separate requests
 }
 
-// watch is a long poll: it replies when there are changes, or after Progress. The client may have lost the last
-// reply: each request has the index up to which it has everything.
+// unsharedReplies is the number of replies for which a watch keeps using separate requests after a
+// large reply. A large result in a sharedPoll costs a round trip and a second read of the log.
+const unsharedReplies = 16
+
+// Close closes the watch, and makes its worker exit.
+func (w *remoteWatch) Close() {
+	w.cancel()
+	w.Watch.Close()
+}
+
+// watch serves MethodWatch, a long poll that replies when there are changes or a progress
+// notification is due. A reply can be lost, so each request states the index up to which the client
+// has all changes.
 func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err error) {
 	var r protocol.WatchRequest
 	if err := msgpackutil.Unmarshal(payload, &r); err != nil {
@@ -50,69 +71,72 @@ func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err err
 	if reply, err := c.beginWatch(ctx, r); err != nil || r.Begin {
 		return reply, err
 	}
-	err = c.watches.read(r.ID, func(w *heldWatch) (err error) {
+	err = c.watches.read(r.ID, func(w *remoteWatch) (err error) {
 		reply, err = w.poll(ctx, r.After, c.quota)
 		return err
 	})
 	if errors.Is(err, errUnknown) || errors.Is(err, errs.ErrViewLost) {
-		err = fmt.Errorf("%w: the watch was closed", errs.ErrNotRunning) // the client begins another one
+		err = fmt.Errorf("%w: the watch was closed", errs.ErrNotRunning) // the client reopens it
 	}
 	return reply, err
 }
 
-// beginWatch begins a watch that the node does not know. The reply is for a request that begins one.
+// beginWatch opens a watch, unless the request continues a watch that is open. The reply is used
+// only if r.Begin is set.
 func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, error) {
-	if !r.Begin && c.watches.read(r.ID, func(*heldWatch) error { return nil }) == nil {
+	if !r.Begin && c.watches.read(r.ID, func(*remoteWatch) error { return nil }) == nil {
 		return nil, nil
 	}
-	w := &heldWatch{
-		Watch: c.db.Watch(r),
-		room:  1 + protocol.RangesSize(r.Ranges)/perWatch,
+	w := &remoteWatch{
+		Watch:   c.db.Watch(r),
+		units:   1 + protocol.RangesSize(r.Ranges)/perWatch,
+		resumed: make(chan uint64, 1),
 	}
 	after, err := w.Begin(ctx, feed.Place{Index: r.After, Hash: r.Hash}, r.Now)
 	if err != nil {
 		return nil, err
 	}
 	w.sentUpTo = after.Index
-	c.watches.close(r.ID) // one that has ended, since the client has not continued it for long
-	c.watches.makeRoom(abandoned)
-	if !c.quota.watches.TryAcquire(w.room) {
+	w.ctx, w.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	c.watches.close(r.ID) // the ID may belong to an expired watch
+	c.watches.evictIdle(abandonedAfter)
+	if !c.quota.watches.TryAcquire(w.units) {
 		w.Close()
 		kind := errs.ErrRejected
 		if !r.Begin {
-			kind = errs.ErrNotRunning // a watch that was served until now goes on at another node
+			kind = errs.ErrNotRunning // makes an established watch fail over instead of failing
 		}
-		return nil, fmt.Errorf("%w: this node has as many watches as its memory for clients has room for", kind)
+		return nil, fmt.Errorf("%w: too many watches for this node's client memory", kind)
 	}
 	if err := c.watches.add(ctx, r.ID, w); err != nil {
 		w.Close()
-		c.quota.watches.Release(w.room)
+		c.quota.watches.Release(w.units)
 		if errors.Is(err, errs.ErrViewLost) {
 			err = fmt.Errorf("%w: a client can have %d watches on one connection", errs.ErrRejected, maxWatches)
 		}
 		return nil, err
 	}
-	return msgpack.Marshal(&protocol.WatchReply{Index: after.Index, Hashes: []uint64{after.Hash}})
+	return msgpack.Marshal(&protocol.WatchReply{Index: after.Index, Hashes: []uint64{after.Hash}, Shared: true})
 }
 
-// marks returns which watches have everything up to the latest entry. A reply and another request for each of them would take ten
-// times as long.
+// marks serves MethodMarks: it reports which watches have delivered all changes up to the latest
+// entry. That costs a tenth of a reply and a new long poll for each watch.
 func (c *conn) marks(ctx context.Context, r protocol.MarksRequest) (reply protocol.MarksReply, err error) {
 	if len(r.IDs) > maxWatches || !c.watches.any() {
 		return reply, protocol.ErrMalformed
 	}
 	latest, err := c.db.Latest(ctx)
 	switch {
-	case protocol.HasStopped(err): // the watches go on at another node, which has the proof
+	case protocol.HasStopped(err): // the watches fail over to a node that can confirm their progress
 		return reply, err
 	case err != nil:
 		return protocol.MarksReply{Stale: true}, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.node.Patience) // one that is far behind must not hold up the others
+	ctx, cancel := context.WithTimeout(ctx, c.node.Patience) // a lagging watch must not block the others
 	defer cancel()
 	reply = protocol.MarksReply{Index: latest.Index, Hash: latest.Hash, States: make([]byte, len(r.IDs))}
 	for i, id := range r.IDs {
-		_ = c.watches.read(id, func(w *heldWatch) error { // one that has ended replies by itself
+		_ = c.watches.read(id, func(w *remoteWatch) error { // the long poll reports a closed watch
 			reply.States[i] = stateOf(w.Current(ctx, latest.Index))
 			return nil
 		})
@@ -138,24 +162,18 @@ func (c *conn) closeWatch(_ context.Context, payload []byte) ([]byte, error) {
 	return nil, nil
 }
 
-// poll waits for changes after an index, and returns the reply with them when there is room for it in memory.
-func (w *heldWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, error) {
+// poll waits for changes after an index, and returns the reply once it fits into the memory budget.
+func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.dropped || w.sentUpTo != after {
-		if err := w.Rewind(after); err != nil {
-			return nil, err
-		}
-	}
-	w.dropped = true
-	first, stale, err := w.Next(ctx)
+	first, stale, err := w.nextAfter(ctx, after)
 	if err != nil {
 		return nil, err
 	}
 	var index uint64
 	again := false
 	reply, err := q.scan(ctx, func() ([]byte, error) {
-		if again { // there was no room for the reply
+		if again { // the first reply did not fit, and was dropped
 			if err := w.Rewind(first.Index - 1); err != nil {
 				return nil, err
 			}
@@ -169,7 +187,12 @@ func (w *heldWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, e
 			return nil, err
 		}
 		r := replyWith(commits, stale)
-		index = r.Index
+		if !isSmall(commits) {
+			w.unshared = unsharedReplies
+		} else if w.unshared > 0 {
+			w.unshared--
+		}
+		index, r.Shared = r.Index, w.unshared == 0
 		return msgpack.Marshal(&r)
 	})
 	if err != nil {
@@ -179,7 +202,59 @@ func (w *heldWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, e
 	return reply, nil
 }
 
-// replyWith returns the reply with some commits, or with one that has no changes.
+// nextAfter waits for the first commit after an index. The caller holds mu, and clears dropped
+// unless it drops the commit.
+func (w *remoteWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commit, stale bool, err error) {
+	if err, w.failure = w.failure, nil; err != nil {
+		return c, false, err
+	}
+	if w.dropped || after < w.sentUpTo || after > max(w.sentUpTo, w.quietUpTo) {
+		if err := w.Rewind(after); err != nil {
+			return c, false, err
+		}
+	}
+	w.sentUpTo, w.quietUpTo, w.dropped = after, 0, true
+	return w.Next(ctx)
+}
+
+// pollSmall is poll for a sharedPoll. If the reply would be large, pollSmall returns nil and keeps
+// the commits for the next call of poll. The caller holds mu.
+func (w *remoteWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
+	first, stale, err := w.nextAfter(w.ctx, after)
+	if err != nil {
+		return nil, err
+	}
+	if err := q.scans.Acquire(w.ctx, 1); err != nil {
+		return nil, err
+	}
+	defer q.scans.Release(1)
+	commits, err := w.Gather(w.ctx, first)
+	if err != nil {
+		return nil, err
+	}
+	if !isSmall(commits) {
+		// Do not rewind to after: the log may no longer reach back to an idle watch's last change.
+		err := w.Rewind(first.Index - 1)
+		w.quietUpTo, w.dropped = first.Index-1, err != nil
+		return nil, err
+	}
+	r := replyWith(commits, stale)
+	r.Shared = true
+	reply, err := msgpack.Marshal(&r)
+	w.sentUpTo, w.dropped = r.Index, err != nil
+	return reply, err
+}
+
+// isSmall reports whether a reply with the commits has at most smallReply bytes.
+func isSmall(commits []feed.Commit) bool {
+	size := 128 // more than an empty reply
+	for i := range commits {
+		size += commits[i].Size() // more than its encoding
+	}
+	return size <= smallReply
+}
+
+// replyWith returns the reply for a list of commits, or for a single commit without changes.
 func replyWith(commits []feed.Commit, stale bool) protocol.WatchReply {
 	last := commits[len(commits)-1]
 	r := protocol.WatchReply{Index: last.Index, Stale: stale}

@@ -63,6 +63,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 			protocol.MethodCheckToken:   make([]byte, len(access.Token{})), // a token of no role
 			protocol.MethodHash:         nil,
 			protocol.MethodMarks:        nil, // needs a watch
+			protocol.MethodPoll:         nil,
 			protocol.MethodBackup:       nil,
 			protocol.MethodLimits:       nil,
 			protocol.MethodReached:      clustertest.Marshal(reach.Request{}),

@@ -5,16 +5,17 @@ import (
 	"slices"
 )
 
-// maxRecent is how many bytes of commits a pass keeps for its watchers. Those that need older ones read the log.
+// maxRecent is the size of a scanner's commit cache, in bytes. Watchers read older commits from the
+// log.
 const maxRecent = 16 << 20
 
-// recent has the latest commits. Its zero value is empty.
-type recent struct {
+// commitCache holds the latest commits of a scanner. The zero value is empty.
+type commitCache struct {
 	commits []*Commit // ascending
 	bytes   int
 }
 
-func (r *recent) add(c *Commit) {
+func (r *commitCache) add(c *Commit) {
 	r.commits = append(r.commits, c)
 	r.bytes += c.Size()
 	for r.bytes > maxRecent && len(r.commits) > 1 {
@@ -24,7 +25,7 @@ func (r *recent) add(c *Commit) {
 	}
 }
 
-func (r *recent) get(index uint64) *Commit {
+func (r *commitCache) get(index uint64) *Commit {
 	i, found := slices.BinarySearchFunc(r.commits, index, func(c *Commit, index uint64) int { return cmp.Compare(c.Index, index) })
 	if !found {
 		return nil

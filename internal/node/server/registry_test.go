@@ -13,17 +13,17 @@ import (
 
 const timeout = time.Minute
 
-// newTwoHeld returns a holder of two views, and the views that it has released.
-func newTwoHeld() (*held[string], *[]string) {
+// newRegistryOfTwo returns a registry for two views, and the list of views that it has released.
+func newRegistryOfTwo() (*registry[string], *[]string) {
 	var released []string
-	return newHeld(2, timeout, func(v string) { released = append(released, v) }), &released
+	return newRegistry(2, timeout, func(v string) { released = append(released, v) }), &released
 }
 
-func read(h *held[string], id uint64) error { return h.read(id, func(string) error { return nil }) }
+func read(h *registry[string], id uint64) error { return h.read(id, func(string) error { return nil }) }
 
 func TestIdleViewTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, released := newTwoHeld()
+		h, released := newRegistryOfTwo()
 		if err := errors.Join(h.add(t.Context(), 1, "read"), h.add(t.Context(), 2, "unread")); err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +36,7 @@ func TestIdleViewTimesOut(t *testing.T) {
 		if !slices.Equal(*released, []string{"unread"}) || !errors.Is(read(h, 2), errs.ErrViewLost) {
 			t.Errorf("released are %q, and reading returns %v", *released, read(h, 2))
 		}
-		// It lasts as long as a read does.
+		// A view does not expire during a read.
 		_ = h.read(1, func(string) error {
 			time.Sleep(3 * timeout)
 			if len(*released) != 1 {
@@ -45,11 +45,11 @@ func TestIdleViewTimesOut(t *testing.T) {
 			return nil
 		})
 		time.Sleep(timeout + time.Second)
-		synctest.Wait() // for the timer's goroutine, which releases
+		synctest.Wait() // for the timer's goroutine, which releases the view
 		if !slices.Equal(*released, []string{"unread", "read"}) || h.any() {
 			t.Errorf("released are %q, and any is %v", *released, h.any())
 		}
-		// The client still closes what has ended; that releases nothing again.
+		// Closing an expired view does not release it again.
 		h.close(1)
 		if err := read(h, 1); !errors.Is(err, errUnknown) || len(*released) != 2 {
 			t.Errorf("after Close: %v, released are %q", err, *released)
@@ -57,8 +57,8 @@ func TestIdleViewTimesOut(t *testing.T) {
 	})
 }
 
-func TestHeldViewsAreLimited(t *testing.T) {
-	h, released := newTwoHeld()
+func TestRegistryIsLimited(t *testing.T) {
+	h, released := newRegistryOfTwo()
 	gaveUp, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, test := range []struct {
@@ -82,24 +82,24 @@ func TestHeldViewsAreLimited(t *testing.T) {
 	}
 }
 
-// A view that the client has left behind makes room for another one. Those that it uses do not.
-func TestHeldViewsMakeRoom(t *testing.T) {
+// A full registry evicts an abandoned view, but no view that is in use.
+func TestRegistryEvictsIdleView(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, released := newTwoHeld()
+		h, released := newRegistryOfTwo()
 		if err := errors.Join(h.add(t.Context(), 1, "left"), h.add(t.Context(), 2, "used")); err != nil {
 			t.Fatal(err)
 		}
-		h.makeRoom(time.Second)
+		h.evictIdle(time.Second)
 		time.Sleep(2 * time.Second)
 		if len(*released) > 0 {
 			t.Fatalf("released at once: %q", *released)
 		}
 		_ = h.read(2, func(string) error {
-			h.makeRoom(time.Second)
-			h.makeRoom(time.Second) // there is room already
+			h.evictIdle(time.Second)
+			h.evictIdle(time.Second) // no longer full
 			return h.add(t.Context(), 3, "new")
 		})
-		h.makeRoom(time.Second)
+		h.evictIdle(time.Second)
 		if !slices.Equal(*released, []string{"left"}) || read(h, 3) != nil {
 			t.Errorf("released are %q", *released)
 		}

@@ -1,0 +1,108 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/rpc"
+)
+
+// Some members may be unreachable: a node can be down, or its address may not be routable from the
+// client, for example behind a port forward. Dialling such a node takes until the timeout. So if
+// the client knows other nodes, a request waits only briefly for a connection. The dial continues
+// in the background for later requests.
+
+// dialAttempt is an attempt to connect to a node, and its result.
+type dialAttempt struct {
+	done chan struct{} // closed when the other fields are set
+	conn *rpc.Conn
+	poll *sharedPoll // nil if err is set
+	err  error
+}
+
+// needsRetry reports whether the attempt has failed, or its connection is no longer usable.
+func (a *dialAttempt) needsRetry() bool {
+	select {
+	case <-a.done:
+		return a.err != nil || !a.conn.Usable()
+	default:
+		return false
+	}
+}
+
+// connTo returns the connection to a node, and dials if necessary. It returns ErrUnreachable if the
+// dial takes longer than wait.
+func (c *Client) connTo(ctx context.Context, node string, wait time.Duration) (*rpc.Conn, error) {
+	a := c.currentDial(node)
+	select {
+	case <-a.done:
+		return a.conn, a.err
+	default:
+	}
+	if wait <= 0 {
+		return nil, notYetReached(node)
+	}
+	enough := time.NewTimer(wait)
+	defer enough.Stop()
+	select {
+	case <-a.done:
+		return a.conn, a.err
+	case <-enough.C:
+		return nil, notYetReached(node)
+	case <-ctx.Done():
+		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, node, errs.ContextError(ctx))
+	}
+}
+
+func notYetReached(node string) error {
+	return fmt.Errorf("%w: %s: no connection yet", errs.ErrUnreachable, node)
+}
+
+// currentDial returns the current attempt to connect to a node, and starts a new attempt if
+// necessary.
+func (c *Client) currentDial(node string) *dialAttempt {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	a := c.dials[node]
+	if a != nil && !a.needsRetry() {
+		return a
+	}
+	a = &dialAttempt{done: make(chan struct{}), err: c.ctx.Err()}
+	c.dials[node] = a
+	if a.err != nil {
+		close(a.done)
+		return a
+	}
+	c.wg.Go(func() {
+		defer close(a.done)
+		a.conn, a.err = c.peers.Conn(c.ctx, node) // has its own timeout
+		if a.err = c.classifyDialError(node, a.err); a.err == nil {
+			a.poll = &sharedPoll{client: c, node: node, conn: a.conn, waiting: map[uint64]chan<- answer{}}
+		}
+	})
+	return a
+}
+
+// denied converts a refused access token to ErrDenied. All nodes know the same tokens, so a retry
+// cannot succeed.
+func denied(err error) error {
+	if errors.Is(err, rpc.ErrToken) {
+		return errs.WithCause(errs.ErrDenied, err)
+	}
+	return err
+}
+
+// dialWait returns how long a request waits for a connection. With other nodes to try, that is
+// rpc.Stagger or three round trips, whichever is longer. Otherwise the request waits for the dial's
+// result.
+func (c *Client) dialWait() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.nodes) > 1 {
+		return max(rpc.Stagger, 3*time.Duration(c.roundTrip.Load()))
+	}
+	return 2 * c.timeout // longer than any dial
+}

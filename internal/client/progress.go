@@ -1,0 +1,203 @@
+package client
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/kv/feed"
+	"github.com/skiffdb/skiff/internal/kv/protocol"
+)
+
+// progressPoller fetches progress notifications for a client's idle watches, with one request per
+// node for all watches that are due. The watches' long polls stay open. A notification thus costs a
+// tenth of what a reply and a new long poll would cost.
+type progressPoller struct {
+	client *Client
+
+	mu       sync.Mutex
+	watches  map[*Watch]struct{}
+	inFlight map[string]bool // nodes with a request in flight; an unresponsive node delays only its own watches
+	running  bool
+	changed  chan struct{} // signalled when a watch may be due earlier than run expects
+}
+
+// notification is a node's report on the progress of one watch.
+type notification struct {
+	node     string
+	position feed.Place
+	state    byte // see protocol.MarksReply
+	stale    bool
+}
+
+// idleWatch identifies one wait of a watch for changes. A notification is valid only for that wait:
+// it proves that nothing has changed since the wait started.
+type idleWatch struct {
+	watch *Watch
+	id    uint64 // the watch's ID at the node
+	wait  uint64
+}
+
+func newProgressPoller(c *Client) *progressPoller {
+	return &progressPoller{client: c, watches: map[*Watch]struct{}{}, inFlight: map[string]bool{}, changed: make(chan struct{}, 1)}
+}
+
+// add fetches notifications for a watch until remove is called. It returns the number of watches.
+func (m *progressPoller) add(w *Watch) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if _, known := m.watches[w]; known {
+		return len(m.watches)
+	}
+	m.watches[w] = struct{}{}
+	if !m.running {
+		m.running = m.client.start(m.run)
+	}
+	signal(m.changed)
+	return len(m.watches)
+}
+
+func (m *progressPoller) remove(w *Watch) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.watches, w)
+}
+
+// run requests notifications until no watch is left.
+func (m *progressPoller) run() {
+	for {
+		wait, ok := m.untilDue()
+		if !ok {
+			return
+		}
+		due := time.NewTimer(wait)
+		select {
+		case <-due.C:
+			for node, idle := range m.due() {
+				m.client.start(func() {
+					defer m.answered(node)
+					m.request(node, idle)
+				})
+			}
+		case <-m.changed: // a new watch may have a shorter interval
+		case <-m.client.ctx.Done():
+		}
+		due.Stop()
+	}
+}
+
+// untilDue returns the time until the next watch may be due. ok is false if run must exit.
+func (m *progressPoller) untilDue() (wait time.Duration, ok bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.running = len(m.watches) > 0 && m.client.ctx.Err() == nil
+	wait = time.Hour
+	for w := range m.watches {
+		wait = min(wait, w.untilDue(m.inFlight))
+	}
+	return wait, m.running
+}
+
+// due returns the watches that need a notification, by node, and marks those nodes as having a
+// request in flight. A node's watches that are due within half their interval are included, so that
+// their schedules converge.
+func (m *progressPoller) due() map[string][]idleWatch {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now, nodes := time.Now(), map[string]bool{}
+	for w := range m.watches {
+		if node := w.nodeIfDue(now); node != "" && !m.inFlight[node] {
+			nodes[node] = true
+		}
+	}
+	due := map[string][]idleWatch{}
+	for w := range m.watches {
+		if node := w.nodeIfDue(now.Add(w.progress / 2)); nodes[node] {
+			due[node] = append(due[node], w.beginNotification(now))
+			m.inFlight[node] = true
+		}
+	}
+	return due
+}
+
+// answered records that the request to a node has completed.
+func (m *progressPoller) answered(node string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.inFlight, node)
+	signal(m.changed) // the node's other watches may be due already
+}
+
+// request fetches the notifications for the watches at one node. Nodes before version 0.7.0 reject
+// the request, and send notifications in reply to the long polls instead.
+func (m *progressPoller) request(node string, watches []idleWatch) {
+	var request protocol.MarksRequest
+	interval := time.Hour
+	for _, i := range watches {
+		request.IDs = append(request.IDs, i.id)
+		interval = min(interval, i.watch.progress)
+	}
+	ctx, cancel := context.WithTimeout(m.client.ctx, max(interval, m.client.timeout))
+	defer cancel()
+	payload, err := msgpack.Marshal(&request)
+	if err != nil {
+		return
+	}
+	data, err := m.client.callNode(ctx, node, protocol.MethodMarks, payload)
+	var reply protocol.MarksReply
+	if err != nil || msgpackutil.Unmarshal(data, &reply) != nil || !reply.Stale && len(reply.States) != len(watches) {
+		return // the long polls detect a failed node themselves
+	}
+	for n, i := range watches {
+		result := notification{node: node, stale: reply.Stale, position: feed.Place{Index: reply.Index, Hash: reply.Hash}}
+		if !reply.Stale {
+			result.state = reply.States[n]
+		}
+		if result.stale || result.state != protocol.WatchBehind {
+			i.watch.notify(i.wait, result)
+		}
+	}
+}
+
+// untilDue returns the time until the watch may need a notification. It returns the full interval
+// if the watch is not waiting, or if a request to its node is in flight.
+func (w *Watch) untilDue(asked map[string]bool) time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.idle || asked[w.at] {
+		return w.progress
+	}
+	return time.Until(w.due)
+}
+
+// nodeIfDue returns the watch's node if the watch needs a notification by the given time, and
+// otherwise "".
+func (w *Watch) nodeIfDue(by time.Time) string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.idle || w.due.After(by) {
+		return ""
+	}
+	return w.at
+}
+
+// beginNotification schedules the next notification, and returns the current wait.
+func (w *Watch) beginNotification(now time.Time) idleWatch {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.due = now.Add(w.progress)
+	return idleWatch{w, w.id, w.waits}
+}
+
+// notify completes a wait with a notification, unless the wait is over.
+func (w *Watch) notify(wait uint64, m notification) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.idle && w.waits == wait {
+		w.idle = false
+		w.notified <- m // does not block: wait has drained the channel
+	}
+}
