@@ -9,7 +9,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Add implements nemesis.Crowd.
+// Add implements nemesis.Resizer.
 func (c *Cluster) Add() (i int) {
 	c.t.Helper()
 	n := c.newNode()
@@ -36,7 +36,7 @@ func (c *Cluster) awaitVoter(n *node) {
 	})
 }
 
-// Remove implements nemesis.Crowd.
+// Remove implements nemesis.Resizer.
 func (c *Cluster) Remove(i int) {
 	c.t.Helper()
 	n := c.node(i)
@@ -70,14 +70,14 @@ func (c *Cluster) eventually(what string, attempt func(context.Context) error) {
 	}
 }
 
-// Transfer implements nemesis.Electorate.
+// Transfer implements nemesis.LeaderMover.
 func (c *Cluster) Transfer(to int) {
 	c.influence("transfer leadership", func(ctx context.Context) error {
 		return c.client.Cluster().TransferLeadership(ctx, c.node(to).address)
 	})
 }
 
-// Weaken implements nemesis.Electorate.
+// Weaken implements nemesis.LeaderMover.
 func (c *Cluster) Weaken(i int, d time.Duration) {
 	c.influence("weaken", func(ctx context.Context) error {
 		return c.client.Cluster().Weaken(ctx, c.node(i).address, d)
