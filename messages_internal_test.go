@@ -61,19 +61,43 @@ func fill(v reflect.Value) {
 // versions ignore them, and do not send them. Fields must not be removed or change their types.
 func TestMessagesStayCompatible(t *testing.T) {
 	var encodings []golden.Encoding
-	for _, message := range []any{
-		new(membership.Hello), new(membership.Process), new(membership.Status), new(storage.Position), new(membership.Change),
-		new(status), new(protocol.ClusterView), new(protocol.ScanRequest), new(protocol.ScanReply), new(Checksum), new([]MemberStatus), new(leveldb.DBStats),
-		new(protocol.HistoryRequest), new(protocol.HistoryReply), new(protocol.WatchRequest), new(protocol.WatchReply), new(protocol.MarksRequest), new(protocol.MarksReply),
-		new(protocol.PollRequest), new(protocol.PollReply), new(lease.Request), new(lease.Reply),
-		new(protocol.HashRequest), new(rangehash.Hash), new(session.Limits), new(reach.Request), new(reach.Reply), new(diskspace.Report),
+	// The labels are the names in the golden file. They stay when a type or package is renamed.
+	for label, message := range map[string]any{
+		"membership.Hello":        new(membership.Hello),
+		"membership.Process":      new(membership.Process),
+		"membership.Status":       new(membership.Status),
+		"storage.Position":        new(storage.Position),
+		"membership.Change":       new(membership.Change),
+		"skiff.status":            new(status),
+		"protocol.ClusterView":    new(protocol.ClusterView),
+		"protocol.ScanRequest":    new(protocol.ScanRequest),
+		"protocol.ScanReply":      new(protocol.ScanReply),
+		"skiff.Checksum":          new(Checksum),
+		"[]skiff.MemberStatus":    new([]MemberStatus),
+		"leveldb.DBStats":         new(leveldb.DBStats),
+		"protocol.HistoryRequest": new(protocol.HistoryRequest),
+		"protocol.HistoryReply":   new(protocol.HistoryReply),
+		"protocol.WatchRequest":   new(protocol.WatchRequest),
+		"protocol.WatchReply":     new(protocol.WatchReply),
+		"protocol.MarksRequest":   new(protocol.MarksRequest),
+		"protocol.MarksReply":     new(protocol.MarksReply),
+		"protocol.PollRequest":    new(protocol.PollRequest),
+		"protocol.PollReply":      new(protocol.PollReply),
+		"lease.Request":           new(lease.Request),
+		"lease.Reply":             new(lease.Reply),
+		"protocol.HashRequest":    new(protocol.HashRequest),
+		"rangehash.Hash":          new(rangehash.Hash),
+		"session.Limits":          new(session.Limits),
+		"reach.Request":           new(reach.Request),
+		"reach.Reply":             new(reach.Reply),
+		"diskspace.Report":        new(diskspace.Report),
 	} {
 		fill(reflect.ValueOf(message).Elem())
 		encoded, err := msgpack.Marshal(message)
 		if err != nil {
 			t.Fatalf("%T: %v", message, err)
 		}
-		encodings = append(encodings, golden.Encoding{Name: reflect.TypeOf(message).Elem().String(), Bytes: encoded})
+		encodings = append(encodings, golden.Encoding{Name: label, Bytes: encoded})
 	}
 	golden.CompareFunc(t, "testdata/messages.golden", encodings, func(old, current []byte) error {
 		var before, now any

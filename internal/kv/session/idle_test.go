@@ -25,7 +25,7 @@ func (t *table) Applied() uint64 {
 }
 
 func (t *table) SilentSessions(index uint64, keep, most int) [][]byte {
-	return t.sessions.Silent(index, keep, most)
+	return t.sessions.CloseIdleCommands(index, keep, most)
 }
 
 func (t *table) apply(_ context.Context, cmd []byte) error {
