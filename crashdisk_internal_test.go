@@ -208,8 +208,8 @@ func (d *crashDisk) syncStates() {
 	d.doCritical("sync the names of states", func(i *diskImage) { i.states.Sync() })
 }
 
-// Place implements storage.Root.
-func (d *crashDisk) Place(name string) string { return "disk/state/" + name }
+// Path implements storage.Root.
+func (d *crashDisk) Path(name string) string { return "disk/state/" + name }
 
 // Open implements storage.Root.
 func (d *crashDisk) Open(name string) (storage.Files, error) {

@@ -67,7 +67,7 @@ type handle struct {
 	closed    atomic.Bool
 	readOnly  atomic.Bool
 	deadlines *syncutil.Deadlines
-	hotKeys   txn.Crowds
+	hotKeys   txn.HotKeys
 	ownWrites txn.OwnWrites
 	level     atomic.Uint64 // cached lower bound of the cluster's feature level
 }
@@ -585,7 +585,7 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 	if err != nil {
 		return "", s.db.wrap(ctx, "get cursor", err)
 	}
-	at := feed.Place{Index: version}
+	at := feed.Position{Index: version}
 	changes := s.db.backend.watch(protocol.WatchRequest{Ranges: []util.Range{*s.db.space.Range(nil)}})
 	defer changes.Close()
 	if hashed, err := changes.Begin(ctx, at, false); err == nil {

@@ -37,9 +37,9 @@ type backend interface {
 	TimeOf(ctx context.Context, consistency byte, version uint64) (int64, error)
 	Write(ctx context.Context, w *session.Write) (session.Receipt, error)
 	Resolve(ctx context.Context, token session.Token) (session.Receipt, error)
-	// TakeTurn waits in the per-key queue until the caller is first. EndTurn leaves the queue.
-	TakeTurn(ctx context.Context, key []byte) (id uint64, err error)
-	EndTurn(ctx context.Context, id uint64)
+	// LockKey waits in the per-key queue until the caller is first. EndTurn leaves the queue.
+	LockKey(ctx context.Context, key []byte) (id uint64, err error)
+	UnlockKey(ctx context.Context, id uint64)
 	Property(ctx context.Context, name string) (string, error)
 	// CheckToken returns ErrDenied unless the access token belongs to a role.
 	CheckToken(ctx context.Context, hash access.Token) error
@@ -56,7 +56,7 @@ type backend interface {
 
 // watch is a backend's stream of changes to some key ranges. It is not safe for concurrent use.
 type watch interface {
-	Begin(ctx context.Context, after feed.Place, now bool) (feed.Place, error)
+	Begin(ctx context.Context, after feed.Position, now bool) (feed.Position, error)
 	Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 	Close()
 }
@@ -75,18 +75,18 @@ func newRequest[Q, R any](method byte, answer func(*local, context.Context, Q) (
 var (
 	requestReached      = newRequest(protocol.MethodReached, (*local).Reached)
 	requestLease        = newRequest(protocol.MethodLease, (*local).Lease)
-	requestLimits       = newRequest(protocol.MethodLimits, protocol.Asked((*local).Limits))
-	requestKeepPrevious = newRequest(protocol.MethodKeepPrevious, protocol.Done((*local).KeepPrevious))
+	requestLimits       = newRequest(protocol.MethodLimits, protocol.NoRequest((*local).Limits))
+	requestKeepPrevious = newRequest(protocol.MethodKeepPrevious, protocol.NoReply((*local).KeepPrevious))
 
-	requestDBStats = newRequest(protocol.MethodDBStats, protocol.Asked((*local).DBStats))
+	requestDBStats = newRequest(protocol.MethodDBStats, protocol.NoRequest((*local).DBStats))
 	requestSizeOf  = newRequest(protocol.MethodSizeOf, (*local).SizeOf)
-	requestCompact = newRequest(protocol.MethodCompact, protocol.Done((*local).CompactRange))
+	requestCompact = newRequest(protocol.MethodCompact, protocol.NoReply((*local).CompactRange))
 
-	requestRights       = newRequest(protocol.MethodRights, protocol.Asked((*local).Rights))
-	requestChangeRights = newRequest(protocol.MethodChangeRights, protocol.Done((*local).ChangeRights))
+	requestRights       = newRequest(protocol.MethodRights, protocol.NoRequest((*local).Rights))
+	requestChangeRights = newRequest(protocol.MethodChangeRights, protocol.NoReply((*local).ChangeRights))
 
-	requestStats = newRequest(protocol.MethodStats, protocol.Asked((*local).nodeStats))
-	requestPeers = newRequest(protocol.MethodPeers, protocol.Asked((*local).memberPeers))
+	requestStats = newRequest(protocol.MethodStats, protocol.NoRequest((*local).nodeStats))
+	requestPeers = newRequest(protocol.MethodPeers, protocol.NoRequest((*local).memberPeers))
 )
 
 // send executes the request on the backend's node.

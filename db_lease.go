@@ -346,7 +346,7 @@ func (l Leases) Renew(ctx context.Context, id uint64) (LeaseStatus, error) {
 // Status returns the TTL and the remaining time of a lease. The error is [ErrLeaseEnded] if the
 // lease has expired or was revoked.
 func (l Leases) Status(ctx context.Context, id uint64) (LeaseStatus, error) {
-	return l.ask(ctx, "get lease", lease.Request{Op: lease.Look, ID: id})
+	return l.ask(ctx, "get lease", lease.Request{Op: lease.TimeToLive, ID: id})
 }
 
 // End revokes a lease and deletes its keys, like [Lease.Close]. The holder notices at its next
@@ -356,7 +356,7 @@ func (l Leases) Status(ctx context.Context, id uint64) (LeaseStatus, error) {
 // Keys written with [DB.WithTTL] share leases, so End can delete other writers' keys. To remove one
 // key, use [DB.Delete].
 func (l Leases) End(ctx context.Context, id uint64) error {
-	_, err := l.ask(ctx, "end lease", lease.Request{Op: lease.End, ID: id})
+	_, err := l.ask(ctx, "end lease", lease.Request{Op: lease.Revoke, ID: id})
 	return err
 }
 

@@ -207,11 +207,11 @@ const commitOp = "commit"
 
 func (t transactor) Wrap(op string, err error) error { return t.db.wrap(t.db.ctx, op, err) }
 
-func (t transactor) TakeTurn(ctx context.Context, name []byte) (id uint64, err error) {
-	return t.db.backend.TakeTurn(ctx, name)
+func (t transactor) LockKey(ctx context.Context, name []byte) (id uint64, err error) {
+	return t.db.backend.LockKey(ctx, name)
 }
 
-func (t transactor) EndTurn(ctx context.Context, id uint64) { t.db.backend.EndTurn(ctx, id) }
+func (t transactor) UnlockKey(ctx context.Context, id uint64) { t.db.backend.UnlockKey(ctx, id) }
 
 // Tx is the transaction that [DB.Update] and [DB.View] pass to their callback. It reads from a
 // snapshot of the database, and sees its own writes. It is safe for concurrent use. After the
@@ -312,7 +312,7 @@ type txnRunner struct {
 
 	failed        int   // number of attempts that needed a retry
 	reason        error // why the last attempt failed: ErrConflict or ErrViewLost
-	retryLock     txn.Turn
+	retryLock     txn.RetryLock
 	selfConflicts txn.OwnConflicts
 }
 
@@ -323,7 +323,7 @@ var conflictRetry = session.RetryPolicy{Wait: 4 * time.Millisecond}
 // run calls a.fn in new transactions until an attempt needs no retry, or ctx is done.
 func (db *DB) run(ctx context.Context, a txnRunner) error {
 	a.db = db.WithContext(ctx)
-	a.retryLock = txn.NewTurn(transactor{a.db}, &db.handle.hotKeys)
+	a.retryLock = txn.NewRetryLock(transactor{a.db}, &db.handle.hotKeys)
 	defer a.retryLock.End()
 	a.db.onApplied = a.retryLock.End // the per-key queue need not wait for the commit level
 	for ; ; a.failed++ {

@@ -76,7 +76,7 @@ type Change struct {
 type Cursor string
 
 // cursorAt formats a feed position as a cursor. prefix is the cluster ID followed by a colon.
-func cursorAt(prefix string, at feed.Place) Cursor {
+func cursorAt(prefix string, at feed.Position) Cursor {
 	text := make([]byte, 0, len(prefix)+40)
 	text = strconv.AppendUint(append(text, prefix...), at.Index, 10)
 	if at.Hash != 0 {
@@ -87,7 +87,7 @@ func cursorAt(prefix string, at feed.Place) Cursor {
 
 // position parses the cursor. It returns ErrCursor if the cursor is malformed, belongs to another
 // cluster, or points into a resync snapshot.
-func (c Cursor) position(cluster wire.ClusterID) (at feed.Place, err error) {
+func (c Cursor) position(cluster wire.ClusterID) (at feed.Position, err error) {
 	id, rest, ok := strings.Cut(string(c), ":")
 	version, hash, hashed := strings.Cut(rest, ":")
 	at.Index, err = strconv.ParseUint(version, 10, 63)
@@ -254,7 +254,7 @@ func (w *watchLoop) run(ctx context.Context) (err error) {
 	if w.options.cursor == "" && w.options.state {
 		return w.runWithState(ctx)
 	}
-	after, now := feed.Place{}, w.options.cursor == ""
+	after, now := feed.Position{}, w.options.cursor == ""
 	if !now {
 		if after, err = w.options.cursor.position(cluster); err != nil {
 			return err
@@ -265,7 +265,7 @@ func (w *watchLoop) run(ctx context.Context) (err error) {
 
 // runAfter delivers a progress notification, and then all changes after the given position. If now
 // is set, it starts at the current position instead.
-func (w *watchLoop) runAfter(ctx context.Context, after feed.Place, now bool) error {
+func (w *watchLoop) runAfter(ctx context.Context, after feed.Position, now bool) error {
 	changes, after, err := w.begin(ctx, after, now)
 	if err != nil {
 		return err
@@ -278,7 +278,7 @@ func (w *watchLoop) runAfter(ctx context.Context, after feed.Place, now bool) er
 }
 
 // begin opens a backend watch, and returns it with its starting position.
-func (w *watchLoop) begin(ctx context.Context, after feed.Place, now bool) (watch, feed.Place, error) {
+func (w *watchLoop) begin(ctx context.Context, after feed.Position, now bool) (watch, feed.Position, error) {
 	changes := w.db.backend.watch(protocol.WatchRequest{Ranges: w.ranges, Progress: w.options.progress, Previous: w.options.previous})
 	after, err := changes.Begin(ctx, after, now)
 	if err != nil {
@@ -313,7 +313,7 @@ func (w *watchLoop) deliver(c Commit) error {
 
 // commit converts a feed commit to the public type.
 func (w *watchLoop) commit(c feed.Commit, stale bool) Commit {
-	commit := Commit{Version: c.Index, Stale: stale, Cursor: cursorAt(w.prefix, c.Place())}
+	commit := Commit{Version: c.Index, Stale: stale, Cursor: cursorAt(w.prefix, c.Position())}
 	if len(c.Changes) > 0 {
 		if w.latest = max(w.latest, c.Time); w.latest > 0 { // monotonic, like the state machine's time
 			commit.Time = time.UnixMicro(w.latest)
@@ -379,7 +379,7 @@ func (w *watchLoop) copyView(ctx context.Context, again bool) (copied *changeBuf
 	if err != nil {
 		return nil, err
 	}
-	changes, at, err := w.begin(ctx, feed.Place{Index: version}, false)
+	changes, at, err := w.begin(ctx, feed.Position{Index: version}, false)
 	if err != nil {
 		return nil, err
 	}
@@ -413,12 +413,12 @@ type changeBuffer struct {
 	// These fields are valid once done is closed. All changes up to reached were queued. err is why
 	// the buffer stopped, or nil if it was canceled. full is set if the queue ever ran out of
 	// space.
-	reached feed.Place
+	reached feed.Position
 	err     error
 	full    bool
 }
 
-func (w *watchLoop) bufferChanges(ctx context.Context, changes watch, after feed.Place) *changeBuffer {
+func (w *watchLoop) bufferChanges(ctx context.Context, changes watch, after feed.Position) *changeBuffer {
 	ctx, cancel := context.WithCancel(ctx)
 	g := &changeBuffer{queue: backlog.New(maxBufferedBytes, sizeOfCommit), cancel: cancel, done: make(chan struct{}), reached: after}
 	go func() {
@@ -439,12 +439,12 @@ func (g *changeBuffer) run(ctx context.Context, w *watchLoop, changes watch) err
 		}
 		if len(c.Changes) > 0 { // progress notifications would be outdated on delivery
 			commit := w.commit(c, false)
-			g.full = g.full || !g.queue.HasRoom(commit)
+			g.full = g.full || !g.queue.HasCapacity(commit)
 			if err := g.queue.Put(ctx, commit); err != nil {
 				return err
 			}
 		}
-		g.reached = c.Place()
+		g.reached = c.Position()
 	}
 }
 

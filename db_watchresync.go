@@ -62,7 +62,7 @@ func (w *watchLoop) runWithResync(ctx context.Context, cluster wire.ClusterID) e
 // then continues at g with the new view.
 type resync struct {
 	*watchLoop
-	at   feed.Place
+	at   feed.Position
 	next []byte // with the key space prefix; nil before the snapshot starts
 
 	buffer *changeBuffer // the snapshot's most recent buffer
@@ -159,7 +159,7 @@ func (r *resync) copyChunks(ctx context.Context) (copied *changeBuffer, err erro
 	if err := r.catchUp(ctx, version); err != nil {
 		return nil, err
 	}
-	changes, at, err := r.begin(ctx, feed.Place{Index: version}, false)
+	changes, at, err := r.begin(ctx, feed.Position{Index: version}, false)
 	if err != nil {
 		return nil, err
 	}
@@ -194,7 +194,7 @@ func (r *resync) catchUp(ctx context.Context, version uint64) error {
 		if err := r.deliverChanges(r.commit(c, false)); err != nil {
 			return err
 		}
-		r.at = c.Place()
+		r.at = c.Position()
 	}
 	return nil
 }

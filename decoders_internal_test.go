@@ -154,7 +154,7 @@ func FuzzServe(f *testing.F) {
 	f.Cleanup(func() { _ = n.Stop(context.Background()) })
 	noError(f, n.WaitReady(ctx))
 	noError(f, n.DB().Put([]byte("k"), []byte("v"), nil))
-	cfg, done := n.clients.Accept(rpc.Guest{})
+	cfg, done := n.clients.Accept(rpc.ClientInfo{})
 	f.Cleanup(done.Close)
 
 	for _, m := range messages() {

@@ -70,7 +70,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 	}
 	results, err := f.Machine.Apply(f.entries)
 	clear(f.entries) // lets the entries' data be garbage collected
-	f.Store().Pace(f.ctx, f.leads != nil && f.leads(), f.longestPause)
+	f.Store().Throttle(f.ctx, f.leads != nil && f.leads(), f.longestPause)
 	if f.latencyHistory != nil && len(logs) > 0 {
 		f.latencyHistory.Applied(logs[0].Index, logs[len(logs)-1].Index, logs[0].AppendedAt, start)
 	}

@@ -128,7 +128,7 @@ func (n *Network) Close() error {
 
 // descriptors returns how many open files a node on a Network may need.
 func (o *Options) descriptors() int {
-	return descriptors.Always + max(o.StateOptions.OpenFilesCacheCapacity, 0)
+	return descriptors.PerNode + max(o.StateOptions.OpenFilesCacheCapacity, 0)
 }
 
 // register adds a starting node. It fails if the Network is closed, the address is taken, or the
@@ -195,7 +195,7 @@ func (o Options) onNetwork(addr string) (Options, error) {
 		*state = *o.StateOptions
 	}
 	if state.OpenFilesCacheCapacity == 0 {
-		state.OpenFilesCacheCapacity = min(opt.DefaultOpenFilesCacheCapacity, descriptors.Plan().OneOfMany())
+		state.OpenFilesCacheCapacity = min(opt.DefaultOpenFilesCacheCapacity, descriptors.Plan().TablesPerGroup())
 	}
 	o.StateOptions = state
 	return o, nil

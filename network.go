@@ -106,7 +106,7 @@ func (n *Node) listen(ctx context.Context) (err error) {
 		Address: n.address, Transport: n.options.Transport,
 		Timeout: n.options.RPCTimeout, Silence: 2 * n.raftIdle(),
 		MaxClients: n.options.MaxClients, LargestRequest: maxClientMessage,
-		Node: n.member.Copies, Services: n.services, Founders: n.member.Joining.Founders,
+		Node: n.member.RollbackDetector, Services: n.services, Founders: n.member.Bootstrapper.InitialMembers,
 		Observe: n.emitConnection, Warn: n.warn, Logger: n.logger, Cause: contextError,
 	}
 	if network := n.options.Network; network != nil {

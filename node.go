@@ -288,7 +288,7 @@ func (n *Node) loadState() error {
 	if err != nil {
 		return stateError(err)
 	}
-	for _, cut := range store.Cut() {
+	for _, cut := range store.TruncatedFiles() {
 		n.warn(cut, "state store has a torn tail; replaying the Raft log")
 	}
 	machine, err := newStateMachine(store, statemachine.Config{

@@ -24,7 +24,7 @@ type spaceMonitor struct {
 
 // newSpaceMonitor returns the monitor of a node whose state is open. The caller must close it.
 func newSpaceMonitor(n *Node) *spaceMonitor {
-	dir := n.states.Place("")
+	dir := n.states.Path("")
 	if _, known := n.states.Free(); !known {
 		dir = ""
 	}

@@ -177,7 +177,7 @@ func (n *Node) weakenAt(ctx context.Context, addr string, d time.Duration) (err 
 	}
 	defer done()
 	ms := uint64((max(d, 0) + time.Millisecond - 1).Milliseconds()) // rounds up, because 0 cancels
-	return n.wrapNil(context.Background(), "weaken "+peer, n.replica.Tell(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms)))
+	return n.wrapNil(context.Background(), "weaken "+peer, n.replica.Notify(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms)))
 }
 
 func (n *Node) serveWeaken(ctx context.Context, payload []byte) ([]byte, error) {

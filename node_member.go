@@ -128,8 +128,8 @@ func (m memberNetwork) call(ctx context.Context, peer string, method byte, reque
 	return msgpackutil.Unmarshal(answer, reply)
 }
 
-func (m memberNetwork) Place(ctx context.Context, leader string, p membership.Place) error {
-	return m.n.admin.Place(ctx, leader, p)
+func (m memberNetwork) RequestJoin(ctx context.Context, leader string, p membership.JoinRequest) error {
+	return m.n.admin.RequestJoin(ctx, leader, p)
 }
 
 // memberNode implements membership.Node, which receives changes of the node's own membership.
@@ -151,7 +151,7 @@ func (m *memberNode) Failed() bool          { return m.n.life.Failure() != nil }
 // refuseSecondCluster returns an error if this node has data from one cluster while its peers are
 // in a different cluster.
 func (n *Node) refuseSecondCluster(ctx context.Context) error {
-	return n.member.Joining.RefuseSecondCluster(ctx)
+	return n.member.Bootstrapper.RefuseSecondCluster(ctx)
 }
 
 // helloNow requests a node's Hello immediately, bypassing the reconnect backoff.
@@ -174,7 +174,7 @@ func (n *Node) permit(request any) error {
 		return err
 	}
 	if r, ok := request.(*raft.AppendEntriesRequest); ok {
-		return errors.Join(n.checkBase(r), n.member.Copies.StopIfReplaced(me, r.Entries))
+		return errors.Join(n.checkBase(r), n.member.RollbackDetector.StopIfReplaced(me, r.Entries))
 	}
 	return nil
 }
@@ -215,7 +215,7 @@ func (n *Node) membershipEvent(c statemachine.MemberChange) Event {
 		return Demoted{Peer: c.Member.Address}
 	case statemachine.Readmitted:
 		admission, _ := n.fsm.Admitted(c.Member.Address)
-		return Readmitted{Peer: c.Member.Address, HadData: n.member.Copies.KnewOtherThan(c.Member.Address, admission.Incarnation)}
+		return Readmitted{Peer: c.Member.Address, HadData: n.member.RollbackDetector.IncarnationChanged(c.Member.Address, admission.Incarnation)}
 	case statemachine.Left:
 		return Left{Peer: c.Member.Address}
 	default:

@@ -64,9 +64,9 @@ func (n *Node) newAdmin() *admin.Leader {
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout, RPCTimeout: o.RPCTimeout,
 		Pause: session.RetryPolicy{Wait: o.RetryWait}.Pause,
 		Life:  n.life, Raft: n.raft, Replica: n.replica, Peers: n.peers, State: n.fsm, Logger: n.logger,
-		ClusterID: n.knownClusterID, Progress: n.member.Copies.ProgressOf, Warn: n.warn, Hello: n.helloNow, CheckLevel: n.refuseOutdated,
+		ClusterID: n.knownClusterID, Progress: n.member.RollbackDetector.ProgressOf, Warn: n.warn, Hello: n.helloNow, CheckLevel: n.refuseOutdated,
 		Policy: n.placementPolicy, Placed: n.reportPlacement,
-		Newcomers: n.pendingVoters, UpdateNewcomers: n.updatePendingVoters,
+		PendingVoters: n.pendingVoters, UpdatePendingVoters: n.updatePendingVoters,
 	})
 }
 
@@ -110,11 +110,11 @@ func (r raftNode) MayFollow(ctx context.Context, leader string, term uint64) err
 	if term < r.n.raft.CurrentTerm() {
 		return r.n.replica.ProvesHistory(ctx, leader)
 	}
-	return r.n.member.Copies.MayFollow(ctx, leader, term)
+	return r.n.member.RollbackDetector.MayFollow(ctx, leader, term)
 }
 
 func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) error {
-	return r.n.replica.Tell(ctx, voter, protocol.MethodStandNow, binary.BigEndian.AppendUint64(nil, term))
+	return r.n.replica.Notify(ctx, voter, protocol.MethodStandNow, binary.BigEndian.AppendUint64(nil, term))
 }
 
 func (r raftNode) StateChanged(s raft.RaftState) {
@@ -138,7 +138,7 @@ func (r raftNode) Prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	return r.n.member.Joining.MayServeAlone(ctx)
+	return r.n.member.Bootstrapper.MayServeAlone(ctx)
 }
 
 func (r raftNode) Leading(term uint64) {
@@ -146,7 +146,7 @@ func (r raftNode) Leading(term uint64) {
 	r.n.emit(Leading{}) // must precede Ready
 }
 
-func (r raftNode) GiveWay(d time.Duration) {
+func (r raftNode) Weaken(d time.Duration) {
 	n, until := r.n, time.Now().Add(d)
 	ended := n.weakness.Begin(until)
 	n.emit(Weakened{Until: until})
@@ -181,7 +181,7 @@ func (r raftNetwork) Dial(ctx context.Context, to string) (net.Conn, error) {
 	if r.idle == 0 {
 		return dial()
 	}
-	return rpc.DialResting(r.idle, dial)
+	return rpc.DialIdleClosing(r.idle, dial)
 }
 
 // DialProbe implements consensus.ProbeDialer.

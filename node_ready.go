@@ -129,7 +129,7 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 	late := ctx.Err() != nil
 	for try := 0; ; try++ {
 		changed := n.replica.LeaderChanged()
-		if err := n.member.Joining.Problem(); err != nil {
+		if err := n.member.Bootstrapper.Problem(); err != nil {
 			return n.wrap("wait until ready", nil, err)
 		}
 		_, err := n.replica.TryReadIndex(ctx, replica.ByHeartbeats)
@@ -245,7 +245,7 @@ func (n *Node) notReady(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := n.member.Joining.Incomplete(); err != nil {
+	if err := n.member.Bootstrapper.Incomplete(); err != nil {
 		return &incompleteError{err}
 	}
 	err = n.replica.CatchUp(ctx)
@@ -284,13 +284,13 @@ func (n *Node) waitingFor() error {
 		if progress := n.catchUpProgress(); progress != "" {
 			return fmt.Errorf("catching up with the leader, %s: %s", address.Short(leader), progress)
 		}
-		if n.member.Admitted() && n.member.Joining.Problem() == nil {
-			if err := n.member.Joining.Incomplete(); err != nil {
+		if n.member.Admitted() && n.member.Bootstrapper.Problem() == nil {
+			if err := n.member.Bootstrapper.Incomplete(); err != nil {
 				return err
 			}
 		}
 	}
-	return n.member.Joining.WaitingFor(n.options.ReadyVoters, n.network.Failure)
+	return n.member.Bootstrapper.WaitingFor(n.options.ReadyVoters, n.network.Failure)
 }
 
 // catchUpProgress describes the catch-up progress and the estimated remaining time. It returns ""
@@ -334,11 +334,11 @@ func (p *etaEstimator) left(done, total int64) string {
 }
 
 // warnWhileWaiting emits a Warning with the reason while the node is not ready, see
-// membership.Reminder.
+// membership.WaitLogLimiter.
 func (n *Node) warnWhileWaiting() {
-	var reminder membership.Reminder
+	var reminder membership.WaitLogLimiter
 	for range syncutil.Every(n.life.Context, 2*n.options.ElectionTimeout) {
-		if n.readiness.reported() || !n.life.Runs() {
+		if n.readiness.reported() || !n.life.IsRunning() {
 			if reminder.Stop() && n.readiness.reported() {
 				n.logger.Info("ready", "leader", n.leader())
 			}

@@ -41,26 +41,26 @@ var nodeRequests = protocol.Table[*Node]{
 	protocol.MethodNotice:   (*Node).serveNotice,
 	protocol.MethodClock:    (*Node).serveClock,
 	protocol.MethodReach:    (*Node).serveReach,
-	protocol.MethodStatus:   protocol.Typed(protocol.Asked((*Node).serveStatus)),
+	protocol.MethodStatus:   protocol.Typed(protocol.NoRequest((*Node).serveStatus)),
 	protocol.MethodAdmit:    protocol.Typed((*Node).admit),
 	protocol.MethodMember:   protocol.Typed((*Node).memberStatus),
 	protocol.MethodCompare:  protocol.Typed((*Node).compareLog),
 	protocol.MethodHistory:  protocol.Typed((*Node).serveHistory),
-	protocol.MethodChange:   protocol.Typed(protocol.Done((*Node).serveChange)),
+	protocol.MethodChange:   protocol.Typed(protocol.NoReply((*Node).serveChange)),
 	protocol.MethodHung:     (*Node).serveHung,
 	protocol.MethodWeaken:   (*Node).serveWeaken,
 	protocol.MethodStandNow: (*Node).serveCampaign,
 
 	protocol.MethodConnections: protocol.Typed((*Node).serveConnections),
-	protocol.MethodAdmitted:    protocol.Typed(protocol.Done((*Node).serveAdmitted)),
+	protocol.MethodAdmitted:    protocol.Typed(protocol.NoReply((*Node).serveAdmitted)),
 }
 
 func (n *Node) serveHello(_ context.Context, from []byte) ([]byte, error) {
-	return protocol.Encode(n.member.Joining.ServeHello(string(from)), nil)
+	return protocol.Encode(n.member.Bootstrapper.ServeHello(string(from)), nil)
 }
 
 func (n *Node) serveNotice(_ context.Context, from []byte) ([]byte, error) {
-	n.member.Joining.Notice(string(from))
+	n.member.Bootstrapper.Notice(string(from))
 	return nil, nil
 }
 
@@ -83,7 +83,7 @@ func (n *Node) serveConnections(ctx context.Context, to []string) ([]string, err
 }
 
 func (n *Node) serveAdmitted(_ context.Context, a membership.Admission) error {
-	n.member.Joining.Offer(a)
+	n.member.Bootstrapper.Offer(a)
 	return nil
 }
 
@@ -97,7 +97,7 @@ func (n *Node) memberStatus(ctx context.Context, p membership.Process) (membersh
 
 func (n *Node) compareLog(_ context.Context, e membership.Entry) (membership.Comparison, error) {
 	_, err := n.raft.Term()
-	return n.member.Copies.ServeCompare(e, err == nil)
+	return n.member.RollbackDetector.ServeCompare(e, err == nil)
 }
 
 func (n *Node) clusterView() (v protocol.ClusterView) {
@@ -142,10 +142,10 @@ const maxClientMessage = maxBatchSizeLimit*9/8 + 20<<20
 // data methods.
 var clientRequests = protocol.Table[*local]{
 	protocol.MethodCluster:  (*local).serveCluster,
-	protocol.MethodStats:    protocol.Typed(protocol.Asked((*local).nodeStats)),
-	protocol.MethodPeers:    protocol.Typed(protocol.Asked((*local).memberPeers)),
+	protocol.MethodStats:    protocol.Typed(protocol.NoRequest((*local).nodeStats)),
+	protocol.MethodPeers:    protocol.Typed(protocol.NoRequest((*local).memberPeers)),
 	protocol.MethodChecksum: (*local).serveChecksum,
-	protocol.MethodAdmin:    protocol.Typed(protocol.Done((*local).serveAdmin)),
+	protocol.MethodAdmin:    protocol.Typed(protocol.NoReply((*local).serveAdmin)),
 }
 
 func (l *local) serveChecksum(ctx context.Context, payload []byte) ([]byte, error) {

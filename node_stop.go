@@ -80,7 +80,11 @@ func (n *Node) prepareToStop(ctx context.Context) {
 	n.admin.GiveUp(ctx)
 	if ctx.Err() == nil {
 		saved := make(chan struct{})
-		n.life.Tasks.Go(func() { defer close(saved); n.member.Copies.SaveProgress(); n.member.Joining.NoteUse() }) // both emit a Warning if they fail
+		n.life.Tasks.Go(func() {
+			defer close(saved)
+			n.member.RollbackDetector.SaveProgress()
+			n.member.Bootstrapper.RecordUse()
+		}) // both emit a Warning if they fail
 		select {
 		case <-saved:
 		case <-ctx.Done():
@@ -139,7 +143,7 @@ func (n *Node) close() error {
 		{"the data directory", n.volume != nil, func() error { return n.volume.Close() }},
 	} {
 		if part.exists {
-			n.life.Closes(part.name)
+			n.life.SetClosing(part.name)
 			errs = append(errs, part.close())
 		}
 	}

@@ -46,7 +46,7 @@ type SnapshotTransfer struct {
 // snapshotTransfers returns the running transfers, the oldest first.
 func (n *Node) snapshotTransfers() []SnapshotTransfer {
 	transfers := []SnapshotTransfer{}
-	for _, t := range n.snapshots.transfers.UnderWay() {
+	for _, t := range n.snapshots.transfers.InProgress() {
 		transfers = append(transfers, SnapshotTransfer(t))
 	}
 	return transfers

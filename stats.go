@@ -315,7 +315,7 @@ func (n *Node) Latencies() Latencies {
 	syncs := new(latency.Histogram)
 	if n.life.Begin() == nil {
 		defer n.life.Done()
-		syncs = n.log.Synced()
+		syncs = n.log.SyncLatency()
 	}
 	l.LogSyncs = histogramOf(syncs)
 	return l

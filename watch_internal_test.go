@@ -26,7 +26,7 @@ func TestWatchReplyValidatesEveryCommit(t *testing.T) {
 			Ranges: []util.Range{{Start: userKey("k"), Limit: userKey("l")}}, Progress: time.Second, Previous: true,
 		})
 		defer w.Close()
-		_, err := w.Begin(t.Context(), feed.Place{}, true)
+		_, err := w.Begin(t.Context(), feed.Position{}, true)
 		noError(t, err)
 		noError(t, db.Put([]byte("k"), []byte("1"), nil))
 		first, _, err := w.Next(t.Context())

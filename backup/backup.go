@@ -54,7 +54,7 @@ type reader struct {
 // Read implements io.Reader.
 func (r reader) Read(b []byte) (int, error) {
 	if r.ctx.Err() != nil {
-		return 0, errs.Ended(r.ctx)
+		return 0, errs.ContextCause(r.ctx)
 	}
 	return r.r.Read(b)
 }

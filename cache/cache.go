@@ -104,7 +104,7 @@ func (c *Cache) Wait(ctx context.Context, version uint64) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return errs.Ended(ctx)
+			return errs.ContextCause(ctx)
 		}
 	}
 }

@@ -237,7 +237,7 @@ func Announce(ctx context.Context, name, addr string) error {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return errs.Ended(ctx)
+			return errs.ContextCause(ctx)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestCounterUnderFaults(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		seed, duration := faults.Seed(), faults.Duration(5*time.Minute)
-		defer faults.TellRepeat(t, seed, duration)
+		defer faults.LogRepeatCommand(t, seed, duration)
 		c := newCounting(t, seed)
 		for begun := time.Now(); time.Since(begun) < duration && !t.Failed(); {
 			c.fault()

@@ -212,7 +212,7 @@ func (m *member) otherCluster(old *marker, cluster string) error {
 }
 
 // inspect examines the goleveldb in dir, if there is one, without modifying it.
-func inspect(ctx context.Context, dir string) (found importleveldb.Found, err error) {
+func inspect(ctx context.Context, dir string) (found importleveldb.Inspection, err error) {
 	isDB, err := hasDatabase(dir)
 	if isDB {
 		found, err = importleveldb.Inspect(ctx, dir)
@@ -229,7 +229,7 @@ const maxConflict = 3 * time.Second
 
 // migrate runs the migration steps until the group has its data. With mustExist, it fails instead
 // of creating an empty database.
-func (m *member) migrate(ctx context.Context, here importleveldb.Found, mustExist bool) error {
+func (m *member) migrate(ctx context.Context, here importleveldb.Inspection, mustExist bool) error {
 	initial := m.members()
 	logWait := m.waitLogger()
 	reported := false
@@ -348,7 +348,7 @@ func (m *member) loadReport() (f machineReport, err error) {
 }
 
 // storeReport stores this machine's report.
-func (m *member) storeReport(here importleveldb.Found) error {
+func (m *member) storeReport(here importleveldb.Inspection) error {
 	text, err := json.Marshal(machineReport{m.path, here.Keys})
 	if err != nil {
 		return err
@@ -376,7 +376,7 @@ func (m *member) setOrigin(ctx context.Context, k *migrationState, o origin) err
 }
 
 // copy imports this machine's data into the cluster, or resumes an interrupted import.
-func (m *member) copy(ctx context.Context, k *migrationState, here importleveldb.Found) error {
+func (m *member) copy(ctx context.Context, k *migrationState, here importleveldb.Inspection) error {
 	if !here.Keys {
 		return fmt.Errorf("the import from %s is incomplete, and the data there is now missing; put it back, or move %s away on all machines to start with an empty database", k.origin.Path, m.replica.options.Dir)
 	}
@@ -418,7 +418,7 @@ func (m *member) copy(ctx context.Context, k *migrationState, here importleveldb
 
 // compare returns an error if this machine has local data other than the data that the cluster
 // imported.
-func (m *member) compare(here importleveldb.Found, o *origin) error {
+func (m *member) compare(here importleveldb.Inspection, o *origin) error {
 	if !here.Keys || o.Machine == m.replica.address && o.Files == here.Files {
 		return nil
 	}

@@ -42,7 +42,7 @@ func (s *side) currentPosition(ctx context.Context, prefix []byte) (skiff.Commit
 			return commit, err
 		}
 	}
-	return skiff.Commit{}, errs.Ended(ctx)
+	return skiff.Commit{}, errs.ContextCause(ctx)
 }
 
 // compareKeys merges each unit that either cluster has, range by range: first those of b, then the
@@ -96,5 +96,5 @@ func (l *link) compareRange(ctx context.Context, s *side, keys util.Range, done 
 			}
 		}
 	}
-	return nil, errs.Ended(ctx)
+	return nil, errs.ContextCause(ctx)
 }

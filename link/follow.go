@@ -102,7 +102,7 @@ func (l *link) drain(ctx context.Context, s *side, q *backlog.Queue[skiff.Commit
 		}
 		commits, _ := q.Take(limited, maxBatch) // it fails only if the context is done
 		if cancel(); ctx.Err() != nil {
-			return errs.Ended(ctx)
+			return errs.ContextCause(ctx)
 		}
 		first, reached := slices.IndexFunc(commits, hasChanges), s.at()
 		changes := l.changesOf(commits, first >= 0 && catchUp.Includes(time.UnixMicro(s.timestamp(commits[first].Time))))
@@ -147,7 +147,7 @@ func (l *link) watch(ctx context.Context, s *side, q *backlog.Queue[skiff.Commit
 		}
 		received = time.Now()
 	}
-	return errs.Ended(ctx)
+	return errs.ContextCause(ctx)
 }
 
 // changesOf returns the latest change of each unit.

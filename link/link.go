@@ -172,7 +172,7 @@ func every(ctx context.Context, interval time.Duration, do func() error) error {
 			return err
 		}
 	}
-	return errs.Ended(ctx)
+	return errs.ContextCause(ctx)
 }
 
 func (l *link) sync(ctx context.Context) error {

@@ -99,7 +99,7 @@ func TestHotSetWithoutPermissionForOffers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		all := clustertest.Prefixes("")
-		c, _ := clustertest.Guarded(t, 1, map[string]skiff.Rights{"app": {Read: all, Write: all}})
+		c, _ := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"app": {Read: all, Write: all}})
 		a, b, k := skifftest.New(t, 1).Client(), c.Node(0).DB(), []byte("k")
 		clustertest.NoErr(t, link.Sync(t.Context(), a, b, link.Options{}))
 		clustertest.NoErr(t, link.AddTo(t.Context(), a, k, "from a"))

@@ -96,7 +96,7 @@ func TestRefusedForMissingPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		ship := skiff.Rights{Administer: true, Read: clustertest.Prefixes(""), Write: clustertest.Prefixes("stock/")}
-		c, _ := clustertest.Guarded(t, 1, map[string]skiff.Rights{"ship": ship})
+		c, _ := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"ship": ship})
 		a, b := skifftest.New(t, 1).Client(), c.Node(0).DB()
 		put(t, a, "orders/1", "x")
 		put(t, a, "stock/1", "x")

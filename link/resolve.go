@@ -90,6 +90,6 @@ func resolve(ctx context.Context, r Resolver, c Conflict) (Version, error) {
 		}
 		return v, err
 	case <-ctx.Done():
-		return Version{}, fmt.Errorf("the resolver has not decided about key %.100q: %w", c.Key, errs.Ended(ctx))
+		return Version{}, fmt.Errorf("the resolver has not decided about key %.100q: %w", c.Key, errs.ContextCause(ctx))
 	}
 }

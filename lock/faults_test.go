@@ -29,7 +29,7 @@ func TestLocksUnderFaults(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.WaitReady()
 		seed := faults.Seed()
-		defer faults.TellRepeat(t, seed, duration)
+		defer faults.LogRepeatCommand(t, seed, duration)
 		working, end := context.WithTimeout(t.Context(), duration)
 		defer end()
 		var running sync.WaitGroup

@@ -135,7 +135,7 @@ func read(ctx context.Context, queue *skiff.DB, keys *util.Range, fn func(iterat
 		select {
 		case <-time.After(rand.N(100 * time.Millisecond)):
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", errs.Ended(ctx), err)
+			return fmt.Errorf("%w: %w", errs.ContextCause(ctx), err)
 		}
 	}
 }

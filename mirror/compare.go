@@ -149,7 +149,7 @@ func eachPair(ctx context.Context, v view, r util.Range, do func(key, value []by
 	it := v.Iterator(r)
 	defer it.Release()
 	for ok := it.First(); ok; ok = it.Next() {
-		if err := errs.Ended(ctx); err != nil {
+		if err := errs.ContextCause(ctx); err != nil {
 			return err
 		}
 		if err := do(bytes.Clone(it.Key()), append([]byte{}, it.Value()...)); err != nil {

@@ -72,7 +72,7 @@ func (m *replicator) withHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor
 	for commit, err := range m.source.Watch(ctx, &m.mapping.copiedSections()[0].keys, skiff.After(c)) {
 		return commit.Cursor, err
 	}
-	return "", errs.Ended(ctx)
+	return "", errs.ContextCause(ctx)
 }
 
 // changeBuffer buffers the commits that a watch on the source delivers.
@@ -100,7 +100,7 @@ func (g *changeBuffer) wait(ctx context.Context) error {
 	case <-g.done:
 		return g.err
 	case <-ctx.Done():
-		return errs.Ended(ctx)
+		return errs.ContextCause(ctx)
 	}
 }
 
@@ -136,7 +136,7 @@ func (m *replicator) watch(ctx context.Context, after skiff.Cursor, q *backlog.Q
 			return err
 		}
 	}
-	return errs.Ended(ctx)
+	return errs.ContextCause(ctx)
 }
 
 // watchOrigins periodically checks for a replication cycle, which mirrors started later can create.
@@ -149,7 +149,7 @@ func (m *replicator) watchOrigins(ctx context.Context) error {
 		case <-timer.C:
 		case <-ctx.Done():
 			timer.Stop()
-			return errs.Ended(ctx)
+			return errs.ContextCause(ctx)
 		}
 		asked, cancel := context.WithTimeout(ctx, startTimeout)
 		o, err := m.origins(asked)

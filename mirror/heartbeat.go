@@ -85,7 +85,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 	case <-timer.C:
 		return nil
 	case <-ctx.Done():
-		return errs.Ended(ctx)
+		return errs.ContextCause(ctx)
 	}
 }
 

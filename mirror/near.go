@@ -223,7 +223,7 @@ func (n *Near) wait(ctx context.Context) error {
 			return err
 		}
 	}
-	return errs.Ended(ctx)
+	return errs.ContextCause(ctx)
 }
 
 // prefixIterator replaces the prefix from with the prefix to in all keys.

@@ -286,7 +286,7 @@ func (d *delivery) idle(ctx context.Context, now time.Time) error {
 	case <-d.spool.await():
 	case <-timer.C:
 	case <-ctx.Done():
-		return errs.Ended(ctx)
+		return errs.ContextCause(ctx)
 	}
 	return nil
 }

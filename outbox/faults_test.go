@@ -35,7 +35,7 @@ func TestOutboxesUnderFaults(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		seed := faults.Seed()
-		defer faults.TellRepeat(t, seed, duration)
+		defer faults.LogRepeatCommand(t, seed, duration)
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		r := &reader{t: t, db: c.Client(), seen: map[string]int{}, all: map[string]bool{}, begun: make(chan struct{})}

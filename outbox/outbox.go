@@ -186,7 +186,7 @@ func (b *Outbox) Flush(ctx context.Context) error {
 		case <-b.spool.closed:
 			return ErrClosed
 		case <-ctx.Done():
-			return errors.Join(errs.Ended(ctx), b.deliveryError())
+			return errors.Join(errs.ContextCause(ctx), b.deliveryError())
 		}
 	}
 }

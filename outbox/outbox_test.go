@@ -335,7 +335,7 @@ func TestOtherDirectories(t *testing.T) {
 func TestDenied(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, _ := clustertest.Guarded(t, 1, map[string]skiff.Rights{"till": {Write: clustertest.Prefixes("sales/")}})
+		c, _ := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"till": {Write: clustertest.Prefixes("sales/")}})
 		till := newPlace(t, nil)
 		var log bytes.Buffer
 		open := func(prefix string) *Outbox {

@@ -66,9 +66,9 @@ func (s *spool) add(ctx context.Context, events [][]byte) ([][]byte, error) {
 		return e.keys, e.err
 	case <-ctx.Done():
 		if s.withdraw(e) {
-			return nil, fmt.Errorf("outbox %s: %w", s.dir, errs.Ended(ctx))
+			return nil, fmt.Errorf("outbox %s: %w", s.dir, errs.ContextCause(ctx))
 		}
-		return nil, fmt.Errorf("outbox %s: %w; the event may be stored", s.dir, errs.Ended(ctx))
+		return nil, fmt.Errorf("outbox %s: %w; the event may be stored", s.dir, errs.ContextCause(ctx))
 	}
 }
 

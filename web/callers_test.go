@@ -20,7 +20,7 @@ import (
 // Over TLS, each caller has the permissions of its access token or of its certificate's role. A
 // caller with neither is refused.
 func TestRoles(t *testing.T) {
-	c, authority := clustertest.Guarded(t, 1, map[string]skiff.Rights{"mail": {Read: clustertest.Prefixes("mail/"), Write: clustertest.Prefixes("mail/")}})
+	c, authority := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"mail": {Read: clustertest.Prefixes("mail/"), Write: clustertest.Prefixes("mail/")}})
 	server := httptest.NewUnstartedServer(web.Handler(c.Node(0).DB(), web.Options{}))
 	layer, err := secure.New(secure.Config(*authority.MemberTLS("/ip4/127.0.0.1/tcp/1")))
 	if err != nil {
@@ -197,7 +197,7 @@ func TestWatchWithRevokedToken(t *testing.T) {
 func withoutAccessControl(t *testing.T) (c *clustertest.Cluster, a *clustertest.Authority, token string) {
 	t.Helper()
 	a = clustertest.NewAuthority(t)
-	c = clustertest.Secured(t, a, 3)
+	c = clustertest.PrepareTLS(t, a, 3)
 	c.StartAll()
 	cluster := c.Node(0).DB().Cluster()
 	clustertest.NoErr(t, cluster.Grant(clustertest.Context(t), "mail", skiff.Rights{Read: clustertest.Prefixes("mail/")}))

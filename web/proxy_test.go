@@ -23,7 +23,7 @@ func TestCallersBehindProxy(t *testing.T) {
 	certified := &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: "proxy"}}}}}
 	byHeader := func(r *http.Request) string { return r.Header.Get("X-User") }
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Secured(t, clustertest.NewAuthority(t), 1)
+		c := clustertest.PrepareTLS(t, clustertest.NewAuthority(t), 1)
 		c.StartAll()
 		ctx, db := clustertest.Context(t), c.Node(0).DB()
 		clustertest.NoErr(t, db.Cluster().Grant(ctx, "app", skiff.Rights{Read: clustertest.Prefixes("")}))

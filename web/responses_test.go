@@ -308,7 +308,7 @@ func TestWatchWaitsForMemory(t *testing.T) {
 
 // Concurrent requests share a value only if each may read it, and only within the same database.
 func TestSharedValues(t *testing.T) {
-	c, _ := clustertest.Guarded(t, 1, map[string]skiff.Rights{"mail": {Read: clustertest.Prefixes("mail/")}, "other": {Read: clustertest.Prefixes("other/")}})
+	c, _ := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"mail": {Read: clustertest.Prefixes("mail/")}, "other": {Read: clustertest.Prefixes("other/")}})
 	db, value := c.Node(0).DB(), strings.Repeat("x", 100<<10)
 	own, tenants := new(leveldb.Batch), new(leveldb.Batch) // written with the same version
 	own.Put([]byte("mail/1"), []byte(value))

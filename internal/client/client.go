@@ -57,7 +57,7 @@ type Client struct {
 	writer           *session.Writer
 	largeWriter      *session.Writer // for large writes, which the leader queues
 	backgroundWriter *session.Writer // for background (low-priority) writes
-	turnCalls        protocol.TurnCalls
+	turnCalls        protocol.LockCalls
 	timeout          time.Duration // see Config.Timeout
 	pinned           bool
 	seeds            []string         // Config.Nodes
@@ -97,7 +97,7 @@ func New(o Config) *Client {
 		ClusterID: func() wire.ClusterID { return c.cluster.known() }, Elsewhere: c.hasOthers, Cause: errs.ContextError,
 		Token: o.Token, As: o.As,
 	})
-	c.turnCalls = make(protocol.TurnCalls, protocol.MaxTurnCalls)
+	c.turnCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
 	c.writer, c.largeWriter = c.newWriter(c.send), c.newWriter(c.send)
 	c.backgroundWriter = c.newWriter(func(ctx context.Context, cmd []byte) (command.Result, error) {
 		return c.send(ctx, command.InBackground(cmd))

@@ -105,7 +105,7 @@ func (c *Client) rediscover() {
 // mayBeStarting reports whether the errors are consistent with a cluster that is starting or
 // briefly unresponsive.
 func mayBeStarting(failures []error) bool {
-	return slices.ContainsFunc(failures, func(err error) bool { return rpc.NobodyThere(err) || rpc.Silent(err) }) &&
+	return slices.ContainsFunc(failures, func(err error) bool { return rpc.NotListening(err) || rpc.Unresponsive(err) }) &&
 		!slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, errs.ErrPeerRefused) })
 }
 

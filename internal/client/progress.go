@@ -28,7 +28,7 @@ type progressPoller struct {
 // notification is a node's report on the progress of one watch.
 type notification struct {
 	node     string
-	position feed.Place
+	position feed.Position
 	state    byte // see protocol.MarksReply
 	stale    bool
 }
@@ -152,7 +152,7 @@ func (m *progressPoller) request(node string, watches []idleWatch) {
 		return // the long polls detect a failed node themselves
 	}
 	for n, i := range watches {
-		result := notification{node: node, stale: reply.Stale, position: feed.Place{Index: reply.Index, Hash: reply.Hash}}
+		result := notification{node: node, stale: reply.Stale, position: feed.Position{Index: reply.Index, Hash: reply.Hash}}
 		if !reply.Stale {
 			result.state = reply.States[n]
 		}

@@ -101,7 +101,7 @@ func (c *Client) withFailover(ctx context.Context, attempt func(ctx context.Cont
 			return leveldb.ErrClosed
 		case rpc.Answered(err) && !protocol.RetryElsewhere(err):
 			return protocol.DecodeError(err)
-		case session.Useless(err):
+		case session.IsPermanent(err):
 			return err
 		case ctx.Err() != nil && !rpc.Answered(err):
 			signal(c.refresh) // check whether the node is alive

@@ -37,12 +37,12 @@ type Watch struct {
 	shared  *sharedPoll // nil if the next request must be a separate one
 
 	mu       sync.Mutex
-	position feed.Place // position after the buffered commits
-	waits    uint64     // number of waits that Next has started
-	idle     bool       // whether Next is waiting
-	due      time.Time  // when the next progress notification is due
-	at       string     // copy of node for the progressPoller
-	id       uint64     // copy of request.ID for the progressPoller
+	position feed.Position // position after the buffered commits
+	waits    uint64        // number of waits that Next has started
+	idle     bool          // whether Next is waiting
+	due      time.Time     // when the next progress notification is due
+	at       string        // copy of node for the progressPoller
+	id       uint64        // copy of request.ID for the progressPoller
 }
 
 type answer struct {
@@ -58,16 +58,16 @@ func (c *Client) Watch(r protocol.WatchRequest) *Watch {
 
 // Begin starts the watch after a position, or at the latest entry if now is set. It returns the
 // start position.
-func (w *Watch) Begin(ctx context.Context, after feed.Place, now bool) (feed.Place, error) {
+func (w *Watch) Begin(ctx context.Context, after feed.Position, now bool) (feed.Position, error) {
 	w.position, w.request.Now, w.request.Begin = after, now, true
 	reply, err := w.call(ctx)
 	w.request.Now, w.request.Begin = false, false
-	return w.advance(reply.Place()), err
+	return w.advance(reply.Position()), err
 }
 
 // advance records that the client has all changes up to p. If p repeats the index without a hash,
 // advance keeps the known hash.
-func (w *Watch) advance(p feed.Place) feed.Place {
+func (w *Watch) advance(p feed.Position) feed.Position {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if p.Hash != 0 || p.Index != w.position.Index {
@@ -87,7 +87,7 @@ func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 		}
 		feed.SetHashes(reply.Commits, reply.Hashes)
 		w.buffered = reply.Commits
-		at := w.advance(reply.Place())
+		at := w.advance(reply.Position())
 		if len(w.buffered) == 0 {
 			return feed.Commit{Index: at.Index, Hash: at.Hash}, reply.Stale, nil
 		}

@@ -83,22 +83,22 @@ func (c *Client) failedAt(to string, err error) error {
 	if rpc.Answered(err) && !protocol.RetryElsewhere(err) {
 		return protocol.SendError(err)
 	}
-	if session.Useless(err) {
+	if session.IsPermanent(err) {
 		return err
 	}
 	c.failOver(to)
 	return &session.NodeError{Node: to, Err: protocol.SendError(err)}
 }
 
-// TakeTurn waits in the per-key queue of a hot key, and returns the ID of the caller's turn. See
+// LockKey waits in the per-key queue of a hot key, and returns the ID of the caller's turn. See
 // internal/kv/txn/keyqueue.
-func (c *Client) TakeTurn(ctx context.Context, key []byte) (uint64, error) {
+func (c *Client) LockKey(ctx context.Context, key []byte) (uint64, error) {
 	return c.turnCalls.Take(ctx, func() (uint64, error) {
-		return protocol.DecodeTurn(c.callNode(ctx, c.Node(), protocol.MethodTakeTurn, key))
+		return protocol.DecodeLockID(c.callNode(ctx, c.Node(), protocol.MethodLockKey, key))
 	})
 }
 
-// EndTurn leaves a per-key queue, and admits the next caller.
-func (c *Client) EndTurn(ctx context.Context, id uint64) {
-	_, _ = c.callNode(ctx, c.Node(), protocol.MethodEndTurn, protocol.EncodeTurn(id))
+// UnlockKey leaves a per-key queue, and admits the next caller.
+func (c *Client) UnlockKey(ctx context.Context, id uint64) {
+	_, _ = c.callNode(ctx, c.Node(), protocol.MethodUnlockKey, protocol.EncodeLockID(id))
 }

@@ -61,7 +61,7 @@ func (t *Transport) sendEntries(id raft.ServerID, to raft.ServerAddress, args *r
 		sent := time.Now()
 		err := t.NetworkTransport.AppendEntries(id, to, args, resp)
 		if len(args.Entries) == 0 || !t.timedOut(sent, err) ||
-			t.Away(id) || !t.member.MayWait(id, args.Term) || t.member.MayLead(args.Term) != nil {
+			t.Unreachable(id) || !t.member.MayWait(id, args.Term) || t.member.MayLead(args.Term) != nil {
 			return err
 		}
 	}

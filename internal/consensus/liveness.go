@@ -90,7 +90,7 @@ func (p *liveness) unreachable(peer raft.ServerID) (bool, <-chan struct{}) {
 }
 
 // Unreachable reports whether the latest heartbeat to a peer got no reply.
-func (t *Transport) Away(peer raft.ServerID) bool {
+func (t *Transport) Unreachable(peer raft.ServerID) bool {
 	unreachable, _ := t.liveness.unreachable(peer)
 	return unreachable
 }

@@ -188,7 +188,7 @@ func (p *probePool) slot(peer raft.Server) *probeSlot {
 
 func (p *probePool) open(s *probeSlot) {
 	dialer, ok := p.t.network.(ProbeDialer)
-	if !ok || p.t.Away(s.peer.ID) {
+	if !ok || p.t.Unreachable(s.peer.ID) {
 		p.release(s, errors.ErrUnsupported)
 		return
 	}

@@ -80,7 +80,7 @@ func (r *Raft) watchProgress() {
 		case time.Since(steppedAside) >= stepAsideInterval && r.othersCanElect():
 			steppedAside, warned = time.Now(), time.Now()
 			r.config.Node.Warn(why, "this leader commits nothing; stepping aside for a new election")
-			r.config.Node.GiveWay(stepAsideInterval)
+			r.config.Node.Weaken(stepAsideInterval)
 			r.steppedAsideIn.Store(seen.term)
 		case time.Since(warned) >= stepAsideInterval:
 			warned = time.Now()

@@ -85,7 +85,7 @@ type Node interface {
 	Leading(term uint64)
 	// Weaken is called when this leader steps aside. For the duration d, the node should campaign
 	// only if no other member gets elected.
-	GiveWay(d time.Duration)
+	Weaken(d time.Duration)
 	// Warn reports a problem that does not stop the member. err is the cause, and msg the
 	// consequence.
 	Warn(err error, msg string, args ...any)

@@ -30,7 +30,7 @@ func (*testNode) AskToCampaign(context.Context, string, uint64) error {
 func (*testNode) StateChanged(raft.RaftState)   {}
 func (*testNode) LeaderChanged(string)          {}
 func (*testNode) Prepare(context.Context) error { return nil }
-func (*testNode) GiveWay(time.Duration)         {}
+func (*testNode) Weaken(time.Duration)          {}
 func (n *testNode) Leading(uint64)              { n.led.Add(1) }
 func (*testNode) Warn(error, string, ...any)    {}
 

@@ -37,7 +37,7 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, arg
 	if !ok {
 		return fmt.Errorf("send a snapshot that is a %T", data)
 	}
-	if t.Away(id) && t.member.MayWait(id, args.Term) {
+	if t.Unreachable(id) && t.member.MayWait(id, args.Term) {
 		// Do not keep a snapshot open while waiting. raft opens the latest one when it retries.
 		_ = snapshot.Close() // nothing was sent
 		if err := t.awaitPeer(id, args.Term); err != nil {

@@ -45,13 +45,13 @@ func TestStallDetection(t *testing.T) {
 					}
 					write(1, 0)
 					time.Sleep(test.before)
-					disk.LetGo(nil)
+					disk.Release(nil)
 					synctest.Wait()
 					if err := r.stalled(); err != nil {
 						t.Errorf("%s, between writes: %v", written, err)
 					}
 					write(2, test.bytes)
-					defer disk.LetGo(nil)
+					defer disk.Release(nil)
 					time.Sleep(test.after)
 					if err := r.stalled(); err != nil {
 						t.Errorf("%s, after %v: %v", written, test.after, err)

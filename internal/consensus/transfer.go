@@ -43,7 +43,7 @@ func (r *Raft) Transferring() bool { return r.transferring.Load() }
 func (r *Raft) Transfer(ctx context.Context, to string) error {
 	t := r.Transport
 	candidates := slices.DeleteFunc(t.Acks.Freshest(r.OtherVoters()), func(s raft.Server) bool {
-		return t.Away(s.ID) || to != "" && string(s.ID) != to
+		return t.Unreachable(s.ID) || to != "" && string(s.ID) != to
 	})
 	if len(candidates) == 0 {
 		return ErrNoCandidate

@@ -164,7 +164,7 @@ func newTransport(c TransportConfig) *Transport {
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.completeness = completeness{mayFollow: c.Member.MayFollow, timeout: c.HeartbeatTimeout, queryTimeout: c.Timeout}
 	t.commits.t, t.probes.t = t, t
-	t.prober = prober{heartbeat: t.probe, unreachable: t.Away, ctx: t.ctx, wg: &t.wg}
+	t.prober = prober{heartbeat: t.probe, unreachable: t.Unreachable, ctx: t.ctx, wg: &t.wg}
 	return t
 }
 

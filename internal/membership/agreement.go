@@ -171,7 +171,7 @@ func decideDiscovered(self Hello, answers []Hello) (c discoveryChoice, next Step
 		return c, Wait, err
 	}
 	self.Initial = c.initial
-	next, err = DecideFounding(self, slices.DeleteFunc(slices.Clone(answers), func(a Hello) bool {
+	next, err = DecideBootstrap(self, slices.DeleteFunc(slices.Clone(answers), func(a Hello) bool {
 		return !slices.Contains(c.initial, a.Address) || len(a.Members) == 0 && !slices.Equal(a.Initial, c.initial)
 	}))
 	return c, next, err

@@ -67,12 +67,12 @@ func TestDecideBootstrapWithExpect(t *testing.T) {
 		for answers := range permutations(test.answers) {
 			self := expecting("a", three...)
 			self.Agreed = test.agreed
-			if got, err := DecideFounding(self, answers); got != test.want || !errors.Is(err, test.err) {
+			if got, err := DecideBootstrap(self, answers); got != test.want || !errors.Is(err, test.err) {
 				t.Errorf("%s: %v, %v; want %v, %v", test.name, got, err, test.want, test.err)
 			}
 		}
 	}
-	if got, err := DecideFounding(Hello{Address: "a", Initial: three}, []Hello{c}); got != Wait || !errors.Is(err, errs.ErrPeersDisagree) {
+	if got, err := DecideBootstrap(Hello{Address: "a", Initial: three}, []Hello{c}); got != Wait || !errors.Is(err, errs.ErrPeersDisagree) {
 		t.Errorf("a node that expects no number beside one that does: %v, %v", got, err)
 	}
 }
@@ -127,7 +127,7 @@ func (f *simulated) decide(discovers bool, answers []Hello) {
 	if f.joined || len(f.Members) > 0 {
 		return
 	}
-	next, _ := DecideFounding(f.Hello, answers)
+	next, _ := DecideBootstrap(f.Hello, answers)
 	if discovers {
 		var c discoveryChoice
 		c, next, _ = decideDiscovered(f.Hello, answers)
@@ -234,8 +234,8 @@ func TestAgreedListSurvivesError(t *testing.T) {
 				w.mu.Unlock()
 				w.run(m, time.Minute)
 				if !m.Admitted() {
-					t.Errorf("bootstrapped by the others: %v; list %v, agreed %v, problem %v; waiting for: %v", founded, m.Joining.initialMembers(), m.Joining.agreed.Load(), m.Joining.Problem(),
-						m.Joining.WaitingFor(0, func(string) error { return nil }))
+					t.Errorf("bootstrapped by the others: %v; list %v, agreed %v, problem %v; waiting for: %v", founded, m.Bootstrapper.initialMembers(), m.Bootstrapper.agreed.Load(), m.Bootstrapper.Problem(),
+						m.Bootstrapper.WaitingFor(0, func(string) error { return nil }))
 				}
 			})
 		})

@@ -39,7 +39,7 @@ func (m *Bootstrapper) isAlone() bool {
 
 // RecordUse stores the current time as the last use of the data directory, for campaignAlone at the
 // next start. It does nothing unless the node is the only member. Call it when the node stops.
-func (m *Bootstrapper) NoteUse() {
+func (m *Bootstrapper) RecordUse() {
 	if !m.isAlone() {
 		return
 	}

@@ -36,7 +36,7 @@ const (
 //
 // A node that an established cluster already lists may have lost its disk. It must be admitted,
 // because it may have voted before.
-func DecideFounding(self Hello, answers []Hello) (Step, error) {
+func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 	agree, agreed, member, anyBootstrapped := 1, 1, false, false
 	for _, a := range answers {
 		switch {
@@ -180,7 +180,7 @@ func (m *Bootstrapper) decide(answers []Hello) (next Step, err error) {
 	if initial := m.initialMembers(); !m.joining.Load() { // ignore nodes that only wait to join
 		answers = slices.DeleteFunc(slices.Clone(answers), func(a Hello) bool { return !a.Established && !slices.Contains(initial, a.Address) })
 	}
-	next, err = DecideFounding(m.Hello(), answers)
+	next, err = DecideBootstrap(m.Hello(), answers)
 	if errors.Is(err, errs.ErrNotMember) && m.config.joins() { // the node was removed, and has since lost its data
 		if slices.ContainsFunc(answers, func(a Hello) bool { return a.Established && a.Leader != "" }) {
 			m.join()
@@ -209,7 +209,7 @@ func (m *Bootstrapper) tryAdmission(ctx context.Context, answers []Hello) error 
 // InitialMembers returns the initial members of the cluster that this node bootstraps, or nil if
 // the node joins a cluster. Once the node is admitted, the result also includes the current members
 // that other initial members have reported.
-func (m *Bootstrapper) Founders() []string {
+func (m *Bootstrapper) InitialMembers() []string {
 	if m.joining.Load() {
 		return nil
 	}

@@ -70,7 +70,7 @@ func TestDecideBootstrap(t *testing.T) {
 	} {
 		for answers := range permutations(test.answers) {
 			self := Hello{Address: "a", Initial: test.initial}
-			got, err := DecideFounding(self, answers)
+			got, err := DecideBootstrap(self, answers)
 			if got != test.want || !errors.Is(err, test.err) || (err == nil) != (test.err == nil) {
 				t.Errorf("%s: answers %v: got %v, %v; want %v, %v", test.name, answers, got, err, test.want, test.err)
 			}
@@ -129,7 +129,7 @@ func TestNeverTwoClusters(t *testing.T) {
 			}
 			answers = append(answers, h)
 		}
-		got, err := DecideFounding(self, answers)
+		got, err := DecideBootstrap(self, answers)
 		agree := !slices.ContainsFunc(answers, func(h Hello) bool { return h.Established || !slices.Equal(h.Initial, self.Initial) })
 		majority := 2*(len(answers)+1) > len(self.Initial)
 		if want := agree && majority; (got == Bootstrap) != want {
@@ -145,7 +145,7 @@ func TestNeverTwoClusters(t *testing.T) {
 }
 
 func TestDecideBootstrapErrors(t *testing.T) {
-	_, err := DecideFounding(Hello{Address: "a", Initial: []string{"a", "b"}}, []Hello{{Address: "b", Initial: []string{"b", "c"}}})
+	_, err := DecideBootstrap(Hello{Address: "a", Initial: []string{"a", "b"}}, []Hello{{Address: "b", Initial: []string{"b", "c"}}})
 	if want := fmt.Sprintf("%v: a lists a, b; b lists b, c; give all nodes the same list, and start them again", errs.ErrPeersDisagree); err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
@@ -174,13 +174,13 @@ func TestDecideBootstrapWithKnownCluster(t *testing.T) {
 		{"one lists others", []Hello{{Address: "b", Initial: three[:2]}}, Wait, errs.ErrPeersDisagree},
 	} {
 		for answers := range permutations(test.answers) {
-			if got, err := DecideFounding(self, answers); got != test.want || !errors.Is(err, test.err) || (err == nil) != (test.err == nil) {
+			if got, err := DecideBootstrap(self, answers); got != test.want || !errors.Is(err, test.err) || (err == nil) != (test.err == nil) {
 				t.Errorf("%s: answers %v: got %v, %v; want %v, %v", test.name, answers, got, err, test.want, test.err)
 			}
 		}
 	}
 	alone := Hello{Address: "a", Initial: three[:1], Established: true}
-	if got, err := DecideFounding(alone, nil); got != Wait || err != nil {
+	if got, err := DecideBootstrap(alone, nil); got != Wait || err != nil {
 		t.Errorf("without peers: got %v, %v; want to wait", got, err)
 	}
 }

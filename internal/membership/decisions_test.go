@@ -62,18 +62,18 @@ func TestStartupJoinRequest(t *testing.T) {
 		joining bool
 		from    string
 		members statemachine.Members
-		want    Place
+		want    JoinRequest
 		wanted  bool
 	}{
-		{"an initial member", Config{}, false, "", voter, Place{}, false},
-		{"a new node", Config{Join: join}, true, "", statemachine.Members{}, Place{}, true},
-		{"a new replica", Config{Join: join, Nonvoter: true}, true, "", statemachine.Members{}, Place{Nonvoter: true}, true},
-		{"one that waits to be taken in", Config{AwaitJoin: true}, true, "", statemachine.Members{}, Place{}, false},
-		{"a member", Config{Join: join}, false, "", voter, Place{}, false},
-		{"one whose promotion was interrupted", Config{Join: join}, false, "", nonvoter, Place{}, true},
-		{"a standby", Config{Join: join}, false, "", nonvoter, Place{}, false},
-		{"a replica", Config{Join: join, Nonvoter: true}, false, "", nonvoter, Place{}, false},
-		{"one that has moved", Config{}, false, addrC, voter, Place{From: addrC}, true},
+		{"an initial member", Config{}, false, "", voter, JoinRequest{}, false},
+		{"a new node", Config{Join: join}, true, "", statemachine.Members{}, JoinRequest{}, true},
+		{"a new replica", Config{Join: join, Nonvoter: true}, true, "", statemachine.Members{}, JoinRequest{Nonvoter: true}, true},
+		{"one that waits to be taken in", Config{AwaitJoin: true}, true, "", statemachine.Members{}, JoinRequest{}, false},
+		{"a member", Config{Join: join}, false, "", voter, JoinRequest{}, false},
+		{"one whose promotion was interrupted", Config{Join: join}, false, "", nonvoter, JoinRequest{}, true},
+		{"a standby", Config{Join: join}, false, "", nonvoter, JoinRequest{}, false},
+		{"a replica", Config{Join: join, Nonvoter: true}, false, "", nonvoter, JoinRequest{}, false},
+		{"one that has moved", Config{}, false, addrC, voter, JoinRequest{From: addrC}, true},
 	} {
 		test.config.Address, test.want.Address = addrA, addrA
 		got, wanted := startupJoinRequest(test.config, test.joining, test.from, false, test.name == "a standby", test.members)

@@ -38,10 +38,10 @@ func (m *RollbackDetector) PrefaceReceived(p wire.Preface, reply wire.PrefaceRep
 		// The caller regards this node as a member. If this node is waiting to be added and has no
 		// Join, it has lost its disk, and must ask the caller's cluster for admission.
 		if m.Waiting() && !m.config.joins() {
-			m.Joining.Notice(p.From)
+			m.Bootstrapper.Notice(p.From)
 		}
 	case reply.Refused == wire.RefusedCluster && !reply.ClusterID.IsZero():
-		m.Joining.claimedBy(p.From, p.ClusterID)
+		m.Bootstrapper.claimedBy(p.From, p.ClusterID)
 	}
 }
 
@@ -75,7 +75,7 @@ func (m *RollbackDetector) recordPeerStart(peer string, i wire.Incarnation, s wi
 
 // IncarnationChanged reports whether this node has recorded an incarnation other than i for the
 // peer. If so, the peer's data directory has since been lost or rolled back.
-func (m *RollbackDetector) KnewOtherThan(peer string, i wire.Incarnation) bool {
+func (m *RollbackDetector) IncarnationChanged(peer string, i wire.Incarnation) bool {
 	known := m.peers.of(peer)
 	return known.Start.Number > 0 && known.Incarnation != i
 }
@@ -93,7 +93,7 @@ func (m *RollbackDetector) collectPeerStarts(ctx context.Context) {
 		if peer == m.config.Address || m.peers.of(peer).Start.Number > 0 {
 			continue
 		}
-		if h, err := m.Joining.helloOf(ctx, peer); err == nil && h.lists(m.config.Address) {
+		if h, err := m.Bootstrapper.helloOf(ctx, peer); err == nil && h.lists(m.config.Address) {
 			m.recordPeerStart(peer, h.Incarnation, h.Start)
 		}
 	}

@@ -64,7 +64,7 @@ func TestMayFollow(t *testing.T) {
 			w.apply(3)
 			w.compared = test.answer
 			m := w.open(Config{Peers: threeAddrs[1:]})
-			err := m.Copies.MayFollow(t.Context(), addrB, test.term)
+			err := m.RollbackDetector.MayFollow(t.Context(), addrB, test.term)
 			if (err == nil) != test.follows || errors.Is(err, consensus.ErrUnanswered) != (test.answer == nil) || w.Failed() != test.ends {
 				t.Errorf("%s: %v, node failure: %v", test.name, err, w.failure)
 			}
@@ -79,14 +79,14 @@ func TestDivergedNode(t *testing.T) {
 		w := newWorld(t)
 		w.hasLog(3)
 		m := w.open(Config{Peers: threeAddrs[1:]})
-		m.Copies.peers.recordStart(addrB, m.Identity().Incarnation, started)
-		if m.Copies.Greeting(addrB).Recalled.Start != started {
+		m.RollbackDetector.peers.recordStart(addrB, m.Identity().Incarnation, started)
+		if m.RollbackDetector.Greeting(addrB).Recalled.Start != started {
 			t.Error("it does not remember")
 		}
 		w.identity.Diverged = 3
 		m = w.open(Config{Peers: threeAddrs[1:]})
-		m.Copies.peers.recordStart(addrB, m.Identity().Incarnation, started)
-		if g := m.Copies.Greeting(addrB); m.Admitted() || g.Recalled.Start.Number > 0 || g.Start.Number > 0 {
+		m.RollbackDetector.peers.recordStart(addrB, m.Identity().Incarnation, started)
+		if g := m.RollbackDetector.Greeting(addrB); m.Admitted() || g.Recalled.Start.Number > 0 || g.Start.Number > 0 {
 			t.Errorf("it is admitted: %v, and greets with %+v", m.Admitted(), g)
 		}
 		if m.Run(t.Context()); !w.Failed() {

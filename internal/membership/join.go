@@ -12,7 +12,7 @@ import (
 )
 
 // JoinRequest is a node's request to the leader to be a member under Address.
-type Place struct {
+type JoinRequest struct {
 	Address  string
 	From     string // the member's previous address, if it has moved
 	Nonvoter bool
@@ -26,13 +26,13 @@ type Place struct {
 //   - The node is configured to join as a voter, but is a nonvoter. An earlier request may have
 //     been interrupted. This excludes standbys, which are nonvoters because of the placement
 //     policy.
-func startupJoinRequest(c Config, joining bool, movedFrom string, movedNonvoter, standby bool, members statemachine.Members) (Place, bool) {
+func startupJoinRequest(c Config, joining bool, movedFrom string, movedNonvoter, standby bool, members statemachine.Members) (JoinRequest, bool) {
 	if movedFrom != "" {
-		return Place{Address: c.Address, From: movedFrom, Nonvoter: movedNonvoter}, true
+		return JoinRequest{Address: c.Address, From: movedFrom, Nonvoter: movedNonvoter}, true
 	}
 	self, member := members.Find(c.Address)
 	promotable := member && !self.Voter && !c.Nonvoter && !standby
-	return Place{Address: c.Address, Nonvoter: c.Nonvoter}, c.joins() && (joining || promotable)
+	return JoinRequest{Address: c.Address, Nonvoter: c.Nonvoter}, c.joins() && (joining || promotable)
 }
 
 // requestJoin retries the node's join request until a leader grants it. If no request is needed at
@@ -45,12 +45,12 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 		select {
 		case <-m.joins:
 			m.setJoinGranted(false)
-			request = Place{Address: m.config.Address, Nonvoter: m.config.Nonvoter}
+			request = JoinRequest{Address: m.config.Address, Nonvoter: m.config.Nonvoter}
 		case <-ctx.Done():
 			return
 		}
 	}
-	var reminder Reminder
+	var reminder WaitLogLimiter
 	for try := 0; ; try++ {
 		err := m.sendJoinRequest(ctx, request)
 		if err != nil && (m.leaving.Load() || ctx.Err() != nil) {
@@ -92,12 +92,12 @@ func (m *Bootstrapper) Incomplete() error {
 	return nil
 }
 
-func (m *Bootstrapper) sendJoinRequest(ctx context.Context, p Place) error {
+func (m *Bootstrapper) sendJoinRequest(ctx context.Context, p JoinRequest) error {
 	answers, refused := m.ask(ctx)
 	i := slices.IndexFunc(answers, func(h Hello) bool { return h.Leader != "" })
 	switch {
 	case i >= 0:
-		err := m.config.Network.Place(ctx, answers[i].Leader, p)
+		err := m.config.Network.RequestJoin(ctx, answers[i].Leader, p)
 		if errors.Is(err, errs.ErrUnreachable) && !errors.Is(err, errs.ErrNoLeader) && !errors.Is(err, errs.ErrPeerRefused) {
 			return &dialBackError{leader: answers[i].Leader, self: p.Address, cause: err}
 		}

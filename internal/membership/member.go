@@ -119,7 +119,7 @@ type Network interface {
 	// Admit and RequestJoin send a request to a leader. [errs.ErrNoLeader] means that the receiver
 	// is no longer the leader.
 	Admit(ctx context.Context, leader string, p Process) (storage.Position, error)
-	Place(ctx context.Context, leader string, p Place) error
+	RequestJoin(ctx context.Context, leader string, p JoinRequest) error
 }
 
 // Node receives the membership events of the local node.
@@ -141,8 +141,8 @@ type Node interface {
 // Member manages this node's own membership, from its first start until its removal. It is safe for
 // concurrent use.
 type Member struct {
-	Joining *Bootstrapper
-	Copies  *RollbackDetector
+	Bootstrapper     *Bootstrapper
+	RollbackDetector *RollbackDetector
 
 	config    Config
 	admission *admission
@@ -164,9 +164,9 @@ func (m *Member) Run(ctx context.Context) {
 		m.config.Node.Diverged(at)
 		return
 	}
-	m.Joining.warnAlone()
+	m.Bootstrapper.warnAlone()
 	var loops sync.WaitGroup
-	for _, loop := range []func(context.Context){m.Joining.form, m.Joining.requestJoin, m.watchStatus, m.Copies.watchSuspicions, m.Copies.watchRollback, m.Joining.watchClusters, m.Joining.watchPeersWithoutID} {
+	for _, loop := range []func(context.Context){m.Bootstrapper.form, m.Bootstrapper.requestJoin, m.watchStatus, m.RollbackDetector.watchSuspicions, m.RollbackDetector.watchRollback, m.Bootstrapper.watchClusters, m.Bootstrapper.watchPeersWithoutID} {
 		loops.Go(func() { loop(ctx) })
 	}
 	loops.Wait()
@@ -176,19 +176,19 @@ func (m *Member) Run(ctx context.Context) {
 func (m *Member) Hello() Hello {
 	servers := m.config.Raft.Servers()
 	members := addresses(servers)
-	if len(members) == 0 && m.Joining.role.Load() == roleBootstrap {
-		members = m.Joining.initialMembers()
+	if len(members) == 0 && m.Bootstrapper.role.Load() == roleBootstrap {
+		members = m.Bootstrapper.initialMembers()
 	}
 	slices.Sort(members)
 	return Hello{
 		Address: m.config.Address, Incarnation: m.Identity().Incarnation,
-		Initial: m.Joining.initialMembers(), Members: members, Voters: voters(servers),
+		Initial: m.Bootstrapper.initialMembers(), Members: members, Voters: voters(servers),
 		Cluster: m.config.Cluster.Known(), Established: m.Established(), Leader: m.config.Raft.Leader(),
 		Waiting: m.Waiting(), MovedFrom: m.movedFrom(), Start: m.admittedStart(),
 		Level: m.config.Level, Version: m.config.Version,
 		Region: m.config.Region, Zone: m.config.Zone,
-		Expect: m.config.Expect, Agreed: m.Joining.agreed.Load(),
-		Serves: m.Joining.serves.Load() && isOnly(m.config.Address, members), YieldsTo: m.config.Directory.Identity().YieldsTo,
+		Expect: m.config.Expect, Agreed: m.Bootstrapper.agreed.Load(),
+		Serves: m.Bootstrapper.serves.Load() && isOnly(m.config.Address, members), YieldsTo: m.config.Directory.Identity().YieldsTo,
 	}
 }
 
@@ -207,7 +207,7 @@ func (m *Member) Identity() wire.Identity { return m.admission.identity() }
 func (m *Member) Admitted() bool { return m.admission.isGranted() }
 
 // Waiting reports whether the node waits to be added to a cluster.
-func (m *Member) Waiting() bool { return m.Joining.joining.Load() && !m.Admitted() }
+func (m *Member) Waiting() bool { return m.Bootstrapper.joining.Load() && !m.Admitted() }
 
 // RolledBack reports whether the data directory was rolled back, and the node has not been
 // readmitted yet.

@@ -46,7 +46,7 @@ type world struct {
 	admits       int               // number of admission requests
 	refused      error             // the error for admission requests, if any
 	full         bool              // identity updates fail with a full disk
-	joinRequests []Place           // join requests received
+	joinRequests []JoinRequest     // join requests received
 	refusal      error             // the error for join requests
 	updating     func()            // called before each change of identity; may be nil
 	warnings     []error
@@ -237,7 +237,7 @@ func (n worldNetwork) Admit(context.Context, string, Process) (entry storage.Pos
 	return entry, nil
 }
 
-func (n worldNetwork) Place(_ context.Context, _ string, p Place) error {
+func (n worldNetwork) RequestJoin(_ context.Context, _ string, p JoinRequest) error {
 	return locked(n.world, func() error { n.joinRequests = append(n.joinRequests, p); return n.refusal })
 }
 
@@ -275,7 +275,7 @@ func TestSingleNodeLifecycle(t *testing.T) {
 		}},
 		{"it sends a join request", Config{Join: threeAddrs[1:2]}, func(w *world) {
 			w.hellos[addrB] = follower()
-		}, func(_ *Member, w *world) bool { return slices.Equal(w.joinRequests, []Place{{Address: addrA}}) }},
+		}, func(_ *Member, w *world) bool { return slices.Equal(w.joinRequests, []JoinRequest{{Address: addrA}}) }},
 		{"it stops when it was removed", founders, func(w *world) {
 			w.hasLog(3)
 			w.hellos[addrB], w.status = follower(), Status{Index: 20}
@@ -329,8 +329,8 @@ func TestWarningsOfRefusedNode(t *testing.T) {
 		w.hellos[addrB], w.refusal = follower(), errs.ErrPeerRefused
 		m := w.open(Config{Join: threeAddrs[1:2]})
 		w.run(m, sameReasonEvery+time.Minute)
-		if len(w.joinRequests) < 100 || len(w.warnings) != 2 || !errors.Is(m.Joining.Problem(), errs.ErrPeerRefused) {
-			t.Errorf("asked %d times, it warned %d times, the last time of %v", len(w.joinRequests), len(w.warnings), m.Joining.Problem())
+		if len(w.joinRequests) < 100 || len(w.warnings) != 2 || !errors.Is(m.Bootstrapper.Problem(), errs.ErrPeerRefused) {
+			t.Errorf("asked %d times, it warned %d times, the last time of %v", len(w.joinRequests), len(w.warnings), m.Bootstrapper.Problem())
 		}
 	})
 }
@@ -369,7 +369,7 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 					t.Errorf("%s: it could be readmitted as what it was", test.name)
 				}
 			}
-			m.Copies.PeerConnected(addrB, rpc.Self{ClusterID: wire.ClusterID{1}}, wire.Greeting{
+			m.RollbackDetector.PeerConnected(addrB, rpc.Self{ClusterID: wire.ClusterID{1}}, wire.Greeting{
 				Start: started, Recalled: wire.Progress{Incarnation: before.Incarnation, Start: m.thisStart, Term: 1, Index: test.remembered},
 			}, true)
 			if test.committed == 0 && test.remembered > 3 && len(test.servers) > 1 && m.Permit(&raft.AppendEntriesRequest{Term: 9}) == nil {
@@ -377,7 +377,7 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			m.Copies.watchSuspicions(ctx)
+			m.RollbackDetector.watchSuspicions(ctx)
 			if (m.Permit(&raft.AppendEntriesRequest{Term: 9}) == nil) != test.takesPart {
 				t.Errorf("%s: does it take part? %v", test.name, m.Permit(&raft.AppendEntriesRequest{Term: 9}))
 			}
@@ -398,7 +398,7 @@ func TestRefusedRolledBackNode(t *testing.T) {
 		w.hellos[addrB], w.status, w.refused = follower(), Status{Member: true, Index: 20}, errs.ErrPeerRefused
 		m := w.open(Config{Peers: threeAddrs[1:]})
 		w.run(m, 20*time.Second)
-		if err := m.Joining.Problem(); !errors.Is(err, errs.ErrPeerRefused) || !errors.Is(err, errs.ErrRolledBack) || len(w.warnings) != 1 {
+		if err := m.Bootstrapper.Problem(); !errors.Is(err, errs.ErrPeerRefused) || !errors.Is(err, errs.ErrRolledBack) || len(w.warnings) != 1 {
 			t.Errorf("it reports %v, and has warned of %v", err, w.warnings)
 		}
 	})

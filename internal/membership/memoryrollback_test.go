@@ -37,7 +37,7 @@ func TestMemoryRollback(t *testing.T) {
 			w.commit, w.identity.ClusterID, w.leader = 3, wire.ClusterID{1}.String(), test.leader
 			m := w.open(Config{Peers: threeAddrs[1:]})
 			for _, r := range test.reports {
-				m.Copies.PeerConnected(addrB, rpc.Self{ClusterID: wire.ClusterID{1}}, wire.Greeting{
+				m.RollbackDetector.PeerConnected(addrB, rpc.Self{ClusterID: wire.ClusterID{1}}, wire.Greeting{
 					Recalled: wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: r.term, Index: r.index},
 				}, false)
 			}
@@ -57,11 +57,11 @@ func TestProgressOfAnOldLeader(t *testing.T) {
 		w.hasLog(3)
 		w.leader, w.heard, w.commit = addrB, 1, 3
 		m := w.open(Config{Peers: threeAddrs[1:]})
-		m.Copies.peers.recordStart(addrB, wire.Incarnation{1}, wire.Start{Number: 1})
+		m.RollbackDetector.peers.recordStart(addrB, wire.Incarnation{1}, wire.Start{Number: 1})
 		for _, term := range []uint64{1, 2} {
 			noError(t, w.log.SetTerm(term))
-			m.Copies.SaveProgress()
-			if got := m.Copies.peers.of(addrB); got.Term != 1 || got.Index != 3 {
+			m.RollbackDetector.SaveProgress()
+			if got := m.RollbackDetector.peers.of(addrB); got.Term != 1 || got.Index != 3 {
 				t.Errorf("in term %d, the progress of the leader of term 1 is %+v", term, got)
 			}
 		}

@@ -98,7 +98,7 @@ func (m *RollbackDetector) watchRollback(ctx context.Context) {
 	if m.RolledBack() {
 		signal(m.needsReadmission)
 	} else if m.hasOtherVoters() {
-		_, _ = m.Joining.ask(ctx) // the handshakes carry the recorded progress
+		_, _ = m.Bootstrapper.ask(ctx) // the handshakes carry the recorded progress
 	}
 	bound := time.After(m.stickiness)
 	tick := time.NewTimer(time.Second)
@@ -174,27 +174,27 @@ func (m *RollbackDetector) noteMatch(peer string) {
 // the node turns out to have been removed, or when ctx is done.
 func (m *RollbackDetector) seekReadmission(ctx context.Context) {
 	for try := 0; !m.Admitted(); try++ {
-		answers, _ := m.Joining.ask(ctx)
+		answers, _ := m.Bootstrapper.ask(ctx)
 		if s, err := m.statusAmong(ctx, answers, m.Identity()); err == nil && !s.Member && m.movedFrom() == "" {
 			m.Expel(errs.ErrNodeRemoved)
 			return
 		}
 		problem := quorumLost(m.Hello(), answers)
 		if problem == nil {
-			problem = m.Joining.tryAdmission(ctx, answers)
+			problem = m.Bootstrapper.tryAdmission(ctx, answers)
 		}
 		if problem != nil {
 			problem = fmt.Errorf("%w: %w", errs.ErrRolledBack, problem)
-			if m.Joining.Problem() == nil {
+			if m.Bootstrapper.Problem() == nil {
 				m.config.Node.Warn(problem, "no member can readmit this node")
 			}
 		}
-		m.Joining.report(problem, answers)
-		if m.Joining.pause(ctx, try) != nil {
+		m.Bootstrapper.report(problem, answers)
+		if m.Bootstrapper.pause(ctx, try) != nil {
 			return
 		}
 	}
-	m.Joining.report(nil, nil)
+	m.Bootstrapper.report(nil, nil)
 }
 
 // ProgressOf returns the progress that this node has recorded for another member.

@@ -33,19 +33,19 @@ func Open(c Config) (*Member, error) {
 	}
 	c.Join = join
 	m := newMember(c)
-	m.Joining.joining.Store(joining)
-	if err := m.Joining.loadList(id, empty); err != nil {
+	m.Bootstrapper.joining.Store(joining)
+	if err := m.Bootstrapper.loadList(id, empty); err != nil {
 		return nil, err
 	}
 	m.leaving.Store(id.Gone == datadir.Leaving)
-	m.Joining.usedRecently = empty || time.Since(time.Unix(id.Used, 0)).Abs() < recentUseWindow
+	m.Bootstrapper.usedRecently = empty || time.Since(time.Unix(id.Used, 0)).Abs() < recentUseWindow
 	m.admission = &admission{logReaches: m.reaches, incarnation: incarnationOf(id)}
-	m.Copies.stickiness = id.Stickiness
+	m.RollbackDetector.stickiness = id.Stickiness
 	if empty {
 		err = consensus.ForgetBootstrap(c.Log)
 	} else {
-		m.Copies.stickiness = max(m.Copies.stickiness, c.HeartbeatTimeout)
-		m.admission.noVotesUntil = time.Now().Add(m.Copies.stickiness)
+		m.RollbackDetector.stickiness = max(m.RollbackDetector.stickiness, c.HeartbeatTimeout)
+		m.admission.noVotesUntil = time.Now().Add(m.RollbackDetector.stickiness)
 	}
 	if !empty && !joining && !id.RolledBack && id.Diverged == 0 {
 		m.admission.grant(storage.Position{Index: id.AdmittedIndex, Term: id.AdmittedTerm})
@@ -53,7 +53,7 @@ func Open(c Config) (*Member, error) {
 	if empty || joining {
 		err = errors.Join(err, m.forgetMove()) // there is nothing to move
 	}
-	for _, step := range []func() error{m.beginStart, m.Copies.loadPeers, m.beginMove, m.loadClusterID} {
+	for _, step := range []func() error{m.beginStart, m.RollbackDetector.loadPeers, m.beginMove, m.loadClusterID} {
 		if err == nil {
 			err = step()
 		}
@@ -63,8 +63,8 @@ func Open(c Config) (*Member, error) {
 
 func newMember(c Config) *Member {
 	m := &Member{config: c, applied: make(chan struct{}, 1), clusterIDSet: make(chan struct{}, 1)}
-	m.Joining = &Bootstrapper{Member: m, joins: make(chan struct{}), notices: make(chan struct{}, 1), peersWithoutID: make(chan string, 1), woken: make(chan struct{})}
-	m.Copies = &RollbackDetector{Member: m, saveDue: make(chan struct{}, 1), suspected: make(chan struct{}, 1), needsReadmission: make(chan struct{}, 1)}
+	m.Bootstrapper = &Bootstrapper{Member: m, joins: make(chan struct{}), notices: make(chan struct{}, 1), peersWithoutID: make(chan string, 1), woken: make(chan struct{})}
+	m.RollbackDetector = &RollbackDetector{Member: m, saveDue: make(chan struct{}, 1), suspected: make(chan struct{}, 1), needsReadmission: make(chan struct{}, 1)}
 	return m
 }
 

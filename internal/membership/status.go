@@ -49,7 +49,7 @@ func (m *Member) watchStatus(ctx context.Context) {
 		select {
 		case <-m.applied:
 			m.checkState()
-		case <-m.Joining.notices:
+		case <-m.Bootstrapper.notices:
 			ask = true
 		case <-ticker.C:
 			m.forgetLeaving()
@@ -69,15 +69,15 @@ func (m *Member) checkState() {
 	m.finishMove()
 	me, members := m.Identity(), m.config.State.Members()
 	_, member := members.Find(m.config.Address)
-	m.check(me, Status{member, m.Copies.replacedInState(m.config.Address, me), members.Index})
+	m.check(me, Status{member, m.RollbackDetector.replacedInState(m.config.Address, me), members.Index})
 }
 
 // checkWithPeers asks another node for this node's status, and checks it.
 func (m *Member) checkWithPeers(ctx context.Context) {
-	answers, _ := m.Joining.ask(ctx)
-	m.Joining.mu.Lock()
-	m.Joining.answers, m.Joining.answered = answers, time.Now()
-	m.Joining.mu.Unlock()
+	answers, _ := m.Bootstrapper.ask(ctx)
+	m.Bootstrapper.mu.Lock()
+	m.Bootstrapper.answers, m.Bootstrapper.answered = answers, time.Now()
+	m.Bootstrapper.mu.Unlock()
 	me := m.Identity()
 	s, err := m.statusAmong(ctx, answers, me)
 	if err != nil {
@@ -130,7 +130,7 @@ func (m *Member) StatusOf(ctx context.Context, p Process) (Status, error) {
 		return Status{}, err
 	}
 	_, member := m.config.State.Members().Find(p.Address)
-	return Status{Member: member, Replaced: m.Copies.replacedInState(p.Address, p.Identity), Index: index}, nil
+	return Status{Member: member, Replaced: m.RollbackDetector.replacedInState(p.Address, p.Identity), Index: index}, nil
 }
 
 // Expel stops a node that is no longer a member. why is [errs.ErrNodeRemoved] or

@@ -264,24 +264,24 @@ const (
 
 // WaitLogLimiter rate-limits log messages about why a node is waiting. The zero value is ready for
 // use.
-type Reminder struct {
+type WaitLogLimiter struct {
 	last string
 	at   time.Time
 }
 
 // Due reports whether reason should be logged now. If so, Due records it as logged.
-func (r *Reminder) Due(reason string) bool {
+func (r *WaitLogLimiter) Due(reason string) bool {
 	since := time.Since(r.at)
 	due := r.last == "" || since >= sameReasonEvery || since >= newReasonEvery && reason != r.last
 	if due {
-		*r = Reminder{reason, time.Now()}
+		*r = WaitLogLimiter{reason, time.Now()}
 	}
 	return due
 }
 
 // Stop resets the limiter, and reports whether any reason was logged.
-func (r *Reminder) Stop() (logged bool) {
+func (r *WaitLogLimiter) Stop() (logged bool) {
 	logged = r.last != ""
-	*r = Reminder{}
+	*r = WaitLogLimiter{}
 	return logged
 }

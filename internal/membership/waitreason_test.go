@@ -103,7 +103,7 @@ func TestWaitingFor(t *testing.T) {
 // The same reason is logged again after ten minutes, and a new reason after ten seconds.
 func TestWaitLogLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r Reminder
+		var r WaitLogLimiter
 		for _, step := range []struct {
 			after  time.Duration
 			reason string

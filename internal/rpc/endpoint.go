@@ -91,16 +91,16 @@ type Transport interface {
 
 // Services are the handlers for inbound connections. They are called concurrently.
 type Services struct {
-	Node     wire.Handler                        // serves requests from other nodes
-	Client   func(Guest) (wire.Config, Session)  // sets up a new client connection
-	Snapshot func(from string, c net.Conn) error // receives a snapshot from another node
-	Repair   func(from string, c net.Conn) error // sends the state to a member under repair
-	Token    func(token string) error            // returns nil for a valid token, or ErrToken
-	Guarded  func() bool                         // whether members must use TLS despite AllowPlain
+	Node     wire.Handler                            // serves requests from other nodes
+	Client   func(ClientInfo) (wire.Config, Session) // sets up a new client connection
+	Snapshot func(from string, c net.Conn) error     // receives a snapshot from another node
+	Repair   func(from string, c net.Conn) error     // sends the state to a member under repair
+	Token    func(token string) error                // returns nil for a valid token, or ErrToken
+	Guarded  func() bool                             // whether members must use TLS despite AllowPlain
 }
 
 // ClientInfo holds the credentials of a client that has connected.
-type Guest struct {
+type ClientInfo struct {
 	Token, As string           // see wire.Preface
 	Secured   *secure.Accepted // nil for a node without TLS
 }
@@ -260,7 +260,7 @@ func (e *Endpoint) handle(t *trackedConn, secured *secure.Accepted, p wire.Prefa
 	case wire.KindRPC:
 		e.serve(t, wire.Config{Handler: e.config.Services.Node, Budget: e.memory.NewShare()}, func() {})
 	case wire.KindClient:
-		cfg, session := e.config.Services.Client(Guest{p.Token, p.As, secured})
+		cfg, session := e.config.Services.Client(ClientInfo{p.Token, p.As, secured})
 		e.port.clients.serve(t, session.Idle)
 		e.serve(t, cfg, session.Close)
 	case wire.KindSnapshot:

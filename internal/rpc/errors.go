@@ -30,7 +30,7 @@ func (e notConnected) Unwrap() error { return e.error }
 // NotListening reports whether a dial failed because no process listens at the address, the host
 // name is unknown, or the node is starting. All of these are normal while a machine or a node
 // starts.
-func NobodyThere(err error) bool {
+func NotListening(err error) bool {
 	_, ok := errors.AsType[notConnected](err)
 	return ok && !errors.Is(err, fs.ErrPermission)
 }
@@ -38,7 +38,7 @@ func NobodyThere(err error) bool {
 // Unresponsive reports whether a request timed out, or its connection was closed without a reply.
 // The node may be suspended, overloaded or shutting down, a proxy may hold the port of a starting
 // node, or the DNS lookup may still be running.
-func Silent(err error) bool {
+func Unresponsive(err error) bool {
 	return slices.ContainsFunc([]error{
 		context.DeadlineExceeded, os.ErrDeadlineExceeded, wire.ErrConnLost, io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE,
 	}, func(sign error) bool { return errors.Is(err, sign) })

@@ -37,7 +37,7 @@ type idleClosingConn struct {
 
 // DialIdleClosing opens a Raft connection with dial. The connection closes itself after the
 // duration idle without traffic, and redials when raft starts the next request.
-func DialResting(idle time.Duration, dial func() (net.Conn, error)) (net.Conn, error) {
+func DialIdleClosing(idle time.Duration, dial func() (net.Conn, error)) (net.Conn, error) {
 	c, err := dial()
 	if err != nil {
 		return nil, err

@@ -81,7 +81,7 @@ func newPostOf(t *testing.T, network *memnet.Network, addr string, idle time.Dur
 		Address: addr, Listener: l, Transport: p.seen.Around(host), Timeout: time.Second, Silence: 2 * idle, Node: n, Observe: p.record,
 		Services: Services{
 			Node:     serve,
-			Client:   func(Guest) (wire.Config, Session) { return wire.Config{Handler: serve}, noSession{} },
+			Client:   func(ClientInfo) (wire.Config, Session) { return wire.Config{Handler: serve}, noSession{} },
 			Snapshot: func(string, net.Conn) error { return nil },
 		},
 	})

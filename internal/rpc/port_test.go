@@ -31,7 +31,7 @@ func shared(t *testing.T, network *memnet.Network, groups ...string) map[string]
 		}
 		e := New(Config{
 			Address: at, Port: port, Transport: host, Timeout: time.Second, Node: &someNode{},
-			Services: Services{Client: func(Guest) (wire.Config, Session) { return wire.Config{Handler: echo}, noSession{} }, Node: echo},
+			Services: Services{Client: func(ClientInfo) (wire.Config, Session) { return wire.Config{Handler: echo}, noSession{} }, Node: echo},
 		})
 		e.Serve()
 		nodes[group] = e
@@ -75,12 +75,12 @@ func TestPortPassesConnectionsToGroups(t *testing.T) {
 		}
 		noError(t, nodes["a"].Close())
 		synctest.Wait()
-		if err := call(addrA + "/http-path/a"); !errors.Is(err, errs.ErrUnreachable) || NobodyThere(err) {
+		if err := call(addrA + "/http-path/a"); !errors.Is(err, errs.ErrUnreachable) || NotListening(err) {
 			t.Errorf("after it was closed: %v", err)
 		}
 		nodes["b"].port.Expect("a")
 		time.Sleep(time.Second)
-		if err := call(addrA + "/http-path/a"); !errors.Is(err, errs.ErrUnreachable) || !NobodyThere(err) {
+		if err := call(addrA + "/http-path/a"); !errors.Is(err, errs.ErrUnreachable) || !NotListening(err) {
 			t.Errorf("while it starts: %v", err)
 		}
 		noError(t, call(addrA+"/http-path/b"))

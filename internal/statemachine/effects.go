@@ -86,7 +86,7 @@ func dropPositions(writes []command.Write, b []byte) error {
 // ClearSkippedWrites takes the writes of the applied log entry at index, and zeroes those that had
 // no effect. The other writes keep their positions. known is false if the entry is older than
 // HistoryLength, so that its record may be gone.
-func (m *Machine) Effective(index uint64, writes []command.Write) (known bool, err error) {
+func (m *Machine) ClearSkippedWrites(index uint64, writes []command.Write) (known bool, err error) {
 	if index <= m.lastSkipped.Load() { // avoids a read for most entries; watches call this for every entry
 		err = m.Read(func(store *storage.Store) error {
 			data, found, err := store.NoEffect(index)

@@ -55,7 +55,7 @@ func TestClearSkippedWrites(t *testing.T) {
 		for _, e := range log {
 			c, err := command.Decode(e.Data)
 			noError(t, err)
-			known, err := m.Effective(e.Index, c.Writes)
+			known, err := m.ClearSkippedWrites(e.Index, c.Writes)
 			noError(t, err)
 			if !known {
 				t.Fatal(e.Index, " is forgotten")
@@ -97,7 +97,7 @@ func TestOldSkippedWriteRecordsAreDeleted(t *testing.T) {
 		{HistoryLength + 1, 2, true}, {HistoryLength + 2, 1, false}, {HistoryLength + 3, 0, false},
 	} {
 		m.results(t, registerEntry(test.index))
-		known, err := m.Effective(2, []command.Write{failing})
+		known, err := m.ClearSkippedWrites(2, []command.Write{failing})
 		noError(t, err)
 		if got := records(); len(got) != test.left || known != test.known {
 			t.Errorf("at %d: records of %d, known %t", test.index, got, known)

@@ -165,7 +165,7 @@ func summary(r command.Result) string {
 	if r.Status == command.StatusNoSession {
 		return "no session"
 	}
-	if r.Status == command.StatusNoRoom {
+	if r.Status == command.StatusTooManySessions {
 		return "no room"
 	}
 	var words []string

@@ -33,10 +33,10 @@ func (m *Machine) HasSession(id uint64) bool {
 	return err != nil || applied-min(applied, s.LastIndex) <= SessionLife
 }
 
-// SilentSessions returns commands that close the sessions that have been idle since a log index,
+// CloseIdleCommands returns commands that close the sessions that have been idle since a log index,
 // least recently used first. The parameter most limits the number of commands, and keep is the
 // number of sessions that must remain. The cost does not depend on the total number of sessions.
-func (m *Machine) SilentSessions(index uint64, keep, most int) (ends [][]byte) {
+func (m *Machine) CloseIdleCommands(index uint64, keep, most int) (ends [][]byte) {
 	return m.sessions.CloseIdleCommands(index, keep, most)
 }
 
@@ -50,7 +50,7 @@ func (b *batch) register(c *command.Command, index uint64) command.Result {
 	if sessions.Len() >= MaxSessions {
 		id, last, _ := sessions.Oldest()
 		if index-last <= minSessionIdle {
-			return command.Result{Index: index, Status: command.StatusNoRoom}
+			return command.Result{Index: index, Status: command.StatusTooManySessions}
 		}
 		b.deleteSession(id)
 	}

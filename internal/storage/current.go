@@ -53,7 +53,7 @@ func CurrentState(root Root) (string, error) {
 	}
 	current, err := root.Current()
 	damaged := func(format string, args ...any) error {
-		return &DamageError{root.Place(CurrentFile), fmt.Errorf(format, args...)}
+		return &DamageError{root.Path(CurrentFile), fmt.Errorf(format, args...)}
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && len(states) == 0:

@@ -222,8 +222,8 @@ func TestOpenReadOnly(t *testing.T) {
 	if got, err := userContent(s); err != nil || !maps.Equal(got, content) {
 		t.Errorf("%d keys, %v, want %d", len(got), err, len(content))
 	}
-	if err := s.VerifyTables(t.Context(), func(err error) { t.Error(err) }); err != nil || len(s.Cut()) > 0 {
-		t.Error(err, s.Cut())
+	if err := s.VerifyTables(t.Context(), func(err error) { t.Error(err) }); err != nil || len(s.TruncatedFiles()) > 0 {
+		t.Error(err, s.TruncatedFiles())
 	}
 	var b Batch
 	b.Put([]byte("k"), nil, 1)
@@ -389,7 +389,7 @@ func TestCorruptCurrentOrManifest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if cut := s.Cut(); len(cut) != 1 {
+	if cut := s.TruncatedFiles(); len(cut) != 1 {
 		t.Errorf("cut: %v", cut)
 	} else {
 		wantNamed(t, cut[0], manifest)

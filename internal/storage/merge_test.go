@@ -98,7 +98,7 @@ func TestCompactionsEndDuringALoad(t *testing.T) {
 						b.Put(fmt.Appendf(nil, "k/%016x", i*0x9e3779b97f4a7c15), make([]byte, 4<<10), i)
 					})
 					if test.paced {
-						s.Pace(t.Context(), true, time.Second)
+						s.Throttle(t.Context(), true, time.Second)
 					}
 					select {
 					case err := <-ended:

@@ -137,7 +137,7 @@ func (w *subject) open() error {
 		return err
 	}
 	w.stores = []*Store{w.live}
-	return errors.Join(w.live.Cut()...)
+	return errors.Join(w.live.TruncatedFiles()...)
 }
 
 func (w *subject) newName() string {
@@ -346,7 +346,7 @@ func (w *subject) inspect() error {
 	if err != nil {
 		return err
 	}
-	s, err := OpenReadOnly(w.root.Place(name), w.options())
+	s, err := OpenReadOnly(w.root.Path(name), w.options())
 	if err != nil {
 		return err
 	}

@@ -31,7 +31,7 @@ type Root interface {
 	// store may be current.
 	SetCurrent(name string) error
 	// Path returns the path of a file or store, for messages.
-	Place(name string) string
+	Path(name string) string
 	// Free returns the free space on the disk in bytes, if that is known.
 	Free() (bytes int64, known bool)
 }
@@ -65,7 +65,7 @@ func NewDirRoot(path string) (Root, error) {
 	return dirRoot(path), os.MkdirAll(path, 0o700)
 }
 
-func (r dirRoot) Place(name string) string { return filepath.Join(string(r), name) }
+func (r dirRoot) Path(name string) string { return filepath.Join(string(r), name) }
 
 func (r dirRoot) Free() (int64, bool) { return datadir.FreeSpace(string(r)) }
 
@@ -83,11 +83,11 @@ func (r dirRoot) List() ([]string, error) {
 	return states, nil
 }
 
-func (r dirRoot) Open(name string) (Files, error) { return openDirFiles(r.Place(name)) }
-func (r dirRoot) Remove(name string) error        { return os.RemoveAll(r.Place(name)) }
+func (r dirRoot) Open(name string) (Files, error) { return openDirFiles(r.Path(name)) }
+func (r dirRoot) Remove(name string) error        { return os.RemoveAll(r.Path(name)) }
 
 func (r dirRoot) Current() (string, error) {
-	name, err := os.ReadFile(r.Place(CurrentFile))
+	name, err := os.ReadFile(r.Path(CurrentFile))
 	return strings.TrimSpace(string(name)), err
 }
 
@@ -96,7 +96,7 @@ func (r dirRoot) SetCurrent(name string) error {
 	if err := datadir.SyncDir(string(r)); err != nil {
 		return err
 	}
-	return datadir.WriteFileAtomic(r.Place(CurrentFile), []byte(name))
+	return datadir.WriteFileAtomic(r.Path(CurrentFile), []byte(name))
 }
 
 // dirFiles implements [Files] for a directory.
@@ -176,8 +176,8 @@ type memoryRoot struct {
 // NewMemoryRoot returns an empty root in memory.
 func NewMemoryRoot() Root { return &memoryRoot{} }
 
-func (*memoryRoot) Place(name string) string { return name }
-func (*memoryRoot) Free() (int64, bool)      { return 0, false }
+func (*memoryRoot) Path(name string) string { return name }
+func (*memoryRoot) Free() (int64, bool)     { return 0, false }
 
 func (*memoryRoot) List() ([]string, error)    { return nil, nil }
 func (*memoryRoot) Open(string) (Files, error) { return newMemoryFiles(), nil }

@@ -79,11 +79,11 @@ type view interface {
 func Open(root Root, name string, o *opt.Options) (*Store, error) {
 	files, err := root.Open(name)
 	if err != nil {
-		return nil, fmt.Errorf("open state %s: %w", root.Place(name), err)
+		return nil, fmt.Errorf("open state %s: %w", root.Path(name), err)
 	}
-	s, err := openFiles(files, root.Place(name), o)
+	s, err := openFiles(files, root.Path(name), o)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open state %s: %w", root.Place(name), err), files.Close())
+		return nil, errors.Join(fmt.Errorf("open state %s: %w", root.Path(name), err), files.Close())
 	}
 	s.remove, s.free = func() error { return root.Remove(name) }, root.Free
 	return s, nil
@@ -131,7 +131,7 @@ func wrap(db *leveldb.DB, files storage.Storage) *Store {
 // TruncatedFiles returns an error for each journal or manifest whose unreadable tail was ignored
 // when the store was opened. That is expected for unsynced writes after a crash; otherwise it
 // indicates corruption. The Raft log still contains the lost writes, unless it was compacted.
-func (s *Store) Cut() []error { return s.truncated }
+func (s *Store) TruncatedFiles() []error { return s.truncated }
 
 // removeOrphanManifests cleans up after a crash during the creation of a store, which leaves a
 // manifest without a CURRENT file. goleveldb would treat that as corruption. If other files such as

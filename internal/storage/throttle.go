@@ -81,7 +81,7 @@ func (p *writeThrottle) delay(tables, flushes int, leads bool, longest time.Dura
 // Throttle sleeps if compactions are falling behind the writes, for at most longest or until ctx is
 // done. The writer calls it after its writes have become visible. leads reports whether this node
 // is the leader.
-func (s *Store) Pace(ctx context.Context, leads bool, longest time.Duration) {
+func (s *Store) Throttle(ctx context.Context, leads bool, longest time.Duration) {
 	if s.throttle.written < s.throttle.interval {
 		return
 	}

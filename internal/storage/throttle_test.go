@@ -118,7 +118,7 @@ func TestThrottledWriterNeverStalls(t *testing.T) {
 			for i := range uint64(2560) {
 				begun := time.Now()
 				write(t, s, func(b *Batch) { b.Put(binary.BigEndian.AppendUint64([]byte("k"), i*0x9e3779b97f4a7c15), value, i) })
-				s.Pace(context.Background(), test.leads, time.Second)
+				s.Throttle(context.Background(), test.leads, time.Second)
 				longest = max(longest, time.Since(begun))
 			}
 			if longest > 3*max(throttlePause, table) { // a flush writes two tables

@@ -13,10 +13,10 @@ import (
 )
 
 var (
-	_ faults.Cluster     = (*Cluster)(nil)
-	_ nemesis.Wiper      = (*Cluster)(nil)
-	_ nemesis.Crowd      = (*Cluster)(nil)
-	_ nemesis.Electorate = (*Cluster)(nil)
+	_ faults.Cluster      = (*Cluster)(nil)
+	_ nemesis.Wiper       = (*Cluster)(nil)
+	_ nemesis.Resizer     = (*Cluster)(nil)
+	_ nemesis.LeaderMover = (*Cluster)(nil)
 )
 
 // Members implements nemesis.System.

@@ -42,8 +42,8 @@ func (q *Queue[T]) Put(ctx context.Context, item T) error {
 	})
 }
 
-// HasRoom reports whether Put would accept item without blocking.
-func (q *Queue[T]) HasRoom(item T) bool {
+// HasCapacity reports whether Put would accept item without blocking.
+func (q *Queue[T]) HasCapacity(item T) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.hasRoom(q.size(item))

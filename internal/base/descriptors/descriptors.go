@@ -40,11 +40,11 @@ func plan(limit int) Limits {
 
 // PerNode is the number of descriptors that each node always has open: the files of its Raft log
 // and state store, and its connections with other members.
-const Always = 20
+const PerNode = 20
 
 // TablesPerGroup returns how many table files a node may keep open if its process runs many nodes,
 // one per Raft group.
-func (l Limits) OneOfMany() int { return max(l.Tables/512, 16) }
+func (l Limits) TablesPerGroup() int { return max(l.Tables/512, 16) }
 
 // unlimited is the limit to assume if the system does not report a limit.
 const unlimited = math.MaxInt32

@@ -144,6 +144,6 @@ type alsoMatches struct{ err, also error }
 func (e *alsoMatches) Error() string   { return e.err.Error() }
 func (e *alsoMatches) Unwrap() []error { return []error{e.err, e.also} }
 
-// Ended returns the cancellation cause of a caller's context, wrapped so that it also matches
+// ContextCause returns the cancellation cause of a caller's context, wrapped so that it also matches
 // ctx.Err(). It returns nil if ctx is not done.
-func Ended(ctx context.Context) error { return MatchContext(ctx, context.Cause(ctx)) }
+func ContextCause(ctx context.Context) error { return MatchContext(ctx, context.Cause(ctx)) }

@@ -32,31 +32,31 @@ type Lane struct {
 // idleAfter is the time without foreground operations after which a lane stops throttling.
 const idleAfter = time.Second
 
-// ErrFull means that the operations waiting in a lane would exceed LaneConfig.Room.
+// ErrFull means that the operations waiting in a lane would exceed LaneConfig.MaxQueued.
 var ErrFull = errors.New("too many background or large writes are queued")
 
 // LaneConfig configures a Lane. Places is the number of slots.
 type LaneConfig struct {
-	Places int
+	Slots int
 	// Pause is how long the slots stay blocked after an operation, as a multiple of the operation's
 	// duration.
 	Pause int
-	// Patience limits how long a running operation blocks its slots. The limit is Patience times
+	// MaxHold limits how long a running operation blocks its slots. The limit is Patience times
 	// the lane's slots, or times the slots that the operation asked for if that is more. After
 	// that, the slots are released without a pause. This guarantees a minimum rate when operations
 	// are slow for another reason, such as network latency.
-	Patience time.Duration
-	// Room limits the total size of the waiting operations. One operation may always wait, whatever
+	MaxHold time.Duration
+	// MaxQueued limits the total size of the waiting operations. One operation may always wait, whatever
 	// its size.
-	Room int
-	// Late is the waiting time from which an operation is no longer followed by a pause, so that
+	MaxQueued int
+	// MaxWait is the waiting time from which an operation is no longer followed by a pause, so that
 	// the operations queued behind it can meet their deadlines. 0 disables this.
-	Late time.Duration
+	MaxWait time.Duration
 }
 
 // NewLane returns a lane.
 func NewLane(c LaneConfig) *Lane {
-	return &Lane{config: c, slots: semaphore.NewWeighted(int64(c.Places)), start: time.Now()}
+	return &Lane{config: c, slots: semaphore.NewWeighted(int64(c.Slots)), start: time.Now()}
 }
 
 // Other must be called whenever a foreground operation starts, which is any operation outside the
@@ -68,14 +68,14 @@ func (l *Lane) idle() bool {
 	return others == 0 || time.Since(l.start)-time.Duration(others) >= idleAfter
 }
 
-// Begin blocks until an operation may start. size counts towards LaneConfig.Room during the wait.
+// Begin blocks until an operation may start. size counts towards LaneConfig.MaxQueued during the wait.
 // The operation acquires the given number of slots, or all slots if the lane has fewer. The caller
 // must call end when the operation has finished. The error is ErrFull or the context's error.
 func (l *Lane) Begin(ctx context.Context, size, slots int) (end func(), err error) {
 	if l.idle() {
 		return func() {}, nil
 	}
-	taken, arrived := int64(min(slots, l.config.Places)), time.Now()
+	taken, arrived := int64(min(slots, l.config.Slots)), time.Now()
 	if err := l.wait(ctx, size, taken); err != nil {
 		return nil, err
 	}
@@ -84,9 +84,9 @@ func (l *Lane) Begin(ctx context.Context, size, slots int) (end func(), err erro
 		release()
 		return func() {}, nil
 	}
-	late := l.config.Late > 0 && time.Since(arrived) >= l.config.Late
+	late := l.config.MaxWait > 0 && time.Since(arrived) >= l.config.MaxWait
 	begun := time.Since(l.start)
-	stuck := time.AfterFunc(time.Duration(max(slots, l.config.Places))*l.config.Patience, release)
+	stuck := time.AfterFunc(time.Duration(max(slots, l.config.Slots))*l.config.MaxHold, release)
 	return func() {
 		if !stuck.Stop() {
 			return
@@ -120,7 +120,7 @@ func (l *Lane) wait(ctx context.Context, size int, slots int64) error {
 func (l *Lane) enter(size int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.waiting > 0 && l.waiting+size > l.config.Room {
+	if l.waiting > 0 && l.waiting+size > l.config.MaxQueued {
 		return false
 	}
 	l.waiting += size

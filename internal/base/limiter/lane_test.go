@@ -53,7 +53,7 @@ func others(l *Lane) (stop func()) {
 // The lane is throttled while there are foreground operations, and runs at full speed without them.
 func TestLaneYieldsToForeground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 1000})
+		l := NewLane(LaneConfig{Slots: 1, Pause: 9, MaxHold: time.Second, MaxQueued: 1000})
 		if d := run(t, l, 100); d != took {
 			t.Errorf("alone, they take %v", d)
 		}
@@ -73,7 +73,7 @@ func TestLaneYieldsToForeground(t *testing.T) {
 // has takes all of them.
 func TestLaneSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := NewLane(LaneConfig{Places: 4, Pause: 1, Patience: time.Second, Room: 1000})
+		l := NewLane(LaneConfig{Slots: 4, Pause: 1, MaxHold: time.Second, MaxQueued: 1000})
 		defer others(l)()
 		for _, c := range []struct{ places, beside int }{{1, 4}, {2, 2}, {3, 1}, {100, 1}} {
 			begun := time.Now()
@@ -102,7 +102,7 @@ func TestLaneSlots(t *testing.T) {
 // time.
 func TestLaneSkipsPauseAfterLongWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 1000, Late: 20 * took})
+		l := NewLane(LaneConfig{Slots: 1, Pause: 9, MaxHold: time.Second, MaxQueued: 1000, MaxWait: 20 * took})
 		defer others(l)()
 		if d := run(t, l, 100); d < 2*10*took+97*took || d > 3*10*took+100*took {
 			t.Errorf("they take %v", d)
@@ -113,7 +113,7 @@ func TestLaneSkipsPauseAfterLongWait(t *testing.T) {
 // A waiter gives up when its context is done, and leaves the lane unchanged.
 func TestLaneWaitIsCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 1000})
+		l := NewLane(LaneConfig{Slots: 1, Pause: 9, MaxHold: time.Second, MaxQueued: 1000})
 		defer others(l)()
 		end, err := l.Begin(t.Context(), 1, 1)
 		if err != nil {
@@ -140,7 +140,7 @@ func TestLaneWaitIsCanceled(t *testing.T) {
 // An operation that never finishes delays the next operation only for a limited time.
 func TestStuckOperationInLane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 1000})
+		l := NewLane(LaneConfig{Slots: 1, Pause: 9, MaxHold: time.Second, MaxQueued: 1000})
 		defer others(l)()
 		end, err := l.Begin(t.Context(), 1, 1)
 		if err != nil {
@@ -156,7 +156,7 @@ func TestStuckOperationInLane(t *testing.T) {
 // The total size of the waiting operations is bounded, because they use memory.
 func TestFullLane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := NewLane(LaneConfig{Places: 1, Pause: 9, Patience: time.Second, Room: 10})
+		l := NewLane(LaneConfig{Slots: 1, Pause: 9, MaxHold: time.Second, MaxQueued: 10})
 		defer others(l)()
 		end, err := l.Begin(t.Context(), 100, 1)
 		if err != nil {

@@ -27,10 +27,10 @@ type Commit struct {
 // to that entry. It distinguishes histories of equal length, for example after a cluster was rolled
 // back and accepted other writes. Hash is 0 if it is unknown, and while some members run a version
 // that cannot read it.
-type Place struct{ Index, Hash uint64 }
+type Position struct{ Index, Hash uint64 }
 
 // Position returns the position after the commit.
-func (c *Commit) Place() Place { return Place{c.Index, c.Hash} }
+func (c *Commit) Position() Position { return Position{c.Index, c.Hash} }
 
 // SetHashes sets the hashes of received commits. Members of earlier versions send no hashes.
 func SetHashes(commits []Commit, hashes []uint64) {

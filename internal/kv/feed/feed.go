@@ -91,9 +91,9 @@ func New(ctx context.Context, wg *syncutil.Group, source Source) *Feed {
 // Watchers returns the number of watchers that are not closed.
 func (f *Feed) Watchers() int { return int(f.open.Load()) }
 
-// Begun returns a channel that is signalled when the number of watchers rises from 0 to 1. The
+// FirstWatcher returns a channel that is signalled when the number of watchers rises from 0 to 1. The
 // signal may be outdated.
-func (f *Feed) Begun() <-chan struct{} { return f.begun }
+func (f *Feed) FirstWatcher() <-chan struct{} { return f.begun }
 
 // attach adds a watcher to a scanner that will read all entries that it needs. The caller holds mu.
 func (f *Feed) attach(w *Watcher) {

@@ -119,9 +119,9 @@ func (k *Keeper) Do(ctx context.Context, q Request) (r Reply, err error) {
 		}
 	case Renew:
 		r.Lease, err = t.renew(ctx, q.ID)
-	case Look:
+	case TimeToLive:
 		r.Lease, err = t.timeToLive(ctx, q.ID)
-	case End:
+	case Revoke:
 		err = t.revokeNow(ctx, q.ID)
 	case List:
 		r.Leases, err = t.list(ctx, q.ID)

@@ -222,7 +222,7 @@ func TestRenewalNeedsProof(t *testing.T) {
 		leader.mu.Lock()
 		leader.proof = cutOff
 		leader.mu.Unlock()
-		for _, q := range []Request{{Op: Renew, ID: l.ID}, {Op: Look, ID: l.ID}, {Op: Renew, ID: 1}, {Op: List}} {
+		for _, q := range []Request{{Op: Renew, ID: l.ID}, {Op: TimeToLive, ID: l.ID}, {Op: Renew, ID: 1}, {Op: List}} {
 			if _, err := leader.Do(t.Context(), q); !errors.Is(err, cutOff) {
 				t.Errorf("request %d about lease %d: %v", q.Op, q.ID, err)
 			}
@@ -277,7 +277,7 @@ func TestGivenUpEnd(t *testing.T) {
 			}
 			ctx, leave := context.WithCancel(t.Context())
 			leader.beforeWrites(leave)
-			if _, err := leader.Do(ctx, Request{Op: End, ID: l.ID}); err == nil {
+			if _, err := leader.Do(ctx, Request{Op: Revoke, ID: l.ID}); err == nil {
 				t.Error("the revocation was not abandoned")
 			}
 			leader.beforeWrites(func() {})
@@ -359,7 +359,7 @@ func TestManyKeys(t *testing.T) {
 				}
 			}
 		})
-		if _, err := leader.Do(t.Context(), Request{Op: End, ID: l.ID}); err != nil {
+		if _, err := leader.Do(t.Context(), Request{Op: Revoke, ID: l.ID}); err != nil {
 			t.Fatal(err)
 		}
 		if parts < 3 {
@@ -384,7 +384,7 @@ func TestManyKeys(t *testing.T) {
 // The revocation of a lease with many keys is abandoned halfway. The remaining keys are still
 // deleted, whichever request for the lease comes next.
 func TestInterruptedRevoke(t *testing.T) {
-	for _, then := range []Op{0, Renew, Look} {
+	for _, then := range []Op{0, Renew, TimeToLive} {
 		bubble(t, func(t *testing.T, c *cluster) {
 			leader := c.lead()
 			l := leader.do(t, Request{Op: Grant, TTL: 10 * time.Minute})
@@ -400,7 +400,7 @@ func TestInterruptedRevoke(t *testing.T) {
 					leave()
 				}
 			})
-			if _, err := leader.Do(ctx, Request{Op: End, ID: l.ID}); err == nil {
+			if _, err := leader.Do(ctx, Request{Op: Revoke, ID: l.ID}); err == nil {
 				t.Error("the revocation was not interrupted")
 			}
 			leader.beforeWrites(func() {})

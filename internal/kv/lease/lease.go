@@ -46,11 +46,11 @@ const (
 type Op uint8
 
 const (
-	Grant Op = 1 // creates a lease with the given TTL
-	Renew Op = 2 // resets the remaining time to the TTL (keep-alive)
-	Look  Op = 3 // returns the remaining time
-	End   Op = 4 // deletes the lease and its keys
-	List  Op = 5 // returns one page of the leases with IDs above ID
+	Grant      Op = 1 // creates a lease with the given TTL
+	Renew      Op = 2 // resets the remaining time to the TTL (keep-alive)
+	TimeToLive Op = 3 // returns the remaining time
+	Revoke     Op = 4 // deletes the lease and its keys
+	List       Op = 5 // returns one page of the leases with IDs above ID
 )
 
 // Request is a request to the leader.

@@ -160,8 +160,8 @@ type WatchReply struct {
 }
 
 // Position returns the position up to which the reply contains all changes.
-func (r *WatchReply) Place() feed.Place {
-	p := feed.Place{Index: r.Index}
+func (r *WatchReply) Position() feed.Position {
+	p := feed.Position{Index: r.Index}
 	if n := len(r.Hashes); n > 0 {
 		p.Hash = r.Hashes[n-1]
 	}

@@ -12,19 +12,19 @@ import (
 // advisory lock, which the protocol calls a turn. A transaction that fails to acquire the lock
 // retries without it, see internal/kv/txn/keyqueue.
 
-// TurnCalls is a semaphore for a node's or client's MethodTakeTurn requests, so that they cannot
+// LockCalls is a semaphore for a node's or client's MethodLockKey requests, so that they cannot
 // block its other requests. Further requests wait in FIFO order.
-type TurnCalls chan struct{}
+type LockCalls chan struct{}
 
-// The limits of concurrent MethodTakeTurn requests: sent by one node or client, and served for one
+// The limits of concurrent MethodLockKey requests: sent by one node or client, and served for one
 // client connection.
 const (
-	MaxTurnCalls     = 256
-	MaxTurnCallsEach = MaxTurnCalls / 8
+	MaxLockCalls     = 256
+	MaxLockCallsEach = MaxLockCalls / 8
 )
 
 // Take acquires a slot, calls wait, and releases the slot.
-func (c TurnCalls) Take(ctx context.Context, wait func() (id uint64, err error)) (id uint64, err error) {
+func (c LockCalls) Take(ctx context.Context, wait func() (id uint64, err error)) (id uint64, err error) {
 	select {
 	case c <- struct{}{}:
 		defer func() { <-c }()
@@ -34,11 +34,11 @@ func (c TurnCalls) Take(ctx context.Context, wait func() (id uint64, err error))
 	return wait()
 }
 
-// EncodeTurn encodes the ID that MethodTakeTurn returns.
-func EncodeTurn(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
+// EncodeLockID encodes the ID that MethodLockKey returns.
+func EncodeLockID(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
 
-// DecodeTurn returns the id in a reply to MethodTakeTurn, or in a request of MethodEndTurn.
-func DecodeTurn(reply []byte, err error) (id uint64, _ error) {
+// DecodeLockID returns the id in a reply to MethodLockKey, or in a request of MethodUnlockKey.
+func DecodeLockID(reply []byte, err error) (id uint64, _ error) {
 	if err == nil && len(reply) != 8 {
 		err = ErrMalformed
 	}

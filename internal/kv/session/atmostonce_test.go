@@ -115,7 +115,7 @@ func (c *chaos) forgetSessions() { c.index += statemachine.SessionLife + 1 }
 
 // endSessions closes all sessions, even if their writers have commands in flight.
 func (c *chaos) endSessions() {
-	for _, end := range c.m.SilentSessions(c.index, 0, statemachine.MaxSessions) {
+	for _, end := range c.m.CloseIdleCommands(c.index, 0, statemachine.MaxSessions) {
 		c.apply(end)
 	}
 }

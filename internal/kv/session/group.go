@@ -44,7 +44,7 @@ func (w *Writer) send(g *group) {
 		g.lastErr = BetterError(g.lastErr, err)
 		last := g.lastErr
 		w.mu.Unlock()
-		if errors.Is(err, errs.ErrTooManyWriters) || errors.Is(err, errs.ErrNoSpace) || Useless(err) {
+		if errors.Is(err, errs.ErrTooManyWriters) || errors.Is(err, errs.ErrNoSpace) || IsPermanent(err) {
 			w.fail(g, err)
 			return
 		}
@@ -69,7 +69,7 @@ func (w *Writer) attempt(g *group) error {
 		w.withdraw(g)
 		w.split(g, err)
 		return nil
-	case (errors.Is(err, errs.ErrNotApplied) || Useless(err)) && !again:
+	case (errors.Is(err, errs.ErrNotApplied) || IsPermanent(err)) && !again:
 		w.withdraw(g)
 		return err
 	default:

@@ -12,10 +12,10 @@ import (
 type Table interface {
 	// Applied returns the index of the last log entry that was applied.
 	Applied() uint64
-	// SilentSessions returns commands that close the sessions which have been idle since a log
+	// CloseIdleCommands returns commands that close the sessions which have been idle since a log
 	// index, oldest first. It leaves at least keep sessions open, and returns no more than most
 	// commands.
-	SilentSessions(index uint64, keep, most int) (ends [][]byte)
+	CloseIdleCommands(index uint64, keep, most int) (ends [][]byte)
 }
 
 // A writer that exits without closing its session leaks the session. When the session table fills
@@ -44,7 +44,7 @@ func ExpireIdle(ctx context.Context, table Table, capacity int, propose func(ctx
 		if at < 0 {
 			return nil
 		}
-		return table.SilentSessions(applied[at], keep, maxExpireBatch)
+		return table.CloseIdleCommands(applied[at], keep, maxExpireBatch)
 	}
 	for range syncutil.Every(ctx, idleCheckInterval) {
 		applied = append(applied, table.Applied())

@@ -24,7 +24,7 @@ func (t *table) Applied() uint64 {
 	return t.applied
 }
 
-func (t *table) SilentSessions(index uint64, keep, most int) [][]byte {
+func (t *table) CloseIdleCommands(index uint64, keep, most int) [][]byte {
 	return t.sessions.CloseIdleCommands(index, keep, most)
 }
 

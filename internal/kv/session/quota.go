@@ -15,7 +15,7 @@ const MaxOpened = 16
 // ConnQuota limits the sessions that are opened over one client connection, so that a single client
 // cannot fill the cluster's session table. The zero value is ready to use. It is safe for
 // concurrent use.
-type Opened struct {
+type ConnQuota struct {
 	mu      sync.Mutex
 	opening int
 	ids     []uint64
@@ -24,7 +24,7 @@ type Opened struct {
 // Begin reserves a slot for a new session, or returns ErrTooManyWriters. The caller must call done
 // with the session's ID, or with 0 if no session was opened. exists reports whether the state
 // machine still has a session; the slots of other sessions are freed.
-func (o *Opened) Begin(exists func(id uint64) bool) (done func(id uint64), err error) {
+func (o *ConnQuota) Begin(exists func(id uint64) bool) (done func(id uint64), err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.ids = slices.DeleteFunc(o.ids, func(id uint64) bool { return !exists(id) })

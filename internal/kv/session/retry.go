@@ -154,6 +154,6 @@ func (es nodeErrors) Unwrap() []error {
 
 // IsPermanent reports whether an attempt certainly had no effect, and a retry would fail in the
 // same way at any node.
-func Useless(err error) bool {
+func IsPermanent(err error) bool {
 	return errors.Is(err, errs.ErrDenied) || errors.Is(err, errs.ErrOtherCluster)
 }

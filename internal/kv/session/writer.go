@@ -252,7 +252,7 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	switch {
 	case err != nil:
 		return 0, err
-	case res.Status == command.StatusNoRoom:
+	case res.Status == command.StatusTooManySessions:
 		return 0, errs.ErrTooManyWriters
 	case res.Status == command.StatusDenied:
 		return 0, errs.WithCause(errs.ErrDenied, errors.New("the caller has no role with any right"))

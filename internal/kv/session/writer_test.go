@@ -503,7 +503,7 @@ func TestRetriesBackOff(t *testing.T) {
 func TestErrTooManyWriters(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		w := p.write("a")
-		p.next().reply(command.Result{Index: 7, Status: command.StatusNoRoom}, nil)
+		p.next().reply(command.Result{Index: 7, Status: command.StatusTooManySessions}, nil)
 		w.gets(0, errs.ErrNotApplied, errs.ErrTooManyWriters)
 		w = p.write("b")
 		p.opens(8)

@@ -13,33 +13,33 @@ import (
 
 // Queue gives access to the leader's per-key lock queues, see package keyqueue.
 type Queue interface {
-	// TakeTurn blocks until the caller holds the advisory lock for a key name. EndTurn releases the
+	// LockKey blocks until the caller holds the advisory lock for a key name. EndTurn releases the
 	// lock.
-	TakeTurn(ctx context.Context, name []byte) (id uint64, err error)
-	EndTurn(ctx context.Context, id uint64)
+	LockKey(ctx context.Context, name []byte) (id uint64, err error)
+	UnlockKey(ctx context.Context, id uint64)
 }
 
 // RetryLock is an advisory per-key lock that a transaction takes after a conflict, so that it can
 // retry without competing with other retries. The key is the conflicting key, or the start of the
 // conflicting range. It is not safe for concurrent use.
-type Turn struct {
+type RetryLock struct {
 	queue   Queue
-	hotKeys *Crowds
+	hotKeys *HotKeys
 	id      uint64 // 0 if the lock is not held
 	expires time.Time
 	refused bool // the last attempt to take the lock failed
 }
 
 // NewRetryLock returns a RetryLock that is not held. All transactions of a database share c.
-func NewTurn(q Queue, c *Crowds) Turn { return Turn{queue: q, hotKeys: c} }
+func NewRetryLock(q Queue, c *HotKeys) RetryLock { return RetryLock{queue: q, hotKeys: c} }
 
 // Held reports whether the lock was taken and not released. It may have expired at the leader.
-func (t *Turn) Held() bool { return t.id != 0 }
+func (t *RetryLock) Held() bool { return t.id != 0 }
 
 // Take acquires the lock for the key of the conflict in reason. If a lock is already held and has
 // not expired, Take keeps that lock. It returns false if reason is not a conflict on a key, or if
 // the lock cannot be acquired.
-func (t *Turn) Take(ctx context.Context, reason error) bool {
+func (t *RetryLock) Take(ctx context.Context, reason error) bool {
 	if t.Held() && time.Now().Before(t.expires) {
 		return true
 	}
@@ -48,7 +48,7 @@ func (t *Turn) Take(ctx context.Context, reason error) bool {
 	if !errors.As(reason, &at) {
 		return false
 	}
-	id, err := t.queue.TakeTurn(ctx, []byte(at.Key))
+	id, err := t.queue.LockKey(ctx, []byte(at.Key))
 	if t.refused = err != nil; t.refused {
 		return false
 	}
@@ -60,11 +60,11 @@ func (t *Turn) Take(ctx context.Context, reason error) bool {
 }
 
 // End releases the lock if it is held.
-func (t *Turn) End() {
+func (t *RetryLock) End() {
 	if t.Held() {
 		ctx, cancel := context.WithTimeout(context.Background(), keyqueue.Limit)
 		defer cancel()
-		t.queue.EndTurn(ctx, t.id)
+		t.queue.UnlockKey(ctx, t.id)
 		t.id = 0
 	}
 }
@@ -72,7 +72,7 @@ func (t *Turn) End() {
 // Needed returns an ErrConflict if tx has writes and has read a hot key without holding the lock.
 // The caller then queues for the lock instead of committing, which would make another transaction
 // fail. Needed returns nil if the last attempt to take the lock failed.
-func (t *Turn) Needed(tx *Transaction) error {
+func (t *RetryLock) Needed(tx *Transaction) error {
 	if t.Held() || t.refused {
 		return nil
 	}
@@ -86,7 +86,7 @@ func (t *Turn) Needed(tx *Transaction) error {
 
 // HotKeys is the set of keys on which a database's transactions recently had to queue. The zero
 // value is empty. It is safe for concurrent use.
-type Crowds struct {
+type HotKeys struct {
 	mu    sync.Mutex
 	until map[string]time.Time
 }
@@ -98,7 +98,7 @@ const (
 )
 
 // add marks a key as hot. If the set is full, it evicts an arbitrary key.
-func (c *Crowds) add(key string) {
+func (c *HotKeys) add(key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.until == nil {
@@ -114,7 +114,7 @@ func (c *Crowds) add(key string) {
 
 // conflict returns an ErrConflict if the read set contains a hot key or an interval that starts at
 // a hot key. Otherwise it returns nil.
-func (c *Crowds) conflict(reads *readSet) error {
+func (c *HotKeys) conflict(reads *readSet) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for key, until := range c.until {

@@ -19,14 +19,14 @@ type fakeQueue struct {
 	ended []uint64
 }
 
-func (q *fakeQueue) TakeTurn(context.Context, []byte) (uint64, error) {
+func (q *fakeQueue) LockKey(context.Context, []byte) (uint64, error) {
 	if q.id == 0 {
 		return 0, errors.New("no turn to be had")
 	}
 	return q.id, nil
 }
 
-func (q *fakeQueue) EndTurn(_ context.Context, id uint64) { q.ended = append(q.ended, id) }
+func (q *fakeQueue) UnlockKey(_ context.Context, id uint64) { q.ended = append(q.ended, id) }
 
 // conflictOn returns a conflict on key, as the state machine would report it.
 func conflictOn(key string) error {
@@ -41,8 +41,8 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 		const alone, crowded = 2, 3       // lock IDs, see keyqueue.Contended
 		s := newSolo(t)
 		defer s.store.Close()
-		var crowds Crowds
-		needed := func(turn Turn, read string, ops ...command.Op) bool {
+		var crowds HotKeys
+		needed := func(turn RetryLock, read string, ops ...command.Op) bool {
 			tr := s.begin(t)
 			defer tr.Discard()
 			_, _ = tr.get(read)
@@ -54,21 +54,21 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			}
 			return err != nil
 		}
-		take := func(id uint64) Turn {
-			turn := NewTurn(&fakeQueue{id: id}, &crowds)
+		take := func(id uint64) RetryLock {
+			turn := NewRetryLock(&fakeQueue{id: id}, &crowds)
 			if got := turn.Take(t.Context(), conflictOn(string(named("key")))); got != (id != 0) || turn.Held() != got {
 				t.Errorf("Take returned %v with id %d", got, id)
 			}
 			return turn
 		}
-		none, write := NewTurn(&fakeQueue{}, &crowds), putOp("written", "")
+		none, write := NewRetryLock(&fakeQueue{}, &crowds), putOp("written", "")
 		if take(alone); needed(none, "key", write) {
 			t.Error("the lock is required on an uncontended key")
 		}
 		held := take(crowded)
 		for _, test := range []struct {
 			name string
-			turn Turn
+			turn RetryLock
 			read string
 			ops  []command.Op
 			want bool
@@ -94,7 +94,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 func TestRetryLockIsReleasedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := &fakeQueue{id: 2}
-		turn := NewTurn(q, new(Crowds))
+		turn := NewRetryLock(q, new(HotKeys))
 		if turn.Take(t.Context(), errs.ErrConflict) || turn.Held() {
 			t.Error("the lock was taken for a conflict without a key")
 		}
@@ -113,7 +113,7 @@ func TestRetryLockIsReleasedOnce(t *testing.T) {
 
 // The set of hot keys is bounded.
 func TestHotKeysAreBounded(t *testing.T) {
-	var c Crowds
+	var c HotKeys
 	for i := range 3 * maxHotKeys {
 		c.add(fmt.Sprint(i))
 	}

@@ -240,7 +240,7 @@ func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 	if c.Force {
 		return nil
 	}
-	silent, err := l.Silent(ctx, left, len(left)/2+1)
+	silent, err := l.Unresponsive(ctx, left, len(left)/2+1)
 	if err == nil && votesMissing(len(left), len(left)-len(silent)) > 0 {
 		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive", errs.ErrQuorum, c.Address, len(left))
 	}

@@ -88,7 +88,7 @@ func (l *simulatedLeader) Reconfigure(_ context.Context, next func([]raft.Server
 	return nil
 }
 
-func (l *simulatedLeader) Silent(_ context.Context, servers []raft.Server, _ int) (silent []string, _ error) {
+func (l *simulatedLeader) Unresponsive(_ context.Context, servers []raft.Server, _ int) (silent []string, _ error) {
 	for _, s := range servers {
 		if slices.Contains(l.dead, string(s.ID)) {
 			silent = append(silent, string(s.ID))
@@ -97,9 +97,9 @@ func (l *simulatedLeader) Silent(_ context.Context, servers []raft.Server, _ int
 	return silent, nil
 }
 
-func (l *simulatedLeader) Newcomers() map[string]uint64 { return maps.Clone(l.newcomers) }
+func (l *simulatedLeader) StoredPendingVoters() map[string]uint64 { return maps.Clone(l.newcomers) }
 
-func (l *simulatedLeader) UpdateNewcomers(_ context.Context, change func(map[string]uint64)) error {
+func (l *simulatedLeader) UpdatePendingVoters(_ context.Context, change func(map[string]uint64)) error {
 	all := map[string]uint64{}
 	maps.Copy(all, l.newcomers)
 	change(all)

@@ -32,9 +32,9 @@ type cluster interface {
 	HoldConfiguration(ctx context.Context) (done func(), err error)
 	// Reconfigure makes the change that next chooses from the current configuration.
 	Reconfigure(ctx context.Context, next func([]raft.Server) (consensus.Change, error)) error
-	// Silent probes servers, and returns the addresses of the servers that have not responded. It
+	// Unresponsive probes servers, and returns the addresses of the servers that have not responded. It
 	// returns early once enough servers have responded.
-	Silent(ctx context.Context, servers []raft.Server, enough int) ([]string, error)
+	Unresponsive(ctx context.Context, servers []raft.Server, enough int) ([]string, error)
 	// HandOver transfers leadership to another voter, and waits until that voter is the leader. The
 	// error is errs.ErrQuorum if there is no other voter.
 	HandOver(ctx context.Context) error
@@ -49,11 +49,11 @@ type cluster interface {
 	Placed(address string, at command.Location) (placed, votes bool)
 	// StoredPendingVoters returns the pending voters in the replicated state. It maps each address
 	// to the log index of that node's admission.
-	Newcomers() map[string]uint64
+	StoredPendingVoters() map[string]uint64
 	// UpdatePendingVoters modifies the stored pending voters with a compare-and-swap. If another
 	// update wins, such as a delayed update of an earlier leader, it calls change again with the
 	// new map.
-	UpdateNewcomers(ctx context.Context, change func(all map[string]uint64)) error
+	UpdatePendingVoters(ctx context.Context, change func(all map[string]uint64)) error
 	// CheckLevel returns an error if a node does not support the cluster's feature level.
 	CheckLevel(membership.Hello) error
 	// Notify prompts a node to ask this node about its membership.
@@ -102,10 +102,10 @@ func (l liveCluster) HelloToJoin(ctx context.Context, peer string) (membership.H
 
 func (l liveCluster) CheckLevel(h membership.Hello) error { return l.config.CheckLevel(h) }
 
-func (l liveCluster) Newcomers() map[string]uint64 { return l.config.Newcomers() }
+func (l liveCluster) StoredPendingVoters() map[string]uint64 { return l.config.PendingVoters() }
 
-func (l liveCluster) UpdateNewcomers(ctx context.Context, change func(all map[string]uint64)) error {
-	return l.config.UpdateNewcomers(ctx, change)
+func (l liveCluster) UpdatePendingVoters(ctx context.Context, change func(all map[string]uint64)) error {
+	return l.config.UpdatePendingVoters(ctx, change)
 }
 
 func (l liveCluster) Placed(address string, at command.Location) (placed, votes bool) {
@@ -126,7 +126,7 @@ func (l liveCluster) Placed(address string, at command.Location) (placed, votes 
 }
 
 func (l liveCluster) Notify(ctx context.Context, peer string) error {
-	return l.config.Replica.Tell(ctx, peer, protocol.MethodNotice, []byte(l.config.Address))
+	return l.config.Replica.Notify(ctx, peer, protocol.MethodNotice, []byte(l.config.Address))
 }
 
 func (l liveCluster) NotifyRemoved(peer string) {

@@ -152,7 +152,7 @@ func (l *Leader) checkInbound(ctx context.Context) (by []string, next string) {
 	for _, s := range consensus.Voters(l.Servers()) {
 		switch {
 		case string(s.ID) == l.config.Address:
-		case l.config.Raft.Transport.Away(s.ID):
+		case l.config.Raft.Transport.Unreachable(s.ID):
 			away = append(away, string(s.ID))
 		default:
 			voters = append(voters, string(s.ID))

@@ -57,10 +57,10 @@ type Config struct {
 	// CheckLevel returns an error if a node does not support the cluster's feature level.
 	CheckLevel func(membership.Hello) error
 
-	// Newcomers returns the pending voters in the replicated state, and UpdateNewcomers modifies
+	// PendingVoters returns the pending voters in the replicated state, and UpdateNewcomers modifies
 	// them. See cluster.StoredPendingVoters and cluster.UpdatePendingVoters.
-	Newcomers       func() map[string]uint64
-	UpdateNewcomers func(ctx context.Context, change func(all map[string]uint64)) error
+	PendingVoters       func() map[string]uint64
+	UpdatePendingVoters func(ctx context.Context, change func(all map[string]uint64)) error
 }
 
 // State is the replicated state, as far as this node has applied the log.
@@ -175,9 +175,9 @@ func markRetryable(err error) error {
 	return err
 }
 
-// Place asks a leader to add this node to its cluster, or to change this node's address if p.From
+// RequestJoin asks a leader to add this node to its cluster, or to change this node's address if p.From
 // is set. The error is errs.ErrNoLeader if that node is unreachable or no longer the leader.
-func (l *Leader) Place(ctx context.Context, leader string, p membership.Place) error {
+func (l *Leader) RequestJoin(ctx context.Context, leader string, p membership.JoinRequest) error {
 	c := membership.Change{Op: membership.OpJoin, Address: p.Address, Nonvoter: p.Nonvoter, Again: p.Again, OnStartup: true}
 	if p.From != "" {
 		c.Op, c.From = membership.OpMove, p.From

@@ -50,7 +50,7 @@ func (l *Leader) promoteOrDefer(ctx context.Context, address string) error {
 			return promote, err
 		}
 		voters := consensus.Voters(servers)
-		silent, err := l.Silent(ctx, voters, responsesNeeded(len(voters)))
+		silent, err := l.Unresponsive(ctx, voters, responsesNeeded(len(voters)))
 		if err != nil || len(voters)-len(silent) >= responsesNeeded(len(voters)) {
 			return promote, err
 		}
@@ -63,7 +63,7 @@ func (l *Leader) recordPending(ctx context.Context, address string, silent []str
 		return nil
 	}
 	admitted, _ := l.config.State.Admitted(address)
-	err := l.UpdateNewcomers(ctx, func(all map[string]uint64) { l.prunePending(all)[address] = admitted.Index })
+	err := l.UpdatePendingVoters(ctx, func(all map[string]uint64) { l.prunePending(all)[address] = admitted.Index })
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func VotePending(unresponsive []string) error {
 
 // Waiting returns the sorted addresses of the pending voters. It works on any node.
 func (l *Leader) Waiting() []string {
-	return slices.Sorted(maps.Keys(l.prunePending(l.Newcomers())))
+	return slices.Sorted(maps.Keys(l.prunePending(l.StoredPendingVoters())))
 }
 
 // prunePending deletes the entries that are no longer pending voters from all, and returns all. An
@@ -108,7 +108,7 @@ func (l *Leader) clearPending(ctx context.Context, address string) error {
 	if !slices.Contains(l.Waiting(), address) {
 		return nil
 	}
-	return l.UpdateNewcomers(ctx, func(all map[string]uint64) { delete(l.prunePending(all), address) })
+	return l.UpdatePendingVoters(ctx, func(all map[string]uint64) { delete(l.prunePending(all), address) })
 }
 
 // promotePending promotes the responsive pending voters, if enough voters are responsive now. If a
@@ -120,7 +120,7 @@ func (l *Leader) promotePending(ctx context.Context) (silent []string) {
 		return nil
 	}
 	servers := l.Servers()
-	away, err := l.Silent(ctx, servers, len(servers))
+	away, err := l.Unresponsive(ctx, servers, len(servers))
 	if err != nil {
 		return nil
 	}
@@ -145,7 +145,7 @@ func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
 	if s, _ := consensus.Find(servers, leaving); len(newcomers) == 0 || s.Suffrage != raft.Voter {
 		return
 	}
-	away, err := l.Silent(ctx, servers, len(servers))
+	away, err := l.Unresponsive(ctx, servers, len(servers))
 	if err != nil {
 		return
 	}

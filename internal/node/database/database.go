@@ -66,7 +66,7 @@ type Database struct {
 
 	config       Config
 	created      time.Time
-	lastPosition atomic.Pointer[feed.Place] // caches the latest result of hashAt
+	lastPosition atomic.Pointer[feed.Position] // caches the latest result of hashAt
 }
 
 // Parts holds the components that exist only after the node has started. No operation runs before

@@ -51,7 +51,7 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 	if err != nil || c.Kind != command.KindWrite {
 		return nil, err
 	}
-	known, err := h.State.Effective(index, c.Writes)
+	known, err := h.State.ClearSkippedWrites(index, c.Writes)
 	if err != nil {
 		return nil, ReadError(err)
 	}
@@ -141,7 +141,7 @@ func (h history) fetchFrom(ctx context.Context, member string, request protocol.
 	return r, err
 }
 
-// hashOf returns the hash that identifies a log entry in a watch cursor, see [feed.Place]. It
+// hashOf returns the hash that identifies a log entry in a watch cursor, see [feed.Position]. It
 // returns 0 for entries that cannot identify a history: raft's own entries can be identical in two
 // histories, and relocating a cluster rewrites the entries that contain addresses.
 func hashOf(entry *raft.Log) uint64 {
@@ -159,12 +159,12 @@ func hashOf(entry *raft.Log) uint64 {
 func (h history) returnsHashes() bool { return h.State.Level() >= command.LevelHashes }
 
 // positionAt returns the watch position after the applied entry at index.
-func (h history) positionAt(index uint64) (feed.Place, error) {
+func (h history) positionAt(index uint64) (feed.Position, error) {
 	if !h.returnsHashes() {
-		return feed.Place{Index: index}, nil
+		return feed.Position{Index: index}, nil
 	}
 	hash, err := h.hashAt(index)
-	return feed.Place{Index: index, Hash: hash}, err
+	return feed.Position{Index: index, Hash: hash}, err
 }
 
 // hashAt returns the hash of the last write at or before the applied entry at index. It returns 0
@@ -189,7 +189,7 @@ func (h history) hashAt(index uint64) (uint64, error) {
 		}
 		hash = hashOf(&entry)
 	}
-	h.lastPosition.Store(&feed.Place{Index: index, Hash: hash})
+	h.lastPosition.Store(&feed.Position{Index: index, Hash: hash})
 	return hash, nil
 }
 
@@ -197,7 +197,7 @@ func (h history) hashAt(index uint64) (uint64, error) {
 // history. This node must have applied at.Index. If neither this node nor a responsive member still
 // has the last write before the position, the hash is accepted: the history after the position may
 // still be complete, as on a node that has just received a snapshot.
-func (h history) verify(ctx context.Context, at feed.Place) error {
+func (h history) verify(ctx context.Context, at feed.Position) error {
 	here, err := h.hashAt(at.Index)
 	if err != nil {
 		return err

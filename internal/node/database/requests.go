@@ -21,16 +21,16 @@ var requests = protocol.Table[*Handle]{
 	protocol.MethodTimeOf:       (*Handle).serveTimeOf,
 	protocol.MethodReached:      protocol.Typed((*Handle).Reached),
 	protocol.MethodLease:        protocol.Typed((*Handle).Lease),
-	protocol.MethodLimits:       protocol.Typed(protocol.Asked((*Handle).Limits)),
-	protocol.MethodKeepPrevious: protocol.Typed(protocol.Done((*Handle).KeepPrevious)),
+	protocol.MethodLimits:       protocol.Typed(protocol.NoRequest((*Handle).Limits)),
+	protocol.MethodKeepPrevious: protocol.Typed(protocol.NoReply((*Handle).KeepPrevious)),
 
 	protocol.MethodProperty: (*Handle).serveProperty,
-	protocol.MethodDBStats:  protocol.Typed(protocol.Asked((*Handle).DBStats)),
+	protocol.MethodDBStats:  protocol.Typed(protocol.NoRequest((*Handle).DBStats)),
 	protocol.MethodSizeOf:   protocol.Typed((*Handle).SizeOf),
-	protocol.MethodCompact:  protocol.Typed(protocol.Done((*Handle).CompactRange)),
+	protocol.MethodCompact:  protocol.Typed(protocol.NoReply((*Handle).CompactRange)),
 
-	protocol.MethodRights:       protocol.Typed(protocol.Asked((*Handle).Rights)),
-	protocol.MethodChangeRights: protocol.Typed(protocol.Done((*Handle).ChangeRights)),
+	protocol.MethodRights:       protocol.Typed(protocol.NoRequest((*Handle).Rights)),
+	protocol.MethodChangeRights: protocol.Typed(protocol.NoReply((*Handle).ChangeRights)),
 	protocol.MethodCheckToken:   (*Handle).serveCheckToken,
 }
 

@@ -24,7 +24,7 @@ import (
 type Watch interface {
 	// Begin starts the watch after the given position, or at the latest version if now is true. It
 	// returns the starting position.
-	Begin(ctx context.Context, after feed.Place, now bool) (feed.Place, error)
+	Begin(ctx context.Context, after feed.Position, now bool) (feed.Position, error)
 	// Next blocks until the next commit with changes, or until a progress notification is due.
 	// stale is true for a notification if the node cannot confirm that the watch has seen all
 	// changes.
@@ -69,9 +69,9 @@ func (h *Handle) Watch(r protocol.WatchRequest) Watch {
 
 // Latest returns a watch position that includes every write that was acknowledged anywhere in the
 // cluster before the call.
-func (h *Handle) Latest(ctx context.Context) (feed.Place, error) {
+func (h *Handle) Latest(ctx context.Context) (feed.Position, error) {
 	if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
-		return feed.Place{}, err
+		return feed.Position{}, err
 	}
 	return history{h.Database}.positionAt(h.State.Applied())
 }
@@ -104,7 +104,7 @@ func (w *watch) mayRead(ctx context.Context) error {
 	return nil
 }
 
-func (w *watch) Begin(ctx context.Context, after feed.Place, now bool) (feed.Place, error) {
+func (w *watch) Begin(ctx context.Context, after feed.Position, now bool) (feed.Position, error) {
 	if now || after.Index > w.State.Applied() {
 		if err := w.Await(ctx, protocol.LinearizableReads); err != nil {
 			return after, err
@@ -117,7 +117,7 @@ func (w *watch) Begin(ctx context.Context, after feed.Place, now bool) (feed.Pla
 		return after, err
 	}
 	if now {
-		after = feed.Place{Index: w.State.Applied()}
+		after = feed.Position{Index: w.State.Applied()}
 	}
 	err := w.checkApplied(after.Index)
 	if err != nil {

@@ -79,8 +79,8 @@ func (h *Handle) Reached(ctx context.Context, r reach.Request) (reach.Reply, err
 	return h.Replica.Reached(ctx, r)
 }
 
-// TakeTurn blocks until the caller holds the advisory retry lock for a key, see package keyqueue.
-func (h *Handle) TakeTurn(ctx context.Context, key []byte) (id uint64, err error) {
+// LockKey blocks until the caller holds the advisory retry lock for a key, see package keyqueue.
+func (h *Handle) LockKey(ctx context.Context, key []byte) (id uint64, err error) {
 	if err := h.May(ctx, access.Key(access.Read, key)); err != nil { // the lock delays other callers
 		return 0, err
 	}
@@ -89,14 +89,14 @@ func (h *Handle) TakeTurn(ctx context.Context, key []byte) (id uint64, err error
 		return 0, err
 	}
 	defer done()
-	return h.Replica.TakeTurn(ctx, key)
+	return h.Replica.LockKey(ctx, key)
 }
 
-// EndTurn releases a retry lock that TakeTurn has acquired.
-func (h *Handle) EndTurn(ctx context.Context, id uint64) {
+// UnlockKey releases a retry lock that TakeTurn has acquired.
+func (h *Handle) UnlockKey(ctx context.Context, id uint64) {
 	if h.config.Life.Begin() == nil {
 		defer h.config.Life.Done()
-		h.Replica.EndTurn(ctx, id)
+		h.Replica.UnlockKey(ctx, id)
 	}
 }
 

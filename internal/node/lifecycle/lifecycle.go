@@ -53,7 +53,7 @@ const (
 func New(report func(failure error), kind func(failure error) error) *Life {
 	l := &Life{closed: make(chan struct{}), failed: make(chan struct{}), report: report, kind: kind}
 	l.Context, l.End = context.WithCancelCause(context.Background())
-	l.Closes("operations in flight")
+	l.SetClosing("operations in flight")
 	return l
 }
 
@@ -79,7 +79,7 @@ func (l *Life) Run(announce func()) {
 }
 
 // IsRunning reports whether the node has started, and Stop has not been called.
-func (l *Life) Runs() bool {
+func (l *Life) IsRunning() bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.phase == Running
@@ -112,7 +112,7 @@ func (l *Life) BeginStop() (before Phase) {
 }
 
 // SetClosing records a description of the step that Stop is waiting for.
-func (l *Life) Closes(what string) { l.closing.Store(&what) }
+func (l *Life) SetClosing(what string) { l.closing.Store(&what) }
 
 // Closing returns the description from the last call of SetClosing.
 func (l *Life) Closing() string { return *l.closing.Load() }

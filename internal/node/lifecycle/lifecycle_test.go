@@ -40,7 +40,7 @@ func TestLifecyclePhases(t *testing.T) {
 		if err == nil {
 			l.Done()
 		}
-		if l.phase != step.phase || l.Runs() != step.running || (err == nil) != step.begins {
+		if l.phase != step.phase || l.IsRunning() != step.running || (err == nil) != step.begins {
 			t.Errorf("%s: it is in phase %d, and an operation gets %v", step.name, l.phase, err)
 		}
 	}

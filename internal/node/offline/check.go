@@ -257,10 +257,10 @@ func (c *checker) currentState() (string, error) {
 	if err != nil || name == "" {
 		return "", err
 	}
-	if _, err := os.Stat(root.Place(name)); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(root.Path(name)); errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
-	return root.Place(name), nil
+	return root.Path(name), nil
 }
 
 func (c *checker) positions() error {
@@ -330,7 +330,7 @@ func (c *checker) continuity() {
 	if c.store == nil {
 		return
 	}
-	for _, cut := range c.store.Cut() {
+	for _, cut := range c.store.TruncatedFiles() {
 		c.record(c.dir, cut, whole) // repairable only if the log still contains the lost writes
 	}
 }

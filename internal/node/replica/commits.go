@@ -35,7 +35,7 @@ func (r *Replica) followCommits() {
 		switch {
 		case r.config.Feed.Watchers() == 0:
 			select {
-			case <-r.config.Feed.Begun():
+			case <-r.config.Feed.FirstWatcher():
 			case <-time.After(time.Duration(len(r.raft.Servers())) * betweenCommits):
 			case <-r.ctx.Done():
 			}

@@ -54,9 +54,9 @@ const (
 func newLanes(maxHold time.Duration, clientMemory int64) lanes {
 	waitingLimit := min(maxWaiting, clientMemory/waitingPart)
 	return lanes{
-		background: limiter.NewLane(limiter.LaneConfig{Places: 1, Pause: backgroundPause, Patience: maxHold, Room: int(waitingLimit)}),
+		background: limiter.NewLane(limiter.LaneConfig{Slots: 1, Pause: backgroundPause, MaxHold: maxHold, MaxQueued: int(waitingLimit)}),
 		large: limiter.NewLane(limiter.LaneConfig{
-			Places: largeCost, Pause: largePause, Patience: largeMaxHold, Room: int(clientMemory / largePart), Late: largeMaxWait,
+			Slots: largeCost, Pause: largePause, MaxHold: largeMaxHold, MaxQueued: int(clientMemory / largePart), MaxWait: largeMaxWait,
 		}),
 		held:      budget.NewPool(waitingLimit, waitingLimit).NewShare(),
 		forwarded: budget.NewPool(maxForwarded, maxForwarded).NewShare(),

@@ -14,12 +14,12 @@ import (
 
 // ReadMode selects how the leader confirms its leadership before it returns a read index. The
 // values are part of the wire protocol.
-type Proof byte
+type ReadMode byte
 
 const (
 	// ByHeartbeats uses a round of heartbeats to a quorum (ReadIndex; Ongaro's thesis, section
 	// 6.4).
-	ByHeartbeats Proof = iota
+	ByHeartbeats ReadMode = iota
 	// ByLease uses the leader lease. It sends no messages while the lease is valid, and relies on
 	// clocks.
 	ByLease
@@ -27,7 +27,7 @@ const (
 
 // AwaitReadable blocks until this node's state includes every write that was acknowledged anywhere
 // in the cluster before the call.
-func (r *Replica) AwaitReadable(ctx context.Context, by Proof) error {
+func (r *Replica) AwaitReadable(ctx context.Context, by ReadMode) error {
 	index, err := r.ReadIndex(ctx, by)
 	if err != nil {
 		return err
@@ -56,11 +56,11 @@ func (r *Replica) ReadDuringProof(ctx context.Context, read func()) (valid bool,
 // ReadIndex returns the log index that this node must apply before a linearizable read. It retries
 // until the leader responds, ctx is done, or the node stops. The first attempt nearly always
 // succeeds, so that path allocates as little as possible.
-func (r *Replica) ReadIndex(ctx context.Context, by Proof) (uint64, error) {
+func (r *Replica) ReadIndex(ctx context.Context, by ReadMode) (uint64, error) {
 	return r.readIndex(ctx, by, nil)
 }
 
-func (r *Replica) readIndex(ctx context.Context, by Proof, beforeWait func()) (uint64, error) {
+func (r *Replica) readIndex(ctx context.Context, by ReadMode, beforeWait func()) (uint64, error) {
 	changed, late := r.LeaderChanged(), ctx.Err() != nil
 	index, err := r.tryReadIndex(ctx, by, beforeWait)
 	switch {
@@ -91,11 +91,11 @@ func (r *Replica) readIndex(ctx context.Context, by Proof, beforeWait func()) (u
 // TryReadIndex makes one attempt to get a read index. With ByHeartbeats, all reads that are waiting
 // on this node share one request to the leader. At the leader, the requests of all nodes share one
 // round of heartbeats.
-func (r *Replica) TryReadIndex(ctx context.Context, by Proof) (uint64, error) {
+func (r *Replica) TryReadIndex(ctx context.Context, by ReadMode) (uint64, error) {
 	return r.tryReadIndex(ctx, by, nil)
 }
 
-func (r *Replica) tryReadIndex(ctx context.Context, by Proof, beforeWait func()) (uint64, error) {
+func (r *Replica) tryReadIndex(ctx context.Context, by ReadMode, beforeWait func()) (uint64, error) {
 	switch {
 	case by == ByLease:
 	case r.raft.Leader() == r.config.Address:
@@ -110,7 +110,7 @@ func (r *Replica) tryReadIndex(ctx context.Context, by Proof, beforeWait func())
 	return r.askIndex(ctx, by)
 }
 
-func (r *Replica) askIndex(ctx context.Context, by Proof) (index uint64, err error) {
+func (r *Replica) askIndex(ctx context.Context, by ReadMode) (index uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.config.RPCTimeout)
 	defer cancel()
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
@@ -135,7 +135,7 @@ func (r *Replica) ProvesHistory(ctx context.Context, leader string) error {
 }
 
 // requestIndex requests a read index from the leader, which is another node.
-func (r *Replica) requestIndex(ctx context.Context, leader string, by Proof) (uint64, error) {
+func (r *Replica) requestIndex(ctx context.Context, leader string, by ReadMode) (uint64, error) {
 	applied := r.state.Applied()
 	request := binary.BigEndian.AppendUint64([]byte{byte(by)}, applied)
 	reply, err := r.peers.Call(ctx, leader, protocol.MethodReadIndex, request)
@@ -163,7 +163,7 @@ func (r *Replica) serveReadIndex(ctx context.Context, payload []byte) ([]byte, e
 	if len(payload) != 9 {
 		return nil, protocol.ErrMalformed
 	}
-	c, err := r.raft.IndexFor(ctx, binary.BigEndian.Uint64(payload[1:]), r.readIndexFunc(Proof(payload[0])))
+	c, err := r.raft.IndexFor(ctx, binary.BigEndian.Uint64(payload[1:]), r.readIndexFunc(ReadMode(payload[0])))
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +171,7 @@ func (r *Replica) serveReadIndex(ctx context.Context, payload []byte) ([]byte, e
 }
 
 // readIndexFunc returns the function with which the leader gets a read index in this mode.
-func (r *Replica) readIndexFunc(by Proof) func(context.Context) (uint64, error) {
+func (r *Replica) readIndexFunc(by ReadMode) func(context.Context) (uint64, error) {
 	if by == ByLease {
 		return r.raft.LeaseIndex
 	}

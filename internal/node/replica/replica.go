@@ -72,7 +72,7 @@ type Replica struct {
 	lanes      lanes
 	space      *diskspace.Guard
 	retryLocks keyqueue.Queues
-	turnCalls  protocol.TurnCalls
+	turnCalls  protocol.LockCalls
 	progress   progressPoller // waits for other members to apply the log
 	leases     *lease.Keeper
 	catchUp    catchUp
@@ -88,7 +88,7 @@ func New(ctx context.Context, wg *syncutil.Group, c Config) *Replica {
 	r.writers = r.newWriters()
 	r.lanes = newLanes(c.RPCTimeout, c.ClientMemory)
 	r.space = r.newSpaceGuard(wg)
-	r.turnCalls = make(protocol.TurnCalls, protocol.MaxTurnCalls)
+	r.turnCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
 	r.progress.wg = wg
 	r.leases = r.newKeeper()
 	return r

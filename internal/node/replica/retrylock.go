@@ -7,9 +7,9 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/txn/keyqueue"
 )
 
-// TakeTurn blocks until the caller holds the advisory retry lock for a key, see package keyqueue.
+// LockKey blocks until the caller holds the advisory retry lock for a key, see package keyqueue.
 // The leader keeps the queues.
-func (r *Replica) TakeTurn(ctx context.Context, key []byte) (id uint64, err error) {
+func (r *Replica) LockKey(ctx context.Context, key []byte) (id uint64, err error) {
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
 		ctx, cancel := r.raft.WhileLeading(ctx)
 		defer cancel()
@@ -17,32 +17,32 @@ func (r *Replica) TakeTurn(ctx context.Context, key []byte) (id uint64, err erro
 		return err
 	}, func(ctx context.Context, leader string) (err error) {
 		id, err = r.turnCalls.Take(ctx, func() (uint64, error) {
-			return protocol.DecodeTurn(r.peers.Call(ctx, leader, protocol.MethodTakeTurn, key))
+			return protocol.DecodeLockID(r.peers.Call(ctx, leader, protocol.MethodLockKey, key))
 		})
 		return err
 	})
 	return id, err
 }
 
-// EndTurn releases a retry lock. If the request does not reach the leader, the lock expires after
+// UnlockKey releases a retry lock. If the request does not reach the leader, the lock expires after
 // keyqueue.Limit.
-func (r *Replica) EndTurn(ctx context.Context, id uint64) {
+func (r *Replica) UnlockKey(ctx context.Context, id uint64) {
 	_ = r.AtLeader(ctx, func(context.Context) error {
 		r.retryLocks.End(id)
 		return nil
 	}, func(ctx context.Context, leader string) error {
-		_, err := r.peers.Call(ctx, leader, protocol.MethodEndTurn, protocol.EncodeTurn(id))
+		_, err := r.peers.Call(ctx, leader, protocol.MethodUnlockKey, protocol.EncodeLockID(id))
 		return err
 	})
 }
 
-func (r *Replica) serveTakeTurn(ctx context.Context, key []byte) ([]byte, error) {
+func (r *Replica) serveLockKey(ctx context.Context, key []byte) ([]byte, error) {
 	id, err := r.retryLocks.Take(ctx, keyqueue.HashKey(key))
-	return protocol.EncodeTurn(id), err
+	return protocol.EncodeLockID(id), err
 }
 
-func (r *Replica) serveEndTurn(_ context.Context, payload []byte) ([]byte, error) {
-	id, err := protocol.DecodeTurn(payload, nil)
+func (r *Replica) serveUnlockKey(_ context.Context, payload []byte) ([]byte, error) {
+	id, err := protocol.DecodeLockID(payload, nil)
 	if err == nil {
 		r.retryLocks.End(id)
 	}

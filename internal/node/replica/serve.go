@@ -15,10 +15,10 @@ var Requests = protocol.Table[*Replica]{
 	protocol.MethodReadIndex:   (*Replica).serveReadIndex,
 	protocol.MethodCommitted:   (*Replica).serveCommitted,
 	protocol.MethodWaitApplied: (*Replica).serveWaitApplied,
-	protocol.MethodTakeTurn:    (*Replica).serveTakeTurn,
-	protocol.MethodEndTurn:     (*Replica).serveEndTurn,
+	protocol.MethodLockKey:     (*Replica).serveLockKey,
+	protocol.MethodUnlockKey:   (*Replica).serveUnlockKey,
 	protocol.MethodLease:       protocol.Typed((*Replica).serveLease),
-	protocol.MethodSpace:       protocol.Typed(protocol.Asked((*Replica).serveSpace)),
+	protocol.MethodSpace:       protocol.Typed(protocol.NoRequest((*Replica).serveSpace)),
 }
 
 func (r *Replica) servePropose(ctx context.Context, cmd []byte) ([]byte, error) {

@@ -44,7 +44,7 @@ func (r *Replica) askSpace(voter string) (report diskspace.Report, err error) {
 	if voter == r.config.Address {
 		return r.config.Space(), nil
 	}
-	if r.raft.Transport.Away(raft.ServerID(voter)) { // do not dial a voter that is down; raft already does
+	if r.raft.Transport.Unreachable(raft.ServerID(voter)) { // do not dial a voter that is down; raft already does
 		return report, errs.ErrUnreachable
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, r.config.RPCTimeout)

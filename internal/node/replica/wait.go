@@ -86,7 +86,7 @@ func (r *Replica) WaitFor(ctx context.Context, peer string) error {
 
 // WaitAppliedAt returns when another node has applied the log up to index.
 func (r *Replica) WaitAppliedAt(ctx context.Context, peer string, index uint64) error {
-	return r.Tell(ctx, peer, protocol.MethodWaitApplied, binary.BigEndian.AppendUint64(nil, index))
+	return r.Notify(ctx, peer, protocol.MethodWaitApplied, binary.BigEndian.AppendUint64(nil, index))
 }
 
 func (r *Replica) serveWaitApplied(ctx context.Context, payload []byte) ([]byte, error) {
@@ -108,9 +108,9 @@ func (r *Replica) applyCommitted(ctx context.Context, index uint64) error {
 	return r.config.WaitApplied(ctx, index)
 }
 
-// Tell sends a request to any node, and discards the reply's payload. It returns
+// Notify sends a request to any node, and discards the reply's payload. It returns
 // [errs.ErrUnreachable] if that node has stopped or does not respond.
-func (r *Replica) Tell(ctx context.Context, peer string, method byte, payload []byte) error {
+func (r *Replica) Notify(ctx context.Context, peer string, method byte, payload []byte) error {
 	_, err := r.peers.Call(ctx, peer, method, payload)
 	if rpc.Answered(err) {
 		return protocol.RemoteStopped(errs.ErrUnreachable, peer, protocol.DecodeError(err))

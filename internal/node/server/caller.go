@@ -13,7 +13,7 @@ import (
 
 // callerOf returns the identity under which a client's requests run. The empty caller has all
 // permissions.
-func (s *Server) callerOf(g rpc.Guest) access.Caller {
+func (s *Server) callerOf(g rpc.ClientInfo) access.Caller {
 	var c access.Caller
 	switch {
 	case g.Secured == nil || g.Secured.Plain():
@@ -61,7 +61,7 @@ type credentialChecks struct {
 
 // trackCredential registers a connection for Distrust if its credential can become invalid. That
 // applies to a member's certificate, and to an access token in a cluster without access control.
-func (s *Server) trackCredential(g rpc.Guest, c access.Caller) {
+func (s *Server) trackCredential(g rpc.ClientInfo, c access.Caller) {
 	var valid func() bool
 	switch {
 	case c == "":

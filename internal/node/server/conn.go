@@ -26,8 +26,8 @@ type conn struct {
 	views     *registry[database.View]
 	watches   *registry[*remoteWatch]
 	shared    *sharedPoll
-	sessions  session.Opened
-	turnCalls protocol.TurnCalls
+	sessions  session.ConnQuota
+	turnCalls protocol.LockCalls
 
 	mu   sync.Mutex
 	busy int       // requests whose reply is not queued yet, except pings
@@ -146,8 +146,8 @@ var requests = protocol.Table[*conn]{
 	protocol.MethodMarks:      protocol.Typed((*conn).marks),
 	protocol.MethodCloseWatch: (*conn).closeWatch,
 
-	protocol.MethodTakeTurn: (*conn).takeTurn,
-	protocol.MethodEndTurn:  (*conn).endTurn,
+	protocol.MethodLockKey:   (*conn).takeTurn,
+	protocol.MethodUnlockKey: (*conn).endTurn,
 }
 
 // withMemory wraps a handler so that its reply is charged to the connection's quota.
@@ -158,14 +158,14 @@ func withMemory(wait func(*quota, context.Context, func() ([]byte, error)) ([]by
 }
 
 func (c *conn) takeTurn(ctx context.Context, key []byte) ([]byte, error) {
-	id, err := c.turnCalls.Take(ctx, func() (uint64, error) { return c.db.TakeTurn(ctx, key) })
-	return protocol.EncodeTurn(id), err
+	id, err := c.turnCalls.Take(ctx, func() (uint64, error) { return c.db.LockKey(ctx, key) })
+	return protocol.EncodeLockID(id), err
 }
 
 func (c *conn) endTurn(ctx context.Context, payload []byte) ([]byte, error) {
-	id, err := protocol.DecodeTurn(payload, nil)
+	id, err := protocol.DecodeLockID(payload, nil)
 	if err == nil {
-		c.db.EndTurn(ctx, id)
+		c.db.UnlockKey(ctx, id)
 	}
 	return nil, err
 }

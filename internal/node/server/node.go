@@ -61,11 +61,11 @@ type Database interface {
 	Watch(request protocol.WatchRequest) database.Watch
 	// Latest returns a position that includes every write acknowledged, by any node, before the
 	// call.
-	Latest(ctx context.Context) (feed.Place, error)
+	Latest(ctx context.Context) (feed.Position, error)
 
-	// TakeTurn blocks until the caller is at the head of a key's queue. EndTurn leaves the queue.
-	TakeTurn(ctx context.Context, key []byte) (id uint64, err error)
-	EndTurn(ctx context.Context, id uint64)
+	// LockKey blocks until the caller is at the head of a key's queue. EndTurn leaves the queue.
+	LockKey(ctx context.Context, key []byte) (id uint64, err error)
+	UnlockKey(ctx context.Context, id uint64)
 
 	// Answer serves a request that needs no per-connection state.
 	Answer(ctx context.Context, method byte, payload []byte) ([]byte, error)

@@ -46,7 +46,7 @@ func TestBatchedGets(t *testing.T) {
 		}
 		begun := time.Now()
 		answers := map[int]error{}
-		config.Together(t.Context(), [][]byte{
+		config.Batch(t.Context(), [][]byte{
 			get(0, "k"), get(2, "k"), get(2, "missing"), {}, get(7, "k"),
 		}, func(i int, reply []byte, err error) {
 			if time.Since(begun) > 0 {
@@ -83,7 +83,7 @@ func TestBatchOfOneGet(t *testing.T) {
 		config, _, _ := accept(t, leaderless{counted: &counted})
 		for consistency := range byte(protocol.MaxConsistency + 1) {
 			begun, answers := time.Now(), 0
-			config.Together(t.Context(), [][]byte{{0, 0, 0, 0, consistency, 'k'}}, func(_ int, reply []byte, _ error) {
+			config.Batch(t.Context(), [][]byte{{0, 0, 0, 0, consistency, 'k'}}, func(_ int, reply []byte, _ error) {
 				answers++
 				config.Sent(protocol.MethodGet, reply)
 			})

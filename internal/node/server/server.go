@@ -52,7 +52,7 @@ func (s *Server) MemoryHeld() int64 { return s.memory.held() }
 const maxRequests = 1024
 
 // Accept returns the handlers for a new connection from a client.
-func (s *Server) Accept(g rpc.Guest) (wire.Config, rpc.Session) {
+func (s *Server) Accept(g rpc.ClientInfo) (wire.Config, rpc.Session) {
 	caller := s.callerOf(g)
 	s.trackCredential(g, caller)
 	quota := s.memory.newQuota()
@@ -62,11 +62,11 @@ func (s *Server) Accept(g rpc.Guest) (wire.Config, rpc.Session) {
 		views:     newRegistry(protocol.MaxViews, s.node.ViewTimeout, database.View.Release),
 		watches:   newRegistry(maxWatches, s.node.ViewTimeout, func(w *remoteWatch) { w.Close(); quota.watches.Release(w.units) }),
 		shared:    newSharedPoll(),
-		turnCalls: make(protocol.TurnCalls, protocol.MaxTurnCallsEach),
+		turnCalls: make(protocol.LockCalls, protocol.MaxLockCallsEach),
 		used:      time.Now(),
 	}
 	return wire.Config{
-		Handler: c.serve, Together: c.getTogether, TogetherMethod: protocol.MethodGet, Sent: c.sent, Budget: c.quota.requests,
+		Handler: c.serve, Batch: c.getTogether, TogetherMethod: protocol.MethodGet, Sent: c.sent, Budget: c.quota.requests,
 		Waits: isLongPoll, MaxMessage: s.node.MaxMessage, MaxServing: maxRequests,
 	}, c
 }

@@ -52,7 +52,7 @@ func accept(t *testing.T, db Database) (config wire.Config, session rpc.Session,
 		},
 		Database: func(access.Caller) Database { return db },
 	})
-	config, session = s.Accept(rpc.Guest{})
+	config, session = s.Accept(rpc.ClientInfo{})
 	t.Cleanup(session.Close)
 	return config, session, running
 }
@@ -65,7 +65,7 @@ type fake struct {
 	latest  error  // returned by Latest
 }
 
-func (f fake) Latest(context.Context) (feed.Place, error) { return feed.Place{}, f.latest }
+func (f fake) Latest(context.Context) (feed.Position, error) { return feed.Position{}, f.latest }
 
 func (f fake) View(context.Context, byte) (database.View, error) {
 	if f.opening != nil {
@@ -173,7 +173,7 @@ type fakeWatch struct {
 	rewinds int
 }
 
-func (w *fakeWatch) Begin(_ context.Context, after feed.Place, _ bool) (feed.Place, error) {
+func (w *fakeWatch) Begin(_ context.Context, after feed.Position, _ bool) (feed.Position, error) {
 	if w.opening != nil {
 		w.opening()
 	}

@@ -92,7 +92,7 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 		units:   1 + protocol.RangesSize(r.Ranges)/perWatch,
 		resumed: make(chan uint64, 1),
 	}
-	after, err := w.Begin(ctx, feed.Place{Index: r.After, Hash: r.Hash}, r.Now)
+	after, err := w.Begin(ctx, feed.Position{Index: r.After, Hash: r.Hash}, r.Now)
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,7 @@ type Transfer struct {
 }
 
 // InProgress returns the running transfers, oldest first.
-func (t *Transfers) UnderWay() []Transfer {
+func (t *Transfers) InProgress() []Transfer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	list := make([]Transfer, len(t.running))

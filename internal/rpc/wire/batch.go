@@ -15,7 +15,7 @@ import (
 //
 // ctx is canceled when the connection fails. A request is still answered here if its caller cancels
 // it.
-type Together func(ctx context.Context, requests [][]byte, answer func(i int, reply []byte, err error))
+type BatchHandler func(ctx context.Context, requests [][]byte, answer func(i int, reply []byte, err error))
 
 // maxBatch limits the size of a batch, so that a burst of requests is spread over several cores.
 const maxBatch = 16
@@ -51,7 +51,7 @@ func (c *Conn) serveBatch(requests []frame) {
 		payloads[i] = f.payload
 	}
 	answered := make([]bool, len(requests))
-	c.cfg.Together(c.ctx, payloads, func(i int, reply []byte, err error) {
+	c.cfg.Batch(c.ctx, payloads, func(i int, reply []byte, err error) {
 		answered[i] = true
 		answer := func() {
 			c.answer(c.ctx, requests[i], reply, err)

@@ -22,7 +22,7 @@ func TestRequestsServedAsBatch(t *testing.T) {
 				return fmt.Appendf(nil, "alone %s", payload), nil
 			},
 			TogetherMethod: get,
-			Together: func(_ context.Context, requests [][]byte, answer func(int, []byte, error)) {
+			Batch: func(_ context.Context, requests [][]byte, answer func(int, []byte, error)) {
 				<-gone
 				for i, payload := range requests {
 					switch text := string(payload); {
@@ -68,7 +68,7 @@ func TestRequestBeforeAnUnfinishedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, peer := connAndPeer(t, Config{
 			Handler: echo, TogetherMethod: 7,
-			Together: func(context.Context, [][]byte, func(int, []byte, error)) {},
+			Batch: func(context.Context, [][]byte, func(int, []byte, error)) {},
 		})
 		whole := appendFrame(nil, frame{typ: frameRequest, id: 1, method: 7, payload: []byte("first")})
 		if _, err := peer.nc.Write(append(whole, whole[:len(whole)-1]...)); err != nil {

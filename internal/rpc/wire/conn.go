@@ -50,9 +50,9 @@ type Config struct {
 	// Handler serves the peer's requests. If nil, every request is refused.
 	Handler Handler
 
-	// Together serves batches of requests whose method is TogetherMethod. If it is nil, Handler
+	// Batch serves batches of requests whose method is TogetherMethod. If it is nil, Handler
 	// serves these requests.
-	Together       Together
+	Batch          BatchHandler
 	TogetherMethod byte
 
 	// MaxMessage limits the size in bytes of a request or reply in either direction, including a
@@ -384,7 +384,7 @@ func readError(err error) error {
 func (c *Conn) dispatch(f frame) error {
 	switch f.typ {
 	case frameRequest:
-		if c.cfg.Together != nil && f.method == c.cfg.TogetherMethod {
+		if c.cfg.Batch != nil && f.method == c.cfg.TogetherMethod {
 			return c.addToBatch(f)
 		}
 		return c.startServing(f, len(f.payload))

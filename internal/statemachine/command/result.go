@@ -28,7 +28,7 @@ const (
 	StatusCancelled Status = 3
 	// StatusTooManySessions means that no session was opened, because the maximum number of
 	// sessions is in use.
-	StatusNoRoom Status = 4
+	StatusTooManySessions Status = 4
 	// StatusDenied means that the caller lacks the permission for a KindAccess or KindPrevious
 	// command.
 	StatusDenied Status = 5

@@ -179,14 +179,14 @@ func (l *Log) AwaitStored(cancel <-chan struct{}, index uint64) error {
 // WriteTimes returns how long the current write has been running, or 0 if the log is idle, and the
 // duration of the longest completed write. Both exclude an allowance for the write's size, see
 // [Stopwatch].
-func (l *Log) Writing() (now, longest time.Duration) { return l.parallel.writing.Times() }
+func (l *Log) WriteTimes() (now, longest time.Duration) { return l.parallel.writing.Times() }
 
 // WriteLatency returns how long the last write of entries took, excluding an allowance for its
 // size.
 func (l *Log) WriteLatency() time.Duration { return time.Duration(l.parallel.writing.latest.Load()) }
 
 // SyncLatency returns a histogram of the time to write and sync entries, with one sample per batch.
-func (l *Log) Synced() *latency.Histogram { return &l.parallel.synced }
+func (l *Log) SyncLatency() *latency.Histogram { return &l.parallel.synced }
 
 // CheckTerm returns an error if the stored term is lower than the term of the log's last entry, or
 // than seen, the state store's term. That means that the term and the vote were lost, so the node

@@ -46,7 +46,7 @@ func (p *parallelTest) waits(do func() error) (waited bool, err error) {
 		return false, err
 	default:
 	}
-	p.below.LetGo(nil)
+	p.below.Release(nil)
 	return true, <-done
 }
 
@@ -117,7 +117,7 @@ func TestParallelLogWaits(t *testing.T) {
 					t.Errorf("it waits: %v, want %v; %v, want %v", waited, test.waits, err, test.err)
 				}
 				if !waited {
-					p.below.LetGo(nil)
+					p.below.Release(nil)
 				}
 				p.wg.Wait()
 			})
@@ -141,7 +141,7 @@ func TestParallelLogBoundsIncludeQueuedEntries(t *testing.T) {
 			p.wantLast(7)
 		}
 		want()
-		p.below.LetGo(nil)
+		p.below.Release(nil)
 		p.wg.Wait()
 		want()
 	})
@@ -183,7 +183,7 @@ func TestParallelLogFails(t *testing.T) {
 		waiting := make(chan error, 1)
 		go func() { waiting <- p.awaitStored(nil, 2) }()
 		synctest.Wait()
-		p.below.LetGo(errBadDisk)
+		p.below.Release(errBadDisk)
 		p.wg.Wait()
 		if failed := p.failure.Load(); failed == nil || !errors.Is(*failed, errBadDisk) {
 			t.Errorf("the reported failure is %v", failed)
@@ -253,7 +253,7 @@ func (p *raftSimulator) promise(index, term uint64) {
 func (p *raftSimulator) letGo() {
 	if p.held {
 		p.held = false
-		p.below.LetGo(nil)
+		p.below.Release(nil)
 	}
 }
 

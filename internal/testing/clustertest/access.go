@@ -14,10 +14,10 @@ import (
 
 // NewWithRoles starts a cluster with mTLS. Through node 0 it grants the admin role "root" and the
 // given roles.
-func Guarded(t *testing.T, nodes int, roles map[string]skiff.Rights, changes ...func(*skiff.Options)) (*Cluster, *Authority) {
+func NewWithRoles(t *testing.T, nodes int, roles map[string]skiff.Rights, changes ...func(*skiff.Options)) (*Cluster, *Authority) {
 	t.Helper()
 	a := NewAuthority(t)
-	c := Secured(t, a, nodes)
+	c := PrepareTLS(t, a, nodes)
 	secure := c.ChangeNode
 	c.ChangeNode = func(i int, o *skiff.Options) {
 		secure(i, o)
@@ -114,7 +114,7 @@ func (a *Authority) ClientTLS() *skiff.TLS { return a.Files(a.Client("app", 24*t
 
 // PrepareTLS returns a cluster of n nodes with certificates issued by a. It does not start the
 // nodes.
-func Secured(t *testing.T, a *Authority, n int) *Cluster {
+func PrepareTLS(t *testing.T, a *Authority, n int) *Cluster {
 	c := Prepare(t, n, nil)
 	certificates := map[string]*skiff.TLS{}
 	for _, addr := range c.Addrs {

@@ -49,7 +49,7 @@ func StartNode(t testing.TB, ctx context.Context, addr string, o skiff.Options) 
 func WithClientHandler(ctx context.Context, change func(serve wire.Handler) wire.Handler) context.Context {
 	return testhook.With(ctx, &testhook.Test{Change: func(s *rpc.Services) {
 		accept := s.Client
-		s.Client = func(g rpc.Guest) (wire.Config, rpc.Session) {
+		s.Client = func(g rpc.ClientInfo) (wire.Config, rpc.Session) {
 			config, session := accept(g)
 			config.Handler = change(config.Handler)
 			return config, session
@@ -157,7 +157,7 @@ func (c *Inspected) Put(node int, value string) {
 
 // StartWithManualElections starts nodes whose election timeouts are too long to fire during a test,
 // and makes node 0 the leader. The leader changes only when the test calls Elect.
-func Calm(t testing.TB, size int, change func(i int, s *Start)) *Inspected {
+func StartWithManualElections(t testing.TB, size int, change func(i int, s *Start)) *Inspected {
 	t.Helper()
 	c := StartWithoutLeader(t, size, change)
 	c.Elect(0)
@@ -250,7 +250,7 @@ const SingleNodeAddr = "/ip4/10.0.0.1/tcp/9490"
 
 // StartSingleNode starts a single-node cluster, and waits until it is ready. change, if not nil,
 // sets its options.
-func Alone(t testing.TB, ctx context.Context, change func(*skiff.Options)) (*Node, *memnet.Network) {
+func StartSingleNode(t testing.TB, ctx context.Context, change func(*skiff.Options)) (*Node, *memnet.Network) {
 	t.Helper()
 	network := memnet.New()
 	o := skiff.Options{InMemory: true, Transport: network.Host(SingleNodeAddr)}

@@ -13,7 +13,7 @@ import (
 
 // ManualSnapshots disables automatic snapshots, and keeps only one trailing log entry after a
 // snapshot.
-func MarkersOnDemand(o *skiff.Options) {
+func ManualSnapshots(o *skiff.Options) {
 	o.SnapshotInterval = time.Hour
 	o.TrailingLogs = 1
 }
@@ -40,7 +40,7 @@ var StoreModes = []struct {
 
 // NewWithManualSnapshots starts a three-node cluster without automatic snapshots.
 func NewWithManualSnapshots(t *testing.T, mode func(*skiff.Options)) *Cluster {
-	return New(t, 3, func(o *skiff.Options) { MarkersOnDemand(o); mode(o) })
+	return New(t, 3, func(o *skiff.Options) { ManualSnapshots(o); mode(o) })
 }
 
 // Truncate takes a snapshot on each of the nodes, which truncates their Raft logs.

@@ -41,7 +41,7 @@ func Duration(d time.Duration) time.Duration {
 
 // LogRepeatCommand logs the command that repeats the test, if the test has failed. The repetition
 // is not exact, because timing differs.
-func TellRepeat(t testing.TB, seed uint64, d time.Duration) {
+func LogRepeatCommand(t testing.TB, seed uint64, d time.Duration) {
 	t.Helper()
 	if t.Failed() {
 		t.Logf("repeat it, in this package, with: go test -v -count=1 -run '^%s$' . -faults.seed=%d -faults.duration=%v", t.Name(), seed, d)

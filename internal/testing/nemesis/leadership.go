@@ -6,15 +6,15 @@ import "time"
 // leading.
 func LeadershipFaults() []Fault {
 	return []Fault{
-		{Name: "hand over again and again", Kind: OnLeadership, Possible: implements[Electorate], Begin: func(s *Scene) func() {
+		{Name: "hand over again and again", Kind: OnLeadership, Possible: implements[LeaderMover], Begin: func(s *Scene) func() {
 			for range 1 + s.Rand.IntN(3) {
-				s.System.(Electorate).Transfer(s.other())
+				s.System.(LeaderMover).Transfer(s.other())
 				s.Wait(s.Rand.IntN(2))
 			}
 			return func() {}
 		}},
-		{Name: "weaken a node", Kind: OnLeadership, Possible: implements[Electorate], Begin: func(s *Scene) func() {
-			s.System.(Electorate).Weaken(s.anyNode(), time.Duration(1+s.Rand.IntN(maxHold))*s.Unit)
+		{Name: "weaken a node", Kind: OnLeadership, Possible: implements[LeaderMover], Begin: func(s *Scene) func() {
+			s.System.(LeaderMover).Weaken(s.anyNode(), time.Duration(1+s.Rand.IntN(maxHold))*s.Unit)
 			return func() {}
 		}},
 	}

@@ -10,10 +10,10 @@ func MemberFaults() []Fault {
 
 // canSpare reports whether a member can be replaced. With fewer than three nodes, clients that are
 // pinned to one node might lose service.
-func canSpare(s System) bool { return implements[Crowd](s) && len(s.Members()) >= 3 }
+func canSpare(s System) bool { return implements[Resizer](s) && len(s.Members()) >= 3 }
 
 func comeAndGo(s *Scene) func() {
-	crowd := s.System.(Crowd)
+	crowd := s.System.(Resizer)
 	i := crowd.Add()
 	s.Log("node %d", i)
 	return func() { crowd.Remove(i) }
@@ -21,7 +21,7 @@ func comeAndGo(s *Scene) func() {
 
 // replace adds a new member, and then removes an old one.
 func replace(s *Scene) func() {
-	crowd := s.System.(Crowd)
+	crowd := s.System.(Resizer)
 	old := s.anyNode()
 	s.Log("node %d by %d", old, crowd.Add())
 	return func() { crowd.Remove(old) }

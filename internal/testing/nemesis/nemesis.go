@@ -124,7 +124,7 @@ type Gray interface {
 }
 
 // Resizer is a [System] whose members can be added and removed.
-type Crowd interface {
+type Resizer interface {
 	// Add adds a new node as a voter, and returns its number.
 	Add() (i int)
 
@@ -134,7 +134,7 @@ type Crowd interface {
 
 // LeaderMover is a [System] whose leadership can be influenced. The methods may have no effect, for
 // example when there is no leader.
-type Electorate interface {
+type LeaderMover interface {
 	Transfer(to int)
 	Weaken(i int, d time.Duration)
 }

@@ -108,7 +108,7 @@ func mixTimeouts(s *Scene) func() {
 	s.Stop(i)
 	s.System.(Misconfigurer).RestartSlower(i, 2+s.Rand.IntN(9))
 	s.Wait(2)
-	if e, ok := s.System.(Electorate); ok {
+	if e, ok := s.System.(LeaderMover); ok {
 		e.Transfer(i)
 	}
 	s.Wait(1)
@@ -126,7 +126,7 @@ func blockLog(s *Scene) func() {
 	i, logs := s.anyNode(), s.System.(Logs)
 	s.Log("node %d", i)
 	logs.BlockLog(i)
-	if e, ok := s.System.(Electorate); ok {
+	if e, ok := s.System.(LeaderMover); ok {
 		e.Transfer(s.other())
 	}
 	return func() { logs.UnblockLog(i) }

@@ -24,8 +24,8 @@ var currentName leveldb.FileDesc
 
 func sortedNames[I any](names map[string]I) []string { return slices.Sorted(maps.Keys(names)) }
 
-// Place implements storage.Root.
-func (r root) Place(name string) string { return path.Join(diskPath, stateName, name) }
+// Path implements storage.Root.
+func (r root) Path(name string) string { return path.Join(diskPath, stateName, name) }
 
 // Free implements storage.Root. It does not wait for a frozen disk, like statfs.
 func (r root) Free() (int64, bool) {

@@ -20,7 +20,7 @@ import (
 // receivingSnapshot returns a cluster with a member that has lost its disk. The member knows the
 // leader, but its first snapshot transfer takes longer than any test.
 func receivingSnapshot(t *testing.T) (c *skifftest.Cluster, empty, follower int) {
-	c = skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { clustertest.MarkersOnDemand(o) }))
+	c = skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { clustertest.ManualSnapshots(o) }))
 	c.WaitReady()
 	leader := c.WaitLeader()
 	empty, follower = (leader+1)%3, (leader+2)%3

@@ -84,7 +84,7 @@ func (s *Slow) Hold() {
 
 // Release unblocks writes. If broken is not nil, they and all later writes fail with it. Release
 // does nothing unless Hold was called.
-func (s *Slow) LetGo(broken error) {
+func (s *Slow) Release(broken error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.held == nil {

@@ -23,7 +23,7 @@ import (
 func TestPermissions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/", "b/"), Write: clustertest.Prefixes("a/")}})
+		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/", "b/"), Write: clustertest.Prefixes("a/")}})
 		for _, k := range []string{"a/1", "b/1", "c/1"} {
 			clustertest.NoErr(t, c.Node(0).DB().Put([]byte(k), []byte("v"), nil))
 		}
@@ -130,7 +130,7 @@ func readAll(db *skiff.DB, prefix string) error {
 func TestDeniedErrorNamesWhatWasMissing(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/")}})
+		c, a := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/")}})
 		app := c.As(a, "app")
 		_, get := app.Get([]byte("secret"), nil)
 		for err, want := range map[error]string{
@@ -149,7 +149,7 @@ func TestDeniedErrorNamesWhatWasMissing(t *testing.T) {
 func TestAccessTokens(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes(""), Write: clustertest.Prefixes("")}})
+		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes(""), Write: clustertest.Prefixes("")}})
 		cluster, ctx := c.Node(0).DB().Cluster(), clustertest.Context(t)
 		token, err := cluster.NewToken(ctx, "app")
 		clustertest.NoErr(t, err)
@@ -185,7 +185,7 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 		}
 
 		a := clustertest.NewAuthority(t)
-		c := clustertest.Secured(t, a, 3)
+		c := clustertest.PrepareTLS(t, a, 3)
 		withTLS := c.ChangeNode
 		c.ChangeNode = func(i int, o *skiff.Options) { withTLS(i, o); o.Administrator = "root" }
 		c.Start(0)
@@ -228,7 +228,7 @@ func TestPrepareRoles(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
-		c := clustertest.Secured(t, a, 1)
+		c := clustertest.PrepareTLS(t, a, 1)
 		c.Start(0)
 		ctx := clustertest.Context(t)
 		clustertest.NoErr(t, c.Node(0).WaitReady(ctx))
@@ -262,7 +262,7 @@ func TestPrepareRoles(t *testing.T) {
 func TestMembersNeedTLSWithAccessControl(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, _ := clustertest.Guarded(t, 3, nil)
+		c, _ := clustertest.NewWithRoles(t, 3, nil)
 		withTLS := c.ChangeNode
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			if i < 3 {
@@ -305,7 +305,7 @@ func TestMembersNeedTLSWithAccessControl(t *testing.T) {
 func TestLimitedHandle(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 1, map[string]skiff.Rights{"app": {Write: clustertest.Prefixes("")}})
+		c, a := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"app": {Write: clustertest.Prefixes("")}})
 		for name, db := range map[string]*skiff.DB{"on a node": c.Node(0).DB(), "a member's client": must(c.DialWith(a.MemberTLS(c.Addrs[0])))} {
 			for what, err := range map[string]error{"close": db.As("app").Close(), "read-only": db.As("app").SetReadOnly()} {
 				if !errors.Is(err, skiff.ErrDenied) {
@@ -337,7 +337,7 @@ func must(db *skiff.DB, err error) *skiff.DB {
 func TestPermissionChangesAreLinearizable(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 3, nil)
+		c, a := clustertest.NewWithRoles(t, 3, nil)
 		r := rand.New(rand.NewPCG(clustertest.Seed(t), 1))
 		key, ctx := []byte("k"), clustertest.Context(t)
 		rights := skiff.Rights{Read: clustertest.Prefixes("k"), Write: clustertest.Prefixes("k")}

@@ -18,7 +18,7 @@ import (
 func TestRightToCreate(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 3, map[string]skiff.Rights{"till": {Create: clustertest.Prefixes("event/")}})
+		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"till": {Create: clustertest.Prefixes("event/")}})
 		member := c.Node(0).DB()
 		clustertest.MustPut(t, member, "event/old", "v")
 		ctx := clustertest.Context(t)
@@ -91,7 +91,7 @@ func TestRightToCreate(t *testing.T) {
 func TestOutboxNeedsMoreThanCreatePermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 1, map[string]skiff.Rights{"till": {Create: clustertest.Prefixes("event/")}})
+		c, a := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"till": {Create: clustertest.Prefixes("event/")}})
 		box, err := outbox.Open(t.TempDir(), func(ctx context.Context) (*skiff.DB, error) {
 			return skiff.Dial(ctx, c.Addrs, skiff.DialOptions{Transport: c.Net.Host("till"), TLS: a.Files(a.Client("till", time.Hour))})
 		}, outbox.Options{Prefix: []byte("event/")})

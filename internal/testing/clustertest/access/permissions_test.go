@@ -22,7 +22,7 @@ import (
 func TestLongRoleHasNoPermissions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, _ := clustertest.Guarded(t, 1, map[string]skiff.Rights{"a": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}})
+		c, _ := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"a": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}})
 		db, all := c.Node(0).DB(), skiff.Rights{Administer: true}
 		for n := range 300 {
 			if err := db.As(strings.Repeat("x", n)).Cluster().Grant(clustertest.Context(t), "mallory", all); !errors.Is(err, skiff.ErrDenied) {
@@ -41,7 +41,7 @@ func TestLongRoleHasNoPermissions(t *testing.T) {
 func TestEmptyRoleHasNoPermissions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 1, nil)
+		c, a := clustertest.NewWithRoles(t, 1, nil)
 		member := must(c.DialWith(a.MemberTLS(c.Addrs[0])))
 		defer member.Close()
 		for name, db := range map[string]*skiff.DB{"on a node": c.Node(0).DB(), "a client": member} {
@@ -55,7 +55,7 @@ func TestEmptyRoleHasNoPermissions(t *testing.T) {
 func TestRangeAcrossKeySpaces(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 1, map[string]skiff.Rights{"reader": {Read: clustertest.Prefixes("")}})
+		c, a := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"reader": {Read: clustertest.Prefixes("")}})
 		clustertest.NoErr(t, c.Node(0).DB().Put([]byte("order/1"), []byte("a user's"), nil))
 		clustertest.NoErr(t, c.Node(0).DB().Extension("x").Put([]byte("cursor"), []byte("an extension's"), nil))
 		for role, r := range map[string]*util.Range{"reader": {Start: []byte("\x01")}, "root": {}} {
@@ -76,7 +76,7 @@ func TestRangeAcrossKeySpaces(t *testing.T) {
 func TestRevokedAdministratorAtLaggingNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 3, map[string]skiff.Rights{"ops": {Administer: true}})
+		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"ops": {Administer: true}})
 		ctx, leader := clustertest.Context(t), c.Leader()
 		follower, third := (leader+1)%3, (leader+2)%3
 		db, err := skiff.Dial(ctx, c.Addrs[follower:follower+1], skiff.DialOptions{
@@ -102,7 +102,7 @@ func TestRevokedAdministratorAtLaggingNode(t *testing.T) {
 func TestClientWithCertificateOfFormerMember(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 3, nil)
+		c, a := clustertest.NewWithRoles(t, 3, nil)
 		ctx, leader := clustertest.Context(t), c.Leader()
 		gone := (leader + 1) % 3
 		db, err := skiff.Dial(ctx, c.Addrs[leader:leader+1], skiff.DialOptions{Transport: c.Net.Host("client"), TLS: a.MemberTLS(c.Addrs[gone]), Pin: true})
@@ -122,7 +122,7 @@ func TestResolveWithoutRole(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		all := skiff.Rights{Read: clustertest.Prefixes(""), Write: clustertest.Prefixes("")}
-		c, a := clustertest.Guarded(t, 3, map[string]skiff.Rights{"app": all})
+		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": all})
 		ctx, leader := clustertest.Context(t), c.Leader()
 		for name, db := range map[string]*skiff.DB{"on a node": c.Node(leader).DB().As("app"), "a client": c.As(a, "app")} {
 			clustertest.NoErr(t, db.Put([]byte("k"), nil, nil))
@@ -154,7 +154,7 @@ func TestResolveWithoutRole(t *testing.T) {
 func TestRoleWriteWithoutQuorumIsNotApplied(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, _ := clustertest.Guarded(t, 3, nil)
+		c, _ := clustertest.NewWithRoles(t, 3, nil)
 		leader := c.Leader()
 		for i := range 3 {
 			if i != leader {
@@ -174,7 +174,7 @@ func TestRoleWriteWithoutQuorumIsNotApplied(t *testing.T) {
 func TestConnectionsOfRoles(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("")}, "b": {Read: clustertest.Prefixes("")}})
+		c, a := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("")}, "b": {Read: clustertest.Prefixes("")}})
 		member := must(c.DialWith(a.MemberTLS(c.Addrs[0])))
 		defer member.Close()
 		for range 20 {
@@ -191,13 +191,13 @@ func TestConnectionsOfRoles(t *testing.T) {
 func TestKeyQueueNeedsPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/")}})
+		c, a := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/")}})
 		app := c.RawClient(a, "app")
-		if _, err := app.TakeTurn(clustertest.Context(t), []byte("\x01counter")); !errors.Is(protocol.DecodeError(err), skiff.ErrDenied) {
+		if _, err := app.LockKey(clustertest.Context(t), []byte("\x01counter")); !errors.Is(protocol.DecodeError(err), skiff.ErrDenied) {
 			t.Errorf("another key: %v", err)
 		}
-		id, err := app.TakeTurn(clustertest.Context(t), []byte("\x01a/counter"))
+		id, err := app.LockKey(clustertest.Context(t), []byte("\x01a/counter"))
 		clustertest.NoErr(t, err)
-		app.EndTurn(clustertest.Context(t), id)
+		app.UnlockKey(clustertest.Context(t), id)
 	})
 }

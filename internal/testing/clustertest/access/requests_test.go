@@ -30,16 +30,16 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx := t.Context()
-		n, _ := clustertest.Alone(t, ctx, nil)
+		n, _ := clustertest.StartSingleNode(t, ctx, nil)
 		grant := access.EncodeChanges([]access.Change{{Op: access.Grant, Role: "root", Right: access.Administer}})
 		if r, err := n.Replica.Propose(ctx, command.EncodeAccess(grant)); err != nil || r.Status != command.StatusOK {
 			t.Fatalf("%+v, %v", r, err)
 		}
-		config, done := n.Clients.Accept(rpc.Guest{})
+		config, done := n.Clients.Accept(rpc.ClientInfo{})
 		defer done.Close()
 
 		key, number := clustertest.Name("k"), make([]byte, 8)
-		free := []byte{protocol.MethodPing, protocol.MethodCluster, protocol.MethodCloseView, protocol.MethodEndTurn, protocol.MethodCloseWatch}
+		free := []byte{protocol.MethodPing, protocol.MethodCluster, protocol.MethodCloseView, protocol.MethodUnlockKey, protocol.MethodCloseWatch}
 		requests := map[byte][]byte{
 			protocol.MethodSubmit:       command.EncodeRegister(command.Proof{}),
 			protocol.MethodGet:          append([]byte{byte(skiff.StaleReads)}, key...),
@@ -57,7 +57,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 			protocol.MethodAdmin:        clustertest.Marshal(membership.Change{Op: membership.OpLeave, Address: n.Address()}),
 			protocol.MethodPeers:        nil,
 			protocol.MethodTimeOf:       append([]byte{byte(skiff.StaleReads)}, binary.BigEndian.AppendUint64(nil, 1)...),
-			protocol.MethodTakeTurn:     key,
+			protocol.MethodLockKey:      key,
 			protocol.MethodRights:       nil,
 			protocol.MethodChangeRights: grant,
 			protocol.MethodCheckToken:   make([]byte, len(access.Token{})), // a token of no role

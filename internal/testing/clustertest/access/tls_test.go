@@ -28,7 +28,7 @@ func TestTLS(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
-		c := clustertest.Secured(t, a, 3)
+		c := clustertest.PrepareTLS(t, a, 3)
 		c.StartAll()
 		value := c.Put(1, "k")
 		db, err := c.DialWith(a.ClientTLS())
@@ -223,7 +223,7 @@ func TestReplaceCertificates(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		old, next := clustertest.NewAuthority(t), clustertest.NewAuthority(t)
-		c := clustertest.Secured(t, old, 3)
+		c := clustertest.PrepareTLS(t, old, 3)
 		certificates := map[int]*skiff.TLS{}
 		change := c.ChangeNode
 		c.ChangeNode = func(i int, o *skiff.Options) { change(i, o); certificates[i] = o.TLS }
@@ -281,7 +281,7 @@ func TestMembersNeedTheirOwnCertificate(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
-		c := clustertest.Secured(t, a, 3)
+		c := clustertest.PrepareTLS(t, a, 3)
 		c.StartAll()
 		for name, test := range map[string]struct {
 			certificate *skiff.TLS
@@ -329,7 +329,7 @@ func TestUnknownToken(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
-		c := clustertest.Secured(t, a, 1)
+		c := clustertest.PrepareTLS(t, a, 1)
 		c.Start(0)
 		clustertest.NoErr(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		dial := func(o skiff.TLS) error {
@@ -359,7 +359,7 @@ func TestRevokedTokenWithoutAccessControl(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
-		c := clustertest.Secured(t, a, 3)
+		c := clustertest.PrepareTLS(t, a, 3)
 		c.StartAll()
 		ctx, cluster := clustertest.Context(t), c.Node(0).DB().Cluster()
 		clustertest.NoErr(t, cluster.Grant(ctx, "app", skiff.Rights{Read: clustertest.Prefixes("")}))
@@ -393,7 +393,7 @@ func TestRevokedTokenAfterRestart(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
-		c := clustertest.Secured(t, a, 1)
+		c := clustertest.PrepareTLS(t, a, 1)
 		c.Start(0)
 		clustertest.NoErr(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		rights := c.Node(0).DB().Cluster()
@@ -424,7 +424,7 @@ func TestWarningBeforeCertificateExpires(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
-		c := clustertest.Secured(t, a, 1)
+		c := clustertest.PrepareTLS(t, a, 1)
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			o.TLS = a.Files(a.Member([]string{address.Host(c.Addrs[i])}, time.Hour))
 		}
@@ -448,7 +448,7 @@ func TestGarbageOnTLSPort(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
-		c := clustertest.Secured(t, a, 3)
+		c := clustertest.PrepareTLS(t, a, 3)
 		c.StartAll()
 		db := c.As(a, "app")
 		r := rand.New(rand.NewPCG(1, 2))

@@ -24,7 +24,7 @@ func TestAbandonedSessionsExpire(t *testing.T) {
 	testmode.OnlyDeep(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx := context.Background()
-		n, network := clustertest.Alone(t, ctx, nil)
+		n, network := clustertest.StartSingleNode(t, ctx, nil)
 		dial := func() *skiff.DB {
 			db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client")})
 			clustertest.NoErr(t, err)

@@ -23,7 +23,7 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 24*time.Hour)
 		defer cancel()
-		n, network := clustertest.Alone(t, ctx, nil)
+		n, network := clustertest.StartSingleNode(t, ctx, nil)
 		const idle = time.Minute
 		db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client"), InactivityTimeout: idle})
 		clustertest.NoErr(t, err)
@@ -93,7 +93,7 @@ func TestStalledClientsAreDisconnected(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 				defer cancel()
-				n, network := clustertest.Alone(t, ctx, nil)
+				n, network := clustertest.StartSingleNode(t, ctx, nil)
 				for range 20 {
 					c := clustertest.DialRaw(t, ctx, network, clustertest.SingleNodeAddr)
 					go func() { _, _ = io.Copy(io.Discard, c) }()

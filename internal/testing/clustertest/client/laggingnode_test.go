@@ -17,7 +17,7 @@ import (
 func TestLaggingNodeRefusesClients(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		n, _ := clustertest.Alone(t, t.Context(), func(o *skiff.Options) { o.RequestTimeout = 10 * time.Second })
+		n, _ := clustertest.StartSingleNode(t, t.Context(), func(o *skiff.Options) { o.RequestTimeout = 10 * time.Second })
 		never := n.Machine.Applied() + 1000
 		for _, limit := range []time.Duration{0, time.Minute} {
 			ctx, cancel, want := t.Context(), func() {}, n.Options.RequestTimeout/2

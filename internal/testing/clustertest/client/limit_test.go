@@ -26,7 +26,7 @@ func TestMaxClients(t *testing.T) {
 		defer cancel()
 		const most = 5
 		const aWhile = 400 * time.Millisecond // time after which a connection counts as idle
-		n, network := clustertest.Alone(t, ctx, func(o *skiff.Options) { o.MaxClients = most })
+		n, network := clustertest.StartSingleNode(t, ctx, func(o *skiff.Options) { o.MaxClients = most })
 		clustertest.NoErr(t, n.DB().Put([]byte("k"), []byte("v"), nil))
 		var clients []*skiff.DB
 		dial := func() error {
@@ -88,7 +88,7 @@ func TestLargeReplyIsNotIdle(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
-		n, network := clustertest.Alone(t, ctx, func(o *skiff.Options) { o.MaxClients = 1 })
+		n, network := clustertest.StartSingleNode(t, ctx, func(o *skiff.Options) { o.MaxClients = 1 })
 		clustertest.NoErr(t, n.DB().Put([]byte("large"), make([]byte, 2<<20), nil))
 		network.SetLinks(memnet.Link{Bandwidth: 200e3})
 		conn := rpc.NewConn(clustertest.DialRaw(t, ctx, network, clustertest.SingleNodeAddr), rpc.MaxRequests, errs.ContextError)

@@ -94,7 +94,7 @@ func TestGoroutinesPerIdleConnection(t *testing.T) {
 func TestClientsConnectToNewLeaderOverTime(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		const clients = 100
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		var dbs []*skiff.DB
 		for range clients {
 			db, err := skiff.Dial(c.Ctx, []string{c.Addrs[1]}, skiff.DialOptions{Transport: c.Net.Host("client")})

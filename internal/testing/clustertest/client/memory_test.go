@@ -65,7 +65,7 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 			clustertest.Bubble(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 				defer cancel()
-				n, network := clustertest.Alone(t, ctx, func(o *skiff.Options) { o.ClientMemory = room })
+				n, network := clustertest.StartSingleNode(t, ctx, func(o *skiff.Options) { o.ClientMemory = room })
 				for i := range 20 {
 					clustertest.NoErr(t, n.DB().Put(fmt.Append(nil, "k", i), make([]byte, valueSize), nil))
 				}
@@ -183,7 +183,7 @@ func TestClientOnSlowLink(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
-		n, network := clustertest.Alone(t, ctx, nil)
+		n, network := clustertest.StartSingleNode(t, ctx, nil)
 		db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client")})
 		clustertest.NoErr(t, err)
 		defer db.Close()
@@ -233,7 +233,7 @@ func TestClientOnSlowLink(t *testing.T) {
 // A node bounds both the number of members and the wait time in a commit level request.
 func TestCommitLevelRequestIsBounded(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		n, _ := clustertest.Alone(t, t.Context(), nil)
+		n, _ := clustertest.StartSingleNode(t, t.Context(), nil)
 		_, err := n.Replica.Reached(t.Context(), reach.Request{Goal: reach.Goal{Members: make([]string, reach.MaxMembers+1)}, Version: 1 << 60, Wait: time.Hour})
 		if !errors.Is(err, protocol.ErrMalformed) {
 			t.Errorf("too many members: %v, want ErrMalformed", err)

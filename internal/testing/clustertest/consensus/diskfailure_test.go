@@ -49,7 +49,7 @@ func (d *faultyDisk) SetUint64(key []byte, value uint64) error {
 func newFaultyCluster(t *testing.T) (*clustertest.Inspected, []*faultyDisk) {
 	t.Helper()
 	var disks []*faultyDisk
-	c := clustertest.Calm(t, 3, clustertest.Stores(func(_ int, s *raftlog.Stores) {
+	c := clustertest.StartWithManualElections(t, 3, clustertest.Stores(func(_ int, s *raftlog.Stores) {
 		d := &faultyDisk{LogStore: s.Log, StableStore: s.Stable}
 		s.Log, s.Stable = d, d
 		disks = append(disks, d)

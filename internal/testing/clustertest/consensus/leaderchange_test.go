@@ -16,7 +16,7 @@ import (
 // follower lacks, from a log that the new leader may have overwritten.
 func TestDeposedLeaderSendsNothing(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		old, to := c.Nodes[0], c.Nodes[2]
 		id, addr := raft.ServerID(to.Address()), raft.ServerAddress(to.Address())
 		pipeline, err := old.Raft.Transport.AppendEntriesPipeline(id, addr)
@@ -41,7 +41,7 @@ func TestDeposedLeaderSendsNothing(t *testing.T) {
 // callers retry at the leader.
 func TestFollowerRefusesLeaderRequests(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		_, err := c.Nodes[1].Replica.Propose(c.Ctx, command.EncodeAdmit(c.Addrs[1], []byte("another process.")))
 		if !errors.Is(err, skiff.ErrNotApplied) || !errors.Is(err, skiff.ErrNoLeader) {
 			t.Errorf("%v", err)

@@ -163,7 +163,7 @@ func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		wantNoStaleRead(c, next.DB())
-		disk.LetGo(nil)
+		disk.Release(nil)
 		if v, err := next.DB().WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "after" {
 			t.Errorf("the final read returned %q, %v", v, err)
 		}

@@ -19,13 +19,13 @@ import (
 func newHeld(t *testing.T, size int) (*clustertest.Inspected, *logtest.Slow) {
 	t.Helper()
 	var log *logtest.Slow
-	c := clustertest.Calm(t, size, clustertest.Stores(func(i int, s *raftlog.Stores) {
+	c := clustertest.StartWithManualElections(t, size, clustertest.Stores(func(i int, s *raftlog.Stores) {
 		if i == 0 {
 			log = &logtest.Slow{LogStore: s.Log}
 			s.Log = log
 		}
 	}))
-	t.Cleanup(func() { log.LetGo(nil) }) // otherwise the node could not stop
+	t.Cleanup(func() { log.Release(nil) }) // otherwise the node could not stop
 	return c, log
 }
 
@@ -88,7 +88,7 @@ func TestCommitWaitsForLeaderDisk(t *testing.T) {
 			t.Error("the entry is committed before the leader has stored it")
 		}
 		wantPending(t, "the write", put)
-		log.LetGo(nil)
+		log.Release(nil)
 		clustertest.NoErr(t, <-put)
 	})
 }
@@ -117,7 +117,7 @@ func TestReplyWaitsForLeaderDisk(t *testing.T) {
 		clustertest.NoErr(t, <-send(entries[:1])) // this entry is stored already
 		held := send(entries)
 		wantPending(t, "the request", held)
-		log.LetGo(nil)
+		log.Release(nil)
 		clustertest.NoErr(t, <-held)
 		clustertest.NoErr(t, <-put)
 	})
@@ -131,7 +131,7 @@ func TestOnlyMemberWaitsForItsDisk(t *testing.T) {
 		clustertest.NoErr(t, addNonvoter(c.Ctx, c.Nodes[0], "/ip4/10.0.0.9/tcp/9490"))
 		put := putHeld(c, log)
 		wantPending(t, "the write", put)
-		log.LetGo(nil)
+		log.Release(nil)
 		clustertest.NoErr(t, <-put)
 	})
 }
@@ -151,7 +151,7 @@ func TestDeposedLeaderWaitsForItsDisk(t *testing.T) {
 		if old.Raft.State() == raft.Leader || old.Machine.Applied() >= held {
 			t.Errorf("the old leader is %v, and has applied entry %d of %d", old.Raft.State(), old.Machine.Applied(), held)
 		}
-		log.LetGo(nil)
+		log.Release(nil)
 		clustertest.NoErr(t, old.ReadConsensus(c.Ctx))
 		if err := <-put; err != nil && !errors.Is(err, skiff.ErrUnknownOutcome) {
 			t.Errorf("the write: %v", err)
@@ -165,7 +165,7 @@ func TestDeposedLeaderWaitsForItsDisk(t *testing.T) {
 func TestLateFailureOfLeaderDisk(t *testing.T) {
 	t.Parallel()
 	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
-		log.LetGo(logtest.ErrBadDisk)
+		log.Release(logtest.ErrBadDisk)
 		wantFailed(c, c.Nodes[0], "write to the log")
 		if err := <-put; !errors.Is(err, skiff.ErrUnknownOutcome) {
 			t.Errorf("the write: %v, want that its outcome is unknown", err)
@@ -190,7 +190,7 @@ func TestLateFailureOfDeposedLeaderDisk(t *testing.T) {
 			Entries: []*raft.Log{{Index: held, Term: term + 1, Type: raft.LogNoop}},
 		}})
 		synctest.Wait()
-		log.LetGo(logtest.ErrBadDisk)
+		log.Release(logtest.ErrBadDisk)
 		<-put
 		wantFailed(c, old, "write to the log")
 		if resp := (<-answer).Response; resp.(*raft.AppendEntriesResponse).Success {
@@ -210,7 +210,7 @@ func TestTransferLeadershipWithHangingDisk(t *testing.T) {
 		if leader := c.Nodes[0].Leader(); leader != to {
 			t.Errorf("%s leads, want %s", leader, to)
 		}
-		log.LetGo(nil)
+		log.Release(nil)
 		clustertest.NoErr(t, c.Nodes[0].DB().WithContext(c.Ctx).Put([]byte("k"), []byte("afterwards"), nil))
 	})
 }
@@ -226,7 +226,7 @@ func TestNodeWithHangingDiskStartsNoElection(t *testing.T) {
 		if stand() == nil {
 			t.Error("a node with a hung disk can request pre-votes")
 		}
-		log.LetGo(nil)
+		log.Release(nil)
 		<-put // whatever the result
 		synctest.Wait()
 		clustertest.NoErr(t, stand())
@@ -251,7 +251,7 @@ func TestStopWaitsForLeaderDisk(t *testing.T) {
 		go func() { stopped <- n.Stop(atOnce) }()
 		<-put // whatever the result
 		wantPending(t, "Stop", stopped)
-		log.LetGo(nil)
+		log.Release(nil)
 		clustertest.NoErr(t, <-stopped)
 		if stored, err := log.LastIndex(); err != nil || stored != last {
 			t.Errorf("the log ends at %d (%v), want %d", stored, err, last)

@@ -16,7 +16,7 @@ import (
 // confuse later versions.
 func TestPeerCannotProposeLeaderCommands(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 1, nil)
+		c := clustertest.StartWithManualElections(t, 1, nil)
 		n := c.Nodes[0]
 		for name, cmd := range map[string][]byte{
 			"level": command.EncodeLevel(command.Level{Number: 99, Since: "9.9"}),

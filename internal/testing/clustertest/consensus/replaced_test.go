@@ -20,7 +20,7 @@ import (
 // neither side can open new connections. It may still ask for its status; see the next test.
 func TestReplacedProcessIsRefusedByRaft(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		leader, other, old := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 		ask := func(from, to int) error {
 			id := c.Nodes[to].Address()
@@ -62,7 +62,7 @@ func TestReplacedProcessIsRefusedByRaft(t *testing.T) {
 // it can learn that it was replaced.
 func TestReplacedProcessMayRequestItsStatus(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		n, peer := c.Nodes[0], c.Addrs[2]
 		_, err := n.Replica.Propose(c.Ctx, command.EncodeAdmit(peer, []byte("another process.")))
 		clustertest.NoErr(t, err)
@@ -99,7 +99,7 @@ func TestReplacedProcessMayRequestItsStatus(t *testing.T) {
 // not store the entry, because with that entry it could be elected.
 func TestReplacedProcessStops(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		old := c.Nodes[2]
 		events := old.Subscribe(10, skiff.KindRemoved)
 		term, last := old.Raft.CurrentTerm(), old.Raft.LastIndex()
@@ -131,7 +131,7 @@ func TestReplacedProcessStops(t *testing.T) {
 // term is refused, because the current leader relies on its lease.
 func TestStandNowFromLeaderOnly(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		n := c.Nodes[1]
 		term := n.Raft.CurrentTerm()
 		for _, other := range []uint64{term - 1, term + 1} {
@@ -154,7 +154,7 @@ func TestStandNowFromLeaderOnly(t *testing.T) {
 // before it votes.
 func TestAdmissionReturnsLogPosition(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 2, nil)
+		c := clustertest.StartWithManualElections(t, 2, nil)
 		leader, member := c.Nodes[0], c.Nodes[1]
 		clustertest.NoErr(t, leader.DB().WithContext(c.Ctx).Put([]byte("k"), nil, nil))
 		before := leader.Raft.LastIndex()
@@ -175,7 +175,7 @@ func TestAdmissionReturnsLogPosition(t *testing.T) {
 // committed, because its vote may be needed.
 func TestClusterIDFromLog(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 2, nil)
+		c := clustertest.StartWithManualElections(t, 2, nil)
 		n := c.Nodes[1]
 		id := n.Cluster.Known()
 		n.Cluster.Store(nil)

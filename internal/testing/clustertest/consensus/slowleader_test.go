@@ -27,7 +27,7 @@ func TestReadYourWritesOnSlowLeader(t *testing.T) {
 		var wg sync.WaitGroup
 		t.Cleanup(wg.Wait)
 		goOn := sync.OnceFunc(func() { close(pause) })
-		c := clustertest.Calm(t, 3, clustertest.OnlyFirst(func(s *clustertest.Start) {
+		c := clustertest.StartWithManualElections(t, 3, clustertest.OnlyFirst(func(s *clustertest.Start) {
 			s.Context = disk.With(s.Context, stateDisk{disk.Memory{}, func(files storage.Files, fd leveldb.FileDesc) (leveldb.Writer, error) {
 				w, err := files.Create(fd)
 				if err != nil || fd.Type != leveldb.TypeJournal {

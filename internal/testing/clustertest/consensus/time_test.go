@@ -44,7 +44,7 @@ func stampOf(t *testing.T, n *clustertest.Node, data string) command.Stamp {
 func TestStampsOfWrites(t *testing.T) {
 	for _, wrong := range []time.Duration{time.Hour, -time.Hour} {
 		clustertest.Bubble(t, func(t *testing.T) {
-			c := clustertest.Calm(t, 3, clustertest.OnlyFirst(func(s *clustertest.Start) {
+			c := clustertest.StartWithManualElections(t, 3, clustertest.OnlyFirst(func(s *clustertest.Start) {
 				s.Context = clock.With(s.Context, func() int64 { return clock.Wall() + wrong.Microseconds() })
 			}))
 			time.Sleep(time.Second) // until the leader has read all clocks
@@ -87,7 +87,7 @@ func TestStampsOfWrites(t *testing.T) {
 // as the entries before them.
 func TestNewLeaderKeepsClusterTime(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, func(i int, s *clustertest.Start) {
+		c := clustertest.StartWithManualElections(t, 3, func(i int, s *clustertest.Start) {
 			if i == 2 {
 				s.Context = clock.With(s.Context, func() int64 { return clock.Wall() + time.Hour.Microseconds() })
 			}
@@ -109,7 +109,7 @@ func TestTimeOfWriteAfterClockWasSetBack(t *testing.T) {
 			const wrong = 3 * time.Hour
 			var ahead atomic.Int64
 			ahead.Store(wrong.Microseconds())
-			c := clustertest.Calm(t, size, func(_ int, s *clustertest.Start) {
+			c := clustertest.StartWithManualElections(t, size, func(_ int, s *clustertest.Start) {
 				s.Context = clock.With(s.Context, func() int64 { return clock.Wall() + ahead.Load() })
 			})
 			time.Sleep(time.Second) // until the leader has read all clocks
@@ -148,8 +148,8 @@ func TestTimeOfWriteAfterClockWasSetBack(t *testing.T) {
 // A client cannot set its caller name, because nodes refuse that method from clients.
 func TestClientCannotSetCallerName(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 1, nil)
-		config, done := c.Nodes[0].Clients.Accept(rpc.Guest{})
+		c := clustertest.StartWithManualElections(t, 1, nil)
+		config, done := c.Nodes[0].Clients.Accept(rpc.ClientInfo{})
 		defer done.Close()
 		payload := protocol.WithDeadline(context.Background(), protocol.WithCaller("", command.EncodeRegister(command.Proof{})))
 		for _, method := range []byte{protocol.MethodPropose, protocol.MethodProposeFor, protocol.MethodSubmit} {

@@ -23,7 +23,7 @@ import (
 func TestTransferLeadershipOnSlowNetwork(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		c.Net.SetLink(c.Addrs[0], c.Addrs[1], memnet.Link{Delay: time.Second})
 		put := make(chan error, 1)
 		go func() { put <- c.Nodes[0].DB().Put([]byte("k"), []byte("v"), nil) }()
@@ -42,7 +42,7 @@ func TestTransferLeadershipOnSlowNetwork(t *testing.T) {
 func TestTransferLeadershipToSilentVoter(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		c.Ctx = context.Background() // the test takes minutes of simulated time
 		n, silent := c.Nodes[0], c.Nodes[1]
 		c.Net.Cut(silent.Address(), n.Address())
@@ -86,7 +86,7 @@ func TestTransferLeadershipToSilentVoter(t *testing.T) {
 func TestTransferLeadershipWithLostReply(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		n, next := c.Nodes[0], c.Nodes[1]
 		c.Net.Cut(next.Address(), n.Address())
 		begun := time.Now()
@@ -103,7 +103,7 @@ func TestTransferLeadershipWithLostReply(t *testing.T) {
 func TestStopDuringLeadershipTransfer(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		n := c.Nodes[0]
 		c.Net.Freeze(c.Addrs[1])
 		transferred := make(chan error, 1)
@@ -131,7 +131,7 @@ func (m manyErrors) Error() string { return fmt.Sprint([]error(m)) }
 func TestLeadershipTransferIsCanceled(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		n := c.Nodes[0]
 		c.Net.Freeze(c.Addrs[1])
 		ctx, cancel := context.WithCancelCause(context.Background())

@@ -17,7 +17,7 @@ import (
 // ErrNoLeader, the interrupted write may have been applied.
 func TestWriteCanceledByEarlierErrorMayBeApplied(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		c.Net.Freeze(c.Addrs[1])
 		c.Net.Freeze(c.Addrs[2])
 		ctx, cancel := context.WithCancelCause(c.Ctx)

@@ -22,7 +22,7 @@ func TestKeysWithoutValues(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
-		n, network := clustertest.Alone(t, ctx, nil)
+		n, network := clustertest.StartSingleNode(t, ctx, nil)
 		remote, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client")})
 		clustertest.NoErr(t, err)
 		defer remote.Close()

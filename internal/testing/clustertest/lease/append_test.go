@@ -55,7 +55,7 @@ func TestAppendLeasedWithAccessControl(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		mine := clustertest.Prefixes("app/")
-		c, a := clustertest.Guarded(t, 3, map[string]skiff.Rights{"app": {Read: mine, Write: mine}, "reader": {Read: mine}})
+		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Read: mine, Write: mine}, "reader": {Read: mine}})
 		app := c.As(a, "app")
 		appendAndClose(t, app)
 		if entries := appendAndClose(t, app); entries != 3 {

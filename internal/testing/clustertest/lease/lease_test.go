@@ -187,7 +187,7 @@ func TestKeysUntilMidnight(t *testing.T) {
 // To use a lease, a client needs permissions only for its keys. It can use a lease whose ID it
 // knows, but cannot list leases.
 func TestPermissions(t *testing.T) {
-	c, authority := clustertest.Guarded(t, 1, map[string]skiff.Rights{
+	c, authority := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{
 		"root": {Administer: true}, "mail": {Write: clustertest.Prefixes("mail/")},
 	})
 	ctx := clustertest.Context(t)

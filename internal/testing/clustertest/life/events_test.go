@@ -70,7 +70,7 @@ func TestEventsOfFailedNode(t *testing.T) {
 func TestLeadingEventInEachTerm(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		n := c.Nodes[0]
 		s := n.Subscribe(100, skiff.KindLeading)
 		for _, i := range []int{1, 0} {
@@ -88,7 +88,7 @@ func TestLeadingEventInEachTerm(t *testing.T) {
 func TestWarningWithoutVoterToTransferTo(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		atOnce, cancel := context.WithCancel(c.Ctx)
 		cancel()
 		for _, n := range c.Nodes[1:] {
@@ -130,7 +130,7 @@ func TestWarningOfFailedSnapshot(t *testing.T) {
 func TestReadyWithoutRequests(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		n := c.Nodes[1]
 		n.Pool.Close() // from now on each request would fail
 		events := n.Subscribe(100, skiff.KindReady, skiff.KindNotReady)

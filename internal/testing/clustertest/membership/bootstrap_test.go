@@ -87,7 +87,7 @@ func TestJoinListsOnlyTheNodeItself(t *testing.T) {
 func TestFirstStartLongAfterTheOthers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Prepare(t, 3, clustertest.MarkersOnDemand)
+		c := clustertest.Prepare(t, 3, clustertest.ManualSnapshots)
 		c.Start(0)
 		c.Start(1)
 		c.WaitReady()

@@ -23,7 +23,7 @@ func TestLinearizableDuringMembershipChanges(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	seed, d := faults.Seed(), faults.Duration(time.Second)
-	defer faults.TellRepeat(t, seed, d)
+	defer faults.LogRepeatCommand(t, seed, d)
 	ch := newChurn(t, seed)
 	defer ch.logSteps()
 	for end := time.Now().Add(d); time.Now().Before(end) && !t.Failed(); {

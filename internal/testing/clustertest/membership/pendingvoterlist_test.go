@@ -12,16 +12,16 @@ import (
 func TestConcurrentUpdateOfPendingVoters(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		n, _ := clustertest.Alone(t, t.Context(), nil)
+		n, _ := clustertest.StartSingleNode(t, t.Context(), nil)
 		l, overtaken := n.Admin, false
-		clustertest.NoErr(t, l.UpdateNewcomers(t.Context(), func(all map[string]uint64) {
+		clustertest.NoErr(t, l.UpdatePendingVoters(t.Context(), func(all map[string]uint64) {
 			if !overtaken {
 				overtaken = true
-				clustertest.NoErr(t, l.UpdateNewcomers(t.Context(), func(all map[string]uint64) { all["a"] = 1 }))
+				clustertest.NoErr(t, l.UpdatePendingVoters(t.Context(), func(all map[string]uint64) { all["a"] = 1 }))
 			}
 			all["b"] = 2
 		}))
-		if all, want := l.Newcomers(), map[string]uint64{"a": 1, "b": 2}; !maps.Equal(all, want) {
+		if all, want := l.StoredPendingVoters(), map[string]uint64{"a": 1, "b": 2}; !maps.Equal(all, want) {
 			t.Errorf("%v, want %v", all, want)
 		}
 	})

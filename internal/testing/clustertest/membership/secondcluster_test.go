@@ -74,7 +74,7 @@ func TestPowerLossAfterJoinKeepsClusterID(t *testing.T) {
 			t.Errorf("it says %+v, and knows of cluster %s; it was in %s", said, n.Cluster.Known(), id)
 		}
 		wiped := membership.Hello{Address: threeAddrs[2], Initial: threeAddrs}
-		if d, err := membership.DecideFounding(wiped, []membership.Hello{said}); d != membership.AskAdmission || err != nil {
+		if d, err := membership.DecideBootstrap(wiped, []membership.Hello{said}); d != membership.AskAdmission || err != nil {
 			t.Errorf("a node without a log that hears it decides %v, %v; want to join", d, err)
 		}
 	})

@@ -152,7 +152,7 @@ func TestClusterOverTLS(t *testing.T) {
 	t.Parallel()
 	ours := newTLSTransport(t)
 	c := clustertest.Prepare(t, 3, func(o *skiff.Options) {
-		clustertest.MarkersOnDemand(o)
+		clustertest.ManualSnapshots(o)
 		o.HeartbeatTimeout = time.Second // the test runs in real time, on a busy machine
 	})
 	c.Addrs = nil

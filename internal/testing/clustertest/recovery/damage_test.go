@@ -55,7 +55,7 @@ type specimen struct {
 func newSpecimen(t *testing.T, store skiff.LogStore, late bool) *specimen {
 	t.Helper()
 	s := &specimen{t: t, content: map[string]string{}, change: func(o *skiff.Options) {
-		clustertest.MarkersOnDemand(o)
+		clustertest.ManualSnapshots(o)
 		o.HeartbeatTimeout = 50 * time.Millisecond
 		o.LogStore = store
 		o.TrailingLogs = 5

@@ -422,7 +422,7 @@ func TestStateOptionsAreUsed(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		var tables [3]atomic.Int64
-		c := clustertest.Prepare(t, 3, clustertest.MarkersOnDemand)
+		c := clustertest.Prepare(t, 3, clustertest.ManualSnapshots)
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			o.StateOptions = &opt.Options{Filter: countingFilter{filter.NewBloomFilter(10), &tables[i]}}
 		}

@@ -302,7 +302,7 @@ func TestRecoverAReadmittedNode(t *testing.T) {
 func TestRecoverRefuses(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.New(t, 3, func(o *skiff.Options) { clustertest.MarkersOnDemand(o); o.LogStore = skiff.LogStoreBolt })
+		c := clustertest.New(t, 3, func(o *skiff.Options) { clustertest.ManualSnapshots(o); o.LogStore = skiff.LogStoreBolt })
 		value := c.Put(0, "k")
 		c.WantEverywhere("k", value)
 		refuse := func(dir string, want error, text string) {

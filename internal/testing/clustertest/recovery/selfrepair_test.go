@@ -160,7 +160,7 @@ func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
 	for _, source := range []string{"behind", "ahead"} {
 		t.Run(source, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := newCorruptibleCluster(t, 3, clustertest.MarkersOnDemand)
+				c := newCorruptibleCluster(t, 3, clustertest.ManualSnapshots)
 				damaged, from, third := 0, 1, 2
 				stopped := map[string]int{"behind": from, "ahead": damaged}[source]
 				c.Kill(stopped)
@@ -457,7 +457,7 @@ func TestRepairPrefersTheMostRecentSource(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const damaged, lagging, recent = 0, 1, 2
-		c := newCorruptibleCluster(t, 3, clustertest.MarkersOnDemand)
+		c := newCorruptibleCluster(t, 3, clustertest.ManualSnapshots)
 		c.Stop(lagging)
 		value := c.Put(damaged, "late")
 		clustertest.WantValue(t, c.Node(recent).DB(), "late", value)

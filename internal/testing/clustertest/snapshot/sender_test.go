@@ -16,7 +16,7 @@ import (
 func TestSnapshotOnlyFromLeader(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Calm(t, 3, nil)
+		c := clustertest.StartWithManualElections(t, 3, nil)
 		to := c.Nodes[2]
 		for _, test := range []struct {
 			name  string

@@ -68,7 +68,7 @@ func TestSnapshotOnDemand(t *testing.T) {
 	for _, mode := range clustertest.StoreModes {
 		t.Run(mode.Name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := clustertest.New(t, 1, func(o *skiff.Options) { clustertest.MarkersOnDemand(o); mode.Change(o) })
+				c := clustertest.New(t, 1, func(o *skiff.Options) { clustertest.ManualSnapshots(o); mode.Change(o) })
 				value := c.Put(0, "k")
 				applied := c.Node(0).Stats().AppliedIndex
 				for range 2 {

@@ -104,7 +104,7 @@ func TestLogTruncationByBytes(t *testing.T) {
 // beyond its buffer are dropped, and the node does not block.
 func TestSubscribe(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 1, clustertest.MarkersOnDemand)
+	c := clustertest.New(t, 1, clustertest.ManualSnapshots)
 	n := c.Node(0)
 	all, other, slow := n.Subscribe(100), n.Subscribe(10, skiff.KindSnapshotReceived), n.Subscribe(1, skiff.KindSnapshotTaken)
 	var indices []uint64

@@ -26,14 +26,14 @@ func TestKeyQueueRequestsPerClientAreLimited(t *testing.T) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		defer cancel()
-		for range 2 * protocol.MaxTurnCalls {
+		for range 2 * protocol.MaxLockCalls {
 			wg.Go(func() {
-				_, _ = greedy.Call(ctx, protocol.MethodTakeTurn, protocol.WithDeadline(ctx, clustertest.Name("k")))
+				_, _ = greedy.Call(ctx, protocol.MethodLockKey, protocol.WithDeadline(ctx, clustertest.Name("k")))
 			})
 		}
 		time.Sleep(3 * time.Second)
 		begun := time.Now()
-		_, err := other.Call(ctx, protocol.MethodTakeTurn, protocol.WithDeadline(ctx, clustertest.Name("other")))
+		_, err := other.Call(ctx, protocol.MethodLockKey, protocol.WithDeadline(ctx, clustertest.Name("other")))
 		clustertest.NoErr(t, err)
 		if took := time.Since(begun); took > time.Second {
 			t.Errorf("a request for an uncontended key took %v", took)

@@ -15,7 +15,7 @@ import (
 func TestHistoryOfEmptyLog(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		n, _ := clustertest.Alone(t, t.Context(), nil)
+		n, _ := clustertest.StartSingleNode(t, t.Context(), nil)
 		clustertest.NoErr(t, n.DB().Put([]byte("k"), nil, nil))
 		everything := protocol.HistoryRequest{From: 1, Ranges: []util.Range{{Start: clustertest.Name("k"), Limit: clustertest.Name("l")}}}
 		if reply, err := askHistory(t, n, everything); err != nil || len(reply.Commits) != 1 {
@@ -35,7 +35,7 @@ func TestHistoryOfEmptyLog(t *testing.T) {
 func TestHistoryOfMemberThatIsBehind(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		n, _ := clustertest.Alone(t, t.Context(), nil)
+		n, _ := clustertest.StartSingleNode(t, t.Context(), nil)
 		reply, err := askHistory(t, n, protocol.HistoryRequest{From: n.Machine.Applied() + 5})
 		if err != nil || reply.Oldest != 0 {
 			t.Errorf("%+v, %v", reply, err)

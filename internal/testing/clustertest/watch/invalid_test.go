@@ -51,7 +51,7 @@ func TestCallerMayChangeCommit(t *testing.T) {
 func TestWatchAfterFutureVersion(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 1, map[string]skiff.Rights{"reader": {Read: clustertest.Prefixes("x/")}})
+		c, a := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"reader": {Read: clustertest.Prefixes("x/")}})
 		raw := c.RawClient(a, "reader")
 		defer raw.Close()
 		ask := func(r protocol.WatchRequest) error {
@@ -183,7 +183,7 @@ func TestLargestCommitWithPrevious(t *testing.T) {
 func TestFetchedHistoryAfterRevocation(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, _ := clustertest.Guarded(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}}, clustertest.MarkersOnDemand)
+		c, _ := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}}, clustertest.ManualSnapshots)
 		leader := c.Leader()
 		far := (leader + 1) % 3
 		db := c.Node(leader).DB()

@@ -56,7 +56,7 @@ func TestIdleWatchLosesPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		mine := skiff.Rights{Read: clustertest.Prefixes("a/")}
-		c, a := clustertest.Guarded(t, 3, map[string]skiff.Rights{"app": mine})
+		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": mine})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		begun := false

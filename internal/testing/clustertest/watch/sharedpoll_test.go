@@ -245,7 +245,7 @@ func TestLargeChangeAfterLogTruncation(t *testing.T) {
 func TestSharedWatchLosesPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, ca := clustertest.Guarded(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/", "b/")}})
+		c, ca := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/", "b/")}})
 		db, admin := c.As(ca, "app"), c.Node(0).DB()
 		kept := record(t, db, "a/", nil)
 		time.Sleep(time.Second)

@@ -539,7 +539,7 @@ func TestWatchWithPrevious(t *testing.T) {
 func TestWatchNeedsPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.Guarded(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}})
+		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}})
 		rights := c.Node(0).DB().Cluster()
 		for name, db := range map[string]*skiff.DB{"client": c.As(a, "app"), "on a node": c.Node(1).DB().As("app")} {
 			for _, err := range db.Watch(clustertest.Context(t), nil) {
