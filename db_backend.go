@@ -37,7 +37,7 @@ type backend interface {
 	TimeOf(ctx context.Context, consistency byte, version uint64) (int64, error)
 	Write(ctx context.Context, w *session.Write) (session.Receipt, error)
 	Resolve(ctx context.Context, token session.Token) (session.Receipt, error)
-	// LockKey waits in the per-key queue until the caller is first. EndTurn leaves the queue.
+	// LockKey waits in the per-key queue until the caller is first. UnlockKey leaves the queue.
 	LockKey(ctx context.Context, key []byte) (id uint64, err error)
 	UnlockKey(ctx context.Context, id uint64)
 	Property(ctx context.Context, name string) (string, error)

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skiffdb/skiff/internal/kv/reach"
+	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -69,15 +69,15 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 	if c == CommitQuorum && len(members) == 0 {
 		return &view
 	}
-	goal := &commitGoal{querySlots: make(chan struct{}, maxCommitQueries), Goal: reach.Goal{All: c == CommitAll}}
+	goal := &commitGoal{querySlots: make(chan struct{}, maxCommitQueries), Goal: commitlevel.Goal{All: c == CommitAll}}
 	if c > 0 {
 		goal.Zones, goal.Regions = int(c)&(1<<regionShift-1), int(c)>>regionShift
 	}
 	if c < CommitAll {
 		goal.invalid = &OptionError{"CommitLevel", fmt.Sprintf("is invalid: the number of zones or regions must be from 1 to %d", maxFailureDomains)}
 	}
-	if len(members) > reach.MaxMembers {
-		goal.invalid = &OptionError{"members", fmt.Sprintf("has %d addresses; the limit is %d", len(members), reach.MaxMembers)}
+	if len(members) > commitlevel.MaxMembers {
+		goal.invalid = &OptionError{"members", fmt.Sprintf("has %d addresses; the limit is %d", len(members), commitlevel.MaxMembers)}
 		members = nil
 	}
 	for _, m := range members {
@@ -110,7 +110,7 @@ func (e *CommitError) Error() string {
 
 // commitGoal is the parsed form of the arguments of [DB.WithCommit].
 type commitGoal struct {
-	reach.Goal
+	commitlevel.Goal
 	invalid error
 	// querySlots is a semaphore that limits concurrent replication queries. Each query is a long
 	// poll, and a client's connection initially allows only 64 requests in flight.
@@ -202,14 +202,14 @@ func (db *DB) awaitGoal(ctx context.Context, version uint64, needed []string) er
 
 // query asks the node which required members lack a version. With version 0, it asks which are
 // unreachable.
-func (g *commitGoal) query(ctx context.Context, b backend, version uint64, wait time.Duration) (reach.Reply, error) {
+func (g *commitGoal) query(ctx context.Context, b backend, version uint64, wait time.Duration) (commitlevel.Reply, error) {
 	select {
 	case g.querySlots <- struct{}{}:
 		defer func() { <-g.querySlots }()
 	case <-ctx.Done():
-		return reach.Reply{}, contextError(ctx)
+		return commitlevel.Reply{}, contextError(ctx)
 	}
-	return requestReached.send(ctx, b, reach.Request{Goal: g.Goal, Version: version, Wait: wait})
+	return requestReached.send(ctx, b, commitlevel.Request{Goal: g.Goal, Version: version, Wait: wait})
 }
 
 // stillMissing returns the members that both replies report as missing, or now if there are no such

@@ -22,8 +22,8 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
 	"github.com/skiffdb/skiff/internal/consensus"
+	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
-	"github.com/skiffdb/skiff/internal/kv/reach"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/rpctest"
@@ -52,7 +52,7 @@ func messages() []any {
 		&member, &membership.Change{Op: membership.OpJoin, Address: "a", For: time.Second}, &membership.Status{Member: true, Index: 9},
 		&status{Stats: stats, Contacts: map[string]time.Duration{"b": time.Second}},
 		&storage.Position{Index: 300, Term: 2},
-		&reach.Request{Goal: reach.Goal{All: true, Members: []string{"a"}}, Version: 9}, &reach.Reply{Missing: []string{"a"}},
+		&commitlevel.Request{Goal: commitlevel.Goal{All: true, Members: []string{"a"}}, Version: 9}, &commitlevel.Reply{Missing: []string{"a"}},
 		&protocol.ScanRequest{View: 1, Range: util.Range{Start: []byte("a")}, MaxBytes: 100},
 		&protocol.ScanReply{Pairs: []protocol.Pair{{Key: []byte("k"), Value: []byte("v"), Version: 300}, {}}},
 		&[]util.Range{{Limit: []byte("b")}, {}}, &util.Range{Start: []byte("a")}, &leveldb.Sizes{1, 2},

@@ -8,10 +8,10 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/rangehash"
-	"github.com/skiffdb/skiff/internal/kv/reach"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/node/diskspace"
@@ -88,8 +88,8 @@ func TestMessagesStayCompatible(t *testing.T) {
 		"protocol.HashRequest":    new(protocol.HashRequest),
 		"rangehash.Hash":          new(rangehash.Hash),
 		"session.Limits":          new(session.Limits),
-		"reach.Request":           new(reach.Request),
-		"reach.Reply":             new(reach.Reply),
+		"reach.Request":           new(commitlevel.Request),
+		"reach.Reply":             new(commitlevel.Reply),
 		"diskspace.Report":        new(diskspace.Report),
 	} {
 		fill(reflect.ValueOf(message).Elem())

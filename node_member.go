@@ -87,7 +87,7 @@ func (m memberNetwork) HelloToStranger(ctx context.Context, peer string) (member
 }
 
 // hello requests a node's Hello. from is normally empty. It is this node's address if this node has
-// data and checks whether peer is in another cluster; see [membership.Joining.ServeHello].
+// data and checks whether peer is in another cluster; see [membership.Bootstrapper.ServeHello].
 func hello(ctx context.Context, peers *rpc.Pool, peer, from string) (h membership.Hello, err error) {
 	reply, err := peers.Call(ctx, peer, protocol.MethodHello, []byte(from))
 	if err != nil {

@@ -246,7 +246,7 @@ func (n *Node) recordDivergence(failure error) {
 // mayTruncate refuses to truncate the log from index first on if that would remove committed
 // entries. A leader can request this if the cluster has lost these entries and continued with
 // different entries. The node detects that case by querying the leader; see
-// [membership.Copies.MayFollow].
+// [membership.RollbackDetector.MayFollow].
 func (n *Node) mayTruncate(first uint64) error {
 	if first <= n.committed() {
 		return fmt.Errorf("log entry %d is committed, but the leader has a different entry at that index", first)

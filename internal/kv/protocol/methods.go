@@ -24,11 +24,11 @@ const (
 	MethodWeaken      byte = 19 // duration in milliseconds
 	MethodProposeFor  byte = 40 // name of a caller, see WithCaller, command → result; leader
 	MethodClock       byte = 41 // → the receiver's clock, in microseconds since 1970
-	MethodLockKey     byte = 37 // key → turn ID, once the caller heads the key's queue; also from clients
+	MethodLockKey     byte = 37 // key → lock ID, once the caller heads the key's queue; also from clients
 	MethodHistory     byte = 45 // HistoryRequest → HistoryReply
 	MethodCommitted   byte = 49 // index → commitment, once the entry there is committed; leader
 	MethodCompare     byte = 57 // membership.Entry → membership.Comparison
-	MethodUnlockKey   byte = 38 // turn ID; also from clients
+	MethodUnlockKey   byte = 38 // lock ID; also from clients
 	MethodLease       byte = 58 // lease.Request → lease.Reply; leader; also from clients, at any node
 	MethodStandNow    byte = 36 // term of the leader that sends it; the receiver starts an election
 	MethodConnections byte = 61 // member addresses → the subset that the receiver can connect to; since version 0.7.0
@@ -63,7 +63,7 @@ const (
 	MethodKeepPrevious byte = 48 // prefixes of names
 	MethodHash         byte = 50 // HashRequest → rangehash.Hash
 	MethodLimits       byte = 51 // → session.Limits
-	MethodReached      byte = 52 // reach.Request → reach.Reply
+	MethodReached      byte = 52 // commitlevel.Request → commitlevel.Reply
 	MethodBackup       byte = 53 // view id, stored key → backup.Piece after it
 	MethodCheckToken   byte = 59 // hash of an access token, from version 0.7.0 on
 	MethodMarks        byte = 60 // MarksRequest → MarksReply, from version 0.7.0 on

@@ -13,7 +13,7 @@ import (
 
 // Queue gives access to the leader's per-key lock queues, see package keyqueue.
 type Queue interface {
-	// LockKey blocks until the caller holds the advisory lock for a key name. EndTurn releases the
+	// LockKey blocks until the caller holds the advisory lock for a key name. UnlockKey releases the
 	// lock.
 	LockKey(ctx context.Context, name []byte) (id uint64, err error)
 	UnlockKey(ctx context.Context, id uint64)

@@ -21,7 +21,7 @@ type fakeQueue struct {
 
 func (q *fakeQueue) LockKey(context.Context, []byte) (uint64, error) {
 	if q.id == 0 {
-		return 0, errors.New("no turn to be had")
+		return 0, errors.New("the lock is unavailable")
 	}
 	return q.id, nil
 }
@@ -42,12 +42,12 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 		s := newSolo(t)
 		defer s.store.Close()
 		var crowds HotKeys
-		needed := func(turn RetryLock, read string, ops ...command.Op) bool {
+		needed := func(lock RetryLock, read string, ops ...command.Op) bool {
 			tr := s.begin(t)
 			defer tr.Discard()
 			_, _ = tr.get(read)
 			noError(t, tr.Write(ops...))
-			err := turn.Needed(tr.Transaction)
+			err := lock.Needed(tr.Transaction)
 			var at *session.Conflict
 			if err != nil && (!errors.Is(err, errs.ErrConflict) || !errors.As(err, &at) || at.Key != string(named(read))) {
 				t.Errorf("after reading %q: %v", read, err)
@@ -55,11 +55,11 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			return err != nil
 		}
 		take := func(id uint64) RetryLock {
-			turn := NewRetryLock(&fakeQueue{id: id}, &crowds)
-			if got := turn.Take(t.Context(), conflictOn(string(named("key")))); got != (id != 0) || turn.Held() != got {
+			lock := NewRetryLock(&fakeQueue{id: id}, &crowds)
+			if got := lock.Take(t.Context(), conflictOn(string(named("key")))); got != (id != 0) || lock.Held() != got {
 				t.Errorf("Take returned %v with id %d", got, id)
 			}
-			return turn
+			return lock
 		}
 		none, write := NewRetryLock(&fakeQueue{}, &crowds), putOp("written", "")
 		if take(alone); needed(none, "key", write) {
@@ -68,7 +68,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 		held := take(crowded)
 		for _, test := range []struct {
 			name string
-			turn RetryLock
+			lock RetryLock
 			read string
 			ops  []command.Op
 			want bool
@@ -79,7 +79,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			{"the lock is held", held, "key", []command.Op{write}, false},
 			{"the lock was refused", take(0), "key", []command.Op{write}, false},
 		} {
-			if got := needed(test.turn, test.read, test.ops...); got != test.want {
+			if got := needed(test.lock, test.read, test.ops...); got != test.want {
 				t.Errorf("%s: the lock is required: %v", test.name, got)
 			}
 		}
@@ -94,17 +94,17 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 func TestRetryLockIsReleasedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := &fakeQueue{id: 2}
-		turn := NewRetryLock(q, new(HotKeys))
-		if turn.Take(t.Context(), errs.ErrConflict) || turn.Held() {
+		lock := NewRetryLock(q, new(HotKeys))
+		if lock.Take(t.Context(), errs.ErrConflict) || lock.Held() {
 			t.Error("the lock was taken for a conflict without a key")
 		}
-		turn.Take(t.Context(), conflictOn("key"))
+		lock.Take(t.Context(), conflictOn("key"))
 		q.id = 4
-		turn.Take(t.Context(), conflictOn("key")) // the first lock is still valid
+		lock.Take(t.Context(), conflictOn("key")) // the first lock is still valid
 		time.Sleep(time.Minute)
-		turn.Take(t.Context(), conflictOn("key"))
-		turn.End()
-		turn.End()
+		lock.Take(t.Context(), conflictOn("key"))
+		lock.End()
+		lock.End()
 		if got := fmt.Sprint(q.ended); got != "[2 4]" {
 			t.Errorf("the released locks are %v", got)
 		}

@@ -57,7 +57,7 @@ type Config struct {
 	// CheckLevel returns an error if a node does not support the cluster's feature level.
 	CheckLevel func(membership.Hello) error
 
-	// PendingVoters returns the pending voters in the replicated state, and UpdateNewcomers modifies
+	// PendingVoters returns the pending voters in the replicated state, and UpdatePendingVoters modifies
 	// them. See cluster.StoredPendingVoters and cluster.UpdatePendingVoters.
 	PendingVoters       func() map[string]uint64
 	UpdatePendingVoters func(ctx context.Context, change func(all map[string]uint64)) error

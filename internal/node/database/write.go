@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
-	"github.com/skiffdb/skiff/internal/kv/reach"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -67,13 +67,13 @@ func (h *Handle) Resolve(ctx context.Context, token session.Token) (session.Rece
 }
 
 // Reached reports whether a write has reached a commit level, see [replica.Replica.Reached].
-func (h *Handle) Reached(ctx context.Context, r reach.Request) (reach.Reply, error) {
+func (h *Handle) Reached(ctx context.Context, r commitlevel.Request) (commitlevel.Reply, error) {
 	if err := h.May(ctx, access.Any); err != nil {
-		return reach.Reply{}, err
+		return commitlevel.Reply{}, err
 	}
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
-		return reach.Reply{}, err
+		return commitlevel.Reply{}, err
 	}
 	defer done()
 	return h.Replica.Reached(ctx, r)
@@ -92,7 +92,7 @@ func (h *Handle) LockKey(ctx context.Context, key []byte) (id uint64, err error)
 	return h.Replica.LockKey(ctx, key)
 }
 
-// UnlockKey releases a retry lock that TakeTurn has acquired.
+// UnlockKey releases a retry lock that LockKey has acquired.
 func (h *Handle) UnlockKey(ctx context.Context, id uint64) {
 	if h.config.Life.Begin() == nil {
 		defer h.config.Life.Done()

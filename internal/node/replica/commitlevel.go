@@ -9,16 +9,16 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
-	"github.com/skiffdb/skiff/internal/kv/reach"
 	"github.com/skiffdb/skiff/internal/statemachine"
 )
 
 // Reached reports whether the write with a version has reached a commit level, and which members
 // have not applied it. For version 0, it reports whether a new write could reach the level now.
-func (r *Replica) Reached(ctx context.Context, q reach.Request) (reach.Reply, error) {
-	if len(q.Members) > reach.MaxMembers {
-		return reach.Reply{}, fmt.Errorf("%w: %d members are named", protocol.ErrMalformed, len(q.Members))
+func (r *Replica) Reached(ctx context.Context, q commitlevel.Request) (commitlevel.Reply, error) {
+	if len(q.Members) > commitlevel.MaxMembers {
+		return commitlevel.Reply{}, fmt.Errorf("%w: %d members are named", protocol.ErrMalformed, len(q.Members))
 	}
 	nobody := func(string) bool { return false }
 	if q.Version == 0 {
@@ -27,14 +27,14 @@ func (r *Replica) Reached(ctx context.Context, q reach.Request) (reach.Reply, er
 		reply.Needed = q.Check(members, nobody).Missing
 		return reply, nil
 	}
-	ctx, expire := context.WithTimeout(ctx, min(q.Wait, reach.MaxWait))
+	ctx, expire := context.WithTimeout(ctx, min(q.Wait, commitlevel.MaxWait))
 	defer expire()
 	if r.applyCommitted(ctx, q.Version) != nil { // the voters at that version are still unknown here
 		return q.Check(r.withLocations(r.state.Members()), nobody), nil
 	}
 	members, known := r.state.MembersAt(q.Version)
 	if !known {
-		return reach.Reply{}, fmt.Errorf("the voters at log index %d are not known any more", q.Version)
+		return commitlevel.Reply{}, fmt.Errorf("the voters at log index %d are not known any more", q.Version)
 	}
 	reply := q.Await(ctx, r.withLocations(members), r.appliedAt)
 	for _, m := range reply.Missing {
@@ -88,10 +88,10 @@ func (p *progressPoller) of(r *Replica, peer string) *syncutil.Coalescer[struct{
 }
 
 // withLocations returns the members with their zones and regions.
-func (r *Replica) withLocations(members statemachine.Members) []reach.Member {
-	all := make([]reach.Member, len(members.List))
+func (r *Replica) withLocations(members statemachine.Members) []commitlevel.Member {
+	all := make([]commitlevel.Member, len(members.List))
 	for i, m := range members.List {
-		all[i] = reach.Member{Address: m.Address, Voter: m.Voter}
+		all[i] = commitlevel.Member{Address: m.Address, Voter: m.Voter}
 		if at := r.state.Location(m.Address); at.Region != "" || at.Zone != "" {
 			all[i].Zone, all[i].Region = at.Region+"/"+at.Zone, at.Region
 		}

@@ -63,7 +63,7 @@ type Database interface {
 	// call.
 	Latest(ctx context.Context) (feed.Position, error)
 
-	// LockKey blocks until the caller is at the head of a key's queue. EndTurn leaves the queue.
+	// LockKey blocks until the caller is at the head of a key's queue. UnlockKey leaves the queue.
 	LockKey(ctx context.Context, key []byte) (id uint64, err error)
 	UnlockKey(ctx context.Context, id uint64)
 

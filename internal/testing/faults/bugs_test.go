@@ -337,8 +337,8 @@ var coreBugs = []bug{
 		name: "a new client gives up on a node that is silent for a moment",
 		edits: []edit{{
 			file: "internal/client/connect.go",
-			old:  "rpc.NobodyThere(err) || rpc.Silent(err)",
-			new:  "rpc.NobodyThere(err)",
+			old:  "rpc.NotListening(err) || rpc.Unresponsive(err)",
+			new:  "rpc.NotListening(err)",
 		}},
 		says: `dial: unreachable`, of: "internal/testing/clustertest/client", test: "TestDialWaitsForSilentNode", alone: true,
 	},

@@ -1,5 +1,5 @@
 // Package keyqueue provides per-key FIFO locks that serialize the retries of transactions on hot
-// keys. The protocol calls such a lock a "turn".
+// keys.
 //
 // The locks are advisory: correctness does not depend on them. With them, optimistic transactions
 // that conflict repeatedly waste less work, and are served in order of arrival. So the queues are

@@ -12,9 +12,9 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
-	"github.com/skiffdb/skiff/internal/kv/reach"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
@@ -66,7 +66,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 			protocol.MethodPoll:         nil,
 			protocol.MethodBackup:       nil,
 			protocol.MethodLimits:       nil,
-			protocol.MethodReached:      clustertest.Marshal(reach.Request{}),
+			protocol.MethodReached:      clustertest.Marshal(commitlevel.Request{}),
 			protocol.MethodKeepPrevious: clustertest.Marshal([][]byte{key}),
 			protocol.MethodLease:        clustertest.Marshal(lease.Request{Op: lease.Renew, ID: 1}),
 			protocol.MethodWatch:        clustertest.Marshal(protocol.WatchRequest{ID: 1, Ranges: []util.Range{{Start: key, Limit: clustertest.Name("l")}}, Begin: true}),

@@ -17,8 +17,8 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
-	"github.com/skiffdb/skiff/internal/kv/reach"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
@@ -234,12 +234,12 @@ func TestClientOnSlowLink(t *testing.T) {
 func TestCommitLevelRequestIsBounded(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		n, _ := clustertest.StartSingleNode(t, t.Context(), nil)
-		_, err := n.Replica.Reached(t.Context(), reach.Request{Goal: reach.Goal{Members: make([]string, reach.MaxMembers+1)}, Version: 1 << 60, Wait: time.Hour})
+		_, err := n.Replica.Reached(t.Context(), commitlevel.Request{Goal: commitlevel.Goal{Members: make([]string, commitlevel.MaxMembers+1)}, Version: 1 << 60, Wait: time.Hour})
 		if !errors.Is(err, protocol.ErrMalformed) {
 			t.Errorf("too many members: %v, want ErrMalformed", err)
 		}
 		begun := time.Now()
-		if _, err := n.Replica.Reached(t.Context(), reach.Request{Version: 1 << 60, Wait: time.Hour}); err != nil || time.Since(begun) > 2*reach.MaxWait {
+		if _, err := n.Replica.Reached(t.Context(), commitlevel.Request{Version: 1 << 60, Wait: time.Hour}); err != nil || time.Since(begun) > 2*commitlevel.MaxWait {
 			t.Errorf("it waits for %v: %v", time.Since(begun), err)
 		}
 	})

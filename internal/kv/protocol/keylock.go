@@ -9,7 +9,7 @@ import (
 
 // Transactions that conflict on the same key, or on the first key of the same range, retry one at a
 // time, in a per-key queue at the leader. The transaction at the head of the queue holds an
-// advisory lock, which the protocol calls a turn. A transaction that fails to acquire the lock
+// advisory lock. A transaction that fails to acquire the lock
 // retries without it, see internal/kv/txn/keyqueue.
 
 // LockCalls is a semaphore for a node's or client's MethodLockKey requests, so that they cannot

@@ -1,6 +1,6 @@
 // Package commitlevel decides whether a committed write has reached its commit level: all voters,
 // named members, or voters in several zones or regions.
-package reach
+package commitlevel
 
 import (
 	"context"

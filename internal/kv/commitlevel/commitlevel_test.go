@@ -1,4 +1,4 @@
-package reach
+package commitlevel
 
 import (
 	"context"
