@@ -10,6 +10,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
@@ -144,9 +145,7 @@ func (l *Lease) keepAlive(ctx context.Context) {
 	every := lease.RenewEvery(l.ttl)
 	wait := every
 	for {
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, wait) {
 			return
 		}
 		wait = every

@@ -61,10 +61,7 @@ func (m *damageMonitor) report(state string, err error) {
 	}
 	m.node.warn(stateError(err), "the state is damaged; a restart repairs it from another member")
 	m.node.emit(Damaged{Err: stateError(err)})
-	select {
-	case m.found <- struct{}{}:
-	default:
-	}
+	syncutil.Signal(m.found)
 }
 
 // text returns [Stats.Damage].
@@ -120,9 +117,7 @@ func (m *damageMonitor) run() {
 // done.
 func (m *damageMonitor) recheck(ctx context.Context) {
 	for wait := firstRecheck; ; wait = min(2*wait, lastRecheck) {
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, wait) {
 			return
 		}
 		d := m.current.Load()

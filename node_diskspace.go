@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/node/diskspace"
 )
 
@@ -68,10 +69,7 @@ func (m *spaceMonitor) check() diskspace.Report {
 		m.low.Store(false)
 	}
 	if r.Free < r.Reserve {
-		select {
-		case m.short <- struct{}{}:
-		default:
-		}
+		syncutil.Signal(m.short)
 	}
 	return r
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
@@ -201,10 +202,7 @@ func (n *Node) membershipChanged(changes []statemachine.MemberChange) {
 // recheckClients triggers a check of the connected clients' credentials. The state machine calls
 // it, so it must not block.
 func (n *Node) recheckClients() {
-	select {
-	case n.clientRecheck <- struct{}{}:
-	default:
-	}
+	syncutil.Signal(n.clientRecheck)
 }
 
 func (n *Node) membershipEvent(c statemachine.MemberChange) Event {

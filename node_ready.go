@@ -61,10 +61,7 @@ func (r *readiness) check(ctx context.Context) error {
 
 // checkSoon makes watchReady check again. It does not block.
 func (r *readiness) checkSoon() {
-	select {
-	case r.due <- struct{}{}:
-	default:
-	}
+	syncutil.Signal(r.due)
 }
 
 // report records the result of a check, and emits an event if the readiness has changed. reason is

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
@@ -132,9 +133,7 @@ func read(ctx context.Context, queue *skiff.DB, keys *util.Range, fn func(iterat
 		if !errors.Is(err, skiff.ErrViewLost) {
 			return err
 		}
-		select {
-		case <-time.After(rand.N(100 * time.Millisecond)):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, rand.N(100*time.Millisecond)) {
 			return fmt.Errorf("%w: %w", errs.ContextCause(ctx), err)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/backlog"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 func splitCursor(c skiff.Cursor) (cluster string, version uint64, err error) {
@@ -144,11 +145,7 @@ func (m *replicator) watch(ctx context.Context, after skiff.Cursor, q *backlog.Q
 // a peer refuses the connection.
 func (m *replicator) watchOrigins(ctx context.Context) error {
 	for {
-		timer := time.NewTimer(originsInterval)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
+		if !syncutil.Sleep(ctx, originsInterval) {
 			return errs.ContextCause(ctx)
 		}
 		asked, cancel := context.WithTimeout(ctx, startTimeout)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // heartbeat shows that a run is alive. A run stores a heartbeat in the target every ten seconds,
@@ -54,7 +55,7 @@ func (m *replicator) startHeartbeats(ctx context.Context) (end func()) {
 					signed, last = l.At, l.Trouble
 				}
 			}
-			_ = sleep(living, time.Second)
+			syncutil.Sleep(living, time.Second)
 		}
 	})
 	return func() {
@@ -76,17 +77,6 @@ func (m *replicator) newHeartbeat() heartbeat {
 		l.Trouble = m.progress.Trouble.Error()
 	}
 	return l
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return errs.ContextCause(ctx)
-	}
 }
 
 // controlExtension is the extension that holds heartbeats (by Into) and stored mirrors. It is
@@ -135,8 +125,8 @@ func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 		timeout = restartGrace
 	}
 	for begun := time.Now(); time.Since(begun) < timeout; {
-		if err := sleep(ctx, time.Second); err != nil {
-			return false, err
+		if !syncutil.Sleep(ctx, time.Second) {
+			return false, errs.ContextCause(ctx)
 		}
 		now, err := c.load(ctx, r.Into)
 		if errors.Is(err, ErrNoMirror) {

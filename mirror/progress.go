@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // report updates the run's status and passes it to OnProgress.
@@ -36,7 +38,7 @@ const slowWrite = 5 * time.Second
 
 // reportLatest updates Status.Latest and Status.Trouble once per second, until ctx is done.
 func (m *replicator) reportLatest(ctx context.Context) {
-	for sleep(ctx, time.Second) == nil {
+	for syncutil.Sleep(ctx, time.Second) {
 		asked, cancel := context.WithTimeout(ctx, 5*time.Second)
 		stats, err := m.source.NodeStats(asked)
 		cancel()

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // retryWhileFull retries a write while the target's disks are full, and reports that in
@@ -20,8 +22,8 @@ func (m *replicator) retryWhileFull(ctx context.Context, write func() error) err
 			return err
 		}
 		m.refused.Store(new(fmt.Errorf("the target refuses writes: %w", err)))
-		if err := sleep(ctx, time.Second); err != nil {
-			return err
+		if !syncutil.Sleep(ctx, time.Second) {
+			return errs.ContextCause(ctx)
 		}
 		// A full target refuses a write before it checks the owner, so a promotion would go unnoticed.
 		r, err := m.target.load(ctx, m.initial.Into)

@@ -12,6 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // putRequest is one call of PutAll that waits for the spool's writer.
@@ -44,10 +45,7 @@ func (s *spool) enqueue(e *putRequest) error {
 
 // signal wakes run.
 func (s *spool) signal() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Signal(s.wake)
 }
 
 // add stores events, and returns their keys. After an error, only the events with a returned key

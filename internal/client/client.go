@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/rpc"
@@ -205,15 +206,7 @@ func (c *Client) background(fn func(context.Context)) bool {
 func (c *Client) tokenClusterID() wire.ClusterID {
 	id := c.cluster.known()
 	if id.IsZero() {
-		signal(c.refresh)
+		syncutil.Signal(c.refresh)
 	}
 	return id
-}
-
-// signal does a non-blocking send on a channel with capacity 1.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/rpc"
@@ -169,9 +170,9 @@ func (c *Client) failOver(node string) {
 	}
 	if c.nodes[0] == node && len(c.nodes) > 1 {
 		c.nodes = append(c.nodes[1:len(c.nodes):len(c.nodes)], node)
-		signal(c.refresh)
+		syncutil.Signal(c.refresh)
 	} else if c.config.Discover != nil {
-		signal(c.refresh) // makes followMembers discover other nodes
+		syncutil.Signal(c.refresh) // makes followMembers discover other nodes
 	}
 }
 

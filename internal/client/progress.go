@@ -8,6 +8,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 )
@@ -56,7 +57,7 @@ func (m *progressPoller) add(w *Watch) int {
 	if !m.running {
 		m.running = m.client.start(m.run)
 	}
-	signal(m.changed)
+	syncutil.Signal(m.changed)
 	return len(m.watches)
 }
 
@@ -128,7 +129,7 @@ func (m *progressPoller) answered(node string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.inFlight, node)
-	signal(m.changed) // the node's other watches may be due already
+	syncutil.Signal(m.changed) // the node's other watches may be due already
 }
 
 // request fetches the notifications for the watches at one node. Nodes before version 0.7.0 reject

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership"
@@ -104,7 +105,7 @@ func (c *Client) withFailover(ctx context.Context, attempt func(ctx context.Cont
 		case session.IsPermanent(err):
 			return err
 		case ctx.Err() != nil && !rpc.Answered(err):
-			signal(c.refresh) // check whether the node is alive
+			syncutil.Signal(c.refresh) // check whether the node is alive
 			if ctx.Err() == context.Canceled && errors.Is(err, errs.ContextError(ctx)) {
 				err = nil // unlike a timeout, a cancellation says nothing about the node
 			}

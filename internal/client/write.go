@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/rpc"
@@ -68,7 +69,7 @@ func (c *Client) setLeader(leader string) {
 	c.leader, c.dialLeaderAt = leader, time.Now().Add(rand.N(Spread))
 	if leader != "" && !c.pinned && !slices.Contains(c.nodes, leader) {
 		c.nodes = append(slices.Clip(c.nodes), leader)
-		signal(c.refresh) // other members may be new too
+		syncutil.Signal(c.refresh) // other members may be new too
 	}
 }
 

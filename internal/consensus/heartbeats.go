@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // maxInterval limits the time between messages to a follower, even with long timeouts. A deposed
@@ -47,10 +49,5 @@ func (t *Transport) pace(to raft.ServerID) {
 	if wait <= 0 {
 		return
 	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-t.ctx.Done():
-	}
+	syncutil.Sleep(t.ctx, wait)
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // Reached returns how many of the voters in servers have accepted a request that this leader sent
@@ -45,12 +47,8 @@ func (r *Raft) Unresponsive(ctx context.Context, servers []raft.Server, enough i
 
 // pause sleeps for d. It returns an error if ctx is done first.
 func (r *Raft) pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
+	if !syncutil.Sleep(ctx, d) {
 		return r.config.Cause(ctx)
 	}
+	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // ask concurrently sends a hello request to all nodes that may know this node's cluster. It returns
@@ -88,7 +89,7 @@ func (m *Bootstrapper) Notice(from string) {
 	}
 	close(m.woken)
 	m.woken = make(chan struct{})
-	signal(m.notices)
+	syncutil.Signal(m.notices)
 }
 
 // pause waits before a retry. A call of Notice cuts the wait short.

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
@@ -36,7 +37,7 @@ func (m *Member) SetClusterID(id []byte) error {
 		return err
 	}
 	m.config.Cluster.Store(&c)
-	signal(m.clusterIDSet)
+	syncutil.Signal(m.clusterIDSet)
 	return nil
 }
 

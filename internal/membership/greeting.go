@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
@@ -69,7 +70,7 @@ func (m *RollbackDetector) recordPeerStart(peer string, i wire.Incarnation, s wi
 		m.config.Raft.ForgetMatch(peer) // the match index was for another data directory
 	}
 	if m.peers.recordStart(peer, i, s) {
-		signal(m.saveDue)
+		syncutil.Signal(m.saveDue)
 	}
 }
 

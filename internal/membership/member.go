@@ -246,11 +246,3 @@ func addresses(servers []raft.Server) []string {
 	}
 	return all
 }
-
-// signal does a non-blocking send on a channel with a buffer of one.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

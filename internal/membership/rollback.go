@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
@@ -43,7 +44,7 @@ func (m *RollbackDetector) progressNow() (p wire.Progress, known bool) {
 // suspectRollback also does nothing if there are no other voters to readmit the node.
 func (m *RollbackDetector) suspectRollback(peer string) {
 	if m.config.Raft.CommitIndex() == 0 && m.hasOtherVoters() && m.admission.suspend(peer) {
-		signal(m.suspected)
+		syncutil.Signal(m.suspected)
 	}
 }
 
@@ -80,7 +81,7 @@ func (m *RollbackDetector) rollBack(peer string) {
 		m.config.Node.Fail(fmt.Errorf("record that the data directory was rolled back: %w", err))
 		return
 	}
-	signal(m.needsReadmission)
+	syncutil.Signal(m.needsReadmission)
 }
 
 func (m *RollbackDetector) hasOtherVoters() bool {
@@ -96,7 +97,7 @@ const progressSaveInterval = 10 * time.Second
 // directory was rolled back.
 func (m *RollbackDetector) watchRollback(ctx context.Context) {
 	if m.RolledBack() {
-		signal(m.needsReadmission)
+		syncutil.Signal(m.needsReadmission)
 	} else if m.hasOtherVoters() {
 		_, _ = m.Bootstrapper.ask(ctx) // the handshakes carry the recorded progress
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
@@ -34,7 +35,7 @@ func (s Status) expulsion(admitted uint64) error {
 }
 
 // Applied is called when the applied membership has changed. It does not block.
-func (m *Member) Applied() { signal(m.applied) }
+func (m *Member) Applied() { syncutil.Signal(m.applied) }
 
 // watchStatus detects that the node is no longer a member. It checks each applied membership
 // change. It also asks the other nodes after a notice from the leader, and after a prolonged time

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/budget"
 	"github.com/skiffdb/skiff/internal/base/descriptors"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
@@ -178,12 +179,10 @@ func (p *Port) acceptLoop() {
 			p.clients.evictIdle()
 		}
 		p.config.Warn(err, "accept failed", "again_in", delay)
-		select {
-		case <-time.After(delay):
-			delay = min(2*delay, maxDelay)
-		case <-p.ctx.Done():
+		if !syncutil.Sleep(p.ctx, delay) {
 			return
 		}
+		delay = min(2*delay, maxDelay)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"errors"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
@@ -126,7 +127,7 @@ func (s *Store) sweep() {
 				break // leave these tombstones to automatic or manual compactions
 			}
 			// After any other error the store no longer compacts, and OnFailure reports the error.
-			if err != nil || !s.sleep(sweepPauseFactor*time.Since(start)) {
+			if err != nil || !syncutil.Sleep(s.ctx, sweepPauseFactor*time.Since(start)) {
 				return
 			}
 			start = time.Now()
@@ -136,20 +137,9 @@ func (s *Store) sweep() {
 		d.sweeping = len(d.keys)*d.stride >= minDeletions
 		more := d.sweeping
 		d.mu.Unlock()
-		if !more || !s.sleep(sweepInterval) {
+		if !more || !syncutil.Sleep(s.ctx, sweepInterval) {
 			return
 		}
-	}
-}
-
-func (s *Store) sleep(d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-s.ctx.Done():
-		return false
 	}
 }
 

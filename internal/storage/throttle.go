@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // This file implements write backpressure. When level 0 has too many tables, goleveldb stalls all
@@ -92,10 +94,5 @@ func (s *Store) Throttle(ctx context.Context, leads bool, longest time.Duration)
 	if delay == 0 {
 		return
 	}
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+	syncutil.Sleep(ctx, delay)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // Add implements nemesis.Resizer.
@@ -62,9 +63,7 @@ func (c *Cluster) eventually(what string, attempt func(context.Context) error) {
 		if err == nil {
 			return
 		}
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, 50*time.Millisecond) {
 			c.t.Fatalf("%s: not within %v: %v", what, settleTime, err)
 		}
 	}

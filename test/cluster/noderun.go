@@ -13,6 +13,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // nodeRun is one run of a node, from its start until it stops, with a client handle for that run.
@@ -46,10 +47,7 @@ func (l *nodeRun) connect(address string) {
 			l.handle.Store(db)
 			return
 		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-l.over.Done():
-		}
+		syncutil.Sleep(l.over, 20*time.Millisecond)
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"sync"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // Runner runs the jobs of one kind. J is the job's description, as the cluster stores it. Every
@@ -113,9 +115,6 @@ func (r *Runner[J]) supervise(ctx context.Context, name string, job J) {
 			}
 			r.Failed(ctx, job, err)
 		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
-		}
+		syncutil.Sleep(ctx, retryInterval)
 	}
 }

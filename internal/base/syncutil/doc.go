@@ -4,5 +4,6 @@
 //     that started before the call. Linearizable reads depend on that.
 //   - [Deadlines] shares timeout contexts, since a context and a timer per call cost more than a
 //     read.
-//   - [Every] repeats work at an interval.
+//   - [Every] repeats work at an interval, and [Sleep] waits once. Both stop with their context.
+//   - [Signal] wakes a goroutine without blocking.
 package syncutil

@@ -25,3 +25,17 @@ func TestEvery(t *testing.T) {
 		}
 	})
 }
+
+func TestSleep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		start := time.Now()
+		if !Sleep(ctx, time.Second) || time.Since(start) != time.Second {
+			t.Errorf("a sleep of 1s took %v, or was reported as canceled", time.Since(start))
+		}
+		if Sleep(ctx, time.Hour) || time.Since(start) != 3*time.Second {
+			t.Errorf("a sleep beyond the deadline returned after %v, or was reported as complete", time.Since(start))
+		}
+	})
+}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // maxQueued limits a watcher's queue of commits. If the queue overflows, the watcher is detached
@@ -45,10 +47,7 @@ type Watcher struct {
 // Watch returns a watcher for the entries after an index. The caller must close it.
 func (f *Feed) Watch(ranges []util.Range, after uint64) *Watcher {
 	if f.open.Add(1) == 1 {
-		select {
-		case f.begun <- struct{}{}:
-		default:
-		}
+		syncutil.Signal(f.begun)
 	}
 	return &Watcher{feed: f, ranges: ranges, next: after + 1, woken: make(chan struct{}, 1)}
 }
@@ -100,10 +99,7 @@ func (w *Watcher) unsubscribe() {
 }
 
 func (w *Watcher) wake() {
-	select {
-	case w.woken <- struct{}{}:
-	default:
-	}
+	syncutil.Signal(w.woken)
 }
 
 // push adds an entry to the queue. The caller holds feed.mu.

@@ -11,6 +11,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
@@ -72,10 +73,7 @@ func (k *Keeper) Serve(ctx context.Context) {
 			k.set(nil, err)
 		}
 		k.config.Logger.Debug("the leader cannot take over the leases yet", "err", err)
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
-		}
+		syncutil.Sleep(ctx, 100*time.Millisecond)
 	}
 }
 
@@ -136,10 +134,7 @@ func (k *Keeper) Do(ctx context.Context, q Request) (r Reply, err error) {
 func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
 	k.waiting.Add(1)
 	defer k.waiting.Add(-1)
-	select {
-	case k.asked <- struct{}{}:
-	default:
-	}
+	syncutil.Signal(k.asked)
 	for waited := false; ; waited = true {
 		k.mu.Lock()
 		t, refused, changed := k.term, k.refused, k.changed

@@ -9,6 +9,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
@@ -166,10 +167,7 @@ func (t *term) process(l *lease) {
 }
 
 func (t *term) signal() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Signal(t.wake)
 }
 
 // hold locks a lease, and removes it from the queue. Other users of the lease wait until release.

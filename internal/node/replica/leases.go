@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -57,10 +57,7 @@ func (r *Replica) keepLeases() {
 // awaitLevel polls until the cluster has reached a feature level, or ctx is done.
 func (r *Replica) awaitLevel(ctx context.Context, level uint64) error {
 	for r.state.Level() < level && ctx.Err() == nil {
-		select {
-		case <-time.After(r.config.ElectionTimeout / 10):
-		case <-ctx.Done():
-		}
+		syncutil.Sleep(ctx, r.config.ElectionTimeout/10)
 	}
 	return ctx.Err()
 }

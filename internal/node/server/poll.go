@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 )
 
@@ -130,10 +131,7 @@ func (c *conn) nextResult(w *remoteWatch, after uint64) (reply []byte) {
 
 func (s *sharedPoll) workerExited() {
 	s.running.Add(-1)
-	select {
-	case s.exited <- struct{}{}:
-	default:
-	}
+	syncutil.Signal(s.exited)
 }
 
 // collect waits for a result, and returns it with all others that are ready.

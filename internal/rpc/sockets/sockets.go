@@ -17,6 +17,8 @@ import (
 
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // keepAlive is how long a connection may be idle until the kernel probes it.
@@ -71,9 +73,7 @@ func (Transport) listen(ctx context.Context, network, host string) (l net.Listen
 		if network == "unix" || !errors.Is(err, syscall.EADDRINUSE) {
 			break
 		}
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, 10*time.Millisecond) {
 			return nil, err
 		}
 	}

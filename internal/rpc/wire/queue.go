@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"sync"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 const (
@@ -143,10 +145,7 @@ func (q *sendQueue) next() []byte {
 	defer q.mu.Unlock()
 	q.written = q.handed
 	if q.waiting > 0 {
-		select {
-		case q.drained <- struct{}{}:
-		default: // already signalled
-		}
+		syncutil.Signal(q.drained)
 	}
 	if q.closed {
 		return nil

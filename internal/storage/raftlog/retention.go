@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // Retention configures how much of the log is kept after a snapshot, and when a snapshot is due.
@@ -83,10 +85,7 @@ func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 	}
 	if l.grown >= l.policy.Grown {
 		l.grown = 0
-		select {
-		case l.due <- struct{}{}:
-		default:
-		}
+		syncutil.Signal(l.due)
 	}
 	return nil
 }

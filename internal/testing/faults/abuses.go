@@ -11,6 +11,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
 )
@@ -143,10 +144,7 @@ func watchAll(ctx context.Context, g *greedyHost) {
 			if err != nil {
 				return
 			}
-			select {
-			case <-time.After(time.Second):
-			case <-ctx.Done():
-			}
+			syncutil.Sleep(ctx, time.Second)
 		}
 	})
 }
@@ -176,10 +174,7 @@ func readInitialSnapshotSlowly(ctx context.Context, g *greedyHost) {
 			if err != nil {
 				return
 			}
-			select {
-			case <-time.After(30 * time.Second):
-			case <-ctx.Done():
-			}
+			syncutil.Sleep(ctx, 30*time.Second)
 		}
 	})
 }

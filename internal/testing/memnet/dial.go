@@ -4,6 +4,8 @@ import (
 	"context"
 	"syscall"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // Connection attempts are retried with exponential backoff, as on Linux.
@@ -25,8 +27,8 @@ func (n *Network) dial(ctx context.Context, from, address string) (*conn, error)
 			took = timeout
 			timeout *= 2
 		}
-		if err := sleep(ctx, took); err != nil {
-			return nil, err
+		if took > 0 && !syncutil.Sleep(ctx, took) {
+			return nil, ctx.Err()
 		}
 		if lost {
 			continue
@@ -105,18 +107,4 @@ func (n *Network) establish(from, address string) (*conn, error) {
 	l.backlog = append(l.backlog, far)
 	l.accepting.Signal()
 	return c, nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return nil
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // Nemesis applies steps to a system, one after the other.
@@ -63,10 +65,7 @@ func (n *Nemesis) begin(ctx context.Context, step Step) (ends [kinds]func()) {
 }
 
 func (n *Nemesis) wait(ctx context.Context, units int) {
-	select {
-	case <-time.After(time.Duration(units) * n.Unit):
-	case <-ctx.Done():
-	}
+	syncutil.Sleep(ctx, time.Duration(units)*n.Unit)
 }
 
 func (n *Nemesis) recovered(s Step, after time.Duration) {

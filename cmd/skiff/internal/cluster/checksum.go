@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // The lead time is the time between requesting a checksum at a future log index and the nodes
@@ -86,10 +87,8 @@ func indexAhead(ctx context.Context, c *cli.Client, nodes []string, ahead time.D
 		return 0, err
 	}
 	start := time.Now()
-	select {
-	case <-ctx.Done():
+	if !syncutil.Sleep(ctx, ahead/4) {
 		return 0, context.Cause(ctx)
-	case <-time.After(ahead / 4):
 	}
 	after, err := newestIndex(ctx, c, nodes)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // membershipTimeout is long enough for a new member to receive the data.
@@ -58,9 +59,7 @@ func retryUntilStarted(ctx context.Context, join func() error) error {
 		if !errors.Is(err, skiff.ErrUnreachable) || time.Since(begin) >= startTimeout {
 			return err
 		}
-		select {
-		case <-time.After(startTimeout / 20):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, startTimeout/20) {
 			return err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
@@ -39,9 +40,7 @@ func RetryDuringBoot(ctx context.Context, e *cli.Env, o *skiff.TLS, addr string,
 			fmt.Fprintf(e.Stderr, "warning: %s: %s; trying again for %v\n", lacks, strings.Join(cli.Messages(err), "; "), bootTimeout)
 			told = lacks
 		}
-		select {
-		case <-time.After(bootRetryInterval):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, bootRetryInterval) {
 			return nil // stopped by a signal
 		}
 	}

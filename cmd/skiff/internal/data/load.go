@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
@@ -345,10 +346,8 @@ func clusterID(ctx context.Context, db *skiff.DB) (string, error) {
 		if err != nil || stats.ClusterID != "" {
 			return stats.ClusterID, err
 		}
-		select {
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, 50*time.Millisecond) {
 			return "", fmt.Errorf("%w: the cluster has no id yet", skiff.ErrNoLeader)
-		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }

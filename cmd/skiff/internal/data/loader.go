@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // retryWait is the wait before a failed batch is retried.
@@ -223,9 +224,7 @@ func (l *loader) write(ctx context.Context, b *loadBatch) error {
 		if err == nil || !isRetryable(err) {
 			return err
 		}
-		select {
-		case <-time.After(retryWait):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, retryWait) {
 			return err
 		}
 	}

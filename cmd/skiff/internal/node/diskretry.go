@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // The backoff before a failed node is restarted. It doubles after each attempt.
@@ -61,9 +62,7 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 			fmt.Fprintf(e.Stderr, "failed %s: %v; trying again %s\n", address, cause, howLong)
 			lastReported = cause
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, wait) {
 			return nil // stopped by a signal
 		}
 		wait = min(2*wait, maxRestartBackoff)

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/addon/sources"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -211,10 +212,7 @@ func announce(ctx context.Context, e *cli.Env, name, address string) {
 		if ctx.Err() == nil && !warned {
 			fmt.Fprintf(e.Stderr, "warning: %v; others find this node by its address only\n", err)
 		}
-		select {
-		case <-time.After(time.Minute):
-		case <-ctx.Done():
-		}
+		syncutil.Sleep(ctx, time.Minute)
 	}
 }
 
@@ -321,10 +319,7 @@ func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 		if !reported {
 			fmt.Fprintf(e.Stderr, "waiting %s: %v\n", node.Address(), err)
 		}
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
-		}
+		syncutil.Sleep(ctx, time.Second)
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/goleveldb"
 	"github.com/skiffdb/skiff/mirror"
@@ -285,9 +286,7 @@ func (r *mirrorRun) repeat(ctx context.Context) error {
 		case err != nil: // the network may be back by the next run
 			cli.Report(r.e.Stderr, err, false)
 		}
-		select {
-		case <-time.After(r.every):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, r.every) {
 			return ctx.Err()
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/base/textfile"
 	"github.com/skiffdb/skiff/outbox"
 )
@@ -126,9 +127,7 @@ func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.
 		if !o.yields {
 			_ = os.WriteFile(waiting, nil, 0o600) // best effort: the holder just keeps the outbox longer
 		}
-		select {
-		case <-time.After(openRetry):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, openRetry) {
 			return nil, ctx.Err()
 		}
 	}
@@ -369,9 +368,7 @@ func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
 		if err = errors.Join(err, box.Close()); complete || err != nil {
 			return err
 		}
-		select {
-		case <-time.After(5 * openRetry): // let the waiters open the outbox first
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, 5*openRetry) { // let the waiters open the outbox first
 			return ctx.Err()
 		}
 	}
