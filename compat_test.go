@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 var (
@@ -97,7 +98,7 @@ func TestDeprecatedNames(t *testing.T) {
 
 func peersOf(t *testing.T, ctx context.Context, node *skiff.Node) []skiff.Peer {
 	peers, err := node.Peers(ctx)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	return peers
 }
 

@@ -29,6 +29,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -69,8 +70,8 @@ func openLogIn(t *testing.T, dir string, kind LogStore) *raftlog.Log {
 		}
 		return s, err
 	}, raftlog.Config{Retention: keepOne, Failed: func(err error) { t.Errorf("failure: %v", err) }})
-	noError(t, err)
-	t.Cleanup(func() { noError(t, log.Close()) })
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, log.Close()) })
 	return log
 }
 
@@ -125,8 +126,8 @@ type endpoint struct {
 
 func (e *endpoint) close(t *testing.T) {
 	t.Helper()
-	noError(t, e.transport.Close())
-	noError(t, e.network.Close())
+	require.NoError(t, e.transport.Close())
+	require.NoError(t, e.network.Close())
 }
 
 func newEndpoint(t *testing.T, net *memnet.Network, addr string, m *machine) *endpoint {
@@ -139,9 +140,9 @@ func newEndpointIn(t *testing.T, net *memnet.Network, addr string, m *machine, c
 	t.Helper()
 	host := net.Host(addr)
 	parsed, err := address.Parse(addr)
-	noError(t, err)
+	require.NoError(t, err)
 	l, err := host.Listen(t.Context(), parsed)
-	noError(t, err)
+	require.NoError(t, err)
 	n := rpc.New(rpc.Config{
 		Address: addr, Listener: l, Transport: host, Timeout: time.Minute, Node: cluster,
 		Services: rpc.Services{
@@ -235,23 +236,23 @@ func (f *follower) open(t *testing.T) {
 		root = filepath.Join(f.dir, "state")
 	}
 	store, err := storage.OpenCurrent(rootAt(t, root), nil)
-	noError(t, err)
+	require.NoError(t, err)
 	f.log = openLogIn(t, filepath.Join(f.dir, "raft"), f.kind)
 	f.m = newMachineOver(t, store, rootAt(t, root), f.log)
-	noError(t, disk.CheckContinuity(store, f.log))
+	require.NoError(t, disk.CheckContinuity(store, f.log))
 	f.endpoint = newEndpoint(t, f.net, realNode, f.m)
 
 	f.raft, err = newRaft(quietConfig(), f.m.fsm, f.log, f.m.snapshots, f.transport)
-	noError(t, err)
+	require.NoError(t, err)
 }
 
 func (f *follower) close(t *testing.T) {
 	t.Helper()
-	noError(t, f.raft.Shutdown().Error())
+	require.NoError(t, f.raft.Shutdown().Error())
 	f.endpoint.close(t)
-	noError(t, f.m.snapshots.transfers.Close())
-	noError(t, f.m.Store().Close())
-	noError(t, f.log.Close())
+	require.NoError(t, f.m.snapshots.transfers.Close())
+	require.NoError(t, f.m.Store().Close())
+	require.NoError(t, f.log.Close())
 	if len(f.m.failures) > 0 {
 		t.Errorf("the machine failed: %v", f.m.failures)
 	}
@@ -307,7 +308,7 @@ func header() raft.RPCHeader {
 func (s *scriptedLeader) append(t *testing.T, term uint64, prev storage.Position, commit uint64, entries ...*raft.Log) bool {
 	t.Helper()
 	var resp raft.AppendEntriesResponse
-	noError(t, s.transport.AppendEntries(realNode, realNode, &raft.AppendEntriesRequest{
+	require.NoError(t, s.transport.AppendEntries(realNode, realNode, &raft.AppendEntriesRequest{
 		RPCHeader: header(), Term: term, PrevLogEntry: prev.Index, PrevLogTerm: prev.Term, LeaderCommitIndex: commit, Entries: entries,
 	}, &resp))
 	return resp.Success
@@ -327,10 +328,10 @@ func (s *scriptedLeader) appendAgreed(t *testing.T, first, last uint64) bool {
 func (s *scriptedLeader) sendState(t *testing.T) {
 	t.Helper()
 	meta, src, err := s.m.snapshots.Open("latest")
-	noError(t, err)
+	require.NoError(t, err)
 	defer src.Close()
 	var resp raft.InstallSnapshotResponse
-	noError(t, s.transport.InstallSnapshot(realNode, realNode, &raft.InstallSnapshotRequest{
+	require.NoError(t, s.transport.InstallSnapshot(realNode, realNode, &raft.InstallSnapshotRequest{
 		RPCHeader: header(), SnapshotVersion: meta.Version, Term: 6,
 		LastLogIndex: meta.Index, LastLogTerm: meta.Term,
 		Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex,
@@ -352,14 +353,14 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 			if !s.append(t, 5, prev, commit, all...) {
 				t.Fatal("the first entries are refused")
 			}
-			noError(t, f.m.waitApplied(t.Context(), commit))
+			require.NoError(t, f.m.waitApplied(t.Context(), commit))
 		}
 	}
 	thenCompact := func(before func(*testing.T, *scriptedLeader, *follower)) func(*testing.T, *scriptedLeader, *follower) {
 		return func(t *testing.T, s *scriptedLeader, f *follower) {
 			t.Helper()
 			before(t, s, f)
-			noError(t, f.raft.Snapshot().Error())
+			require.NoError(t, f.raft.Snapshot().Error())
 			if first, err := f.log.FirstIndex(); err != nil || first != 6 {
 				t.Fatalf("the log begins at %d, %v", first, err)
 			}
@@ -401,11 +402,11 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 						if !s.appendAgreed(t, test.at+1, test.at+5) {
 							t.Fatal("the entries after the snapshot transfer are refused")
 						}
-						noError(t, f.m.waitApplied(ctx, test.at+5))
+						require.NoError(t, f.m.waitApplied(ctx, test.at+5))
 						if !s.appendAgreed(t, test.at+6, test.at+6) {
 							t.Fatal("the next entry is refused")
 						}
-						noError(t, f.m.waitApplied(ctx, test.at+6))
+						require.NoError(t, f.m.waitApplied(ctx, test.at+6))
 						f.check(t, test.at+6)
 						if restarts {
 							f.restart(t, s)
@@ -414,7 +415,7 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 						if !s.appendAgreed(t, test.at+7, test.at+7) {
 							t.Fatal("the last entry is refused")
 						}
-						noError(t, f.m.waitApplied(ctx, test.at+7))
+						require.NoError(t, f.m.waitApplied(ctx, test.at+7))
 						f.check(t, test.at+7)
 					})
 				})
@@ -459,7 +460,7 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 					s.Stable = disk
 					return s, nil
 				}, raftlog.Config{Muted: func(err error) { failed <- err }})
-				noError(t, err)
+				require.NoError(t, err)
 				m := freshMachine(t)
 				m.log = log
 				net := memnet.New()
@@ -476,7 +477,7 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 					e.close(t)
 					return
 				}
-				noError(t, err)
+				require.NoError(t, err)
 
 				disk.Broken.Store(true)
 				agreed := make(chan bool, 1)
@@ -488,7 +489,7 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 				if err := <-failed; !errors.Is(err, errBadDisk) {
 					t.Errorf("reported failure %v, want errBadDisk", err)
 				}
-				noError(t, r.Shutdown().Error())
+				require.NoError(t, r.Shutdown().Error())
 				e.close(t)
 				if <-agreed {
 					t.Error("the follower acknowledged the request")
@@ -549,7 +550,7 @@ func TestFollowerCommitsOnlyMatchingEntries(t *testing.T) {
 				if !s.appendAgreed(t, test.want+1, last) {
 					t.Fatal("the right entries are refused")
 				}
-				noError(t, f.m.waitApplied(t.Context(), last))
+				require.NoError(t, f.m.waitApplied(t.Context(), last))
 				right := freshMachine(t)
 				right.results(t, history(agreed, 1, last)...)
 				if got, want := contents(t, f.m.Store()), contents(t, right.Store()); !slices.Equal(got, want) {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -29,15 +30,15 @@ import (
 func (n *crashNode) check(t *testing.T, l *recording, p promise) {
 	t.Helper()
 	states, err := n.root.List()
-	noError(t, err)
+	require.NoError(t, err)
 	if current, err := n.root.Current(); err != nil || !slices.Equal(states, []string{current}) {
 		t.Errorf("there are states %q, and the current one is %q, %v", states, current, err)
 	}
 	store := n.fsm.Store()
 	applied, err := store.Applied()
-	noError(t, err)
+	require.NoError(t, err)
 	marker, err := store.Marker()
-	noError(t, err)
+	require.NoError(t, err)
 	if got, want := listState(t, store), l.expected(t, applied.Index); !slices.Equal(got, want) {
 		t.Errorf("the state is not the result of the entries up to %d: %s", applied.Index, difference(got, want))
 	}
@@ -45,7 +46,7 @@ func (n *crashNode) check(t *testing.T, l *recording, p promise) {
 		t.Errorf("the marker is at %+v, which is not a committed entry", marker.Position)
 	}
 	snapshots, err := n.snapshots.List()
-	noError(t, err)
+	require.NoError(t, err)
 	var want []string
 	if marker.Index > 0 {
 		want = []string{fmt.Sprintf("%d-%d", marker.Term, marker.Index)}
@@ -64,7 +65,7 @@ func (n *crashNode) checkLog(t *testing.T, l *recording, p promise, reach uint64
 	if first, err = n.log.FirstIndex(); err == nil {
 		last, err = n.log.LastIndex()
 	}
-	noError(t, err)
+	require.NoError(t, err)
 	if p.upto > max(reach, last) {
 		t.Errorf("entries up to %d were acknowledged; the state covers entries up to %d, and the log ends at %d", p.upto, reach, last)
 	}
@@ -150,7 +151,7 @@ func (c *coverage) String() string {
 func (c *coverage) found(t *testing.T, left *diskImage, n *crashNode, p promise) {
 	t.Helper()
 	last, err := n.log.LastIndex()
-	noError(t, err)
+	require.NoError(t, err)
 	applied := n.fsm.Applied()
 	if applied == 0 {
 		c.empty++
@@ -231,7 +232,7 @@ func continueAsFollower(leader *machine) continuation {
 func (n *crashNode) catchUp(t *testing.T, s *crashLeader, last uint64) {
 	t.Helper()
 	marker, err := n.fsm.Store().Marker()
-	noError(t, err)
+	require.NoError(t, err)
 	for next := last + 1; ; {
 		var prev *raft.Log
 		if next > 1 {
@@ -285,7 +286,7 @@ func crashRand(t *testing.T) *rand.Rand {
 	seed := uint64(1)
 	if s := os.Getenv("SKIFF_TEST_SEED"); s != "" {
 		_, err := fmt.Sscan(s, &seed)
-		noError(t, err)
+		require.NoError(t, err)
 	}
 	return rand.New(rand.NewPCG(seed, 2))
 }
@@ -416,12 +417,12 @@ func TestStateBehindLog(t *testing.T) {
 func (l *recording) stateOn(t *testing.T, i *diskImage) (marker, applied uint64) {
 	t.Helper()
 	s, err := storage.OpenCurrent(newCrashDisk(i), l.options)
-	noError(t, err)
+	require.NoError(t, err)
 	defer s.Close()
 	m, err := s.Marker()
-	noError(t, err)
+	require.NoError(t, err)
 	a, err := s.Applied()
-	noError(t, err)
+	require.NoError(t, err)
 	return m.Index, a.Index
 }
 
@@ -447,10 +448,10 @@ func TestFollowerWithStateBehindLogStartsOver(t *testing.T) {
 		"a state that is behind its marker": {func(t *testing.T) *diskImage {
 			disk := newCrashDisk(end)
 			s, err := storage.OpenCurrent(disk, l.options)
-			noError(t, err)
+			require.NoError(t, err)
 			var b storage.Batch
-			noError(t, b.SetApplied(storage.Position{Index: 132, Term: 7}))
-			noError(t, errors.Join(s.Write(&b), s.Close()))
+			require.NoError(t, b.SetApplied(storage.Position{Index: 132, Term: 7}))
+			require.NoError(t, errors.Join(s.Write(&b), s.Close()))
 			return disk.image
 		}, "the state is at log index 132, behind its own snapshot marker at 133"},
 		"a state that is ahead of the log": {func(*testing.T) *diskImage {
@@ -466,7 +467,7 @@ func TestFollowerWithStateBehindLogStartsOver(t *testing.T) {
 
 			disk = newCrashDisk(newDiskImage())
 			n, err := openCrashNode(disk, disk, l.options)
-			noError(t, err)
+			require.NoError(t, err)
 			net := memnet.New()
 			n.start(t, net, crashConfig())
 			s := newCrashLeader(t, net, leader, 9)
@@ -495,12 +496,12 @@ func TestCrashTestsWithNodeInMemory(t *testing.T) {
 func TestDiskInMemoryMatchesDirectory(t *testing.T) {
 	t.Parallel()
 	onDir, err := storage.NewDirRoot(t.TempDir())
-	noError(t, err)
+	require.NoError(t, err)
 	want := useRoot(t, onDir)
 	volume, err := simdisk.New(1).Open(realNode, string(LogStoreBolt))
-	noError(t, err)
+	require.NoError(t, err)
 	simulated, err := volume.State()
-	noError(t, err)
+	require.NoError(t, err)
 	for name, root := range map[string]storage.Root{"crashDisk": newCrashDisk(newDiskImage()), "simdisk": simulated} {
 		if got := useRoot(t, root); !slices.Equal(got, want) {
 			t.Errorf("%s: %s, as in a directory", name, difference(got, want))
@@ -537,48 +538,48 @@ func useRoot(t *testing.T, root storage.Root) (notes []string) {
 	note("remove", root.Remove("state-a"))
 	look()
 	files, err := root.Open("state-b")
-	noError(t, err)
+	require.NoError(t, err)
 	meta, err := files.GetMeta()
 	note("meta", meta, err)
-	noError(t, files.Close())
+	require.NoError(t, files.Close())
 	return notes
 }
 
 func useFiles(t *testing.T, root storage.Root, name string) (notes []string) {
 	t.Helper()
 	files, err := root.Open(name)
-	noError(t, err)
+	require.NoError(t, err)
 	if _, err := root.Open(name); err == nil {
 		t.Error("a state is opened twice")
 	}
 	look := func() {
 		fds, err := files.List(leveldb.TypeAll)
-		noError(t, err)
+		require.NoError(t, err)
 		slices.SortFunc(fds, func(a, b leveldb.FileDesc) int { return int(a.Type - b.Type) })
 		meta, err := files.GetMeta()
 		notes = append(notes, fmt.Sprint(fds, meta, errors.Is(err, os.ErrNotExist)))
 	}
 	look()
 	manifest, table := leveldb.FileDesc{Type: leveldb.TypeManifest}, leveldb.FileDesc{Type: leveldb.TypeTable, Num: 1}
-	noError(t, files.SetMeta(manifest))
+	require.NoError(t, files.SetMeta(manifest))
 	look() // the manifest does not exist
 	for _, text := range []string{"long text", "text"} {
 		for _, fd := range []leveldb.FileDesc{manifest, table} {
 			w, err := files.Create(fd)
-			noError(t, err)
+			require.NoError(t, err)
 			_, err = w.Write([]byte(text))
-			noError(t, errors.Join(err, w.Sync(), w.Close()))
+			require.NoError(t, errors.Join(err, w.Sync(), w.Close()))
 		}
 		r, err := files.Open(table)
-		noError(t, err)
+		require.NoError(t, err)
 		data, err := io.ReadAll(r)
 		notes = append(notes, fmt.Sprint(string(data), errors.Join(err, r.Close())))
 	}
 	look()
-	noError(t, errors.Join(files.Remove(table), files.SyncNames()))
+	require.NoError(t, errors.Join(files.Remove(table), files.SyncNames()))
 	look()
 	_, err = files.Open(table)
 	notes = append(notes, fmt.Sprint(errors.Is(err, os.ErrNotExist), errors.Is(files.Remove(table), os.ErrNotExist)))
-	noError(t, files.Close())
+	require.NoError(t, files.Close())
 	return notes
 }

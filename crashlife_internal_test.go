@@ -22,6 +22,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // promise describes the log entries that a node has acknowledged at a point in a recording. They
@@ -119,7 +120,7 @@ func (r *expectedState) apply(t *testing.T, e *raft.Log) {
 		r.config = e.Index
 	default:
 		c, err := command.Decode(e.Data)
-		noError(t, err)
+		require.NoError(t, err)
 		r.command(c, e.Index)
 	}
 	r.applied = storage.Position{Index: e.Index, Term: e.Term}
@@ -171,13 +172,13 @@ func replicaHead(applied storage.Position, config uint64, cluster []byte) string
 func listState(t *testing.T, s *storage.Store) []string {
 	t.Helper()
 	applied, err := s.Applied()
-	noError(t, err)
+	require.NoError(t, err)
 	config, err := s.Configuration()
-	noError(t, err)
+	require.NoError(t, err)
 	cluster, err := s.ClusterID()
-	noError(t, err)
+	require.NoError(t, err)
 	list := []string{replicaHead(applied, config.Index, cluster)}
-	noError(t, s.Sessions(func(id uint64, data []byte) error {
+	require.NoError(t, s.Sessions(func(id uint64, data []byte) error {
 		list = append(list, fmt.Sprintf("session %d: %x", id, data))
 		return nil
 	}))
@@ -186,7 +187,7 @@ func listState(t *testing.T, s *storage.Store) []string {
 	for it.Next() {
 		list = append(list, fmt.Sprintf("%s@%d: %s", it.Key(), it.Version(), it.Value()))
 	}
-	noError(t, it.Error())
+	require.NoError(t, it.Error())
 	return list
 }
 
@@ -266,19 +267,19 @@ func (n *crashNode) start(t *testing.T, net *memnet.Network, c *raft.Config) {
 	n.endpoint = newEndpoint(t, net, realNode, &machine{fsm: n.fsm, log: n.log})
 	var err error
 	n.raft, err = newRaft(c, n.fsm, n.log, n.snapshots, n.transport)
-	noError(t, err)
+	require.NoError(t, err)
 }
 
 func (n *crashNode) close(t *testing.T) {
 	t.Helper()
 	if n.raft != nil {
-		noError(t, n.raft.Shutdown().Error())
+		require.NoError(t, n.raft.Shutdown().Error())
 	}
 	if n.endpoint != nil {
 		n.endpoint.close(t)
 	}
-	noError(t, n.snapshots.transfers.Close())
-	noError(t, n.fsm.Store().Close())
+	require.NoError(t, n.snapshots.transfers.Close())
+	require.NoError(t, n.fsm.Store().Close())
 	if len(n.failures) > 0 {
 		t.Errorf("the node failed: %v", n.failures)
 	}
@@ -286,7 +287,7 @@ func (n *crashNode) close(t *testing.T) {
 
 func (n *crashNode) snapshot(t *testing.T) {
 	t.Helper()
-	noError(t, n.raft.Snapshot().Error())
+	require.NoError(t, n.raft.Snapshot().Error())
 }
 
 // waitApplied waits until the state machine has applied the entries up to an index. It ignores
@@ -298,7 +299,7 @@ func (n *crashNode) waitApplied(t *testing.T, l *recording, index uint64) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	noError(t, n.fsm.waitApplied(ctx, index))
+	require.NoError(t, n.fsm.waitApplied(ctx, index))
 }
 
 // crashConfig returns the configuration of a raft that takes snapshots, and starts an election only
@@ -385,8 +386,8 @@ type crashLeader struct {
 func leaderAt(t *testing.T, index uint64) *machine {
 	t.Helper()
 	store, err := storage.OpenMemory(largeJournals())
-	noError(t, err)
-	t.Cleanup(func() { noError(t, store.Close()) })
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, store.Close()) })
 	m := newMachine(t, store)
 	applyAgreed(t, m, 1, index)
 	return m
@@ -414,7 +415,7 @@ func (s *crashLeader) send(t *testing.T, prev *raft.Log, commit uint64, entries 
 	}
 	request.Term = max(request.Term, s.term)
 	var resp raft.AppendEntriesResponse
-	noError(t, s.transport.AppendEntries(realNode, realNode, request, &resp))
+	require.NoError(t, s.transport.AppendEntries(realNode, realNode, request, &resp))
 	return &resp
 }
 
@@ -422,10 +423,10 @@ func (s *crashLeader) send(t *testing.T, prev *raft.Log, commit uint64, entries 
 func (s *crashLeader) sendState(t *testing.T) {
 	t.Helper()
 	meta, src, err := s.m.snapshots.Open("latest")
-	noError(t, err)
+	require.NoError(t, err)
 	defer src.Close()
 	var resp raft.InstallSnapshotResponse
-	noError(t, s.transport.InstallSnapshot(realNode, realNode, &raft.InstallSnapshotRequest{
+	require.NoError(t, s.transport.InstallSnapshot(realNode, realNode, &raft.InstallSnapshotRequest{
 		RPCHeader: header(), SnapshotVersion: meta.Version, Term: max(agreedAt(meta.Index).Term, s.term),
 		LastLogIndex: meta.Index, LastLogTerm: meta.Term,
 		Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex,
@@ -439,9 +440,9 @@ func (s *crashLeader) sendState(t *testing.T) {
 func (s *crashLeader) sendWithoutRestore(t *testing.T) {
 	t.Helper()
 	out, err := s.m.snapshots.transfers.Open()
-	noError(t, err)
+	require.NoError(t, err)
 	_, err = s.transport.SendSnapshot(realNode, outgoing{out})
-	noError(t, errors.Join(err, out.Close()))
+	require.NoError(t, errors.Join(err, out.Close()))
 }
 
 // followerRun drives a follower from a simulated leader, and records the run.
@@ -495,16 +496,16 @@ func snapshotIDs(list []*raft.SnapshotMeta) (ids []string) {
 func (f *followerRun) sendStateAt(t *testing.T, index uint64) {
 	t.Helper()
 	applied, err := f.leader.m.Store().Applied()
-	noError(t, err)
+	require.NoError(t, err)
 	applyAgreed(t, f.leader.m, applied.Index+1, index)
 	if e := agreedAt(index); e.Type == raft.LogNoop { // in this case the leader's marker is ahead of its state
-		noError(t, f.leader.m.Store().Mark(storage.Marker{Position: storage.Position{Index: index, Term: e.Term}}))
+		require.NoError(t, f.leader.m.Store().Mark(storage.Marker{Position: storage.Position{Index: index, Term: e.Term}}))
 	}
 	before, err := f.snapshots.List()
-	noError(t, err)
+	require.NoError(t, err)
 	f.leader.sendWithoutRestore(t)
 	after, err := f.snapshots.List()
-	noError(t, err)
+	require.NoError(t, err)
 	if got, want := snapshotIDs(after), snapshotIDs(before); !slices.Equal(got, want) {
 		t.Errorf("List returns %q after a snapshot was received but not restored, want %q", got, want)
 	}
@@ -524,7 +525,7 @@ func (f *followerRun) awaitRemovals(t *testing.T) {
 	t.Helper()
 	for deadline := time.Now().Add(5 * time.Minute); ; time.Sleep(time.Millisecond) {
 		states, err := f.root.List()
-		noError(t, err)
+		require.NoError(t, err)
 		if len(states) <= 1 {
 			return
 		}
@@ -541,7 +542,7 @@ func recordFollower(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Opt
 	net := memnet.New()
 	l := &recording{disk: newCrashDisk(newDiskImage()), options: o, agreed: agreedAt, stale: staleAt}
 	n, err := openCrashNode(l.disk, root(l.disk), o)
-	noError(t, err)
+	require.NoError(t, err)
 	n.start(t, net, crashConfig())
 	f := &followerRun{l, n, newCrashLeader(t, net, leaderAt(t, 1), 0)}
 
@@ -581,10 +582,10 @@ type leaderRun struct {
 func (n *crashNode) lead(t *testing.T) {
 	t.Helper()
 	if len(n.raft.GetConfiguration().Configuration().Servers) == 0 {
-		noError(t, n.raft.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{ID: realNode, Address: realNode}}}).Error())
+		require.NoError(t, n.raft.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{ID: realNode, Address: realNode}}}).Error())
 	}
 	// Starts an election without waiting for the timeout.
-	noError(t, n.transport.Campaign(t.Context(), 0))
+	require.NoError(t, n.transport.Campaign(t.Context(), 0))
 	select {
 	case <-n.raft.LeaderCh():
 	case <-time.After(5 * time.Minute):
@@ -606,7 +607,7 @@ func (l *leaderRun) write(t *testing.T, n int, during func()) {
 	}
 	during()
 	for _, f := range futures {
-		noError(t, f.Error())
+		require.NoError(t, f.Error())
 		l.addPromise(f.Index(), 0)
 	}
 }
@@ -618,7 +619,7 @@ func (l *leaderRun) begin(t *testing.T) {
 	t.Helper()
 	l.lead(t)
 	register := l.propose(command.EncodeRegister(command.Proof{}))
-	noError(t, register.Error())
+	require.NoError(t, register.Error())
 	l.session = register.Index()
 	l.addPromise(l.session, 0)
 }
@@ -628,11 +629,11 @@ func recordLeader(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Optio
 	t.Helper()
 	l := newLeaderRecording(newCrashDisk(newDiskImage()), o, func(uint64) *raft.Log { return nil })
 	n, err := openCrashNode(l.disk, root(l.disk), o)
-	noError(t, err)
+	require.NoError(t, err)
 	n.start(t, memnet.New(), crashConfig())
 	led := &leaderRun{recording: l, crashNode: n, size: max(300, o.WriteBuffer/50)}
 	led.begin(t)
-	noError(t, led.propose(command.EncodeInit(bytes.Repeat([]byte("i"), 16))).Error())
+	require.NoError(t, led.propose(command.EncodeInit(bytes.Repeat([]byte("i"), 16))).Error())
 	for range 6 {
 		for size := range 6 {
 			led.write(t, 1+size, nothing)
@@ -641,7 +642,7 @@ func recordLeader(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Optio
 		led.write(t, 1, nothing)
 	}
 	// The marker of this snapshot is ahead of the state.
-	noError(t, n.raft.Barrier(0).Error())
+	require.NoError(t, n.raft.Barrier(0).Error())
 	n.snapshot(t)
 	led.write(t, 9, nothing)
 	n.checkNow(t, l, l.latest().upto)

@@ -32,6 +32,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // allocated returns the number of bytes that fn allocates. No other goroutine may run.
@@ -115,7 +116,7 @@ func FuzzDecodeConfiguration(f *testing.F) {
 			return
 		}
 		again, err := consensus.DecodeConfiguration(raft.EncodeConfiguration(c))
-		noError(t, err)
+		require.NoError(t, err)
 		if len(again.Servers) != len(c.Servers) || len(c.Servers) > 0 && !reflect.DeepEqual(again, c) {
 			t.Errorf("%+v became %+v", c, again)
 		}
@@ -147,13 +148,13 @@ func FuzzServe(f *testing.F) {
 	n, err := New("/ip4/10.0.0.1/tcp/9490", Options{
 		InMemory: true, Transport: memnet.New().Host("/ip4/10.0.0.1/tcp/9490"), Logger: slog.New(caught), Timing: Timing{RPCTimeout: 50 * time.Millisecond},
 	})
-	noError(f, err)
+	require.NoError(f, err)
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	f.Cleanup(cancel)
-	noError(f, n.Start(ctx))
+	require.NoError(f, n.Start(ctx))
 	f.Cleanup(func() { _ = n.Stop(context.Background()) })
-	noError(f, n.WaitReady(ctx))
-	noError(f, n.DB().Put([]byte("k"), []byte("v"), nil))
+	require.NoError(f, n.WaitReady(ctx))
+	require.NoError(f, n.DB().Put([]byte("k"), []byte("v"), nil))
 	cfg, done := n.clients.Accept(rpc.ClientInfo{})
 	f.Cleanup(done.Close)
 
@@ -236,7 +237,7 @@ func FuzzRaftRequest(f *testing.F) {
 		&raft.RequestPreVoteRequest{Term: 2},
 	} {
 		b := bytes.NewBuffer([]byte{byte(kind)})
-		noError(f, codec.NewEncoder(b, &codec.MsgpackHandle{}).Encode(request))
+		require.NoError(f, codec.NewEncoder(b, &codec.MsgpackHandle{}).Encode(request))
 		b.WriteString("tok")
 		f.Add(b.Bytes())
 	}
@@ -244,9 +245,9 @@ func FuzzRaftRequest(f *testing.F) {
 		ours, theirs := net.Pipe()
 		served := &servedConn{Conn: theirs, end: make(chan struct{})}
 		arriving <- served
-		noError(t, wire.WritePreface(ours, wire.Preface{Kind: wire.KindRaft, To: self}))
+		require.NoError(t, wire.WritePreface(ours, wire.Preface{Kind: wire.KindRaft, To: self}))
 		_, err := wire.ReadPrefaceReply(ours)
-		noError(t, err)
+		require.NoError(t, err)
 		writeAndClose(ours, b)
 		<-served.end
 		for len(seen) > 0 {

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // kindsOf returns the kinds of all events until the subscription is closed.
@@ -164,15 +165,15 @@ func TestEventsOfFailedStart(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
 		n, err := New(realNode, Options{Dir: filepath.Join(t.TempDir(), "node"), Transport: memnet.New().Host(realNode)})
-		noError(t, err)
+		require.NoError(t, err)
 		s := n.Subscribe(100)
 		for _, step := range []func(context.Context) error{n.openDisk, n.openState, n.listen, n.startRaft} {
-			noError(t, step(t.Context()))
+			require.NoError(t, step(t.Context()))
 		}
 		if len(s.C) > 0 {
 			t.Errorf("event before Started: %+v", <-s.C)
 		}
-		noError(t, n.close())
+		require.NoError(t, n.close())
 		var last Event
 		states := []State{StateStopped}
 		for last = range s.C {
@@ -199,7 +200,7 @@ func TestStateChangedEventsHaveNoGaps(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
 		n := startedNode(t, t.Context(), realNode, Options{InMemory: true, Transport: memnet.New().Host(realNode)})
-		noError(t, n.WaitReady(t.Context()))
+		require.NoError(t, n.WaitReady(t.Context()))
 		synctest.Wait() // until it has reported everything
 		s := n.Subscribe(100, KindStateChanged, KindNewLeader)
 		raftNode{n}.StateChanged(raft.Leader)

@@ -19,6 +19,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // tester is a *testing.T or a *rapid.T.
@@ -30,13 +31,6 @@ type tester interface {
 }
 
 var errCallerCanceled = errors.New("canceled by the caller")
-
-func noError(t tester, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // bubble runs a test in a synctest bubble. Its time advances only while all goroutines are blocked,
 // so a busy machine causes no timeouts.
@@ -51,9 +45,9 @@ func bubble(t *testing.T, test func(*testing.T)) {
 func startedNode(t *testing.T, ctx context.Context, addr string, o Options) *Node {
 	t.Helper()
 	n, err := New(addr, o)
-	noError(t, err)
-	noError(t, n.Start(ctx))
-	t.Cleanup(func() { noError(t, n.Stop(context.Background())) })
+	require.NoError(t, err)
+	require.NoError(t, n.Start(ctx))
+	t.Cleanup(func() { require.NoError(t, n.Stop(context.Background())) })
 	return n
 }
 
@@ -81,7 +75,7 @@ func newMachineOver(t tester, store *storage.Store, root storage.Root, log *raft
 		OnClusterID: func(id []byte) error { m.clusters = append(m.clusters, string(id)); return m.onCluster },
 		OnFailure:   func(err error) { m.failures = append(m.failures, err) },
 	})
-	noError(t, err)
+	require.NoError(t, err)
 	m.fsm = newTestFSM(sm, root, log, nil)
 	return m
 }
@@ -97,7 +91,7 @@ func newTestFSM(m *statemachine.Machine, root storage.Root, log *raftlog.Log, o 
 func freshMachine(t *testing.T) *machine {
 	t.Helper()
 	store, err := storage.OpenMemory(nil)
-	noError(t, err)
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = store.Close() }) // a second Close does no harm
 	return newMachine(t, store)
 }
@@ -124,7 +118,7 @@ func contents(t tester, s *storage.Store) []string {
 	for it.Next() {
 		pairs = append(pairs, fmt.Sprintf("%s=%s@%d", keyspace.Users.Key(it.Key()), it.Value(), it.Version()))
 	}
-	noError(t, it.Error())
+	require.NoError(t, it.Error())
 	return pairs
 }
 
@@ -233,7 +227,7 @@ func TestWaitApplied(t *testing.T) {
 			slices.Sort(all)
 			return all
 		}
-		noError(t, m.waitApplied(ctx, 0)) // reached already
+		require.NoError(t, m.waitApplied(ctx, 0)) // reached already
 		for _, step := range []struct {
 			to, value uint64
 			want      []uint64
@@ -245,12 +239,12 @@ func TestWaitApplied(t *testing.T) {
 				t.Errorf("applied entry %d: %v, at %d; want %v, at %d", step.to, got, m.Applied(), step.want, step.value)
 			}
 		}
-		noError(t, m.waitApplied(ctx, 7))
+		require.NoError(t, m.waitApplied(ctx, 7))
 		cancel(errCallerCanceled)
 		if got := reached(); !slices.Equal(got, []uint64{109}) {
 			t.Errorf("after the cancellation: %v", got)
 		}
-		noError(t, m.waitApplied(ctx, 7)) // does not wait for an index that is reached
+		require.NoError(t, m.waitApplied(ctx, 7)) // does not wait for an index that is reached
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 )
@@ -142,7 +143,7 @@ func TestRollingUpgrade(t *testing.T) {
 		c.restart(2, 2)
 		clustertest.Until(t, "all members answer", func() bool { // until then, the calls below fail with a LevelError
 			peers, err := client.Cluster().Peers(clustertest.Context(t))
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			return !slices.ContainsFunc(peers, func(p skiff.MemberStatus) bool { return p.Stats == nil })
 		})
 		c.mustAppend(client) // it waits for the leader to raise the level
@@ -171,7 +172,7 @@ func TestCursorsOfRollingUpgrade(t *testing.T) {
 		// later progress notification.
 		cursors := func(db *skiff.DB, options ...skiff.WatchOption) (all []skiff.Cursor) {
 			for commit, err := range db.Watch(clustertest.Context(t), nil, append(options, skiff.ProgressEvery(time.Second))...) {
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				if all = append(all, commit.Cursor); len(all) == 1 {
 					clustertest.MustPut(t, client, "k", "")
 				}
@@ -313,7 +314,7 @@ func TestMemberInGroupNeedsFeatureLevel(t *testing.T) {
 		for c.Node(0).Stats().FeatureLevel < 2 {
 			time.Sleep(time.Second)
 		}
-		clustertest.NoErr(t, c.Node(0).Join(clustertest.Context(t), c.Addrs[i]))
+		require.NoError(t, c.Node(0).Join(clustertest.Context(t), c.Addrs[i]))
 		c.WaitReady()
 	})
 }
@@ -421,9 +422,9 @@ func TestLinkPartnerDiscoveryNeedsFeatureLevel(t *testing.T) {
 		if err := set("srv:skiff.paris.example"); !errors.Is(err, skiff.ErrUnsupported) {
 			t.Error(err)
 		}
-		clustertest.NoErr(t, set("10.1.0.1:9490"))
+		require.NoError(t, set("10.1.0.1:9490"))
 		c.restart(1, 2)
 		c.wantLevel(2)
-		clustertest.NoErr(t, set("srv:skiff.paris.example"))
+		require.NoError(t, set("srv:skiff.paris.example"))
 	})
 }

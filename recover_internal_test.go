@@ -24,6 +24,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -36,7 +37,7 @@ func (d *crashDisk) identity(t *testing.T) datadir.Identity {
 	t.Helper()
 	id := datadir.Identity{Address: realNode}
 	if data, err := (diskStable{d}).Get([]byte(diskIdentity)); err == nil {
-		noError(t, json.Unmarshal(data, &id))
+		require.NoError(t, json.Unmarshal(data, &id))
 	}
 	return id
 }
@@ -44,7 +45,7 @@ func (d *crashDisk) identity(t *testing.T) datadir.Identity {
 func (d *crashDisk) setIdentity(t *testing.T, id datadir.Identity) error {
 	t.Helper()
 	data, err := json.Marshal(id)
-	noError(t, err)
+	require.NoError(t, err)
 	return diskStable{d}.Set([]byte(diskIdentity), data)
 }
 
@@ -71,7 +72,7 @@ func (v crashVolume) Update(change func(*datadir.Identity)) error {
 func openRecovery(t *testing.T, v disk.Volume, o *opt.Options) *offline.Recovery {
 	t.Helper()
 	r, err := offline.OpenRecovery(v, o, newRaftFSM)
-	noError(t, err)
+	require.NoError(t, err)
 	return r
 }
 
@@ -79,9 +80,9 @@ func openRecovery(t *testing.T, v disk.Volume, o *opt.Options) *offline.Recovery
 func runRecovery(t *testing.T, r *offline.Recovery, n int) {
 	t.Helper()
 	for _, step := range r.Steps()[:n] {
-		noError(t, step(t.Context()))
+		require.NoError(t, step(t.Context()))
 	}
-	noError(t, r.Close())
+	require.NoError(t, r.Close())
 }
 
 // recoveredDisk is a disk on which a recovery has run.
@@ -105,7 +106,7 @@ func (r *recoveredDisk) expected(t *testing.T) []string {
 	t.Helper()
 	list := slices.Clone(r.recording.expected(t, r.plan.Last()))
 	id, err := hex.DecodeString(r.plan.ClusterID)
-	noError(t, err)
+	require.NoError(t, err)
 	list[0] = replicaHead(storage.Position{Index: r.plan.Index, Term: r.plan.Term}, r.plan.Index, id)
 	return list
 }
@@ -129,7 +130,7 @@ func (r *recoveredDisk) after(t *testing.T, left *diskImage) (what string, resum
 		return "done", nil
 	default:
 		n, err := openCrashNode(disk, disk, r.options)
-		noError(t, err)
+		require.NoError(t, err)
 		n.check(t, r.recording, r.latest())
 		if applied := n.fsm.Applied(); applied > r.plan.Applied {
 			t.Errorf("the old node has applied %d, and had %d", applied, r.plan.Applied)
@@ -147,7 +148,7 @@ func (r *recoveredDisk) checkNew(t *testing.T, on *crashDisk) {
 		t.Errorf("the identity is %+v", id)
 	}
 	n, err := openCrashNode(disk, disk, r.options)
-	noError(t, err)
+	require.NoError(t, err)
 	defer n.close(t)
 	if got, want := listState(t, n.fsm.Store()), r.expected(t); !slices.Equal(got, want) {
 		t.Errorf("the state is not the result of all entries: %s", difference(got, want))
@@ -158,7 +159,7 @@ func (r *recoveredDisk) checkNew(t *testing.T, on *crashDisk) {
 	n.start(t, memnet.New(), crashConfig())
 	n.lead(t)
 	write := n.raft.ApplyLog(raft.Log{Data: command.EncodeRegister(command.Proof{})}, 0)
-	noError(t, write.Error())
+	require.NoError(t, write.Error())
 	if write.Index() <= r.plan.Index || disk.image.firstIndex() <= r.plan.Index || n.raft.CurrentTerm() <= r.plan.Term {
 		t.Errorf("a write is at %d of term %d, and the new cluster begins at %d of term %d", write.Index(), n.raft.CurrentTerm(), r.plan.Index, r.plan.Term)
 	}
@@ -242,13 +243,13 @@ func TestRepeatedRecovery(t *testing.T) {
 					}
 					runBriefly(t, o)
 					d, err := disk.OpenStopped(o.Dir)
-					noError(t, err)
+					require.NoError(t, err)
 					r := openRecovery(t, d, nil)
 					runRecovery(t, r, after)
-					noError(t, d.Close())
+					require.NoError(t, d.Close())
 
 					n, err := New(realNode, o)
-					noError(t, err)
+					require.NoError(t, err)
 					if err := n.Start(t.Context()); !errors.Is(err, ErrRecovering) {
 						t.Errorf("start: %v, want ErrRecovering", err)
 					}
@@ -277,10 +278,10 @@ func TestRepeatedRecovery(t *testing.T) {
 func runBriefly(t *testing.T, o Options) {
 	t.Helper()
 	n, err := New(realNode, o)
-	noError(t, err)
-	noError(t, n.Start(t.Context()))
-	noError(t, n.DB().Put([]byte("k"), []byte("v"), nil))
-	noError(t, n.Stop(t.Context()))
+	require.NoError(t, err)
+	require.NoError(t, n.Start(t.Context()))
+	require.NoError(t, n.DB().Put([]byte("k"), []byte("v"), nil))
+	require.NoError(t, n.Stop(t.Context()))
 }
 
 // Recover refuses a directory in which no Raft configuration includes the node.
@@ -300,14 +301,14 @@ func TestRecoverDirectoryOfNonmember(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "node")
 			d, err := datadir.Open(dir, realNode, string(LogStoreBolt))
-			noError(t, err)
-			noError(t, d.Close())
+			require.NoError(t, err)
+			require.NoError(t, d.Close())
 			log := openLogIn(t, filepath.Join(dir, "raft"), LogStoreBolt)
-			noError(t, log.SetTerm(1))
-			noError(t, log.StoreLogs(test.entries))
-			noError(t, log.Close())
+			require.NoError(t, log.SetTerm(1))
+			require.NoError(t, log.StoreLogs(test.entries))
+			require.NoError(t, log.Close())
 			identity, err := os.ReadFile(filepath.Join(dir, "skiff.json"))
-			noError(t, err)
+			require.NoError(t, err)
 
 			report, err := Recover(t.Context(), dir)
 			switch {

@@ -23,13 +23,14 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // names returns the names in a directory.
 func names(t *testing.T, dir string) []string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
-	noError(t, err)
+	require.NoError(t, err)
 	list := []string{}
 	for _, e := range entries {
 		list = append(list, e.Name())
@@ -44,7 +45,7 @@ func rootAt(t *testing.T, path string) storage.Root {
 		return storage.NewMemoryRoot()
 	}
 	root, err := storage.NewDirRoot(path)
-	noError(t, err)
+	require.NoError(t, err)
 	return root
 }
 
@@ -53,7 +54,7 @@ func machineAt(t *testing.T, last uint64) *machine {
 	t.Helper()
 	m := freshMachine(t)
 	m.results(t, history(agreed, 1, last)...)
-	t.Cleanup(func() { noError(t, errors.Join(m.snapshots.transfers.Close(), m.Store().Close())) })
+	t.Cleanup(func() { require.NoError(t, errors.Join(m.snapshots.transfers.Close(), m.Store().Close())) })
 	return m
 }
 
@@ -64,9 +65,9 @@ func sendTo(t *testing.T, from, to *fsm) io.Reader {
 	received := make(chan error)
 	go func() { received <- to.snapshots.transfers.Receive("leader", far) }()
 	out, err := from.snapshots.transfers.Open()
-	noError(t, err)
+	require.NoError(t, err)
 	token, err := out.Send(t.Context(), "follower", near)
-	noError(t, errors.Join(err, <-received, out.Close(), near.Close(), far.Close()))
+	require.NoError(t, errors.Join(err, <-received, out.Close(), near.Close(), far.Close()))
 	return bytes.NewReader(token)
 }
 
@@ -95,14 +96,14 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 					if !s.append(t, 5, storage.Position{}, 5, logs...) {
 						t.Fatal("the log is refused")
 					}
-					noError(t, f.m.waitApplied(t.Context(), 5))
+					require.NoError(t, f.m.waitApplied(t.Context(), 5))
 					root := rootAt(t, filepath.Join(f.dir, "state"))
 					crashing := newTestFSM(f.m.Machine, interruptedRoot{root}, f.log, nil)
 					if err := crashing.Restore(io.NopCloser(sendTo(t, s.m.fsm, crashing))); err == nil {
 						t.Fatal("Restore succeeded despite the simulated crash")
 					}
 					current, err := root.Current()
-					noError(t, err)
+					require.NoError(t, err)
 					f.restart(t, s)
 
 					if f.m.Applied() != 10 {
@@ -114,7 +115,7 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 					if !s.appendAgreed(t, 11, 16) {
 						t.Fatal("the entries after the state are refused")
 					}
-					noError(t, f.m.waitApplied(t.Context(), 16))
+					require.NoError(t, f.m.waitApplied(t.Context(), 16))
 					f.check(t, 16)
 				})
 			})
@@ -129,22 +130,22 @@ func TestSnapshotIsAMarker(t *testing.T) {
 		t.Fatalf("before the first snapshot, List returns %v, %v", list, err)
 	}
 	snap, err := i.Snapshot()
-	noError(t, err)
+	require.NoError(t, err)
 	i.results(t, agreed(8)) // applied during the snapshot
 	c := raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}}
 	s, err := i.snapshots.Create(raft.SnapshotVersionMax, 9, 5, c, 3, nil)
-	noError(t, err)
-	noError(t, snap.Persist(s))
-	noError(t, s.Close())
+	require.NoError(t, err)
+	require.NoError(t, snap.Persist(s))
+	require.NoError(t, s.Close())
 	snap.Release()
 
 	list, err := i.snapshots.List()
-	noError(t, err)
+	require.NoError(t, err)
 	if len(list) != 1 || list[0].Index != 9 || list[0].Term != 5 || list[0].ConfigurationIndex != 3 || !reflect.DeepEqual(list[0].Configuration, c) {
 		t.Errorf("List returns %+v", list)
 	}
 	m, err := i.Store().Marker()
-	noError(t, err)
+	require.NoError(t, err)
 	if m.Applied != 7 {
 		t.Errorf("the marker says that %d was applied, want 7", m.Applied)
 	}
@@ -175,10 +176,10 @@ func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 	} {
 		i := machineAt(t, 7)
 		if test.marker.Index > 0 {
-			noError(t, i.Store().Mark(storage.Marker{Position: test.marker, Applied: min(test.marker.Index, 7)}))
+			require.NoError(t, i.Store().Mark(storage.Marker{Position: test.marker, Applied: min(test.marker.Index, 7)}))
 		}
 		meta, src, err := i.snapshots.Open("any")
-		noError(t, err)
+		require.NoError(t, err)
 		m := src.(outgoing).Marker
 		if meta.Index != test.want.Index || meta.Term != test.want.Term || m.Position != test.want || m.Applied != 7 || meta.ID != "any" || meta.ConfigurationIndex != 1 || len(meta.Configuration.Servers) != 2 {
 			t.Errorf("%s: raft gets the metadata %+v, the follower the marker %+v", test.name, meta, m)
@@ -186,15 +187,15 @@ func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 		if _, err := src.Read(make([]byte, 1)); err == nil {
 			t.Errorf("%s: the state can be read as a stream", test.name)
 		}
-		noError(t, src.Close())
+		require.NoError(t, src.Close())
 
 		to := machineAt(t, 0)
-		noError(t, to.Restore(io.NopCloser(sendTo(t, i.fsm, to.fsm))))
+		require.NoError(t, to.Restore(io.NopCloser(sendTo(t, i.fsm, to.fsm))))
 		list, err := to.snapshots.List()
 		if err != nil || len(list) != 1 || list[0].Index != test.want.Index || list[0].Term != test.want.Term {
 			t.Errorf("%s: after the restore, List returns %+v, %v", test.name, list, err)
 		}
-		noError(t, disk.CheckContinuity(to.Store(), to.log))
+		require.NoError(t, disk.CheckContinuity(to.Store(), to.log))
 	}
 }
 
@@ -202,46 +203,46 @@ func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 	i := machineAt(t, 7)
 	s, err := i.snapshots.Create(raft.SnapshotVersionMax, 9, 5, raft.Configuration{}, 3, nil)
-	noError(t, err)
+	require.NoError(t, err)
 	_, err = io.WriteString(s, "to")
-	noError(t, err)
+	require.NoError(t, err)
 	_, err = io.WriteString(s, "ken")
-	noError(t, err)
+	require.NoError(t, err)
 	if _, err := s.Write(make([]byte, consensus.MaxToken)); err == nil {
 		t.Error("the sink accepted more than MaxToken bytes")
 	}
-	noError(t, s.Close())
+	require.NoError(t, s.Close())
 	meta, r, err := i.snapshots.Open(s.ID())
-	noError(t, err)
+	require.NoError(t, err)
 	token, err := io.ReadAll(r)
 	if string(token) != "token" || err != nil || meta.Size != 5 {
 		t.Errorf("got %q, %v, size %d", token, err, meta.Size)
 	}
-	noError(t, r.Close())
+	require.NoError(t, r.Close())
 	_, r, err = i.snapshots.Open(s.ID())
-	noError(t, err)
+	require.NoError(t, err)
 	if _, ok := r.(outgoing); !ok {
 		t.Errorf("the second Open returned a %T", r)
 	}
-	noError(t, r.Close())
+	require.NoError(t, r.Close())
 
 	cancelled, err := i.snapshots.Create(raft.SnapshotVersionMax, 9, 5, raft.Configuration{}, 3, nil)
-	noError(t, err)
+	require.NoError(t, err)
 	_, err = io.WriteString(cancelled, "token")
-	noError(t, err)
-	noError(t, cancelled.Cancel())
+	require.NoError(t, err)
+	require.NoError(t, cancelled.Cancel())
 	_, r, err = i.snapshots.Open(cancelled.ID())
-	noError(t, err)
+	require.NoError(t, err)
 	if _, ok := r.(outgoing); !ok {
 		t.Errorf("Open of a canceled sink returned a %T", r)
 	}
-	noError(t, r.Close())
+	require.NoError(t, r.Close())
 }
 
 // A corrupt configuration in the marker is reported as ErrCorrupt. raft itself would panic.
 func TestDamagedConfigurationInMarker(t *testing.T) {
 	i := machineAt(t, 0)
-	noError(t, i.Store().Mark(storage.Marker{Position: storage.Position{Index: 1, Term: 1}, Configuration: storage.Configuration{Index: 1, Data: []byte{0xc1}}}))
+	require.NoError(t, i.Store().Mark(storage.Marker{Position: storage.Position{Index: 1, Term: 1}, Configuration: storage.Configuration{Index: 1, Data: []byte{0xc1}}}))
 	if _, err := i.snapshots.List(); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("List: %v", err)
 	}
@@ -295,7 +296,7 @@ func TestStalledSnapshotTransferEnds(t *testing.T) {
 		network := memnet.New()
 		e := &observingTransport{Transport: network.Host(realNode), waiting: make(chan struct{})}
 		n := startedNode(t, ctx, realNode, Options{Dir: filepath.Join(t.TempDir(), "node"), Transport: e, Timing: Timing{HeartbeatTimeout: 50 * time.Millisecond}})
-		noError(t, n.WaitReady(ctx))
+		require.NoError(t, n.WaitReady(ctx))
 
 		leader := newEndpointIn(t, network, scriptedNode, machineAt(t, 0), n.knownClusterID, nil)
 		token, later := io.Pipe()
@@ -309,7 +310,7 @@ func TestStalledSnapshotTransferEnds(t *testing.T) {
 		}()
 		defer func() {
 			leader.network.Disconnect()
-			noError(t, later.Close())
+			require.NoError(t, later.Close())
 			if err := <-sent; err == nil {
 				t.Error("the snapshot transfer has succeeded")
 			}
@@ -327,16 +328,16 @@ func TestStalledSnapshotTransferEnds(t *testing.T) {
 		}()
 		select {
 		case err := <-answered:
-			noError(t, err)
+			require.NoError(t, err)
 		case <-ctx.Done():
 			t.Fatal("raft waits for the leader")
 		}
-		noError(t, n.DB().WithContext(ctx).Put([]byte("k"), []byte("v"), nil))
+		require.NoError(t, n.DB().WithContext(ctx).Put([]byte("k"), []byte("v"), nil))
 		stopped := make(chan error, 1)
 		go func() { stopped <- n.Stop(ctx) }()
 		select {
 		case err := <-stopped:
-			noError(t, err)
+			require.NoError(t, err)
 		case <-ctx.Done():
 			t.Error("Stop waits for the leader")
 			leader.network.Disconnect()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Lag is measured against the leader with the highest term. The lag in bytes comes from the log of
@@ -20,9 +21,9 @@ func TestLagBehindLatestLeader(t *testing.T) {
 	for i := range entries {
 		entries[i] = &raft.Log{Index: uint64(i + 1), Term: 1, Data: make([]byte, 100)}
 	}
-	noError(t, store.StoreLogs(entries[:3]))
+	require.NoError(t, store.StoreLogs(entries[:3]))
 	log := logOver(store, raftlog.Config{Retention: keepOne})
-	noError(t, log.StoreLogs(entries[3:]))
+	require.NoError(t, log.StoreLogs(entries[3:]))
 
 	member := func(i int, state State, term, last uint64) statusAnswer {
 		return statusAnswer{

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -58,7 +59,7 @@ func TestBatchOfTinyPairsIsTooLarge(t *testing.T) {
 			InMemory: true, Transport: network.Host(addr), Timing: Timing{HeartbeatTimeout: 50 * time.Millisecond}, Limits: Limits{MaxBatchSize: maxBatchSizeLimit},
 		})
 		db, err := Dial(ctx, []string{addr}, DialOptions{Transport: network.Host("client"), MaxBatchSize: maxBatchSizeLimit})
-		noError(t, err)
+		require.NoError(t, err)
 		defer db.Close()
 		pair := bytes.Repeat([]byte("p"), 8)
 		w := command.Write{Ops: slices.Repeat([]command.Op{{Key: pair, Value: pair}}, maxBatchSizeLimit/16)}

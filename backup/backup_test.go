@@ -14,7 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
@@ -27,7 +27,7 @@ func take(t testing.TB, db *skiff.DB) ([]byte, skiff.BackupReport) {
 	t.Helper()
 	var file bytes.Buffer
 	report, err := db.Cluster().Backup(t.Context(), &file)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	return file.Bytes(), report
 }
 
@@ -36,17 +36,17 @@ func restored(t testing.TB, file []byte) (*skiff.DB, backup.RestoreReport) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "restored")
 	report, err := backup.Restore(t.Context(), bytes.NewReader(file), restoredAddress, dir)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	return start(t, dir), report
 }
 
 func start(t testing.TB, dir string) *skiff.DB {
 	t.Helper()
 	node, err := skiff.New(restoredAddress, skiff.Options{Dir: dir, Transport: backup.Nowhere{}})
-	clustertest.NoErr(t, err)
-	clustertest.NoErr(t, node.Start(t.Context()))
-	t.Cleanup(func() { clustertest.NoErr(t, node.Stop(context.WithoutCancel(t.Context()))) })
-	clustertest.NoErr(t, node.WaitReady(t.Context()))
+	require.NoError(t, err)
+	require.NoError(t, node.Start(t.Context()))
+	t.Cleanup(func() { require.NoError(t, node.Stop(context.WithoutCancel(t.Context()))) })
+	require.NoError(t, node.WaitReady(t.Context()))
 	return node.DB()
 }
 
@@ -58,10 +58,10 @@ func contents(t testing.TB, db *skiff.DB) map[string]string {
 	defer it.Release()
 	for it.Next() {
 		value, version, err := db.GetVersioned(t.Context(), it.Key())
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		pairs[string(it.Key())] = fmt.Sprintf("%s@%d", value, version)
 	}
-	clustertest.NoErr(t, it.Error())
+	require.NoError(t, it.Error())
 	return pairs
 }
 
@@ -77,25 +77,25 @@ func TestRestoredClusterKeepsDataAndVersions(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithTLS())
 		db, ctx := c.DB(0), t.Context()
 		for i := range 300 {
-			clustertest.NoErr(t, db.Put(fmt.Appendf(nil, "key-%03d", i), bytes.Repeat([]byte{'v'}, 10_000), nil))
+			require.NoError(t, db.Put(fmt.Appendf(nil, "key-%03d", i), bytes.Repeat([]byte{'v'}, 10_000), nil))
 		}
 		first, err := db.Append(ctx, []byte("queue/"), []byte("old"))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		_, version, err := db.GetVersioned(ctx, []byte("key-007"))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		cursor := skiff.Cursor("")
 		for commit, err := range db.Watch(ctx, nil, skiff.ProgressEvery(0)) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			cursor = commit.Cursor
 			break
 		}
-		clustertest.NoErr(t, db.Extension("outbox").Put([]byte("next"), []byte("5"), nil))
-		clustertest.NoErr(t, db.Cluster().Grant(ctx, "root", skiff.Rights{Administer: true}))
-		clustertest.NoErr(t, db.Cluster().SetPlacement(ctx, skiff.Placement{Voters: 3}))
+		require.NoError(t, db.Extension("outbox").Put([]byte("next"), []byte("5"), nil))
+		require.NoError(t, db.Cluster().Grant(ctx, "root", skiff.Rights{Administer: true}))
+		require.NoError(t, db.Cluster().SetPlacement(ctx, skiff.Placement{Voters: 3}))
 		want := contents(t, db)
 
 		file, report := take(t, db)
-		clustertest.NoErr(t, db.Put([]byte("after"), nil, nil))
+		require.NoError(t, db.Put([]byte("after"), nil, nil))
 		if verified, err := backup.Verify(ctx, bytes.NewReader(file)); err != nil || verified != report || report.Keys != uint64(len(want)) {
 			t.Errorf("the backup is %+v, %v, and was %+v", verified, err, report)
 		}
@@ -119,7 +119,7 @@ func TestRestoredClusterKeepsDataAndVersions(t *testing.T) {
 		}
 
 		changed, err := next.CompareAndSwap(ctx, []byte("key-007"), version, []byte("new"))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if changed < uint64(time.Now().Add(-time.Hour).UnixMicro()) {
 			t.Errorf("the new version is %d", changed)
 		}
@@ -127,7 +127,7 @@ func TestRestoredClusterKeepsDataAndVersions(t *testing.T) {
 			t.Errorf("a change with the old version: %v", err)
 		}
 		later, err := next.Append(ctx, []byte("queue/"), []byte("new"))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if bytes.Compare(later, first) <= 0 {
 			t.Errorf("%q was appended after %q", later, first)
 		}
@@ -147,16 +147,16 @@ func TestRestoredClusterIsIsolated(t *testing.T) {
 		production, partner := skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()
 		ctx := t.Context()
 		there := link.Partner{Name: "production", Nodes: []string{restoredAddress}, Accept: true}
-		clustertest.NoErr(t, link.SetPartner(ctx, partner, there))
-		clustertest.NoErr(t, production.Put([]byte("lost"), []byte("v"), nil))
-		clustertest.NoErr(t, link.SyncPartner(ctx, partner, production, there))
-		clustertest.NoErr(t, link.SetPartner(ctx, production, link.Partner{Name: "paris", Nodes: []string{"/ip4/10.0.0.1/tcp/9163"}}))
-		clustertest.NoErr(t, link.SetPartner(ctx, production, link.Partner{Name: "rome", Nodes: []string{"/ip4/10.0.0.3/tcp/9163"}, Paused: true}))
-		clustertest.NoErr(t, mirror.Add(ctx, production, mirror.Stored{Name: "berlin", Nodes: []string{"/ip4/10.0.0.2/tcp/9163"}, Into: []byte("berlin/")}))
+		require.NoError(t, link.SetPartner(ctx, partner, there))
+		require.NoError(t, production.Put([]byte("lost"), []byte("v"), nil))
+		require.NoError(t, link.SyncPartner(ctx, partner, production, there))
+		require.NoError(t, link.SetPartner(ctx, production, link.Partner{Name: "paris", Nodes: []string{"/ip4/10.0.0.1/tcp/9163"}}))
+		require.NoError(t, link.SetPartner(ctx, production, link.Partner{Name: "rome", Nodes: []string{"/ip4/10.0.0.3/tcp/9163"}, Paused: true}))
+		require.NoError(t, mirror.Add(ctx, production, mirror.Stored{Name: "berlin", Nodes: []string{"/ip4/10.0.0.2/tcp/9163"}, Into: []byte("berlin/")}))
 		file, _ := take(t, production)
-		clustertest.NoErr(t, production.Put([]byte("later"), []byte("v"), nil))
-		clustertest.NoErr(t, production.Delete([]byte("lost"), nil)) // by mistake
-		clustertest.NoErr(t, link.SyncPartner(ctx, partner, production, there))
+		require.NoError(t, production.Put([]byte("later"), []byte("v"), nil))
+		require.NoError(t, production.Delete([]byte("lost"), nil)) // by mistake
+		require.NoError(t, link.SyncPartner(ctx, partner, production, there))
 
 		db, report := restored(t, file)
 		if !slices.Equal(report.Links, []string{"paris"}) || !slices.Equal(report.Mirrors, []string{"berlin"}) {
@@ -171,7 +171,7 @@ func TestRestoredClusterIsIsolated(t *testing.T) {
 			t.Errorf("the mirrors are %+v, %v", mirrors, err)
 		}
 
-		clustertest.NoErr(t, db.Put([]byte("tried"), []byte("out"), nil))
+		require.NoError(t, db.Put([]byte("tried"), []byte("out"), nil))
 		if err := link.SyncPartner(ctx, partner, db, there); !errors.Is(err, link.ErrStranger) {
 			t.Errorf("the partner's link: %v", err)
 		}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -33,8 +33,8 @@ func TestTargets(t *testing.T) {
 			}, false},
 		} {
 			dir := filepath.Join(t.TempDir(), "parent", "target")
-			clustertest.NoErr(t, os.Mkdir(filepath.Dir(dir), 0o700))
-			clustertest.NoErr(t, test.make(dir))
+			require.NoError(t, os.Mkdir(filepath.Dir(dir), 0o700))
+			require.NoError(t, test.make(dir))
 			before, _ := os.Lstat(dir)
 			_, err := backup.Restore(t.Context(), bytes.NewReader(file), restoredAddress, dir)
 			if test.ok && err != nil || !test.ok && !errors.Is(err, fs.ErrExist) {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -23,13 +23,13 @@ func TestFailedRestoreKeepsTarget(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		file, _ := take(t, skifftest.New(t, 1).Client())
 		dir := filepath.Join(t.TempDir(), "target")
-		clustertest.NoErr(t, os.Mkdir(dir, 0o700))
-		clustertest.NoErr(t, os.Chmod(dir, 0o751))
+		require.NoError(t, os.Mkdir(dir, 0o700))
+		require.NoError(t, os.Chmod(dir, 0o751))
 		if os.Geteuid() == 0 {
-			clustertest.NoErr(t, os.Chown(dir, 1234, 1234))
+			require.NoError(t, os.Chown(dir, 1234, 1234))
 		}
 		before, err := os.Stat(dir)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if _, err := backup.Restore(t.Context(), bytes.NewReader(file[:len(file)-1]), restoredAddress, dir); !errors.Is(err, skiff.ErrCorrupt) {
 			t.Errorf("half a backup: %v", err)
 		}

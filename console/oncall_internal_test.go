@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // relaxed timeouts make minutes of simulated time cheap.
@@ -33,7 +34,7 @@ func TestAdviceForAFrozenNode(t *testing.T) {
 		if v := fetch(t, h); v.Command != "skiff join NEW_ADDRESS && skiff leave "+hostPort(c.Addrs[frozen]) {
 			t.Errorf("after ten minutes: %q", v.diagnosis)
 		}
-		clustertest.NoErr(t, c.Node(leader).DB().Cluster().Leave(t.Context(), c.Addrs[frozen]))
+		require.NoError(t, c.Node(leader).DB().Cluster().Leave(t.Context(), c.Addrs[frozen]))
 		await(t, h, signWarn, "No fault tolerance")
 	})
 }
@@ -49,7 +50,7 @@ func TestNodeBehindAClosedPort(t *testing.T) {
 			if restarted { // with the other follower as the leader, which has never reached it
 				c.Kill(closed)
 				leader = 3 - leader - closed
-				clustertest.NoErr(t, c.Node(leader).TransferLeadership(t.Context(), c.Addrs[leader]))
+				require.NoError(t, c.Node(leader).TransferLeadership(t.Context(), c.Addrs[leader]))
 				c.Start(closed)
 			}
 			address := hostPort(c.Addrs[closed])
@@ -130,10 +131,10 @@ func TestDiskBarOfARealDisk(t *testing.T) {
 		t.Skip("disk space is known only on Linux")
 	}
 	node, err := skiff.New(clustertest.FreeAddresses(t, 1)[0], skiff.Options{Dir: t.TempDir()})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	defer node.Stop(t.Context())
-	clustertest.NoErr(t, node.Start(t.Context()))
-	clustertest.NoErr(t, node.WaitReady(t.Context()))
+	require.NoError(t, node.Start(t.Context()))
+	require.NoError(t, node.WaitReady(t.Context()))
 	if d := fetch(t, Handler(node)).Disk; d == nil || len(d.Parts) != 3 {
 		t.Errorf("got %+v", d)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -321,7 +322,7 @@ func TestFailoverAfterRestartOfStandbys(t *testing.T) {
 			entry := "\x01" + address.Short(m.replicas[i].address)
 			queue := first.backend.(*activeMember).node.DB().Extension("user/lock").WithTTL(lockTTL)
 			_, err := queue.Append(t.Context(), []byte(lockName+"\x00"), []byte(entry))
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 		}
 		closeAll(t, standbys)
 		dbs := make([]*DB, 3)

@@ -7,6 +7,8 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // goleveldb loses the transaction at whose commit it rotates the manifest. The test lowers the size
@@ -27,29 +29,22 @@ func TestCommittedKeysSurviveALargeManifest(t *testing.T) {
 		{"Recover", func() (*DB, error) { return Recover(memory, nil) }, open},
 	} {
 		db, err := test.open()
-		must(t, err)
+		require.NoError(t, err)
 		var key []byte
 		for i := range 2 {
 			key = fmt.Appendf(nil, "%s/%d", test.name, i)
 			tx, err := db.OpenTransaction()
-			must(t, err)
-			must(t, tx.Put(key, key, nil))
-			must(t, tx.Commit())
+			require.NoError(t, err)
+			require.NoError(t, tx.Put(key, key, nil))
+			require.NoError(t, tx.Commit())
 		}
-		must(t, db.Close())
+		require.NoError(t, db.Close())
 
 		db, err = test.reopen()
-		must(t, err)
+		require.NoError(t, err)
 		if got, err := db.Get(key, nil); !bytes.Equal(got, key) {
 			t.Errorf("%s: the last committed key has %q: %v", test.name, got, err)
 		}
-		must(t, db.Close())
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
+		require.NoError(t, db.Close())
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // These tests change the process-wide configuration, so they do not run in parallel.
@@ -22,7 +23,7 @@ import (
 func (m *machines) become(replicate func(string, skiff.Options, ...string) error, local ...string) (others <-chan *DB) {
 	m.t.Helper()
 	m.t.Cleanup(func() { configured.Store(nil) })
-	must(m.t, replicate(m.replicas[0].address, m.replicas[0].options, local...))
+	require.NoError(m.t, replicate(m.replicas[0].address, m.replicas[0].options, local...))
 	opened := make(chan *DB, 2)
 	for i := 1; i <= 2; i++ {
 		go func() { opened <- m.openOne(i, &opt.Options{ReadOnly: true}) }()
@@ -37,17 +38,17 @@ func TestReplicate(t *testing.T) {
 		m.fill(0, "db", "old")
 		others := m.become(Replicate, m.path(0, "cache"))
 		db, err := OpenFile(m.path(0, "db"), nil)
-		must(t, err)
+		require.NoError(t, err)
 		dbs := []*DB{db, <-others, <-others}
 		defer closeAll(t, dbs)
-		must(t, db.Put([]byte("new"), nil, nil))
+		require.NoError(t, db.Put([]byte("new"), nil, nil))
 		if got := keysOf(t, dbs[1]); got != "new old" {
 			t.Errorf("another machine has the keys %q", got)
 		}
 
 		local, err := OpenFile(m.path(0, "cache"), nil)
-		must(t, err)
-		must(t, local.Close())
+		require.NoError(t, err)
+		require.NoError(t, local.Close())
 		if _, err := os.Stat(filepath.Join(m.path(0, "cache"), "CURRENT")); err != nil {
 			t.Errorf("the local path has no goleveldb: %v", err)
 		}
@@ -74,7 +75,7 @@ func TestReplicateOne(t *testing.T) {
 		closeAll(t, m.mustOpen("db"))
 		m.restart(1)
 		t.Cleanup(func() { configured.Store(nil) })
-		must(t, ReplicateOne(m.replicas[0].address, m.replicas[0].options))
+		require.NoError(t, ReplicateOne(m.replicas[0].address, m.replicas[0].options))
 		reader, standby := make(chan *DB), make(chan *DB)
 		go func() { reader <- m.openOne(2, &opt.Options{ReadOnly: true}) }()
 		active := m.openOne(1, nil)
@@ -90,7 +91,7 @@ func TestReplicateOne(t *testing.T) {
 			t.Fatal("two machines have the database open")
 		case <-time.After(30 * time.Second):
 		}
-		must(t, active.Put([]byte("k"), nil, nil))
+		require.NoError(t, active.Put([]byte("k"), nil, nil))
 		dbs := []*DB{m.closeOne(1, active), <-reader, <-standby}
 		defer closeAll(t, dbs)
 		if got := keysOf(t, dbs[2]); got != "k" {
@@ -103,16 +104,16 @@ func TestReplicateOne(t *testing.T) {
 func damage(t *testing.T, stor storage.Storage) {
 	t.Helper()
 	db, err := Open(stor, nil)
-	must(t, err)
-	must(t, db.Put([]byte("k"), nil, nil))
-	must(t, db.CompactRange(util.Range{}))
-	must(t, db.Close())
+	require.NoError(t, err)
+	require.NoError(t, db.Put([]byte("k"), nil, nil))
+	require.NoError(t, db.CompactRange(util.Range{}))
+	require.NoError(t, db.Close())
 	manifest, err := stor.GetMeta()
-	must(t, err)
+	require.NoError(t, err)
 	w, err := stor.Create(manifest)
-	must(t, err)
+	require.NoError(t, err)
 	_, err = w.Write([]byte("not a manifest"))
-	must(t, errors.Join(err, w.Close()))
+	require.NoError(t, errors.Join(err, w.Close()))
 	if _, err := Open(stor, nil); err == nil {
 		t.Fatal("the damaged database opens")
 	}
@@ -121,9 +122,9 @@ func damage(t *testing.T, stor storage.Storage) {
 func damageFile(t *testing.T, path string) {
 	t.Helper()
 	stor, err := storage.OpenFile(path, false)
-	must(t, err)
+	require.NoError(t, err)
 	damage(t, stor)
-	must(t, stor.Close())
+	require.NoError(t, stor.Close())
 }
 
 func TestRecoverLocally(t *testing.T) {
@@ -135,11 +136,11 @@ func TestRecoverLocally(t *testing.T) {
 		"RecoverFile": func() (*DB, error) { return RecoverFile(path, nil) },
 	} {
 		db, err := open()
-		must(t, err)
+		require.NoError(t, err)
 		if got := keysOf(t, db); got != "k" {
 			t.Errorf("%s: the keys are %q", name, got)
 		}
-		must(t, db.Close())
+		require.NoError(t, db.Close())
 	}
 }
 
@@ -152,20 +153,20 @@ func TestRecoverFileIntoCluster(t *testing.T) {
 		damageFile(t, path)
 		others := m.become(Replicate)
 		db, err := RecoverFile(path, nil)
-		must(t, err)
+		require.NoError(t, err)
 		dbs := []*DB{<-others, <-others}
 		defer closeAll(t, dbs)
 		if got := keysOf(t, dbs[0]); got != "k" {
 			t.Errorf("another machine has the keys %q", got)
 		}
-		must(t, db.Close())
+		require.NoError(t, db.Close())
 
 		db, err = RecoverFile(path, nil)
-		must(t, err)
+		require.NoError(t, err)
 		if got := keysOf(t, db); got != "k" {
 			t.Errorf("after a second call, the keys are %q", got)
 		}
-		must(t, db.Close())
+		require.NoError(t, db.Close())
 
 		configured.Store(nil)
 		if _, err := RecoverFile(path, nil); !errors.Is(err, ErrReplicated) {

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -22,13 +22,13 @@ func TestBacklogHasLowPriority(t *testing.T) {
 		from, to := skifftest.New(t, 1).Client(), skifftest.New(t, 1)
 		to.SlowDisk(0, write)
 		o := link.Options{Prefix: []byte("k")}
-		clustertest.NoErr(t, link.Sync(t.Context(), from, to.Client(), o))
+		require.NoError(t, link.Sync(t.Context(), from, to.Client(), o))
 		catchUp := func() time.Duration {
 			for i := range 100 {
 				put(t, from, fmt.Sprint("k", i), fmt.Sprintf("%0100000d", time.Now().UnixNano()))
 			}
 			begun := time.Now()
-			clustertest.NoErr(t, link.Sync(t.Context(), from, to.Client(), o))
+			require.NoError(t, link.Sync(t.Context(), from, to.Client(), o))
 			return time.Since(begun)
 		}
 		alone := catchUp()

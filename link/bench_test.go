@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 )
 
@@ -29,13 +30,13 @@ func BenchmarkCompare(b *testing.B) {
 			batch.Put(fmt.Appendf(nil, "key-%012d", i), fmt.Appendf(nil, "%0256d", i))
 		}
 		for _, db := range dbs {
-			clustertest.NoErr(b, db.Write(batch, nil))
+			require.NoError(b, db.Write(batch, nil))
 		}
 	}
 	for b.Loop() {
 		measure := func(name string, do func() error) {
 			begun := time.Now()
-			clustertest.NoErr(b, do())
+			require.NoError(b, do())
 			b.ReportMetric(time.Since(begun).Seconds(), "s-"+name)
 		}
 		compare := func() error { return link.Sync(b.Context(), dbs[0], dbs[1], link.Options{Accept: true}) }
@@ -43,7 +44,7 @@ func BenchmarkCompare(b *testing.B) {
 		measure("first", compare)
 		for _, db := range dbs { // simulates a gap
 			_, err := db.Extension("link").DeleteRange(b.Context(), util.BytesPrefix([]byte("progress/")))
-			clustertest.NoErr(b, err)
+			require.NoError(b, err)
 		}
 		measure("gap", compare)
 	}
@@ -59,7 +60,7 @@ func BenchmarkReplicate(b *testing.B) {
 	var running, writers sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	clustertest.NoErr(b, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+	require.NoError(b, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 	running.Go(func() {
 		if err := link.Run(ctx, dbs[0], dbs[1], link.Options{}); ctx.Err() == nil {
 			b.Error(err)
@@ -78,5 +79,5 @@ func BenchmarkReplicate(b *testing.B) {
 	writers.Wait()
 	cancel()
 	running.Wait()
-	clustertest.NoErr(b, link.Sync(b.Context(), dbs[0], dbs[1], link.Options{}))
+	require.NoError(b, link.Sync(b.Context(), dbs[0], dbs[1], link.Options{}))
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -30,11 +30,11 @@ func TestDeletionsDuringComparison(t *testing.T) {
 		for i := range 100 {
 			put(t, dbs[0], fmt.Sprintf("k%03d", i), strings.Repeat("x", 1<<14))
 		}
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		for i := range 200 {
 			put(t, dbs[0], "new", fmt.Sprint(i))
 			if i < 20 {
-				clustertest.NoErr(t, dbs[0].Delete(fmt.Appendf(nil, "k%03d", 99-i), nil))
+				require.NoError(t, dbs[0].Delete(fmt.Appendf(nil, "k%03d", 99-i), nil))
 			}
 		}
 		time.Sleep(time.Minute)
@@ -45,12 +45,12 @@ func TestDeletionsDuringComparison(t *testing.T) {
 		synced := make(chan error)
 		go func() { synced <- link.Sync(ctx, dbs[0], dbs[1], link.Options{}) }()
 		for i := range 40 {
-			clustertest.NoErr(t, dbs[0].Delete(fmt.Appendf(nil, "k%03d", i), nil))
+			require.NoError(t, dbs[0].Delete(fmt.Appendf(nil, "k%03d", i), nil))
 			time.Sleep(100 * time.Millisecond)
 		}
-		clustertest.NoErr(t, <-synced)
+		require.NoError(t, <-synced)
 		b.SetLinks(skifftest.Link{})
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		wantContent(t, dbs, contentOf(t, dbs[0]))
 	})
 }
@@ -74,7 +74,7 @@ func TestComparisonOfSeveralRanges(t *testing.T) {
 					put(t, dbs[1], key+c.suffix, c.value)
 					put(t, dbs[0], key+"\x00", "next")
 				}
-				clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], link.Options{}))
+				require.NoError(t, link.Sync(t.Context(), dbs[0], dbs[1], link.Options{}))
 				wantContent(t, dbs, want)
 			})
 		})

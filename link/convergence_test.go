@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -34,7 +34,7 @@ func TestConvergenceAcrossGaps(t *testing.T) {
 					for range n {
 						db, key := dbs[r.IntN(2)], fmt.Sprint("k", r.IntN(4), r.IntN(2))
 						if r.IntN(2) == 0 {
-							clustertest.NoErr(t, db.Delete([]byte(key), nil))
+							require.NoError(t, db.Delete([]byte(key), nil))
 						} else {
 							put(t, db, key, fmt.Sprint(r.Int()))
 						}
@@ -56,7 +56,7 @@ func TestConvergenceAcrossGaps(t *testing.T) {
 					}
 					running.Wait()
 					stop()
-					clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
+					require.NoError(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
 					x, y := contentOf(t, dbs[0]), contentOf(t, dbs[1])
 					delete(x, "other")
 					delete(y, "other")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -57,15 +58,15 @@ func TestWriteAfterBothDeletedDuringAGap(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dbs := []*skiff.DB{withShortHistory(t).Client(), withShortHistory(t).Client()}
 				put(t, dbs[0], "k", "old")
-				clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
+				require.NoError(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
 				for _, db := range dbs {
-					clustertest.NoErr(t, db.Delete([]byte("k"), nil))
+					require.NoError(t, db.Delete([]byte("k"), nil))
 				}
 				loseHistory(t, dbs...)
-				clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
+				require.NoError(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
 
 				put(t, dbs[1], "k", "new")
-				clustertest.NoErr(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
+				require.NoError(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
 				wantContent(t, dbs, map[string]string{"k": "new", "other": "119"})
 			})
 		})
@@ -83,7 +84,7 @@ func TestWriteDuringComparison(t *testing.T) {
 				o := link.Options{Prefix: []byte("k")}
 				put(t, b, "k-in-b", "")
 				if linked {
-					clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
+					require.NoError(t, link.Sync(t.Context(), a, b, o))
 				}
 				put(t, a, "k", "earlier")
 				loseHistory(t, a)
@@ -112,11 +113,11 @@ func TestPendingDeletionWins(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 				put(t, dbs[0], "k", "old")
-				clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Group: group}))
+				require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Group: group}))
 				put(t, dbs[0], "k", "earlier")
 				time.Sleep(time.Minute)
 				put(t, dbs[1], "slow", "")
-				clustertest.NoErr(t, dbs[1].Delete([]byte("k"), nil))
+				require.NoError(t, dbs[1].Delete([]byte("k"), nil))
 
 				var delayed atomic.Bool
 				runFor(t, 10*time.Second, dbs[0], dbs[1], link.Options{Group: func(key []byte) []byte {
@@ -136,7 +137,7 @@ func TestSyncWithWriteDuringComparison(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "9")
 		var written atomic.Bool
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Resolve: link.Greatest, Group: func([]byte) []byte {
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Resolve: link.Greatest, Group: func([]byte) []byte {
 			if !written.Swap(true) {
 				time.Sleep(time.Second) // the snapshot of b is read
 				put(t, dbs[1], "k", "1")
@@ -158,7 +159,7 @@ func TestOverwriteDuringAGap(t *testing.T) {
 			put(t, a, fmt.Sprint("k", i), strings.Repeat("x", 1<<20))
 		}
 		var written atomic.Bool
-		clustertest.NoErr(t, link.Sync(t.Context(), a, b, link.Options{Prefix: []byte("k"), Group: func(key []byte) []byte {
+		require.NoError(t, link.Sync(t.Context(), a, b, link.Options{Prefix: []byte("k"), Group: func(key []byte) []byte {
 			if string(key) == "k2" && !written.Swap(true) {
 				put(t, a, "k", "new")
 				loseHistory(t, a)
@@ -176,11 +177,11 @@ func TestOverwriteDuringAGap(t *testing.T) {
 func TestWriteMeetsMissedValue(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "missed")
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
-		clustertest.NoErr(t, dbs[0].Extension("link").Delete([]byte("record/k=k"), nil))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, dbs[0].Extension("link").Delete([]byte("record/k=k"), nil))
 		time.Sleep(time.Minute)
 		put(t, dbs[1], "k", "later")
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		wantContent(t, dbs, map[string]string{"k": "later"})
 	})
 }
@@ -192,7 +193,7 @@ func TestNewGroupShrinksDuringAGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := withShortHistory(t).Client(), withShortHistory(t).Client()
 		o := link.Options{Prefix: []byte("k"), Group: byFirstByte}
-		clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
+		require.NoError(t, link.Sync(t.Context(), a, b, o))
 		put(t, a, "k1", "kept")
 		run, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
@@ -209,9 +210,9 @@ func TestNewGroupShrinksDuringAGap(t *testing.T) {
 		if run.Err() == nil {
 			t.Fatal(err)
 		}
-		clustertest.NoErr(t, a.Delete([]byte("k2"), nil))
+		require.NoError(t, a.Delete([]byte("k2"), nil))
 		loseHistory(t, a)
-		clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
+		require.NoError(t, link.Sync(t.Context(), a, b, o))
 		if x, y := contentOf(t, a)["k1"], contentOf(t, b)["k1"]; x != "kept" || y != "kept" {
 			t.Errorf("the clusters have %q and %q", x, y)
 		}
@@ -229,15 +230,15 @@ func TestGroupShrinksAfterItsTombstoneExpired(t *testing.T) {
 		put(t, a, "k1", "kept")
 		put(t, a, "k2", "temporary")
 		for range 2 {
-			clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
-			clustertest.NoErr(t, link.Sync(t.Context(), b, c, o))
+			require.NoError(t, link.Sync(t.Context(), a, b, o))
+			require.NoError(t, link.Sync(t.Context(), b, c, o))
 		}
-		clustertest.NoErr(t, b.Delete([]byte("k1"), nil))
-		clustertest.NoErr(t, b.Delete([]byte("k2"), nil))
+		require.NoError(t, b.Delete([]byte("k1"), nil))
+		require.NoError(t, b.Delete([]byte("k2"), nil))
 		runFor(t, 70*time.Second, b, c, o)
-		clustertest.NoErr(t, a.Delete([]byte("k2"), nil))
+		require.NoError(t, a.Delete([]byte("k2"), nil))
 		loseHistory(t, a, b)
-		clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
+		require.NoError(t, link.Sync(t.Context(), a, b, o))
 		if x, y := contentOf(t, a)["k1"], contentOf(t, b)["k1"]; x != "kept" || y != "kept" {
 			t.Errorf("the clusters have %q and %q", x, y)
 		}
@@ -252,9 +253,9 @@ func TestDeletionThatAComparisonMissed(t *testing.T) {
 		a, b, c, o := skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0), link.Options{Prefix: []byte("k")}
 		put(t, a, "k", "v")
 		syncPairs(t, o, a, b)
-		clustertest.NoErr(t, b.Delete([]byte("k"), nil))
+		require.NoError(t, b.Delete([]byte("k"), nil))
 		syncPairs(t, o, b, c)
-		clustertest.NoErr(t, c.Extension("link").Delete([]byte("knowledge/k"), nil)) // as if the key had arrived first
+		require.NoError(t, c.Extension("link").Delete([]byte("knowledge/k"), nil)) // as if the key had arrived first
 		syncPairs(t, o, a, c, c, b)
 		clustertest.WantAbsent(t, c, "k")
 	})

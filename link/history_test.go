@@ -16,7 +16,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -56,7 +56,7 @@ func newHistory(t *testing.T, clusters []*skifftest.Cluster, lossy bool) *histor
 	}
 	for _, c := range clusters {
 		db := c.Client().WithContext(t.Context())
-		clustertest.NoErr(t, link.CleanTombstones(t.Context(), db, link.Options{})) // creates the id
+		require.NoError(t, link.CleanTombstones(t.Context(), db, link.Options{})) // creates the id
 		_, id, _ := strings.Cut(string(value(t, db.Extension("link"), "site")), "/")
 		h.dbs, h.sites = append(h.dbs, db), append(h.sites, id)
 	}

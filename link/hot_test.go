@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -55,13 +55,13 @@ func keepPutting(t *testing.T, db *skiff.DB, key string) (stop func()) {
 func add(t *testing.T, db *skiff.DB, key string, n int64) {
 	t.Helper()
 	_, err := link.Add(context.WithoutCancel(t.Context()), db, []byte(key), n)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 }
 
 func sumOf(t *testing.T, db *skiff.DB, key string) int64 {
 	t.Helper()
 	sum, err := link.Sum([]byte(contentOf(t, db)[key]))
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	return sum
 }
 
@@ -75,7 +75,7 @@ func TestHotCounterInBothClusters(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				a, b, o := skifftest.New(t, 1).DB(0), remoteCluster(t, delay), link.Options{Resolve: link.Counters}
-				clustertest.NoErr(t, link.Sync(t.Context(), a, b.Client(), o))
+				require.NoError(t, link.Sync(t.Context(), a, b.Client(), o))
 				stopA := keepWriting(t, interval, func(int) { add(t, a, "k", 1) })
 				stopB := keepWriting(t, interval, func(int) { add(t, b.DB(0), "k", million) })
 				runFor(t, 20*time.Second, a, b.Client(), o)
@@ -86,7 +86,7 @@ func TestHotCounterInBothClusters(t *testing.T) {
 				stopA()
 				stopB()
 				want := sumOf(t, a, "k")%million + sumOf(t, b.DB(0), "k")/million*million
-				clustertest.NoErr(t, link.Sync(t.Context(), a, b.Client(), o))
+				require.NoError(t, link.Sync(t.Context(), a, b.Client(), o))
 				if x, y := sumOf(t, a, "k"), sumOf(t, b.DB(0), "k"); x != want || y != want {
 					t.Errorf("the sums are %d and %d, want %d", x, y, want)
 				}
@@ -104,7 +104,7 @@ func TestHotGroupInOneCluster(t *testing.T) {
 		keepPutting(t, b.DB(0), "hot")
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
-		clustertest.NoErr(t, link.Sync(ctx, a, b.Client(), o))
+		require.NoError(t, link.Sync(ctx, a, b.Client(), o))
 		synced := contentOf(t, a)
 		runFor(t, 10*time.Second, a, b.Client(), o)
 		if got := contentOf(t, a)["hot"]; synced["cold"] != "v" || synced["hot"] == "" || got < "0150" {
@@ -129,10 +129,10 @@ func TestAdditionSurvivesDeletionOfHotCounter(t *testing.T) {
 		add(t, a, "k", million)
 		runFor(t, 5*time.Second, a, remote.Client(), o)
 		stop()
-		clustertest.NoErr(t, b.Delete([]byte("k"), nil))
+		require.NoError(t, b.Delete([]byte("k"), nil))
 		loseHistory(t, b)
 		for _, pair := range [][2]*skiff.DB{{b, c}, {c, a}, {a, b}, {b, c}} {
-			clustertest.NoErr(t, link.Sync(t.Context(), pair[0], pair[1], o))
+			require.NoError(t, link.Sync(t.Context(), pair[0], pair[1], o))
 		}
 		for i, db := range []*skiff.DB{a, b, c} {
 			if sum := sumOf(t, db, "k"); sum < million {
@@ -155,8 +155,8 @@ func TestRingWithHotGroupDeletesNothing(t *testing.T) {
 		put(t, a, "k", "9999")
 		runFor(t, 5*time.Second, a, remote.Client(), o)
 		runFor(t, 5*time.Second, c, remote.Client(), o)
-		clustertest.NoErr(t, link.Sync(t.Context(), c, d, o))
-		clustertest.NoErr(t, link.Sync(t.Context(), d, a, o))
+		require.NoError(t, link.Sync(t.Context(), c, d, o))
+		require.NoError(t, link.Sync(t.Context(), d, a, o))
 		if _, exists := contentOf(t, a)["k"]; !exists {
 			t.Error("a link has deleted the group")
 		}
@@ -186,7 +186,7 @@ func TestLagOfHotUnits(t *testing.T) {
 				synced := time.Now()
 				ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 				defer cancel()
-				clustertest.NoErr(t, link.Sync(ctx, a, b, w.options))
+				require.NoError(t, link.Sync(ctx, a, b, w.options))
 				for i := range 2 {
 					w.history.checkMerged("first Sync", i, 1-i, w.history.versionAt(i, synced))
 				}
@@ -221,7 +221,7 @@ func TestHotKeyIsReplicated(t *testing.T) {
 				if !isNew {
 					put(t, a, "hot", "0")
 				}
-				clustertest.NoErr(t, link.Sync(t.Context(), a, b, link.Options{}))
+				require.NoError(t, link.Sync(t.Context(), a, b, link.Options{}))
 				var running sync.WaitGroup
 				defer running.Wait()
 				running.Go(func() { runFor(t, 10*time.Second, a, b, link.Options{Resolve: noConflicts(t)}) })
@@ -255,10 +255,10 @@ func TestTombstonesExpireBesideAHotGroup(t *testing.T) {
 		put(t, a, "k", "v")
 		syncPairs(t, o, a, b)
 		defer keepPutting(t, a, "hot")()
-		clustertest.NoErr(t, a.Delete([]byte("k"), nil))
+		require.NoError(t, a.Delete([]byte("k"), nil))
 		syncPairs(t, o, a, b, a, b, a, b)
 		for i, db := range dbs {
-			clustertest.NoErr(t, link.CleanTombstones(ctx, db, o))
+			require.NoError(t, link.CleanTombstones(ctx, db, o))
 			if left := metadata(t, db, "deleted/"); len(left) != 0 {
 				t.Errorf("cluster %d still has %q", i, left)
 			}
@@ -288,7 +288,7 @@ func TestComparisonWithAHotKey(t *testing.T) {
 				err := link.Sync(syncing, dbs[0], dbs[1], link.Options{Accept: true, Resolve: noConflicts(t)})
 				cancel()
 				writer.Wait()
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				if x, y := contentOf(t, dbs[0]), contentOf(t, dbs[1]); len(x) != 2 || len(y) != 2 {
 					t.Errorf("the clusters have %q and %q", x, y)
 				}
@@ -318,8 +318,8 @@ func TestComparisonWithAHotConflict(t *testing.T) {
 			return link.Latest(ctx, c)
 		}})
 		writer.Wait()
-		clustertest.NoErr(t, err)
-		clustertest.NoErr(t, link.Sync(t.Context(), a, b, link.Options{Resolve: noConflicts(t)}))
+		require.NoError(t, err)
+		require.NoError(t, link.Sync(t.Context(), a, b, link.Options{Resolve: noConflicts(t)}))
 		wantContent(t, []*skiff.DB{a, b}, map[string]string{"hot": "200"})
 		if conflicts.Load() != 1 {
 			t.Errorf("the resolver was called %d times", conflicts.Load())
@@ -335,7 +335,7 @@ func TestComparisonDeliversBothDirections(t *testing.T) {
 		a, b := skifftest.New(t, 1).DB(0), remoteCluster(t, wanDelay)
 		add(t, a, "k", million)
 		keepWriting(t, time.Second/20, func(int) { add(t, b.DB(0), "k", 1) })
-		clustertest.NoErr(t, link.Sync(t.Context(), a, b.Client(), link.Options{Accept: true, Resolve: link.Counters}))
+		require.NoError(t, link.Sync(t.Context(), a, b.Client(), link.Options{Accept: true, Resolve: link.Counters}))
 		if x, y := sumOf(t, a, "k"), sumOf(t, b.DB(0), "k"); x <= million || y <= million {
 			t.Errorf("after Sync, the sums are %d and %d", x, y)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -48,10 +48,10 @@ func TestLinkKeepsTombstonesOfOtherPrefix(t *testing.T) {
 		o := link.Options{Prefix: []byte("a/"), Resolve: link.Greatest}
 		a, b, d := dbs[0], dbs[1], dbs[2]
 		put(t, b, "a/x", "1")
-		clustertest.NoErr(t, link.Sync(ctx, a, b, o))
-		clustertest.NoErr(t, link.Sync(ctx, a, d, o))
-		clustertest.NoErr(t, a.Delete([]byte("a/x"), nil))
-		clustertest.NoErr(t, link.Sync(ctx, a, d, o)) // stamps the deletion
+		require.NoError(t, link.Sync(ctx, a, b, o))
+		require.NoError(t, link.Sync(ctx, a, d, o))
+		require.NoError(t, a.Delete([]byte("a/x"), nil))
+		require.NoError(t, link.Sync(ctx, a, d, o)) // stamps the deletion
 		run, stop := context.WithTimeout(ctx, 3*time.Minute)
 		defer stop()
 		_ = link.Run(run, a, b, link.Options{Prefix: []byte("b/")}) // the link for a/ is paused
@@ -60,7 +60,7 @@ func TestLinkKeepsTombstonesOfOtherPrefix(t *testing.T) {
 			t.Error("the tombstone was removed, although b lacks it")
 		}
 		it.Release()
-		clustertest.NoErr(t, link.Sync(ctx, a, b, o))
+		require.NoError(t, link.Sync(ctx, a, b, o))
 		wantContent(t, dbs[:2], map[string]string{})
 	})
 }
@@ -108,7 +108,7 @@ func TestComparisonInterrupted(t *testing.T) {
 		})
 		a, b := skifftest.New(t, 1, little), skifftest.New(t, 1, little)
 		dbs := []*skiff.DB{a.Client(), b.Client()}
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		big := strings.Repeat("x", 1<<14)
 		for i := range 500 {
 			put(t, dbs[0], fmt.Sprint("k", i), "a"+big)
@@ -130,7 +130,7 @@ func TestComparisonInterrupted(t *testing.T) {
 // A key is created and deleted during a partition. The deletion wins against an earlier write.
 func TestDeletionOfNewKeyWins(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		for i := range 50 {
 			put(t, dbs[1], fmt.Sprint("k", i), "b")
 		}
@@ -139,9 +139,9 @@ func TestDeletionOfNewKeyWins(t *testing.T) {
 			put(t, dbs[0], fmt.Sprint("k", i), "a")
 		}
 		for i := range 50 {
-			clustertest.NoErr(t, dbs[0].Delete([]byte(fmt.Sprint("k", i)), nil))
+			require.NoError(t, dbs[0].Delete([]byte(fmt.Sprint("k", i)), nil))
 		}
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		if n := len(contentOf(t, dbs[0])); n != 0 {
 			t.Errorf("%d of 50 keys were restored, although their deletion was a minute later than the write", n)
 		}
@@ -154,7 +154,7 @@ func TestIdleLinkWritesLittle(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		commit := func() uint64 {
 			s, err := dbs[0].NodeStats(ctx)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			return s.CommitIndex
 		}
 		before := commit()
@@ -175,12 +175,12 @@ func TestSecondTombstoneIsKept(t *testing.T) {
 		o := link.Options{KeepDeletions: 10 * time.Minute}
 		put(t, dbs[0], "k", "1")
 		syncAll(t, ctx, dbs, o)
-		clustertest.NoErr(t, dbs[0].Delete(k, nil))
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], o))
+		require.NoError(t, dbs[0].Delete(k, nil))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
 		time.Sleep(11 * time.Minute)
 		put(t, dbs[0], "k", "2")
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], o))
-		clustertest.NoErr(t, dbs[0].Delete(k, nil))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
+		require.NoError(t, dbs[0].Delete(k, nil))
 		run, stop := context.WithTimeout(ctx, 2*time.Minute)
 		defer stop()
 		_ = link.Run(run, dbs[0], dbs[1], o)
@@ -199,7 +199,7 @@ func TestSyncWithHotKey(t *testing.T) {
 		defer cancel()
 		a, b := skifftest.New(t, 1), skifftest.New(t, 1)
 		dbs := []*skiff.DB{a.Client(), b.Client()}
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		b.SetLinks(skifftest.Link{Delay: 50 * time.Millisecond})
 		writing, stop := context.WithCancel(ctx)
 		ended := make(chan bool)
@@ -231,7 +231,7 @@ func TestSyncWithLaggingNode(t *testing.T) {
 		defer cancel()
 		a, b := skifftest.New(t, 3), skifftest.New(t, 1)
 		dbs := []*skiff.DB{a.Client(), b.Client()}
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		for i := range 30 {
 			a.Transfer(i % 3)
 			time.Sleep(time.Second)
@@ -243,7 +243,7 @@ func TestSyncWithLaggingNode(t *testing.T) {
 			}
 			key := fmt.Sprint("k", i)
 			put(t, dbs[0], key, "1")
-			clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+			require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 			if _, err := dbs[1].Get([]byte(key), nil); err != nil {
 				t.Errorf("%s was acknowledged before Sync, and is missing: %v", key, err)
 			}
@@ -278,7 +278,7 @@ func TestSlowStartKeepsClockOffset(t *testing.T) {
 		}()
 		time.Sleep(3 * time.Second)
 		var status link.Status
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, OnProgress: func(s link.Status) { status = s }}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, OnProgress: func(s link.Status) { status = s }}))
 		if got := value(t, dbs[0], "k"); string(got) != "later" || status.Clocks.Abs() > time.Second {
 			t.Errorf("%s wins; the reported clock offset is %v", got, status.Clocks)
 		}
@@ -329,12 +329,12 @@ func TestBothDirections(t *testing.T) {
 		id := func() (ids string) {
 			for _, db := range dbs {
 				v, err := db.Extension("link").Get([]byte("site"), nil)
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				ids += string(v) + " "
 			}
 			return ids
 		}
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		before := id()
 		a.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond, Jitter: 50 * time.Millisecond})
 		b.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond, Jitter: 50 * time.Millisecond})
@@ -371,7 +371,7 @@ func TestBothDirections(t *testing.T) {
 					if ok {
 						put(t, dbs[i], key, v)
 					} else {
-						clustertest.NoErr(t, dbs[i].Delete([]byte(key), nil))
+						require.NoError(t, dbs[i].Delete([]byte(key), nil))
 					}
 					time.Sleep(time.Duration(r.IntN(50)) * time.Millisecond)
 				}
@@ -379,7 +379,7 @@ func TestBothDirections(t *testing.T) {
 		}
 		all.Wait()
 		for range 3 {
-			clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true}))
+			require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true}))
 		}
 		if after := id(); after != before {
 			t.Errorf("a cluster that was never restored has a new identity: %s, before %s", after, before)
@@ -417,9 +417,9 @@ func TestStatusWithManyTombstones(t *testing.T) {
 		}
 		syncAll(t, ctx, dbs, link.Options{})
 		for i := range 1200 {
-			clustertest.NoErr(t, dbs[0].Delete([]byte(fmt.Sprint("k", i)), nil))
+			require.NoError(t, dbs[0].Delete([]byte(fmt.Sprint("k", i)), nil))
 		}
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		b.SetLinks(skifftest.Link{Delay: 100 * time.Millisecond})
 		run, stop := context.WithTimeout(ctx, 8*time.Minute)
 		defer stop()
@@ -489,7 +489,7 @@ func TestRingKeepsNewKeys(t *testing.T) {
 		}
 		all.Wait()
 		for i := range 6 {
-			clustertest.NoErr(t, link.Sync(ctx, dbs[i%3], dbs[(i+1)%3], link.Options{Accept: true}))
+			require.NoError(t, link.Sync(ctx, dbs[i%3], dbs[(i+1)%3], link.Options{Accept: true}))
 		}
 		for i, db := range dbs {
 			if n := len(contentOf(t, db)); n != written[0]+written[1]+written[2] {
@@ -503,8 +503,8 @@ func TestRingKeepsNewKeys(t *testing.T) {
 func TestSecondDeletionKeepsItsTime(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "0")
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
-		clustertest.NoErr(t, dbs[0].Delete([]byte("k"), nil))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, dbs[0].Delete([]byte("k"), nil))
 		for i := range 4 {
 			put(t, dbs[0], fmt.Sprint("x", i), strings.Repeat("x", 1<<20))
 		}
@@ -512,8 +512,8 @@ func TestSecondDeletionKeepsItsTime(t *testing.T) {
 		put(t, dbs[1], "k", "second")
 		time.Sleep(time.Minute)
 		put(t, dbs[0], "k", "third")
-		clustertest.NoErr(t, dbs[0].Delete([]byte("k"), nil))
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, dbs[0].Delete([]byte("k"), nil))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		if got, err := dbs[0].Get([]byte("k"), nil); err == nil {
 			t.Errorf("%q was restored, although it is a minute older than the deletion", got)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -23,7 +23,7 @@ import (
 
 func put(t testing.TB, db *skiff.DB, key, value string) {
 	t.Helper()
-	clustertest.NoErr(t, db.Put([]byte(key), []byte(value), nil))
+	require.NoError(t, db.Put([]byte(key), []byte(value), nil))
 }
 
 func contentOf(t testing.TB, db *skiff.DB) map[string]string {
@@ -34,7 +34,7 @@ func contentOf(t testing.TB, db *skiff.DB) map[string]string {
 	for it.Next() {
 		pairs[string(it.Key())] = string(it.Value())
 	}
-	clustertest.NoErr(t, it.Error())
+	require.NoError(t, it.Error())
 	return pairs
 }
 
@@ -56,7 +56,7 @@ func TestSync(t *testing.T) {
 		sync := func() {
 			t.Helper()
 			for i := range 4 {
-				clustertest.NoErr(t, link.Sync(ctx, dbs[i%3], dbs[(i+1)%3], link.Options{}))
+				require.NoError(t, link.Sync(ctx, dbs[i%3], dbs[(i+1)%3], link.Options{}))
 			}
 		}
 		check := func(want map[string]string) {
@@ -77,7 +77,7 @@ func TestSync(t *testing.T) {
 		put(t, dbs[0], "a", "2")
 		time.Sleep(time.Millisecond)
 		put(t, dbs[1], "a", "3") // the later one
-		clustertest.NoErr(t, dbs[2].Delete([]byte("own0"), nil))
+		require.NoError(t, dbs[2].Delete([]byte("own0"), nil))
 		sync()
 		want["a"] = "3"
 		delete(want, "own0")
@@ -99,9 +99,9 @@ func TestSyncWhileOthersWrite(t *testing.T) {
 				for n := 0; writing.Err() == nil; n++ {
 					key := fmt.Append(nil, n%3)
 					if n%5 == 0 {
-						clustertest.NoErr(t, db.Delete(key, nil))
+						require.NoError(t, db.Delete(key, nil))
 					} else {
-						clustertest.NoErr(t, db.Put(key, fmt.Append(nil, i, n), nil))
+						require.NoError(t, db.Put(key, fmt.Append(nil, i, n), nil))
 					}
 					time.Sleep(time.Millisecond)
 				}
@@ -109,7 +109,7 @@ func TestSyncWhileOthersWrite(t *testing.T) {
 		}
 		for range 20 {
 			limited, cancel := context.WithTimeout(ctx, 10*time.Second)
-			clustertest.NoErr(t, link.Sync(limited, dbs[0], dbs[1], link.Options{Accept: true}))
+			require.NoError(t, link.Sync(limited, dbs[0], dbs[1], link.Options{Accept: true}))
 			cancel()
 		}
 		stop()
@@ -123,7 +123,7 @@ func syncAll(t *testing.T, ctx context.Context, dbs []*skiff.DB, o link.Options)
 	t.Helper()
 	o.Accept = true
 	for i := range 2 * len(dbs) {
-		clustertest.NoErr(t, link.Sync(ctx, dbs[i%len(dbs)], dbs[(i+1)%len(dbs)], o))
+		require.NoError(t, link.Sync(ctx, dbs[i%len(dbs)], dbs[(i+1)%len(dbs)], o))
 	}
 	want := contentOf(t, dbs[0])
 	for i, db := range dbs {
@@ -136,7 +136,7 @@ func syncAll(t *testing.T, ctx context.Context, dbs []*skiff.DB, o link.Options)
 func value(t *testing.T, db *skiff.DB, key string) []byte {
 	t.Helper()
 	v, err := db.Get([]byte(key), nil)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	return v
 }
 
@@ -146,18 +146,18 @@ func TestCountersAndSets(t *testing.T) {
 		for range 2 {
 			for i, db := range dbs {
 				_, err := link.Add(ctx, db, stock, int64(10*i-5))
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 			}
 			syncAll(t, ctx, dbs, link.Options{Resolve: link.Counters})
 		}
 		if sum, err := link.Sum(value(t, dbs[0], "stock")); err != nil || sum != 30 {
 			t.Errorf("the sum is %d, %v", sum, err)
 		}
-		clustertest.NoErr(t, dbs[0].Delete(stock, nil))
-		clustertest.NoErr(t, link.AddTo(ctx, dbs[0], tags, "a", "b"))
+		require.NoError(t, dbs[0].Delete(stock, nil))
+		require.NoError(t, link.AddTo(ctx, dbs[0], tags, "a", "b"))
 		syncAll(t, ctx, dbs, link.Options{Resolve: link.Sets})
-		clustertest.NoErr(t, link.RemoveFrom(ctx, dbs[0], tags, "a"))
-		clustertest.NoErr(t, link.AddTo(ctx, dbs[1], tags, "c"))
+		require.NoError(t, link.RemoveFrom(ctx, dbs[0], tags, "a"))
+		require.NoError(t, link.AddTo(ctx, dbs[1], tags, "c"))
 		syncAll(t, ctx, dbs, link.Options{Resolve: link.Sets})
 		if e, err := link.Elements(value(t, dbs[2], "tags")); err != nil || fmt.Sprint(e) != "[b c]" {
 			t.Errorf("the set has %q, %v", e, err)
@@ -199,15 +199,15 @@ func TestGroups(t *testing.T) {
 		put(t, dbs[0], "order1/item", "pear")
 		time.Sleep(2 * time.Second)
 		put(t, dbs[1], "order1/sum", "30")
-		clustertest.NoErr(t, dbs[1].Delete([]byte("single"), nil))
+		require.NoError(t, dbs[1].Delete([]byte("single"), nil))
 		syncAll(t, ctx, dbs, o)
 		if got, want := contentOf(t, dbs[2]), (map[string]string{"order1/sum": "30"}); !maps.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		for lost, err := range link.Conflicts(ctx, dbs[0], false) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if string(lost.Key) == "order1/" {
-				clustertest.NoErr(t, lost.TakeBack(ctx, dbs[0]))
+				require.NoError(t, lost.TakeBack(ctx, dbs[0]))
 			}
 		}
 		syncAll(t, ctx, dbs, o)
@@ -227,12 +227,12 @@ func TestConflictLog(t *testing.T) {
 		for i, db := range dbs {
 			n := 0
 			for lost, err := range link.Conflicts(ctx, db, false) {
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				if n++; string(lost.Lost.Value) != "first" || lost.Kept.Deleted || lost.Kept.Time.Sub(lost.Lost.Time) < 500*time.Millisecond {
 					t.Errorf("cluster %d: %+v", i, lost)
 				}
 				if i == 1 {
-					clustertest.NoErr(t, lost.TakeBack(ctx, db))
+					require.NoError(t, lost.TakeBack(ctx, db))
 				}
 			}
 			if n != 1 {
@@ -296,7 +296,7 @@ func TestOfflineLongerThanKeepDeletions(t *testing.T) {
 			put(t, dbs[0], key, "1")
 		}
 		syncAll(t, ctx, dbs, link.Options{})
-		clustertest.NoErr(t, dbs[0].Delete([]byte("deleted"), nil))
+		require.NoError(t, dbs[0].Delete([]byte("deleted"), nil))
 		put(t, dbs[2], "new", "1")
 		running, stop := context.WithTimeout(ctx, 10*time.Minute)
 		defer stop()
@@ -358,7 +358,7 @@ func TestResolversWithPlainValues(t *testing.T) {
 				time.Sleep(5 * time.Second)
 				put(t, dbs[1], key, v)
 				var status link.Status
-				clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, Resolve: r, OnProgress: func(s link.Status) { status = s }}))
+				require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, Resolve: r, OnProgress: func(s link.Status) { status = s }}))
 				got := value(t, dbs[0], key)
 				if string(got) != v && name != "greatest" && name != "both" {
 					t.Errorf("%s: %q became %q", name, v, got)
@@ -380,17 +380,17 @@ func TestRenew(t *testing.T) {
 		restored, other := skifftest.New(t, 1), skifftest.New(t, 1)
 		dbs := []*skiff.DB{restored.Client(), other.Client()}
 		put(t, dbs[0], "k", "1")
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		restored.Stop(0)
 		restored.CopyDisk(0)
 		restored.Restart(0)
 		put(t, dbs[0], "k", "2")
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		restored.Kill(0)
 		restored.PutBackDisk(0)
 		restored.Restart(0)
-		clustertest.NoErr(t, link.Renew(ctx, dbs[0]))
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		require.NoError(t, link.Renew(ctx, dbs[0]))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		wantContent(t, dbs, map[string]string{"k": "2"})
 	})
 }

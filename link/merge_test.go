@@ -4,7 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -53,14 +53,14 @@ func TestSnapshotHasNotSeenLaterWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, err := openSite(t.Context(), skifftest.New(t, 1).Client())
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		snapshot, err := s.db.GetSnapshot()
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer snapshot.Release()
 		version, err := s.db.PutIfAbsent(t.Context(), []byte("k"), []byte("v"))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		source, err := s.read(t.Context(), snapshot, unit{name: "k"}, nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		target := storedState{state: stateAt(1, "v", versionVector{s.id: version})}
 		if got := source.versus(&target); got.Deleted || len(got.Writes) != 0 {
 			t.Errorf("the source counts as %+v", got)

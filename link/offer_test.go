@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -30,7 +31,7 @@ func metadata(t *testing.T, db *skiff.DB, prefix string) (keys []string) {
 func putOffer(t *testing.T, db *skiff.DB, value []byte) {
 	t.Helper()
 	encoded, err := json.Marshal(map[string]any{"Writes": map[string]int{"X": 5}, "Value": value})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	put(t, db.Extension("link"), "offer/k=k", string(encoded))
 }
 
@@ -72,10 +73,10 @@ func TestAddTakesOffer(t *testing.T) {
 func TestRemoveFromTakesOffer(t *testing.T) {
 	clusters(t, 1, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		db := dbs[0]
-		clustertest.NoErr(t, link.AddTo(ctx, db, []byte("other"), "x", "y"))
-		clustertest.NoErr(t, link.AddTo(ctx, db, []byte("k"), "a"))
+		require.NoError(t, link.AddTo(ctx, db, []byte("other"), "x", "y"))
+		require.NoError(t, link.AddTo(ctx, db, []byte("k"), "a"))
 		putOffer(t, db, value(t, db, "other"))
-		clustertest.NoErr(t, link.RemoveFrom(ctx, db, []byte("k"), "x"))
+		require.NoError(t, link.RemoveFrom(ctx, db, []byte("k"), "x"))
 		if got, err := link.Elements(value(t, db, "k")); err != nil || fmt.Sprint(got) != "[a y]" {
 			t.Errorf("the set has %q, %v", got, err)
 		}
@@ -87,10 +88,10 @@ func TestOversizedOfferIsSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.MaxValueSize = 1000 })).Client()
-		clustertest.NoErr(t, link.AddTo(t.Context(), db, []byte("other"), strings.Repeat("x", 500)))
-		clustertest.NoErr(t, link.AddTo(t.Context(), db, []byte("k"), strings.Repeat("y", 500)))
+		require.NoError(t, link.AddTo(t.Context(), db, []byte("other"), strings.Repeat("x", 500)))
+		require.NoError(t, link.AddTo(t.Context(), db, []byte("k"), strings.Repeat("y", 500)))
 		putOffer(t, db, value(t, db, "other"))
-		clustertest.NoErr(t, link.AddTo(t.Context(), db, []byte("k"), "z"))
+		require.NoError(t, link.AddTo(t.Context(), db, []byte("k"), "z"))
 	})
 }
 
@@ -101,9 +102,9 @@ func TestHotSetWithoutPermissionForOffers(t *testing.T) {
 		all := clustertest.Prefixes("")
 		c, _ := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"app": {Read: all, Write: all}})
 		a, b, k := skifftest.New(t, 1).Client(), c.Node(0).DB(), []byte("k")
-		clustertest.NoErr(t, link.Sync(t.Context(), a, b, link.Options{}))
-		clustertest.NoErr(t, link.AddTo(t.Context(), a, k, "from a"))
-		pause := keepWriting(t, time.Second/20, func(int) { clustertest.NoErr(t, link.AddTo(t.Context(), b.As("app"), k, "from b")) })
+		require.NoError(t, link.Sync(t.Context(), a, b, link.Options{}))
+		require.NoError(t, link.AddTo(t.Context(), a, k, "from a"))
+		pause := keepWriting(t, time.Second/20, func(int) { require.NoError(t, link.AddTo(t.Context(), b.As("app"), k, "from b")) })
 		defer pause()
 		stop := runLink(t, a, b, link.Options{Resolve: func(ctx context.Context, c link.Conflict) (link.Version, error) {
 			time.Sleep(2 * wanDelay)
@@ -170,9 +171,9 @@ func TestOfferIsDeleted(t *testing.T) {
 				add(t, dbs[0], "k", 1)
 				syncAll(t, ctx, dbs, link.Options{})
 				putOffer(t, dbs[0], value(t, dbs[0], "k"))
-				clustertest.NoErr(t, dbs[0].Delete([]byte("k"), nil))
+				require.NoError(t, dbs[0].Delete([]byte("k"), nil))
 				syncAll(t, ctx, dbs, link.Options{})
-				clustertest.NoErr(t, remove(ctx, dbs[0]))
+				require.NoError(t, remove(ctx, dbs[0]))
 				if offers := metadata(t, dbs[0], "offer/"); len(offers) != 0 {
 					t.Errorf("%q is left", offers)
 				}

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -28,12 +28,12 @@ func TestPartnerWithoutQuorum(t *testing.T) {
 		here, there := skifftest.New(t, 1), skifftest.New(t, 3)
 		db := here.Client()
 		stop := serve(t, here, there)
-		clustertest.NoErr(t, link.SetPartner(t.Context(), db, link.Partner{Name: "paris", Nodes: []string{there.Address(2)}}))
+		require.NoError(t, link.SetPartner(t.Context(), db, link.Partner{Name: "paris", Nodes: []string{there.Address(2)}}))
 		trouble := func() string {
 			t.Helper()
 			time.Sleep(time.Minute)
 			partners, err := link.Partners(t.Context(), db)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			return partners[0].Error
 		}
 		if got := trouble(); got != "" {
@@ -45,7 +45,7 @@ func TestPartnerWithoutQuorum(t *testing.T) {
 			t.Errorf("while the link runs: %q", got)
 		}
 		stop()
-		clustertest.NoErr(t, link.SetPartner(t.Context(), db, link.Partner{Name: "paris", Nodes: []string{there.Address(2)}, Prefix: []byte("new/")}))
+		require.NoError(t, link.SetPartner(t.Context(), db, link.Partner{Name: "paris", Nodes: []string{there.Address(2)}, Prefix: []byte("new/")}))
 		defer serve(t, here, there)()
 		if got := trouble(); !strings.Contains(got, "no leader") {
 			t.Errorf("when it starts: %q", got)
@@ -74,8 +74,8 @@ func TestServe(t *testing.T) {
 			}()
 		}
 		db, file := here.Client(), filepath.Join(t.TempDir(), "paris")
-		clustertest.NoErr(t, os.WriteFile(file, []byte(there.Address(0)), 0o600))
-		clustertest.NoErr(t, link.SetPartner(ctx, db, link.Partner{Name: "paris", Nodes: []string{"file:" + file}}))
+		require.NoError(t, os.WriteFile(file, []byte(there.Address(0)), 0o600))
+		require.NoError(t, link.SetPartner(ctx, db, link.Partner{Name: "paris", Nodes: []string{"file:" + file}}))
 		arrives := func(key string) {
 			t.Helper()
 			for range 600 {
@@ -96,7 +96,7 @@ func TestServe(t *testing.T) {
 		if err != nil || len(partners) != 1 || partners[0].Error != "" || partners[0].Status.A.Version == 0 {
 			t.Errorf("%+v, %v", partners, err)
 		}
-		clustertest.NoErr(t, link.RemovePartner(ctx, db, "paris"))
+		require.NoError(t, link.RemovePartner(ctx, db, "paris"))
 		if err := link.RemovePartner(ctx, db, "paris"); !errors.Is(err, link.ErrNoPartner) {
 			t.Error(err)
 		}
@@ -130,7 +130,7 @@ func TestOfflinePartner(t *testing.T) {
 			}, slog.New(slog.DiscardHandler))
 		}()
 		there.Kill(0)
-		clustertest.NoErr(t, link.SetPartner(ctx, db, link.Partner{Name: "paris", Nodes: []string{there.Address(0)}}))
+		require.NoError(t, link.SetPartner(ctx, db, link.Partner{Name: "paris", Nodes: []string{there.Address(0)}}))
 		time.Sleep(9 * time.Second)
 		if partners, err := link.Partners(ctx, db); err != nil || partners[0].Error == "" {
 			t.Errorf("before the first contact: %+v, %v", partners, err)
@@ -181,21 +181,21 @@ func TestStranger(t *testing.T) {
 			}, slog.New(slog.DiscardHandler))
 		}()
 		p := link.Partner{Name: "paris", Nodes: []string{first.Address(0)}}
-		clustertest.NoErr(t, link.SetPartner(ctx, db, p))
+		require.NoError(t, link.SetPartner(ctx, db, p))
 		put(t, db, "a", "1")
 		time.Sleep(time.Minute)
 		p.Paused = true
-		clustertest.NoErr(t, link.SetPartner(ctx, db, p))
+		require.NoError(t, link.SetPartner(ctx, db, p))
 		time.Sleep(time.Minute)
 		there, p.Paused = second, false
 		put(t, second.Client(), "b", "1")
-		clustertest.NoErr(t, link.SetPartner(ctx, db, p))
+		require.NoError(t, link.SetPartner(ctx, db, p))
 		time.Sleep(time.Minute)
 		partners, err := link.Partners(ctx, db)
 		if err != nil || !strings.Contains(partners[0].Error, link.ErrStranger.Error()) || len(contentOf(t, db)) != 1 {
 			t.Errorf("%+v, %v", partners, err)
 		}
-		clustertest.NoErr(t, link.SetPartner(ctx, db, p))
+		require.NoError(t, link.SetPartner(ctx, db, p))
 		time.Sleep(time.Minute)
 		wantContent(t, []*skiff.DB{db, second.Client()}, map[string]string{"a": "1", "b": "1"})
 		cancel()
@@ -212,8 +212,8 @@ func TestPartnerWithPermissions(t *testing.T) {
 		here, there := skifftest.New(t, 3), skifftest.New(t, 1, skifftest.WithTLS())
 		admin := there.DB(0).Cluster() // a member
 		all := [][]byte{nil}
-		clustertest.NoErr(t, admin.Grant(ctx, "client", skiff.Rights{Read: all, Write: all, Administer: true}))
-		clustertest.NoErr(t, admin.Grant(ctx, "ship", skiff.Rights{Read: all, Write: [][]byte{[]byte("stock/")}, Administer: true}))
+		require.NoError(t, admin.Grant(ctx, "client", skiff.Rights{Read: all, Write: all, Administer: true}))
+		require.NoError(t, admin.Grant(ctx, "ship", skiff.Rights{Read: all, Write: [][]byte{[]byte("stock/")}, Administer: true}))
 		ended := make(chan error, 3)
 		for _, i := range here.Members() {
 			node := here.Node(i)
@@ -224,13 +224,13 @@ func TestPartnerWithPermissions(t *testing.T) {
 			}()
 		}
 		db := here.Client()
-		clustertest.NoErr(t, link.SetPartner(ctx, db, link.Partner{Name: "paris", Nodes: []string{there.Address(0)}, TLS: there.TLS("ship")}))
+		require.NoError(t, link.SetPartner(ctx, db, link.Partner{Name: "paris", Nodes: []string{there.Address(0)}, TLS: there.TLS("ship")}))
 		put(t, db, "stock/lamp", "3")
 		put(t, db, "price/lamp", "10")
 		time.Sleep(20 * time.Second)
 		wantContent(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3"})
 		wantRefused(t, db, "denied", "price/lamp")
-		clustertest.NoErr(t, admin.Grant(ctx, "ship", skiff.Rights{Write: [][]byte{[]byte("price/")}}))
+		require.NoError(t, admin.Grant(ctx, "ship", skiff.Rights{Write: [][]byte{[]byte("price/")}}))
 		here.Transfer((here.Leader() + 1) % 3) // the new link retries refused keys at once
 		time.Sleep(20 * time.Second)
 		wantContent(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3", "price/lamp": "10"})

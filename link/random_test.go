@@ -18,7 +18,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -185,9 +185,9 @@ func (w *world) step(writers *sync.WaitGroup) {
 		c.Restart(0)
 		c.WaitReady()
 	case p < 12 && w.lossy:
-		clustertest.NoErr(w.t, c.Node(0).Snapshot(w.t.Context()))
+		require.NoError(w.t, c.Node(0).Snapshot(w.t.Context()))
 	case p < 30:
-		clustertest.NoErr(w.t, link.CleanTombstones(w.t.Context(), c.Client(), w.expiry()))
+		require.NoError(w.t, link.CleanTombstones(w.t.Context(), c.Client(), w.expiry()))
 	case p < 38 && kind != singleWriter:
 		rival := (i + 1 + r.IntN(len(w.clusters)-1)) % len(w.clusters)
 		writers.Go(func() { w.writeBurst(r, i, rival, unit) })
@@ -275,7 +275,7 @@ func (w *world) syncAll(rounds int) {
 	defer cancel()
 	for range rounds {
 		for _, l := range w.links {
-			clustertest.NoErr(w.t, link.Sync(ctx, l.near, w.clusters[l.farIndex].Client(), w.options))
+			require.NoError(w.t, link.Sync(ctx, l.near, w.clusters[l.farIndex].Client(), w.options))
 		}
 	}
 	want := contentOf(w.t, w.clusters[0].Client())
@@ -309,7 +309,7 @@ func (w *world) connect(i, j int) {
 	}
 	network := &stallingNetwork{Transport: w.clusters[j].Transport(fmt.Sprint("link", len(w.links)))}
 	far, err := skiff.Dial(w.t.Context(), []string{w.clusters[j].Address(0)}, skiff.DialOptions{Transport: network})
-	clustertest.NoErr(w.t, err)
+	require.NoError(w.t, err)
 	w.t.Cleanup(func() { _ = far.Close() })
 	w.links = append(w.links, &randomLink{near: w.clusters[i].Client(), far: far, farIndex: j, network: network})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -39,7 +40,7 @@ func runLink(t *testing.T, a, b *skiff.DB, o link.Options) (stop func() link.Sta
 func wantRefused(t *testing.T, db *skiff.DB, reason string, keys ...string) {
 	t.Helper()
 	refusals, err := link.Refusals(t.Context(), db)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	var got []string
 	for _, r := range refusals {
 		got = append(got, string(r.Key))
@@ -78,7 +79,7 @@ func TestRefusedKeyIsRetried(t *testing.T) {
 		}
 		stop = runLink(t, a, b, link.Options{})
 		time.Sleep(10 * time.Second)
-		clustertest.NoErr(t, a.Owners().Delete([]byte("conf/"), nil))
+		require.NoError(t, a.Owners().Delete([]byte("conf/"), nil))
 		time.Sleep(time.Minute)
 		if got := value(t, a, "conf/1"); string(got) != "x" {
 			t.Errorf("got %q", got)
@@ -106,7 +107,7 @@ func TestRefusedForMissingPermission(t *testing.T) {
 		wantContent(t, []*skiff.DB{b}, map[string]string{"stock/1": "x"})
 		wantRefused(t, a, "right", "orders/1")
 		ship.Write = clustertest.Prefixes("")
-		clustertest.NoErr(t, b.Cluster().Grant(t.Context(), "ship", ship))
+		require.NoError(t, b.Cluster().Grant(t.Context(), "ship", ship))
 		time.Sleep(2 * time.Minute)
 		wantContent(t, []*skiff.DB{b}, map[string]string{"stock/1": "x", "orders/1": "x"})
 		wantRefused(t, a, "")
@@ -142,7 +143,7 @@ func TestRefusedInRing(t *testing.T) {
 		}
 		wantContent(t, []*skiff.DB{b}, map[string]string{"grows": "small", "later": "x"})
 		put(t, c, "grows", "small again")
-		clustertest.NoErr(t, a.Delete([]byte("new"), nil))
+		require.NoError(t, a.Delete([]byte("new"), nil))
 		sync(c, a, false)
 		sync(a, b, false)
 		sync(b, c, false)
@@ -170,8 +171,8 @@ func TestRefusedGroup(t *testing.T) {
 		}
 		wantContent(t, []*skiff.DB{b}, map[string]string{"order2/sum": "2"})
 		wantRefused(t, a, "read-only", "order1/")
-		clustertest.NoErr(t, b.Owners().Delete([]byte("order1/item"), nil))
-		clustertest.NoErr(t, link.Sync(t.Context(), a, b, o))
+		require.NoError(t, b.Owners().Delete([]byte("order1/item"), nil))
+		require.NoError(t, link.Sync(t.Context(), a, b, o))
 		wantContent(t, dbs, map[string]string{"order1/item": "pear", "order1/sum": "3", "order2/sum": "2"})
 	})
 }
@@ -185,10 +186,10 @@ func TestLargeValueLosesConflict(t *testing.T) {
 		put(t, a, "k", strings.Repeat("x", 2000))
 		time.Sleep(time.Minute)
 		put(t, b, "k", "later")
-		clustertest.NoErr(t, link.Sync(t.Context(), a, b, link.Options{Accept: true}))
+		require.NoError(t, link.Sync(t.Context(), a, b, link.Options{Accept: true}))
 		wantContent(t, []*skiff.DB{a, b}, map[string]string{"k": "later"})
 		for lost, err := range link.Conflicts(t.Context(), a, false) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if len(lost.Lost.Value) != 2000 {
 				t.Errorf("lost %q", lost.Lost.Value)
 			}
@@ -232,7 +233,7 @@ func TestPlanShowsRefusals(t *testing.T) {
 		put(t, a.Owners(), "conf/", "a mirror")
 		put(t, a, "large", strings.Repeat("x", 2000))
 		p, err := link.Compare(t.Context(), a, b, nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		var got []string
 		for _, r := range p.Refusals {
 			got = append(got, fmt.Sprintf("%s %t", r.Key, r.There))

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -23,19 +23,19 @@ func TestRestoredAfterOneRun(t *testing.T) {
 		dbs := []*skiff.DB{restored.Client(), other.Client()}
 		o := link.Options{Accept: true}
 		put(t, dbs[0], "old", "1")
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], o))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
 		restored.Stop(0)
 		restored.CopyDisk(0)
 		restored.Restart(0)
 		put(t, dbs[0], "lost", "1")
 		put(t, dbs[1], "there", "1")
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], o))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
 		restored.Kill(0)
 		restored.PutBackDisk(0)
 		restored.Restart(0)
 		put(t, dbs[0], "after", "1")
 		for range 3 {
-			clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], o))
+			require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
 		}
 		wantContent(t, dbs, map[string]string{"old": "1", "lost": "1", "there": "1", "after": "1"})
 	})
@@ -101,15 +101,15 @@ func TestRestoredInRing(t *testing.T) {
 			put(t, dbs[0], "k", fmt.Sprint("lost", i))
 		}
 		for range 4 { // so that the next run notices it
-			clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+			require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		}
 		restored.Kill(0)
 		restored.PutBackDisk(0)
 		restored.Restart(0)
 		time.Sleep(time.Minute)
-		clustertest.NoErr(t, link.Renew(ctx, dbs[0]))
+		require.NoError(t, link.Renew(ctx, dbs[0]))
 		put(t, dbs[0], "k", "after")
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[2], link.Options{Accept: true}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[2], link.Options{Accept: true}))
 		for range 2 {
 			syncAll(t, ctx, dbs, link.Options{})
 		}
@@ -130,7 +130,7 @@ func TestRestoredCounter(t *testing.T) {
 		dbs := []*skiff.DB{restored.Client(), other.Client()}
 		add := func(n int64) {
 			_, err := link.Add(ctx, dbs[0], []byte("k"), n)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 		}
 		add(5)
 		syncAll(t, ctx, dbs, o)
@@ -143,7 +143,7 @@ func TestRestoredCounter(t *testing.T) {
 		restored.PutBackDisk(0)
 		restored.Restart(0)
 		time.Sleep(time.Minute)
-		clustertest.NoErr(t, link.Renew(ctx, dbs[0]))
+		require.NoError(t, link.Renew(ctx, dbs[0]))
 		add(1)
 		syncAll(t, ctx, dbs, o)
 		if sum, err := link.Sum(value(t, dbs[0], "k")); err != nil || sum != 16 {

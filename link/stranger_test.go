@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -20,7 +20,7 @@ import (
 func handleOn(t *testing.T, c *skifftest.Cluster) *skiff.DB {
 	t.Helper()
 	db, err := skiff.Dial(t.Context(), []string{c.Address(0)}, skiff.DialOptions{Transport: c.Transport("link")})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 	return db
 }
@@ -71,13 +71,13 @@ func TestReinstalledPartner(t *testing.T) {
 		here, there := skifftest.New(t, 1), skifftest.New(t, 1)
 		db, p := here.Client(), link.Partner{Name: "paris", Nodes: []string{there.Address(0)}, Accept: true}
 		defer serve(t, here, there)()
-		clustertest.NoErr(t, link.SetPartner(t.Context(), db, p))
+		require.NoError(t, link.SetPartner(t.Context(), db, p))
 		writeSettings(t, db, "tuned")
 		time.Sleep(time.Minute)
 
 		there.Kill(0)
 		p.Resolve = "greatest"
-		clustertest.NoErr(t, link.SetPartner(t.Context(), db, p)) // an update does not accept a new cluster
+		require.NoError(t, link.SetPartner(t.Context(), db, p)) // an update does not accept a new cluster
 		there.Wipe(0)
 		there.Restart(0)
 		time.Sleep(time.Minute)
@@ -91,11 +91,11 @@ func TestReinstalledPartner(t *testing.T) {
 		}
 
 		p.Accept = false
-		clustertest.NoErr(t, link.SetPartner(t.Context(), db, p)) // as the error says
+		require.NoError(t, link.SetPartner(t.Context(), db, p)) // as the error says
 		time.Sleep(time.Minute)
 		wantTuned(t, db)
 		for key := range contentOf(t, fresh) {
-			clustertest.NoErr(t, fresh.Delete([]byte(key), nil))
+			require.NoError(t, fresh.Delete([]byte(key), nil))
 		}
 		time.Sleep(time.Minute)
 		wantTuned(t, fresh)
@@ -110,9 +110,9 @@ func TestSyncWithReinstalledPartner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, there := skifftest.New(t, 1).Client(), skifftest.New(t, 1)
 		p := link.Partner{Name: "paris", Nodes: []string{there.Address(0)}, Accept: true}
-		clustertest.NoErr(t, link.SetPartner(t.Context(), db, p))
+		require.NoError(t, link.SetPartner(t.Context(), db, p))
 		writeSettings(t, db, "tuned")
-		clustertest.NoErr(t, link.SyncPartner(t.Context(), db, there.Client(), p))
+		require.NoError(t, link.SyncPartner(t.Context(), db, there.Client(), p))
 		reinstall(there)
 		fresh := handleOn(t, there)
 		writeSettings(t, fresh, "default")

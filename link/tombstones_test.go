@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -22,7 +23,7 @@ import (
 func syncPairs(t *testing.T, o link.Options, dbs ...*skiff.DB) {
 	t.Helper()
 	for i := 0; i < len(dbs); i += 2 {
-		clustertest.NoErr(t, link.Sync(t.Context(), dbs[i], dbs[i+1], o))
+		require.NoError(t, link.Sync(t.Context(), dbs[i], dbs[i+1], o))
 	}
 }
 
@@ -40,11 +41,11 @@ func TestTombstoneOutlivesItsAge(t *testing.T) {
 			t.Fatal(err)
 		}
 		syncPairs(t, o, b, c)
-		clustertest.NoErr(t, b.Delete([]byte("k"), nil))
+		require.NoError(t, b.Delete([]byte("k"), nil))
 		if err := link.Sync(t.Context(), a, b, o); !errors.Is(err, link.ErrRefused) {
 			t.Fatal(err)
 		}
-		clustertest.NoErr(t, link.CleanTombstones(t.Context(), b, link.Options{Prefix: o.Prefix}))
+		require.NoError(t, link.CleanTombstones(t.Context(), b, link.Options{Prefix: o.Prefix}))
 		loseHistory(t, b)
 		syncPairs(t, o, b, c)
 		clustertest.WantAbsent(t, b, "k")
@@ -64,10 +65,10 @@ func TestRetainedTombstonesDoNotBlockOthers(t *testing.T) {
 			batch.Put([]byte("record/k="+name), []byte(`{"Writes":{"X":5},"Deleted":true}`))
 			batch.Put(fmt.Append(binary.BigEndian.AppendUint64([]byte("deleted/"), uint64(i)), "k="+name), []byte(name))
 		}
-		clustertest.NoErr(t, a.Extension("link").Write(batch, nil))
+		require.NoError(t, a.Extension("link").Write(batch, nil))
 		put(t, a, "k", "v")
 		syncPairs(t, link.Options{}, a, b)
-		clustertest.NoErr(t, a.Delete([]byte("k"), nil))
+		require.NoError(t, a.Delete([]byte("k"), nil))
 		stop := runLink(t, a, b, link.Options{KeepDeletions: time.Second})
 		time.Sleep(125 * time.Second)
 		if s := stop(); s.A.Deletions != retained || len(metadata(t, a, "record/")) != retained {
@@ -85,12 +86,12 @@ func TestRemovedTombstoneIsNotStoredAgain(t *testing.T) {
 				a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{KeepDeletions: keep}
 				put(t, a, "k", "v")
 				syncAll(t, ctx, dbs, o)
-				clustertest.NoErr(t, a.Delete([]byte("k"), nil))
+				require.NoError(t, a.Delete([]byte("k"), nil))
 				if syncPairs(t, o, a, b, a, c); keep == time.Hour {
 					syncPairs(t, o, a, b, a, c, a, c, a, b)
 				}
 				time.Sleep(2 * time.Second)
-				clustertest.NoErr(t, link.CleanTombstones(ctx, b, o))
+				require.NoError(t, link.CleanTombstones(ctx, b, o))
 				syncPairs(t, o, c, b)
 				if records := metadata(t, b, "record/"); len(records) != 0 {
 					t.Errorf("b has %q", records)
@@ -107,12 +108,12 @@ func TestReplayedDeletionIsNotNew(t *testing.T) {
 		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{}
 		put(t, a, "k", "old")
 		syncAll(t, ctx, dbs, o)
-		clustertest.NoErr(t, a.Delete([]byte("k"), nil))
+		require.NoError(t, a.Delete([]byte("k"), nil))
 		syncPairs(t, o, a, c, a, c)
 		put(t, c, "k", "new")
 		time.Sleep(5 * time.Second)
 		syncPairs(t, o, a, b)
-		clustertest.NoErr(t, link.CleanTombstones(ctx, b, link.Options{KeepDeletions: time.Hour}))
+		require.NoError(t, link.CleanTombstones(ctx, b, link.Options{KeepDeletions: time.Hour}))
 		syncPairs(t, o, b, c, a, b)
 		wantContent(t, dbs, map[string]string{"k": "new"})
 	})
@@ -129,10 +130,10 @@ func TestLateCopyDoesNotRestoreKey(t *testing.T) {
 		time.Sleep(time.Second) // until the link has read the knowledge of b
 		put(t, a, "k", "v")
 		syncPairs(t, o, a, c, c, b)
-		clustertest.NoErr(t, b.Delete([]byte("k"), nil))
+		require.NoError(t, b.Delete([]byte("k"), nil))
 		syncPairs(t, o, b, c)
 		time.Sleep(2 * time.Second)
-		clustertest.NoErr(t, link.CleanTombstones(ctx, b, link.Options{KeepDeletions: time.Second}))
+		require.NoError(t, link.CleanTombstones(ctx, b, link.Options{KeepDeletions: time.Second}))
 		close(resume)
 		time.Sleep(2 * time.Second)
 		wantContent(t, dbs, map[string]string{})
@@ -151,9 +152,9 @@ func TestPlaceholdersOfReleasedLinks(t *testing.T) {
 				a, b := dbs[0], dbs[1]
 				put(t, a, "k", "v")
 				syncAll(t, ctx, dbs, link.Options{})
-				clustertest.NoErr(t, b.Delete([]byte("k"), nil))
+				require.NoError(t, b.Delete([]byte("k"), nil))
 				put(t, b.Extension("link"), "record/k=k", placeholder)
-				clustertest.NoErr(t, b.Extension("link").Delete([]byte(metadata(t, b, "progress/")[0]), nil))
+				require.NoError(t, b.Extension("link").Delete([]byte(metadata(t, b, "progress/")[0]), nil))
 				syncAll(t, ctx, dbs, link.Options{})
 				wantContent(t, dbs, map[string]string{"k": "v"})
 			})

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 )
@@ -79,16 +79,16 @@ func TestCounterDeletedAndAddedAgain(t *testing.T) {
 		k := []byte("k")
 		add := func(i int, n int64) {
 			_, err := link.Add(ctx, dbs[i], k, n)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 		}
 		add(0, 5)
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], o))
-		clustertest.NoErr(t, dbs[0].Delete(k, nil))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
+		require.NoError(t, dbs[0].Delete(k, nil))
 		add(0, 3)
 		add(1, 1)
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], o))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
 		sum, err := link.Sum(value(t, dbs[0], "k"))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if sum != 9 && sum != 4 {
 			t.Errorf("the sum is %d: an addition of 3 is lost", sum)
 		}
@@ -123,7 +123,7 @@ func TestKeepBothOfUsersJSON(t *testing.T) {
 		put(t, dbs[0], "k", `{"Both":["left","gone"],"More":"x"}`)
 		time.Sleep(time.Second)
 		put(t, dbs[1], "k", "other")
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, Resolve: link.KeepBoth}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, Resolve: link.KeepBoth}))
 		all := link.Values(value(t, dbs[0], "k"))
 		for _, v := range all {
 			if string(v) == `{"Both":["left","gone"],"More":"x"}` {
@@ -143,7 +143,7 @@ func TestGroupGetsTimeOfLastWrite(t *testing.T) {
 			}
 			return nil
 		}}
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], o))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
 		put(t, dbs[0], "g1", "first")
 		for i := range 4 {
 			put(t, dbs[0], fmt.Sprint("x", i), strings.Repeat("x", 1<<20))
@@ -152,7 +152,7 @@ func TestGroupGetsTimeOfLastWrite(t *testing.T) {
 		put(t, dbs[1], "g1", "second")
 		time.Sleep(time.Minute)
 		put(t, dbs[0], "g1", "third")
-		clustertest.NoErr(t, link.Sync(ctx, dbs[0], dbs[1], o))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
 		if got := value(t, dbs[0], "g1"); string(got) != "third" {
 			t.Errorf("%q has won against a write that was made a minute later", got)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -31,11 +32,11 @@ func withWaitingKey(t *testing.T, test func(t *testing.T, p waitingPair)) {
 			synctest.Test(t, func(t *testing.T) {
 				b := remoteCluster(t, wanDelay)
 				p := waitingPair{a: skifftest.New(t, 1).DB(0), b: b.DB(0), remote: b.Client(), options: link.Options{Resolve: link.Greatest, Group: group}}
-				clustertest.NoErr(t, link.Sync(t.Context(), p.a, p.remote, p.options))
+				require.NoError(t, link.Sync(t.Context(), p.a, p.remote, p.options))
 				p.pause, p.written = keepPutting(t, p.b, "k"), time.Now()
 				var err error
 				p.version, err = p.a.PutIfAbsent(t.Context(), []byte("k"), []byte("9999"))
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				test(t, p)
 			})
 		})
@@ -90,7 +91,7 @@ func TestSyncWithWaitingKey(t *testing.T) {
 			}
 		}
 		p.pause()
-		clustertest.NoErr(t, link.Sync(t.Context(), p.a, p.remote, p.options))
+		require.NoError(t, link.Sync(t.Context(), p.a, p.remote, p.options))
 		clustertest.WantValue(t, p.b, "k", "9999")
 	})
 }
@@ -100,8 +101,8 @@ func TestDeletionOfWaitingKey(t *testing.T) {
 	withWaitingKey(t, func(t *testing.T, p waitingPair) {
 		runFor(t, 5*time.Second, p.a, p.remote, p.options)
 		p.pause()
-		clustertest.NoErr(t, p.b.Delete([]byte("k"), nil))
-		clustertest.NoErr(t, link.Sync(t.Context(), p.a, p.remote, p.options))
+		require.NoError(t, p.b.Delete([]byte("k"), nil))
+		require.NoError(t, link.Sync(t.Context(), p.a, p.remote, p.options))
 		wantContent(t, []*skiff.DB{p.a, p.b}, map[string]string{"k": "9999"})
 	})
 }
@@ -124,7 +125,7 @@ func TestWaitingKeyInFirstComparison(t *testing.T) {
 		}
 		clustertest.WantValue(t, b.DB(0), "other", "v")
 		pause()
-		clustertest.NoErr(t, link.Sync(t.Context(), a, b.Client(), o))
+		require.NoError(t, link.Sync(t.Context(), a, b.Client(), o))
 		clustertest.WantValue(t, b.DB(0), "k", "9999")
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/lock"
 )
 
@@ -35,18 +36,18 @@ func TestFreeLockNeedsNoView(t *testing.T) {
 				})
 				c := clustertest.Prepare(t, 1, nil)
 				c.Nodes[0] = c.NewNode(0)
-				clustertest.NoErr(t, c.Node(0).Start(intercepted))
+				require.NoError(t, c.Node(0).Start(intercepted))
 				c.WaitReady()
 				db := clustertest.Dial(c)
 				for range 3 {
 					views.Store(0)
 					held, err := lock.Take(t.Context(), db, "job", lock.Options{})
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					if n := views.Load(); (n > 0) != oldLeader {
 						t.Errorf("taking a free lock opened %d views", n)
 					}
 					_, err = db.WriteIf(t.Context(), nil, held.Condition())
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 					if _, err := lock.Take(ctx, db, "job", lock.Options{}); !errors.Is(err, context.DeadlineExceeded) {
 						t.Errorf("taking a held lock: %v", err)
@@ -63,7 +64,7 @@ func TestFreeLockNeedsNoView(t *testing.T) {
 func withoutFirstCheck(t *testing.T, payload []byte) []byte {
 	const deadlineSize = 4
 	var q lease.Request
-	clustertest.NoErr(t, msgpackutil.Unmarshal(payload[deadlineSize:], &q))
+	require.NoError(t, msgpackutil.Unmarshal(payload[deadlineSize:], &q))
 	q.CheckFirst = false
 	return append(payload[:deadlineSize:deadlineSize], clustertest.Marshal(q)...)
 }

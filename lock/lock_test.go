@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/skifftest"
@@ -336,20 +337,20 @@ func TestCopiesOfAProcess(t *testing.T) {
 					return lock.Take(ctx, c.DB(0), name, lock.Options{})
 				}
 				first, err := takeInCopy("a")
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				time.Sleep(second.after)
 				l, err := takeInCopy(second.lock)
 				if !errors.Is(err, second.want) {
 					t.Errorf("the second copy gets %v, want %v", err, second.want)
 				}
 				if err == nil {
-					clustertest.NoErr(t, l.Close(t.Context()))
+					require.NoError(t, l.Close(t.Context()))
 				}
 				time.Sleep(time.Minute)
 				if first.Context().Err() != nil {
 					t.Error("the first copy has lost its lock")
 				}
-				clustertest.NoErr(t, first.Close(t.Context()))
+				require.NoError(t, first.Close(t.Context()))
 			})
 		})
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -16,7 +17,7 @@ func enqueue(t *testing.T, db *skiff.DB, name, entries string) (keys [][]byte) {
 	t.Helper()
 	for e := range strings.FieldsSeq(entries) {
 		key, err := queueOf(db).Append(t.Context(), prefixOf(name), entry{int(e[1] - '0'), []byte(e[:1])}.encode())
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		keys = append(keys, key)
 	}
 	return keys
@@ -47,7 +48,7 @@ func TestRemoveWaiters(t *testing.T) {
 			{"lowest limit counts", "b1 a3", "b1"},
 		} {
 			enqueue(t, c.DB(0), test.name, test.before)
-			clustertest.NoErr(t, RemoveWaiters(t.Context(), c.DB(0), test.name, []byte("a")))
+			require.NoError(t, RemoveWaiters(t.Context(), c.DB(0), test.name, []byte("a")))
 			wantQueue(t, c.DB(0), test.name, test.after)
 		}
 	})
@@ -68,10 +69,10 @@ func TestRemoveWaitersWhileHolderLeaves(t *testing.T) {
 			done := make(chan error)
 			go func() { done <- RemoveWaiters(t.Context(), c.Client(), name, []byte("a")) }()
 			time.Sleep(step*delay + delay/2)
-			clustertest.NoErr(t, queueOf(db).Delete(keys[0], nil))
+			require.NoError(t, queueOf(db).Delete(keys[0], nil))
 			holds, err := queueOf(db).Has(keys[1], nil)
-			clustertest.NoErr(t, err)
-			clustertest.NoErr(t, <-done)
+			require.NoError(t, err)
+			require.NoError(t, <-done)
 			if holds {
 				wantQueue(t, db, name, "a1")
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 )
@@ -37,13 +37,13 @@ func TestOnlyBacklogIsLowPriority(t *testing.T) {
 		const write = 10 * time.Millisecond
 		p.to.SlowDisk(0, write)
 		o := mirror.Options{Prefix: []byte("k")}
-		clustertest.NoErr(t, p.once(o))
+		require.NoError(t, p.once(o))
 		catchUp := func() time.Duration {
 			for i := range 10 {
-				clustertest.NoErr(t, p.source.Put(fmt.Append(nil, "k", i), make([]byte, 1<<20), nil))
+				require.NoError(t, p.source.Put(fmt.Append(nil, "k", i), make([]byte, 1<<20), nil))
 			}
 			begun := time.Now()
-			clustertest.NoErr(t, p.once(o))
+			require.NoError(t, p.once(o))
 			return time.Since(begun)
 		}
 		alone := catchUp()
@@ -56,7 +56,7 @@ func TestOnlyBacklogIsLowPriority(t *testing.T) {
 		const changes = 20
 		begun, made := time.Now(), 0
 		for commit, err := range p.target.Watch(p.ctx, util.BytesPrefix([]byte("k")), skiff.ProgressEvery(0)) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if made > 0 && len(commit.Changes) == 0 {
 				continue
 			}

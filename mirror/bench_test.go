@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/mirror"
 )
 
@@ -38,7 +39,7 @@ func fill(b *testing.B, db *skiff.DB, keys int) {
 	}
 	wg.Wait()
 	for _, err := range results {
-		clustertest.NoErr(b, err)
+		require.NoError(b, err)
 	}
 }
 
@@ -52,7 +53,7 @@ func BenchmarkCopy(b *testing.B) {
 	fill(b, plain, keys)
 	direct := time.Since(begun)
 	for b.Loop() {
-		clustertest.NoErr(b, mirror.Run(b.Context(), source, mirror.Cluster(clustertest.DialOnDisk(b, "target")), mirror.Options{Once: true}))
+		require.NoError(b, mirror.Run(b.Context(), source, mirror.Cluster(clustertest.DialOnDisk(b, "target")), mirror.Options{Once: true}))
 	}
 	b.ReportMetric(keys/direct.Seconds(), "keys/s-direct")
 	b.ReportMetric(keys*float64(b.N)/b.Elapsed().Seconds(), "keys/s-copied")

@@ -14,7 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
@@ -52,7 +52,7 @@ func (p *pair) state() mirror.Status {
 func TestStatusOfStoppedMirror(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
-		clustertest.NoErr(p.t, p.once(mirror.Options{}))
+		require.NoError(p.t, p.once(mirror.Options{}))
 		ended := time.Now()
 		time.Sleep(time.Second)
 		if s := p.state(); s.Stopped.Sub(ended).Abs() > time.Second {
@@ -130,7 +130,7 @@ func TestSourceThatIsNotReady(t *testing.T) {
 func TestVerifyWithRestoredSource(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
-		clustertest.NoErr(p.t, p.once(mirror.Options{}))
+		require.NoError(p.t, p.once(mirror.Options{}))
 		restored := skifftest.New(p.t, 1).Client()
 		p.put(restored, "a", "1")
 		_, err := mirror.Verify(p.ctx, restored, mirror.Cluster(p.target), mirror.Options{})
@@ -147,8 +147,8 @@ func TestEmptySource(t *testing.T) {
 		p.put(p.source, "a", "1", "b", "2")
 		stop := p.start(mirror.Options{})
 		p.wantSame("")
-		clustertest.NoErr(p.t, p.source.Delete([]byte("a"), nil))
-		clustertest.NoErr(p.t, p.source.Delete([]byte("b"), nil))
+		require.NoError(p.t, p.source.Delete([]byte("a"), nil))
+		require.NoError(p.t, p.source.Delete([]byte("b"), nil))
 		p.wantSame("")
 		p.wantTarget(map[string]string{})
 		p.put(p.source, "c", "3")
@@ -178,7 +178,7 @@ func TestSecondSource(t *testing.T) {
 		from := func() string {
 			p.t.Helper()
 			value, err := p.target.Get([]byte("from"), nil)
-			clustertest.NoErr(p.t, err)
+			require.NoError(p.t, err)
 			return string(value)
 		}
 		stopFirst := p.supervise(p.source, mirror.Options{})
@@ -209,7 +209,7 @@ func TestSecondSourceBetweenRuns(t *testing.T) {
 	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
 		db, err := leveldb.Open(storage.NewMemStorage(), nil)
-		clustertest.NoErr(p.t, err)
+		require.NoError(p.t, err)
 		defer time.Sleep(time.Minute) // a goleveldb goroutine briefly outlives Close
 		defer db.Close()
 		const every = 30 * time.Second
@@ -223,10 +223,10 @@ func TestSecondSourceBetweenRuns(t *testing.T) {
 			once := func(source *skiff.DB) error {
 				return mirror.Run(p.ctx, source, target(), mirror.Options{Once: true, Every: every})
 			}
-			clustertest.NoErr(p.t, once(p.source))
+			require.NoError(p.t, once(p.source))
 			p.put(p.source, "a", "1")
 			time.Sleep(3 * every)
-			clustertest.NoErr(p.t, once(p.source))
+			require.NoError(p.t, once(p.source))
 			time.Sleep(every)
 			if err := once(second); !errors.Is(err, mirror.ErrOverlap) {
 				p.t.Errorf("%s: a second source between two runs: %v", name, err)
@@ -249,23 +249,23 @@ func TestSecondSourceAfterWrongClock(t *testing.T) {
 		p.put(second, "a", "1")
 		signs := p.target.Extension("mirrors")
 		for _, every := range []time.Duration{0, time.Minute} {
-			clustertest.NoErr(p.t, p.once(mirror.Options{Every: every, OnDifference: mirror.Replace}))
+			require.NoError(p.t, p.once(mirror.Options{Every: every, OnDifference: mirror.Replace}))
 			sign, err := signs.Get([]byte("life/"), nil)
-			clustertest.NoErr(p.t, err)
+			require.NoError(p.t, err)
 			now := time.Now()
 			day := func(t time.Time) []byte { return []byte(t.Format(`"At":"2006-01-02`)) }
-			clustertest.NoErr(p.t, signs.Put([]byte("life/"), bytes.Replace(sign, day(now), day(now.AddDate(0, 0, 1)), 1), nil))
+			require.NoError(p.t, signs.Put([]byte("life/"), bytes.Replace(sign, day(now), day(now.AddDate(0, 0, 1)), 1), nil))
 
 			err = mirror.Run(p.ctx, second, mirror.Cluster(p.target), mirror.Options{Once: true})
 			if every == 0 {
-				clustertest.NoErr(p.t, err)
+				require.NoError(p.t, err)
 				continue
 			}
 			if !errors.Is(err, mirror.ErrOverlap) || !strings.Contains(err.Error(), "promote") {
 				p.t.Error(err)
 			}
-			clustertest.NoErr(p.t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
-			clustertest.NoErr(p.t, mirror.Run(p.ctx, second, mirror.Cluster(p.target), mirror.Options{Once: true, OnDifference: mirror.Replace}))
+			require.NoError(p.t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
+			require.NoError(p.t, mirror.Run(p.ctx, second, mirror.Cluster(p.target), mirror.Options{Once: true, OnDifference: mirror.Replace}))
 		}
 	})
 }

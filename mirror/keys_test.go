@@ -13,7 +13,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
@@ -24,13 +24,13 @@ func TestEmptyKey(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a/", "1", "a/1", "2", "a/2", "")
 		o := mirror.Options{Prefix: []byte("a/"), Into: []byte{}}
-		clustertest.NoErr(p.t, p.once(o))
+		require.NoError(p.t, p.once(o))
 		want := map[string]string{"": "1", "1": "2", "2": ""}
 		p.wantTarget(want)
 		o.Compare = true
-		clustertest.NoErr(p.t, p.once(o))
+		require.NoError(p.t, p.once(o))
 		p.put(p.source, "a/", "new")
-		clustertest.NoErr(p.t, p.once(o))
+		require.NoError(p.t, p.once(o))
 		want[""] = "new"
 		p.wantTarget(want)
 	})
@@ -48,7 +48,7 @@ func TestOtherValues(t *testing.T) {
 		}
 		p.wantTarget(map[string]string{"a": "precious"})
 		p.put(p.target, "a", "still writable")
-		clustertest.NoErr(p.t, p.once(mirror.Options{OnDifference: mirror.Replace}))
+		require.NoError(p.t, p.once(mirror.Options{OnDifference: mirror.Replace}))
 		p.wantTarget(map[string]string{"a": "1"})
 
 		p.source = skifftest.New(p.t, 1).Client()
@@ -67,16 +67,16 @@ func TestMergedKeysAreKept(t *testing.T) {
 		for i := range 30 {
 			p.put(p.source, fmt.Sprint(i), "")
 		}
-		clustertest.NoErr(p.t, p.once(mirror.Options{OnDifference: mirror.Merge}))
+		require.NoError(p.t, p.once(mirror.Options{OnDifference: mirror.Merge}))
 		var d *mirror.DifferenceError
 		if err := p.once(mirror.Options{Compare: true}); !errors.As(err, &d) || !d.Foreign || d.Deletes != 1 {
 			p.t.Errorf("a comparison: %v", err)
 		}
-		clustertest.NoErr(p.t, p.once(mirror.Options{})) // resumes without a comparison
+		require.NoError(p.t, p.once(mirror.Options{})) // resumes without a comparison
 		if _, err := p.target.Get([]byte("precious"), nil); err != nil {
 			p.t.Error(err)
 		}
-		clustertest.NoErr(p.t, p.once(mirror.Options{OnDifference: mirror.Replace}))
+		require.NoError(p.t, p.once(mirror.Options{OnDifference: mirror.Replace}))
 		if _, err := p.target.Get([]byte("precious"), nil); err != leveldb.ErrNotFound {
 			p.t.Error(err)
 		}
@@ -96,15 +96,15 @@ func TestSizes(t *testing.T) {
 			for i := range 10_000 { // each takes 16 bytes more
 				b.Put(fmt.Appendf(nil, "%04d", i), nil)
 			}
-			clustertest.NoErr(t, p.source.Write(b, nil))
+			require.NoError(t, p.source.Write(b, nil))
 			p.put(p.source, strings.Repeat("k", 100), "long")
 			p.put(p.source, "large", string(make([]byte, 255<<10)))
 		}
 		fill()
 		o := mirror.Options{Into: []byte("office/berlin/sales/2026/")}
-		clustertest.NoErr(t, p.once(o))
+		require.NoError(t, p.once(o))
 		fill()
-		clustertest.NoErr(t, p.once(o))
+		require.NoError(t, p.once(o))
 		p.wantSame(string(o.Into))
 		o.Into = bytes.Repeat([]byte("x"), 1100)
 		if err := p.once(o); !errors.Is(err, skiff.ErrTooLarge) || !strings.Contains(err.Error(), "MaxKeySize") {
@@ -116,12 +116,12 @@ func TestSizes(t *testing.T) {
 func TestWrongInput(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		db, err := leveldb.Open(storage.NewMemStorage(), nil)
-		clustertest.NoErr(p.t, err)
+		require.NoError(p.t, err)
 		defer time.Sleep(time.Minute) // a goleveldb goroutine briefly outlives Close
 		defer db.Close()
 		target := mirror.LevelDB(db)
 		p.put(p.source, "a", "1")
-		clustertest.NoErr(p.t, mirror.Run(p.ctx, p.source, target, mirror.Options{Once: true}))
+		require.NoError(p.t, mirror.Run(p.ctx, p.source, target, mirror.Options{Once: true}))
 		p.put(p.source, "\x00skiff/mirror/", "not a record")
 		if err := mirror.Run(p.ctx, p.source, target, mirror.Options{Once: true}); err == nil || !strings.Contains(err.Error(), "records of mirrors") {
 			p.t.Errorf("a key of the source where the records are: %v", err)
@@ -147,9 +147,9 @@ func TestManyExclusions(t *testing.T) {
 			o.Exclude = append(o.Exclude, fmt.Appendf(nil, "tmp%02d/", i))
 		}
 		p.put(p.source, "a", "1", "tmp50/x", "1")
-		clustertest.NoErr(p.t, p.once(o))
+		require.NoError(p.t, p.once(o))
 		p.put(p.source, "a", "2", "tmp51/x", "1")
-		clustertest.NoErr(p.t, p.once(o))
+		require.NoError(p.t, p.once(o))
 		p.wantTarget(map[string]string{"a": "2"})
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
 )
@@ -27,20 +27,20 @@ func TestTargetIsLinkedWithSource(t *testing.T) {
 		stop := p.start(mirror.Options{})
 		time.Sleep(10 * time.Second)
 		partner := link.Partner{Name: "source", Nodes: []string{p.from.Address(0)}}
-		clustertest.NoErr(t, link.SetPartner(p.ctx, p.target, partner))
+		require.NoError(t, link.SetPartner(p.ctx, p.target, partner))
 		time.Sleep(time.Minute)
 		if err := stop(); !errors.Is(err, mirror.ErrOverlap) {
 			t.Error("when the link was added:", err)
 		}
-		clustertest.NoErr(t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
+		require.NoError(t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
 		for _, o := range []mirror.Options{{Into: []byte("copy/")}, {Into: []byte("copy/"), Exclude: [][]byte{[]byte("b/")}}} {
 			if err := p.once(o); !errors.Is(err, mirror.ErrOverlap) {
 				t.Fatalf("%+v: %v", o, err)
 			}
 		}
-		clustertest.NoErr(t, p.once(mirror.Options{Into: []byte("copy/"), Exclude: [][]byte{[]byte("copy/")}}))
-		clustertest.NoErr(t, p.once(mirror.Options{Prefix: []byte("b/"), Into: []byte("other/")}))
-		clustertest.NoErr(t, link.RemovePartner(p.ctx, p.target, "source"))
-		clustertest.NoErr(t, p.once(mirror.Options{Into: []byte("third/")}))
+		require.NoError(t, p.once(mirror.Options{Into: []byte("copy/"), Exclude: [][]byte{[]byte("copy/")}}))
+		require.NoError(t, p.once(mirror.Options{Prefix: []byte("b/"), Into: []byte("other/")}))
+		require.NoError(t, link.RemovePartner(p.ctx, p.target, "source"))
+		require.NoError(t, p.once(mirror.Options{Into: []byte("third/")}))
 	})
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -46,7 +46,7 @@ func run(t *testing.T, nodes int, test func(p *pair)) {
 func (p *pair) put(db *skiff.DB, keysAndValues ...string) {
 	p.t.Helper()
 	for i := 0; i < len(keysAndValues); i += 2 {
-		clustertest.NoErr(p.t, db.WithContext(p.ctx).Put([]byte(keysAndValues[i]), []byte(keysAndValues[i+1]), nil))
+		require.NoError(p.t, db.WithContext(p.ctx).Put([]byte(keysAndValues[i]), []byte(keysAndValues[i+1]), nil))
 	}
 }
 
@@ -74,7 +74,7 @@ func pairsOf(t testing.TB, it iterator.Iterator) map[string]string {
 	for it.Next() {
 		pairs[string(it.Key())] = string(it.Value())
 	}
-	clustertest.NoErr(t, it.Error())
+	require.NoError(t, it.Error())
 	return pairs
 }
 
@@ -104,12 +104,12 @@ func TestMirror(t *testing.T) {
 		p.put(p.source, "a/1", "1", "a/2", "2", "b", "x")
 		p.put(p.target, "own", "kept")
 		o := mirror.Options{Prefix: []byte("a/"), Into: []byte("copy/")}
-		clustertest.NoErr(t, p.once(o))
+		require.NoError(t, p.once(o))
 		p.wantTarget(map[string]string{"own": "kept", "copy/1": "1", "copy/2": "2"})
 
 		p.put(p.source, "a/1", "new", "a/3", "3")
-		clustertest.NoErr(t, p.source.Delete([]byte("a/2"), nil))
-		clustertest.NoErr(t, p.once(o))
+		require.NoError(t, p.source.Delete([]byte("a/2"), nil))
+		require.NoError(t, p.once(o))
 		p.wantTarget(map[string]string{"own": "kept", "copy/1": "new", "copy/3": "3"})
 
 		if err := p.target.Put([]byte("copy/1"), nil, nil); !errors.Is(err, skiff.ErrReadOnly) {
@@ -160,11 +160,11 @@ func TestPromote(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
 		o := mirror.Options{}
-		clustertest.NoErr(t, p.once(o))
+		require.NoError(t, p.once(o))
 		stop := p.start(o)
 		p.put(p.source, "a", "2")
 		time.Sleep(time.Second)
-		clustertest.NoErr(t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
+		require.NoError(t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
 		p.put(p.target, "a", "promoted")
 		p.put(p.source, "a", "3")
 		time.Sleep(time.Second)
@@ -177,7 +177,7 @@ func TestPromote(t *testing.T) {
 		}
 		p.put(p.target, "b", "promoted")
 		o.OnDifference = mirror.Replace
-		clustertest.NoErr(t, p.once(o))
+		require.NoError(t, p.once(o))
 		p.wantTarget(map[string]string{"a": "3"})
 		if err := mirror.Promote(p.ctx, mirror.Cluster(p.target), []byte("other"), false); !errors.Is(err, mirror.ErrNoMirror) {
 			t.Error(err)
@@ -219,12 +219,12 @@ func TestLargeDeletions(t *testing.T) {
 		difference(p.once(mirror.Options{}), true, 1)
 		p.wantTarget(map[string]string{"precious": "1", "b": "old"})
 		p.put(p.target, "still", "writable")
-		clustertest.NoErr(t, p.target.Delete([]byte("still"), nil))
+		require.NoError(t, p.target.Delete([]byte("still"), nil))
 
-		clustertest.NoErr(t, p.once(mirror.Options{OnDifference: mirror.Merge}))
+		require.NoError(t, p.once(mirror.Options{OnDifference: mirror.Merge}))
 		p.wantTarget(map[string]string{"precious": "1", "a": "1", "b": "2"})
 		difference(p.once(mirror.Options{Compare: true}), true, 1)
-		clustertest.NoErr(t, p.once(mirror.Options{OnDifference: mirror.Replace, Compare: true}))
+		require.NoError(t, p.once(mirror.Options{OnDifference: mirror.Replace, Compare: true}))
 		p.wantTarget(map[string]string{"a": "1", "b": "2"})
 
 		// The source is now an empty cluster, as after a reinstallation.
@@ -233,7 +233,7 @@ func TestLargeDeletions(t *testing.T) {
 		p.wantTarget(map[string]string{"a": "1", "b": "2"})
 		p.put(p.source, "a", "1", "b", "3")
 		difference(p.once(mirror.Options{}), false, 0) // half of the keys would be overwritten
-		clustertest.NoErr(t, p.once(mirror.Options{OnDifference: mirror.Replace}))
+		require.NoError(t, p.once(mirror.Options{OnDifference: mirror.Replace}))
 		p.wantTarget(map[string]string{"a": "1", "b": "3"})
 	})
 }
@@ -245,10 +245,10 @@ func TestOverlap(t *testing.T) {
 		copyTo := func(from, to *skiff.DB, prefix, into string) error {
 			return mirror.Run(p.ctx, from, mirror.Cluster(to), mirror.Options{Prefix: []byte(prefix), Into: []byte(into), Once: true})
 		}
-		clustertest.NoErr(t, copyTo(p.source, p.target, "a/", "from/source/"))
-		clustertest.NoErr(t, copyTo(third, p.target, "a/", "from/third/"))
-		clustertest.NoErr(t, copyTo(p.target, third, "from/source/", "again/"))
-		clustertest.NoErr(t, copyTo(p.target, p.target, "from/third/", "local/"))
+		require.NoError(t, copyTo(p.source, p.target, "a/", "from/source/"))
+		require.NoError(t, copyTo(third, p.target, "a/", "from/third/"))
+		require.NoError(t, copyTo(p.target, third, "from/source/", "again/"))
+		require.NoError(t, copyTo(p.target, p.target, "from/third/", "local/"))
 		for name, err := range map[string]error{
 			"the same target":          copyTo(third, p.target, "", "from/"),
 			"a part of the target":     copyTo(third, p.target, "", "from/source/b/"),
@@ -279,14 +279,14 @@ func TestMapAndExclude(t *testing.T) {
 				return []byte(name)
 			},
 		}
-		clustertest.NoErr(t, p.once(o))
+		require.NoError(t, p.once(o))
 		p.wantTarget(map[string]string{"name/1": "ann", "name/2": "bob"})
 		p.put(p.source, "user/2", "secret", "user/3", "eve,2000", "user/tmp/z", "y")
-		clustertest.NoErr(t, p.once(o))
+		require.NoError(t, p.once(o))
 		p.wantTarget(map[string]string{"name/1": "ann", "name/3": "eve"})
-		clustertest.NoErr(t, p.source.Delete([]byte("user/1"), nil))
+		require.NoError(t, p.source.Delete([]byte("user/1"), nil))
 		o.Compare, o.MaxDeleted = true, 1
-		clustertest.NoErr(t, p.once(o))
+		require.NoError(t, p.once(o))
 		p.wantTarget(map[string]string{"name/3": "eve"})
 
 		o.MapKey = func([]byte) []byte { return []byte("same") }
@@ -304,13 +304,13 @@ func TestExcludeLater(t *testing.T) {
 			p.put(p.source, fmt.Sprintf("a/%02d", i), "")
 		}
 		p.put(p.source, "b", "", "c", "1")
-		clustertest.NoErr(t, p.once(mirror.Options{}))
+		require.NoError(t, p.once(mirror.Options{}))
 		o := mirror.Options{Exclude: [][]byte{[]byte("b")}}
 		if err := p.once(o); !errors.Is(err, mirror.ErrChanged) {
 			t.Errorf("other exclusions by mistake: %v", err)
 		}
 		o.Compare = true
-		clustertest.NoErr(t, p.once(o))
+		require.NoError(t, p.once(o))
 		if got := pairsOf(t, p.target.NewIterator(nil, nil)); len(got) != 21 || got["c"] != "1" {
 			t.Errorf("%d keys", len(got))
 		}
@@ -335,16 +335,16 @@ func TestHistoryIsGone(t *testing.T) {
 			for j := range 1000 {
 				batch.Put(fmt.Appendf(nil, "%02d%03d", i, j), make([]byte, 100))
 			}
-			clustertest.NoErr(t, p.source.Write(batch, nil))
+			require.NoError(t, p.source.Write(batch, nil))
 		}
-		clustertest.NoErr(t, p.once(mirror.Options{}))
+		require.NoError(t, p.once(mirror.Options{}))
 		for i := range 100 {
 			p.put(p.source, "05500", fmt.Sprint(i))
 		}
-		clustertest.NoErr(t, p.source.Delete([]byte("06000"), nil))
+		require.NoError(t, p.source.Delete([]byte("06000"), nil))
 		time.Sleep(time.Second)
 		var last mirror.Status
-		clustertest.NoErr(t, p.once(mirror.Options{OnProgress: func(s mirror.Status) { last = s }}))
+		require.NoError(t, p.once(mirror.Options{OnProgress: func(s mirror.Status) { last = s }}))
 		if last.Keys == 0 || last.Keys > 100 {
 			t.Errorf("%d keys were copied", last.Keys)
 		}
@@ -389,7 +389,7 @@ func TestHistoryIsShorterThanCopy(t *testing.T) {
 func TestLevelDB(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		db, err := leveldb.Open(storage.NewMemStorage(), nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer time.Sleep(time.Minute) // a goleveldb goroutine briefly outlives Close
 		defer db.Close()
 		target := mirror.LevelDB(db)
@@ -397,19 +397,19 @@ func TestLevelDB(t *testing.T) {
 		run := func() error {
 			return mirror.Run(p.ctx, p.source, target, mirror.Options{Once: true})
 		}
-		clustertest.NoErr(t, run())
+		require.NoError(t, run())
 		p.put(p.source, "b", "3")
-		clustertest.NoErr(t, run())
+		require.NoError(t, run())
 		if got := pairsOf(t, db.NewIterator(util.BytesPrefix([]byte("a")), nil)); got["a"] != "1" {
 			t.Errorf("%q", got)
 		}
-		clustertest.NoErr(t, db.Put([]byte("b"), []byte("wrong"), nil))
-		clustertest.NoErr(t, db.Put([]byte("c"), []byte("extra"), nil))
+		require.NoError(t, db.Put([]byte("b"), []byte("wrong"), nil))
+		require.NoError(t, db.Put([]byte("c"), []byte("extra"), nil))
 		r, err := mirror.Verify(p.ctx, p.source, target, mirror.Options{})
 		if err != nil || r.Wrong != 1 || r.Extra != 1 || r.Keys != 3 {
 			t.Errorf("%+v, %v", r, err)
 		}
-		clustertest.NoErr(t, mirror.Promote(p.ctx, target, nil, false))
+		require.NoError(t, mirror.Promote(p.ctx, target, nil, false))
 		if got, want := pairsOf(t, db.NewIterator(nil, nil)), (map[string]string{"a": "1", "b": "wrong", "c": "extra"}); !maps.Equal(got, want) {
 			t.Errorf("after promote there is %q", got)
 		}
@@ -424,7 +424,7 @@ func TestLevelDB(t *testing.T) {
 func TestPromoteRunningLevelDB(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		db, err := leveldb.Open(storage.NewMemStorage(), nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer time.Sleep(time.Minute) // a goleveldb goroutine briefly outlives Close
 		defer db.Close()
 		target := mirror.LevelDB(db)
@@ -439,7 +439,7 @@ func TestPromoteRunningLevelDB(t *testing.T) {
 			}})
 		}()
 		<-copied
-		clustertest.NoErr(t, mirror.Promote(p.ctx, target, nil, false))
+		require.NoError(t, mirror.Promote(p.ctx, target, nil, false))
 		p.put(p.source, "a", "2")
 		if err := <-ended; !errors.Is(err, mirror.ErrPromoted) {
 			t.Error(err)
@@ -464,7 +464,7 @@ func TestNear(t *testing.T) {
 		want("a/1", "1") // there is no copy yet
 		stop := p.start(mirror.Options{Prefix: []byte("a/"), Into: []byte("copy/")})
 		for i := range 50 {
-			clustertest.NoErr(t, db.Put([]byte("a/2"), fmt.Append(nil, i), nil))
+			require.NoError(t, db.Put([]byte("a/2"), fmt.Append(nil, i), nil))
 			want("a/2", fmt.Sprint(i))
 		}
 		p.wantSame("copy/")
@@ -475,7 +475,7 @@ func TestNear(t *testing.T) {
 		_ = stop()
 		p.put(p.source, "a/1", "later")
 		want("a/1", "1") // from the copy
-		clustertest.NoErr(t, db.Put([]byte("a/1"), []byte("own"), nil))
+		require.NoError(t, db.Put([]byte("a/1"), []byte("own"), nil))
 		want("a/1", "own") // the mirror does not run, so this is from the source
 	})
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/mirror"
 )
 
@@ -23,7 +23,7 @@ func TestNearDeleteAndHas(t *testing.T) {
 			if has, err := db.Has(key, nil); !has || err != nil {
 				t.Errorf("Has(%s) = %v, %v", key, has, err)
 			}
-			clustertest.NoErr(t, db.Delete(key, nil))
+			require.NoError(t, db.Delete(key, nil))
 			if has, err := db.Has(key, nil); has || err != nil {
 				t.Errorf("after Delete, Has(%s) = %v, %v", key, has, err)
 			}
@@ -38,11 +38,11 @@ func TestNearDeleteAndHas(t *testing.T) {
 func TestNearWithContext(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "k", "old")
-		clustertest.NoErr(t, p.once(mirror.Options{Into: []byte("copy/")})) // so the copy stays behind
+		require.NoError(t, p.once(mirror.Options{Into: []byte("copy/")})) // so the copy stays behind
 		ctx, cancel := context.WithCancel(p.ctx)
 		parent, key := mirror.DB(p.target, p.source, []byte("copy/")), []byte("k")
 		db := parent.WithContext(ctx)
-		clustertest.NoErr(t, parent.Put(key, []byte("new"), nil))
+		require.NoError(t, parent.Put(key, []byte("new"), nil))
 		if got, err := db.Get(key, nil); string(got) != "new" || err != nil {
 			t.Errorf("Get = %q, %v", got, err)
 		}
@@ -63,7 +63,7 @@ func TestNearWithContext(t *testing.T) {
 func TestNearSeek(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "b/1", "", "b/3", "")
-		clustertest.NoErr(t, p.once(mirror.Options{Prefix: []byte("b/"), Into: []byte("copy/")}))
+		require.NoError(t, p.once(mirror.Options{Prefix: []byte("b/"), Into: []byte("copy/")}))
 		p.put(p.source, "b/2", "") // only a read at the source would find it
 		it := mirror.DB(p.target, p.source, []byte("copy/")).NewIterator(util.BytesPrefix([]byte("b/")), nil)
 		defer it.Release()

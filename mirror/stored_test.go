@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
@@ -33,7 +33,7 @@ func (p *pair) serve() (stop func()) {
 func (p *pair) add(m mirror.Stored) {
 	p.t.Helper()
 	m.Name, m.Nodes = "berlin", []string{p.from.Address(0)}
-	clustertest.NoErr(p.t, mirror.Add(p.ctx, p.target, m))
+	require.NoError(p.t, mirror.Add(p.ctx, p.target, m))
 }
 
 // The target's current leader runs its stored mirrors.
@@ -65,7 +65,7 @@ func TestServe(t *testing.T) {
 			p.t.Errorf("while it runs: %+v", s)
 		}
 
-		clustertest.NoErr(p.t, mirror.Remove(p.ctx, p.target, "berlin"))
+		require.NoError(p.t, mirror.Remove(p.ctx, p.target, "berlin"))
 		time.Sleep(10 * time.Second)
 		p.put(p.source, "a", "4")
 		time.Sleep(10 * time.Second)
@@ -115,7 +115,7 @@ func TestChoiceIsForFirstRun(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		p.wantTarget(map[string]string{"a": "1", "b": "2"})
 
-		clustertest.NoErr(p.t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
+		require.NoError(p.t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
 		p.put(p.target, "c", "promoted")
 		time.Sleep(20 * time.Second)
 		p.wantTarget(map[string]string{"a": "1", "b": "2", "c": "promoted"})
@@ -178,8 +178,8 @@ func TestSourceWithAccessControl(t *testing.T) {
 		p.from = skifftest.New(p.t, 1, skifftest.WithTLS())
 		p.put(p.from.Client(), "sales/a", "1", "wages/a", "2")
 		admin := p.from.DB(0).Cluster() // a member
-		clustertest.NoErr(p.t, admin.Grant(p.ctx, "centre", skiff.Rights{Read: [][]byte{[]byte("sales/")}}))
-		clustertest.NoErr(p.t, admin.Grant(p.ctx, "alice", skiff.Rights{Administer: true}))
+		require.NoError(p.t, admin.Grant(p.ctx, "centre", skiff.Rights{Read: [][]byte{[]byte("sales/")}}))
+		require.NoError(p.t, admin.Grant(p.ctx, "alice", skiff.Rights{Administer: true}))
 		p.from.Kill(0)
 		defer p.serve()()
 		for _, step := range []struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
@@ -104,7 +104,7 @@ func TestNearFallsBackWithoutWaiting(t *testing.T) {
 			}
 		}
 		get("a/1", time.Second)
-		clustertest.NoErr(p.t, db.Put([]byte("b"), nil, nil))
+		require.NoError(p.t, db.Put([]byte("b"), nil, nil))
 		get("a/1", time.Second)
 		get("b", time.Second)
 		if got := pairsOf(p.t, db.NewIterator(&util.Range{Start: []byte("a/2"), Limit: []byte("a/1")}, nil)); len(got) != 0 {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -19,7 +20,7 @@ func BenchmarkHotKey(b *testing.B) {
 	counters := table.New[string, int](db, "counter/")
 	run := func(name string, add func(key string) error) {
 		b.Run(name, func(b *testing.B) {
-			must(b, counters.Put(b.Context(), name, 0))
+			require.NoError(b, counters.Put(b.Context(), name, 0))
 			b.ResetTimer()
 			var started atomic.Int64
 			var callers sync.WaitGroup
@@ -58,16 +59,16 @@ func BenchmarkHotKey(b *testing.B) {
 // BenchmarkCount counts 100,000 rows through a client.
 func BenchmarkCount(b *testing.B) {
 	records := table.New[int, record](skifftest.New(b, 1).Client(), "record/")
-	must(b, errorOf(records.PutAll(b.Context(), slices.All(slices.Repeat([]record{someRecord}, 100_000)))))
+	require.NoError(b, errorOf(records.PutAll(b.Context(), slices.All(slices.Repeat([]record{someRecord}, 100_000)))))
 	b.Run("Count", func(b *testing.B) {
 		for b.Loop() {
-			must(b, errorOf(records.Count(b.Context(), table.Range[int]{})))
+			require.NoError(b, errorOf(records.Count(b.Context(), table.Range[int]{})))
 		}
 	})
 	b.Run("Scan", func(b *testing.B) {
 		for b.Loop() {
 			for _, err := range records.Scan(b.Context(), table.Range[int]{}) {
-				must(b, err)
+				require.NoError(b, err)
 			}
 		}
 	})

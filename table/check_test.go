@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -206,7 +207,7 @@ func TestValuesThatStayValid(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	must(t, storeWith(table.JSON[struct{ N *big.Int }]{}, struct{ N *big.Int }{big.NewInt(7)}))
+	require.NoError(t, storeWith(table.JSON[struct{ N *big.Int }]{}, struct{ N *big.Int }{big.NewInt(7)}))
 }
 
 // encoding/json ignores both fields called Next, so it does not notice the cycle.
@@ -239,7 +240,7 @@ func TestEachWriteRefusesLossyValues(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		ctx, db := t.Context(), c.DB(0)
 		jobs, failed := table.New[int, Job](db, "job/"), Job{"backup", errors.New("timeout")}
-		must(t, jobs.Put(ctx, 1, Job{Name: "backup"}))
+		require.NoError(t, jobs.Put(ctx, 1, Job{Name: "backup"}))
 		for name, err := range map[string]error{
 			"Put":         jobs.Put(ctx, 1, failed),
 			"Insert":      jobs.Insert(ctx, 2, failed),
@@ -257,10 +258,10 @@ func TestEachWriteRefusesLossyValues(t *testing.T) {
 // These are the bytes that version 0.8.0 has stored for values which are refused now.
 func TestStoredRowsStayReadable(t *testing.T) {
 	private, err := table.JSON[Private]{}.Decode([]byte(`{}`))
-	must(t, err)
+	require.NoError(t, err)
 	equal(t, "private", private, Private{})
 	stamped, err := table.JSON[Stamped]{}.Decode([]byte(`"2026-01-02T15:04:05.00000006Z"`))
-	must(t, err)
+	require.NoError(t, err)
 	equal(t, "stamped", stamped, Stamped{Time: someTime})
 }
 
@@ -277,14 +278,14 @@ func TestRollingDeploy(t *testing.T) {
 		lenient := table.New[string, oldUser](c.DB(0), "user/")
 		strict := lenient.WithValues(table.StrictJSON[oldUser]{})
 
-		must(t, users.Put(ctx, "ada", newUser{1, "ada@example.com"}))
+		require.NoError(t, users.Put(ctx, "ada", newUser{1, "ada@example.com"}))
 		wantDecodeError(t, errorOf(strict.Update(ctx, "ada", login)), "user/ada")
 		wantValue(t, users, "ada", newUser{1, "ada@example.com"})
-		must(t, errorOf(lenient.Update(ctx, "ada", login)))
+		require.NoError(t, errorOf(lenient.Update(ctx, "ada", login)))
 		wantValue(t, users, "ada", newUser{Logins: 2})
 
-		must(t, users.Put(ctx, "ada", newUser{Logins: 2})) // deployed, but not set yet
-		must(t, errorOf(strict.Update(ctx, "ada", login)))
+		require.NoError(t, users.Put(ctx, "ada", newUser{Logins: 2})) // deployed, but not set yet
+		require.NoError(t, errorOf(strict.Update(ctx, "ada", login)))
 	})
 }
 
@@ -294,9 +295,9 @@ func TestLargeNumbersInAnInterface(t *testing.T) {
 		"9007199254740993": table.StrictJSON[map[string]any]{},
 	} {
 		v, err := c.Decode([]byte(`{"id":9007199254740993}`))
-		must(t, err)
+		require.NoError(t, err)
 		b, err := c.Encode(v)
-		must(t, err)
+		require.NoError(t, err)
 		equal(t, "rewritten", string(b), fmt.Sprintf(`{"id":%s}`, want))
 	}
 }

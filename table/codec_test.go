@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -65,9 +66,9 @@ var (
 func roundTrip[T any](t *testing.T, name string, c table.Codec[T], v T) golden.Encoding {
 	t.Helper()
 	b, err := c.Encode(v)
-	must(t, err)
+	require.NoError(t, err)
 	decoded, err := c.Decode(b)
-	must(t, err)
+	require.NoError(t, err)
 	equal(t, name, decoded, v)
 	return golden.Encoding{Name: name, Bytes: b}
 }
@@ -131,7 +132,7 @@ func TestKeysArePlainText(t *testing.T) {
 	equal(t, "pair", string(ordered(t, "", pair("Ada", 7)).Bytes), "Ada#00000000000000000007")
 	equal(t, "escapes", string(ordered(t, "", pair("Ada L", "a b")).Bytes), "Ada%20L#a b")
 	b, err := table.Ordered[time.Time]{}.Encode(time.Date(2026, 1, 2, 16, 4, 5, 0, time.FixedZone("", 3600)))
-	must(t, err)
+	require.NoError(t, err)
 	equal(t, "time", string(b), "2026-01-02T15:04:05.000000000Z")
 }
 
@@ -195,7 +196,7 @@ func TestPairRange(t *testing.T) {
 			all = append(all, pair(owner, -1), pair(owner, 7))
 		}
 		for _, key := range all {
-			must(t, index.Put(ctx, key, struct{}{}))
+			require.NoError(t, index.Put(ctx, key, struct{}{}))
 		}
 		equal(t, "all", keysOf(t, index.Scan(ctx, table.Range[table.Pair[string, int]]{})), all)
 		for i, owner := range owners {
@@ -250,7 +251,7 @@ func checkOrder[K any](t *testing.T, compare func(a, b K) int, random func() K) 
 		x, errA := c.Encode(a)
 		y, errB := c.Encode(b)
 		decoded, err := c.Decode(x)
-		must(t, cmp.Or(errA, errB, err))
+		require.NoError(t, cmp.Or(errA, errB, err))
 		if bytes.Compare(x, y) != compare(a, b) || compare(decoded, a) != 0 {
 			t.Fatalf("%v is %q and decodes to %v; %v is %q", a, x, decoded, b, y)
 		}
@@ -310,9 +311,9 @@ func TestValuesThatWouldBeLost(t *testing.T) {
 	}
 	roundTrip(t, "deep", table.Msgpack[*record]{}, chain(120))
 	b, err := table.Msgpack[host]{}.Encode(host{netip.IPv6Loopback(), big.NewInt(7)})
-	must(t, err)
+	require.NoError(t, err)
 	decoded, err := table.Msgpack[host]{}.Decode(b)
-	must(t, err)
+	require.NoError(t, err)
 	equal(t, "host", decoded, host{Address: netip.IPv6Loopback()})
 }
 
@@ -372,13 +373,13 @@ func FuzzStringKey(f *testing.F) {
 
 func FuzzMsgpackValue(f *testing.F) {
 	seed, err := table.Msgpack[record]{}.Encode(someRecord)
-	must(f, err)
+	require.NoError(f, err)
 	f.Add(seed)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		table.Msgpack[any]{}.Decode(b) // must not panic
 		if r, err := (table.Msgpack[record]{}).Decode(b); err == nil {
 			_, err = table.Msgpack[record]{}.Encode(r)
-			must(t, err)
+			require.NoError(t, err)
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -38,13 +39,6 @@ func onNodeAndClient(t *testing.T, test func(*testing.T, *skiff.DB)) {
 	t.Run("client", func(t *testing.T) {
 		inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) { test(t, c.Client()) })
 	})
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func equal[T any](t *testing.T, what string, got, want T) {
@@ -79,14 +73,14 @@ func wantDecodeError(t *testing.T, err error, key string) {
 func wantValue[K, V any](t *testing.T, tb *table.Table[K, V], key K, want V) {
 	t.Helper()
 	got, err := tb.Get(t.Context(), key)
-	must(t, err)
+	require.NoError(t, err)
 	equal(t, "stored value", got, want)
 }
 
 func keysOf[K, V any](t *testing.T, rows iter.Seq2[table.Row[K, V], error]) (keys []K) {
 	t.Helper()
 	for row, err := range rows {
-		must(t, err)
+		require.NoError(t, err)
 		keys = append(keys, row.Key)
 	}
 	return keys

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -18,7 +19,7 @@ import (
 func wantCount[K, V any](t *testing.T, tb *table.Table[K, V], want int64) {
 	t.Helper()
 	n, err := tb.Count(t.Context(), table.Range[K]{})
-	must(t, err)
+	require.NoError(t, err)
 	equal(t, "rows", n, want)
 }
 
@@ -41,23 +42,23 @@ func TestPutAllWritesBatches(t *testing.T) {
 				}
 			}
 		})
-		must(t, err)
+		require.NoError(t, err)
 		equal(t, "written", written, 2500)
 		for row, err := range files.Scan(ctx, table.Range[int]{}) {
-			must(t, err)
+			require.NoError(t, err)
 			equal(t, "value", string(row.Value), fmt.Sprint(row.Key))
 		}
 		wantCount(t, files, 2500)
 		versionOf := func(i int) uint64 {
 			key, _ := files.Key(i)
 			_, version, err := db.GetVersioned(ctx, key)
-			must(t, err)
+			require.NoError(t, err)
 			return version
 		}
 		if versionOf(0) != versionOf(999) || versionOf(999) >= versionOf(1000) {
 			t.Error("the first batch does not have 1,000 rows")
 		}
-		must(t, errorOf(files.PutAll(ctx, slices.All([][]byte{}))))
+		require.NoError(t, errorOf(files.PutAll(ctx, slices.All([][]byte{}))))
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cache"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -23,13 +24,13 @@ func TestRows(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, orders := t.Context(), table.New[uint64, Order](db, "order/")
 		ada, grace := Order{Customer: "Ada"}, Order{Customer: "Grace"}
-		must(t, orders.Insert(ctx, 7, ada))
+		require.NoError(t, orders.Insert(ctx, 7, ada))
 		wantError(t, orders.Insert(ctx, 7, grace), skiff.ErrConflict)
 		wantValue(t, orders, 7, ada)
-		must(t, orders.Put(ctx, 7, grace))
+		require.NoError(t, orders.Put(ctx, 7, grace))
 		wantValue(t, orders, 7, grace)
-		must(t, orders.Delete(ctx, 7))
-		must(t, orders.Delete(ctx, 7))
+		require.NoError(t, orders.Delete(ctx, 7))
+		require.NoError(t, orders.Delete(ctx, 7))
 		if _, err := orders.Get(ctx, 7); err != skiff.ErrNotFound || err != leveldb.ErrNotFound {
 			t.Errorf("a deleted row: %v", err)
 		}
@@ -39,12 +40,12 @@ func TestRows(t *testing.T) {
 func TestRawTableIsASublevel(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		sub := table.New[[]byte, []byte](db, "\xff").WithKeys(table.Raw{}).WithValues(table.Raw{})
-		must(t, db.Put([]byte("\xfe"), nil, nil))
+		require.NoError(t, db.Put([]byte("\xfe"), nil, nil))
 		keys := [][]byte{{}, {0}, {1}, {0xff, 0xff}}
 		for _, k := range keys {
-			must(t, sub.Put(t.Context(), k, k))
+			require.NoError(t, sub.Put(t.Context(), k, k))
 			stored, err := db.Get(append([]byte{0xff}, k...), nil)
-			must(t, err)
+			require.NoError(t, err)
 			equal(t, "stored", string(stored), string(k))
 		}
 		equal(t, "keys, kept after the loop", keysOf(t, sub.Scan(t.Context(), table.Range[[]byte]{})), keys)
@@ -57,9 +58,9 @@ func TestScanMatchesModel(t *testing.T) {
 		ctx, numbers := t.Context(), table.New[int, int](db, "n/")
 		all := []int{math.MinInt, -10, -9, -1, 0, 1, 9, 10, math.MaxInt}
 		for _, n := range all {
-			must(t, numbers.Put(ctx, n, n))
+			require.NoError(t, numbers.Put(ctx, n, n))
 		}
-		must(t, errors.Join(db.Put([]byte("n."), nil, nil), db.Put([]byte("n0"), nil, nil))) // neighbours
+		require.NoError(t, errors.Join(db.Put([]byte("n."), nil, nil), db.Put([]byte("n0"), nil, nil))) // neighbours
 		rnd := rand.New(rand.NewPCG(1, 2))
 		bound := func() *int { return []*int{nil, new(rnd.IntN(24) - 12), &all[rnd.IntN(len(all))]}[rnd.IntN(3)] }
 		for range 100 {
@@ -75,7 +76,7 @@ func TestScanMatchesModel(t *testing.T) {
 			if r.Limit > 0 {
 				want, rest = want[:min(r.Limit, len(want))], rest[:min(r.Limit, len(rest))]
 			}
-			must(t, db.View(ctx, func(tx *skiff.Tx) error {
+			require.NoError(t, db.View(ctx, func(tx *skiff.Tx) error {
 				inTx := numbers.WithTx(tx)
 				if got, bound := keysOf(t, numbers.Scan(ctx, r)), keysOf(t, inTx.Scan(r)); !slices.Equal(got, want) || !slices.Equal(bound, want) {
 					t.Errorf("%+v: got %v, in a transaction %v, want %v", r, got, bound, want)
@@ -97,7 +98,7 @@ func TestPaginationEnds(t *testing.T) {
 		ctx, words := t.Context(), table.New[string, int](db, "")
 		all := []string{"", "\x00", "a", "a\x00", "a\x00\x00", "ab", "\xff"}
 		for _, key := range all {
-			must(t, words.Put(ctx, key, 0))
+			require.NoError(t, words.Put(ctx, key, 0))
 		}
 		for _, reverse := range []bool{false, true} {
 			r := table.Range[string]{Limit: 1, Reverse: reverse}
@@ -114,18 +115,18 @@ func TestPaginationEnds(t *testing.T) {
 func TestHasAndCountDoNotDecode(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, numbers := t.Context(), table.New[string, int](db, "n/")
-		must(t, db.Put([]byte("n/bad"), []byte("{"), nil))
-		must(t, db.View(ctx, func(tx *skiff.Tx) error {
+		require.NoError(t, db.Put([]byte("n/bad"), []byte("{"), nil))
+		require.NoError(t, db.View(ctx, func(tx *skiff.Tx) error {
 			for key, want := range map[string]bool{"bad": true, "missing": false} {
 				has, err := numbers.Has(ctx, key)
 				inTx, errInTx := numbers.WithTx(tx).Has(key)
-				must(t, errors.Join(err, errInTx))
+				require.NoError(t, errors.Join(err, errInTx))
 				equal(t, key, []bool{has, inTx}, []bool{want, want})
 			}
 			return nil
 		}))
 		n, err := numbers.Count(ctx, table.Range[string]{})
-		must(t, err)
+		require.NoError(t, err)
 		equal(t, "count", n, 1)
 	})
 }
@@ -137,7 +138,7 @@ func TestCountFetchesNoValues(t *testing.T) {
 		for i := range 8 {
 			value := make([]byte, 100_000)
 			rand.NewChaCha8([32]byte{byte(i)}).Read(value)
-			must(t, files.Put(t.Context(), i, value))
+			require.NoError(t, files.Put(t.Context(), i, value))
 		}
 		files = files.WithDB(c.Client())
 		c.SetLinks(skifftest.Link{Bandwidth: 100_000})
@@ -152,7 +153,7 @@ func TestCountFetchesNoValues(t *testing.T) {
 func TestDeleteRange(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, numbers := t.Context(), table.New[int, int](db, "n/")
-		must(t, errors.Join(db.Put([]byte("n."), nil, nil), db.Put([]byte("n0"), nil, nil))) // neighbours
+		require.NoError(t, errors.Join(db.Put([]byte("n."), nil, nil), db.Put([]byte("n0"), nil, nil))) // neighbours
 		for name, deleteRange := range map[string]func(table.Range[int]) (int64, error){
 			"table": func(r table.Range[int]) (int64, error) { return numbers.DeleteRange(ctx, r) },
 			"transaction": func(r table.Range[int]) (n int64, err error) {
@@ -164,7 +165,7 @@ func TestDeleteRange(t *testing.T) {
 			},
 		} {
 			_, err := numbers.PutAll(ctx, slices.All(make([]int, 6)))
-			must(t, err)
+			require.NoError(t, err)
 			_, err = deleteRange(table.Range[int]{Limit: 1})
 			wantError(t, err, skiff.ErrRejected)
 			for _, step := range []struct {
@@ -177,7 +178,7 @@ func TestDeleteRange(t *testing.T) {
 				{table.Range[int]{}, 4, nil},
 			} {
 				deleted, err := deleteRange(step.r)
-				must(t, err)
+				require.NoError(t, err)
 				equal(t, name+": deleted", deleted, step.deleted)
 				equal(t, name+": left", keysOf(t, numbers.Scan(ctx, table.Range[int]{})), step.left)
 			}
@@ -191,13 +192,13 @@ func TestKeyServesConditionsAndCaches(t *testing.T) {
 		ctx, db := t.Context(), c.DB(0)
 		numbers := table.New[int, int](db, "n/")
 		key, err := numbers.Key(7)
-		must(t, err)
+		require.NoError(t, err)
 		guarded := numbers.WithDB(db.While(skiff.IfPresent(key)))
 		wantError(t, guarded.Put(ctx, 8, 0), skiff.ErrConditionEnded)
-		must(t, errors.Join(numbers.Put(ctx, 7, 49), guarded.Put(ctx, 8, 0)))
+		require.NoError(t, errors.Join(numbers.Put(ctx, 7, 49), guarded.Put(ctx, 8, 0)))
 
 		local, err := cache.Open(ctx, db, nil)
-		must(t, err)
+		require.NoError(t, err)
 		defer local.Close()
 		value, _ := local.Get(string(key))
 		equal(t, "cached", value, "49")
@@ -236,7 +237,7 @@ func TestCanceledContext(t *testing.T) {
 func TestScanWithoutPrefix(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		all := table.New[string, int](db, "")
-		must(t, errors.Join(all.Put(t.Context(), "", 1), all.Put(t.Context(), "a", 2)))
+		require.NoError(t, errors.Join(all.Put(t.Context(), "", 1), all.Put(t.Context(), "a", 2)))
 		equal(t, "all", keysOf(t, all.Scan(t.Context(), table.Range[string]{})), []string{"", "a"})
 		equal(t, "below the empty key", keysOf(t, all.Scan(t.Context(), table.Range[string]{To: new("")})), nil)
 	})
@@ -245,11 +246,11 @@ func TestScanWithoutPrefix(t *testing.T) {
 func TestScanReadsOneSnapshot(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, numbers := t.Context(), table.New[int, int](db, "n/")
-		must(t, errors.Join(numbers.Put(ctx, 1, 0), numbers.Put(ctx, 2, 0)))
+		require.NoError(t, errors.Join(numbers.Put(ctx, 1, 0), numbers.Put(ctx, 2, 0)))
 		rows := numbers.Scan(ctx, table.Range[int]{})
 		var seen []int
 		for row, err := range rows {
-			must(t, errors.Join(err, numbers.Delete(ctx, 2), numbers.Put(ctx, 3, 0)))
+			require.NoError(t, errors.Join(err, numbers.Delete(ctx, 2), numbers.Put(ctx, 3, 0)))
 			seen = append(seen, row.Key)
 		}
 		equal(t, "first loop", seen, []int{1, 2})
@@ -268,7 +269,7 @@ func TestScanEndsWithAnError(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		numbers := table.New[int, int](db, "n/")
-		must(t, errors.Join(numbers.Put(ctx, 1, 0), numbers.Put(ctx, 2, 0), numbers.Put(ctx, 3, 0)))
+		require.NoError(t, errors.Join(numbers.Put(ctx, 1, 0), numbers.Put(ctx, 2, 0), numbers.Put(ctx, 3, 0)))
 		errorsOf := func(r table.Range[int]) (errs []error) {
 			for _, err := range numbers.Scan(ctx, r) {
 				errs = append(errs, err)
@@ -292,7 +293,7 @@ func TestRowsThatDoNotDecode(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		const badKey, badValue = "n/0", "n/00000000000000000001"
 		ctx, numbers := t.Context(), table.New[int, int](db, "n/")
-		must(t, errors.Join(db.Put([]byte(badKey), []byte("1"), nil), db.Put([]byte(badValue), []byte("{"), nil), numbers.Put(ctx, 2, 20)))
+		require.NoError(t, errors.Join(db.Put([]byte(badKey), []byte("1"), nil), db.Put([]byte(badValue), []byte("{"), nil), numbers.Put(ctx, 2, 20)))
 
 		var rows []table.Row[int, int]
 		var errs []error
@@ -302,7 +303,7 @@ func TestRowsThatDoNotDecode(t *testing.T) {
 		equal(t, "rows", rows, []table.Row[int, int]{{}, {Key: 1}, {Key: 2, Value: 20}})
 		wantDecodeError(t, errs[0], badKey)
 		wantDecodeError(t, errs[1], badValue)
-		must(t, errs[2])
+		require.NoError(t, errs[2])
 
 		_, err := numbers.Get(ctx, 1)
 		if wantDecodeError(t, err, badValue); !strings.Contains(err.Error(), badValue) {
@@ -327,7 +328,7 @@ func TestWhatDoesNotEncodeIsRejected(t *testing.T) {
 				errs = append(errs, err)
 			}
 		}
-		must(t, db.Update(ctx, func(tx *skiff.Tx) error {
+		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error {
 			errs = append(errs, floats.WithTx(tx).Put(1, 1), floats.WithTx(tx).Insert(1, 1), floats.WithTx(tx).Delete(1))
 			return nil
 		}))
@@ -349,20 +350,20 @@ func TestWhatDoesNotEncodeIsRejected(t *testing.T) {
 func TestTablesShareATransaction(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, a, b := t.Context(), table.New[string, int](db, "a/"), table.New[string, int](db, "b/")
-		must(t, errors.Join(a.Put(ctx, "k", 1), b.Put(ctx, "taken", 0)))
+		require.NoError(t, errors.Join(a.Put(ctx, "k", 1), b.Put(ctx, "taken", 0)))
 		runs := 0
 		move := func(to string) error {
 			return db.Update(ctx, func(tx *skiff.Tx) error {
 				n, err := a.WithTx(tx).Get("k")
 				if runs++; runs == 2 {
-					must(t, a.Put(ctx, "k", 2)) // a conflict
+					require.NoError(t, a.Put(ctx, "k", 2)) // a conflict
 				}
 				return errors.Join(err, a.WithTx(tx).Delete("k"), b.WithTx(tx).Insert(to, n))
 			})
 		}
 		wantError(t, move("taken"), skiff.ErrConflict)
 		wantValue(t, a, "k", 1)
-		must(t, move("free"))
+		require.NoError(t, move("free"))
 		equal(t, "runs", runs, 3)
 		wantValue(t, b, "free", 2)
 		equal(t, "left", keysOf(t, a.Scan(ctx, table.Range[string]{})), nil)
@@ -378,7 +379,7 @@ func TestTTL(t *testing.T) {
 			_, err := tb.Update(ctx, key, increment)
 			return err
 		}
-		must(t, errors.Join(
+		require.NoError(t, errors.Join(
 			expiring.Put(ctx, "put", 1), expiring.Insert(ctx, "insert", 1), update(expiring, "update"),
 			withTTL.Update(ctx, func(tx *skiff.Tx) error { return lasting.WithTx(tx).Put("stays: tx", 1) }),
 			db.Update(ctx, func(tx *skiff.Tx) error { return expiring.WithTx(tx).Put("tx", 1) }),
@@ -393,7 +394,7 @@ func TestTTL(t *testing.T) {
 // The exception is the hook through which the deprecated In logs its warning.
 func TestUsesOnlyThePublicAPI(t *testing.T) {
 	pkg, err := build.ImportDir(".", 0)
-	must(t, err)
+	require.NoError(t, err)
 	for _, path := range pkg.Imports {
 		if strings.Contains(path, "/internal/") && !strings.HasSuffix(path, "/internal/kv/txn") {
 			t.Errorf("imports %s", path)

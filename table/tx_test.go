@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -48,7 +49,7 @@ func TestWithTxKeepsEachTablesTTL(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		users, sessions, tokens := numbersIn(db), numbersIn(db.WithTTL(10*time.Second)), numbersIn(db.WithTTL(time.Minute))
 		for _, begun := range []*skiff.DB{db, db.WithTTL(10 * time.Second), db.WithTTL(time.Hour)} {
-			must(t, commit(t, begun,
+			require.NoError(t, commit(t, begun,
 				put(users, "user"), put(sessions, "session"), put(tokens, "token"),
 				put(numbersIn(db.WithTTL(10*time.Second)), "session 2"), // the same lease by another handle
 				put(users, "last: session"), put(sessions, "last: session"),
@@ -67,7 +68,7 @@ func TestPlainWritesKeepTheTransactionsTTL(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		users := numbersIn(db)
 		plain := func(tx *skiff.Tx) error { return tx.Put([]byte("n/plain"), []byte("1")) }
-		must(t, commit(t, db.WithTTL(time.Second), put(users, "plain"), put(users, "user"), plain))
+		require.NoError(t, commit(t, db.WithTTL(time.Second), put(users, "plain"), put(users, "user"), plain))
 		time.Sleep(5 * time.Second)
 		wantKeys(t, users, "user")
 	})
@@ -78,16 +79,16 @@ func TestWithTxKeepsEachTablesLease(t *testing.T) {
 		ctx, all := t.Context(), numbersIn(db)
 		a, errA := db.NewLease(ctx, time.Minute)
 		b, errB := db.NewLease(ctx, time.Minute)
-		must(t, errors.Join(errA, errB))
+		require.NoError(t, errors.Join(errA, errB))
 		ofA, ofB := numbersIn(a.DB()), numbersIn(b.DB())
 		deleted := func(tx *skiff.Tx) error { return ofB.WithTx(tx).Delete("deleted") }
-		must(t, commit(t, a.DB(), put(all, "user"), put(ofA, "a"), put(ofB, "b"), put(ofA, "deleted"), deleted))
+		require.NoError(t, commit(t, a.DB(), put(all, "user"), put(ofA, "a"), put(ofB, "b"), put(ofA, "deleted"), deleted))
 
-		must(t, a.Close(ctx))
+		require.NoError(t, a.Close(ctx))
 		wantKeys(t, all, "b", "user")
 		wantError(t, commit(t, db, put(all, "late"), put(ofB, "late b"), put(ofA, "late a")), skiff.ErrLeaseEnded)
 		wantError(t, commit(t, a.DB(), put(all, "late")), skiff.ErrLeaseEnded)
-		must(t, b.Close(ctx))
+		require.NoError(t, b.Close(ctx))
 		wantKeys(t, all, "user")
 	})
 }
@@ -96,11 +97,11 @@ func TestWithTxKeepsEachTablesLease(t *testing.T) {
 func TestWithTxReplacesRevokedLeasesOfTTLs(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, short, long := t.Context(), numbersIn(db.WithTTL(10*time.Second)), numbersIn(db.WithTTL(time.Minute))
-		must(t, commit(t, db, put(short, "short"), put(long, "long")))
+		require.NoError(t, commit(t, db, put(short, "short"), put(long, "long")))
 		for l, err := range db.Leases().All(ctx) {
-			must(t, errors.Join(err, db.Leases().End(ctx, l.ID)))
+			require.NoError(t, errors.Join(err, db.Leases().End(ctx, l.ID)))
 		}
-		must(t, commit(t, db, put(short, "short 2"), put(long, "long 2")))
+		require.NoError(t, commit(t, db, put(short, "short 2"), put(long, "long 2")))
 		wantKeys(t, short, "long 2", "short 2")
 		time.Sleep(20 * time.Second)
 		wantKeys(t, short, "long 2")
@@ -115,10 +116,10 @@ func TestWithTxChecksEachTablesCondition(t *testing.T) {
 		leader := []byte("leader")
 		whileLeader := func() *skiff.DB { return db.While(skiff.IfValue(leader, []byte("me"))) }
 		all, fenced := numbersIn(db), numbersIn(whileLeader().WithTTL(time.Hour))
-		must(t, db.Put(leader, []byte("me"), nil))
-		must(t, commit(t, whileLeader(), put(fenced, "a"), put(numbersIn(whileLeader()), "b"))) // one condition, three times
+		require.NoError(t, db.Put(leader, []byte("me"), nil))
+		require.NoError(t, commit(t, whileLeader(), put(fenced, "a"), put(numbersIn(whileLeader()), "b"))) // one condition, three times
 
-		must(t, db.Put(leader, []byte("another"), nil))
+		require.NoError(t, db.Put(leader, []byte("another"), nil))
 		runs := 0
 		counted := func(*skiff.Tx) error { runs++; return nil }
 		wantError(t, commit(t, db, counted, put(all, "c"), put(fenced, "d")), skiff.ErrConditionEnded)
@@ -126,7 +127,7 @@ func TestWithTxChecksEachTablesCondition(t *testing.T) {
 		wantError(t, commit(t, whileLeader(), put(all, "c")), skiff.ErrConditionEnded)
 
 		read := func(tx *skiff.Tx) error { return errorOf(fenced.WithTx(tx).Get("a")) }
-		must(t, commit(t, db, read, put(all, "only read")))
+		require.NoError(t, commit(t, db, read, put(all, "only read")))
 		wantKeys(t, all, "a", "b", "only read")
 	})
 }
@@ -135,8 +136,8 @@ func TestWithTxUsesEachTablesKeySpace(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		users, own := numbersIn(db), numbersIn(db.Extension("app"))
 		expiring := own.WithDB(db.Extension("app").WithTTL(time.Second))
-		must(t, commit(t, db, put(users, "a"), put(own, "b"), put(expiring, "a")))
-		must(t, commit(t, db.Extension("other"), put(users, "c"), put(own, "d"), func(tx *skiff.Tx) error {
+		require.NoError(t, commit(t, db, put(users, "a"), put(own, "b"), put(expiring, "a")))
+		require.NoError(t, commit(t, db.Extension("other"), put(users, "c"), put(own, "d"), func(tx *skiff.Tx) error {
 			equal(t, "scan", keysOf(t, own.WithTx(tx).Scan(table.Range[string]{})), []string{"a", "b", "d"})
 			return nil
 		}))
@@ -153,7 +154,7 @@ func TestWithTxInRetries(t *testing.T) {
 		ctx, all, expiring := t.Context(), numbersIn(db), numbersIn(db.WithTTL(10*time.Second))
 		fenced := numbersIn(db.While(skiff.IfAbsent([]byte("n/stop"))))
 		runs := 0
-		must(t, db.Update(ctx, func(tx *skiff.Tx) error {
+		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error {
 			_, err := all.WithTx(tx).Has("read")
 			switch runs++; runs {
 			case 1:
@@ -173,7 +174,7 @@ func TestWithTxFromManyGoroutines(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, c *skifftest.Cluster) {
 		db := c.DB((c.WaitLeader() + 1) % 3)
 		users, sessions := numbersIn(db), numbersIn(db.WithTTL(time.Second))
-		must(t, db.Update(t.Context(), func(tx *skiff.Tx) error {
+		require.NoError(t, db.Update(t.Context(), func(tx *skiff.Tx) error {
 			var writers sync.WaitGroup
 			errs := make([]error, 20)
 			for i := range errs {
@@ -193,13 +194,13 @@ func TestWithTxAwaitsEachTablesCommitLevel(t *testing.T) {
 		leader := c.WaitLeader()
 		db := c.DB(leader)
 		all, everywhere := numbersIn(db), numbersIn(db.WithCommit(skiff.CommitAll))
-		must(t, commit(t, db.WithCommit(skiff.CommitAll), put(everywhere, "a"), put(all, "b")))
+		require.NoError(t, commit(t, db.WithCommit(skiff.CommitAll), put(everywhere, "a"), put(all, "b")))
 		wantError(t, commit(t, db.WithCommit(skiff.CommitQuorum, c.Address(0)), put(everywhere, "c")), skiff.ErrRejected)
 
 		c.Kill((leader + 1) % 3)
 		time.Sleep(10 * time.Second)
 		wantError(t, commit(t, db, put(everywhere, "d"), put(all, "e")), skiff.ErrNotApplied)
-		must(t, commit(t, db, put(all, "f")))
+		require.NoError(t, commit(t, db, put(all, "f")))
 		wantKeys(t, all, "a", "b", "f")
 	})
 }
@@ -207,7 +208,7 @@ func TestWithTxAwaitsEachTablesCommitLevel(t *testing.T) {
 // wantEachMethodFails binds a table to a transaction of db.
 func wantEachMethodFails(t *testing.T, db *skiff.DB, tb *numberTable, want error) {
 	t.Helper()
-	must(t, db.Update(t.Context(), func(tx *skiff.Tx) error {
+	require.NoError(t, db.Update(t.Context(), func(tx *skiff.Tx) error {
 		bound, all := tb.WithTx(tx), table.Range[string]{}
 		errs := []error{
 			errorOf(bound.Get("k")), errorOf(bound.Has("k")), bound.Put("k", 1), bound.Insert("k", 1), bound.Delete("k"),
@@ -232,12 +233,12 @@ func TestWithTxAndRoles(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1, skifftest.WithTLS())
 		cluster := c.DB(0).Cluster()
-		must(t, cluster.Grant(t.Context(), "client", skiff.Rights{Administer: true, Read: [][]byte{nil}, Write: [][]byte{nil}}))
-		must(t, cluster.Grant(t.Context(), "writer", skiff.Rights{Read: [][]byte{nil}, Write: [][]byte{[]byte("n/")}}))
-		must(t, cluster.Grant(t.Context(), "reader", skiff.Rights{Read: [][]byte{nil}}))
+		require.NoError(t, cluster.Grant(t.Context(), "client", skiff.Rights{Administer: true, Read: [][]byte{nil}, Write: [][]byte{nil}}))
+		require.NoError(t, cluster.Grant(t.Context(), "writer", skiff.Rights{Read: [][]byte{nil}, Write: [][]byte{[]byte("n/")}}))
+		require.NoError(t, cluster.Grant(t.Context(), "reader", skiff.Rights{Read: [][]byte{nil}}))
 		for _, db := range []*skiff.DB{c.DB(0), c.Client()} {
 			all := numbersIn(db)
-			must(t, commit(t, db.As("writer"), put(all, "a"), put(numbersIn(db.As("writer").WithTTL(time.Second)), "b")))
+			require.NoError(t, commit(t, db.As("writer"), put(all, "a"), put(numbersIn(db.As("writer").WithTTL(time.Second)), "b")))
 			wantError(t, commit(t, db.As("reader"), put(all, "c")), skiff.ErrDenied)
 			wantEachMethodFails(t, db, numbersIn(db.As("reader")), skiff.ErrRejected)
 			wantEachMethodFails(t, db.As("writer"), numbersIn(db.As("reader")), skiff.ErrRejected)
@@ -254,10 +255,10 @@ func TestWithTxRefusesOtherConnections(t *testing.T) {
 		wantKeys(t, numbersIn(c.DB(0)))
 
 		second := c.Node(0).DB() // another handle of the same node
-		must(t, commit(t, c.DB(0), put(numbersIn(second), "a")))
-		must(t, second.SetReadOnly())
+		require.NoError(t, commit(t, c.DB(0), put(numbersIn(second), "a")))
+		require.NoError(t, second.SetReadOnly())
 		wantError(t, commit(t, c.DB(0), put(numbersIn(second), "b")), leveldb.ErrReadOnly)
-		must(t, second.Close())
+		require.NoError(t, second.Close())
 		wantEachMethodFails(t, c.DB(0), numbersIn(second), leveldb.ErrClosed)
 		wantError(t, c.DB(0).View(t.Context(), put(numbersIn(c.DB(0)), "c")), leveldb.ErrReadOnly)
 	})
@@ -286,8 +287,8 @@ func TestInUsesTheTransactionsOptions(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, withTTL := t.Context(), db.WithTTL(time.Second)
 		fenced := numbersIn(withTTL.While(skiff.IfPresent([]byte("missing"))))
-		must(t, withTTL.Update(ctx, func(tx *skiff.Tx) error { return numbersIn(db).In(tx).Put("expires", 1) }))
-		must(t, db.Update(ctx, func(tx *skiff.Tx) error { return fenced.In(tx).Put("stays", 1) }))
+		require.NoError(t, withTTL.Update(ctx, func(tx *skiff.Tx) error { return numbersIn(db).In(tx).Put("expires", 1) }))
+		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error { return fenced.In(tx).Put("stays", 1) }))
 		time.Sleep(5 * time.Second)
 		wantKeys(t, numbersIn(db), "stays")
 	})
@@ -318,14 +319,14 @@ func TestInWarnsOnce(t *testing.T) {
 			var log strings.Builder
 			options := skiff.DialOptions{Transport: c.Transport("app"), Logger: slog.New(slog.NewTextHandler(&log, nil))}
 			db, err := skiff.Dial(t.Context(), []string{c.Address(0)}, options)
-			must(t, err)
+			require.NoError(t, err)
 			for range 2 {
-				must(t, test.tx(db).Update(t.Context(), func(tx *skiff.Tx) error {
+				require.NoError(t, test.tx(db).Update(t.Context(), func(tx *skiff.Tx) error {
 					numbersIn(test.table(db)).In(tx)
 					return nil
 				}))
 			}
-			must(t, db.Close())
+			require.NoError(t, db.Close())
 			if got := log.String(); strings.Count(got, "use Table.WithTx") != min(len(test.warning), 1) || !strings.Contains(got, test.warning) {
 				t.Errorf("want one warning about %q, or none if that is empty; got %q", test.warning, got)
 			}

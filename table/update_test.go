@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -33,7 +34,7 @@ func onHotKey(t *testing.T, nodes int, test func(*testing.T, hotKey)) {
 	t.Helper()
 	inCluster(t, nodes, func(t *testing.T, c *skifftest.Cluster) {
 		h := hotKey{c, t, table.New[string, string](c.Client(), "t/")}
-		must(t, c.Client().Put([]byte("warm up"), nil, nil)) // connects, and opens the session
+		require.NoError(t, c.Client().Put([]byte("warm up"), nil, nil)) // connects, and opens the session
 		test(t, h)
 		equal(t, "queues that are left", h.table.Queues(), 0)
 	})
@@ -78,7 +79,7 @@ func (h hotKey) addWithin(ctx context.Context, text string, hook func(run int) e
 func (c *caller) want(value string, saw ...string) {
 	c.t.Helper()
 	<-c.done
-	must(c.t, c.err)
+	require.NoError(c.t, c.err)
 	equal(c.t, "result", c.value, value)
 	equal(c.t, "arguments", c.saw, saw)
 }
@@ -183,7 +184,7 @@ func TestErrorOfALateCallIsLinearizable(t *testing.T) {
 	onHotKey(t, 1, func(t *testing.T, h hotKey) {
 		first := h.add("-", decline)
 		time.Sleep(delay * 3 / 2) // the node has opened the snapshot; the client does not know yet
-		must(t, table.New[string, string](h.DB(0), "t/").Put(t.Context(), "k", "x"))
+		require.NoError(t, table.New[string, string](h.DB(0), "t/").Put(t.Context(), "k", "x"))
 		var late *caller
 		late = h.add("a", func(run int) error {
 			if late.saw[run-1] == "" {
@@ -279,14 +280,14 @@ func TestAfterTooLargeEachIsRetriedAlone(t *testing.T) {
 		o := skiff.DialOptions{Transport: h.Transport("limited")}
 		o.MaxValueSize = 1000
 		db, err := skiff.Dial(t.Context(), []string{h.Address(0)}, o)
-		must(t, err)
+		require.NoError(t, err)
 		defer db.Close()
 		h.table = table.New[string, string](db, "t/")
 		a, large, b := h.add("a", nil), h.add(strings.Repeat("-", 2000), nil), h.add("b", nil)
 		large.wantError(skiff.ErrTooLarge)
 		<-a.done
 		<-b.done
-		must(t, errors.Join(a.err, b.err))
+		require.NoError(t, errors.Join(a.err, b.err))
 		if got := a.value + " " + b.value; got != "a ab" && got != "ba b" || len(b.saw[0]) != 2001 {
 			t.Errorf("results %q; in the group b saw %d bytes", got, len(b.saw[0]))
 		}
@@ -332,7 +333,7 @@ func TestLastCallerGetsTheTokenAndItsOwnDeadline(t *testing.T) {
 			t.Errorf("%v is also a cancellation", a.err)
 		}
 		_, err := h.Client().Resolve(t.Context(), a.token())
-		must(t, err)
+		require.NoError(t, err)
 		wantValue(t, h.table, "k", "a")
 	})
 }
@@ -430,7 +431,7 @@ func TestUpdateUnderRandomCallers(t *testing.T) {
 		callers.Wait()
 		time.Sleep(time.Second) // for commits in flight
 		final, err := tables[0].Get(t.Context(), 0)
-		must(t, err)
+		require.NoError(t, err)
 		equal(t, "distinct calls", len(slices.Compact(slices.Sorted(slices.Values(final)))), len(final))
 		for id, err := range errs {
 			switch at := slices.Index(final, id); {
@@ -502,15 +503,15 @@ func TestRemoveAndKeepOfASlowFunction(t *testing.T) {
 func TestRemoveRetriesAfterAConflict(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, refs := t.Context(), table.New[string, int](db, "refs/")
-		must(t, refs.Put(ctx, "k", 1))
+		require.NoError(t, refs.Put(ctx, "k", 1))
 		left, err := refs.Update(ctx, "k", func(n int, _ bool) (int, error) {
 			if n == 1 {
-				must(t, refs.Put(ctx, "k", 2))
+				require.NoError(t, refs.Put(ctx, "k", 2))
 				return 0, table.Remove
 			}
 			return n - 1, nil
 		})
-		must(t, err)
+		require.NoError(t, err)
 		equal(t, "left", left, 1)
 		wantValue(t, refs, "k", 1)
 	})
@@ -519,12 +520,12 @@ func TestRemoveRetriesAfterAConflict(t *testing.T) {
 func TestKeepWritesNothing(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, lists := t.Context(), table.New[string, []int](db, "list/")
-		must(t, lists.WithDB(db.WithTTL(time.Second)).Put(ctx, "k", []int{1}))
+		require.NoError(t, lists.WithDB(db.WithTTL(time.Second)).Put(ctx, "k", []int{1}))
 		got, err := lists.Update(ctx, "k", func(list []int, _ bool) ([]int, error) {
 			list[0] = 2
 			return list, table.Keep
 		})
-		must(t, err)
+		require.NoError(t, err)
 		equal(t, "result", got, []int{1})
 
 		_, err = lists.Update(ctx, "k", func([]int, bool) ([]int, error) { return nil, errors.Join(table.Remove, errDeclined) })
@@ -539,8 +540,8 @@ func TestKeepWritesNothing(t *testing.T) {
 func TestDeleteInsideUpdateLeavesTheRow(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, refs := t.Context(), table.New[string, int](db, "refs/")
-		must(t, refs.Put(ctx, "k", 1))
-		must(t, errorOf(refs.Update(ctx, "k", func(int, bool) (int, error) { return 0, refs.Delete(ctx, "k") })))
+		require.NoError(t, refs.Put(ctx, "k", 1))
+		require.NoError(t, errorOf(refs.Update(ctx, "k", func(int, bool) (int, error) { return 0, refs.Delete(ctx, "k") })))
 		wantValue(t, refs, "k", 0)
 	})
 }

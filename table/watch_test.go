@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -34,7 +35,7 @@ func (w watcher[K, V]) want(events ...string) (c table.Change[K, V]) {
 	for _, want := range events {
 		var err error
 		c, err, _ = w.next()
-		must(w.t, err)
+		require.NoError(w.t, err)
 		got := c.Kind.String()
 		switch c.Kind {
 		case table.Put:
@@ -61,7 +62,7 @@ func (w watcher[K, V]) want(events ...string) (c table.Change[K, V]) {
 // putRows writes the keys from 0 to n-1 in one commit.
 func putRows(t *testing.T, db *skiff.DB, tb *table.Table[int, int], n int) {
 	t.Helper()
-	must(t, db.Update(t.Context(), func(tx *skiff.Tx) (err error) {
+	require.NoError(t, db.Update(t.Context(), func(tx *skiff.Tx) (err error) {
 		for i := range n {
 			err = errors.Join(err, tb.WithTx(tx).Put(i, i))
 		}
@@ -74,9 +75,9 @@ func TestWatchResumesWithoutAGap(t *testing.T) {
 		ctx, numbers := t.Context(), table.New[int, int](db, "n/")
 		w := watch(t, numbers)
 		start := w.want("progress")
-		must(t, db.Put([]byte("other"), nil, nil))
+		require.NoError(t, db.Put([]byte("other"), nil, nil))
 		putRows(t, db, numbers, 2)
-		must(t, numbers.Delete(ctx, 0))
+		require.NoError(t, numbers.Delete(ctx, 0))
 		within, end := w.want("put 0=0 more"), w.want("put 1=1")
 		w.want("delete 0", "progress")
 		if end.Version <= start.Version || end.Version != within.Version || end.Time.IsZero() {
@@ -93,7 +94,7 @@ func TestWatchWithState(t *testing.T) {
 		putRows(t, db, numbers, 2)
 		w := watch(t, numbers, skiff.WithState())
 		equal(t, "cursor in the snapshot", w.want("put 0=0 copy more", "put 1=1 copy").Cursor, "")
-		must(t, numbers.Put(t.Context(), 1, 10))
+		require.NoError(t, numbers.Put(t.Context(), 1, 10))
 		w.want("progress", "put 1=10")
 	})
 }
@@ -136,10 +137,10 @@ func TestWatchWithResync(t *testing.T) {
 func TestWatchWithPrevious(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, blobs := t.Context(), table.New[string, []byte](db, "b/").WithValues(table.Raw{})
-		must(t, db.Cluster().KeepPrevious(ctx, []byte("b/")))
+		require.NoError(t, db.Cluster().KeepPrevious(ctx, []byte("b/")))
 		w := watch(t, blobs, skiff.WithPrevious())
 		w.want("progress")
-		must(t, errors.Join(blobs.Put(ctx, "k", nil), blobs.Put(ctx, "k", []byte{1}), blobs.Delete(ctx, "k")))
+		require.NoError(t, errors.Join(blobs.Put(ctx, "k", nil), blobs.Put(ctx, "k", []byte{1}), blobs.Delete(ctx, "k")))
 		w.want("put k=[]", "put k=[1] was []", "delete k was [1]")
 	})
 }
@@ -148,7 +149,7 @@ func TestWatchContinuesAfterADecodeError(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		const one = "n/00000000000000000001"
 		ctx, numbers := t.Context(), table.New[int, int](db, "n/")
-		must(t, db.Cluster().KeepPrevious(ctx, []byte("n/"), []byte("x")))
+		require.NoError(t, db.Cluster().KeepPrevious(ctx, []byte("n/"), []byte("x")))
 		w := watch(t, numbers, skiff.WithPrevious(), skiff.AndRange(util.BytesPrefix([]byte("x"))))
 		w.want("progress")
 		for _, test := range []struct {
@@ -160,14 +161,14 @@ func TestWatchContinuesAfterADecodeError(t *testing.T) {
 			{one, "{", table.Row[int, int]{Key: 1}},
 			{one, "5", table.Row[int, int]{Key: 1, Value: 5}}, // only the previous value is invalid
 		} {
-			must(t, db.Put([]byte(test.key), []byte(test.value), nil))
+			require.NoError(t, db.Put([]byte(test.key), []byte(test.value), nil))
 			c, err, _ := w.next()
 			wantDecodeError(t, err, test.key)
 			if c.Cursor == "" || c.Key != test.want.Key || c.Value != test.want.Value {
 				t.Errorf("%+v: %+v", test, c)
 			}
 		}
-		must(t, numbers.Put(ctx, 1, 6))
+		require.NoError(t, numbers.Put(ctx, 1, 6))
 		w.want("put 1=6 was 5")
 	})
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/web"
 )
@@ -21,8 +22,8 @@ func gzipped(t *testing.T, content string) string {
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)
 	_, err := io.WriteString(w, content)
-	clustertest.NoErr(t, err)
-	clustertest.NoErr(t, w.Close())
+	require.NoError(t, err)
+	require.NoError(t, w.Close())
 	return packed.String()
 }
 

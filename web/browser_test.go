@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/web"
 )
@@ -118,7 +119,7 @@ func TestPageInBrowser(t *testing.T) {
 	expect("<li>&lt;b&gt;Ada&lt;/b&gt;</li><li>Joan</li><li>Mary</li><li>Alan</li>")
 	outage(func() {
 		for _, key := range []string{"user/1", "user/3", "user/4", "user/5"} {
-			clustertest.NoErr(t, db.Delete([]byte(key), nil))
+			require.NoError(t, db.Delete([]byte(key), nil))
 		}
 	})
 	expect("")

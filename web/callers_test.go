@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/web"
 )
@@ -117,7 +118,7 @@ func TestInventedTokens(t *testing.T) {
 		c.Net.Heal()
 		c.WaitReady()
 
-		clustertest.NoErr(t, cluster.RevokeTokens(ctx, "mail"))
+		require.NoError(t, cluster.RevokeTokens(ctx, "mail"))
 		for i := range 3 {
 			clustertest.WantValue(t, c.Node(i).DB(), "k", "v") // so that each has applied it
 		}
@@ -132,13 +133,13 @@ func TestHandlerThatIsRefused(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a, token := withoutAccessControl(t)
 		ctx, cluster := clustertest.Context(t), c.Node(0).DB().Cluster()
-		clustertest.NoErr(t, cluster.Grant(ctx, "gateway", skiff.Rights{Read: clustertest.Prefixes("")}))
+		require.NoError(t, cluster.Grant(ctx, "gateway", skiff.Rights{Read: clustertest.Prefixes("")}))
 		own, err := cluster.NewToken(ctx, "gateway")
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		db, err := skiff.Dial(ctx, c.Addrs, skiff.DialOptions{Transport: c.Net.Host("gateway"), TLS: &skiff.TLS{CAFile: a.CaFile}, Token: own})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer db.Close()
-		clustertest.NoErr(t, cluster.RevokeTokens(ctx, "gateway"))
+		require.NoError(t, cluster.RevokeTokens(ctx, "gateway"))
 		time.Sleep(time.Second) // until each node has applied it
 		r := httptest.NewRequestWithContext(ctx, http.MethodGet, "https://localhost/kv/k", nil)
 		r.Header.Set("Authorization", "Bearer "+token)
@@ -152,7 +153,7 @@ func TestHandlerThatIsRefused(t *testing.T) {
 // A handler can be created before its node has started.
 func TestTokenBeforeStart(t *testing.T) {
 	node, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "https://localhost/kv", nil)
 	r.Header.Set("Authorization", "Bearer invented")
 	answer := httptest.NewRecorder()
@@ -181,7 +182,7 @@ func TestWatchWithRevokedToken(t *testing.T) {
 			t.Fatal("it has ended before")
 		default:
 		}
-		clustertest.NoErr(t, c.Node(0).DB().Cluster().RevokeTokens(clustertest.Context(t), "mail"))
+		require.NoError(t, c.Node(0).DB().Cluster().RevokeTokens(clustertest.Context(t), "mail"))
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		select {
@@ -200,9 +201,9 @@ func withoutAccessControl(t *testing.T) (c *clustertest.Cluster, a *clustertest.
 	c = clustertest.PrepareTLS(t, a, 3)
 	c.StartAll()
 	cluster := c.Node(0).DB().Cluster()
-	clustertest.NoErr(t, cluster.Grant(clustertest.Context(t), "mail", skiff.Rights{Read: clustertest.Prefixes("mail/")}))
+	require.NoError(t, cluster.Grant(clustertest.Context(t), "mail", skiff.Rights{Read: clustertest.Prefixes("mail/")}))
 	token, err := cluster.NewToken(clustertest.Context(t), "mail")
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	clustertest.MustPut(t, c.Node(0).DB(), "k", "v")
 	return c, a, token
 }

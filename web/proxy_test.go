@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/web"
 )
 
@@ -26,11 +27,11 @@ func TestCallersBehindProxy(t *testing.T) {
 		c := clustertest.PrepareTLS(t, clustertest.NewAuthority(t), 1)
 		c.StartAll()
 		ctx, db := clustertest.Context(t), c.Node(0).DB()
-		clustertest.NoErr(t, db.Cluster().Grant(ctx, "app", skiff.Rights{Read: clustertest.Prefixes("")}))
+		require.NoError(t, db.Cluster().Grant(ctx, "app", skiff.Rights{Read: clustertest.Prefixes("")}))
 		tokens, invented := map[string]string{}, map[string]string{"slow": "1", "other": "2"}
 		for user := range invented {
 			token, err := db.Cluster().NewToken(ctx, "app")
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			tokens[user] = token
 		}
 		for i := range 4 { // a caller's share holds three

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // However many requests wait for a leader, the number of concurrent reads stays within the memory
@@ -42,7 +43,7 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 			t.Errorf("%d requests without a leader have a place", held)
 		}
 		all := places.NewShare()
-		clustertest.NoErr(t, all.Acquire(context.Background(), 8))
+		require.NoError(t, all.Acquire(context.Background(), 8))
 		c.Net.Heal()
 		c.WaitReady()
 		synctest.Wait()

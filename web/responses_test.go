@@ -21,6 +21,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/web"
 )
@@ -314,7 +315,7 @@ func TestSharedValues(t *testing.T) {
 	own.Put([]byte("mail/1"), []byte(value))
 	tenants.Put([]byte("mail/1"), []byte(strings.ToUpper(value)))
 	_, err := db.WriteIf(clustertest.Context(t), own, db.Extension("tenant").Also(tenants))
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 
 	byRole := web.Handler(db, web.Options{Timeout: time.Minute})
 	byTenant := web.Handler(db, web.Options{Timeout: time.Minute, DB: func(r *http.Request) (*skiff.DB, error) {

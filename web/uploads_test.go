@@ -19,6 +19,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/web"
 )
@@ -85,9 +86,9 @@ func uploadClient(t *testing.T, memory int64, http2 bool, config *http.HTTP2Conf
 	}))
 	_ = server.Listener.Close() // a bubble needs an in-memory listener
 	address, err := multiaddr.NewMultiaddr("/ip4/10.0.0.9/tcp/443")
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	server.Listener, err = c.Net.Host("server").Listen(t.Context(), address)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	server.EnableHTTP2, server.Config.HTTP2, server.Config.ReadTimeout = http2, config, 10*time.Second
 	server.StartTLS()
 	t.Cleanup(func() { server.CloseClientConnections(); server.Close() })
@@ -96,8 +97,8 @@ func uploadClient(t *testing.T, memory int64, http2 bool, config *http.HTTP2Conf
 		return c.Net.Host("client").Dial(ctx, address)
 	}
 	answer, err := client.Head("https://example.com/kv/none") // opens the connection
-	clustertest.NoErr(t, err)
-	clustertest.NoErr(t, answer.Body.Close())
+	require.NoError(t, err)
+	require.NoError(t, answer.Body.Close())
 	return client, db
 }
 
@@ -197,10 +198,10 @@ func stored(t *testing.T, content string) string {
 	t.Helper()
 	var packed bytes.Buffer
 	w, err := gzip.NewWriterLevel(&packed, gzip.NoCompression)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	_, err = io.WriteString(w, content)
-	clustertest.NoErr(t, err)
-	clustertest.NoErr(t, w.Close())
+	require.NoError(t, err)
+	require.NoError(t, w.Close())
 	return packed.String()
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/web"
 )
 
@@ -326,9 +327,9 @@ func secured(t *testing.T, c *clustertest.Cluster, handler http.Handler, http2 b
 	server := httptest.NewUnstartedServer(handler)
 	_ = server.Listener.Close() // a bubble needs an in-memory listener
 	address, err := multiaddr.NewMultiaddr("/ip4/10.0.0.9/tcp/443")
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	server.Listener, err = c.Net.Host("server").Listen(t.Context(), address)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	server.EnableHTTP2, server.Config.WriteTimeout = http2, timeout
 	server.StartTLS()
 	t.Cleanup(func() { server.CloseClientConnections(); server.Close() })
@@ -351,9 +352,9 @@ func TestServerWithWriteTimeout(t *testing.T) {
 				return db, nil
 			}}), version == 2, timeout)
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "https://example.com/kv/k", strings.NewReader("v"))
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			answer, err := client.Do(r)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if _ = answer.Body.Close(); answer.StatusCode != http.StatusNoContent || answer.ProtoMajor != version {
 				t.Errorf("HTTP/%d: %s %s", version, answer.Proto, answer.Status)
 			}
@@ -372,9 +373,9 @@ func TestIdleWatchOverHTTP2(t *testing.T) {
 
 		c.Isolate(follower) // so there is no event yet
 		r, err := http.NewRequestWithContext(clustertest.Context(t), http.MethodGet, "https://example.com/watch", nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		answer, err := client.Do(r)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer answer.Body.Close()
 		time.Sleep(time.Minute)
 		c.Net.Heal()

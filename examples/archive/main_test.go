@@ -21,6 +21,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -48,8 +49,8 @@ func startAll(t *testing.T) *machines {
 	t.Helper()
 	m := &machines{t: t, dir: t.TempDir(), running: map[string]*exec.Cmd{}}
 	text, err := os.ReadFile("layout.json")
-	clustertest.NoErr(t, err)
-	clustertest.NoErr(t, json.Unmarshal(text, &m.layout))
+	require.NoError(t, err)
+	require.NoError(t, json.Unmarshal(text, &m.layout))
 	m.place(m.names()...)
 	for _, name := range m.names() {
 		m.start(name)
@@ -61,7 +62,7 @@ func startAll(t *testing.T) *machines {
 func (m *machines) place(names ...string) {
 	m.t.Helper()
 	ports, err := freeport.Find(2 * len(names))
-	clustertest.NoErr(m.t, err)
+	require.NoError(m.t, err)
 	for i, name := range names {
 		at := m.layout.Machines[name]
 		at.Address, at.HTTP = fmt.Sprintf("127.0.0.1:%d", ports[2*i]), fmt.Sprintf("127.0.0.1:%d", ports[2*i+1])
@@ -74,15 +75,15 @@ func (m *machines) names() []string { return slices.Sorted(maps.Keys(m.layout.Ma
 func (m *machines) start(name string) {
 	m.t.Helper()
 	text, err := json.Marshal(m.layout)
-	clustertest.NoErr(m.t, err)
+	require.NoError(m.t, err)
 	file := filepath.Join(m.dir, name+".json") // one file per machine, so none is rewritten while it is read
-	clustertest.NoErr(m.t, os.WriteFile(file, text, 0o600))
+	require.NoError(m.t, os.WriteFile(file, text, 0o600))
 	binary, err := os.Executable()
-	clustertest.NoErr(m.t, err)
+	require.NoError(m.t, err)
 	cmd := exec.Command(binary, "-layout", file, "-machine", name, "-dir", m.dir)
 	cmd.Env = append(os.Environ(), asMachine+"=1")
 	cmd.Stderr = os.Stderr
-	clustertest.NoErr(m.t, cmd.Start())
+	require.NoError(m.t, cmd.Start())
 	m.running[name] = cmd
 	m.t.Cleanup(func() { m.kill(name) })
 }
@@ -264,8 +265,8 @@ func TestEventInTwoClusters(t *testing.T) {
 	m := startAll(t)
 	ctx := clustertest.Context(t)
 	a, err := open(m.layout, "a1", t.TempDir())
-	clustertest.NoErr(t, err)
-	defer func() { clustertest.NoErr(t, a.close()) }()
+	require.NoError(t, err)
+	defer func() { require.NoError(t, a.close()) }()
 	e := event{newKey(), []byte(`"v"`)}
 	for _, c := range a.clusters {
 		for range 2 { // the second time, the event already exists
@@ -274,7 +275,7 @@ func TestEventInTwoClusters(t *testing.T) {
 	}
 	var keys [][]byte
 	for found, err := range a.events(ctx, time.Now().Add(-time.Hour), time.Now()) {
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		keys = append(keys, found.key)
 	}
 	if len(keys) != 1 || !bytes.Equal(keys[0], e.key) {
@@ -304,8 +305,8 @@ func TestMachineIsReplaced(t *testing.T) {
 	m := startAll(t)
 	ctx := clustertest.Context(t)
 	a, err := open(m.layout, "a1", t.TempDir())
-	clustertest.NoErr(t, err)
-	defer func() { clustertest.NoErr(t, a.close()) }()
+	require.NoError(t, err)
+	defer func() { require.NoError(t, a.close()) }()
 	written := map[string]string{}
 	put := func(c *cluster, value string) {
 		e := event{newKey(), []byte(value)}
@@ -360,8 +361,8 @@ func TestMoreMachines(t *testing.T) {
 		m.start(name)
 	}
 	a, err := open(m.layout, "c3", t.TempDir())
-	clustertest.NoErr(t, err)
-	defer func() { clustertest.NoErr(t, a.close()) }()
+	require.NoError(t, err)
+	defer func() { require.NoError(t, a.close()) }()
 	i := slices.IndexFunc(a.clusters, func(c *cluster) bool { return c.name == "centre" })
 	e := event{newKey(), []byte(`"new"`)}
 	clustertest.Until(t, "the new cluster takes events", func() bool { return a.clusters[i].put(clustertest.Context(t), e, skiff.CommitAll) == nil })

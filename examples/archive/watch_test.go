@@ -6,6 +6,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The watches of some clusters can update cursors while other watches are starting. The race
@@ -21,7 +22,7 @@ func TestWatchMovesCursors(t *testing.T) {
 		_, err := a.clusters[0].db.PutIfAbsent(t.Context(), newKey(), []byte(`"v"`))
 		return err
 	}
-	clustertest.NoErr(t, put())
+	require.NoError(t, put())
 	cursors, seen, enough := map[string]skiff.Cursor{}, 0, errors.New("enough")
 	err := a.watch(t.Context(), cursors, func(event) error {
 		if seen++; seen == 2 {

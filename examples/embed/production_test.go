@@ -25,6 +25,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -145,10 +146,10 @@ func restartOneByOne(t *testing.T, all []*process) {
 // After SIGTERM, a request in flight succeeds, and a watch is closed without delaying the exit.
 func drain(t *testing.T, p *process) {
 	watch, err := client.Get("http://" + p.http + "/watch?prefix=none")
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	defer watch.Body.Close()
 	conn, err := net.Dial("tcp", p.http)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	defer conn.Close()
 	responses := bufio.NewReader(conn)
 	send := func(text string, want int) {
@@ -169,12 +170,12 @@ func drain(t *testing.T, p *process) {
 // stopped before the call.
 func damage(t *testing.T, p *process) {
 	tables, err := filepath.Glob(filepath.Join(p.dir, "state", "*", "*.ldb"))
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	var path string
 	var largest []byte
 	for _, table := range tables {
 		content, err := os.ReadFile(table)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if len(content) > len(largest) {
 			path, largest = table, content
 		}
@@ -183,7 +184,7 @@ func damage(t *testing.T, p *process) {
 		t.Fatalf("none of %q has the accounts", tables)
 	}
 	largest[len(largest)/2] ^= 0xff
-	clustertest.NoErr(t, os.WriteFile(path, largest, 0o600))
+	require.NoError(t, os.WriteFile(path, largest, 0o600))
 
 	p.start()
 	clustertest.Until(t, "the damaged process exits", func() bool {
@@ -211,7 +212,7 @@ type process struct {
 
 func newProcesses(t *testing.T) (all []*process) {
 	ports, err := freeport.Find(6)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	address := func(i int) string { return fmt.Sprint("127.0.0.1:", ports[i]) }
 	ca := clustertest.NewAuthority(t)
 	tls := ca.Files(ca.Member([]string{"127.0.0.1"}, 365*24*time.Hour))
@@ -222,7 +223,7 @@ func newProcesses(t *testing.T) (all []*process) {
 			"-tls-ca", tls.CAFile, "-tls-cert", tls.CertFile, "-tls-key", tls.KeyFile, "-timeout=1m",
 		}
 		p.log, err = os.Create(filepath.Join(t.TempDir(), "log"))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		t.Cleanup(func() {
 			if p.exited != nil {
 				<-p.exited // t.Context has killed it
@@ -242,7 +243,7 @@ func (p *process) start(flags ...string) {
 	p.t.Helper()
 	cmd, exited := exec.CommandContext(p.t.Context(), os.Args[0], slices.Concat(p.args, flags)...), make(chan struct{})
 	cmd.Env, cmd.Stderr = append(os.Environ(), "EMBED_PROCESS=1"), p.log
-	clustertest.NoErr(p.t, cmd.Start())
+	require.NoError(p.t, cmd.Start())
 	p.cmd, p.exited = cmd, exited
 	go func() {
 		defer close(exited)
@@ -265,7 +266,7 @@ func (p *process) hasExited() bool {
 
 func (p *process) signal(s syscall.Signal) {
 	p.t.Helper()
-	clustertest.NoErr(p.t, p.cmd.Process.Signal(s))
+	require.NoError(p.t, p.cmd.Process.Signal(s))
 }
 
 func (p *process) stop() {

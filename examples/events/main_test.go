@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestMain(m *testing.M) { clustertest.Main(m) }
@@ -17,7 +18,7 @@ func TestDashboardKnowsWhatIsMissing(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		var out strings.Builder
-		clustertest.NoErr(t, run(t.Context(), &out, c.Node(0), t.TempDir(), time.Minute))
+		require.NoError(t, run(t.Context(), &out, c.Node(0), t.TempDir(), time.Minute))
 		// If all sensors have the same watermark, the dashboard may name any of them.
 		const want = `3 measurements, complete up to 00:01:00
 6 measurements, complete up to 00:02:00

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestMain(m *testing.M) { clustertest.Main(m) }
@@ -27,7 +28,7 @@ func TestNameIsTakenAgain(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		var out strings.Builder
 		dir := t.TempDir()
-		clustertest.NoErr(t, run(clustertest.Context(t), &out, dir, ports, skiff.NetworkOptions{Transport: memnet.New().Host("all")}))
+		require.NoError(t, run(clustertest.Context(t), &out, dir, ports, skiff.NetworkOptions{Transport: memnet.New().Host("all")}))
 		const want = `acme has ordered a lamp for acme
 globex has ordered a lamp for globex
 a process is down, acme leaves, and a new customer takes the name
@@ -48,7 +49,7 @@ globex has ordered a lamp for globex
 func databases(t *testing.T, dir string) (names []string) {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	for _, e := range entries {
 		names = append(names, e.Name())
 	}
@@ -63,20 +64,20 @@ func TestDatabaseThatDoesNotStart(t *testing.T) {
 		ctx := clustertest.Context(t)
 		dir := t.TempDir()
 		obstacle := filepath.Join(dir, "acme.1")
-		clustertest.NoErr(t, os.WriteFile(obstacle, nil, 0o600))
+		require.NoError(t, os.WriteFile(obstacle, nil, 0o600))
 		p := begin(t, dir, skiff.NetworkOptions{})
 		for _, name := range []string{"acme", "globex"} {
-			clustertest.NoErr(t, p.add(ctx, name))
+			require.NoError(t, p.add(ctx, name))
 		}
 		db, err := p.database(ctx, "globex")
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		clustertest.MustPut(t, db, "k", "v")
 		if _, started := p.nodes.Load("acme.1"); started {
 			t.Error("acme's database runs in a file")
 		}
-		clustertest.NoErr(t, os.Remove(obstacle))
+		require.NoError(t, os.Remove(obstacle))
 		db, err = p.database(ctx, "acme")
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		clustertest.MustPut(t, db, "k", "v")
 	})
 }
@@ -87,11 +88,11 @@ func TestLostDisks(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		dir, o := t.TempDir(), skiff.NetworkOptions{Transport: memnet.New().Host("all")}
-		clustertest.NoErr(t, run(clustertest.Context(t), io.Discard, dir, ports, o))
+		require.NoError(t, run(clustertest.Context(t), io.Discard, dir, ports, o))
 		for i := range 2 {
 			p, err := start(ports[i], ports, filepath.Join(dir, "new", fmt.Sprint(i)), o)
-			clustertest.NoErr(t, err)
-			t.Cleanup(func() { clustertest.NoErr(t, p.stop()) })
+			require.NoError(t, err)
+			t.Cleanup(func() { require.NoError(t, p.stop()) })
 			if i == 1 {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
@@ -111,12 +112,12 @@ func TestNewDatabaseEnforcesPermissions(t *testing.T) {
 		a := clustertest.NewAuthority(t)
 		transport := memnet.New().Host("all")
 		p := begin(t, t.TempDir(), skiff.NetworkOptions{Transport: transport, TLS: a.MemberTLS("/ip4/10.0.0.1/tcp/1")})
-		clustertest.NoErr(t, p.add(ctx, "acme"))
+		require.NoError(t, p.add(ctx, "acme"))
 		db, err := p.database(ctx, "acme")
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		clustertest.MustPut(t, db, "k", "v")
 		client, err := skiff.Dial(ctx, []string{ports[0] + "/acme.1"}, skiff.DialOptions{Transport: transport, TLS: a.ClientTLS()})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer client.Close()
 		clustertest.Until(t, "the client is denied", func() bool {
 			_, err := client.Get([]byte("k"), nil)
@@ -159,7 +160,7 @@ func begin(t *testing.T, dir string, o skiff.NetworkOptions) *process {
 		o.Transport = memnet.New().Host("all")
 	}
 	p, err := start(ports[0], ports[:1], dir, o)
-	clustertest.NoErr(t, err)
-	t.Cleanup(func() { clustertest.NoErr(t, p.stop()) })
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, p.stop()) })
 	return p
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A member queries each leader once. It neither follows nor elects a leader that lacks the member's
@@ -20,7 +21,7 @@ func TestMemberFollowsNoIncompleteLeader(t *testing.T) {
 		w := newQuestioned(t)
 		w.answer("incomplete", errors.New("lacks entry 7"))
 		for term := uint64(2); term < 8; term += 2 {
-			noError(t, w.request("complete", term))
+			require.NoError(t, w.request("complete", term))
 			for range 2 { // it asks again
 				if err := w.request("incomplete", term+1); !errors.Is(err, errIncomplete) {
 					t.Fatalf("it follows a leader that lacks entries: %v", err)
@@ -38,8 +39,8 @@ func TestMemberFollowsNoIncompleteLeader(t *testing.T) {
 		w.answer("incomplete", nil)
 		time.Sleep(w.timeout)
 		_ = w.vote("incomplete") // it asks again
-		noError(t, w.vote("incomplete"))
-		noError(t, w.request("incomplete", 9))
+		require.NoError(t, w.vote("incomplete"))
+		require.NoError(t, w.request("incomplete", 9))
 		if w.asked["complete"] != 3 {
 			t.Errorf("it has asked %v", w.asked)
 		}
@@ -52,7 +53,7 @@ func TestLeaderAnswersLate(t *testing.T) {
 		w := newQuestioned(t)
 		w.answer("late", ErrUnanswered)
 		for range 3 {
-			noError(t, w.request("late", 2))
+			require.NoError(t, w.request("late", 2))
 			time.Sleep(w.timeout)
 		}
 		w.answer("late", errors.New("lacks entry 7"))
@@ -74,7 +75,7 @@ func TestQueryOutlastsWait(t *testing.T) {
 		w.answer("slow", errors.New("lacks entry 7"))
 		w.delay = 3 * w.timeout
 		start := time.Now()
-		noError(t, w.request("slow", 2))
+		require.NoError(t, w.request("slow", 2))
 		if waited := time.Since(start); waited != w.timeout {
 			t.Errorf("its request waited for %v", waited)
 		}

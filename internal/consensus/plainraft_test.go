@@ -12,6 +12,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // plainRaft is a node of plain hashicorp/raft, without this package's workarounds. It is the voter
@@ -38,13 +40,13 @@ func startPlain(t *testing.T, s stores, p *peers) *plainRaft {
 	c.LocalID = "a"
 	c.Logger = hclog.NewNullLogger()
 	snapshots := raft.NewInmemSnapshotStore()
-	must(t, raft.BootstrapCluster(c, s.log, s.stable, snapshots, p, raft.Configuration{Servers: []raft.Server{
+	require.NoError(t, raft.BootstrapCluster(c, s.log, s.stable, snapshots, p, raft.Configuration{Servers: []raft.Server{
 		{ID: "a", Address: "a"}, {ID: "b", Address: "b"}, {ID: "c", Address: "c"},
 	}}))
 	fsm := new(appliedData)
 	r, err := raft.NewRaft(c, fsm, s.log, s.stable, snapshots, p)
-	must(t, err)
-	t.Cleanup(func() { must(t, r.Shutdown().Error()) })
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, r.Shutdown().Error()) })
 	return &plainRaft{r, p, s.log, fsm}
 }
 
@@ -54,13 +56,6 @@ func (r *plainRaft) leads() {
 		time.Sleep(time.Millisecond)
 	}
 	synctest.Wait()
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // peers is the transport of a plainRaft, and simulates all other members.
@@ -119,7 +114,7 @@ func ask[Response any](t *testing.T, p *peers, request any, data io.Reader) *Res
 		p.rpcs <- rpc
 	}
 	a := <-answers
-	must(t, a.Error)
+	require.NoError(t, a.Error)
 	return a.Response.(*Response)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // testNode is a node that permits everything, and counts how often it became the leader.
@@ -76,7 +77,7 @@ func inMemoryLog(t *testing.T, store raft.LogStore) *raftlog.Log {
 	log, err := raftlog.Open(func() (*raftlog.Stores, error) {
 		return &raftlog.Stores{Log: store, Stable: raft.NewInmemStore(), InMemory: true, Close: func() error { return nil }}, nil
 	}, raftlog.Config{Retention: raftlog.Retention{Entries: 1}})
-	noError(t, err)
+	require.NoError(t, err)
 	return log
 }
 
@@ -91,16 +92,16 @@ func startAlone(t *testing.T) (*Raft, *testNode) {
 		LeaderLease: time.Second / 2, RetryWait: time.Second, MaxAppendEntries: 64,
 		SnapshotInterval: time.Hour, SnapshotThreshold: 1 << 20, Logger: slog.New(slog.DiscardHandler),
 	})
-	noError(t, r.Start(Stores{
+	require.NoError(t, r.Start(Stores{
 		Network: network, Log: inMemoryLog(t, raft.NewInmemStore()), State: new(lastEntry), Snapshots: raft.NewInmemSnapshotStore(),
 	}))
 	t.Cleanup(func() {
 		cancel()
-		noError(t, r.Shutdown())
+		require.NoError(t, r.Shutdown())
 		close(network.closed)
-		noError(t, r.Transport.Close())
+		require.NoError(t, r.Transport.Close())
 	})
-	noError(t, r.Bootstrap(ctx, []string{"a"}))
+	require.NoError(t, r.Bootstrap(ctx, []string{"a"}))
 	for _, err := r.Term(); err != nil; _, err = r.Term() {
 		time.Sleep(time.Second)
 	}
@@ -111,7 +112,7 @@ func TestSingleMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, _ := startAlone(t)
 		answer, err := r.Propose(t.Context(), raft.Log{Data: []byte("written")})
-		noError(t, err)
+		require.NoError(t, err)
 		if data, ok := answer.([]byte); !ok || string(data) != "written" {
 			t.Errorf("the state machine's answer is %v", answer)
 		}
@@ -137,7 +138,7 @@ func TestProposalContinuesWithoutCaller(t *testing.T) {
 		if not := new(NotProposedError); !errors.Is(err, raft.ErrNotLeader) || errors.As(err, &not) {
 			t.Errorf("the proposal: %v", err)
 		}
-		noError(t, r.Barrier(t.Context()))
+		require.NoError(t, r.Barrier(t.Context()))
 	})
 }
 
@@ -155,8 +156,8 @@ func TestCallsBeforeStart(t *testing.T) {
 	if _, err := r.Propose(t.Context(), raft.Log{}); !errors.As(err, &not) || !errors.Is(err, ErrNotLeading) {
 		t.Errorf("a proposal: %v", err)
 	}
-	noError(t, r.Shutdown())
-	noError(t, r.Transport.Close())
+	require.NoError(t, r.Shutdown())
+	require.NoError(t, r.Transport.Close())
 }
 
 // raft may report an election twice, but the node becomes the leader once per term.

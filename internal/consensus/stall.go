@@ -30,7 +30,7 @@ func maxStall(heartbeatTimeout, longest time.Duration) time.Duration {
 
 // stalled returns an error while this member cannot write to its log or its state.
 func (r *Raft) stalled() error {
-	if now, longest := r.stores.Log.Writing(); now > maxStall(r.config.HeartbeatTimeout, longest) {
+	if now, longest := r.stores.Log.WriteTimes(); now > maxStall(r.config.HeartbeatTimeout, longest) {
 		return fmt.Errorf("a write to the log has not completed after %v", now.Round(time.Millisecond))
 	}
 	if now, longest := r.applying.Times(); now > maxStall(r.config.HeartbeatTimeout, longest) {
@@ -86,7 +86,7 @@ const (
 
 // Hung returns an error while a write to the log or the state has taken longer than hungAfter.
 func (r *Raft) Hung() error {
-	log, _ := r.stores.Log.Writing()
+	log, _ := r.stores.Log.WriteTimes()
 	state, _ := r.applying.Times()
 	if max(log, state) < hungAfter {
 		return nil

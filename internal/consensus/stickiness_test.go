@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Leases rely on this: after a node has accepted a request of a leader, it votes for no other
@@ -33,17 +35,17 @@ func TestStickiness(t *testing.T) {
 			t.Error("it waits for a leader from which it has received nothing")
 		}
 		l.releasePromise()
-		noError(t, leader(2))
+		require.NoError(t, leader(2))
 		time.Sleep(l.timeout - 1)
 		if l.expired() || leaves(3) {
 			t.Error("it leaves before the timeout")
 		}
-		noError(t, leader(2)) // it has promised nothing
+		require.NoError(t, leader(2)) // it has promised nothing
 		time.Sleep(l.timeout)
 		if !l.expired() {
 			t.Error("its stickiness has no end")
 		}
-		noError(t, leader(2)) // expired makes no promise
+		require.NoError(t, leader(2)) // expired makes no promise
 		for name, vote := range map[string]func() (bool, bool){
 			"the leader itself":        func() (bool, bool) { return l.consider("leader", 3, false) },
 			"the target of a transfer": func() (bool, bool) { return l.consider("other", 3, true) },
@@ -67,7 +69,7 @@ func TestStickiness(t *testing.T) {
 			t.Error("the reply to one vote request released the promise for a second request")
 		}
 		l.releasePromise()
-		noError(t, leader(3)) // which raft refuses
+		require.NoError(t, leader(3)) // which raft refuses
 	})
 }
 
@@ -88,7 +90,7 @@ func newFollower(t *testing.T) *Transport {
 	tr := newTransport(TransportConfig{Self: "self", Member: follower{}, HeartbeatTimeout: time.Second})
 	tr.NetworkTransport = raft.NewNetworkTransport(deadStream{make(chan struct{})}, 1, time.Second, io.Discard)
 	t.Cleanup(func() {
-		noError(t, tr.NetworkTransport.Close())
+		require.NoError(t, tr.NetworkTransport.Close())
 		tr.cancel()
 		tr.wg.Wait()
 	})
@@ -143,20 +145,20 @@ func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 			}
 		}
 		check("before a request of a leader", false)
-		noError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("leader"), Term: 2}))
+		require.NoError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("leader"), Term: 2}))
 		check("after that", true)
 		time.Sleep(tr.stickiness.timeout - 1)
 		check("soon after that", true)
 		time.Sleep(1 * time.Nanosecond)
 		check("after a HeartbeatTimeout", false)
-		noError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("old"), Term: 1}))
+		require.NoError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("old"), Term: 1}))
 		check("after a request of a replaced leader", false)
-		noError(t, tr.stickiness.recordLeader("old", 1)) // it arrived before the new leader's first request
+		require.NoError(t, tr.stickiness.recordLeader("old", 1)) // it arrived before the new leader's first request
 		if leader, term := tr.LatestLeader(); leader != "leader" || term != 2 {
 			t.Errorf("the latest leader is %s, of term %d", leader, term)
 		}
 		time.Sleep(tr.stickiness.timeout)
-		noError(t, tr.recordRequest(&raft.InstallSnapshotRequest{RPCHeader: headerFrom("leader"), Term: 2}))
+		require.NoError(t, tr.recordRequest(&raft.InstallSnapshotRequest{RPCHeader: headerFrom("leader"), Term: 2}))
 		check("after a snapshot transfer", true)
 	})
 }
@@ -165,7 +167,7 @@ func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 func TestLeadershipTransferFlagIsForOneTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newFollower(t)
-		noError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("leader"), Term: 2}))
+		require.NoError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("leader"), Term: 2}))
 		tr.transferTerm.Store(2)
 		if tr.suppressesVote(&raft.RequestVoteRequest{Term: 3, LeadershipTransfer: true}) {
 			t.Error("it cannot take over")

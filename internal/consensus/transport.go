@@ -46,9 +46,9 @@ type Log interface {
 	StartRaft(start func(raft.LogStore, raft.StableStore) error) error
 	// ForState reports whether raft passes the entry at index to the state machine.
 	ForState(index uint64) (bool, error)
-	// Writing returns the elapsed time of the write in progress, or 0, and the duration of the
+	// WriteTimes returns the elapsed time of the write in progress, or 0, and the duration of the
 	// longest completed write. Both exclude an allowance for the size of the write.
-	Writing() (now, longest time.Duration)
+	WriteTimes() (now, longest time.Duration)
 	// WriteLatency returns the duration of the last write of entries.
 	WriteLatency() time.Duration
 	// SnapshotDue returns a channel that is signaled when the log has grown large enough to need a

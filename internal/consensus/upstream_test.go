@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The tests in this file and in upstreamhangs_test.go use only hashicorp/raft. Each test is a
@@ -32,7 +33,7 @@ func TestWorkaroundsAreDocumented(t *testing.T) {
 	var source []byte
 	for _, file := range []string{"upstream_test.go", "upstreamhangs_test.go"} {
 		part, err := os.ReadFile(file)
-		must(t, err)
+		require.NoError(t, err)
 		source = append(source, part...)
 	}
 	named := regexp.MustCompile(`(?:fixed|dies)\(t, "([^ "]+)(?: \((?:\w+\.)?(\w+)\))?"`).FindAllSubmatch(source, -1)
@@ -61,7 +62,7 @@ func TestUpstreamDeposedLeaderWritesInTheNextTerm(t *testing.T) {
 		r.Apply([]byte("x"), 0)
 		synctest.Wait()
 		var last raft.Log
-		must(t, r.log.GetLog(r.LastIndex(), &last))
+		require.NoError(t, r.log.GetLog(r.LastIndex(), &last))
 		if last.Term != next || string(last.Data) != "x" {
 			fixed(t, "receive.go (SetHeartbeatHandler)")
 		}
@@ -136,8 +137,8 @@ func TestUpstreamDeposedLeaderSendsAMixedLog(t *testing.T) {
 		s.log = log
 		r := startPlain(t, s, peers)
 		r.leads()
-		must(t, r.Apply([]byte("x"), 0).Error())
-		must(t, r.Apply([]byte("y"), 0).Error())
+		require.NoError(t, r.Apply([]byte("x"), 0).Error())
+		require.NoError(t, r.Apply([]byte("y"), 0).Error())
 		x := r.LastIndex() - 1
 		term := r.CurrentTerm()
 		time.Sleep(time.Minute) // until raft tries to send both entries to b in one request

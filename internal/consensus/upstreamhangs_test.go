@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Reproductions of raft hanging, panicking or failing to elect a leader. See upstream_test.go.
@@ -54,7 +56,7 @@ func TestUpstreamFollowerGetsNothingAfterARefusal(t *testing.T) {
 		follower := newRefusing()
 		peers.pipeline = follower.pipeline
 		r := startPlain(t, s, peers)
-		t.Cleanup(func() { must(t, follower.end()) }) // before Shutdown, which would not return
+		t.Cleanup(func() { require.NoError(t, follower.end()) }) // before Shutdown, which would not return
 		r.leads()
 		slowly := func(uint64) { time.Sleep(time.Millisecond) } // so that more entries queue up
 		log.afterGet.Store(&slowly)
@@ -158,7 +160,7 @@ func TestUpstreamNoWritesAfterATransfer(t *testing.T) {
 		}))
 		r.leads()
 		hangs.Store(true)
-		must(t, r.Apply([]byte("x"), 0).Error())
+		require.NoError(t, r.Apply([]byte("x"), 0).Error())
 		for range 2 {
 			if r.LeadershipTransferToServer("b", "b").Error() == nil {
 				t.Fatal("transferred")
@@ -440,7 +442,7 @@ func TestUpstreamFollowerWaitsAfterItsReturn(t *testing.T) {
 		}))
 		r.leads()
 		away.Store(true)
-		must(t, r.Apply([]byte("x"), 0).Error())
+		require.NoError(t, r.Apply([]byte("x"), 0).Error())
 		time.Sleep(time.Minute)
 		<-tried
 		back.Store(true)
@@ -545,7 +547,7 @@ func TestUpstreamPanics(t *testing.T) {
 // A crash between the two writes of BootstrapCluster leaves a node that can never be bootstrapped.
 func TestUpstreamBootstrapAfterACrash(t *testing.T) {
 	s := raft.NewInmemStore()
-	must(t, s.SetUint64([]byte("CurrentTerm"), 1)) // the first write
+	require.NoError(t, s.SetUint64([]byte("CurrentTerm"), 1)) // the first write
 	c := raft.DefaultConfig()
 	c.LocalID = "a"
 	err := raft.BootstrapCluster(c, s, s, raft.NewInmemSnapshotStore(), newPeers(silent), raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}})
@@ -557,7 +559,7 @@ func TestUpstreamBootstrapAfterACrash(t *testing.T) {
 // InmemStore claims to have entries after a removal from an empty log.
 func TestUpstreamInmemStoreAfterARemoval(t *testing.T) {
 	s := raft.NewInmemStore()
-	must(t, s.DeleteRange(0, 5))
+	require.NoError(t, s.DeleteRange(0, 5))
 	if last, _ := s.LastIndex(); last == 0 {
 		fixed(t, "internal/storage/raftlog/base.go (basedLog.DeleteRange)")
 	}
@@ -571,7 +573,7 @@ func (fullLog) StoreLogs([]*raft.Log) error { return errSick }
 // LogCache converts errors to text, so a full disk cannot be distinguished from a damaged one.
 func TestUpstreamLogCacheHidesErrors(t *testing.T) {
 	cache, err := raft.NewLogCache(1, fullLog{})
-	must(t, err)
+	require.NoError(t, err)
 	if errors.Is(cache.StoreLogs(entries(1, 1, "x")), errSick) {
 		fixed(t, "internal/storage/raftlog/cache.go (cachedLog)")
 	}

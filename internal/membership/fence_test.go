@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // An admission takes effect once it is in the log, and lasts until another leader overwrites the
@@ -25,22 +26,22 @@ func TestFenceObservesLog(t *testing.T) {
 			t.Errorf("%s: entry %d counts, want %d", address, got.Index, index)
 		}
 	}
-	noError(t, l.StoreLogs([]*raft.Log{{Index: 1, Term: 1, Data: command.EncodeRegister(command.Proof{})}, admission(2, 1, a, 1)}))
-	noError(t, l.StoreLog(admission(3, 1, b, 1)))
-	noError(t, l.StoreLog(admission(4, 2, a, 2)))
+	require.NoError(t, l.StoreLogs([]*raft.Log{{Index: 1, Term: 1, Data: command.EncodeRegister(command.Proof{})}, admission(2, 1, a, 1)}))
+	require.NoError(t, l.StoreLog(admission(3, 1, b, 1)))
+	require.NoError(t, l.StoreLog(admission(4, 2, a, 2)))
 	wantLatest(a, 4)
 	wantLatest(b, 3)
 	if cuts != 3 {
 		t.Errorf("connections were cut %d times, want 3", cuts)
 	}
-	noError(t, l.DeleteRange(4, 4)) // truncated by another leader
+	require.NoError(t, l.DeleteRange(4, 4)) // truncated by another leader
 	wantLatest(a, 2)
-	noError(t, l.DeleteRange(1, 2)) // compacted: the admission has been applied
+	require.NoError(t, l.DeleteRange(1, 2)) // compacted: the admission has been applied
 	wantLatest(a, 0)
 	wantLatest(b, 3)
 
 	again := NewFence(func() {})
-	noError(t, logOver(t, store, raftlog.Config{Observer: again}).Replay(2))
+	require.NoError(t, logOver(t, store, raftlog.Config{Observer: again}).Replay(2))
 	if got, known := again.latest(b); !known || got.Index != 3 || got.Term != 1 {
 		t.Errorf("read from the log: %+v, %v", got, known)
 	}
@@ -52,13 +53,6 @@ func logOver(t *testing.T, store *raft.InmemStore, c raftlog.Config) *raftlog.Lo
 	l, err := raftlog.Open(func() (*raftlog.Stores, error) {
 		return &raftlog.Stores{Log: store, Stable: store, InMemory: true, Close: func() error { return nil }}, nil
 	}, c)
-	noError(t, err)
+	require.NoError(t, err)
 	return l
-}
-
-func noError(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // world fakes the dependencies of a Member: raft, network and disk. Its fields hold their canned
@@ -63,9 +64,9 @@ func newWorld(t *testing.T) *world {
 	w.log = logOver(t, raft.NewInmemStore(), raftlog.Config{})
 	var err error
 	w.state, err = storage.OpenMemory(nil)
-	noError(t, err)
+	require.NoError(t, err)
 	t.Cleanup(func() {
-		noError(t, errors.Join(w.log.Close(), w.state.Close()))
+		require.NoError(t, errors.Join(w.log.Close(), w.state.Close()))
 		time.Sleep(2 * time.Second) // a goleveldb goroutine exits late
 	})
 	return w
@@ -75,17 +76,17 @@ func newWorld(t *testing.T) *world {
 func (w *world) apply(index uint64) {
 	w.t.Helper()
 	var b storage.Batch
-	noError(w.t, b.SetApplied(storage.Position{Index: index, Term: 1}))
-	noError(w.t, w.state.Write(&b))
+	require.NoError(w.t, b.SetApplied(storage.Position{Index: index, Term: 1}))
+	require.NoError(w.t, w.state.Write(&b))
 }
 
 // hasLog creates a log whose last index is last.
 func (w *world) hasLog(last uint64) {
 	w.t.Helper()
 	for i := uint64(1); i <= last; i++ {
-		noError(w.t, w.log.StoreLog(&raft.Log{Index: i, Term: 1, Type: raft.LogNoop}))
+		require.NoError(w.t, w.log.StoreLog(&raft.Log{Index: i, Term: 1, Type: raft.LogNoop}))
 	}
-	noError(w.t, w.log.SetTerm(1))
+	require.NoError(w.t, w.log.SetTerm(1))
 	w.servers = serversOf(threeAddrs...)
 }
 
@@ -112,7 +113,7 @@ func (w *world) open(c Config) *Member {
 	c.Cluster, c.Directory, c.Log, c.Fence, c.State = &ClusterID{}, w, w.log, NewFence(func() {}), w
 	c.Raft, c.Network, c.Node, c.Logger = worldRaft{w}, worldNetwork{w}, w, slog.New(slog.DiscardHandler)
 	m, err := Open(c)
-	noError(w.t, err)
+	require.NoError(w.t, err)
 	return m
 }
 

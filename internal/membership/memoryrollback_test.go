@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A member whose memory was rolled back stops when a peer has recorded more progress for this
@@ -59,7 +60,7 @@ func TestProgressOfAnOldLeader(t *testing.T) {
 		m := w.open(Config{Peers: threeAddrs[1:]})
 		m.RollbackDetector.peers.recordStart(addrB, wire.Incarnation{1}, wire.Start{Number: 1})
 		for _, term := range []uint64{1, 2} {
-			noError(t, w.log.SetTerm(term))
+			require.NoError(t, w.log.SetTerm(term))
 			m.RollbackDetector.SaveProgress()
 			if got := m.RollbackDetector.peers.of(addrB); got.Term != 1 || got.Index != 3 {
 				t.Errorf("in term %d, the progress of the leader of term 1 is %+v", term, got)

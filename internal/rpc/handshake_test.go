@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // TestHandshakeDecision checks which connections are accepted.
@@ -59,10 +60,10 @@ func TestOtherVersionIsRefused(t *testing.T) {
 		network := memnet.New()
 		newPostOf(t, network, addrA, 0, &someNode{self: Self{ClusterID: wire.ClusterID{1}}}, nil)
 		c, err := network.Host("older").Dial(t.Context(), multiaddr.StringCast(addrA))
-		noError(t, err)
+		require.NoError(t, err)
 		defer c.Close()
 		_, err = c.Write([]byte("skiff\x01"))
-		noError(t, err)
+		require.NoError(t, err)
 		reply, err := wire.ReadPrefaceReply(c)
 		if err != nil || reply.Refused != wire.RefusedVersion || reply.ClusterID != (wire.ClusterID{1}) || !strings.Contains(reply.Message, "version") {
 			t.Errorf("%+v, %v", reply, err)
@@ -107,15 +108,15 @@ func TestCloseReplaced(t *testing.T) {
 		leader := newPostOf(t, network, addrA, 0, &someNode{replaced: func(string, Self) bool { return gone }}, echo)
 		newTestPeer(t, network, addrB, 0, echo)
 		c, err := leader.Dial(t.Context(), addrB, wire.KindRaft)
-		noError(t, err)
+		require.NoError(t, err)
 		defer c.Close()
-		noError(t, leader.call(t.Context(), addrB, nil))
+		require.NoError(t, leader.call(t.Context(), addrB, nil))
 		gone = true
 		leader.CloseReplaced()
 		if _, err := c.Read(make([]byte, 1)); err != io.EOF {
 			t.Errorf("the connection for raft: %v, want %v", err, io.EOF)
 		}
-		noError(t, leader.call(t.Context(), addrB, nil))
+		require.NoError(t, leader.call(t.Context(), addrB, nil))
 		if n := len(leader.seen.Dials(addrB)); n != 2 {
 			t.Errorf("%d dials: the connection for requests was closed too", n)
 		}

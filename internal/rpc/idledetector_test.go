@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/rpc/wire"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // slowNode simulates a node that replies to pings after a delay, and never to other requests. It
@@ -91,7 +92,7 @@ func TestNoPingDuringTraffic(t *testing.T) {
 		quiet := p.newIdleDetector(conn)
 		for range 100 {
 			_, err := conn.Call(t.Context(), methodAny, nil)
-			noError(t, err)
+			require.NoError(t, err)
 			time.Sleep(p.dialer.timeout / checksPerTimeout)
 			if !quiet.check() || !quiet.pinged.IsZero() {
 				t.Fatal("it has just answered")

@@ -13,16 +13,10 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-func noError(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 const (
 	addrA = "/ip4/10.0.0.1/tcp/9490"
@@ -73,10 +67,10 @@ func newPostOf(t *testing.T, network *memnet.Network, addr string, idle time.Dur
 	t.Helper()
 	p := &testPeer{}
 	parsed, err := address.Parse(addr)
-	noError(t, err)
+	require.NoError(t, err)
 	host := network.Host(addr)
 	l, err := host.Listen(t.Context(), parsed)
-	noError(t, err)
+	require.NoError(t, err)
 	p.Endpoint = New(Config{
 		Address: addr, Listener: l, Transport: p.seen.Around(host), Timeout: time.Second, Silence: 2 * idle, Node: n, Observe: p.record,
 		Services: Services{
@@ -88,7 +82,7 @@ func newPostOf(t *testing.T, network *memnet.Network, addr string, idle time.Dur
 	p.Serve()
 	p.pool = p.NewPool(idle)
 	t.Cleanup(func() {
-		noError(t, p.Close())
+		require.NoError(t, p.Close())
 		p.pool.Close()
 	})
 	return p

@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // An unreachable node is dialed about once a second, with jitter, however many calls are made. All
@@ -57,10 +58,10 @@ func TestIncomingConnectionClearsBackoff(t *testing.T) {
 		b := newTestPeer(t, net, addrB, 0, echo)
 		fail()
 		_, err := b.pool.Call(t.Context(), addrA, MethodPing, nil)
-		noError(t, err)
+		require.NoError(t, err)
 		synctest.Wait()
 		_, err = a.pool.Call(t.Context(), addrB, MethodPing, nil)
-		noError(t, err)
+		require.NoError(t, err)
 	})
 }
 
@@ -83,7 +84,7 @@ func TestConnectedAndDisconnected(t *testing.T) {
 		call := func(from, to *testPeer) {
 			t.Helper()
 			_, err := from.pool.Call(t.Context(), to.Address(), MethodPing, nil)
-			noError(t, err)
+			require.NoError(t, err)
 		}
 		for range 2 {
 			call(a, b)
@@ -111,8 +112,8 @@ func TestConnectedAndDisconnected(t *testing.T) {
 		}
 		for _, kind := range []wire.Kind{wire.KindClient, wire.KindRPC} {
 			c, err := stranger.dial(t.Context(), addrA, kind)
-			noError(t, err)
-			noError(t, c.Close())
+			require.NoError(t, err)
+			require.NoError(t, c.Close())
 		}
 		want()
 	})
@@ -131,7 +132,7 @@ func TestConnectionWithLongRequestIsNotIdle(t *testing.T) {
 			return payload, nil
 		})
 		err := a.call(t.Context(), addrB, nil)
-		noError(t, err)
+		require.NoError(t, err)
 		if n := len(a.seen.Dials(addrB)); n != 1 {
 			t.Errorf("%d dials", n)
 		}
@@ -183,7 +184,7 @@ func TestRetiredConnectionAcceptsNoRequests(t *testing.T) {
 		a := newTestPeer(t, net, addrA, 0, nil)
 		newTestPeer(t, net, addrB, 0, echo)
 		conn, err := a.pool.Conn(t.Context(), addrB)
-		noError(t, err)
+		require.NoError(t, err)
 		if _, retired := conn.retire(0); !retired {
 			t.Fatal("it is in use")
 		}
@@ -191,7 +192,7 @@ func TestRetiredConnectionAcceptsNoRequests(t *testing.T) {
 			t.Errorf("%v, want ErrNotSent", err)
 		}
 		err = a.call(t.Context(), addrB, nil)
-		noError(t, err)
+		require.NoError(t, err)
 	})
 }
 
@@ -202,7 +203,7 @@ func TestUnsentRequestIsRetried(t *testing.T) {
 		a := newTestPeer(t, net, addrA, 0, nil)
 		newTestPeer(t, net, addrB, 0, echo)
 		err := a.call(t.Context(), addrB, nil)
-		noError(t, err)
+		require.NoError(t, err)
 		net.Cut(addrA, addrB)
 		var wg sync.WaitGroup
 		defer wg.Wait()

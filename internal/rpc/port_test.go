@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // shared starts a Port at addrA with one node per group. Each node replies to requests with its
@@ -20,7 +21,7 @@ func shared(t *testing.T, network *memnet.Network, groups ...string) map[string]
 	t.Helper()
 	host := network.Host(addrA)
 	l, err := host.Listen(t.Context(), multiaddr.StringCast(addrA))
-	noError(t, err)
+	require.NoError(t, err)
 	port := NewPort(PortConfig{Address: addrA, Listener: l, Timeout: time.Second, Shared: true})
 	port.Serve()
 	nodes := map[string]*Endpoint{}
@@ -38,9 +39,9 @@ func shared(t *testing.T, network *memnet.Network, groups ...string) map[string]
 	}
 	t.Cleanup(func() {
 		for _, e := range nodes {
-			noError(t, e.Close())
+			require.NoError(t, e.Close())
 		}
-		noError(t, port.Close())
+		require.NoError(t, port.Close())
 	})
 	return nodes
 }
@@ -66,14 +67,14 @@ func TestPortPassesConnectionsToGroups(t *testing.T) {
 			return err
 		}
 		for _, to := range []string{addrA, addrA + "/http-path/a", addrA + "/http-path/b"} {
-			noError(t, call(to))
+			require.NoError(t, call(to))
 		}
 		for group, e := range nodes {
 			if open, _ := e.Clients(); open != 1 {
 				t.Errorf("group %q has %d clients", group, open)
 			}
 		}
-		noError(t, nodes["a"].Close())
+		require.NoError(t, nodes["a"].Close())
 		synctest.Wait()
 		if err := call(addrA + "/http-path/a"); !errors.Is(err, errs.ErrUnreachable) || NotListening(err) {
 			t.Errorf("after it was closed: %v", err)
@@ -83,7 +84,7 @@ func TestPortPassesConnectionsToGroups(t *testing.T) {
 		if err := call(addrA + "/http-path/a"); !errors.Is(err, errs.ErrUnreachable) || !NotListening(err) {
 			t.Errorf("while it starts: %v", err)
 		}
-		noError(t, call(addrA+"/http-path/b"))
+		require.NoError(t, call(addrA+"/http-path/b"))
 		if open, _ := nodes["b"].Clients(); open != 1 {
 			t.Errorf("b has %d clients", open)
 		}
@@ -123,11 +124,11 @@ func TestPortWithHangingNode(t *testing.T) {
 		var refused int
 		for range cap(nodes["a"].port.handshakes) {
 			c, err := network.Host("peer").Dial(t.Context(), multiaddr.StringCast(addrA))
-			noError(t, err)
+			require.NoError(t, err)
 			defer c.Close()
-			noError(t, wire.WritePreface(c, wire.Preface{Kind: wire.KindRPC, From: addrB, To: nodes["a"].Address()}))
+			require.NoError(t, wire.WritePreface(c, wire.Preface{Kind: wire.KindRPC, From: addrB, To: nodes["a"].Address()}))
 			reply, err := wire.ReadPrefaceReply(c)
-			noError(t, err)
+			require.NoError(t, err)
 			if reply.Refused == wire.RefusedYet {
 				refused++
 			}
@@ -136,7 +137,7 @@ func TestPortWithHangingNode(t *testing.T) {
 			t.Error("no connection was refused")
 		}
 		_, err := newClient(t, network).Call(t.Context(), nodes["b"].Address(), methodAny, nil)
-		noError(t, err)
+		require.NoError(t, err)
 	})
 }
 
@@ -146,7 +147,7 @@ func TestVersionsWithoutGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
 		l, err := network.Host(addrB).Listen(t.Context(), multiaddr.StringCast(addrB))
-		noError(t, err)
+		require.NoError(t, err)
 		defer l.Close()
 		go func() {
 			for {
@@ -165,13 +166,13 @@ func TestVersionsWithoutGroups(t *testing.T) {
 			t.Errorf("a client of a group: %v", err)
 		}
 		_, err = client.Conn(t.Context(), addrB)
-		noError(t, err)
+		require.NoError(t, err)
 
 		shared(t, network, "")
 		c, err := network.Host("older").Dial(t.Context(), multiaddr.StringCast(addrA))
-		noError(t, err)
+		require.NoError(t, err)
 		defer c.Close()
-		noError(t, wire.WritePreface(c, wire.Preface{Kind: wire.KindClient, To: addrA}))
+		require.NoError(t, wire.WritePreface(c, wire.Preface{Kind: wire.KindClient, To: addrA}))
 		if reply, err := wire.ReadPrefaceReply(c); err != nil || reply != (wire.PrefaceReply{}) {
 			t.Errorf("%+v, %v", reply, err)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -18,7 +19,7 @@ func TestCrashLeavesConsistentState(t *testing.T) {
 	testmode.OnlyFull(t)
 	path := filepath.Join(t.TempDir(), "state")
 	store, err := storage.OpenDir(path, nil)
-	noError(t, err)
+	require.NoError(t, err)
 	m := newMachine(t, store)
 	moments := map[uint64]string{0: describe(t, store)}
 	for _, batch := range [][]Entry{
@@ -31,28 +32,28 @@ func TestCrashLeavesConsistentState(t *testing.T) {
 		m.results(t, batch...)
 		moments[m.Applied()] = describe(t, store)
 	}
-	noError(t, store.Close())
+	require.NoError(t, store.Close())
 
 	journals, err := filepath.Glob(filepath.Join(path, "*.log"))
 	if err != nil || len(journals) != 1 {
 		t.Fatal(journals, err)
 	}
 	journal, err := os.ReadFile(journals[0])
-	noError(t, err)
+	require.NoError(t, err)
 	seen := map[uint64]bool{}
 	for size := len(journal); size >= 0; size -= 16 { // every record is longer than 16 bytes
 		left := filepath.Join(t.TempDir(), "state")
-		noError(t, os.CopyFS(left, os.DirFS(path)))
-		noError(t, os.WriteFile(filepath.Join(left, filepath.Base(journals[0])), journal[:size], 0o600))
+		require.NoError(t, os.CopyFS(left, os.DirFS(path)))
+		require.NoError(t, os.WriteFile(filepath.Join(left, filepath.Base(journals[0])), journal[:size], 0o600))
 		store, err := storage.OpenDir(left, nil)
-		noError(t, err)
+		require.NoError(t, err)
 		applied, err := store.Applied()
-		noError(t, err)
+		require.NoError(t, err)
 		if got, want := describe(t, store), moments[applied.Index]; got != want {
 			t.Errorf("%d bytes are left of %d: got\n%s, want\n%s", size, len(journal), got, want)
 		}
 		seen[applied.Index] = true
-		noError(t, store.Close())
+		require.NoError(t, store.Close())
 	}
 	if len(seen) != len(moments) {
 		t.Errorf("saw the moments %v of %d", seen, len(moments))
@@ -63,13 +64,13 @@ func TestCrashLeavesConsistentState(t *testing.T) {
 func describe(t *testing.T, s *storage.Store) string {
 	t.Helper()
 	applied, err := s.Applied()
-	noError(t, err)
+	require.NoError(t, err)
 	c, err := s.Configuration()
-	noError(t, err)
+	require.NoError(t, err)
 	id, err := s.ClusterID()
-	noError(t, err)
+	require.NoError(t, err)
 	text := fmt.Sprintf("applied %+v, configuration %+v, cluster %x, %q", applied, c, id, contents(t, s))
-	noError(t, s.Sessions(func(id uint64, data []byte) error {
+	require.NoError(t, s.Sessions(func(id uint64, data []byte) error {
 		text += fmt.Sprintf(", session %d: %x", id, data)
 		return nil
 	}))

@@ -9,13 +9,14 @@ import (
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Replaying the log without the skipped writes yields the state, also after a restart.
 func TestClearSkippedWrites(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store, err := storage.OpenMemory(nil)
-		noError(t, err)
+		require.NoError(t, err)
 		defer store.Close()
 		m := newMachine(t, store)
 		log := []Entry{registerEntry(1)}
@@ -54,9 +55,9 @@ func TestClearSkippedWrites(t *testing.T) {
 		state := map[string]string{}
 		for _, e := range log {
 			c, err := command.Decode(e.Data)
-			noError(t, err)
+			require.NoError(t, err)
 			known, err := m.ClearSkippedWrites(e.Index, c.Writes)
-			noError(t, err)
+			require.NoError(t, err)
 			if !known {
 				t.Fatal(e.Index, " is forgotten")
 			}
@@ -85,7 +86,7 @@ func TestOldSkippedWriteRecordsAreDeleted(t *testing.T) {
 	m := freshMachine(t)
 	failing := command.Write{Conditions: []command.Condition{{Kind: command.CondPresent, Key: []byte("\x01k")}}, Ops: []command.Op{putOp("\x01k", "v")}}
 	records := func() (indexes []uint64) {
-		noError(t, m.Store().EachNoEffect(0, func(index uint64) { indexes = append(indexes, index) }))
+		require.NoError(t, m.Store().EachNoEffect(0, func(index uint64) { indexes = append(indexes, index) }))
 		return indexes
 	}
 	m.results(t, registerEntry(1), writeEntry(2, 1, 1, 1, failing), writeEntry(3, 1, 2, 1, failing))
@@ -98,7 +99,7 @@ func TestOldSkippedWriteRecordsAreDeleted(t *testing.T) {
 	} {
 		m.results(t, registerEntry(test.index))
 		known, err := m.ClearSkippedWrites(2, []command.Write{failing})
-		noError(t, err)
+		require.NoError(t, err)
 		if got := records(); len(got) != test.left || known != test.known {
 			t.Errorf("at %d: records of %d, known %t", test.index, got, known)
 		}

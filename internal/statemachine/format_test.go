@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // At the same feature level, all versions of Skiff must compute the same state from the same log,
@@ -68,7 +69,7 @@ func TestGoldenStateOfSettings(t *testing.T) {
 		put(5, "v"), put(6, "w"),
 		entry(7, command.EncodeLevel(command.SupportedLevels[1])),
 	)
-	noError(t, m.Store().Mark(storage.Marker{Position: storage.Position{Index: 7, Term: 1}, Applied: 7}))
+	require.NoError(t, m.Store().Mark(storage.Marker{Position: storage.Position{Index: 7, Term: 1}, Applied: 7}))
 	wantState(t, m, `
 "\x00access" 81a5526f6c65739185a44e616d65a473686f70a45265616491c407016f726465722fa55772697465c0aa41646d696e6973746572c2a6546f6b656e73c0
 "\x00applied" 82a5496e646578cf0000000000000007a45465726dcf0000000000000001
@@ -86,11 +87,11 @@ func TestGoldenStateOfSettings(t *testing.T) {
 func wantState(t *testing.T, m *machine, want string) {
 	t.Helper()
 	v, err := m.Store().Snapshot()
-	noError(t, err)
+	require.NoError(t, err)
 	defer v.Release()
 	var got strings.Builder
 	_, err = v.ChecksumEach(context.Background(), func(key, value []byte) { fmt.Fprintf(&got, "%q %x\n", key, value) })
-	noError(t, err)
+	require.NoError(t, err)
 	if want = strings.TrimPrefix(want, "\n") + "\n"; got.String() != want {
 		t.Errorf("the state is\n%s\nwant\n%s", got.String(), want)
 	}

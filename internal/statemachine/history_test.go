@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // logOf returns a log whose entry i has the term terms[i-1].
@@ -76,7 +77,7 @@ func TestStateMachineFailsWhereItDiverges(t *testing.T) {
 			t.Errorf("%s: %v", test.name, err)
 		}
 		applied, err := m.Store().Applied()
-		noError(t, err)
+		require.NoError(t, err)
 		if want := (storage.Position{Index: 2, Term: 1}); test.fail && applied != want {
 			t.Errorf("%s: the state is at %v, want %v", test.name, applied, want)
 		}

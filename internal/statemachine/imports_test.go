@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The effect of an entry must not depend on a clock, the network or randomness, and the package
@@ -19,16 +21,16 @@ func TestImports(t *testing.T) {
 		"internal/statemachine/overlay", "internal/storage", "internal/storage/keyspace",
 	}
 	files, err := filepath.Glob("*.go")
-	noError(t, err)
+	require.NoError(t, err)
 	for _, name := range files {
 		if strings.HasSuffix(name, "_test.go") {
 			continue
 		}
 		f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ImportsOnly)
-		noError(t, err)
+		require.NoError(t, err)
 		for _, i := range f.Imports {
 			path, err := strconv.Unquote(i.Path.Value)
-			noError(t, err)
+			require.NoError(t, err)
 			switch {
 			case slices.Contains(allowed, path), strings.HasPrefix(path, "github.com/syndtr/goleveldb/"):
 			case slices.Contains(own, strings.TrimPrefix(path, "github.com/skiffdb/skiff/")):

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // testLevels are made-up feature levels, in which OpAppend needs level 2.
@@ -27,10 +28,10 @@ func machineAt(t *testing.T, level uint64) *machine {
 func machineWith(t *testing.T, levels ...command.Level) *machine {
 	t.Helper()
 	store, err := storage.OpenMemory(nil)
-	noError(t, err)
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = store.Close() }) // Close is idempotent
 	m, err := openMachine(store, levels)
-	noError(t, err)
+	require.NoError(t, err)
 	return m
 }
 
@@ -78,7 +79,7 @@ func TestFeatureLevel(t *testing.T) {
 				t.Errorf("%s: level %d, reported %v; want %d and %v", test.name, m.Level(), m.levels, test.want, test.reported)
 			}
 			again, err := openMachine(m.Store(), testLevels)
-			noError(t, err)
+			require.NoError(t, err)
 			if again.Level() != test.want || again.levels != nil {
 				t.Errorf("%s: after a restart level %d, reported %v; want %d", test.name, again.Level(), again.levels, test.want)
 			}
@@ -117,8 +118,8 @@ func TestOutdatedVersionRefusesState(t *testing.T) {
 func TestRestoredStateReportsFeatureLevel(t *testing.T) {
 	ahead, behind := machineAt(t, 3), machineAt(t, 3)
 	ahead.results(t, levelEntry(1, 3))
-	noError(t, behind.CheckSuccessor(ahead.Store()))
-	noError(t, behind.Replace(ahead.Store()))
+	require.NoError(t, behind.CheckSuccessor(ahead.Store()))
+	require.NoError(t, behind.Replace(ahead.Store()))
 	if behind.Level() != 3 || !slices.Equal(behind.levels, []uint64{3}) {
 		t.Errorf("level %d, reported %v", behind.Level(), behind.levels)
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -27,13 +28,6 @@ type tester interface {
 	Fatal(...any)
 	Fatalf(string, ...any)
 	Cleanup(func())
-}
-
-func noError(t tester, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // machine is a state machine that records the arguments of its callbacks.
@@ -48,7 +42,7 @@ type machine struct {
 func newMachine(t tester, store *storage.Store) *machine {
 	t.Helper()
 	m, err := openMachine(store, nil)
-	noError(t, err)
+	require.NoError(t, err)
 	return m
 }
 
@@ -81,7 +75,7 @@ func decodeMembers(data []byte) (members []Member, err error) {
 func freshMachine(t *testing.T) *machine {
 	t.Helper()
 	store, err := storage.OpenMemory(nil)
-	noError(t, err)
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = store.Close() }) // Close is idempotent
 	return newMachine(t, store)
 }
@@ -90,17 +84,17 @@ func freshMachine(t *testing.T) *machine {
 func (m *machine) results(t tester, logs ...Entry) []command.Result {
 	t.Helper()
 	results, err := m.Apply(logs)
-	noError(t, err)
+	require.NoError(t, err)
 	return results
 }
 
 func (m *machine) checksum(t tester) [sha256.Size]byte {
 	t.Helper()
 	v, err := m.Store().Snapshot()
-	noError(t, err)
+	require.NoError(t, err)
 	defer v.Release()
 	sum, err := v.Checksum(context.Background())
-	noError(t, err)
+	require.NoError(t, err)
 	return sum
 }
 
@@ -113,7 +107,7 @@ func contents(t tester, s *storage.Store) []string {
 	for it.Next() {
 		pairs = append(pairs, fmt.Sprintf("%s=%s@%d", it.Key(), it.Value(), it.Version()))
 	}
-	noError(t, it.Error())
+	require.NoError(t, it.Error())
 	return pairs
 }
 
@@ -213,7 +207,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 		logs, want, model := drawLog(t)
 		run := func(name string, batch *rapid.Generator[int], restart func(tester, *storage.Store) *storage.Store, changes ...func(*machine, *storage.Store) *machine) *machine {
 			empty, err := storage.OpenMemory(nil)
-			noError(t, err)
+			require.NoError(t, err)
 			t.Cleanup(func() { _ = empty.Close() })
 			store := empty
 			open := func(_ *machine, store *storage.Store) *machine { return newMachine(t, store) }
@@ -245,7 +239,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 			}
 			last := logs[len(logs)-1]
 			applied, err := store.Applied()
-			noError(t, err)
+			require.NoError(t, err)
 			if applied != (storage.Position{Index: last.Index, Term: last.Term}) || m.Applied() != last.Index {
 				t.Fatalf("%s: applied %v, waited for %d; the last entry is %d", name, applied, m.Applied(), last.Index)
 			}
@@ -256,7 +250,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 			if m == nil {
 				return newMachine(t, store)
 			}
-			noError(t, m.Replace(store))
+			require.NoError(t, m.Replace(store))
 			return m
 		}
 		forgetful := func(_ *machine, store *storage.Store) *machine {
@@ -273,7 +267,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 			"with a full cache": run("with a full cache", rapid.IntRange(1, 10), same, forgetful),
 		}
 		want1, err := one.Store().Configuration()
-		noError(t, err)
+		require.NoError(t, err)
 		for name, m := range others {
 			if m.checksum(t) != one.checksum(t) {
 				t.Fatalf("%s: another checksum than one by one", name)
@@ -285,7 +279,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 				t.Fatalf("%s: the time is %d, one by one %d", name, got, want)
 			}
 			c, err := m.Store().Configuration()
-			noError(t, err)
+			require.NoError(t, err)
 			if !reflect.DeepEqual(c, want1) {
 				t.Fatalf("%s: configuration %+v, one by one %+v", name, c, want1)
 			}
@@ -409,7 +403,7 @@ func TestLongestIdleSessionIsReplaced(t *testing.T) {
 			t.Errorf("batches of %d: %d sessions", size, m.sessions.Len())
 		}
 		stored := 0
-		noError(t, m.Store().Sessions(func(uint64, []byte) error { stored++; return nil }))
+		require.NoError(t, m.Store().Sessions(func(uint64, []byte) error { stored++; return nil }))
 		if stored != MaxSessions {
 			t.Errorf("batches of %d: %d sessions are stored", size, stored)
 		}
@@ -492,7 +486,7 @@ func TestRangeConditionReadsNoState(t *testing.T) {
 		writeEntry(2, 1, 1, 0, command.Write{Conditions: []command.Condition{unchanged(first, end, 0)}}), // starts the record of recent writes
 		writeEntry(3, 1, 2, 0, ops(putOp("job/1", ""))),
 		writeEntry(4, 1, 3, 0, ops(deleteOp("job/1"))))
-	noError(t, m.Store().Close())
+	require.NoError(t, m.Store().Close())
 	b := m.begin()
 	b.last.Index = 5
 	for since, want := range map[uint64]bool{4: true, 3: false} {
@@ -559,7 +553,7 @@ func TestOnlyFirstInitCounts(t *testing.T) {
 	m2 := newMachine(t, m.Store())
 	m2.results(t, entry(1, command.EncodeInit(id("a"))), entry(4, command.EncodeInit(id("d"))))
 	got, err := m.Store().ClusterID()
-	noError(t, err)
+	require.NoError(t, err)
 	if !bytes.Equal(got, id("a")) || !slices.Equal(m.clusters, []string{string(id("a"))}) || len(m2.clusters) > 0 {
 		t.Errorf("the id is %q; told %q, and after a restart %q", got, m.clusters, m2.clusters)
 	}
@@ -626,11 +620,11 @@ func TestStateAfterFailureIsUsable(t *testing.T) {
 
 func TestDamagedSessionIsCorruption(t *testing.T) {
 	store, err := storage.OpenMemory(nil)
-	noError(t, err)
+	require.NoError(t, err)
 	defer store.Close()
 	var b storage.Batch
 	b.SetSession(1, []byte{0xc1})
-	noError(t, store.Write(&b))
+	require.NoError(t, store.Write(&b))
 	if _, err := New(store, Config{}); !errors.Is(err, command.ErrMalformed) {
 		t.Errorf("got %v", err)
 	}
@@ -641,13 +635,13 @@ func TestReadsDuringRestore(t *testing.T) {
 	m := freshMachine(t)
 	old := m.Store()
 	next, err := storage.OpenMemory(nil)
-	noError(t, err)
+	require.NoError(t, err)
 	defer next.Close()
 	tries := 0
 	err = m.Read(func(s *storage.Store) error {
 		if tries++; tries == 1 {
-			noError(t, m.Replace(next))
-			noError(t, old.Retire())
+			require.NoError(t, m.Replace(next))
+			require.NoError(t, old.Retire())
 		}
 		_, err := s.SizeOf([]util.Range{{}})
 		return err
@@ -655,7 +649,7 @@ func TestReadsDuringRestore(t *testing.T) {
 	if err != nil || tries != 2 {
 		t.Errorf("%v after %d tries", err, tries)
 	}
-	noError(t, next.Close())
+	require.NoError(t, next.Close())
 	if err := m.Read(func(s *storage.Store) error { return s.CompactRange(util.Range{}) }); err != leveldb.ErrClosed {
 		t.Errorf("of a closed state: %v", err)
 	}

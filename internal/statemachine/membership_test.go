@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func admitEntry(index uint64, address string, incarnation byte) Entry {
@@ -128,11 +129,11 @@ func TestDamagedMembershipIsCorrupt(t *testing.T) {
 		"admission": func(b *storage.Batch) error { b.SetAdmitted("a", make([]byte, admissionLen-1)); return nil },
 	} {
 		store, err := storage.OpenMemory(nil)
-		noError(t, err)
+		require.NoError(t, err)
 		defer store.Close()
 		var b storage.Batch
-		noError(t, damage(&b))
-		noError(t, store.Write(&b))
+		require.NoError(t, damage(&b))
+		require.NoError(t, store.Write(&b))
 		_, err = New(store, Config{DecodeMembers: func([]byte) ([]Member, error) { return nil, undecodable }})
 		if !errors.Is(err, storage.ErrCorrupt) {
 			t.Errorf("%s: %v", name, err)

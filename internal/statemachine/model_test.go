@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/statemachine/conflict"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // stateModel is a reference model of the state machine. It applies entries to maps, one at a time.
@@ -75,7 +76,7 @@ func (m *stateModel) apply(t tester, l Entry) string {
 		return ""
 	}
 	c, err := command.Decode(l.Data)
-	noError(t, err)
+	require.NoError(t, err)
 	s := m.sessions[c.Session]
 	if s != nil && l.Index-s.last > SessionLife {
 		s = nil
@@ -315,17 +316,17 @@ func drawWrites(t *rapid.T, m *stateModel, index, seq uint64, key *rapid.Generat
 func install(t tester, store *storage.Store) *storage.Store {
 	t.Helper()
 	applied, err := store.Applied()
-	noError(t, err)
+	require.NoError(t, err)
 	members, err := store.Configuration()
-	noError(t, err)
+	require.NoError(t, err)
 	v, err := store.Snapshot()
-	noError(t, err)
+	require.NoError(t, err)
 	defer v.Release()
 	var stream bytes.Buffer
-	noError(t, v.Export(&stream, 1<<10))
+	require.NoError(t, v.Export(&stream, 1<<10))
 	other, err := storage.Import(storage.NewMemoryRoot(), "", nil, &stream,
 		storage.Marker{Position: applied, Applied: applied.Index, Configuration: members})
-	noError(t, err)
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = other.Close() })
 	return other
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -19,7 +20,7 @@ import (
 func TestPreviousValues(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store, err := storage.OpenMemory(nil)
-		noError(t, err)
+		require.NoError(t, err)
 		defer store.Close()
 		m := newMachine(t, store)
 		m.results(t, registerEntry(1), entry(2, command.EncodePrevious([][]byte{[]byte("\x01a"), []byte("\x01b/")})))
@@ -64,7 +65,7 @@ func TestPreviousValues(t *testing.T) {
 		m.results(t, log[cut:]...)
 		for index, want := range want {
 			got, known, err := m.Previous(index)
-			noError(t, err)
+			require.NoError(t, err)
 			same := func(a, b Previous) bool { return a.Version == b.Version && bytes.Equal(a.Value, b.Value) }
 			if !known || !maps.EqualFunc(got, want, same) {
 				t.Fatalf("entry %d has overwritten %v (known: %t), want %v", index, got, known, want)
@@ -84,7 +85,7 @@ func TestPreviousValuesAreBounded(t *testing.T) {
 		m.results(t, writeEntry(i+3, 1, i+1, i+1, ops(putOp("\x01k", large))))
 	}
 	stored := 0
-	noError(t, m.Store().EachPrevious(func(_ uint64, size int) { stored += size }))
+	require.NoError(t, m.Store().EachPrevious(func(_ uint64, size int) { stored += size }))
 	if _, known, err := m.Previous(4); known || err != nil || stored > maxPrevious || stored < maxPrevious/2 {
 		t.Errorf("%d bytes are stored, entry 4 is known: %t, %v", stored, known, err)
 	}

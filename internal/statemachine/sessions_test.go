@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A session that is idle for more than SessionLife entries expires, whether or not another session
@@ -56,7 +57,7 @@ func TestIdleSessionExpires(t *testing.T) {
 				t.Errorf("%s, batches of %d: %q, want %q", name, size, got[2:], test.want)
 			}
 			var left []uint64
-			noError(t, m.Store().Sessions(func(id uint64, _ []byte) error { left = append(left, id); return nil }))
+			require.NoError(t, m.Store().Sessions(func(id uint64, _ []byte) error { left = append(left, id); return nil }))
 			if !slices.Equal(left, test.left) || m.sessions.Len() != len(left) {
 				t.Errorf("%s, batches of %d: sessions %v are stored, %d held; want %v", name, size, left, m.sessions.Len(), test.left)
 			}
@@ -253,12 +254,12 @@ func BenchmarkSessions(b *testing.B) {
 // benchSessions applies batches of entries. Each entry contains group writes.
 func benchSessions(b *testing.B, group, entries int, sessions bool) {
 	store, err := storage.OpenMemory(nil)
-	noError(b, err)
+	require.NoError(b, err)
 	defer store.Close()
 	m, err := New(store, Config{OnFailure: func(err error) { b.Error(err) }})
-	noError(b, err)
+	require.NoError(b, err)
 	_, err = m.Apply([]Entry{registerEntry(1)})
-	noError(b, err)
+	require.NoError(b, err)
 
 	var logBytes, stateBytes int
 	rnd := rand.New(rand.NewPCG(1, 1))
@@ -282,10 +283,10 @@ func benchSessions(b *testing.B, group, entries int, sessions bool) {
 			}
 			e := stamped(entry(index, cmd), int64(index)*100)
 			logBytes += len(e.Data) + len(e.Stamp)
-			noError(b, benchEntry(batch, e, sessions))
+			require.NoError(b, benchEntry(batch, e, sessions))
 			done += group
 		}
-		noError(b, batch.flush())
+		require.NoError(b, batch.flush())
 		stateBytes += batch.changes.Size()
 	}
 	b.ReportMetric(float64(logBytes)/float64(b.N), "log-B/write")

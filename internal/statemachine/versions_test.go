@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The cache is bounded, however many keys there are, and keys in use stay cached.
@@ -74,7 +75,7 @@ func TestCacheFollowsTheState(t *testing.T) {
 		{"a snapshot transfer", func(m *machine) {
 			other := freshMachine(t)
 			other.results(t, registerEntry(1), writeEntry(9, 1, 9, 1, ops(putOp(string(key), "new"))))
-			noError(t, m.Replace(install(t, other.Store())))
+			require.NoError(t, m.Replace(install(t, other.Store())))
 		}, 9},
 	} {
 		t.Run(c.name, func(t *testing.T) {

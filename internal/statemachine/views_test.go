@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A view that is requested in time shows exactly the requested index, however the log is batched.
@@ -35,7 +36,7 @@ func TestViewAt(t *testing.T) {
 				t.Fatalf("in batches of %d: no state at %d", size, i)
 			}
 			applied, err := view.Applied()
-			noError(t, err)
+			require.NoError(t, err)
 			want := i
 			if i == 7 {
 				want = 6

@@ -8,6 +8,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 )
 
@@ -31,17 +32,17 @@ func TestBackgroundFailureIsReported(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			d := simdisk.New(1)
 			v, err := d.Open("/ip4/10.0.0.1/tcp/9490", "bolt")
-			must(t, err)
+			require.NoError(t, err)
 			root, err := v.State()
-			must(t, err)
+			require.NoError(t, err)
 			s, err := storage.Open(root, "state-a", nil)
-			must(t, err)
+			require.NoError(t, err)
 			put := func(key string) error {
 				var b storage.Batch
 				b.Put([]byte(key), []byte("v"), 1)
 				return s.Write(&b)
 			}
-			must(t, put("a"))
+			require.NoError(t, put("a"))
 			told := make(chan error, 2)
 			s.OnFailure(func(err error) { told <- err })
 			test.spoil(d)
@@ -66,19 +67,12 @@ func TestBackgroundFailureIsReported(t *testing.T) {
 			_ = s.Close() // its error was already checked
 
 			s, err = storage.Open(root, "state-a", nil)
-			must(t, err)
+			require.NoError(t, err)
 			if _, _, err := s.Get([]byte("a"), nil); err != nil {
 				t.Errorf("read of an earlier write after reopening: %v", err)
 			}
-			must(t, put("b"))
-			must(t, s.Close())
+			require.NoError(t, put("b"))
+			require.NoError(t, s.Close())
 		})
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestCacheBudget(t *testing.T) {
@@ -58,23 +60,23 @@ func TestDefaultCacheGrowsWithTheState(t *testing.T) {
 	o := Defaults()
 	o.BlockCacheCapacity, o.Compression = 1<<10, opt.NoCompression
 	s, err := OpenMemory(o)
-	must(t, err)
+	require.NoError(t, err)
 	defer s.Close()
 	var b Batch
 	for i := range 256 {
 		b.Put(fmt.Appendf(nil, "k%d", i), make([]byte, 4<<10), 1)
 	}
-	must(t, s.Write(&b))
-	must(t, s.CompactRange(util.Range{}))
+	require.NoError(t, s.Write(&b))
+	require.NoError(t, s.CompactRange(util.Range{}))
 	for range readsPerCheck {
 		_, err := s.Has([]byte("k"), nil)
-		must(t, err)
+		require.NoError(t, err)
 	}
 	s.background.Wait()
 	if got, want := s.blocks.Capacity(), int(s.Size()/statePerCache); got != want || want < 16<<10 {
 		t.Errorf("the cache has %d bytes, want %d", got, want)
 	}
-	must(t, s.Close())
+	require.NoError(t, s.Close())
 	blockCaches.mu.Lock()
 	defer blockCaches.mu.Unlock()
 	if _, counted := blockCaches.growth[s.blocks]; counted {

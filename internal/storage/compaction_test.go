@@ -10,13 +10,15 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Run with -race: closing goleveldb during a manual compaction is a data race.
 func TestCloseDuringCompaction(t *testing.T) {
 	for range 20 {
 		s, err := OpenMemory(&opt.Options{WriteBuffer: 64 << 10, CompactionTableSize: 64 << 10})
-		must(t, err)
+		require.NoError(t, err)
 		for i := range 40 {
 			write(t, s, func(b *Batch) { b.Put(fmt.Appendf(nil, "%02d", i), make([]byte, 20<<10), 1) })
 		}
@@ -29,7 +31,7 @@ func TestCloseDuringCompaction(t *testing.T) {
 			}
 		})
 		<-started
-		must(t, s.Close())
+		require.NoError(t, s.Close())
 		compactions.Wait()
 	}
 }
@@ -38,7 +40,7 @@ func TestCloseDuringCompaction(t *testing.T) {
 // Close does not wait for the whole range.
 func TestLargeRangeIsCompactedInParts(t *testing.T) {
 	s, err := OpenMemory(&opt.Options{Compression: opt.NoCompression, WriteBuffer: 1 << 20})
-	must(t, err)
+	require.NoError(t, err)
 	defer s.Close()
 	const prefix = "a long prefix that all keys have/"
 	const keys, size, most = 1000, 10 << 10, 1 << 20
@@ -61,9 +63,9 @@ func TestLargeRangeIsCompactedInParts(t *testing.T) {
 	if least, most := keys*size/most, 2*keys*size/most+1; parts < least || parts > most {
 		t.Errorf("%d parts, want %d to %d", parts, least, most)
 	}
-	must(t, s.compactInParts(util.Range{}, most))
+	require.NoError(t, s.compactInParts(util.Range{}, most))
 	var stats leveldb.DBStats
-	must(t, s.Stats(&stats))
+	require.NoError(t, s.Stats(&stats))
 	if stats.LevelTablesCounts[0] != 0 {
 		t.Errorf("%d tables are left in level 0", stats.LevelTablesCounts[0])
 	}
@@ -72,13 +74,13 @@ func TestLargeRangeIsCompactedInParts(t *testing.T) {
 // A value that is larger than a part becomes a part of its own.
 func TestHugeValueIsOnePart(t *testing.T) {
 	s, err := OpenMemory(&opt.Options{Compression: opt.NoCompression, WriteBuffer: 1 << 16})
-	must(t, err)
+	require.NoError(t, err)
 	defer s.Close()
 	const most = 1 << 20
 	for _, key := range []string{"a", "b", "c"} {
 		write(t, s, func(b *Batch) { b.Put([]byte(key), make([]byte, most+1), 1) })
 	}
-	must(t, s.compactInParts(util.Range{}, most))
+	require.NoError(t, s.compactInParts(util.Range{}, most))
 	for _, key := range []string{"a", "b", "c"} {
 		if _, _, err := s.Get([]byte(key), nil); err != nil {
 			t.Errorf("%s: %v", key, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -264,7 +265,7 @@ func (h history) entry(t tb, i uint64) *Batch {
 	b.Put(fmt.Appendf(nil, "hot/%d", i%hotKeys), value[:10], i)
 	b.Put(fmt.Appendf(nil, "gone/%06d", i), nil, i)
 	b.Delete(fmt.Appendf(nil, "gone/%06d", i-1))
-	must(t, b.SetApplied(Position{Index: i, Term: 1}))
+	require.NoError(t, b.SetApplied(Position{Index: i, Term: 1}))
 	return &b
 }
 
@@ -299,15 +300,15 @@ type marked struct {
 func (h history) run(t tb, d *disk, over layer, last uint64) []marked {
 	t.Helper()
 	s, err := openOn(d, over, h.o)
-	must(t, err)
-	defer func() { must(t, s.Close()) }()
+	require.NoError(t, err)
+	defer func() { require.NoError(t, s.Close()) }()
 	applied, err := s.Applied()
-	must(t, err)
+	require.NoError(t, err)
 	var marks []marked
 	for i := applied.Index + 1; i <= last; i++ {
-		must(t, s.Write(h.entry(t, i)))
+		require.NoError(t, s.Write(h.entry(t, i)))
 		if i%47 == 0 {
-			must(t, s.Mark(Marker{Position: Position{Index: i, Term: 1}, Applied: i}))
+			require.NoError(t, s.Mark(Marker{Position: Position{Index: i, Term: 1}, Applied: i}))
 			marks = append(marks, marked{d.moments(), i})
 		}
 	}
@@ -325,7 +326,7 @@ func (h history) check(t *testing.T, left image, over layer) (Position, error) {
 	if err != nil {
 		return Position{}, err
 	}
-	defer func() { must(t, s.Close()) }()
+	defer func() { require.NoError(t, s.Close()) }()
 	applied, err := s.Applied()
 	if err != nil {
 		return applied, err
@@ -509,8 +510,8 @@ func TestFailedSyncStopsWrites(t *testing.T) {
 	s, err := openOn(d, func(d *disk) storage.Storage {
 		return &crashSafeStorage{Files: brokenSync{d, &broken}}
 	}, h.o)
-	must(t, err)
-	must(t, s.Mark(Marker{}))
+	require.NoError(t, err)
+	require.NoError(t, s.Mark(Marker{}))
 	broken = true
 	if err := s.Mark(Marker{}); !errors.Is(err, errSync) {
 		t.Errorf("Mark: %v", err)

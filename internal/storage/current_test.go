@@ -6,13 +6,15 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // dirRootAt returns the Root at a path.
 func dirRootAt(t *testing.T, path string) Root {
 	t.Helper()
 	root, err := NewDirRoot(path)
-	must(t, err)
+	require.NoError(t, err)
 	return root
 }
 
@@ -20,7 +22,7 @@ func dirRootAt(t *testing.T, path string) Root {
 func names(t *testing.T, dir string) []string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
-	must(t, err)
+	require.NoError(t, err)
 	list := []string{}
 	for _, e := range entries {
 		list = append(list, e.Name())
@@ -33,17 +35,17 @@ func names(t *testing.T, dir string) []string {
 func TestOpenCurrentRemovesUnfinishedTransfer(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "a", "state")
 	s, err := OpenCurrent(dirRootAt(t, root), nil)
-	must(t, err)
+	require.NoError(t, err)
 	var b Batch
 	b.Put([]byte("k"), []byte("v"), 1)
-	must(t, s.Write(&b))
-	must(t, s.Close())
+	require.NoError(t, s.Write(&b))
+	require.NoError(t, s.Close())
 	want := names(t, root)
-	must(t, os.Mkdir(filepath.Join(root, "state-left"), 0o700))
-	must(t, os.WriteFile(filepath.Join(root, "state-left", "000001.log"), nil, 0o600))
-	must(t, os.WriteFile(filepath.Join(root, "other"), nil, 0o600))
+	require.NoError(t, os.Mkdir(filepath.Join(root, "state-left"), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(root, "state-left", "000001.log"), nil, 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(root, "other"), nil, 0o600))
 	s, err = OpenCurrent(dirRootAt(t, root), nil)
-	must(t, err)
+	require.NoError(t, err)
 	defer s.Close()
 	if got := list(t, s.NewIterator(nil, nil)); !slices.Equal(got, []string{"k=v@1"}) {
 		t.Errorf("the state is %q", got)
@@ -62,16 +64,16 @@ func TestOpenCurrentRefusesInvalidPointer(t *testing.T) {
 			}
 			root := t.TempDir()
 			for _, state := range states {
-				must(t, os.Mkdir(filepath.Join(root, state), 0o700))
+				require.NoError(t, os.Mkdir(filepath.Join(root, state), 0o700))
 			}
 			if current != "missing file" {
-				must(t, os.WriteFile(filepath.Join(root, CurrentFile), []byte(current), 0o600))
+				require.NoError(t, os.WriteFile(filepath.Join(root, CurrentFile), []byte(current), 0o600))
 			}
 			before := names(t, root)
 			if s, err := OpenCurrent(dirRootAt(t, root), nil); !errors.Is(err, ErrCorrupt) {
 				t.Errorf("%q beside %q: got %v, want ErrCorrupt", current, states, err)
 				if s != nil {
-					must(t, s.Close())
+					require.NoError(t, s.Close())
 				}
 			}
 			if got := names(t, root); !slices.Equal(got, before) {
@@ -84,9 +86,9 @@ func TestOpenCurrentRefusesInvalidPointer(t *testing.T) {
 // A first start may be interrupted after CURRENT was written, but before the store was created.
 func TestOpenCurrentAfterInterruptedFirstStart(t *testing.T) {
 	root := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(root, CurrentFile), []byte("state-a\n"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(root, CurrentFile), []byte("state-a\n"), 0o600))
 	s, err := OpenCurrent(dirRootAt(t, root), nil)
-	must(t, err)
+	require.NoError(t, err)
 	defer s.Close()
 	if got := names(t, root); !slices.Equal(got, []string{CurrentFile, "state-a"}) {
 		t.Errorf("there are %q", got)

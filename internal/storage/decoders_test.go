@@ -15,6 +15,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The fuzz tests for streams, tables and journal chunks are in the files of their other tests:
@@ -24,7 +25,7 @@ import (
 func FuzzCheckPair(f *testing.F) {
 	encoded := func(v any) []byte {
 		b, err := msgpack.Marshal(v)
-		must(f, err)
+		require.NoError(f, err)
 		return b
 	}
 	f.Add(keyApplied, encoded(&Position{300, 2}), uint64(300))
@@ -72,9 +73,9 @@ func sameSystemValue[T any](t *testing.T, data []byte, checked error) {
 		return
 	}
 	encoded, err := msgpack.Marshal(&value)
-	must(t, err)
+	require.NoError(t, err)
 	again, err := read(encoded)
-	must(t, err)
+	require.NoError(t, err)
 	if got, err := msgpack.Marshal(&again); err != nil || !bytes.Equal(got, encoded) {
 		t.Errorf("%+v became %+v, %v", value, again, err)
 	}
@@ -85,14 +86,14 @@ func sameSystemValue[T any](t *testing.T, data []byte, checked error) {
 func FuzzIntactPrefix(f *testing.F) {
 	d := newDisk(nil, image{files: map[storage.FileDesc]*file{}})
 	s, err := openOn(d, asSkiffDoes, nil)
-	must(f, err)
+	require.NoError(f, err)
 	for i := uint64(1); i <= 5; i++ {
-		must(f, s.Write(history{value: 20}.entry(f, i)))
+		require.NoError(f, s.Write(history{value: 20}.entry(f, i)))
 	}
 	fds, err := d.List(storage.TypeJournal)
-	must(f, err)
+	require.NoError(f, err)
 	data := d.image.files[fds[0]].data
-	must(f, s.Close())
+	require.NoError(f, s.Close())
 	f.Add(data)
 	f.Add(data[:len(data)-5])
 	f.Add(append(bytes.Clone(data), data...))
@@ -106,7 +107,7 @@ func FuzzIntactPrefix(f *testing.F) {
 				if errors.Is(err, io.EOF) {
 					break
 				}
-				must(t, err)
+				require.NoError(t, err)
 				seq := binary.LittleEndian.Uint64(record)
 				if next != 0 && seq != next {
 					t.Errorf("record %d where %d should follow", seq, next)
@@ -143,7 +144,7 @@ func intactRecords(t tb, data []byte) (whole []byte, cut []error) {
 	t.Helper()
 	s := &crashSafeStorage{}
 	whole, err := s.intactPrefix(storage.FileDesc{Type: storage.TypeJournal, Num: 1}, data)
-	must(t, err)
+	require.NoError(t, err)
 	return whole, s.truncated
 }
 
@@ -155,8 +156,8 @@ func FuzzReadCurrent(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, content []byte) {
 		dir := t.TempDir()
-		must(t, os.WriteFile(filepath.Join(dir, "MANIFEST-000001"), nil, 0o600))
-		must(t, os.WriteFile(filepath.Join(dir, CurrentFile), content, 0o600))
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "MANIFEST-000001"), nil, 0o600))
+		require.NoError(t, os.WriteFile(filepath.Join(dir, CurrentFile), content, 0o600))
 		fd, err := readCurrent(dir)
 		named := string(content) == "MANIFEST-000001\n"
 		if named != (err == nil) || err != nil && !errors.Is(err, ErrCorrupt) {

@@ -10,6 +10,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The store compacts ranges with many tombstones as soon as no older snapshot is open. goleveldb
@@ -17,7 +19,7 @@ import (
 func TestDeletedKeysAreCompactedAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := OpenMemory(&opt.Options{WriteBuffer: 64 << 10, CompactionL0Trigger: 1000, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 1000})
-		must(t, err)
+		require.NoError(t, err)
 		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 		defer s.Close()
 		const jobs = 2 * minDeletions
@@ -32,7 +34,7 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 		remove := func(b *Batch, key []byte) { b.Delete(key) }
 		size := func(prefix string) int64 {
 			sizes, err := s.SizeOf([]util.Range{*util.BytesPrefix([]byte(prefix))})
-			must(t, err)
+			require.NoError(t, err)
 			return sizes.Sum()
 		}
 
@@ -41,7 +43,7 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 		each("z/%06d", put)
 		live := size("k/")
 		view, err := s.Snapshot()
-		must(t, err)
+		require.NoError(t, err)
 		each("a/%06d", remove)
 		each("z/%06d", remove)
 		time.Sleep(time.Minute)
@@ -82,7 +84,7 @@ func TestNoCompactionForFewDeletions(t *testing.T) {
 			}
 		})
 	}
-	must(t, s.CompactRange(util.Range{}))
+	require.NoError(t, s.CompactRange(util.Range{}))
 	d := &s.deletions
 	for i := range 100 {
 		d.keys = append(d.keys, fmt.Sprintf("%03d/000", i))
@@ -132,14 +134,14 @@ func (f *slowTables) Open(fd storage.FileDesc) (storage.Reader, error) {
 func TestDeletionScanDoesNotBlockWrites(t *testing.T) {
 	files := &slowTables{Files: newMemoryFiles()}
 	s, err := openFiles(files, "", nil)
-	must(t, err)
+	require.NoError(t, err)
 	defer s.Close()
 	write(t, s, func(b *Batch) {
 		for i := range 1000 {
 			b.Put(fmt.Appendf(nil, "%06d", i), make([]byte, 1000), 1)
 		}
 	})
-	must(t, s.CompactRange(util.Range{}))
+	require.NoError(t, s.CompactRange(util.Range{}))
 	write(t, s, func(b *Batch) {
 		for i := 100; i < 900; i++ {
 			b.Delete(fmt.Appendf(nil, "%06d", i))
@@ -163,7 +165,7 @@ func TestDeletionScanDoesNotBlockWrites(t *testing.T) {
 	}()
 	select {
 	case err := <-written:
-		must(t, err)
+		require.NoError(t, err)
 	case <-time.After(5 * time.Minute):
 		t.Error("a write waits")
 		defer func() { <-written }()

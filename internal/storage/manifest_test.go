@@ -10,6 +10,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // keysAfterReopening writes large batches to a goleveldb, closes it, opens it again, and returns
@@ -18,19 +20,19 @@ func keysAfterReopening(t *testing.T, o *opt.Options, n int) int {
 	t.Helper()
 	stor := storage.NewMemStorage()
 	db, err := leveldb.Open(stor, o)
-	must(t, err)
+	require.NoError(t, err)
 	value := make([]byte, 300)
 	for i := 0; i < n; {
 		b := new(leveldb.Batch)
 		for ; i < n && b.Len() < 50; i++ {
 			b.Put(fmt.Appendf(nil, "%06d", i), value)
 		}
-		must(t, db.Write(b, nil))
+		require.NoError(t, db.Write(b, nil))
 	}
-	must(t, db.Close())
+	require.NoError(t, db.Close())
 
 	db, err = leveldb.Open(stor, o)
-	must(t, err)
+	require.NoError(t, err)
 	defer db.Close()
 	found := 0
 	for i := range n {

@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -18,7 +19,7 @@ func TestFrequentReadsTriggerLevel0Merge(t *testing.T) {
 	testmode.OnlyFull(t)
 	synctest.Test(t, func(t *testing.T) {
 		s, err := OpenMemory(&opt.Options{WriteBuffer: 256 << 10, CompactionL0Trigger: 1000, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 1000, Compression: opt.NoCompression})
-		must(t, err)
+		require.NoError(t, err)
 		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 		defer s.Close()
 		const keys = 1500
@@ -28,7 +29,7 @@ func TestFrequentReadsTriggerLevel0Merge(t *testing.T) {
 			for i := range keys {
 				writes++
 				write(t, s, func(b *Batch) {
-					must(t, b.SetApplied(Position{Index: writes, Term: 1}))
+					require.NoError(t, b.SetApplied(Position{Index: writes, Term: 1}))
 					b.Put(key(i), make([]byte, 1<<10), writes)
 				})
 			}
@@ -36,14 +37,14 @@ func TestFrequentReadsTriggerLevel0Merge(t *testing.T) {
 		readAll := func() {
 			for i := range readsPerCheck {
 				_, _, err := s.Get(key(i), nil)
-				must(t, err)
+				require.NoError(t, err)
 			}
 			synctest.Wait()
-			must(t, s.CompactRange(util.Range{Start: []byte{0xff}})) // waits for goleveldb's running compactions
+			require.NoError(t, s.CompactRange(util.Range{Start: []byte{0xff}})) // waits for goleveldb's running compactions
 		}
 		tables := func() int {
 			var stats leveldb.DBStats
-			must(t, s.Stats(&stats))
+			require.NoError(t, s.Stats(&stats))
 			return stats.LevelTablesCounts[0]
 		}
 
@@ -78,12 +79,12 @@ func TestCompactionsEndDuringALoad(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				files, err := NewMemoryRoot().Open("")
-				must(t, err)
+				require.NoError(t, err)
 				s, err := openFiles(slowDisk{files, 5 * time.Millisecond}, "memory", &opt.Options{
 					WriteBuffer: 256 << 10, CompactionTableSize: 128 << 10, Compression: opt.NoCompression,
 					CompactionL0Trigger: l0CompactionTrigger, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 2000,
 				})
-				must(t, err)
+				require.NoError(t, err)
 				defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 				defer s.Close()
 
@@ -94,7 +95,7 @@ func TestCompactionsEndDuringALoad(t *testing.T) {
 						go func() { ended <- test.compact(s) }()
 					}
 					write(t, s, func(b *Batch) {
-						must(t, b.SetApplied(Position{Index: i, Term: 1}))
+						require.NoError(t, b.SetApplied(Position{Index: i, Term: 1}))
 						b.Put(fmt.Appendf(nil, "k/%016x", i*0x9e3779b97f4a7c15), make([]byte, 4<<10), i)
 					})
 					if test.paced {
@@ -102,7 +103,7 @@ func TestCompactionsEndDuringALoad(t *testing.T) {
 					}
 					select {
 					case err := <-ended:
-						must(t, err)
+						require.NoError(t, err)
 						return
 					case <-time.After(250 * time.Microsecond):
 					}

@@ -15,6 +15,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"pgregory.net/rapid"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // setting is a configuration of a store. No setting may affect the results.
@@ -104,11 +106,11 @@ func newSubject(t tb, dir string, s setting) *subject {
 	w := &subject{setting: s, root: &disks{states: map[string]*disk{}}}
 	if s.Medium == directory {
 		dir, err := os.MkdirTemp(dir, "")
-		must(t, err)
+		require.NoError(t, err)
 		w.root, err = NewDirRoot(dir)
-		must(t, err)
+		require.NoError(t, err)
 	}
-	must(t, w.open())
+	require.NoError(t, w.open())
 	return w
 }
 

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // After any crash, the store can be opened read-only, however many journals there are, and however
@@ -30,14 +32,14 @@ func TestReadOnlyOpenAfterCrash(t *testing.T) {
 				}
 				looked := wrap(db, onDisk)
 				got := checksum(t, looked)
-				must(t, looked.Close())
+				require.NoError(t, looked.Close())
 				if onDisk.moments() > 0 {
 					t.Fatal("something has changed")
 				}
 
 				s, err := openOn(onDisk, asSkiffDoes, h.o)
-				must(t, err)
-				defer func() { must(t, s.Close()) }()
+				require.NoError(t, err)
+				defer func() { require.NoError(t, s.Close()) }()
 				if checksum(t, s) != got {
 					t.Fatalf("crash after %d changes, %s, which leaves %d journals: another content", moment, loss, len(fds))
 				}

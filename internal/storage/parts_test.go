@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -18,7 +19,7 @@ func partsOf(t tb, s *Store) (stream []byte, parts int) {
 	v := snapshot(t, s)
 	defer v.Release()
 	var w bytes.Buffer
-	must(t, WriteParts(&w, func(after []byte) (Part, error) { parts++; return v.Part(after) }))
+	require.NoError(t, WriteParts(&w, func(after []byte) (Part, error) { parts++; return v.Part(after) }))
 	return w.Bytes(), parts
 }
 
@@ -44,7 +45,7 @@ func TestParts(t *testing.T) {
 					b.SetNoEffect(id, nil)
 				}
 				b.SetAdmitted("a", nil)
-				must(t, b.SetLocation("a", Location{Zone: "z"}))
+				require.NoError(t, b.SetLocation("a", Location{Zone: "z"}))
 			})
 			write(t, want, func(b *Batch) { b.DeleteSession(4) })
 
@@ -53,8 +54,8 @@ func TestParts(t *testing.T) {
 				t.Errorf("%d parts, want %d at least", parts, test.least)
 			}
 			got, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(stream), sampleMarker)
-			must(t, err)
-			defer func() { must(t, got.Close()) }()
+			require.NoError(t, err)
+			defer func() { require.NoError(t, got.Close()) }()
 			if checksum(t, got) != checksum(t, want) {
 				t.Errorf("the parts have %d keys, want %d", len(list(t, got.NewIterator(nil, nil))), len(list(t, want.NewIterator(nil, nil))))
 			}
@@ -103,9 +104,9 @@ func TestDeleteEntryRecords(t *testing.T) {
 		b.SetPrevious(3, []byte("deleted"))
 		b.SetNoEffect(4, nil)
 	})
-	must(t, s.DeleteEntryRecords())
-	must(t, s.EachPrevious(func(index uint64, _ int) { t.Errorf("there are previous values of entry %d", index) }))
-	must(t, s.EachNoEffect(0, func(index uint64) { t.Errorf("there is a record of entry %d", index) }))
+	require.NoError(t, s.DeleteEntryRecords())
+	require.NoError(t, s.EachPrevious(func(index uint64, _ int) { t.Errorf("there are previous values of entry %d", index) }))
+	require.NoError(t, s.EachNoEffect(0, func(index uint64) { t.Errorf("there is a record of entry %d", index) }))
 	if want := sampleStore(t, ""); checksum(t, s) != checksum(t, want) {
 		t.Error("something else has changed")
 	}

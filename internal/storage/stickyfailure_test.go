@@ -7,6 +7,8 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/storage"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // After a failed sync the store accepts no more writes, even if the disk works again. The kernel
@@ -18,19 +20,19 @@ func TestLaterSyncDoesNotHideLostWrites(t *testing.T) {
 	s, err := openOn(d, func(d *disk) storage.Storage {
 		return &crashSafeStorage{Files: brokenSync{d, &broken}}
 	}, options(nil))
-	must(t, err)
+	require.NoError(t, err)
 	put := func(key string, index uint64) *Batch {
 		var b Batch
 		b.Put([]byte(key), nil, index)
-		must(t, b.SetApplied(Position{Index: index, Term: 1}))
+		require.NoError(t, b.SetApplied(Position{Index: index, Term: 1}))
 		return &b
 	}
 	marker := func(index uint64) Marker {
 		return Marker{Position: Position{Index: index, Term: 1}, Applied: index}
 	}
-	must(t, s.Write(put("marked", 1)))
-	must(t, s.Mark(marker(1)))
-	must(t, s.Write(put("lost", 2)))
+	require.NoError(t, s.Write(put("marked", 1)))
+	require.NoError(t, s.Mark(marker(1)))
+	require.NoError(t, s.Write(put("lost", 2)))
 
 	broken = true
 	if err := s.Mark(marker(2)); !errors.Is(err, errSync) {
@@ -52,9 +54,9 @@ func TestLaterSyncDoesNotHideLostWrites(t *testing.T) {
 	d.mu.Lock()
 	left := newDisk(t, d.image.crash(rand.New(rand.NewPCG(1, 2)), losses["all that was not synced is lost"]))
 	d.mu.Unlock()
-	must(t, s.Close())
+	require.NoError(t, s.Close())
 	s, err = openOn(left, asSkiffDoes, options(nil))
-	must(t, err)
+	require.NoError(t, err)
 	defer s.Close()
 	if m, err := s.Marker(); err != nil || m.Index != 1 {
 		t.Errorf("the marker is at %d, %v", m.Index, err)

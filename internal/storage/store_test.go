@@ -14,6 +14,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // tb is *testing.T, *testing.F or *rapid.T.
@@ -52,17 +54,10 @@ func write(t tb, s *Store, fill func(*Batch)) {
 	}
 }
 
-func must(t tb, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func snapshot(t tb, s *Store) *Snapshot {
 	t.Helper()
 	v, err := s.Snapshot()
-	must(t, err)
+	require.NoError(t, err)
 	return v
 }
 
@@ -74,7 +69,7 @@ func list(t tb, it *Iterator) []string {
 	for it.Next() {
 		pairs = append(pairs, fmt.Sprintf("%s=%s@%d", it.Key(), it.Value(), it.Version()))
 	}
-	must(t, it.Error())
+	require.NoError(t, it.Error())
 	return pairs
 }
 
@@ -145,7 +140,7 @@ func TestGetReturnsCopy(t *testing.T) {
 	s := newStore(t, "")
 	write(t, s, func(b *Batch) { b.Put([]byte("k"), []byte("v"), 1) })
 	v, _, err := s.Get([]byte("k"), nil)
-	must(t, err)
+	require.NoError(t, err)
 	v[0] = 'x'
 	if v, _, err = s.Get([]byte("k"), nil); string(v) != "v" || err != nil {
 		t.Errorf("got %q, %v", v, err)
@@ -162,9 +157,9 @@ func TestRanges(t *testing.T) {
 		}
 		b.SetClusterID([]byte("id"))
 		b.SetSession(1, []byte("session"))
-		must(t, b.SetApplied(Position{1, 1}))
+		require.NoError(t, b.SetApplied(Position{1, 1}))
 	})
-	must(t, s.Mark(Marker{}))
+	require.NoError(t, s.Mark(Marker{}))
 	all := []string{"\x01", "\x01\x00", "a", "ab", "b", "\xff", "\xff\xff"}
 	for _, test := range []struct {
 		name  string
@@ -197,7 +192,7 @@ func TestRanges(t *testing.T) {
 			for ok := it.Last(); ok; ok = it.Prev() {
 				backward = append(backward, string(it.Key()))
 			}
-			must(t, it.Error())
+			require.NoError(t, it.Error())
 			slices.Reverse(backward)
 			if !slices.Equal(forward, test.want) || !slices.Equal(backward, test.want) {
 				t.Errorf("%s of the %s: forward %q, backward %q, want %q", test.name, from, forward, backward, test.want)
@@ -247,19 +242,19 @@ func TestSystemValues(t *testing.T) {
 			gotApplied, err1 := r.Applied()
 			gotC, err2 := r.Configuration()
 			gotM, err3 := r.Marker()
-			must(t, errors.Join(err1, err2, err3))
+			require.NoError(t, errors.Join(err1, err2, err3))
 			if gotApplied != applied || gotC.Index != c.Index || !bytes.Equal(gotC.Data, c.Data) ||
 				gotM.Position != m.Position || gotM.Applied != m.Applied || !bytes.Equal(gotM.Configuration.Data, m.Configuration.Data) {
 				t.Errorf("%s: applied %v, configuration %v, marker %v", from, gotApplied, gotC, gotM)
 			}
 		}
 		gotID, err := s.ClusterID()
-		must(t, err)
+		require.NoError(t, err)
 		if string(gotID) != id || (gotID == nil) != (id == "") {
 			t.Errorf("cluster id %q", gotID)
 		}
 		got := map[uint64]string{}
-		must(t, s.Sessions(func(id uint64, data []byte) error { got[id] = string(data); return nil }))
+		require.NoError(t, s.Sessions(func(id uint64, data []byte) error { got[id] = string(data); return nil }))
 		if fmt.Sprint(got) != fmt.Sprint(sessions) {
 			t.Errorf("sessions %v", got)
 		}
@@ -267,8 +262,8 @@ func TestSystemValues(t *testing.T) {
 	check(Position{}, Configuration{}, "", nil, Marker{})
 	applied, c := Position{300, 2}, Configuration{7, []byte("abc")}
 	write(t, s, func(b *Batch) {
-		must(t, b.SetApplied(applied))
-		must(t, b.SetConfiguration(c))
+		require.NoError(t, b.SetApplied(applied))
+		require.NoError(t, b.SetConfiguration(c))
 		b.SetClusterID([]byte("id"))
 		b.SetSession(1, []byte("one"))
 		b.SetSession(1<<60, []byte("two"))
@@ -276,10 +271,10 @@ func TestSystemValues(t *testing.T) {
 		b.DeleteSession(5)
 	})
 	m := Marker{Position: Position{301, 3}, Applied: 300, Configuration: c}
-	must(t, s.Mark(m))
+	require.NoError(t, s.Mark(m))
 	sessions := map[uint64]string{1: "one", 1 << 60: "two"}
 	check(applied, c, "id", sessions, m)
-	must(t, s.Close())
+	require.NoError(t, s.Close())
 	s = newStore(t, dir)
 	check(applied, c, "id", sessions, m)
 
@@ -309,7 +304,7 @@ func TestDamagedValuesAreErrors(t *testing.T) {
 		{"a session key of another length", append(slices.Clone(sessions), 1), nil, func(s *Store) error { return s.Sessions(func(uint64, []byte) error { return nil }) }},
 	} {
 		s := newStore(t, "")
-		must(t, s.db.Put(test.key, test.value, nil))
+		require.NoError(t, s.db.Put(test.key, test.value, nil))
 		if err := test.read(s); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v, want ErrCorrupt", test.name, err)
 		}
@@ -325,8 +320,8 @@ func TestClosedStore(t *testing.T) {
 	if !it.First() || !viewIt.First() {
 		t.Fatal("no first key")
 	}
-	must(t, s.Close())
-	must(t, s.Close()) // Close is idempotent
+	require.NoError(t, s.Close())
+	require.NoError(t, s.Close()) // Close is idempotent
 
 	_, snapErr := s.Snapshot()
 	late := s.NewIterator(nil, nil)
@@ -443,7 +438,7 @@ func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 			write(t, s, func(b *Batch) { b.Put([]byte("a"), []byte("1"), 1); b.Put([]byte("b"), []byte("2"), 2) })
 			v := views{snap: snapshot(t, s), walk: s.NewIterator(nil, nil)}
 			v.it = v.snap.NewIterator(nil, nil)
-			must(t, s.Retire())
+			require.NoError(t, s.Retire())
 			if _, err := s.Snapshot(); err != leveldb.ErrClosed {
 				t.Errorf("a snapshot of what is not the state any more: %v", err)
 			}
@@ -473,7 +468,7 @@ func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 	t.Run("without views", func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "state")
 		s := newStore(t, dir)
-		must(t, s.Retire())
+		require.NoError(t, s.Retire())
 		if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the directory is still there: %v", err)
 		}
@@ -481,8 +476,8 @@ func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 	t.Run("closed before its views are released", func(t *testing.T) {
 		s := newStore(t, filepath.Join(t.TempDir(), "state"))
 		v := snapshot(t, s)
-		must(t, s.Retire())
-		must(t, s.Close())
+		require.NoError(t, s.Retire())
+		require.NoError(t, s.Close())
 		if _, _, err := v.Get(nil, nil); err != leveldb.ErrClosed {
 			t.Errorf("got %v", err)
 		}
@@ -580,9 +575,9 @@ func TestCloseAndRetireDuringReads(t *testing.T) {
 			for range readers {
 				<-underway
 			}
-			must(t, end(s))
+			require.NoError(t, end(s))
 			if name == "Retire" {
-				must(t, s.Close()) // the readers may keep some view open at all times
+				require.NoError(t, s.Close()) // the readers may keep some view open at all times
 			}
 			wg.Wait()
 		})

@@ -21,6 +21,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"pgregory.net/rapid"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -29,7 +30,7 @@ func checksum(t tb, s *Store) [sha256.Size]byte {
 	v := snapshot(t, s)
 	defer v.Release()
 	sum, err := v.Checksum(context.Background())
-	must(t, err)
+	require.NoError(t, err)
 	return sum
 }
 
@@ -38,7 +39,7 @@ func export(t tb, s *Store, chunkSize int) []byte {
 	v := snapshot(t, s)
 	defer v.Release()
 	var stream bytes.Buffer
-	must(t, v.Export(&stream, chunkSize))
+	require.NoError(t, v.Export(&stream, chunkSize))
 	return stream.Bytes()
 }
 
@@ -58,10 +59,10 @@ func sampleStore(t *testing.T, path string) *Store {
 		b.Put(nil, []byte("empty key"), 3)
 		b.SetSession(4, []byte("session"))
 		b.SetClusterID([]byte("id"))
-		must(t, b.SetConfiguration(sampleConfig))
-		must(t, b.SetApplied(Position{Index: 10, Term: 2}))
+		require.NoError(t, b.SetConfiguration(sampleConfig))
+		require.NoError(t, b.SetApplied(Position{Index: 10, Term: 2}))
 	})
-	must(t, s.Mark(Marker{Position: Position{Index: 5, Term: 1}, Applied: 5})) // the sender's marker, which is not exported
+	require.NoError(t, s.Mark(Marker{Position: Position{Index: 5, Term: 1}, Applied: 5})) // the sender's marker, which is not exported
 	return s
 }
 
@@ -75,8 +76,8 @@ func TestExportImport(t *testing.T) {
 				}
 				s := sampleStore(t, "")
 				got, err := Import(root, path, nil, iotest.OneByteReader(bytes.NewReader(export(t, s, chunkSize))), sampleMarker)
-				must(t, err)
-				defer func() { must(t, got.Close()) }()
+				require.NoError(t, err)
+				defer func() { require.NoError(t, got.Close()) }()
 				if checksum(t, got) != checksum(t, s) {
 					t.Error("checksums differ")
 				}
@@ -85,14 +86,14 @@ func TestExportImport(t *testing.T) {
 					t.Errorf("got %q, want %q", pairs, want)
 				}
 				m, err := got.Marker()
-				must(t, err)
+				require.NoError(t, err)
 				if fmt.Sprint(m) != fmt.Sprint(sampleMarker) {
 					t.Errorf("the marker is %v, want the receiver's, %v", m, sampleMarker)
 				}
 				c, err := got.Configuration()
-				must(t, err)
+				require.NoError(t, err)
 				applied, err := got.Applied()
-				must(t, err)
+				require.NoError(t, err)
 				if fmt.Sprint(c) != fmt.Sprint(sampleConfig) || applied != (Position{10, 2}) {
 					t.Errorf("configuration %v, applied %v", c, applied)
 				}
@@ -109,12 +110,12 @@ func TestExportIsConsistent(t *testing.T) {
 	write(t, s, func(b *Batch) {
 		b.Delete([]byte("key-1"))
 		b.Put([]byte("new"), nil, 11)
-		must(t, b.SetApplied(Position{11, 2}))
+		require.NoError(t, b.SetApplied(Position{11, 2}))
 	})
 	var stream bytes.Buffer
-	must(t, v.Export(&stream, 100))
+	require.NoError(t, v.Export(&stream, 100))
 	got, err := Import(NewMemoryRoot(), "", nil, &stream, sampleMarker)
-	must(t, err)
+	require.NoError(t, err)
 	defer got.Close()
 	if checksum(t, got) != want {
 		t.Error("the export is not of the view's moment")
@@ -148,11 +149,11 @@ func TestImportRefusesEachFlippedByteAndEachTruncation(t *testing.T) {
 		damaged[at] ^= 1 << r.IntN(8)
 		if s, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(damaged), sampleMarker); err == nil {
 			t.Errorf("byte %d of %d was flipped, but Import succeeded", at, len(stream))
-			must(t, s.Close())
+			require.NoError(t, s.Close())
 		}
 		if s, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(stream[:at]), sampleMarker); err == nil {
 			t.Errorf("%d of %d bytes were enough", at, len(stream))
-			must(t, s.Close())
+			require.NoError(t, s.Close())
 		}
 	}
 }
@@ -242,13 +243,13 @@ func (w *limitedWriter) Write(b []byte) (int, error) {
 
 func FuzzImport(f *testing.F) {
 	s, err := OpenMemory(nil)
-	must(f, err)
+	require.NoError(f, err)
 	write(f, s, func(b *Batch) {
 		b.Put([]byte("k"), []byte("v"), 1)
-		must(f, b.SetApplied(Position{10, 2}))
+		require.NoError(f, b.SetApplied(Position{10, 2}))
 	})
 	stream := export(f, s, 1)
-	must(f, s.Close())
+	require.NoError(f, s.Close())
 	f.Add(stream)
 	f.Add(stream[:len(stream)-1])
 	f.Add(make([]byte, chunkHead+8))
@@ -263,7 +264,7 @@ func FuzzImport(f *testing.F) {
 				continue
 			}
 			applied, err := s.Applied()
-			must(t, err)
+			require.NoError(t, err)
 			if applied.Index != sampleMarker.Applied {
 				t.Errorf("imported at index %d", applied.Index)
 			}
@@ -271,9 +272,9 @@ func FuzzImport(f *testing.F) {
 			if got, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(export(t, s, 10)), sampleMarker); err != nil {
 				t.Error(err)
 			} else {
-				must(t, got.Close())
+				require.NoError(t, got.Close())
 			}
-			must(t, s.Close())
+			require.NoError(t, s.Close())
 		}
 	})
 }
@@ -307,7 +308,7 @@ func TestChecksumOfContent(t *testing.T) {
 		}), 1, 20).Draw(t, "pairs")
 		batched := func(label string, o *opt.Options) *Store {
 			s, err := OpenMemory(o)
-			must(t, err)
+			require.NoError(t, err)
 			var b Batch
 			for _, p := range pairs {
 				b.Put([]byte(p.key), []byte("overwritten"), p.version+1)
@@ -315,11 +316,11 @@ func TestChecksumOfContent(t *testing.T) {
 				b.Put([]byte("gone"), nil, 1)
 				b.Delete([]byte("gone"))
 				if rapid.Bool().Draw(t, label) {
-					must(t, s.Write(&b))
+					require.NoError(t, s.Write(&b))
 					b = Batch{}
 				}
 			}
-			must(t, s.Write(&b))
+			require.NoError(t, s.Write(&b))
 			return s
 		}
 		a, b := batched("cut", nil), batched("cut", &opt.Options{WriteBuffer: 100})
@@ -330,10 +331,10 @@ func TestChecksumOfContent(t *testing.T) {
 			t.Fatal("the same content, written otherwise, has another checksum")
 		}
 		write(t, b, func(batch *Batch) {
-			must(t, batch.SetApplied(Position{7, 7}))
-			must(t, batch.SetConfiguration(sampleConfig))
+			require.NoError(t, batch.SetApplied(Position{7, 7}))
+			require.NoError(t, batch.SetConfiguration(sampleConfig))
 		})
-		must(t, b.Mark(sampleMarker))
+		require.NoError(t, b.Mark(sampleMarker))
 		if checksum(t, b) != want {
 			t.Fatal("position, membership or marker are part of the checksum")
 		}
@@ -385,7 +386,7 @@ func TestFailedImportReleasesDirectory(t *testing.T) {
 	if _, err := Import(dirRoot(filepath.Dir(dir)), filepath.Base(dir), nil, bytes.NewReader(nil), Marker{}); err == nil {
 		t.Fatal("no error")
 	}
-	must(t, os.RemoveAll(dir))
+	require.NoError(t, os.RemoveAll(dir))
 	s := newStore(t, dir)
 	if _, _, err := s.Get(nil, nil); err != leveldb.ErrNotFound {
 		t.Errorf("got %v", err)

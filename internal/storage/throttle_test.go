@@ -10,6 +10,8 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestThrottleDelay(t *testing.T) {
@@ -65,11 +67,11 @@ func TestStalledWritesResume(t *testing.T) {
 	for _, o := range []opt.Options{{CompactionL0Trigger: 16}, {CompactionL0Trigger: -1}, {WriteL0PauseTrigger: -1}} {
 		o.WriteBuffer = 4 << 10
 		s, err := OpenMemory(&o)
-		must(t, err)
+		require.NoError(t, err)
 		for i := range uint64(100) {
 			write(t, s, func(b *Batch) { b.Put(binary.BigEndian.AppendUint64([]byte("k"), i), make([]byte, 1<<10), i) })
 		}
-		must(t, s.Close())
+		require.NoError(t, s.Close())
 	}
 }
 
@@ -107,12 +109,12 @@ func TestThrottledWriterNeverStalls(t *testing.T) {
 		table := test.table
 		synctest.Test(t, func(t *testing.T) {
 			files, err := NewMemoryRoot().Open("")
-			must(t, err)
+			require.NoError(t, err)
 			s, err := openFiles(slowDisk{files, table}, "memory", &opt.Options{
 				WriteBuffer: 256 << 10, CompactionTableSize: 64 << 10, Compression: opt.NoCompression,
 				CompactionTotalSize: 64 << 10, CompactionL0Trigger: l0CompactionTrigger, WriteL0SlowdownTrigger: l0SlowdownTrigger, WriteL0PauseTrigger: l0StopTrigger,
 			})
-			must(t, err)
+			require.NoError(t, err)
 			var longest time.Duration
 			value := bytes.Repeat([]byte("v"), 4<<10)
 			for i := range uint64(2560) {
@@ -124,7 +126,7 @@ func TestThrottledWriterNeverStalls(t *testing.T) {
 			if longest > 3*max(throttlePause, table) { // a flush writes two tables
 				t.Errorf("with %v for each table, a write took %v", table, longest)
 			}
-			must(t, s.Close())
+			require.NoError(t, s.Close())
 			time.Sleep(2 * time.Second) // goleveldb's buffer pool runs for a second after Close
 		})
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"golang.org/x/sys/unix"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Writes succeed and are complete even if the kernel does not support early write-back for the
@@ -19,25 +21,25 @@ func TestWriteBack(t *testing.T) {
 	content := bytes.Repeat([]byte("0123456789"), writeBackSize/3)
 	for _, kind := range []storage.FileType{storage.TypeJournal, storage.TypeTable} {
 		f, err := os.Create(filepath.Join(t.TempDir(), "file"))
-		must(t, err)
+		require.NoError(t, err)
 		r, pipe, err := os.Pipe()
-		must(t, err)
+		require.NoError(t, err)
 		go func() { _, _ = io.Copy(io.Discard, r) }() // returns when the pipe is closed
 		for _, file := range []*os.File{f, pipe} {
 			w := writeBack(file, storage.FileDesc{Type: kind})
 			w.(*writeBackWriter).from = time.Time{} // skip journalWriteBackDelay
 			for rest := content; len(rest) > 0; {
 				n, err := w.Write(rest[:min(len(rest), 100_000)])
-				must(t, err)
+				require.NoError(t, err)
 				rest = rest[n:]
 			}
 			if early := w.(*writeBackWriter).supported; early != (file == f) {
 				t.Errorf("%v: is %s written back: %v", kind, file.Name(), early)
 			}
-			must(t, w.Close())
+			require.NoError(t, w.Close())
 		}
 		got, err := os.ReadFile(f.Name())
-		must(t, errors.Join(err, r.Close()))
+		require.NoError(t, errors.Join(err, r.Close()))
 		if !bytes.Equal(got, content) {
 			t.Errorf("%v: %d bytes, want %d", kind, len(got), len(content))
 		}
@@ -59,7 +61,7 @@ func TestWriteBackErrors(t *testing.T) {
 		{"a write-back that is denied", func(call, _ int) error { return when(call == 3, unix.EPERM) }, unix.EPERM},
 	} {
 		f, err := os.Create(filepath.Join(t.TempDir(), "file"))
-		must(t, err)
+		require.NoError(t, err)
 		w, calls := writeBack(f, storage.FileDesc{Type: storage.TypeTable}), 0
 		w.(*writeBackWriter).syncFileRange = func(_ int, _, _ int64, flags int) error { calls++; return test.result(calls, flags) }
 		for i := 0; i < 5 && err == nil; i++ {
@@ -68,7 +70,7 @@ func TestWriteBackErrors(t *testing.T) {
 		if !errors.Is(err, test.want) {
 			t.Errorf("%s: %v, want %v", test.name, err, test.want)
 		}
-		must(t, w.Close())
+		require.NoError(t, w.Close())
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/test/process"
@@ -31,7 +32,7 @@ import (
 // of clusters and links, concurrent additions, conflicts and deletions converge.
 func TestUpgradeOfLinkedClusters(t *testing.T) {
 	today := filepath.Join(t.TempDir(), "skiff")
-	clustertest.NoErr(t, process.Build("../..", "./cmd/skiff", today))
+	require.NoError(t, process.Build("../..", "./cmd/skiff", today))
 	for i, state := range released.States {
 		t.Run(state.Name, func(t *testing.T) {
 			if 0 < i && i < len(released.States)-1 {
@@ -39,7 +40,7 @@ func TestUpgradeOfLinkedClusters(t *testing.T) {
 			}
 			t.Parallel()
 			old := filepath.Join(t.TempDir(), "skiff")
-			clustertest.NoErr(t, process.BuildWithin(released.Sources(t, state), "", old))
+			require.NoError(t, process.BuildWithin(released.Sources(t, state), "", old))
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 			defer cancel()
 			p := &pair{t: t, ctx: ctx, a: startSite(ctx, t, old), b: startSite(ctx, t, old)}
@@ -80,7 +81,7 @@ func startSite(ctx context.Context, t *testing.T, command string) *site {
 func (s *site) restart(command string) {
 	s.stop()
 	log, err := os.CreateTemp(s.t.ArtifactDir(), "node-*.log")
-	clustertest.NoErr(s.t, err)
+	require.NoError(s.t, err)
 	defer log.Close()
 	ready := make(chan struct{})
 	setReady := sync.OnceFunc(func() { close(ready) })
@@ -91,7 +92,7 @@ func (s *site) restart(command string) {
 			setReady()
 		}
 	}, log)
-	clustertest.NoErr(s.t, err)
+	require.NoError(s.t, err)
 	select {
 	case <-ready:
 	case <-s.process.Done():
@@ -101,16 +102,16 @@ func (s *site) restart(command string) {
 		s.t.Fatal("the node is not ready")
 	}
 	db, err := skiff.Dial(s.ctx, []string{s.address}, skiff.DialOptions{})
-	clustertest.NoErr(s.t, err)
+	require.NoError(s.t, err)
 	s.db = db.WithContext(s.ctx)
 }
 
 func (s *site) stop() {
 	if s.db != nil {
-		clustertest.NoErr(s.t, s.db.Close())
+		require.NoError(s.t, s.db.Close())
 	}
 	if s.process != nil {
-		clustertest.NoErr(s.t, s.process.Signal(syscall.SIGKILL))
+		require.NoError(s.t, s.process.Signal(syscall.SIGKILL))
 		<-s.process.Done()
 	}
 	s.db, s.process = nil, nil
@@ -131,7 +132,7 @@ func (s *site) content(prefix string) map[string]string {
 	for it.Next() {
 		content[string(it.Key())] = string(it.Value())
 	}
-	clustertest.NoErr(s.t, it.Error())
+	require.NoError(s.t, it.Error())
 	return content
 }
 
@@ -152,7 +153,7 @@ const (
 func (p *pair) add() (inA, inB int64) {
 	inA, errA := link.Add(p.ctx, p.a.db, []byte(counter), 1)
 	inB, errB := link.Add(p.ctx, p.b.db, []byte(counter), million)
-	clustertest.NoErr(p.t, errors.Join(errA, errB))
+	require.NoError(p.t, errors.Join(errA, errB))
 	p.sum += 1 + million
 	return inA, inB
 }
@@ -169,7 +170,7 @@ func (p *pair) converge(phase string) {
 		want[key] = "new"
 	}
 	for name, s := range map[string]*site{"b": p.a, "a": p.b} { // each deletes the other's last key
-		clustertest.NoErr(p.t, s.db.Delete(fmt.Append(nil, "k/", name, p.round-1), nil))
+		require.NoError(p.t, s.db.Delete(fmt.Append(nil, "k/", name, p.round-1), nil))
 	}
 	for range 5 {
 		p.add()
@@ -203,9 +204,9 @@ func (p *pair) syncGroups() {
 			batch.Put(fmt.Append(nil, "g/", group, "x"), []byte(value))
 			batch.Put(fmt.Append(nil, "g/", group, "y", value), nil)
 		}
-		clustertest.NoErr(p.t, s.db.Write(batch, nil))
+		require.NoError(p.t, s.db.Write(batch, nil))
 	}
-	clustertest.NoErr(p.t, link.Sync(p.ctx, p.a.db, p.b.db, o))
+	require.NoError(p.t, link.Sync(p.ctx, p.a.db, p.b.db, o))
 	want := map[string]string{"g/0x": "9", "g/0y9": "", "g/1x": "9", "g/1y9": ""}
 	if x, y := p.a.content("g/"), p.b.content("g/"); !maps.Equal(x, want) || !maps.Equal(y, want) {
 		p.t.Errorf("the groups are %q and %q, want %q", x, y, want)

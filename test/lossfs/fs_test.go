@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func mount(t *testing.T) (*FS, string) {
@@ -34,25 +36,18 @@ func mount(t *testing.T) (*FS, string) {
 	return f, path
 }
 
-func ok(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // Data written to a file can be read back, both by read calls and through a memory mapping.
 func TestContent(t *testing.T) {
 	_, path := mount(t)
 	file, err := os.Create(filepath.Join(path, "a"))
-	ok(t, err)
+	require.NoError(t, err)
 	defer file.Close()
 	random := rand.New(rand.NewPCG(1, 2))
 	var want []byte
 	for range 200 {
 		at := random.Int64N(1 << 20)
 		if random.IntN(10) == 0 {
-			ok(t, file.Truncate(at))
+			require.NoError(t, file.Truncate(at))
 			want = append(want, make([]byte, max(0, at-int64(len(want))))...)[:at:at]
 			continue
 		}
@@ -64,31 +59,31 @@ func TestContent(t *testing.T) {
 			want = append(want, make([]byte, end-int64(len(want)))...)
 		}
 		_, err := file.WriteAt(b, at)
-		ok(t, err)
+		require.NoError(t, err)
 		copy(want[min(at, int64(len(want))):], b)
 	}
 	got, err := os.ReadFile(file.Name())
-	ok(t, err)
+	require.NoError(t, err)
 	mapped, err := unix.Mmap(int(file.Fd()), 0, len(want), unix.PROT_READ, unix.MAP_SHARED)
-	ok(t, err)
+	require.NoError(t, err)
 	if !bytes.Equal(got, want) || !bytes.Equal(mapped, want) {
 		t.Error("differs from what was written")
 	}
 	_, err = file.WriteAt([]byte("later"), 0)
-	ok(t, err)
+	require.NoError(t, err)
 	if string(mapped[:5]) != "later" {
 		t.Errorf("the mapping has %q", mapped[:5])
 	}
-	ok(t, unix.Munmap(mapped))
+	require.NoError(t, unix.Munmap(mapped))
 }
 
 func TestNames(t *testing.T) {
 	_, path := mount(t)
 	a, b, dir := filepath.Join(path, "a"), filepath.Join(path, "b"), filepath.Join(path, "dir")
-	ok(t, os.WriteFile(a, []byte("1"), 0o600))
-	ok(t, os.Mkdir(dir, 0o700))
-	ok(t, os.Rename(a, b))
-	ok(t, os.WriteFile(filepath.Join(dir, "c"), nil, 0o600))
+	require.NoError(t, os.WriteFile(a, []byte("1"), 0o600))
+	require.NoError(t, os.Mkdir(dir, 0o700))
+	require.NoError(t, os.Rename(a, b))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "c"), nil, 0o600))
 	for what, failure := range map[string]struct{ got, want error }{
 		"open what was renamed":    {errorOf(os.Stat(a)), fs.ErrNotExist},
 		"make again":               {os.Mkdir(dir, 0o700), fs.ErrExist},
@@ -100,14 +95,14 @@ func TestNames(t *testing.T) {
 		}
 	}
 	entries, err := os.ReadDir(path)
-	ok(t, err)
+	require.NoError(t, err)
 	if len(entries) != 2 || entries[0].Name() != "b" || entries[1].Name() != "dir" || !entries[1].IsDir() {
 		t.Errorf("%v", entries)
 	}
 	if got, err := os.ReadFile(b); err != nil || string(got) != "1" {
 		t.Errorf("%q, %v", got, err)
 	}
-	ok(t, os.RemoveAll(dir))
+	require.NoError(t, os.RemoveAll(dir))
 }
 
 func errorOf(_ any, err error) error { return err }
@@ -116,8 +111,8 @@ func TestCrashAndWipe(t *testing.T) {
 	f, path := mount(t)
 	synced, other := filepath.Join(path, "synced"), filepath.Join(path, "other")
 	writeSynced(t, synced, "1")
-	ok(t, os.WriteFile(other, []byte("2"), 0o600))
-	ok(t, f.remount(func() { f.disk.crash(losses[1]) }))
+	require.NoError(t, os.WriteFile(other, []byte("2"), 0o600))
+	require.NoError(t, f.remount(func() { f.disk.crash(losses[1]) }))
 	if got, err := os.ReadFile(synced); err != nil || string(got) != "1" {
 		t.Errorf("synced: %q, %v", got, err)
 	}
@@ -125,8 +120,8 @@ func TestCrashAndWipe(t *testing.T) {
 		t.Errorf("not synced: %v", err)
 	}
 	_, err := f.Crash()
-	ok(t, err)
-	ok(t, f.Wipe())
+	require.NoError(t, err)
+	require.NoError(t, f.Wipe())
 	if entries, err := os.ReadDir(path); err != nil || len(entries) > 0 {
 		t.Errorf("wiped: %v, %v", entries, err)
 	}
@@ -136,25 +131,25 @@ func TestCrashAndWipe(t *testing.T) {
 func writeSynced(t *testing.T, path, content string) {
 	t.Helper()
 	file, err := os.Create(path)
-	ok(t, err)
+	require.NoError(t, err)
 	_, err = file.WriteString(content)
-	ok(t, err)
-	ok(t, file.Sync())
-	ok(t, file.Close())
+	require.NoError(t, err)
+	require.NoError(t, file.Sync())
+	require.NoError(t, file.Close())
 	dir, err := os.Open(filepath.Dir(path))
-	ok(t, err)
-	ok(t, dir.Sync())
-	ok(t, dir.Close())
+	require.NoError(t, err)
+	require.NoError(t, dir.Sync())
+	require.NoError(t, dir.Close())
 }
 
 func TestInjectedFaults(t *testing.T) {
 	f, path := mount(t)
 	file, err := os.Create(filepath.Join(path, "a"))
-	ok(t, err)
+	require.NoError(t, err)
 	defer file.Close()
 	_, err = file.WriteString("1")
-	ok(t, err)
-	ok(t, unix.Fallocate(int(file.Fd()), 0, 0, 1<<20))
+	require.NoError(t, err)
+	require.NoError(t, unix.Fallocate(int(file.Fd()), 0, 0, 1<<20))
 	overwrite := func() error { return errorOf(file.WriteAt([]byte("2"), 0)) }
 	reserved := func() error { return errorOf(file.WriteAt([]byte("2"), 1<<20-1)) }
 	extend := func() error { return errorOf(file.WriteAt([]byte("2"), 1<<20)) }
@@ -177,9 +172,9 @@ func TestInjectedFaults(t *testing.T) {
 		{"syncs are slow", func() { f.SlowSyncs(time.Millisecond) }, nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			ok(t, file.Truncate(1<<20))
-			ok(t, unix.Fallocate(int(file.Fd()), 0, 0, 1<<20))
-			ok(t, os.WriteFile(filepath.Join(path, "c"), nil, 0o600))
+			require.NoError(t, file.Truncate(1<<20))
+			require.NoError(t, unix.Fallocate(int(file.Fd()), 0, 0, 1<<20))
+			require.NoError(t, os.WriteFile(filepath.Join(path, "c"), nil, 0o600))
 			test.trouble()
 			defer f.Heal()
 			for what, do := range map[string]func() error{

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // rules returns the alerts in deploy/alerts.yaml, as Prometheus reads them.
@@ -223,7 +224,7 @@ func TestDashboard(t *testing.T) {
 	scraped := 0
 	s := scenario{nodes: 3, lasts: 7 * time.Minute, certificates: day, each: func(c *clustertest.Cluster) {
 		if scraped++; scraped == 24 { // after six minutes
-			clustertest.NoErr(c.T, c.Node(0).TransferLeadership(clustertest.Context(c.T), third))
+			require.NoError(c.T, c.Node(0).TransferLeadership(clustertest.Context(c.T), third))
 		}
 	}}.observe(t)
 	engine, end := newEngine(t), s.times[len(s.times)-1]

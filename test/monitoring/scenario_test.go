@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 )
 
@@ -85,7 +86,7 @@ func (tr scenario) start(t *testing.T) *clustertest.Cluster {
 	c.Options.SnapshotInterval = 10 * time.Second
 	if tr.certificates > 0 {
 		ca, pair, err := secure.NewAuthority("test", 3650*day)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		files := clustertest.NewAuthority(t)
 		files.Write(files.CaFile, pair.Cert)
 		c.Options.TLS = files.Files(ca.Member([]string{"skiff"}, tr.certificates))
@@ -95,11 +96,11 @@ func (tr scenario) start(t *testing.T) *clustertest.Cluster {
 	if tr.readReplica {
 		c.Disks = append(c.Disks, simdisk.New(9))
 		i := c.Add(func(o *skiff.Options) { o.Join, o.Nonvoter = []string{first}, true })
-		clustertest.NoErr(t, c.Node(i).WaitReady(clustertest.Context(t)))
+		require.NoError(t, c.Node(i).WaitReady(clustertest.Context(t)))
 		c.WantMembers([]int{0, 1, 2}, []int{i})
 	}
 	if leader := c.Leader(); leader != 0 {
-		clustertest.NoErr(t, c.Node(leader).TransferLeadership(clustertest.Context(t), first))
+		require.NoError(t, c.Node(leader).TransferLeadership(clustertest.Context(t), first))
 	}
 	return c
 }
@@ -164,11 +165,11 @@ func writeWithoutThird(c *clustertest.Cluster) {
 }
 
 func requireFiveVoters(c *clustertest.Cluster) {
-	clustertest.NoErr(c.T, c.Node(0).DB().Cluster().SetPlacement(clustertest.Context(c.T), skiff.Placement{Voters: 5}))
+	require.NoError(c.T, c.Node(0).DB().Cluster().SetPlacement(clustertest.Context(c.T), skiff.Placement{Voters: 5}))
 }
 
 func leakSnapshot(c *clustertest.Cluster) {
 	snapshot, err := c.Node(0).DB().GetSnapshot()
-	clustertest.NoErr(c.T, err)
+	require.NoError(c.T, err)
 	c.T.Cleanup(snapshot.Release)
 }

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/netlab"
 )
 
@@ -37,8 +38,8 @@ func TestProxy(t *testing.T) {
 			l := newLab(t)
 			from, to := addHost(t, l), addHost(t, l)
 			p := New(l, 1)
-			defer func() { ok(t, p.Close()) }()
-			ok(t, p.Serve(to, 9490))
+			defer func() { require.NoError(t, p.Close()) }()
+			require.NoError(t, p.Serve(to, 9490))
 			p.Degrade(link)
 			near, far := connect(t, from, to)
 			if got := l.ByIP(ipOf(near.RemoteAddr())); got != l.Outside() {
@@ -78,17 +79,17 @@ func echo(t *testing.T, near, far net.Conn) {
 func connect(t *testing.T, from, to *netlab.Host) (near, far net.Conn) {
 	t.Helper()
 	var listener net.Listener
-	ok(t, to.On(func() (err error) {
+	require.NoError(t, to.On(func() (err error) {
 		listener, err = net.Listen("tcp", netip.AddrPortFrom(to.IP(), 9490).String())
 		return err
 	}))
 	defer listener.Close()
-	ok(t, from.On(func() (err error) {
+	require.NoError(t, from.On(func() (err error) {
 		near, err = net.Dial("tcp", netip.AddrPortFrom(to.Alias(), 9490).String())
 		return err
 	}))
 	far, err := listener.Accept()
-	ok(t, err)
+	require.NoError(t, err)
 	return near, far
 }
 
@@ -103,25 +104,25 @@ func TestCloseIsForwarded(t *testing.T) {
 	l := newLab(t)
 	from, to := addHost(t, l), addHost(t, l)
 	p := New(l, 1)
-	ok(t, p.Serve(to, 9490))
+	require.NoError(t, p.Serve(to, 9490))
 	near, far := connect(t, from, to)
 	far.Close()
 	wantEnd(t, near)
 	var nobody net.Conn
-	ok(t, from.On(func() (err error) {
+	require.NoError(t, from.On(func() (err error) {
 		nobody, err = net.Dial("tcp", netip.AddrPortFrom(to.Alias(), 9490).String())
 		return err
 	}))
 	wantEnd(t, nobody)
 	near, far = connect(t, from, to)
-	ok(t, p.Close())
+	require.NoError(t, p.Close())
 	wantEnd(t, near)
 	wantEnd(t, far)
 }
 
 func wantEnd(t *testing.T, c net.Conn) {
 	t.Helper()
-	ok(t, c.SetReadDeadline(time.Now().Add(5*time.Minute)))
+	require.NoError(t, c.SetReadDeadline(time.Now().Add(5*time.Minute)))
 	if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("it goes on: %v", err)
 	}
@@ -131,21 +132,14 @@ func wantEnd(t *testing.T, c net.Conn) {
 func newLab(t *testing.T) *netlab.Lab {
 	t.Helper()
 	l, err := netlab.New()
-	ok(t, err)
-	t.Cleanup(func() { ok(t, l.Close()) })
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, l.Close()) })
 	return l
 }
 
 func addHost(t *testing.T, l *netlab.Lab) *netlab.Host {
 	t.Helper()
 	h, err := l.AddHost()
-	ok(t, err)
+	require.NoError(t, err)
 	return h
-}
-
-func ok(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

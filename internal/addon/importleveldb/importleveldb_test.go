@@ -15,7 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/importleveldb"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -30,9 +30,9 @@ func directory(t testing.TB, o *opt.Options, write func(db *leveldb.DB)) string 
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "db")
 	db, err := leveldb.OpenFile(dir, o)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	write(db)
-	clustertest.NoErr(t, db.Close())
+	require.NoError(t, db.Close())
 	return dir
 }
 
@@ -42,7 +42,7 @@ func put(t testing.TB, db *leveldb.DB, pairs map[string]string) {
 	for k, v := range pairs {
 		b.Put([]byte(k), []byte(v))
 	}
-	clustertest.NoErr(t, db.Write(b, nil))
+	require.NoError(t, db.Write(b, nil))
 }
 
 // pairs returns an iterator's contents, and releases the iterator.
@@ -53,7 +53,7 @@ func pairs(t testing.TB, it iterator.Iterator) map[string]string {
 	for it.Next() {
 		all[string(it.Key())] = string(it.Value())
 	}
-	clustertest.NoErr(t, it.Error())
+	require.NoError(t, it.Error())
 	return all
 }
 
@@ -89,8 +89,8 @@ func TestLoad(t *testing.T) {
 		"large value":  {pairs: map[string]string{"a": strings.Repeat("a", 5<<20), "b": strings.Repeat("b", 8<<20)}},
 		"small tables": {options: &opt.Options{WriteBuffer: 10_000, CompactionTableSize: 10_000}, pairs: many},
 		"in tables": {pairs: many, change: func(t *testing.T, db *leveldb.DB) {
-			clustertest.NoErr(t, db.Delete([]byte("key-0007"), nil))
-			clustertest.NoErr(t, db.Put([]byte("key-0008"), []byte("new"), nil))
+			require.NoError(t, db.Delete([]byte("key-0007"), nil))
+			require.NoError(t, db.Put([]byte("key-0008"), []byte("new"), nil))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -107,10 +107,10 @@ func TestLoad(t *testing.T) {
 					}
 				})
 				db := skifftest.New(t, 1).Client()
-				clustertest.NoErr(t, db.Put([]byte("own"), []byte("x"), nil))
+				require.NoError(t, db.Put([]byte("own"), []byte("x"), nil))
 				want["own"] = "x"
 				done, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				if done.Keys != int64(len(want)-1) || done.Total != done.Bytes || done.Resumed || done.Changed {
 					t.Errorf("the result is %+v", done)
 				}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/importleveldb"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -93,9 +93,9 @@ func TestInterruptedLoad(t *testing.T) {
 					if runs < 10 && r.IntN(4) == 0 {
 						changed = true
 						db, err := leveldb.OpenFile(dir, nil)
-						clustertest.NoErr(t, err)
+						require.NoError(t, err)
 						change(db)
-						clustertest.NoErr(t, db.Close())
+						require.NoError(t, db.Close())
 					}
 				}
 				wantPairs(t, c.Client(), want)
@@ -149,9 +149,9 @@ func TestChangedDirectory(t *testing.T) {
 			t.Errorf("the interrupted load: %v", err)
 		}
 		source, err := leveldb.OpenFile(dir, nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		put(t, source, map[string]string{"a": "3"})
-		clustertest.NoErr(t, source.Close())
+		require.NoError(t, source.Close())
 		p, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})
 		if err != nil || !p.Changed || p.Resumed {
 			t.Errorf("the result is %+v, %v", p, err)

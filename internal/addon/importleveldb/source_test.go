@@ -18,7 +18,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/importleveldb"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
@@ -34,16 +34,16 @@ func (backwards) Compare(a, b []byte) int { return comparer.DefaultComparer.Comp
 func damage(t *testing.T, dir, pattern string) (file string) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, pattern))
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	if len(files) == 0 {
 		t.Fatalf("no file %s", pattern)
 	}
 	data, err := os.ReadFile(files[0])
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	for i := range 20 {
 		data[len(data)/2+i] ^= 0xff
 	}
-	clustertest.NoErr(t, os.WriteFile(files[0], data, 0o600))
+	require.NoError(t, os.WriteFile(files[0], data, 0o600))
 	return files[0]
 }
 
@@ -52,7 +52,7 @@ func TestRefusedDirectories(t *testing.T) {
 	testmode.OnlyFull(t)
 	fill := func(db *leveldb.DB) {
 		for i := range 200 {
-			clustertest.NoErr(t, db.Put(fmt.Appendf(nil, "%03d", i), make([]byte, 1000), nil))
+			require.NoError(t, db.Put(fmt.Appendf(nil, "%03d", i), make([]byte, 1000), nil))
 		}
 	}
 	tables := &opt.Options{WriteBuffer: 10_000, Compression: opt.NoCompression}
@@ -64,7 +64,7 @@ func TestRefusedDirectories(t *testing.T) {
 		"missing": {func(t *testing.T, _ *skiff.DB) string { return filepath.Join(t.TempDir(), "db") }, fs.ErrNotExist, "no such file"},
 		"a file": {func(t *testing.T, _ *skiff.DB) string {
 			file := filepath.Join(t.TempDir(), "db")
-			clustertest.NoErr(t, os.WriteFile(file, nil, 0o600))
+			require.NoError(t, os.WriteFile(file, nil, 0o600))
 			return file
 		}, importleveldb.ErrNotPlain, "it is a file"},
 		"empty":       {func(t *testing.T, _ *skiff.DB) string { return t.TempDir() }, importleveldb.ErrNotPlain, "no file CURRENT"},
@@ -72,8 +72,8 @@ func TestRefusedDirectories(t *testing.T) {
 		"in use": {func(t *testing.T, _ *skiff.DB) string {
 			dir := t.TempDir()
 			db, err := leveldb.OpenFile(dir, nil)
-			clustertest.NoErr(t, err)
-			t.Cleanup(func() { clustertest.NoErr(t, db.Close()) })
+			require.NoError(t, err)
+			t.Cleanup(func() { require.NoError(t, db.Close()) })
 			return dir
 		}, skiff.ErrInUse, "stop it first"},
 		"another order": {func(t *testing.T, _ *skiff.DB) string {
@@ -86,7 +86,7 @@ func TestRefusedDirectories(t *testing.T) {
 		}, skiff.ErrCorrupt, ".ldb: "},
 		"a missing table": {func(t *testing.T, _ *skiff.DB) string {
 			dir := directory(t, tables, fill)
-			clustertest.NoErr(t, os.Remove(damage(t, dir, "*.ldb")))
+			require.NoError(t, os.Remove(damage(t, dir, "*.ldb")))
 			return dir
 		}, skiff.ErrCorrupt, ".ldb: "},
 		"a damaged journal": {func(t *testing.T, _ *skiff.DB) string {
@@ -101,22 +101,22 @@ func TestRefusedDirectories(t *testing.T) {
 		}, skiff.ErrCorrupt, "MANIFEST-"},
 		"no entry point": {func(t *testing.T, _ *skiff.DB) string {
 			dir := directory(t, tables, fill)
-			clustertest.NoErr(t, os.Remove(filepath.Join(dir, "CURRENT")))
+			require.NoError(t, os.Remove(filepath.Join(dir, "CURRENT")))
 			return dir
 		}, skiff.ErrCorrupt, "entry point"},
 		"a long key": {func(t *testing.T, _ *skiff.DB) string {
 			return directory(t, nil, func(db *leveldb.DB) {
-				clustertest.NoErr(t, db.Put([]byte(strings.Repeat("long", 20_000)), nil, nil))
+				require.NoError(t, db.Put([]byte(strings.Repeat("long", 20_000)), nil, nil))
 			})
 		}, skiff.ErrTooLarge, `key "longlong`},
 		"a large value": {func(t *testing.T, _ *skiff.DB) string {
 			return directory(t, nil, func(db *leveldb.DB) {
-				clustertest.NoErr(t, db.Put([]byte("a/b"), make([]byte, 9<<20), nil))
+				require.NoError(t, db.Put([]byte("a/b"), make([]byte, 9<<20), nil))
 			})
 		}, skiff.ErrTooLarge, `key "a/b": its value has 9437184 bytes, and the cluster's limit is 8388608 (MaxValueSize)`},
 		"the copy of a mirror": {func(t *testing.T, db *skiff.DB) string {
 			return directory(t, nil, func(to *leveldb.DB) {
-				clustertest.NoErr(t, mirror.Run(t.Context(), db, mirror.LevelDB(to), mirror.Options{Once: true}))
+				require.NoError(t, mirror.Run(t.Context(), db, mirror.LevelDB(to), mirror.Options{Once: true}))
 			})
 		}, importleveldb.ErrNotPlain, "skiff mirror promote --to-dir"},
 	} {
@@ -138,10 +138,10 @@ func TestDataOfNode(t *testing.T) {
 	db := skifftest.New(t, 1).Client()
 	dir := t.TempDir()
 	node, err := skiff.New("127.0.0.1:9163", skiff.Options{Dir: dir, Transport: skifftest.New(t, 1).Transport("other")})
-	clustertest.NoErr(t, err)
-	clustertest.NoErr(t, node.Start(t.Context()))
-	clustertest.NoErr(t, node.WaitReady(t.Context()))
-	clustertest.NoErr(t, node.DB().Put([]byte("a"), nil, nil))
+	require.NoError(t, err)
+	require.NoError(t, node.Start(t.Context()))
+	require.NoError(t, node.WaitReady(t.Context()))
+	require.NoError(t, node.DB().Put([]byte("a"), nil, nil))
 	refused := func(dir string, kind error) {
 		t.Helper()
 		if _, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{}); !errors.Is(err, kind) || kind == importleveldb.ErrNotPlain && !strings.Contains(err.Error(), "skiff backup") {
@@ -154,7 +154,7 @@ func TestDataOfNode(t *testing.T) {
 	}
 	refused(dir, importleveldb.ErrNotPlain)
 	refused(states[0], skiff.ErrInUse)
-	clustertest.NoErr(t, node.Stop(t.Context()))
+	require.NoError(t, node.Stop(t.Context()))
 	refused(dir, importleveldb.ErrNotPlain)
 	refused(states[0], importleveldb.ErrNotPlain)
 }
@@ -170,9 +170,9 @@ func TestWriter(t *testing.T) {
 		t.Skip("only as a process of TestKilledWriter")
 	}
 	db, err := leveldb.OpenFile(dir, &opt.Options{WriteBuffer: 100_000})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	for i := 0; ; i++ {
-		clustertest.NoErr(t, db.Put(fmt.Appendf(nil, "%08d", i), make([]byte, 100), nil))
+		require.NoError(t, db.Put(fmt.Appendf(nil, "%08d", i), make([]byte, 100), nil))
 		fmt.Println(i)
 	}
 }
@@ -185,8 +185,8 @@ func TestKilledWriter(t *testing.T) {
 	writer := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestWriter$")
 	writer.Env = append(os.Environ(), writerDir+"="+dir)
 	out, err := writer.StdoutPipe()
-	clustertest.NoErr(t, err)
-	clustertest.NoErr(t, writer.Start())
+	require.NoError(t, err)
+	require.NoError(t, writer.Start())
 	written := 0
 	lines := bufio.NewScanner(out)
 	for written < 5000 && lines.Scan() {
@@ -196,13 +196,13 @@ func TestKilledWriter(t *testing.T) {
 	if _, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{}); !errors.Is(err, skiff.ErrInUse) {
 		t.Errorf("while the writer runs: %v", err)
 	}
-	clustertest.NoErr(t, writer.Process.Kill())
+	require.NoError(t, writer.Process.Kill())
 	for lines.Scan() {
 		_, _ = fmt.Sscan(lines.Text(), &written)
 	}
 	_ = writer.Wait()
 	p, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	if got := len(pairs(t, db.NewIterator(nil, nil))); got < written+1 || p.Keys != int64(got) {
 		t.Errorf("%d keys are loaded, and %d reported; %d were written", got, p.Keys, written+1)
 	}
@@ -225,26 +225,26 @@ func (s *slowTables) Create(fd storage.FileDesc) (storage.Writer, error) {
 func TestTwoJournals(t *testing.T) {
 	dir, left := t.TempDir(), filepath.Join(t.TempDir(), "left")
 	files, err := storage.OpenFile(dir, false)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	slow := &slowTables{files, make(chan struct{})}
 	db, err := leveldb.Open(slow, &opt.Options{WriteBuffer: 10_000})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	want := map[string]string{}
 	for journals := 0; journals < 2; {
 		key, value := fmt.Sprint(len(want)), string(make([]byte, 1000))
-		clustertest.NoErr(t, db.Put([]byte(key), []byte(value), nil))
+		require.NoError(t, db.Put([]byte(key), []byte(value), nil))
 		want[key] = value
 		found, err := filepath.Glob(filepath.Join(dir, "*.log"))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		journals = len(found)
 	}
-	clustertest.NoErr(t, os.CopyFS(left, os.DirFS(dir)))
+	require.NoError(t, os.CopyFS(left, os.DirFS(dir)))
 	close(slow.released)
-	clustertest.NoErr(t, errors.Join(db.Close(), files.Close()))
+	require.NoError(t, errors.Join(db.Close(), files.Close()))
 	bubble(t, func(t *testing.T) {
 		db := skifftest.New(t, 1).Client()
 		_, err := importleveldb.Load(t.Context(), db, left, importleveldb.Options{})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		wantPairs(t, db, want)
 	})
 }
@@ -253,10 +253,10 @@ func TestTwoJournals(t *testing.T) {
 func TestMissingLock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		dir := directory(t, nil, func(db *leveldb.DB) { put(t, db, map[string]string{"a": "1"}) })
-		clustertest.NoErr(t, os.Remove(filepath.Join(dir, "LOCK")))
+		require.NoError(t, os.Remove(filepath.Join(dir, "LOCK")))
 		db := skifftest.New(t, 1).Client()
 		_, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		wantPairs(t, db, map[string]string{"a": "1"})
 	})
 }

@@ -12,32 +12,26 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
-
-func noError(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // sample returns a small backup.
 func sample(t testing.TB) []byte {
 	t.Helper()
 	s, err := storage.OpenMemory(nil)
-	noError(t, err)
-	defer func() { noError(t, s.Close()) }()
+	require.NoError(t, err)
+	defer func() { require.NoError(t, s.Close()) }()
 	var b storage.Batch
 	b.Put([]byte("\x01key"), []byte("value"), 3)
 	b.SetClusterID([]byte{0xab})
-	noError(t, b.SetApplied(storage.Position{Index: 5, Term: 2}))
-	noError(t, s.Write(&b))
+	require.NoError(t, b.SetApplied(storage.Position{Index: 5, Term: 2}))
+	require.NoError(t, s.Write(&b))
 	v, err := s.Snapshot()
-	noError(t, err)
+	require.NoError(t, err)
 	defer v.Release()
 	var file bytes.Buffer
 	_, err = Write(t.Context(), &file, func(_ context.Context, after []byte) (Piece, error) { return PieceOf(v, after) })
-	noError(t, err)
+	require.NoError(t, err)
 	return file.Bytes()
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -37,7 +38,7 @@ func (c *chaos) apply(cmd []byte) command.Result {
 	c.index++
 	result := c.m.result(c.t, c.index, cmd)
 	decoded, err := command.Decode(cmd)
-	noError(c.t, err)
+	require.NoError(c.t, err)
 	for _, w := range decoded.Writes {
 		key := w.Ops[0].Key
 		if _, version, err := c.m.Store().Get(key, nil); err == nil && version == c.index {

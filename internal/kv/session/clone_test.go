@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // cluster applies the commands of several writers to one state machine.
@@ -69,7 +70,7 @@ func TestClonedWriters(t *testing.T) {
 		_, err := w.Write(t.Context(), NewWrite(write))
 		return err
 	}
-	noError(t, write(w, ops(putOp("before", ""))))
+	require.NoError(t, write(w, ops(putOp("before", ""))))
 
 	const orders = 20
 	var copies []*Writer

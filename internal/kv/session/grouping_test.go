@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A group takes as many writes as the limits allow. No write in it modifies a key of an earlier
@@ -89,7 +90,7 @@ func TestReturnedVersionsAreUnique(t *testing.T) {
 		var versions []uint64
 		for _, c := range callers {
 			o := <-c.done
-			noError(t, o.err)
+			require.NoError(t, o.err)
 			versions = append(versions, o.receipt.Version)
 		}
 		if versions[0] == versions[1] || versions[3] == versions[4] {

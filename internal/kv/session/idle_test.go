@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // table is a fake Table that only opens and closes sessions.
@@ -70,7 +71,7 @@ func TestIdleSessionsExpire(t *testing.T) {
 					if i == test.older {
 						time.Sleep(test.apart)
 					}
-					noError(t, sessions.apply(ctx, command.EncodeRegister(command.Proof{1})))
+					require.NoError(t, sessions.apply(ctx, command.EncodeRegister(command.Proof{1})))
 				}
 				time.Sleep(test.silent)
 				synctest.Wait()
@@ -91,7 +92,7 @@ func TestIdleTimeCountsFromElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sessions := &table{sessions: command.NewSessions(nil)}
 		for range 1000 {
-			noError(t, sessions.apply(t.Context(), command.EncodeRegister(command.Proof{1})))
+			require.NoError(t, sessions.apply(t.Context(), command.EncodeRegister(command.Proof{1})))
 		}
 		time.Sleep(time.Hour)
 		var tries []time.Duration

@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // machine is a state machine without raft.
@@ -18,10 +19,10 @@ type machine struct{ *statemachine.Machine }
 func freshMachine(t *testing.T) machine {
 	t.Helper()
 	store, err := storage.OpenMemory(nil)
-	noError(t, err)
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = store.Close() })
 	m, err := statemachine.New(store, statemachine.Config{})
-	noError(t, err)
+	require.NoError(t, err)
 	return machine{m}
 }
 
@@ -29,7 +30,7 @@ func freshMachine(t *testing.T) machine {
 func (m machine) result(t *testing.T, index uint64, cmd []byte) command.Result {
 	t.Helper()
 	results, err := m.Apply([]statemachine.Entry{{Index: index, Term: 1, Data: cmd}})
-	noError(t, err)
+	require.NoError(t, err)
 	return results[0]
 }
 
@@ -42,7 +43,7 @@ func (m machine) contents(t *testing.T) []string {
 	for it.Next() {
 		pairs = append(pairs, fmt.Sprintf("%s=%s@%d", keyspace.Users.Key(it.Key()), it.Value(), it.Version()))
 	}
-	noError(t, it.Error())
+	require.NoError(t, it.Error())
 	return pairs
 }
 
@@ -58,13 +59,6 @@ func ops(ops ...command.Op) command.Write { return command.Write{Ops: ops} }
 
 func versionIs(key string, version uint64) command.Condition {
 	return command.Condition{Kind: command.CondVersion, Key: []byte(key), Version: version}
-}
-
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func bubble(t *testing.T, test func(*testing.T)) {

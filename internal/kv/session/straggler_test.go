@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // slowRouter applies commands to a state machine. It holds back the first write until the test
@@ -119,7 +120,7 @@ func TestDelayedWriteUsesNoRetries(t *testing.T) {
 			t.Errorf("%d of %d go on after %v", len(done), cap(done), passed)
 		}
 		for range len(done) {
-			noError(t, <-done)
+			require.NoError(t, <-done)
 		}
 		end(errStopped)
 		p.Close(errStopped)

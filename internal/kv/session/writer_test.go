@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestWaitingWritesAreGrouped(t *testing.T) {
@@ -483,7 +484,7 @@ func TestRetriesBackOff(t *testing.T) {
 		p := RetryPolicy{Wait: 100 * time.Millisecond}
 		for n, most := range []int{100, 200, 400, 800, 1600, 1600, 1600} {
 			begin := time.Now()
-			noError(t, p.Pause(t.Context(), n, nil))
+			require.NoError(t, p.Pause(t.Context(), n, nil))
 			if d, most := time.Since(begin), time.Duration(most)*time.Millisecond; d < most/2 || d > most {
 				t.Errorf("repetition %d after %v, want between %v and %v", n, d, most/2, most)
 			}

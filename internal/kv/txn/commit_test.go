@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/kv/session"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // If a range is too old for the state machine to check, the commit compares it with a new view.
@@ -38,8 +39,8 @@ func TestRefresh(t *testing.T) {
 			}
 			it.Release()
 			_, err := tr.get("single")
-			noError(t, err)
-			noError(t, tr.Write(putOp("written", "own")))
+			require.NoError(t, err)
+			require.NoError(t, tr.Write(putOp("written", "own")))
 			test.change(s)
 			s.tooOld = test.tooOld
 			if err := tr.Commit(); !errors.Is(err, test.want) {
@@ -89,12 +90,12 @@ func TestNoCommitAfterFailedRead(t *testing.T) {
 			s := newSolo(t)
 			defer s.store.Close()
 			v, err := s.View(t.Context())
-			noError(t, err)
+			require.NoError(t, err)
 			view := &faultyView{View: v, err: test.err}
 			tr := userTransaction{New(s, view, test.limit)}
 			_, _ = tr.get("key")
 			if test.write {
-				noError(t, tr.Write(putOp("written", "own")))
+				require.NoError(t, tr.Write(putOp("written", "own")))
 			}
 			if err := tr.Commit(); !errors.Is(err, test.result) || test.result == errs.ErrNotApplied && !errors.Is(err, failed) {
 				t.Errorf("Commit returned %v, want %v", err, test.result)

@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"pgregory.net/rapid"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -76,12 +77,12 @@ func TestIteratorsIgnoreLaterWrites(t *testing.T) {
 			"open": iterate,
 			"put": func(t *rapid.T) {
 				key, value := drawKey(t, "key"), rapid.StringN(0, 2, -1).Draw(t, "value")
-				noError(t, tr.Write(putOp(key, value)))
+				require.NoError(t, tr.Write(putOp(key, value)))
 				state[key] = value
 			},
 			"delete": func(t *rapid.T) {
 				key := drawKey(t, "key")
-				noError(t, tr.Write(deleteOp(key)))
+				require.NoError(t, tr.Write(deleteOp(key)))
 				delete(state, key)
 			},
 			"others": func(t *rapid.T) { s.change(t) },

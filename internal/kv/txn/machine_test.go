@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // tester is *testing.T or *rapid.T.
@@ -21,13 +22,6 @@ type tester interface {
 	Helper()
 	Fatal(...any)
 	Fatalf(string, ...any)
-}
-
-func noError(t tester, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // solo is a state machine without raft, with one open session. It implements Database.
@@ -41,11 +35,11 @@ type solo struct {
 
 func newSolo(t tester) *solo {
 	store, err := storage.OpenMemory(nil)
-	noError(t, err)
+	require.NoError(t, err)
 	m, err := statemachine.New(store, statemachine.Config{})
-	noError(t, err)
+	require.NoError(t, err)
 	s := &solo{Machine: m, store: store}
-	noError(t, s.entry(command.EncodeRegister(command.Proof{}), nil))
+	require.NoError(t, s.entry(command.EncodeRegister(command.Proof{}), nil))
 	// The first range condition makes the state machine start to track recent writes.
 	question := command.Write{Conditions: []command.Condition{{Kind: command.CondRange, Key: named("")}}}
 	if err := s.Propose(context.Background(), question); !errors.Is(err, session.ErrTooOld) {
@@ -112,7 +106,7 @@ type userTransaction struct{ *Transaction }
 func (s *solo) begin(t tester) userTransaction {
 	t.Helper()
 	v, err := s.View(context.Background())
-	noError(t, err)
+	require.NoError(t, err)
 	return userTransaction{New(s, v, 1<<30)}
 }
 
@@ -129,14 +123,14 @@ func deleteOp(key string) command.Op     { return command.Op{Key: named(key), Ki
 
 func (s *solo) apply(t tester, ops ...command.Op) {
 	t.Helper()
-	noError(t, s.Propose(context.Background(), command.Write{Ops: ops}))
+	require.NoError(t, s.Propose(context.Background(), command.Write{Ops: ops}))
 }
 
 // holds reports whether the transaction would commit now.
 func (s *solo) holds(t tester, tr userTransaction) bool {
 	t.Helper()
 	conditions, err := tr.conditions(tr.view)
-	noError(t, err)
+	require.NoError(t, err)
 	err = s.Propose(context.Background(), command.Write{Conditions: conditions})
 	if err != nil && err != errs.ErrConflict {
 		t.Fatal(err)

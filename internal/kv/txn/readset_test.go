@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skiffdb/skiff/internal/kv/session"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -39,7 +40,7 @@ func drawRange(t *rapid.T) *util.Range {
 func (s *solo) change(t *rapid.T) string {
 	key := drawKey(t, "changed key")
 	exists, err := s.store.Has(named(key), nil)
-	noError(t, err)
+	require.NoError(t, err)
 	op := putOp(key, "new")
 	if exists && rapid.Bool().Draw(t, "delete") {
 		op = deleteOp(key)
@@ -69,7 +70,7 @@ func TestConflictIffReadSetChanged(t *testing.T) {
 			if rapid.Bool().Draw(rt, "one key") {
 				key := drawKey(rt, "key")
 				if _, err := tr.get(key); err != leveldb.ErrNotFound {
-					noError(rt, err)
+					require.NoError(rt, err)
 				}
 				seen[key] = true
 				continue
@@ -121,7 +122,7 @@ func walk(t *rapid.T, tr userTransaction, state []string, seen map[string]bool) 
 			it.Prev()
 			m.prev()
 		}
-		noError(t, it.Error())
+		require.NoError(t, it.Error())
 		want := m.key(m.at)
 		if it.Valid() != (want != nil) || want != nil && string(it.Key()) != *want {
 			t.Fatalf("the iterator stands on %q, %v, the model at %d of %q", it.Key(), it.Valid(), m.at, m.keys)

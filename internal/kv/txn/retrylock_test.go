@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // fakeQueue grants every lock with the same ID, or fails if that ID is 0.
@@ -46,7 +47,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			tr := s.begin(t)
 			defer tr.Discard()
 			_, _ = tr.get(read)
-			noError(t, tr.Write(ops...))
+			require.NoError(t, tr.Write(ops...))
 			err := lock.Needed(tr.Transaction)
 			var at *session.Conflict
 			if err != nil && (!errors.Is(err, errs.ErrConflict) || !errors.As(err, &at) || at.Key != string(named(read))) {

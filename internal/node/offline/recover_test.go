@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Recover detects a log that this version cannot apply before it changes anything, so that a newer
@@ -19,12 +20,12 @@ import (
 func TestRecoverRefusesALogOfANewerVersion(t *testing.T) {
 	dir := newDir(t)
 	d, err := disk.OpenStopped(dir)
-	noError(t, err)
+	require.NoError(t, err)
 	log, err := raftlog.Open(d.Raft, raftlog.Config{})
-	noError(t, err)
+	require.NoError(t, err)
 	newer := command.EncodeLevel(command.Level{Number: command.SupportedLevels.Latest().Number + 1, Since: "9.0.0"})
-	noError(t, log.StoreLog(&raft.Log{Index: 5, Term: 1, Data: newer}))
-	noError(t, errors.Join(log.Close(), d.Close()))
+	require.NoError(t, log.StoreLog(&raft.Log{Index: 5, Term: 1, Data: newer}))
+	require.NoError(t, errors.Join(log.Close(), d.Close()))
 
 	_, _, err = Recover(t.Context(), dir, func(*storage.Store) (raft.FSM, error) { return nil, errors.New("the log is applied") })
 	if !errors.As(err, new(*statemachine.OutdatedError)) {

@@ -16,15 +16,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
-
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 const from, to = "/ip4/127.0.0.1/tcp/19490", "/ip4/127.0.0.1/tcp/19491"
 
@@ -36,15 +30,15 @@ func newDir(t *testing.T) string {
 	t.Helper()
 	path := t.TempDir()
 	v, err := disk.Directory(path).Open(from, string(raftlog.Bolt))
-	noError(t, err)
-	noError(t, v.SetClusterID(clusterID.String()))
+	require.NoError(t, err)
+	require.NoError(t, v.SetClusterID(clusterID.String()))
 	configuration := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: from, Address: from}}})
 
 	log, err := raftlog.Open(v.Raft, raftlog.Config{})
-	noError(t, err)
-	noError(t, log.SetTerm(1))
-	noError(t, log.SetVote(1, []byte(from)))
-	noError(t, log.StoreLogs([]*raft.Log{
+	require.NoError(t, err)
+	require.NoError(t, log.SetTerm(1))
+	require.NoError(t, log.SetVote(1, []byte(from)))
+	require.NoError(t, log.StoreLogs([]*raft.Log{
 		{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: configuration},
 		{Index: 2, Term: 1, Data: command.EncodeInit(clusterID[:])},
 		{Index: 3, Term: 1, Data: command.EncodeAdmit(from, make([]byte, 16))},
@@ -53,17 +47,17 @@ func newDir(t *testing.T) string {
 	}))
 
 	root, err := v.State()
-	noError(t, err)
+	require.NoError(t, err)
 	store, err := storage.OpenCurrent(root, nil)
-	noError(t, err)
+	require.NoError(t, err)
 	var b storage.Batch
 	b.Put([]byte("k"), []byte("v"), 2)
 	b.SetClusterID(clusterID[:])
-	noError(t, b.SetApplied(at(2, 1)))
-	noError(t, b.SetConfiguration(storage.Configuration{Index: 1, Data: configuration}))
-	noError(t, b.SetLocation(from, storage.Location{Zone: "a", Standby: true}))
-	noError(t, store.Write(&b))
-	noError(t, errors.Join(store.Close(), log.Close(), v.Close()))
+	require.NoError(t, b.SetApplied(at(2, 1)))
+	require.NoError(t, b.SetConfiguration(storage.Configuration{Index: 1, Data: configuration}))
+	require.NoError(t, b.SetLocation(from, storage.Location{Zone: "a", Standby: true}))
+	require.NoError(t, store.Write(&b))
+	require.NoError(t, errors.Join(store.Close(), log.Close(), v.Close()))
 	return path
 }
 
@@ -71,31 +65,31 @@ func newDir(t *testing.T) string {
 func contents(t *testing.T, path string) (list []string) {
 	t.Helper()
 	d, err := disk.OpenStopped(path)
-	noError(t, err)
+	require.NoError(t, err)
 	defer d.Close()
 	list = append(list, d.Identity().Address, d.Identity().ClusterID)
 	log, err := raftlog.Open(d.Raft, raftlog.Config{})
-	noError(t, err)
+	require.NoError(t, err)
 	defer log.Close()
 	_, candidate, err := log.Vote()
-	noError(t, err)
+	require.NoError(t, err)
 	list = append(list, "vote for "+string(candidate))
-	noError(t, eachEntry(log, func(l *raft.Log) error {
+	require.NoError(t, eachEntry(log, func(l *raft.Log) error {
 		list = append(list, fmt.Sprintf("%d %d %v %q", l.Index, l.Term, l.Type, l.Data))
 		return nil
 	}))
 	root, err := d.State()
-	noError(t, err)
+	require.NoError(t, err)
 	store, err := storage.OpenCurrent(root, nil)
-	noError(t, err)
+	require.NoError(t, err)
 	defer store.Close()
 	value, version, err := store.Get([]byte("k"), nil)
-	noError(t, err)
+	require.NoError(t, err)
 	id, err := store.ClusterID()
-	noError(t, err)
+	require.NoError(t, err)
 	c, err := store.Configuration()
-	noError(t, err)
-	noError(t, store.Locations(func(address string, l storage.Location) { list = append(list, fmt.Sprintf("%s in %+v", address, l)) }))
+	require.NoError(t, err)
+	require.NoError(t, store.Locations(func(address string, l storage.Location) { list = append(list, fmt.Sprintf("%s in %+v", address, l)) }))
 	return append(list, fmt.Sprintf("k is %s@%d in cluster %x of %q", value, version, id, c.Data))
 }
 
@@ -120,7 +114,7 @@ func TestInterruptedRelocation(t *testing.T) {
 	for steps := 0; ; steps++ {
 		dir := newDir(t)
 		d, err := disk.OpenStopped(dir)
-		noError(t, err)
+		require.NoError(t, err)
 		left := steps
 		r := &relocation{dir: d, moves: Moves{from: to}, interrupt: func() error {
 			if left--; left < 0 {
@@ -129,7 +123,7 @@ func TestInterruptedRelocation(t *testing.T) {
 			return nil
 		}}
 		_, err = r.run(t.Context())
-		noError(t, d.Close())
+		require.NoError(t, d.Close())
 		if err == nil {
 			if steps < 5 {
 				t.Errorf("it has %d steps only", steps)
@@ -161,7 +155,7 @@ func TestInterruptedRelocation(t *testing.T) {
 
 	// The reverse moves undo the relocation.
 	_, err = Relocate(t.Context(), whole, Moves{to: from})
-	noError(t, err)
+	require.NoError(t, err)
 	if got := contents(t, whole); !slices.Equal(got, before) {
 		t.Errorf("taken back there is %q, and was %q", got, before)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -25,27 +26,27 @@ func newOlderDir(t *testing.T, applied, last uint64) string {
 	t.Helper()
 	dir := newDir(t)
 	d, err := disk.OpenStopped(dir)
-	noError(t, err)
-	noError(t, d.Update(func(id *datadir.Identity) { id.Format-- }))
+	require.NoError(t, err)
+	require.NoError(t, d.Update(func(id *datadir.Identity) { id.Format-- }))
 	u, err := openUpgrade(d)
-	noError(t, err)
+	require.NoError(t, err)
 	if last < 5 {
-		noError(t, u.log.DeleteRange(last+1, 5))
+		require.NoError(t, u.log.DeleteRange(last+1, 5))
 	}
 	var b storage.Batch
 	b.SetSession(1, []byte("older"))
-	noError(t, b.SetApplied(at(applied, 1)))
-	noError(t, u.store.Write(&b))
-	noError(t, errors.Join(u.close(), d.Close()))
+	require.NoError(t, b.SetApplied(at(applied, 1)))
+	require.NoError(t, u.store.Write(&b))
+	require.NoError(t, errors.Join(u.close(), d.Close()))
 	return dir
 }
 
 func runUpgrade(t *testing.T, dir string) error {
 	t.Helper()
 	d, err := disk.OpenStopped(dir)
-	noError(t, err)
+	require.NoError(t, err)
 	err = Upgrade(t.Context(), d, slog.New(slog.DiscardHandler))
-	noError(t, d.Close())
+	require.NoError(t, d.Close())
 	return err
 }
 
@@ -58,18 +59,18 @@ func TestInterruptedUpgrade(t *testing.T) {
 	want := slices.Concat(before[:3], before[6:]) // without the entries that are in the snapshot
 	for done := range len((&upgrade{}).steps()) + 1 {
 		interrupted, killed := t.TempDir(), t.TempDir()
-		noError(t, os.CopyFS(interrupted, os.DirFS(dir)))
+		require.NoError(t, os.CopyFS(interrupted, os.DirFS(dir)))
 		d, err := disk.OpenStopped(interrupted)
-		noError(t, err)
+		require.NoError(t, err)
 		u, err := openUpgrade(d)
-		noError(t, err)
+		require.NoError(t, err)
 		for _, step := range u.steps()[:done] {
-			noError(t, step())
+			require.NoError(t, step())
 		}
-		noError(t, os.CopyFS(killed, os.DirFS(interrupted)))
-		noError(t, errors.Join(u.close(), d.Close()))
+		require.NoError(t, os.CopyFS(killed, os.DirFS(interrupted)))
+		require.NoError(t, errors.Join(u.close(), d.Close()))
 
-		noError(t, runUpgrade(t, killed))
+		require.NoError(t, runUpgrade(t, killed))
 		if got := contents(t, killed); !slices.Equal(got, want) {
 			t.Errorf("after %d steps and another upgrade:\n got %q\nwant %q", done, got, want)
 		}
@@ -85,20 +86,20 @@ func TestInterruptedUpgrade(t *testing.T) {
 func TestInterruptedUpgradeKeepsOlderNodesOut(t *testing.T) {
 	dir := newOlderDir(t, 5, 5)
 	d, err := disk.OpenStopped(dir)
-	noError(t, err)
+	require.NoError(t, err)
 	u, err := openUpgrade(d)
-	noError(t, err)
+	require.NoError(t, err)
 	for i, step := range u.steps() {
-		noError(t, step())
+		require.NoError(t, step())
 		session, err := u.store.Session(1)
-		noError(t, err)
+		require.NoError(t, err)
 		id, err := datadir.ReadIdentity(dir)
-		noError(t, err)
+		require.NoError(t, err)
 		if session == nil && id.Format == 2 {
 			t.Errorf("after step %d the directory has no sessions, and still the older format", i)
 		}
 	}
-	noError(t, errors.Join(u.close(), d.Close()))
+	require.NoError(t, errors.Join(u.close(), d.Close()))
 }
 
 // Unapplied entries may be committed. If there are any, neither a node nor an offline command
@@ -129,15 +130,15 @@ func loseLastWrite(t *testing.T, dir string) string {
 		t.Fatalf("journals: %q, %v", journals, err)
 	}
 	info, err := os.Stat(journals[0])
-	noError(t, err)
-	noError(t, os.Truncate(journals[0], info.Size()-1))
+	require.NoError(t, err)
+	require.NoError(t, os.Truncate(journals[0], info.Size()-1))
 	return dir
 }
 
 // files lists all files in a directory with the hashes of their content, except for the lock.
 func files(t *testing.T, dir string) (list []string) {
 	t.Helper()
-	noError(t, filepath.WalkDir(dir, func(path string, f os.DirEntry, err error) error {
+	require.NoError(t, filepath.WalkDir(dir, func(path string, f os.DirEntry, err error) error {
 		if err != nil || f.IsDir() || f.Name() == "LOCK" {
 			return err
 		}
@@ -160,9 +161,9 @@ func TestRefusedCommandsDoNotUpgrade(t *testing.T) {
 	}
 
 	d, err := disk.OpenStopped(dir)
-	noError(t, err)
-	noError(t, d.Update(func(id *datadir.Identity) { id.Address = "/ip4/10.0.0.1/tcp/1" }))
-	noError(t, d.Close())
+	require.NoError(t, err)
+	require.NoError(t, d.Update(func(id *datadir.Identity) { id.Address = "/ip4/10.0.0.1/tcp/1" }))
+	require.NoError(t, d.Close())
 	before = files(t, dir)
 	if _, _, err := Recover(t.Context(), dir, nil); err == nil {
 		t.Error("a node that was no member is recovered")
@@ -176,11 +177,11 @@ func TestRefusedCommandsDoNotUpgrade(t *testing.T) {
 func TestUpgradeRefusesAnInterruptedRecovery(t *testing.T) {
 	dir := newOlderDir(t, 5, 5)
 	d, err := disk.OpenStopped(dir)
-	noError(t, err)
-	noError(t, d.Update(func(id *datadir.Identity) {
+	require.NoError(t, err)
+	require.NoError(t, d.Update(func(id *datadir.Identity) {
 		id.BeginRecovery(datadir.Recovery{ClusterID: clusterID.String(), Index: 6, Term: 2})
 	}))
-	noError(t, d.Close())
+	require.NoError(t, d.Close())
 	_, _, err = Recover(t.Context(), dir, nil)
 	if !errors.As(err, new(*UpgradeError)) || !strings.Contains(err.Error(), "skiff recover") {
 		t.Errorf("got %v", err)
@@ -191,10 +192,10 @@ func TestUpgradeRefusesAnInterruptedRecovery(t *testing.T) {
 func TestUpgradeWithoutData(t *testing.T) {
 	dir := t.TempDir()
 	v, err := disk.Directory(dir).Open(from, string(raftlog.WAL))
-	noError(t, err)
-	noError(t, v.Update(func(id *datadir.Identity) { id.Format-- }))
-	noError(t, v.Close())
-	noError(t, runUpgrade(t, dir))
+	require.NoError(t, err)
+	require.NoError(t, v.Update(func(id *datadir.Identity) { id.Format-- }))
+	require.NoError(t, v.Close())
+	require.NoError(t, runUpgrade(t, dir))
 	if id, err := datadir.ReadIdentity(dir); err != nil || id.Outdated() {
 		t.Errorf("%+v, %v", id, err)
 	}

@@ -3,6 +3,8 @@ package server
 import (
 	"testing"
 	"testing/synctest"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A reply that did not fit is built again, and is charged with its new size.
@@ -12,7 +14,7 @@ func TestValueChangesWhileReadWaits(t *testing.T) {
 		const all = 36 << 20 // more than the budget
 		r := newMemory(16<<20, 16<<20, 9<<20)
 		mine, other := r.newQuota(), r.newQuota()
-		noError(t, other.replies.Acquire(t.Context(), all))
+		require.NoError(t, other.replies.Acquire(t.Context(), all))
 		for _, size := range []int{1 << 20, 2 << 20, 3 << 20, 100} {
 			done := make(chan int)
 			sizes := []int{2 << 20, size}
@@ -21,7 +23,7 @@ func TestValueChangesWhileReadWaits(t *testing.T) {
 					defer func() { sizes = sizes[1:] }()
 					return make([]byte, sizes[0]), nil
 				})
-				noError(t, err)
+				require.NoError(t, err)
 				done <- len(reply)
 			}()
 			synctest.Wait()
@@ -36,7 +38,7 @@ func TestValueChangesWhileReadWaits(t *testing.T) {
 			if held := r.held(); held != 0 {
 				t.Errorf("%d bytes are counted after %d", held, size)
 			}
-			noError(t, other.replies.Acquire(t.Context(), all))
+			require.NoError(t, other.replies.Acquire(t.Context(), all))
 		}
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/node/database"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // scripted is a Database whose watches call gather with their ID.
@@ -46,16 +47,16 @@ func openWatches(t *testing.T, db Database, n uint64) (poll func(ids ...uint64) 
 	ask, _ := connect(t, db)
 	for id := range n {
 		request, err := msgpack.Marshal(&protocol.WatchRequest{ID: id, Ranges: make([]util.Range, 1), Begin: true})
-		noError(t, err)
+		require.NoError(t, err)
 		_, err = ask(protocol.MethodWatch, request)
-		noError(t, err)
+		require.NoError(t, err)
 	}
 	return func(ids ...uint64) (reply protocol.PollReply, size int) {
 		request, err := msgpack.Marshal(&protocol.PollRequest{IDs: ids, After: make([]uint64, len(ids))})
-		noError(t, err)
+		require.NoError(t, err)
 		data, err := ask(protocol.MethodPoll, request)
-		noError(t, err)
-		noError(t, msgpackutil.Unmarshal(data, &reply))
+		require.NoError(t, err)
+		require.NoError(t, msgpackutil.Unmarshal(data, &reply))
 		return reply, len(data)
 	}
 }

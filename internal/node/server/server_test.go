@@ -24,6 +24,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // connect returns a function that sends one client's requests, and the state of the client's
@@ -109,7 +110,7 @@ func TestConnectionWithViewIsInUse(t *testing.T) {
 			t.Errorf("with a view it is idle for %v", idle)
 		}
 		_, err = ask(protocol.MethodCloseView, id)
-		noError(t, err)
+		require.NoError(t, err)
 		time.Sleep(time.Minute)
 		if idle := session.Idle(); idle != time.Minute {
 			t.Errorf("without a view it is idle for %v", idle)
@@ -120,7 +121,7 @@ func TestConnectionWithViewIsInUse(t *testing.T) {
 // If the node stops while a client opens a view or a watch, the error makes the client fail over.
 func TestOpenWhileNodeStops(t *testing.T) {
 	watch, err := msgpack.Marshal(&protocol.WatchRequest{ID: 1, Ranges: make([]util.Range, 1), Begin: true})
-	noError(t, err)
+	require.NoError(t, err)
 	for _, test := range []struct {
 		what    string
 		method  byte
@@ -148,15 +149,15 @@ func TestProgressWithoutLeader(t *testing.T) {
 	}{{errs.ErrNoLeader, true}, {errs.ErrNotRunning, false}, {errs.ErrFailed, false}} {
 		ask, _ := connect(t, fake{watch: &fakeWatch{}, latest: test.latest})
 		watch, err := msgpack.Marshal(&protocol.WatchRequest{ID: 1, Ranges: make([]util.Range, 1), Begin: true})
-		noError(t, err)
+		require.NoError(t, err)
 		_, err = ask(protocol.MethodWatch, watch)
-		noError(t, err)
+		require.NoError(t, err)
 		marks, err := msgpack.Marshal(&protocol.MarksRequest{IDs: []uint64{1}})
-		noError(t, err)
+		require.NoError(t, err)
 		data, err := ask(protocol.MethodMarks, marks)
 		var reply protocol.MarksReply
 		if err == nil {
-			noError(t, msgpackutil.Unmarshal(data, &reply))
+			require.NoError(t, msgpackutil.Unmarshal(data, &reply))
 		}
 		if reply.Stale != test.stale || !test.stale && !errors.Is(err, test.latest) {
 			t.Errorf("%v: %+v, %v", test.latest, reply, err)
@@ -221,11 +222,11 @@ func TestWatchResumesAtClientPosition(t *testing.T) {
 	} {
 		w.fails = test.fails
 		request, err := msgpack.Marshal(&protocol.WatchRequest{ID: 1, Ranges: make([]util.Range, 1), After: test.after})
-		noError(t, err)
+		require.NoError(t, err)
 		data, err := ask(protocol.MethodWatch, request)
 		var reply protocol.WatchReply
 		if err == nil {
-			noError(t, msgpackutil.Unmarshal(data, &reply))
+			require.NoError(t, msgpackutil.Unmarshal(data, &reply))
 		}
 		var got []uint64
 		for _, c := range reply.Commits {
@@ -244,7 +245,7 @@ func TestWatchQuota(t *testing.T) {
 	large := []util.Range{{Start: make([]byte, 1<<20)}}
 	begin := func(id uint64, begin bool) error {
 		request, err := msgpack.Marshal(&protocol.WatchRequest{ID: id, Ranges: large, Begin: begin})
-		noError(t, err)
+		require.NoError(t, err)
 		_, err = ask(protocol.MethodWatch, request)
 		return err
 	}

@@ -15,14 +15,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
-
-func noError(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // node is a state machine with an in-memory log and its Transfers. It does not run raft.
 type node struct {
@@ -40,7 +34,7 @@ func rootAt(t testing.TB, dir string) storage.Root {
 		return storage.NewMemoryRoot()
 	}
 	root, err := storage.NewDirRoot(dir)
-	noError(t, err)
+	require.NoError(t, err)
 	return root
 }
 
@@ -49,7 +43,7 @@ func newNode(t testing.TB, dir string) *node {
 	n := &node{dir: dir}
 	root := rootAt(t, dir)
 	store, err := storage.OpenCurrent(root, nil)
-	noError(t, err)
+	require.NoError(t, err)
 	machine, err := statemachine.New(store, statemachine.Config{
 		DecodeMembers: func(data []byte) ([]statemachine.Member, error) {
 			return []statemachine.Member{{Address: string(data), Voter: true}}, nil
@@ -57,15 +51,15 @@ func newNode(t testing.TB, dir string) *node {
 		OnClusterID: func(id []byte) error { n.clusters = append(n.clusters, string(id)); return n.onCluster },
 		OnFailure:   func(err error) { n.failures = append(n.failures, err) },
 	})
-	noError(t, err)
+	require.NoError(t, err)
 	log, err := raftlog.Open(func() (*raftlog.Stores, error) {
 		return raftlog.MemoryStores(), nil
 	}, raftlog.Config{Retention: raftlog.Retention{Entries: 1, Bytes: 1 << 30, Grown: 1 << 30}})
-	noError(t, err)
+	require.NoError(t, err)
 	n.Transfers = New(Config{Machine: machine, Log: log, Root: root, ChunkSize: 64, Rate: 1 << 40})
 	t.Cleanup(func() {
-		noError(t, n.Close())
-		noError(t, n.state().Close())
+		require.NoError(t, n.Close())
+		require.NoError(t, n.state().Close())
 	})
 	return n
 }
@@ -77,17 +71,17 @@ func (n *node) applied() uint64       { return n.config.Machine.Applied() }
 func (n *node) apply(t testing.TB, entries ...statemachine.Entry) []command.Result {
 	t.Helper()
 	results, err := n.config.Machine.Apply(entries)
-	noError(t, err)
+	require.NoError(t, err)
 	return results
 }
 
 func (n *node) checksum(t testing.TB) [sha256.Size]byte {
 	t.Helper()
 	v, err := n.state().Snapshot()
-	noError(t, err)
+	require.NoError(t, err)
 	defer v.Release()
 	sum, err := v.Checksum(t.Context())
-	noError(t, err)
+	require.NoError(t, err)
 	return sum
 }
 
@@ -113,7 +107,7 @@ func names(t testing.TB, dir string) (list []string) {
 		return nil
 	}
 	entries, err := os.ReadDir(dir)
-	noError(t, err)
+	require.NoError(t, err)
 	for _, e := range entries {
 		list = append(list, e.Name())
 	}
@@ -156,8 +150,8 @@ func sender(t testing.TB, last uint64) *node {
 func send(t testing.TB, from, to *node) []byte {
 	t.Helper()
 	token, sent, received := transfer(t, from, to, func(c net.Conn) net.Conn { return c })
-	noError(t, sent)
-	noError(t, received)
+	require.NoError(t, sent)
+	require.NoError(t, received)
 	return token
 }
 
@@ -173,11 +167,11 @@ func transfer(t testing.TB, from, to *node, damage func(net.Conn) net.Conn) (tok
 		done <- err
 	}()
 	out, err := from.Open()
-	noError(t, err)
+	require.NoError(t, err)
 	token, sent = out.Send(t.Context(), "follower", damage(near))
 	_ = near.Close()
 	received = <-done
-	noError(t, out.Close())
+	require.NoError(t, out.Close())
 	return token, sent, received
 }
 

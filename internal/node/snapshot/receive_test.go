@@ -17,6 +17,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestInterruptedTransferLeavesNoFiles(t *testing.T) {
@@ -31,7 +32,7 @@ func TestInterruptedTransferLeavesNoFiles(t *testing.T) {
 	if sent != nil || received != nil || len(token) == 0 {
 		t.Fatal(sent, received)
 	}
-	noError(t, to.Close())
+	require.NoError(t, to.Close())
 	if got := names(t, dir); !slices.Equal(got, before) {
 		t.Fatalf("a state that was never restored leaves %q", got)
 	}
@@ -62,7 +63,7 @@ func (stream) Close() error                { return nil }
 func hostile(t testing.TB) map[string][]byte {
 	framed := func(b ...byte) []byte {
 		var frame bytes.Buffer
-		noError(t, writeFrame(&frame, b))
+		require.NoError(t, writeFrame(&frame, b))
 		return frame.Bytes()
 	}
 	return map[string][]byte{
@@ -107,10 +108,10 @@ func FuzzReceive(f *testing.F) {
 		f.Add(b)
 	}
 	out, err := sender(f, 3).Open()
-	noError(f, err)
+	require.NoError(f, err)
 	var sent recorder
 	_, _ = out.Send(f.Context(), "follower", &sent)
-	noError(f, out.Close())
+	require.NoError(f, out.Close())
 	f.Add(sent.Bytes())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		to := newNode(t, "")
@@ -126,7 +127,7 @@ func FuzzReceive(f *testing.F) {
 // readFrame allocates memory only for the bytes that arrive, not for the announced length.
 func FuzzReadFrame(f *testing.F) {
 	var b bytes.Buffer
-	noError(f, writeFrame(&b, []byte("token")))
+	require.NoError(f, writeFrame(&b, []byte("token")))
 	f.Add(b.Bytes())
 	f.Add(binary.BigEndian.AppendUint64(nil, maxHead<<32))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -139,7 +140,7 @@ func FuzzReadFrame(f *testing.F) {
 			t.Errorf("%d bytes were allocated for %d", used, len(b))
 		}
 		var again bytes.Buffer
-		noError(t, writeFrame(&again, got))
+		require.NoError(t, writeFrame(&again, got))
 		if err == nil && !bytes.Equal(again.Bytes(), b[:len(b)-r.Len()]) {
 			t.Errorf("%x is taken for %q", b, got)
 		}
@@ -180,10 +181,10 @@ func TestNewTransferAbortsPreviousTransfer(t *testing.T) {
 			first := make(chan error, 1)
 			go func() { first <- to.Receive("leader", far) }()
 			announcement, err := msgpack.Marshal(&head{storage.Marker{Position: storage.Position{Index: 5, Term: 1}}, 1 << 20})
-			noError(t, err)
-			noError(t, writeFrame(near, announcement))
+			require.NoError(t, err)
+			require.NoError(t, writeFrame(near, announcement))
 			_, err = near.Write([]byte{0}) // once this byte is read, the import has started
-			noError(t, err)
+			require.NoError(t, err)
 
 			token := send(t, sender(t, 9), to)
 			if states := to.states(t); kind == "disk" && len(states) != 2 {
@@ -196,10 +197,10 @@ func TestNewTransferAbortsPreviousTransfer(t *testing.T) {
 				}
 			case <-time.After(5 * time.Minute):
 				t.Error("the first transfer was not aborted")
-				noError(t, far.Close())
+				require.NoError(t, far.Close())
 				<-first
 			}
-			noError(t, to.restore(token))
+			require.NoError(t, to.restore(token))
 			if got := to.applied(); got != 9 {
 				t.Errorf("applied %d", got)
 			}
@@ -212,7 +213,7 @@ func TestNextTransferFirstRemovesAnUnusedState(t *testing.T) {
 	from, to := sender(t, 9), newNode(t, filepath.Join(t.TempDir(), "state"))
 	size := 0
 	_, sent, received := transfer(t, from, to, func(c net.Conn) net.Conn { return counter{c, &size} })
-	noError(t, errors.Join(sent, received))
+	require.NoError(t, errors.Join(sent, received))
 	if _, _, received = transfer(t, from, to, func(c net.Conn) net.Conn { return &corruptingConn{c, size - 1, false} }); received == nil {
 		t.Fatal("a truncated transfer succeeds")
 	}

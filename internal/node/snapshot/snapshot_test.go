@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestRestoreReplacesState(t *testing.T) {
@@ -30,7 +31,7 @@ func TestRestoreReplacesState(t *testing.T) {
 
 			// Views of the old state stay valid.
 			snap, err := to.state().Snapshot()
-			noError(t, err)
+			require.NoError(t, err)
 			it := to.state().NewIterator(nil, nil)
 			if !it.First() {
 				t.Fatal(it.Error())
@@ -44,7 +45,7 @@ func TestRestoreReplacesState(t *testing.T) {
 			if m, err := to.state().Marker(); err != nil || m.Index != 0 {
 				t.Errorf("before the state is replaced the marker is %+v, %v", m, err)
 			}
-			noError(t, to.restore(token))
+			require.NoError(t, to.restore(token))
 
 			if to.checksum(t) != from.checksum(t) || to.applied() != 10 {
 				t.Errorf("the checksums differ, or it has applied %d of 10", to.applied())
@@ -84,7 +85,7 @@ func TestRestoreReplacesState(t *testing.T) {
 
 			if kind == "disk" { // the new state survives a restart
 				sum := to.checksum(t)
-				noError(t, to.state().Close())
+				require.NoError(t, to.state().Close())
 				again := newNode(t, dir)
 				if again.checksum(t) != sum || again.applied() != 11 {
 					t.Errorf("after a restart: applied %d", again.applied())
@@ -119,7 +120,7 @@ func TestRestoreRequiresLatestToken(t *testing.T) {
 		t.Errorf("there are %q, want the current state and the latest received", states)
 	}
 	refused("the token of an earlier state", first)
-	noError(t, to.restore(second))
+	require.NoError(t, to.restore(second))
 	if to.applied() != 6 {
 		t.Errorf("applied %d", to.applied())
 	}
@@ -144,8 +145,8 @@ func TestRestoreOfOlderStateIsRefused(t *testing.T) {
 		t.Errorf("the state was changed; failures %v, there are %q", to.failures, to.states(t))
 	}
 	// The same state, or a newer state, is accepted.
-	noError(t, to.restore(send(t, sender(t, 8), to)))
-	noError(t, to.restore(send(t, sender(t, 9), to)))
+	require.NoError(t, to.restore(send(t, sender(t, 8), to)))
+	require.NoError(t, to.restore(send(t, sender(t, 9), to)))
 }
 
 // If a received store cannot be adopted, the node stops, because that store is already current on
@@ -195,8 +196,8 @@ func TestCloseClosesReplacedState(t *testing.T) {
 	to.apply(t, history(1, 4)...)
 	old := to.state()
 	snap, err := old.Snapshot()
-	noError(t, err)
-	noError(t, to.restore(send(t, sender(t, 9), to)))
+	require.NoError(t, err)
+	require.NoError(t, to.restore(send(t, sender(t, 9), to)))
 	if _, _, err := snap.Get([]byte("04"), nil); err != nil {
 		t.Fatalf("before the node closes: %v", err)
 	}
@@ -204,8 +205,8 @@ func TestCloseClosesReplacedState(t *testing.T) {
 		t.Fatalf("while the view is open there are %q", states)
 	}
 
-	noError(t, to.Close())
-	noError(t, to.state().Close())
+	require.NoError(t, to.Close())
+	require.NoError(t, to.state().Close())
 	if !old.Closed() {
 		t.Error("the replaced state is open")
 	}
@@ -215,7 +216,7 @@ func TestCloseClosesReplacedState(t *testing.T) {
 	snap.Release()
 	for _, name := range to.states(t) { // the closed node holds no lock on the remaining stores
 		s, err := storage.Open(rootAt(t, to.dir), name, nil)
-		noError(t, err)
-		noError(t, s.Close())
+		require.NoError(t, err)
+		require.NoError(t, s.Close())
 	}
 }

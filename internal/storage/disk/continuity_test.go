@@ -10,14 +10,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
-
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // openLog opens an empty log, in memory if kind is "".
 func openLog(t *testing.T, kind raftlog.Kind) *raftlog.Log {
@@ -28,8 +22,8 @@ func openLog(t *testing.T, kind raftlog.Kind) *raftlog.Log {
 		}
 		return raftlog.OpenDir(t.TempDir(), kind)
 	}, raftlog.Config{Retention: raftlog.Retention{Entries: 1, Bytes: 1 << 30, Grown: 1 << 30}})
-	noError(t, err)
-	t.Cleanup(func() { noError(t, log.Close()) })
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, log.Close()) })
 	return log
 }
 
@@ -77,15 +71,15 @@ func TestContinuityOfStateAndLog(t *testing.T) {
 		for _, kind := range []raftlog.Kind{raftlog.Bolt, raftlog.WAL, ""} {
 			t.Run(fmt.Sprintf("%s/%s", test.name, kind), func(t *testing.T) {
 				store, err := storage.OpenMemory(nil)
-				noError(t, err)
+				require.NoError(t, err)
 				defer store.Close()
 				if test.applied.Index > 0 {
 					var b storage.Batch
-					noError(t, b.SetApplied(test.applied))
-					noError(t, store.Write(&b))
+					require.NoError(t, b.SetApplied(test.applied))
+					require.NoError(t, store.Write(&b))
 				}
 				if test.marker.Index > 0 {
-					noError(t, store.Mark(test.marker))
+					require.NoError(t, store.Mark(test.marker))
 				}
 				l := openLog(t, kind)
 				logtest.Fill(t, l, test.log...)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 type span = logtest.Span
@@ -37,7 +38,7 @@ func TestReconcileSnapshotAlignsLog(t *testing.T) {
 				t.Run(fmt.Sprintf("%s/%s/running %v", test.name, kind, running), func(t *testing.T) {
 					l := openKind(t, t.TempDir(), kind)
 					logtest.Fill(t, l, test.log...)
-					noError(t, l.ReconcileSnapshot(at, running))
+					require.NoError(t, l.ReconcileSnapshot(at, running))
 					want := test.stopped
 					if running {
 						want = test.running
@@ -50,12 +51,12 @@ func TestReconcileSnapshotAlignsLog(t *testing.T) {
 					if first, err := l.FirstIndex(); err != nil {
 						t.Fatal(err)
 					} else if first > 0 && first <= at.Index {
-						noError(t, l.DeleteRange(first, first))
+						require.NoError(t, l.DeleteRange(first, first))
 					}
 					if last, err := l.LastIndex(); err != nil {
 						t.Fatal(err)
 					} else if last > at.Index {
-						noError(t, l.DeleteRange(at.Index+1, last))
+						require.NoError(t, l.DeleteRange(at.Index+1, last))
 					}
 					logtest.Fill(t, l, span{at.Index + 1, at.Index + 3, 4})
 					for i, s := range logtest.Spans(t, l) {

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // raft-boltdb v2.3.1 writes the same bytes, so each implementation can read the other's files.
@@ -25,11 +26,11 @@ func TestBoltFormat(t *testing.T) {
 		{Index: 301, Term: 8},
 	}
 	s := mustOpenBolt(t, path, boltOptions())
-	noError(t, s.StoreLogs(entries))
-	noError(t, s.SetUint64(keyCurrentTerm, 8))
-	noError(t, s.Set(keyLastVoteCandidate, []byte("a")))
+	require.NoError(t, s.StoreLogs(entries))
+	require.NoError(t, s.SetUint64(keyCurrentTerm, 8))
+	require.NoError(t, s.Set(keyLastVoteCandidate, []byte("a")))
 	var got []string
-	noError(t, s.db.View(func(tx *bbolt.Tx) error {
+	require.NoError(t, s.db.View(func(tx *bbolt.Tx) error {
 		return tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
 			return b.ForEach(func(key, value []byte) error {
 				got = append(got, fmt.Sprintf("%s %x %x", name, key, value))
@@ -46,7 +47,7 @@ func TestBoltFormat(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("the file has\n%q, want\n%q", got, want)
 	}
-	noError(t, s.Close())
+	require.NoError(t, s.Close())
 
 	s = mustOpenBolt(t, path, boltReadOnly())
 	for _, want := range entries {
@@ -58,7 +59,7 @@ func TestBoltFormat(t *testing.T) {
 	if term, err := s.GetUint64(keyCurrentTerm); err != nil || term != 8 {
 		t.Errorf("term %d, %v", term, err)
 	}
-	noError(t, s.Close())
+	require.NoError(t, s.Close())
 }
 
 // A DeleteRange that spans many pages removes exactly the entries in its range.
@@ -75,12 +76,12 @@ func TestBoltDeleteRange(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%d to %d", test.first, test.last), func(t *testing.T) {
 			s := mustOpenBolt(t, filepath.Join(t.TempDir(), "log.db"), boltOptions())
-			noError(t, s.StoreLogs(span{1, 3000, 1}.Entries()))
-			noError(t, s.DeleteRange(test.first, test.last))
+			require.NoError(t, s.StoreLogs(span{1, 3000, 1}.Entries()))
+			require.NoError(t, s.DeleteRange(test.first, test.last))
 			if got := logtest.Spans(t, s); !slices.Equal(got, test.want) {
 				t.Errorf("the log has %v, want %v", got, test.want)
 			}
-			noError(t, s.Close())
+			require.NoError(t, s.Close())
 		})
 	}
 }
@@ -89,8 +90,8 @@ func TestBoltDeleteRange(t *testing.T) {
 func TestBoltWithoutBuckets(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log.db")
 	db, err := bbolt.Open(path, 0o600, nil)
-	noError(t, err)
-	noError(t, db.Close())
+	require.NoError(t, err)
+	require.NoError(t, db.Close())
 	s := mustOpenBolt(t, path, boltReadOnly())
 	if last, err := s.LastIndex(); err != nil || last != 0 {
 		t.Errorf("the log ends at %d, %v", last, err)
@@ -98,12 +99,12 @@ func TestBoltWithoutBuckets(t *testing.T) {
 	if _, err := s.Get(keyCurrentTerm); !isNotFound(err) {
 		t.Errorf("%v, want that there is no term", err)
 	}
-	noError(t, s.Close())
+	require.NoError(t, s.Close())
 }
 
 func mustOpenBolt(t *testing.T, path string, options *bbolt.Options) *boltStore {
 	t.Helper()
 	s, err := openBoltStore(path, options)
-	noError(t, err)
+	require.NoError(t, err)
 	return s
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/walfile"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Reading a corrupt entry returns an error that names the file.
@@ -34,9 +35,9 @@ func TestLogEntryWithFlippedByte(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			store := raft.NewInmemStore()
 			l := checkedLog{store, "raft/log.db"}
-			noError(t, l.StoreLog(&entry))
+			require.NoError(t, l.StoreLog(&entry))
 			var stored, got raft.Log
-			noError(t, store.GetLog(7, &stored))
+			require.NoError(t, store.GetLog(7, &stored))
 			damage(&stored)
 			err := checkedLog{damagedStore{store, stored}, "raft/log.db"}.GetLog(7, &got)
 			if name == "nothing" {
@@ -84,7 +85,7 @@ func TestErrorsWrapSystemErrors(t *testing.T) {
 // A write error still matches its sentinel after passing through raft's cache.
 func TestCacheKeepsErrors(t *testing.T) {
 	cache, err := newCachedLog(checkedLog{panickingLog{}, "raft/log.db"})
-	noError(t, err)
+	require.NoError(t, err)
 	wantCorrupt(t, cache.StoreLog(&raft.Log{Index: 1}), "raft/log.db")
 }
 
@@ -115,8 +116,8 @@ func FuzzStoredEntry(f *testing.F) {
 	entry := sealEntry(&raft.Log{Index: 7, Term: 1, Data: []byte("entry"), Extensions: []byte("stamp")})
 	var bolt bytes.Buffer
 	wal, err := walfile.AppendEntry(nil, entry)
-	noError(f, err)
-	noError(f, codec.NewEncoder(&bolt, &codec.MsgpackHandle{}).Encode(entry))
+	require.NoError(f, err)
+	require.NoError(f, codec.NewEncoder(&bolt, &codec.MsgpackHandle{}).Encode(entry))
 	f.Add(wal)
 	f.Add(bolt.Bytes())
 	f.Add(sealed([]byte("key"), []byte("value")))
@@ -144,11 +145,11 @@ func TestExtensionsAreKept(t *testing.T) {
 	for _, kind := range kinds {
 		log := openKind(t, t.TempDir(), kind)
 		for i := uint64(1); i <= 2*cacheSize; i++ {
-			noError(t, log.StoreLog(&raft.Log{Index: i, Term: 1, Data: []byte("entry"), Extensions: []byte("stamp")}))
+			require.NoError(t, log.StoreLog(&raft.Log{Index: i, Term: 1, Data: []byte("entry"), Extensions: []byte("stamp")}))
 		}
 		for _, index := range []uint64{1, 2 * cacheSize} {
 			var got raft.Log
-			noError(t, log.GetLog(index, &got))
+			require.NoError(t, log.GetLog(index, &got))
 			if string(got.Extensions) != "stamp" || string(got.Data) != "entry" {
 				t.Errorf("%s: entry %d has %q and %q", kind, index, got.Data, got.Extensions)
 			}

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A corrupt or missing term or vote is detected.
@@ -30,9 +31,9 @@ func TestDamagedTermAndVote(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			s := openKind(t, dir, Bolt)
-			noError(t, s.stable.SetUint64([]byte("CurrentTerm"), 7))
-			noError(t, s.stable.Set([]byte("LastVoteCand"), []byte("/ip4/10.0.0.1/tcp/1")))
-			noError(t, s.Close())
+			require.NoError(t, s.stable.SetUint64([]byte("CurrentTerm"), 7))
+			require.NoError(t, s.stable.Set([]byte("LastVoteCand"), []byte("/ip4/10.0.0.1/tcp/1")))
+			require.NoError(t, s.Close())
 			s = openKind(t, dir, Bolt)
 			if term, err := s.stable.GetUint64([]byte("CurrentTerm")); err != nil || term != 7 {
 				t.Errorf("term %d, %v", term, err)
@@ -43,13 +44,13 @@ func TestDamagedTermAndVote(t *testing.T) {
 			if _, err := s.stable.Get([]byte("LastVoteTerm")); err == nil || err.Error() != "not found" {
 				t.Errorf("of what was not stored: %v, and raft wants another text", err)
 			}
-			noError(t, s.Close())
+			require.NoError(t, s.Close())
 
 			path := filepath.Join(dir, stableFile)
 			db, err := bbolt.Open(path, 0o600, nil)
-			noError(t, err)
-			noError(t, db.Update(func(tx *bbolt.Tx) error { return damage(tx.Bucket([]byte(bucketConf))) }))
-			noError(t, db.Close())
+			require.NoError(t, err)
+			require.NoError(t, db.Update(func(tx *bbolt.Tx) error { return damage(tx.Bucket([]byte(bucketConf))) }))
+			require.NoError(t, db.Close())
 			_, err = Open(func() (*Stores, error) { return OpenDir(dir, Bolt) }, Config{})
 			wantCorrupt(t, err, path)
 		})
@@ -63,18 +64,18 @@ func TestDamagedFilesAreNotOpened(t *testing.T) {
 		dir := t.TempDir()
 		s := openKind(t, dir, Bolt)
 		logtest.Fill(t, s, span{1, 20, 1})
-		noError(t, s.Close())
+		require.NoError(t, s.Close())
 		path := filepath.Join(dir, file)
 		sound, err := os.ReadFile(path)
-		noError(t, err)
+		require.NoError(t, err)
 		damaged := append([]byte(nil), sound...)
 		for page := 2 * os.Getpagesize(); page < len(damaged); page += os.Getpagesize() {
 			damaged[page] ^= 1 // the page's id
 		}
-		noError(t, os.WriteFile(path, damaged, 0o600))
+		require.NoError(t, os.WriteFile(path, damaged, 0o600))
 		_, err = Open(func() (*Stores, error) { return OpenDir(dir, Bolt) }, Config{})
 		wantCorrupt(t, err, path)
-		noError(t, os.WriteFile(path, sound, 0o600)) // as if restored from a backup
+		require.NoError(t, os.WriteFile(path, sound, 0o600)) // as if restored from a backup
 		s = openKind(t, dir, Bolt)
 		if got := logtest.Spans(t, s); len(got) != 1 || got[0] != (span{1, 20, 1}) {
 			t.Errorf("then the log is %v", got)
@@ -88,8 +89,8 @@ func TestRemovedEntriesAreDeleted(t *testing.T) {
 	for _, kind := range kinds {
 		t.Run(string(kind), func(t *testing.T) {
 			log := openKind(t, t.TempDir(), kind)
-			noError(t, log.StoreLogs(span{1, 20, 1}.Entries()))
-			noError(t, log.DeleteRange(1, 10))
+			require.NoError(t, log.StoreLogs(span{1, 20, 1}.Entries()))
+			require.NoError(t, log.DeleteRange(1, 10))
 			for index := uint64(1); index <= 20; index++ {
 				err := log.GetLog(index, new(raft.Log))
 				if removed := errors.Is(err, raft.ErrLogNotFound); removed != (index <= 10) {

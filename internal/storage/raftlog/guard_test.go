@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 var errBadDisk = logtest.ErrBadDisk
@@ -91,7 +92,7 @@ func TestStartWithGapInLog(t *testing.T) {
 	l, err := Open(func() (*Stores, error) {
 		return &Stores{Log: holedLog{mem, 3, false}, LogPlace: "raft/log.db", Stable: raft.NewInmemStore(), Close: func() error { return nil }}, nil
 	}, Config{})
-	noError(t, err)
+	require.NoError(t, err)
 	err = l.StartRaft(func(entries raft.LogStore, _ raft.StableStore) error {
 		return errors.New(entries.GetLog(3, new(raft.Log)).Error())
 	})
@@ -103,8 +104,8 @@ func TestTermNeverDecreases(t *testing.T) {
 	t.Parallel()
 	below := raft.NewInmemStore()
 	s := newGuardedStable(below, nil)
-	noError(t, s.SetUint64(keyCurrentTerm, 7))
-	noError(t, s.SetUint64([]byte("LastVoteTerm"), 3))
+	require.NoError(t, s.SetUint64(keyCurrentTerm, 7))
+	require.NoError(t, s.SetUint64([]byte("LastVoteTerm"), 3))
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -112,7 +113,7 @@ func TestTermNeverDecreases(t *testing.T) {
 		t.Error("SetUint64 returned instead of terminating the goroutine")
 	}()
 	<-ended
-	noError(t, s.SetUint64(keyCurrentTerm, 8))
+	require.NoError(t, s.SetUint64(keyCurrentTerm, 8))
 	if term, err := below.GetUint64(keyCurrentTerm); err != nil || term != 8 {
 		t.Errorf("term %d, %v", term, err)
 	}
@@ -125,7 +126,7 @@ func TestErrorsReachTheNode(t *testing.T) {
 	l, err := Open(func() (*Stores, error) {
 		return &Stores{Log: panickingLog{}, LogPlace: "raft/log.db", Stable: disk, StablePlace: "raft/stable.db", Close: func() error { return nil }}, nil
 	}, Config{Failed: func(err error) { t.Errorf("failure: %v", err) }})
-	noError(t, err)
+	require.NoError(t, err)
 	for what, err := range map[string]error{
 		"SetTerm": l.SetTerm(1), "SetVote": l.SetVote(1, nil), "SetNote": l.SetNote([]byte("k"), nil),
 	} {
@@ -166,6 +167,6 @@ func TestAppliedEntriesAreNotReplaced(t *testing.T) {
 		if (err == nil) != test.ok || !test.ok && !errors.Is(err, errApplied) {
 			t.Errorf("remove %d to %d: %v", test.first, test.last, err)
 		}
-		noError(t, log.StoreLog(&raft.Log{Index: 10, Term: 1}))
+		require.NoError(t, log.StoreLog(&raft.Log{Index: 10, Term: 1}))
 	}
 }

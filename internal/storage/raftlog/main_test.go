@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // kinds lists the log stores to test; "" is the in-memory store.
@@ -31,16 +32,9 @@ func openKind(t *testing.T, dir string, kind Kind) *Log {
 		}
 		return s, err
 	}, Config{Retention: keepOne, Failed: func(err error) { t.Errorf("failure: %v", err) }})
-	noError(t, err)
-	t.Cleanup(func() { noError(t, l.Close()) })
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, l.Close()) })
 	return l
-}
-
-func noError(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // wantCorrupt expects an ErrCorrupt whose text contains what, and the advice on repairing the node.

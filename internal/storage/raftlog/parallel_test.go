@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // parallelTest is a parallelLog over a log that can be blocked.
@@ -105,11 +106,11 @@ func TestParallelLogWaits(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newParallelTest(t)
-				noError(t, p.StoreLogs(entries(1, 2, 1)))
-				noError(t, p.flush())
+				require.NoError(t, p.StoreLogs(entries(1, 2, 1)))
+				require.NoError(t, p.flush())
 				p.below.Hold()
-				noError(t, p.StoreLogs(entries(3, 3, 1)))
-				noError(t, p.StoreLogs(entries(4, 4, 1)))
+				require.NoError(t, p.StoreLogs(entries(3, 3, 1)))
+				require.NoError(t, p.StoreLogs(entries(4, 4, 1)))
 				p.wantLast(4)
 				p.leader.Store(test.leads)
 				waited, err := p.waits(func() error { return test.do(p) })
@@ -132,7 +133,7 @@ func TestParallelLogBoundsIncludeQueuedEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newParallelTest(t)
 		p.below.Hold()
-		noError(t, p.StoreLogs(entries(5, 7, 1)))
+		require.NoError(t, p.StoreLogs(entries(5, 7, 1)))
 		want := func() {
 			t.Helper()
 			if first, err := p.FirstIndex(); err != nil || first != 5 {
@@ -156,8 +157,8 @@ func TestParallelLogIsBounded(t *testing.T) {
 		large := func(index uint64) []*raft.Log {
 			return []*raft.Log{{Index: index, Term: 1, Data: make([]byte, maxUnstored/2)}}
 		}
-		noError(t, p.StoreLogs(large(1)))
-		noError(t, p.StoreLogs(large(2)))
+		require.NoError(t, p.StoreLogs(large(1)))
+		require.NoError(t, p.StoreLogs(large(2)))
 		waited, err := p.waits(func() error { return p.StoreLogs(large(3)) })
 		if !waited || err != nil {
 			t.Errorf("it waits: %v; %v", waited, err)
@@ -175,11 +176,11 @@ func TestParallelLogFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newParallelTest(t)
-		noError(t, p.StoreLogs(entries(1, 1, 1)))
-		noError(t, p.flush())
+		require.NoError(t, p.StoreLogs(entries(1, 1, 1)))
+		require.NoError(t, p.flush())
 		p.below.Hold()
-		noError(t, p.StoreLogs(entries(2, 2, 1)))
-		noError(t, p.StoreLogs(entries(3, 3, 1)))
+		require.NoError(t, p.StoreLogs(entries(2, 2, 1)))
+		require.NoError(t, p.StoreLogs(entries(3, 3, 1)))
 		waiting := make(chan error, 1)
 		go func() { waiting <- p.awaitStored(nil, 2) }()
 		synctest.Wait()
@@ -200,7 +201,7 @@ func TestParallelLogFails(t *testing.T) {
 		if err := p.StoreLogs(entries(2, 2, 2)); !errors.Is(err, errBadDisk) {
 			t.Errorf("another leader's entries: %v, want the disk's error", err)
 		}
-		noError(t, p.awaitStored(nil, 1))
+		require.NoError(t, p.awaitStored(nil, 1))
 	})
 }
 
@@ -291,10 +292,10 @@ func (p *raftSimulator) soon(do func() error) {
 	synctest.Wait()
 	select {
 	case err := <-done:
-		noError(p.t, err)
+		require.NoError(p.t, err)
 	default:
 		p.letGo()
-		noError(p.t, <-done)
+		require.NoError(p.t, <-done)
 	}
 }
 

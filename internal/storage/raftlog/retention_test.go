@@ -6,13 +6,15 @@ import (
 
 	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // storeSizes stores entries of the given sizes, from index 1 on.
 func storeSizes(t *testing.T, l raft.LogStore, sizes ...int) {
 	t.Helper()
 	for i, size := range sizes {
-		noError(t, l.StoreLog(&raft.Log{Index: uint64(i + 1), Term: 1, Data: make([]byte, size)}))
+		require.NoError(t, l.StoreLog(&raft.Log{Index: uint64(i + 1), Term: 1, Data: make([]byte, size)}))
 	}
 }
 
@@ -67,9 +69,9 @@ func TestTrailingLogs(t *testing.T) {
 					h.Release()
 				}
 			}
-			noError(t, l.DeleteRange(1, 8))
+			require.NoError(t, l.DeleteRange(1, 8))
 			first, err := l.FirstIndex()
-			noError(t, err)
+			require.NoError(t, err)
 			if first != test.first {
 				t.Errorf("the log begins at %d, want %d", first, test.first)
 			}
@@ -83,11 +85,11 @@ func TestHoldMovesWithLog(t *testing.T) {
 	l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 1, Bytes: 1000, HoldTimeout: time.Minute})
 	storeSizes(t, l, 10, 10, 10)
 	h := l.hold(2)
-	noError(t, l.DeleteRange(1, 3))
+	require.NoError(t, l.DeleteRange(1, 3))
 	for index := uint64(20); index <= 30; index++ {
-		noError(t, l.StoreLog(&raft.Log{Index: index, Term: 2, Data: []byte("x")}))
+		require.NoError(t, l.StoreLog(&raft.Log{Index: index, Term: 2, Data: []byte("x")}))
 	}
-	noError(t, l.DeleteRange(20, 29))
+	require.NoError(t, l.DeleteRange(20, 29))
 	if first, err := l.FirstIndex(); err != nil || first != 30 {
 		t.Errorf("the log begins at %d, %v", first, err)
 	}
@@ -99,10 +101,10 @@ func TestHoldMovesWithLog(t *testing.T) {
 func TestHoldJustBeforeLog(t *testing.T) {
 	l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 1, Bytes: 1000, HoldTimeout: time.Minute})
 	for index := uint64(101); index <= 110; index++ {
-		noError(t, l.StoreLog(&raft.Log{Index: index, Term: 2, Data: []byte("x")}))
+		require.NoError(t, l.StoreLog(&raft.Log{Index: index, Term: 2, Data: []byte("x")}))
 	}
 	h := l.hold(100)
-	noError(t, l.DeleteRange(101, 109))
+	require.NoError(t, l.DeleteRange(101, 109))
 	if first, err := l.FirstIndex(); err != nil || first != 101 {
 		t.Errorf("the log begins at %d, %v", first, err)
 	}
@@ -115,11 +117,11 @@ func TestTruncationOfConflictingEntries(t *testing.T) {
 	l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 50, Bytes: 1000, Grown: 1000, HoldTimeout: time.Minute})
 	storeSizes(t, l, 10, 10, 10, 10, 10)
 	l.hold(1)
-	noError(t, l.DeleteRange(4, 5))
+	require.NoError(t, l.DeleteRange(4, 5))
 	if last, err := l.LastIndex(); err != nil || last != 3 {
 		t.Errorf("the log ends at %d, %v", last, err)
 	}
-	noError(t, l.DeleteRange(1, 3))
+	require.NoError(t, l.DeleteRange(1, 3))
 	if last, err := l.LastIndex(); err != nil || last != 0 {
 		t.Errorf("the log ends at %d, %v", last, err)
 	}
@@ -138,7 +140,7 @@ func TestSnapshotIsDueByBytes(t *testing.T) {
 	}
 	for i, want := range []bool{false, true, false, true, true} {
 		size := []int{99, 1, 99, 1, 1000}[i]
-		noError(t, l.StoreLog(&raft.Log{Index: uint64(i + 1), Data: make([]byte, size)}))
+		require.NoError(t, l.StoreLog(&raft.Log{Index: uint64(i + 1), Data: make([]byte, size)}))
 		if got := due(); got != want {
 			t.Errorf("after entry %d: due %v, want %v", i, got, want)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/client"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // NewWithRoles starts a cluster with mTLS. Through node 0 it grants the admin role "root" and the
@@ -27,9 +28,9 @@ func NewWithRoles(t *testing.T, nodes int, roles map[string]skiff.Rights, change
 	}
 	c.StartAll()
 	cluster := c.Node(0).DB().Cluster()
-	NoErr(t, cluster.Grant(Context(t), "root", skiff.Rights{Administer: true}))
+	require.NoError(t, cluster.Grant(Context(t), "root", skiff.Rights{Administer: true}))
 	for name, rights := range roles {
-		NoErr(t, cluster.Grant(Context(t), name, rights))
+		require.NoError(t, cluster.Grant(Context(t), name, rights))
 	}
 	return c, a
 }
@@ -40,7 +41,7 @@ func (c *Cluster) As(a *Authority, role string) *skiff.DB {
 	db, err := skiff.Dial(Context(c.T), c.Addrs, skiff.DialOptions{
 		Transport: c.Net.Host("client"), TLS: a.Files(a.Client(role, 24*time.Hour)),
 	})
-	NoErr(c.T, err)
+	require.NoError(c.T, err)
 	c.T.Cleanup(func() { _ = db.Close() })
 	return db
 }
@@ -57,13 +58,13 @@ func Prefixes(all ...string) (p [][]byte) {
 func (c *Cluster) RawClient(a *Authority, role string) *client.Client {
 	c.T.Helper()
 	layer, err := secure.New(secure.Config(*a.Files(a.Client(role, 24*time.Hour))))
-	NoErr(c.T, err)
+	require.NoError(c.T, err)
 	cl := client.New(client.Config{
 		Nodes: c.Addrs[:1], Pinned: true, Transport: c.Net.Host("client"), Security: layer,
 		Timeout: time.Second, Idle: time.Minute, RetryWait: 10 * time.Millisecond,
 	})
 	c.T.Cleanup(cl.Close)
-	NoErr(c.T, cl.Connect(Context(c.T)))
+	require.NoError(c.T, cl.Connect(Context(c.T)))
 	return cl
 }
 

@@ -145,10 +145,3 @@ func NextOf[E skiff.Event](t testing.TB, s *skiff.Subscription) E {
 		}
 	}
 }
-
-func NoErr(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

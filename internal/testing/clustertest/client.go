@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Dial returns a client on the network host "client". The client is closed at the end of the test.
@@ -136,11 +137,11 @@ func DialOnDisk(b *testing.B, name string) *skiff.DB {
 	dir := b.TempDir()
 	address := "/unix" + filepath.Join(dir, name)
 	node, err := skiff.New(address, skiff.Options{Dir: filepath.Join(dir, "data")})
-	NoErr(b, err)
-	NoErr(b, node.Start(b.Context()))
+	require.NoError(b, err)
+	require.NoError(b, node.Start(b.Context()))
 	b.Cleanup(func() { _ = node.Stop(context.Background()) })
 	db, err := skiff.Dial(b.Context(), []string{address}, skiff.DialOptions{})
-	NoErr(b, err)
+	require.NoError(b, err)
 	b.Cleanup(func() { _ = db.Close() })
 	return db
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Node is a skiff.Node that exposes its internal components to a test.
@@ -31,12 +32,12 @@ type Node struct {
 func StartNode(t testing.TB, ctx context.Context, addr string, o skiff.Options) *Node {
 	t.Helper()
 	n, err := skiff.New(addr, o)
-	NoErr(t, err)
+	require.NoError(t, err)
 	hook := new(testhook.Test)
 	if given := testhook.From(ctx); given != nil {
 		hook.Change = given.Change
 	}
-	NoErr(t, n.Start(testhook.With(ctx, hook)))
+	require.NoError(t, n.Start(testhook.With(ctx, hook)))
 	t.Cleanup(func() {
 		if err := n.Stop(context.Background()); err != nil {
 			t.Errorf("stop: %v", err)
@@ -152,7 +153,7 @@ func Inspect(t testing.TB, size int, change func(i int, s *Start)) *Inspected {
 // Put writes the key "k" through a node.
 func (c *Inspected) Put(node int, value string) {
 	c.T.Helper()
-	NoErr(c.T, c.Nodes[node].DB().WithContext(c.Ctx).Put([]byte("k"), []byte(value), nil))
+	require.NoError(c.T, c.Nodes[node].DB().WithContext(c.Ctx).Put([]byte("k"), []byte(value), nil))
 }
 
 // StartWithManualElections starts nodes whose election timeouts are too long to fire during a test,
@@ -162,8 +163,8 @@ func StartWithManualElections(t testing.TB, size int, change func(i int, s *Star
 	c := StartWithoutLeader(t, size, change)
 	c.Elect(0)
 	for _, n := range c.Nodes {
-		NoErr(t, n.WaitReady(c.Ctx))
-		NoErr(t, n.ReadConsensus(c.Ctx)) // the node has now applied the cluster ID
+		require.NoError(t, n.WaitReady(c.Ctx))
+		require.NoError(t, n.ReadConsensus(c.Ctx)) // the node has now applied the cluster ID
 	}
 	return c
 }
@@ -187,9 +188,9 @@ func StartWithoutLeader(t testing.TB, size int, change func(i int, s *Start)) *I
 func (c *Inspected) Elect(i int) {
 	c.T.Helper()
 	n := c.Nodes[i]
-	NoErr(c.T, n.Raft.Transport.Campaign(c.Ctx, n.Raft.CurrentTerm()))
+	require.NoError(c.T, n.Raft.Transport.Campaign(c.Ctx, n.Raft.CurrentTerm()))
 	Until(c.T, n.Address()+" leads", func() bool { return n.Leader() == n.Address() })
-	NoErr(c.T, n.WaitReady(c.Ctx))
+	require.NoError(c.T, n.WaitReady(c.Ctx))
 }
 
 // Wait waits until it can receive from event, and fails the test if c.Ctx expires first.
@@ -217,7 +218,7 @@ func StartWithFixedLeader(t testing.TB, change func(i int, s *Start)) *Inspected
 	c.sendHeartbeats()
 	for c.Nodes[0].Raft.State() != raft.Leader {
 		for _, n := range c.Nodes {
-			NoErr(t, n.WaitReady(c.Ctx))
+			require.NoError(t, n.WaitReady(c.Ctx))
 		}
 		for _, n := range c.Nodes[1:] {
 			if n.Raft.State() == raft.Leader {
@@ -226,7 +227,7 @@ func StartWithFixedLeader(t testing.TB, change func(i int, s *Start)) *Inspected
 		}
 		time.Sleep(time.Second)
 	}
-	NoErr(t, c.Nodes[0].WaitReady(c.Ctx))
+	require.NoError(t, c.Nodes[0].WaitReady(c.Ctx))
 	c.Put(0, "before")
 	return c
 }
@@ -258,7 +259,7 @@ func StartSingleNode(t testing.TB, ctx context.Context, change func(*skiff.Optio
 		change(&o)
 	}
 	n := StartNode(t, ctx, SingleNodeAddr, o)
-	NoErr(t, n.WaitReady(ctx))
+	require.NoError(t, n.WaitReady(ctx))
 	return n, network
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // StartForRawConns starts three nodes for tests that send malformed input over raw connections. At
@@ -32,11 +33,11 @@ func StartForRawConns(t testing.TB) *Inspected {
 		s.StateOptions = &opt.Options{CompactionTableSize: 1 << 10, Compression: opt.NoCompression}
 	})
 	for _, n := range c.Nodes {
-		NoErr(t, n.WaitReady(c.Ctx))
+		require.NoError(t, n.WaitReady(c.Ctx))
 	}
 	MustPut(t, c.Nodes[0].DB(), "mine", "v")
 	for _, n := range c.Nodes { // afterwards each node has applied the cluster ID
-		NoErr(t, n.ReadConsensus(c.Ctx))
+		require.NoError(t, n.ReadConsensus(c.Ctx))
 	}
 	t.Cleanup(func() {
 		for i, n := range c.Nodes {
@@ -57,10 +58,10 @@ func DialRaw(t testing.TB, ctx context.Context, network *memnet.Network, to stri
 	t.Helper()
 	port, _ := address.SplitGroup(to)
 	c, err := network.Host("client").Dial(ctx, multiaddr.StringCast(port))
-	NoErr(t, err)
-	NoErr(t, wire.WritePreface(c, wire.Preface{Kind: wire.KindClient, To: to}))
+	require.NoError(t, err)
+	require.NoError(t, wire.WritePreface(c, wire.Preface{Kind: wire.KindClient, To: to}))
 	_, err = wire.ReadPrefaceReply(c)
-	NoErr(t, err)
+	require.NoError(t, err)
 	return c
 }
 
@@ -68,10 +69,10 @@ func DialRaw(t testing.TB, ctx context.Context, network *memnet.Network, to stri
 func Handshake(t testing.TB, host *memnet.Host, p wire.Preface) (net.Conn, wire.PrefaceReply) {
 	t.Helper()
 	c, err := host.Dial(t.Context(), multiaddr.StringCast(p.To))
-	NoErr(t, err)
-	NoErr(t, wire.WritePreface(c, p))
+	require.NoError(t, err)
+	require.NoError(t, wire.WritePreface(c, p))
 	reply, err := wire.ReadPrefaceReply(c)
-	NoErr(t, err)
+	require.NoError(t, err)
 	return c, reply
 }
 
@@ -105,9 +106,9 @@ func (c *Inspected) Call(conn *wire.Conn, method byte, payload []byte) ([]byte, 
 func (c *Inspected) OpenSession(conn *wire.Conn) uint64 {
 	c.T.Helper()
 	reply, err := c.Call(conn, protocol.MethodSubmit, command.EncodeRegister(command.Proof{}))
-	NoErr(c.T, err)
+	require.NoError(c.T, err)
 	result, err := command.DecodeResult(reply[1+reply[0]:])
-	NoErr(c.T, err)
+	require.NoError(c.T, err)
 	return result.Index
 }
 
@@ -137,10 +138,10 @@ func FakeNode(t testing.TB, network *memnet.Network, addr string, answer wire.Ha
 	t.Helper()
 	host := network.Host(addr)
 	l, err := host.Listen(t.Context(), multiaddr.StringCast(addr))
-	NoErr(t, err)
+	require.NoError(t, err)
 	n := rpc.New(rpc.Config{
 		Address: addr, Listener: l, Transport: host, Timeout: time.Minute, Node: rpctest.InNoCluster, Services: rpc.Services{Node: answer},
 	})
 	n.Serve()
-	t.Cleanup(func() { NoErr(t, n.Close()) })
+	t.Cleanup(func() { require.NoError(t, n.Close()) })
 }

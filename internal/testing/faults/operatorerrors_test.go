@@ -15,7 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cache"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
@@ -281,11 +281,11 @@ func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 					db := c.Client().WithContext(ctx)
 					write := func(prefix string, n int) {
 						for i := range n {
-							clustertest.NoErr(t, db.Put(fmt.Appendf(nil, "%s/%d", prefix, i), []byte(prefix), nil))
+							require.NoError(t, db.Put(fmt.Appendf(nil, "%s/%d", prefix, i), []byte(prefix), nil))
 						}
 					}
 					copyOnce := func() {
-						clustertest.NoErr(t, mirror.Run(ctx, db, target, mirror.Options{Into: []byte("once/"), Once: true}))
+						require.NoError(t, mirror.Run(ctx, db, target, mirror.Options{Into: []byte("once/"), Once: true}))
 					}
 					write("old", 300)
 					for _, i := range c.Members() {
@@ -293,9 +293,9 @@ func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 					}
 					write("lost", 20)
 					snapshot, err := db.GetSnapshot()
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					place, err := snapshot.Cursor(ctx)
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					snapshot.Release()
 
 					var others sync.WaitGroup
@@ -305,7 +305,7 @@ func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 					others.Go(func() { _ = mirror.Run(running, db, target, mirror.Options{Into: []byte("running/")}) })
 					copyOnce()
 					cached, err := cache.Open(ctx, db, nil)
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					defer cached.Close()
 					var cursor skiff.Cursor
 					watched := make(chan error, 1)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/net/nettest"
 
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -78,7 +79,7 @@ func TestClose(t *testing.T) {
 					conn        net.Conn
 					read, write error
 				}{{"a", a, test.readA, test.writeA}, {"b", b, test.readB, test.writeB}} {
-					noError(t, end.conn.SetReadDeadline(time.Now().Add(time.Second)))
+					require.NoError(t, end.conn.SetReadDeadline(time.Now().Add(time.Second)))
 					if _, err := end.conn.Read(make([]byte, 1)); !errors.Is(err, end.read) {
 						t.Errorf("reading at %s: %v, want %v", end.name, err, end.read)
 					}
@@ -149,11 +150,11 @@ func TestCloseUnblocksPendingCalls(t *testing.T) {
 func TestExtendedDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := connect(t, memnet.New())
-		noError(t, a.SetDeadline(time.Now().Add(time.Minute)))
+		require.NoError(t, a.SetDeadline(time.Now().Add(time.Minute)))
 		reading, writing := beginRead(a), beginWrite(a)
 		synctest.Wait()
 		begun := time.Now()
-		noError(t, a.SetDeadline(time.Now().Add(time.Hour)))
+		require.NoError(t, a.SetDeadline(time.Now().Add(time.Hour)))
 		for _, result := range []<-chan error{reading, writing} {
 			err := <-result
 			if timeout, ok := errors.AsType[net.Error](err); !ok || !timeout.Timeout() {
@@ -172,7 +173,7 @@ func TestCloseAfterTheLastByte(t *testing.T) {
 			a, b := connect(t, n)
 			n.SetLinks(link)
 			write(t, a, "the last words")
-			noError(t, a.Close())
+			require.NoError(t, a.Close())
 			if got, err := io.ReadAll(b); err != nil || string(got) != "the last words" {
 				t.Errorf("%+v: %q, %v", link, got, err)
 			}
@@ -189,11 +190,11 @@ func TestFullBuffer(t *testing.T) {
 		if _, err := a.Write(make([]byte, buffer)); err != nil {
 			t.Fatal(err)
 		}
-		noError(t, a.SetWriteDeadline(time.Now().Add(time.Second)))
+		require.NoError(t, a.SetWriteDeadline(time.Now().Add(time.Second)))
 		if n, err := a.Write([]byte("more")); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("wrote %d, %v", n, err)
 		}
-		noError(t, a.SetWriteDeadline(time.Time{}))
+		require.NoError(t, a.SetWriteDeadline(time.Time{}))
 		writing := begin(func() error { _, err := a.Write([]byte("more")); return err })
 		synctest.Wait()
 		waits(t, "Write", writing)
@@ -205,9 +206,9 @@ func TestFullBuffer(t *testing.T) {
 		if _, err := io.ReadFull(b, make([]byte, buffer-3)); err != nil {
 			t.Fatal(err)
 		}
-		noError(t, <-writing)
+		require.NoError(t, <-writing)
 		read(t, b, "more")
-		noError(t, a.SetWriteDeadline(time.Now().Add(time.Second)))
+		require.NoError(t, a.SetWriteDeadline(time.Now().Add(time.Second)))
 		if n, err := a.Write(make([]byte, 2*buffer)); n != buffer || !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("wrote %d, %v", n, err)
 		}
@@ -236,7 +237,7 @@ func TestConcurrentReads(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	noError(t, a.Close())
+	require.NoError(t, a.Close())
 	seen := map[uint32]bool{}
 	for ended := 0; ended < 4; {
 		switch i := <-got; {
@@ -267,7 +268,7 @@ func TestWriteBehindAWrite(t *testing.T) {
 		if n, err := b.Read(make([]byte, 15)); n != 15 || err != nil {
 			t.Fatal(n, err)
 		}
-		noError(t, errors.Join(<-first, <-second))
+		require.NoError(t, errors.Join(<-first, <-second))
 	})
 }
 
@@ -300,6 +301,6 @@ func TestWritesDoNotMix(t *testing.T) {
 		}
 	}
 	for _, result := range writing {
-		noError(t, <-result)
+		require.NoError(t, <-result)
 	}
 }

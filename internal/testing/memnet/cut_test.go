@@ -14,6 +14,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Data that has arrived before a cut can be read. Data in transit and later data never arrives.
@@ -33,12 +34,12 @@ func TestCutLosesDataInFlight(t *testing.T) {
 				n.SetLinks(memnet.Link{Delay: time.Second})
 				write(t, a, "on its way")
 				cut.cut(n)
-				noError(t, b.SetReadDeadline(time.Now().Add(time.Hour)))
+				require.NoError(t, b.SetReadDeadline(time.Now().Add(time.Hour)))
 				got, err := io.ReadAll(b)
 				if string(got) != "arrived" || !errors.Is(err, os.ErrDeadlineExceeded) {
 					t.Errorf("read %q, %v", got, err)
 				}
-				noError(t, b.SetReadDeadline(time.Time{}))
+				require.NoError(t, b.SetReadDeadline(time.Time{}))
 				reading, writing := beginRead(b), begin(func() error { _, err := a.Write([]byte("x")); return err })
 				synctest.Wait()
 				waits(t, "Write", writing)
@@ -122,12 +123,12 @@ func TestOnWriteCuts(t *testing.T) {
 	})
 	write(t, a, "four")
 	write(t, b, "two")
-	noError(t, a.SetWriteDeadline(time.Now().Add(time.Millisecond)))
+	require.NoError(t, a.SetWriteDeadline(time.Now().Add(time.Millisecond)))
 	if _, err := a.Write([]byte("one")); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("Write: %v", err)
 	}
 	read(t, b, "four")
-	noError(t, b.SetReadDeadline(time.Now()))
+	require.NoError(t, b.SetReadDeadline(time.Now()))
 	if _, err := b.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("Read: %v", err)
 	}
@@ -158,7 +159,7 @@ func TestShield(t *testing.T) {
 		for _, host := range []string{"a", "b"} {
 			address[host] = multiaddr.StringCast("/dns/" + host + "/tcp/1")
 			l, err := n.Host(host).Listen(t.Context(), address[host])
-			noError(t, err)
+			require.NoError(t, err)
 			defer l.Close()
 		}
 		dial := func(from, to string) (net.Conn, error) {
@@ -167,9 +168,9 @@ func TestShield(t *testing.T) {
 			return n.Host(from).Dial(ctx, address[to])
 		}
 		in, err := dial("b", "a")
-		noError(t, err)
+		require.NoError(t, err)
 		out, err := dial("a", "b")
-		noError(t, err)
+		require.NoError(t, err)
 		n.Shield("a")
 		if _, err := in.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 			t.Errorf("the connection from outside: %v", err)
@@ -180,10 +181,10 @@ func TestShield(t *testing.T) {
 		}
 		for _, to := range []string{"a", "b"} {
 			_, err := dial("a", to)
-			noError(t, err)
+			require.NoError(t, err)
 		}
 		n.Heal()
 		_, err = dial("b", "a")
-		noError(t, err)
+		require.NoError(t, err)
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Dial depends on the state of the hosts and links.
@@ -129,7 +130,7 @@ func TestBacklog(t *testing.T) {
 	first, second := dial(t, n), dial(t, n)
 	write(t, first, "hello")
 	read(t, accept(t, l), "hello")
-	noError(t, l.Close())
+	require.NoError(t, l.Close())
 	if _, err := second.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the connection that was never accepted: %v", err)
 	}
@@ -164,13 +165,13 @@ func TestListen(t *testing.T) {
 				if test.open {
 					waits(t, "Accept", accepting)
 				}
-				noError(t, l.Close()) // some are already closed
+				require.NoError(t, l.Close()) // some are already closed
 				if err := <-accepting; !errors.Is(err, net.ErrClosed) {
 					t.Errorf("Accept: %v", err)
 				}
 				if next != nil { // closing the previous listener does not close it
 					dial(t, n)
-					noError(t, next.Close())
+					require.NoError(t, next.Close())
 				}
 			})
 		})
@@ -202,10 +203,10 @@ func TestFreeze(t *testing.T) {
 		}
 		n.Thaw("b")
 		for _, result := range []<-chan error{writing, filling, answered} {
-			noError(t, <-result)
+			require.NoError(t, <-result)
 		}
 		write(t, a, "after")
-		noError(t, a.Close())
+		require.NoError(t, a.Close())
 		if all, want := <-got, "before, during, "+string(make([]byte, 1<<20))+"after"; all != want {
 			t.Errorf("%d bytes have arrived, want %d", len(all), len(want))
 		}
@@ -259,7 +260,7 @@ func TestFreezeHidesWhatHappens(t *testing.T) {
 				a, b := connect(t, n)
 				n.Freeze("b")
 				deadline := time.Now().Add(time.Hour)
-				noError(t, errors.Join(a.SetDeadline(deadline), b.SetDeadline(deadline)))
+				require.NoError(t, errors.Join(a.SetDeadline(deadline), b.SetDeadline(deadline)))
 				test.happen(n, a, b)
 				reading, writing, peer := beginRead(b), begin(func() error { _, err := b.Write(nil); return err }), beginRead(a)
 				synctest.Wait()

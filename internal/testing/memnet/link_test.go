@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -278,11 +279,11 @@ func TestLinkThatLosesAll(t *testing.T) {
 		a, b := connect(t, n)
 		n.SetLinks(memnet.Link{Drop: 1})
 		begun := time.Now()
-		noError(t, a.SetWriteDeadline(begun.Add(time.Minute)))
+		require.NoError(t, a.SetWriteDeadline(begun.Add(time.Minute)))
 		if _, err := a.Write(make([]byte, 1<<20)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("Write: %v", err)
 		}
-		noError(t, a.SetWriteDeadline(time.Time{}))
+		require.NoError(t, a.SetWriteDeadline(time.Time{}))
 		writing, reading, far := beginWrite(a), beginRead(a), beginRead(b)
 		for _, result := range []<-chan error{writing, reading} {
 			if err := <-result; !errors.Is(err, syscall.ETIMEDOUT) {
@@ -311,11 +312,11 @@ func TestSeed(t *testing.T) {
 			a, b := connect(t, n)
 			if others {
 				c, err := n.Host("c").Listen(t.Context(), addressC)
-				noError(t, err)
+				require.NoError(t, err)
 				ac, err := n.Host("a").Dial(t.Context(), addressC)
-				noError(t, err)
+				require.NoError(t, err)
 				write(t, ac, "a few words")
-				noError(t, errors.Join(c.Close(), ac.Close()))
+				require.NoError(t, errors.Join(c.Close(), ac.Close()))
 			}
 			for range 20 {
 				times = append(times, arrivals(t, a, b, 10, 100)...)
@@ -376,7 +377,7 @@ func TestStreamsArriveIntact(t *testing.T) {
 			if err != nil || !bytes.Equal(got, sent) {
 				t.Errorf("seed %d: %d bytes, %v; want %d", seed, len(got), err, len(sent))
 			}
-			noError(t, <-writing)
+			require.NoError(t, <-writing)
 		})
 	}
 }

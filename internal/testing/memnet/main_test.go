@@ -11,6 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -25,7 +26,7 @@ var (
 func listen(t testing.TB, n *memnet.Network) net.Listener {
 	t.Helper()
 	l, err := n.Host("b").Listen(t.Context(), addressB)
-	noError(t, err)
+	require.NoError(t, err)
 	t.Cleanup(func() { l.Close() })
 	return l
 }
@@ -34,7 +35,7 @@ func listen(t testing.TB, n *memnet.Network) net.Listener {
 func dial(t testing.TB, n *memnet.Network) net.Conn {
 	t.Helper()
 	c, err := n.Host("a").Dial(t.Context(), addressB)
-	noError(t, err)
+	require.NoError(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c
 }
@@ -42,7 +43,7 @@ func dial(t testing.TB, n *memnet.Network) net.Conn {
 func accept(t testing.TB, l net.Listener) net.Conn {
 	t.Helper()
 	c, err := l.Accept()
-	noError(t, err)
+	require.NoError(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c
 }
@@ -52,21 +53,14 @@ func connect(t testing.TB, n *memnet.Network) (a, b net.Conn) {
 	t.Helper()
 	l := listen(t, n)
 	a, b = dial(t, n), accept(t, l)
-	noError(t, l.Close())
+	require.NoError(t, l.Close())
 	return a, b
-}
-
-func noError(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func write(t testing.TB, c net.Conn, s string) {
 	t.Helper()
 	_, err := io.WriteString(c, s)
-	noError(t, err)
+	require.NoError(t, err)
 }
 
 // read checks that the next bytes are want.

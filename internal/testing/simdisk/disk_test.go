@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 const (
@@ -29,13 +30,6 @@ var (
 	journal = leveldb.FileDesc{Type: leveldb.TypeJournal, Num: 1}
 	table   = leveldb.FileDesc{Type: leveldb.TypeTable, Num: 2}
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // opened is an open disk with an unfinished file, and one log entry.
 type opened struct {
@@ -54,26 +48,26 @@ func use(t *testing.T, d *Disk) *opened {
 	o := &opened{t: t, disk: d}
 	var err error
 	o.volume, err = d.Open(address, logStore)
-	must(t, err)
+	require.NoError(t, err)
 	o.root, err = o.volume.State()
-	must(t, err)
-	must(t, o.root.SetCurrent(state))
+	require.NoError(t, err)
+	require.NoError(t, o.root.SetCurrent(state))
 	o.files, err = o.root.Open(state)
-	must(t, err)
+	require.NoError(t, err)
 	o.w, err = o.files.Create(journal)
-	must(t, err)
+	require.NoError(t, err)
 	o.raft, err = o.volume.Raft()
-	must(t, err)
+	require.NoError(t, err)
 	last, err := o.raft.Log.LastIndex()
-	must(t, err)
+	require.NoError(t, err)
 	if last == 0 {
 		last = 1
-		must(t, o.raft.Log.StoreLog(&raft.Log{Index: last, Term: 1, Data: []byte("first")}))
+		require.NoError(t, o.raft.Log.StoreLog(&raft.Log{Index: last, Term: 1, Data: []byte("first")}))
 	}
 	o.next = last + 1
-	must(t, o.raft.Stable.Set([]byte("term"), []byte("1")))
-	must(t, o.volume.SyncNames())
-	must(t, o.files.SyncNames())
+	require.NoError(t, o.raft.Stable.Set([]byte("term"), []byte("1")))
+	require.NoError(t, o.volume.SyncNames())
+	require.NoError(t, o.files.SyncNames())
 	return o
 }
 
@@ -81,7 +75,7 @@ func use(t *testing.T, d *Disk) *opened {
 func (o *opened) write(data []byte) {
 	o.t.Helper()
 	_, err := o.w.Write(data)
-	must(o.t, err)
+	require.NoError(o.t, err)
 }
 
 // content reads a file. It returns false if the file does not exist.
@@ -91,9 +85,9 @@ func (o *opened) content(fd leveldb.FileDesc) ([]byte, bool) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, false
 	}
-	must(o.t, err)
+	require.NoError(o.t, err)
 	data, err := io.ReadAll(r)
-	must(o.t, errors.Join(err, r.Close()))
+	require.NoError(o.t, errors.Join(err, r.Close()))
 	return data, true
 }
 
@@ -103,13 +97,13 @@ func (o *opened) again() *opened {
 	next := &opened{t: o.t, disk: o.disk}
 	var err error
 	next.volume, err = o.disk.Open(address, logStore)
-	must(o.t, err)
+	require.NoError(o.t, err)
 	next.root, err = next.volume.State()
-	must(o.t, err)
+	require.NoError(o.t, err)
 	next.files, err = next.root.Open(state)
-	must(o.t, err)
+	require.NoError(o.t, err)
 	next.raft, err = next.volume.Raft()
-	must(o.t, err)
+	require.NoError(o.t, err)
 	return next
 }
 
@@ -146,18 +140,18 @@ var operations = []struct {
 func TestDiskOwner(t *testing.T) {
 	d := New(1)
 	v, err := d.Open(address, logStore)
-	must(t, err)
+	require.NoError(t, err)
 	first := v.Identity()
 	var inUse *datadir.InUseError
 	if _, err := d.Open(address, logStore); !errors.As(err, &inUse) {
 		t.Errorf("opened twice: %v", err)
 	}
-	must(t, v.SetClusterID("abcd"))
+	require.NoError(t, v.SetClusterID("abcd"))
 	var mismatch *datadir.MismatchError
 	if err := v.SetClusterID("ef01"); !errors.As(err, &mismatch) {
 		t.Errorf("another cluster: %v", err)
 	}
-	must(t, errors.Join(v.Close(), v.Close()))
+	require.NoError(t, errors.Join(v.Close(), v.Close()))
 
 	for what, open := range map[string]func() error{
 		"another address":   func() error { _, err := d.Open(elsewhere, logStore); return err },
@@ -171,9 +165,9 @@ func TestDiskOwner(t *testing.T) {
 	if err := New(1).Move(address, elsewhere); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("an empty disk has moved: %v", err)
 	}
-	must(t, d.Move(address, elsewhere))
+	require.NoError(t, d.Move(address, elsewhere))
 	v, err = d.Open(elsewhere, logStore)
-	must(t, err)
+	require.NoError(t, err)
 	id := v.Identity()
 	if id.Address != elsewhere || id.MovedFrom != address || id.ClusterID != "abcd" || id.Incarnation != first.Incarnation {
 		t.Errorf("moved, it is %+v, was %+v", id, first)
@@ -184,11 +178,11 @@ func TestDiskOwner(t *testing.T) {
 		t.Errorf("a write to the disk that was wiped: %v", err)
 	}
 	v, err = d.Open(address, logStore)
-	must(t, err)
+	require.NoError(t, err)
 	if got := v.Identity(); got.Incarnation == first.Incarnation || got.ClusterID != "" {
 		t.Errorf("wiped, it is %+v", got)
 	}
-	must(t, v.Close())
+	require.NoError(t, v.Close())
 }
 
 // Everything that was opened before a crash returns errors, even if the disk was opened again.
@@ -198,8 +192,8 @@ func TestCrashClosesFiles(t *testing.T) {
 			d := New(1)
 			before := use(t, d)
 			r, err := before.files.Open(journal)
-			must(t, err)
-			must(t, before.w.Sync())
+			require.NoError(t, err)
+			require.NoError(t, before.w.Sync())
 			d.Crash()
 			after := before.again()
 			size := d.Size()
@@ -209,14 +203,14 @@ func TestCrashClosesFiles(t *testing.T) {
 			if _, err := r.ReadAt(make([]byte, 1), 0); !errors.Is(err, ErrCrashed) {
 				t.Errorf("read after the crash: %v", err)
 			}
-			must(t, errors.Join(before.files.Close(), before.raft.Close(), before.volume.Close()))
+			require.NoError(t, errors.Join(before.files.Close(), before.raft.Close(), before.volume.Close()))
 			if _, err := d.Open(address, logStore); err == nil {
 				t.Error("closing what was open before has closed what is open now")
 			}
 			if d.Size() != size {
 				t.Error("the disk was changed")
 			}
-			must(t, after.volume.Close())
+			require.NoError(t, after.volume.Close())
 		})
 	}
 }
@@ -228,15 +222,15 @@ func TestContentAfterCrash(t *testing.T) {
 	for seed := range uint64(200) {
 		o := use(t, New(seed))
 		o.write(synced)
-		must(t, o.w.Sync())
-		must(t, o.files.SyncNames())
+		require.NoError(t, o.w.Sync())
+		require.NoError(t, o.files.SyncNames())
 		o.write(unsynced)
 		w, err := o.files.Create(table) // its name is not synced
-		must(t, err)
+		require.NoError(t, err)
 		_, err = w.Write([]byte("table"))
-		must(t, errors.Join(err, w.Sync()))
-		must(t, o.raft.Log.StoreLog(&raft.Log{Index: 2, Term: 1, Data: []byte("second")}))
-		must(t, o.raft.Stable.SetUint64([]byte("term"), 2))
+		require.NoError(t, errors.Join(err, w.Sync()))
+		require.NoError(t, o.raft.Log.StoreLog(&raft.Log{Index: 2, Term: 1, Data: []byte("second")}))
+		require.NoError(t, o.raft.Stable.SetUint64([]byte("term"), 2))
 		o.disk.Crash()
 
 		o = o.again()
@@ -262,7 +256,7 @@ func TestContentAfterCrash(t *testing.T) {
 		}
 		seen[map[bool]string{true: "a new name", false: "no new name"}[found]] = true
 		var entry raft.Log
-		must(t, o.raft.Log.GetLog(2, &entry))
+		require.NoError(t, o.raft.Log.GetLog(2, &entry))
 		if term, err := o.raft.Stable.GetUint64([]byte("term")); err != nil || term != 2 || string(entry.Data) != "second" {
 			t.Fatalf("seed %d: term %d, %v, entry %q", seed, term, err, entry.Data)
 		}
@@ -286,7 +280,7 @@ func TestFailedSyncLosesWrites(t *testing.T) {
 		}
 		o.disk.Fail(Sync, nil)
 		o.write(after)
-		must(t, errors.Join(o.w.Sync(), o.files.SyncNames()))
+		require.NoError(t, errors.Join(o.w.Sync(), o.files.SyncNames()))
 		if got, _ := o.content(journal); !bytes.Equal(got, append(before, after...)) {
 			t.Fatal("the written data cannot be read")
 		}
@@ -355,12 +349,12 @@ func TestOnlyLogWaits(t *testing.T) {
 		d.Freeze()
 		start := time.Now()
 		o.write([]byte("state"))
-		must(t, errors.Join(o.w.Sync(), o.raft.Stable.SetUint64([]byte("term"), 2), o.raft.Log.GetLog(1, new(raft.Log))))
+		require.NoError(t, errors.Join(o.w.Sync(), o.raft.Stable.SetUint64([]byte("term"), 2), o.raft.Log.GetLog(1, new(raft.Log))))
 		if took := time.Since(start); took > 0 {
 			t.Errorf("operations other than log writes took %v", took)
 		}
 		time.AfterFunc(time.Minute, d.Thaw)
-		must(t, o.raft.Log.StoreLog(&raft.Log{Index: o.next, Term: 1}))
+		require.NoError(t, o.raft.Log.StoreLog(&raft.Log{Index: o.next, Term: 1}))
 		if took := time.Since(start); took < time.Minute {
 			t.Errorf("the log took %v", took)
 		}
@@ -374,12 +368,12 @@ func TestRemovedFilesUseNoMemory(t *testing.T) {
 	for i := range 1000 {
 		fd := leveldb.FileDesc{Type: leveldb.TypeTable, Num: int64(10 + i)}
 		w, err := o.files.Create(fd)
-		must(t, err)
+		require.NoError(t, err)
 		_, err = w.Write(make([]byte, 1<<10))
-		must(t, errors.Join(err, w.Sync(), o.files.SyncNames(), o.files.Remove(fd)))
+		require.NoError(t, errors.Join(err, w.Sync(), o.files.SyncNames(), o.files.Remove(fd)))
 		index := uint64(2 + i)
-		must(t, o.raft.Log.StoreLog(&raft.Log{Index: index, Term: 1, Data: make([]byte, 5)}))
-		must(t, o.raft.Log.DeleteRange(1, index-1))
+		require.NoError(t, o.raft.Log.StoreLog(&raft.Log{Index: index, Term: 1, Data: make([]byte, 5)}))
+		require.NoError(t, o.raft.Log.DeleteRange(1, index-1))
 	}
 	if got := o.disk.Size(); got != size {
 		t.Errorf("%d bytes are on the disk, want %d", got, size)
@@ -395,13 +389,13 @@ func TestCopy(t *testing.T) {
 	d := New(1)
 	o := use(t, d)
 	o.write([]byte("early"))
-	must(t, o.w.Sync())
+	require.NoError(t, o.w.Sync())
 	c := d.Copy()
 	for range 2 {
 		o.write([]byte(" and late"))
-		must(t, o.w.Sync())
-		must(t, o.raft.Log.StoreLog(&raft.Log{Index: 2, Term: 1}))
-		must(t, o.raft.Stable.Set([]byte("term"), []byte("2")))
+		require.NoError(t, o.w.Sync())
+		require.NoError(t, o.raft.Log.StoreLog(&raft.Log{Index: 2, Term: 1}))
+		require.NoError(t, o.raft.Stable.Set([]byte("term"), []byte("2")))
 		d.PutBack(c)
 		if err := o.w.Sync(); !errors.Is(err, ErrCrashed) {
 			t.Errorf("the previously open volume returns %v", err)
@@ -416,7 +410,7 @@ func TestCopy(t *testing.T) {
 		if term, err := o.raft.Stable.Get([]byte("term")); err != nil || string(term) != "1" {
 			t.Errorf("the term is %q, %v", term, err)
 		}
-		must(t, o.volume.Close())
+		require.NoError(t, o.volume.Close())
 		o = use(t, d)
 	}
 }

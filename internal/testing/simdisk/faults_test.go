@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 const errIO = syscall.EIO
@@ -72,9 +74,9 @@ func TestContentAfterFailedWrite(t *testing.T) {
 			}
 		}
 		last, err := o.raft.Log.LastIndex()
-		must(t, err)
+		require.NoError(t, err)
 		term, err := o.raft.Stable.Get([]byte("term"))
-		must(t, err)
+		require.NoError(t, err)
 		data, _ := o.content(journal)
 		if len(data) != n {
 			t.Fatalf("%d bytes written, %d are there", n, len(data))
@@ -97,7 +99,7 @@ func TestLog(t *testing.T) {
 		for i := uint64(2); i <= 10; i++ {
 			logs = append(logs, &raft.Log{Index: i, Term: i, Data: fmt.Append(nil, i)})
 		}
-		must(t, o.raft.Log.StoreLogs(logs))
+		require.NoError(t, o.raft.Log.StoreLogs(logs))
 		logs[0].Term = 99
 		return o
 	}
@@ -125,9 +127,9 @@ func TestLog(t *testing.T) {
 				t.Error(err)
 			}
 			first, err := log.FirstIndex()
-			must(t, err)
+			require.NoError(t, err)
 			last, err := log.LastIndex()
-			must(t, err)
+			require.NoError(t, err)
 			if first != test.first || last != test.last {
 				t.Fatalf("from %d to %d, want %d to %d", first, last, test.first, test.last)
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -29,9 +30,9 @@ func receivingSnapshot(t *testing.T) (c *skifftest.Cluster, empty, follower int)
 	value := make([]byte, 1<<20)
 	_, _ = rand.Read(value) // it never fails
 	for _, key := range []string{"a", "b", "c"} {
-		clustertest.NoErr(t, c.DB(leader).Put([]byte(key), value, nil))
+		require.NoError(t, c.DB(leader).Put([]byte(key), value, nil))
 	}
-	clustertest.NoErr(t, c.Node(leader).Snapshot(t.Context()))
+	require.NoError(t, c.Node(leader).Snapshot(t.Context()))
 	c.SetLink(leader, empty, skifftest.Link{Bandwidth: 20 << 10})
 	c.Restart(empty)
 	clustertest.Until(t, "the first snapshot", func() bool {
@@ -92,7 +93,7 @@ func TestClientDuringFirstSnapshot(t *testing.T) {
 		}
 		dial := func(nodes ...string) *skiff.DB {
 			db, err := skiff.Dial(t.Context(), nodes, skiff.DialOptions{Transport: c.Transport("app")})
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			t.Cleanup(func() { _ = db.Close() })
 			return db
 		}
@@ -116,7 +117,7 @@ func TestCommandsDuringLogReplay(t *testing.T) {
 		for i := range 600 {
 			value := make([]byte, 4<<10)
 			_, _ = rand.Read(value) // it never fails
-			clustertest.NoErr(t, c.DB(leader).Put([]byte(strconv.Itoa(i)), value, nil))
+			require.NoError(t, c.DB(leader).Put([]byte(strconv.Itoa(i)), value, nil))
 		}
 		added := c.Add()
 		c.Kill(added)

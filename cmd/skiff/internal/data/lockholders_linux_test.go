@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/lock"
 )
 
@@ -21,7 +22,7 @@ func TestHolderWithoutValue(t *testing.T) {
 	address := clustertest.FreeAddresses(t, 1)[0]
 	node := clitest.StartNode(t, address, skiff.Options{InMemory: true})
 	held, err := lock.Take(t.Context(), node.DB(), "job", lock.Options{})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	defer held.Close(t.Context())
 
 	c := clitest.On(address)

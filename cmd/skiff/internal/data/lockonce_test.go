@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -103,13 +104,13 @@ func TestOnceOnFullDisks(t *testing.T) {
 				runs := 0
 				for range 3 {
 					held, err := lock.Take(t.Context(), db, "a job with a long name", lock.Options{})
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					err = newOnceRecord(db, "a job with a long name").once(t.Context(), &cli.Env{Stderr: io.Discard}, held, time.Hour, time.Minute,
 						func() error { runs++; return nil })
 					if errors.Is(err, skiff.ErrNoSpace) != test.floods {
 						t.Errorf("once: %v", err)
 					}
-					clustertest.NoErr(t, held.Close(t.Context()))
+					require.NoError(t, held.Close(t.Context()))
 				}
 				if runs != test.runs {
 					t.Errorf("the job ran %d times, want %d", runs, test.runs)

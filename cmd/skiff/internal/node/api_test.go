@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // With --api, other programs can access the same keys over HTTP. A non-loopback address needs TLS
@@ -35,19 +36,19 @@ func TestServeAPI(t *testing.T) {
 	}
 	for path, want := range map[string]int{"/readyz": 200, "/healthz": 200, "/kv": 403} {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, strings.TrimSuffix(url, "/kv")+path, nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		r.Host = "balancer.example"
 		answer, err := http.DefaultClient.Do(r)
-		clustertest.NoErr(t, err)
-		if clustertest.NoErr(t, answer.Body.Close()); answer.StatusCode != want {
+		require.NoError(t, err)
+		if require.NoError(t, answer.Body.Close()); answer.StatusCode != want {
 			t.Errorf("a load balancer gets %s for %s, want %d", answer.Status, path, want)
 		}
 	}
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, url+"/a//b", strings.NewReader("v"))
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	answer, err := http.DefaultClient.Do(r)
-	clustertest.NoErr(t, err)
-	if clustertest.NoErr(t, answer.Body.Close()); answer.StatusCode != http.StatusNoContent || clitest.On(address).OK(t, "get", "a//b") != "v" {
+	require.NoError(t, err)
+	if require.NoError(t, answer.Body.Close()); answer.StatusCode != http.StatusNoContent || clitest.On(address).OK(t, "get", "a//b") != "v" {
 		t.Errorf("a key with two slashes: %s", answer.Status)
 	}
 	for _, args := range [][]string{

@@ -29,6 +29,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/web"
 )
@@ -136,12 +137,12 @@ func apiClient(t *testing.T, handler http.Handler, http2 bool, deaf <-chan struc
 	t.Helper()
 	const address = "/ip4/10.0.0.9/tcp/443"
 	layer, err := secure.New(secure.Config(*clustertest.NewAuthority(t).MemberTLS(address)))
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	to, err := multiaddr.NewMultiaddr(address)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	network := memnet.New()
 	listener, err := network.Host("server").Listen(t.Context(), to)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	api := daemon.AddAPIFlags(pflag.NewFlagSet("", pflag.ContinueOnError))
 	server, ended, end := api.NewServer(&cli.Env{Stderr: io.Discard}, handler), make(chan struct{}), make(chan struct{})
 	go func() {
@@ -209,7 +210,7 @@ func TestClientsThatReadNothing(t *testing.T) {
 					keys.ServeHTTP(w, r)
 				}), test.http2, deaf)
 				r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://10.0.0.9"+path, nil)
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				go func() {
 					if answer, err := client.Do(r); err == nil {
 						<-r.Context().Done()
@@ -242,9 +243,9 @@ func TestManyPagesWatch(t *testing.T) {
 		defer cancel()
 		for _, path := range append(slices.Repeat([]string{"/watch"}, 20), "/kv/k") {
 			r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://10.0.0.9"+path, nil)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			answer, err := client.Do(r)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			defer answer.Body.Close()
 			if answer.StatusCode != http.StatusOK {
 				t.Errorf("%s: %s", path, answer.Status)
@@ -264,11 +265,11 @@ func TestIdleConnectionsStay(t *testing.T) {
 				reused := false
 				ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { reused = c.Reused }})
 				r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://10.0.0.9", nil)
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				answer, err := client.Do(r)
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				_, err = io.Copy(io.Discard, answer.Body)
-				clustertest.NoErr(t, errors.Join(err, answer.Body.Close()))
+				require.NoError(t, errors.Join(err, answer.Body.Close()))
 				if reused != (i > 0) {
 					t.Errorf("HTTP/2 %v: request %d is on an old connection: %v", http2, i, reused)
 				}
@@ -283,7 +284,7 @@ func TestCompressedEvents(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	s := clitest.On(addresses...).Start(t, "outbox", "serve", "--dir", filepath.Join(t.TempDir(), "outbox"), "--http", "127.0.0.1:0", "--max-event", "4")
 	address := s.HTTPAddress(t)
 	s.Mute()
@@ -294,16 +295,16 @@ func TestCompressedEvents(t *testing.T) {
 		var packed bytes.Buffer
 		out := gzip.NewWriter(&packed)
 		_, err := io.WriteString(out, test.event)
-		clustertest.NoErr(t, errors.Join(err, out.Close()))
+		require.NoError(t, errors.Join(err, out.Close()))
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+address, &packed)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		r.Header.Set("Content-Encoding", test.coding)
 		answer, err := http.DefaultClient.Do(r)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if body, err := io.ReadAll(answer.Body); err != nil || answer.StatusCode != test.want {
 			t.Errorf("%q with %s: %s %s, %v", test.event, test.coding, answer.Status, body, err)
 		}
-		clustertest.NoErr(t, answer.Body.Close())
+		require.NoError(t, answer.Body.Close())
 	}
 	if _, body := clitest.Fetch(t, "http://"+address+"/status"); !strings.HasPrefix(body, `{"pending":1,"bytes":2,`) {
 		t.Errorf("the status is %s", body)

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/mirror"
@@ -79,11 +80,11 @@ var features = []feature{
 	}},
 	{"mirror into this cluster", func(ctx context.Context, s *site, db *skiff.DB) error {
 		prefix := newKey("into/")
-		clustertest.NoErr(s.t, s.remote.DB().Put(prefix, nil, nil))
+		require.NoError(s.t, s.remote.DB().Put(prefix, nil, nil))
 		return mirror.Run(ctx, s.remote.DB(), mirror.Cluster(db), mirror.Options{Prefix: prefix, Once: true})
 	}},
 	{"link", func(ctx context.Context, s *site, db *skiff.DB) error {
-		clustertest.NoErr(s.t, s.remote.DB().Put(newKey("cold/"), nil, nil))
+		require.NoError(s.t, s.remote.DB().Put(newKey("cold/"), nil, nil))
 		return link.Sync(ctx, s.remote.DB(), db, link.Options{Prefix: []byte("cold/")})
 	}},
 	{"outbox: delivery", useOutbox},
@@ -130,10 +131,10 @@ func useOutbox(ctx context.Context, s *site, _ *skiff.DB) error {
 	box, err := outbox.Open(s.t.TempDir(), func(ctx context.Context) (*skiff.DB, error) {
 		return skiff.Dial(ctx, s.addresses("main"), s.dialOptions())
 	}, outbox.Options{Prefix: newKey("events/")})
-	clustertest.NoErr(s.t, err)
+	require.NoError(s.t, err)
 	defer box.Close()
 	_, err = box.Put(ctx, []byte("event"))
-	clustertest.NoErr(s.t, err)
+	require.NoError(s.t, err)
 	return box.Flush(ctx)
 }
 
@@ -216,7 +217,7 @@ var degradedModes = []degradedMode{
 func fillDisks(s *site) {
 	s.setFree(900<<10, 0, 1, 2)
 	for _, prefix := range []string{"stored/", "partner/"} {
-		clustertest.NoErr(s.t, s.remote.DB().Put(newKey(prefix), nil, nil))
+		require.NoError(s.t, s.remote.DB().Put(newKey(prefix), nil, nil))
 	}
 }
 
@@ -229,7 +230,7 @@ func (s *site) setFree(bytes int64, machines ...int) {
 	}
 	time.Sleep(time.Second)
 	for _, n := range s.machines[0].nodes {
-		clustertest.NoErr(s.t, n.DB().Delete([]byte("none"), nil))
+		require.NoError(s.t, n.DB().Delete([]byte("none"), nil))
 	}
 	time.Sleep(time.Second)
 }
@@ -294,7 +295,7 @@ func (s *site) outcome(f feature, db *skiff.DB) string {
 // degradedTable returns the cells of the table in the manual, by feature and mode.
 func degradedTable(t *testing.T) map[string]map[string]string {
 	page, err := os.ReadFile("../../../../docs/guarantees.md")
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	_, section, _ := strings.Cut(string(page), "## Degraded modes\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	var columns []string

@@ -19,6 +19,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
@@ -56,7 +57,7 @@ func newSite(t *testing.T) *site {
 		m := &machine{host: fmt.Sprintf("/ip4/10.0.0.%d/tcp/9490", i+1), disks: map[string]*simdisk.Disk{}, stops: map[string]func(){}, nodes: map[string]*skiff.Node{}}
 		var err error
 		m.port, err = skiff.NewNetwork(m.host, skiff.NetworkOptions{Transport: s.net.Host(m.host), TLS: s.tls})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		t.Cleanup(func() { _ = m.port.Close() })
 		for _, group := range siteGroups {
 			m.disks[group] = simdisk.New(uint64(i))
@@ -77,7 +78,7 @@ func newSite(t *testing.T) *site {
 func (s *site) fill() {
 	s.waitReady()
 	ctx, db := s.t.Context(), s.dial("main")
-	clustertest.NoErr(s.t, db.Cluster().Grant(ctx, "admin", skiff.Rights{Administer: true}))
+	require.NoError(s.t, db.Cluster().Grant(ctx, "admin", skiff.Rights{Administer: true}))
 	for _, key := range []string{"cold/a", badKey, "cold/z"} {
 		value := strings.Repeat(".", 8<<10)
 		if key == badKey {
@@ -86,13 +87,13 @@ func (s *site) fill() {
 		clustertest.MustPut(s.t, db, key, value)
 	}
 	for _, m := range s.machines {
-		clustertest.NoErr(s.t, m.nodes["main"].ReadConsensus(ctx))
-		clustertest.NoErr(s.t, m.nodes["main"].DB().CompactRange(util.Range{}))
+		require.NoError(s.t, m.nodes["main"].ReadConsensus(ctx))
+		require.NoError(s.t, m.nodes["main"].DB().CompactRange(util.Range{}))
 	}
 	for _, group := range siteGroups {
 		first := s.machines[0].nodes[group]
 		if first.Leader() != first.Address() {
-			clustertest.NoErr(s.t, s.dial(group).Cluster().TransferLeadership(ctx, first.Address()))
+			require.NoError(s.t, s.dial(group).Cluster().TransferLeadership(ctx, first.Address()))
 		}
 	}
 	s.waitReady()
@@ -101,7 +102,7 @@ func (s *site) fill() {
 func (s *site) waitReady() {
 	for _, m := range s.machines {
 		for _, n := range m.nodes {
-			clustertest.NoErr(s.t, n.WaitReady(clustertest.Context(s.t)))
+			require.NoError(s.t, n.WaitReady(clustertest.Context(s.t)))
 		}
 	}
 }
@@ -120,8 +121,8 @@ func (s *site) start(i int) {
 		o := skiff.Options{Dir: "simulated", Network: m.port, Peers: s.addresses(group), Logger: clustertest.Logger()}
 		o.StateOptions = &opt.Options{BlockCacher: opt.NoCacher, Compression: opt.NoCompression, WriteBuffer: 256 << 10}
 		n, err := skiff.New(m.port.Address(group), o)
-		clustertest.NoErr(s.t, err)
-		clustertest.NoErr(s.t, n.Start(disk.With(s.t.Context(), m.disks[group])))
+		require.NoError(s.t, err)
+		require.NoError(s.t, n.Start(disk.With(s.t.Context(), m.disks[group])))
 		ctx, cancel := context.WithCancel(context.Background())
 		var jobs sync.WaitGroup
 		dial := func(ctx context.Context, nodes []string) (*skiff.DB, error) {
@@ -163,7 +164,7 @@ func (s *site) dialOptions() skiff.DialOptions {
 // dial returns a client of a group. The client tries the first machine first.
 func (s *site) dial(group string) *skiff.DB {
 	db, err := skiff.Dial(s.t.Context(), s.addresses(group)[:1], s.dialOptions())
-	clustertest.NoErr(s.t, err)
+	require.NoError(s.t, err)
 	s.t.Cleanup(func() { _ = db.Close() })
 	return db
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -17,19 +17,19 @@ func TestDemoAddress(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	free, err := freeport.Addresses(1)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	_, port, _ := strings.Cut(free[0], "/tcp/")
 	cluster, err := root.StartDemoCluster(t.Context(), t.TempDir(), nil)
-	clustertest.NoErr(t, err)
-	defer func() { clustertest.NoErr(t, cluster.Stop()) }()
+	require.NoError(t, err)
+	defer func() { require.NoError(t, cluster.Stop()) }()
 	e := cli.ProcessEnv()
 	e.Getenv = func(name string) string { return map[string]string{"SKIFF_DEMO_HTTP": ":" + port}[name] }
 
 	url, stop, err := root.ServeDemo(e, cluster)
-	clustertest.NoErr(t, err)
-	defer func() { clustertest.NoErr(t, stop()) }()
+	require.NoError(t, err)
+	defer func() { require.NoError(t, stop()) }()
 	response, err := http.Get(url)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	defer response.Body.Close()
 	if url != "http://127.0.0.1:"+port || response.StatusCode != http.StatusOK {
 		t.Errorf("%s: %s", url, response.Status)

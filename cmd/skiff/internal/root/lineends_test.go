@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestCRLineEnds(t *testing.T) {
@@ -48,7 +48,7 @@ func TestCRLineEnds(t *testing.T) {
 func TestNodeFileWithSpacesAndCRLineEnds(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "My Files")
-	clustertest.NoErr(t, os.Mkdir(dir, 0o700))
+	require.NoError(t, os.Mkdir(dir, 0o700))
 	file := filepath.Join(dir, "all nodes.txt")
 	clitest.Write(t, file, "# Paris\r"+clitest.Single(t).Getenv["SKIFF_NODES"]+"\r")
 	clitest.On().OK(t, "put", "k", "v", "--node", "file:"+file)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Every way to access a key requires permission for it, both for clients and for in-process
@@ -25,7 +26,7 @@ func TestPermissions(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/", "b/"), Write: clustertest.Prefixes("a/")}})
 		for _, k := range []string{"a/1", "b/1", "c/1"} {
-			clustertest.NoErr(t, c.Node(0).DB().Put([]byte(k), []byte("v"), nil))
+			require.NoError(t, c.Node(0).DB().Put([]byte(k), []byte("v"), nil))
 		}
 		ctx := clustertest.Context(t)
 		for name, db := range map[string]*skiff.DB{
@@ -152,21 +153,21 @@ func TestAccessTokens(t *testing.T) {
 		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes(""), Write: clustertest.Prefixes("")}})
 		cluster, ctx := c.Node(0).DB().Cluster(), clustertest.Context(t)
 		token, err := cluster.NewToken(ctx, "app")
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		dial := func(token string) (*skiff.DB, error) {
 			return skiff.Dial(ctx, c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), TLS: &skiff.TLS{CAFile: a.CaFile}, Token: token})
 		}
 		db, err := dial(token)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer db.Close()
-		clustertest.NoErr(t, db.Put([]byte("k"), []byte("v"), nil))
+		require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
 		if _, err := dial(token + "x"); !errors.Is(err, skiff.ErrPeerRefused) || strings.Contains(err.Error(), token) {
 			t.Errorf("another token: %v", err)
 		}
 		if _, err := dial(""); err == nil {
 			t.Error("neither a certificate nor a token is needed")
 		}
-		clustertest.NoErr(t, cluster.RevokeTokens(ctx, "app"))
+		require.NoError(t, cluster.RevokeTokens(ctx, "app"))
 		if err := db.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
 			t.Errorf("a revoked token: %v", err)
 		}
@@ -190,9 +191,9 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 		c.ChangeNode = func(i int, o *skiff.Options) { withTLS(i, o); o.Administrator = "root" }
 		c.Start(0)
 		c.Start(1)
-		clustertest.NoErr(t, c.Node(0).WaitReady(ctx))
+		require.NoError(t, c.Node(0).WaitReady(ctx))
 		before := c.As(a, "app")
-		clustertest.NoErr(t, before.Put([]byte("k"), nil, nil))
+		require.NoError(t, before.Put([]byte("k"), nil, nil))
 		if err := before.Cluster().Grant(ctx, "app", skiff.Rights{Administer: true}); err == nil {
 			t.Error("a client made the first grant to itself")
 		}
@@ -202,7 +203,7 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 			if roles, err := root.Roles(ctx); err == nil && len(roles) == 1 {
 				break
 			}
-			clustertest.NoErr(t, ctx.Err())
+			require.NoError(t, ctx.Err())
 			time.Sleep(time.Second)
 		}
 		if err := before.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
@@ -215,10 +216,10 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 		}
 		// A member's certificate can be used to replace a lost admin.
 		member, err := c.DialWith(a.MemberTLS(c.Addrs[1]))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer member.Close()
-		clustertest.NoErr(t, member.Cluster().Grant(ctx, "next", skiff.Rights{Administer: true}))
-		clustertest.NoErr(t, c.As(a, "next").Cluster().RemoveRole(ctx, "root"))
+		require.NoError(t, member.Cluster().Grant(ctx, "next", skiff.Rights{Administer: true}))
+		require.NoError(t, c.As(a, "next").Cluster().RemoveRole(ctx, "root"))
 	})
 }
 
@@ -231,23 +232,23 @@ func TestPrepareRoles(t *testing.T) {
 		c := clustertest.PrepareTLS(t, a, 1)
 		c.Start(0)
 		ctx := clustertest.Context(t)
-		clustertest.NoErr(t, c.Node(0).WaitReady(ctx))
+		require.NoError(t, c.Node(0).WaitReady(ctx))
 		cluster, app, other := c.Node(0).DB().Cluster(), c.As(a, "app"), c.As(a, "other")
-		clustertest.NoErr(t, cluster.Grant(ctx, "app", skiff.Rights{Write: clustertest.Prefixes("a/")}))
+		require.NoError(t, cluster.Grant(ctx, "app", skiff.Rights{Write: clustertest.Prefixes("a/")}))
 		token, err := cluster.NewToken(ctx, "app")
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		withToken, err := skiff.Dial(ctx, c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), TLS: &skiff.TLS{CAFile: a.CaFile}, Token: token})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer withToken.Close()
 		for _, db := range []*skiff.DB{app, other, withToken} {
-			clustertest.NoErr(t, db.Put([]byte("b"), nil, nil))
+			require.NoError(t, db.Put([]byte("b"), nil, nil))
 			if err := db.Cluster().Grant(ctx, "other", skiff.Rights{Administer: true}); !errors.Is(err, skiff.ErrDenied) {
 				t.Errorf("grant by a client: %v, want ErrDenied", err)
 			}
 		}
-		clustertest.NoErr(t, cluster.Grant(ctx, "root", skiff.Rights{Administer: true}))
+		require.NoError(t, cluster.Grant(ctx, "root", skiff.Rights{Administer: true}))
 		for _, db := range []*skiff.DB{app, withToken} {
-			clustertest.NoErr(t, db.Put([]byte("a/1"), nil, nil))
+			require.NoError(t, db.Put([]byte("a/1"), nil, nil))
 		}
 		for _, err := range []error{app.Put([]byte("b"), nil, nil), other.Put([]byte("a/1"), nil, nil)} {
 			if !errors.Is(err, skiff.ErrDenied) {
@@ -270,7 +271,7 @@ func TestMembersNeedTLSWithAccessControl(t *testing.T) {
 				o.TLS.AllowPlain = true
 			}
 		}
-		clustertest.NoErr(t, c.Node(0).DB().Put([]byte("k"), []byte("secret"), nil))
+		require.NoError(t, c.Node(0).DB().Put([]byte("k"), []byte("secret"), nil))
 		for i := range 3 {
 			c.Stop(i)
 			c.Start(i)
@@ -286,13 +287,13 @@ func TestMembersNeedTLSWithAccessControl(t *testing.T) {
 		if v, err := n.DB().WithConsistency(skiff.StaleReads).Get([]byte("k"), nil); string(v) == "secret" {
 			t.Errorf("the node without a certificate has the data: %v", err)
 		}
-		clustertest.NoErr(t, n.Stop(clustertest.Context(t)))
+		require.NoError(t, n.Stop(clustertest.Context(t)))
 		if err := c.Node(0).Join(clustertest.Context(t), c.Addrs[stranger]); err == nil {
 			t.Error("a member has added it")
 		}
 		c.WantMembers([]int{0, 1, 2}, nil)
 		plain, err := c.DialWith(nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer plain.Close()
 		if _, err := plain.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
 			t.Errorf("a client without TLS: %v", err)
@@ -315,8 +316,8 @@ func TestLimitedHandle(t *testing.T) {
 			if err := db.As("root").As("app").Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
 				t.Errorf("%s: root as app: %v", name, err)
 			}
-			clustertest.NoErr(t, db.Put([]byte("k"), nil, nil))
-			clustertest.NoErr(t, db.As("root").Close())
+			require.NoError(t, db.Put([]byte("k"), nil, nil))
+			require.NoError(t, db.As("root").Close())
 			if err := db.Put([]byte("k"), nil, nil); err != leveldb.ErrClosed {
 				t.Errorf("%s: after Close: %v", name, err)
 			}
@@ -350,11 +351,11 @@ func TestPermissionChangesAreLinearizable(t *testing.T) {
 			allowed := round%2 == 1
 			cluster := c.Node(r.IntN(3)).DB().Cluster()
 			if allowed {
-				clustertest.NoErr(t, c.Node(0).DB().Put(key, []byte("public"), nil))
-				clustertest.NoErr(t, cluster.Grant(ctx, "app", rights))
+				require.NoError(t, c.Node(0).DB().Put(key, []byte("public"), nil))
+				require.NoError(t, cluster.Grant(ctx, "app", rights))
 			} else {
-				clustertest.NoErr(t, cluster.Revoke(ctx, "app", rights))
-				clustertest.NoErr(t, c.Node(0).DB().Put(key, []byte("secret"), nil))
+				require.NoError(t, cluster.Revoke(ctx, "app", rights))
+				require.NoError(t, c.Node(0).DB().Put(key, []byte("secret"), nil))
 			}
 			var all sync.WaitGroup
 			for i, db := range clients {
@@ -376,7 +377,7 @@ func TestPermissionChangesAreLinearizable(t *testing.T) {
 			}
 			all.Wait()
 			if round%10 == 5 {
-				clustertest.NoErr(t, c.Node(0).TransferLeadership(ctx, ""))
+				require.NoError(t, c.Node(0).TransferLeadership(ctx, ""))
 			}
 		}
 		c.WantSameState()

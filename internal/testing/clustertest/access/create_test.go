@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/outbox"
 )
 
@@ -32,7 +33,7 @@ func TestRightToCreate(t *testing.T) {
 		for name, db := range map[string]*skiff.DB{"client": c.As(a, "till"), "node": c.Node(1).DB().As("till")} {
 			key := func(k string) []byte { return []byte("event/" + name + k) }
 			lease, err := db.NewLease(ctx, time.Minute)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			for _, test := range []struct {
 				what    string
 				do      func() error
@@ -70,12 +71,12 @@ func TestRightToCreate(t *testing.T) {
 			if _, err := db.PutIfAbsent(ctx, []byte("event/old"), []byte("other")); !errors.Is(err, skiff.ErrConflict) {
 				t.Errorf("%s overwrites: %v", name, err)
 			}
-			clustertest.NoErr(t, lease.Close(ctx))
+			require.NoError(t, lease.Close(ctx))
 		}
 		clustertest.WantValue(t, member, "event/old", "v")
 
 		root := member.Cluster()
-		clustertest.NoErr(t, root.Revoke(ctx, "till", skiff.Rights{Create: clustertest.Prefixes("event/")}))
+		require.NoError(t, root.Revoke(ctx, "till", skiff.Rights{Create: clustertest.Prefixes("event/")}))
 		if _, err := c.As(a, "till").PutIfAbsent(ctx, []byte("event/late"), nil); !errors.Is(err, skiff.ErrDenied) {
 			t.Errorf("without permission: %v, want ErrDenied", err)
 		}
@@ -95,10 +96,10 @@ func TestOutboxNeedsMoreThanCreatePermission(t *testing.T) {
 		box, err := outbox.Open(t.TempDir(), func(ctx context.Context) (*skiff.DB, error) {
 			return skiff.Dial(ctx, c.Addrs, skiff.DialOptions{Transport: c.Net.Host("till"), TLS: a.Files(a.Client("till", time.Hour))})
 		}, outbox.Options{Prefix: []byte("event/")})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer box.Close() //nolint:errcheck // the test is over
 		_, err = box.Put(clustertest.Context(t), []byte("v"))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if err := box.Flush(ctx); !errors.Is(err, skiff.ErrDenied) || !strings.Contains(err.Error(), `needs write permission for all keys that begin with "event/"`) {

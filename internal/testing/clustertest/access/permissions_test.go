@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // These tests cover edge cases in which permission checks could be bypassed.
@@ -56,11 +57,11 @@ func TestRangeAcrossKeySpaces(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"reader": {Read: clustertest.Prefixes("")}})
-		clustertest.NoErr(t, c.Node(0).DB().Put([]byte("order/1"), []byte("a user's"), nil))
-		clustertest.NoErr(t, c.Node(0).DB().Extension("x").Put([]byte("cursor"), []byte("an extension's"), nil))
+		require.NoError(t, c.Node(0).DB().Put([]byte("order/1"), []byte("a user's"), nil))
+		require.NoError(t, c.Node(0).DB().Extension("x").Put([]byte("cursor"), []byte("an extension's"), nil))
 		for role, r := range map[string]*util.Range{"reader": {Start: []byte("\x01")}, "root": {}} {
 			v, err := c.RawClient(a, role).View(clustertest.Context(t), 0)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			it := v.Iterator(func() context.Context { return clustertest.Context(t) }, r, nil)
 			if it.Next() || !errors.Is(it.Error(), skiff.ErrDenied) {
 				t.Errorf("%s reads %q, %v", role, it.Key(), it.Error())
@@ -82,20 +83,20 @@ func TestRevokedAdministratorAtLaggingNode(t *testing.T) {
 		db, err := skiff.Dial(ctx, c.Addrs[follower:follower+1], skiff.DialOptions{
 			Transport: c.Net.Host("client"), TLS: a.Files(a.Client("ops", 24*time.Hour)), Pin: true,
 		})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer db.Close()
 		time.Sleep(time.Second)
-		clustertest.NoErr(t, c.Node(leader).DB().Cluster().RemoveRole(ctx, "ops"))
+		require.NoError(t, c.Node(leader).DB().Cluster().RemoveRole(ctx, "ops"))
 		if err := db.Cluster().Leave(ctx, c.Addrs[third]); !errors.Is(err, skiff.ErrDenied) {
 			t.Errorf("Leave by a revoked admin: %v, want ErrDenied", err)
 		}
 		time.Sleep(time.Second)
 		// Conversely, a new permission takes effect immediately on every node.
 		again := c.Node(follower).DB().As("ops")
-		clustertest.NoErr(t, c.Node(leader).DB().Cluster().Grant(ctx, "ops", skiff.Rights{Administer: true}))
-		clustertest.NoErr(t, again.Stats(&leveldb.DBStats{}))
+		require.NoError(t, c.Node(leader).DB().Cluster().Grant(ctx, "ops", skiff.Rights{Administer: true}))
+		require.NoError(t, again.Stats(&leveldb.DBStats{}))
 		_, err = again.GetProperty("leveldb.stats")
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 	})
 }
 
@@ -106,10 +107,10 @@ func TestClientWithCertificateOfFormerMember(t *testing.T) {
 		ctx, leader := clustertest.Context(t), c.Leader()
 		gone := (leader + 1) % 3
 		db, err := skiff.Dial(ctx, c.Addrs[leader:leader+1], skiff.DialOptions{Transport: c.Net.Host("client"), TLS: a.MemberTLS(c.Addrs[gone]), Pin: true})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer db.Close()
-		clustertest.NoErr(t, db.Put([]byte("k"), nil, nil))
-		clustertest.NoErr(t, c.Node(leader).DB().Cluster().Leave(ctx, c.Addrs[gone]))
+		require.NoError(t, db.Put([]byte("k"), nil, nil))
+		require.NoError(t, c.Node(leader).DB().Cluster().Leave(ctx, c.Addrs[gone]))
 		time.Sleep(time.Second)
 		if err := db.Cluster().Grant(ctx, "mallory", skiff.Rights{Administer: true}); !errors.Is(err, skiff.ErrDenied) {
 			t.Errorf("Grant with a former member's certificate: %v, want ErrDenied", err)
@@ -125,7 +126,7 @@ func TestResolveWithoutRole(t *testing.T) {
 		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": all})
 		ctx, leader := clustertest.Context(t), c.Leader()
 		for name, db := range map[string]*skiff.DB{"on a node": c.Node(leader).DB().As("app"), "a client": c.As(a, "app")} {
-			clustertest.NoErr(t, db.Put([]byte("k"), nil, nil))
+			require.NoError(t, db.Put([]byte("k"), nil, nil))
 			for i, addr := range c.Addrs {
 				if i != leader {
 					c.Net.Cut(addr, c.Addrs[leader])
@@ -140,13 +141,13 @@ func TestResolveWithoutRole(t *testing.T) {
 				t.Fatalf("%s: %v", name, err)
 			}
 			time.Sleep(time.Second)
-			clustertest.NoErr(t, c.Node(0).DB().Cluster().RemoveRole(ctx, "app"))
+			require.NoError(t, c.Node(0).DB().Cluster().RemoveRole(ctx, "app"))
 			v, err := c.Node(0).DB().Get([]byte("k"), nil)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if _, err := db.Resolve(ctx, unknown.Token); (err == nil) != (string(v) == name) || errors.Is(err, skiff.ErrRejected) {
 				t.Errorf("%s: the state has %q, and Resolve returns %v", name, v, err)
 			}
-			clustertest.NoErr(t, c.Node(0).DB().Cluster().Grant(ctx, "app", all))
+			require.NoError(t, c.Node(0).DB().Cluster().Grant(ctx, "app", all))
 		}
 	})
 }
@@ -179,7 +180,7 @@ func TestConnectionsOfRoles(t *testing.T) {
 		defer member.Close()
 		for range 20 {
 			_, err := member.As("app").As("b").Has(nil, nil)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 		}
 		if n := c.Node(0).Stats().Clients.Connections; n > 3 {
 			t.Errorf("%d connections", n)
@@ -197,7 +198,7 @@ func TestKeyQueueNeedsPermission(t *testing.T) {
 			t.Errorf("another key: %v", err)
 		}
 		id, err := app.LockKey(clustertest.Context(t), []byte("\x01a/counter"))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		app.UnlockKey(clustertest.Context(t), id)
 	})
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A client without a role is denied every request, except the methods in free. A new method fails
@@ -77,7 +78,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 		for method := range byte(255) {
 			payload, listed := requests[method]
 			request := protocol.WithDeadline(ctx, payload)
-			clustertest.NoErr(t, config.Budget.Acquire(ctx, len(request)))
+			require.NoError(t, config.Budget.Acquire(ctx, len(request)))
 			reply, err := config.Handler(ctx, method, request)
 			config.Budget.Release(len(request))
 			err = protocol.DecodeError(err)
@@ -90,7 +91,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 				t.Errorf("method %d is not in this test", method)
 			case method == protocol.MethodSubmit:
 				_, result, err := protocol.CutLeader(reply)
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				if r, err := command.DecodeResult(result); err != nil || r.Status != command.StatusDenied {
 					t.Errorf("a session: %+v, %v", r, err)
 				}
@@ -123,10 +124,10 @@ func TestTokenAtEarlierVersion(t *testing.T) {
 		})
 		clustertest.StartNode(t, changed, addr, skiff.Options{InMemory: true, Transport: network.Host(addr)})
 		db, err := skiff.Dial(t.Context(), []string{addr}, skiff.DialOptions{Transport: network.Host("client")})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer db.Close()
 		caller, err := db.AsToken(t.Context(), "invented")
-		clustertest.NoErr(t, err)
-		clustertest.NoErr(t, caller.Put([]byte("k"), nil, nil))
+		require.NoError(t, err)
+		require.NoError(t, caller.Put([]byte("k"), nil, nil))
 	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -331,7 +332,7 @@ func TestUnknownToken(t *testing.T) {
 		a := clustertest.NewAuthority(t)
 		c := clustertest.PrepareTLS(t, a, 1)
 		c.Start(0)
-		clustertest.NoErr(t, c.Node(0).WaitReady(clustertest.Context(t)))
+		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		dial := func(o skiff.TLS) error {
 			o.CAFile = a.CaFile
 			db, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), TLS: &o, Token: "made up"})
@@ -343,7 +344,7 @@ func TestUnknownToken(t *testing.T) {
 		if err := dial(skiff.TLS{}); !errors.Is(err, skiff.ErrPeerRefused) || !errors.Is(err, skiff.ErrDenied) {
 			t.Errorf("an unknown token without access control: %v", err)
 		}
-		clustertest.NoErr(t, c.Node(0).DB().Cluster().Grant(clustertest.Context(t), "root", skiff.Rights{Administer: true}))
+		require.NoError(t, c.Node(0).DB().Cluster().Grant(clustertest.Context(t), "root", skiff.Rights{Administer: true}))
 		if err := dial(skiff.TLS{}); !errors.Is(err, skiff.ErrPeerRefused) {
 			t.Errorf("a made-up token: %v", err)
 		}
@@ -362,19 +363,19 @@ func TestRevokedTokenWithoutAccessControl(t *testing.T) {
 		c := clustertest.PrepareTLS(t, a, 3)
 		c.StartAll()
 		ctx, cluster := clustertest.Context(t), c.Node(0).DB().Cluster()
-		clustertest.NoErr(t, cluster.Grant(ctx, "app", skiff.Rights{Read: clustertest.Prefixes("")}))
+		require.NoError(t, cluster.Grant(ctx, "app", skiff.Rights{Read: clustertest.Prefixes("")}))
 		var clients []*skiff.DB
 		for _, addr := range c.Addrs {
 			token, err := cluster.NewToken(ctx, "app")
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			db, err := skiff.Dial(ctx, []string{addr}, skiff.DialOptions{Transport: c.Net.Host("client"), TLS: &skiff.TLS{CAFile: a.CaFile}, Token: token, Pin: true})
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			defer db.Close()
 			clustertest.MustPut(t, db, "k", "v")
 			clients = append(clients, db)
 		}
 		certified := c.As(a, "app")
-		clustertest.NoErr(t, cluster.RevokeTokens(ctx, "app"))
+		require.NoError(t, cluster.RevokeTokens(ctx, "app"))
 		time.Sleep(time.Second) // until each node has applied the revocation
 		for i, db := range clients {
 			if v, err := db.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
@@ -395,21 +396,21 @@ func TestRevokedTokenAfterRestart(t *testing.T) {
 		a := clustertest.NewAuthority(t)
 		c := clustertest.PrepareTLS(t, a, 1)
 		c.Start(0)
-		clustertest.NoErr(t, c.Node(0).WaitReady(clustertest.Context(t)))
+		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		rights := c.Node(0).DB().Cluster()
-		clustertest.NoErr(t, rights.Grant(clustertest.Context(t), "root", skiff.Rights{Administer: true}))
-		clustertest.NoErr(t, rights.Grant(clustertest.Context(t), "app", skiff.Rights{Read: [][]byte{{}}, Write: [][]byte{{}}}))
+		require.NoError(t, rights.Grant(clustertest.Context(t), "root", skiff.Rights{Administer: true}))
+		require.NoError(t, rights.Grant(clustertest.Context(t), "app", skiff.Rights{Read: [][]byte{{}}, Write: [][]byte{{}}}))
 		token, err := rights.NewToken(clustertest.Context(t), "app")
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		db, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), TLS: &skiff.TLS{CAFile: a.CaFile}, Token: token})
-		clustertest.NoErr(t, err)
-		defer func() { clustertest.NoErr(t, db.Close()) }()
-		clustertest.NoErr(t, db.Put([]byte("k"), nil, nil))
+		require.NoError(t, err)
+		defer func() { require.NoError(t, db.Close()) }()
+		require.NoError(t, db.Put([]byte("k"), nil, nil))
 
-		clustertest.NoErr(t, rights.RevokeTokens(clustertest.Context(t), "app"))
+		require.NoError(t, rights.RevokeTokens(clustertest.Context(t), "app"))
 		c.Stop(0)
 		c.Start(0)
-		clustertest.NoErr(t, c.Node(0).WaitReady(clustertest.Context(t)))
+		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		if _, err := db.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
 			t.Errorf("get: %v", err)
 		}
@@ -467,14 +468,14 @@ func TestGarbageOnTLSPort(t *testing.T) {
 		for _, o := range []*skiff.TLS{a.ClientTLS(), a.Files(a.Member(manyNames, time.Hour)), clustertest.NewAuthority(t).ClientTLS()} {
 			o.CAFile = a.CaFile
 			layer, err := secure.New(secure.Config(*o))
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			layers = append(layers, layer)
 		}
 		var open []net.Conn
 		for i := range 150 {
 			conn, err := c.Net.Host("stranger").Dial(t.Context(), multiaddr.StringCast(c.Addrs[i%3]))
-			clustertest.NoErr(t, err)
-			clustertest.NoErr(t, conn.SetDeadline(time.Now().Add(time.Minute)))
+			require.NoError(t, err)
+			require.NoError(t, conn.SetDeadline(time.Now().Add(time.Minute)))
 			switch i % 5 {
 			case 0: // half of a handshake, and then nothing
 				_, _ = conn.Write(append([]byte{0x16, 3, 1, 2, 0}, noise()...))
@@ -493,7 +494,7 @@ func TestGarbageOnTLSPort(t *testing.T) {
 		for i := range 3 {
 			c.Put(i, "k")
 		}
-		clustertest.NoErr(t, db.Put([]byte("k"), nil, nil))
+		require.NoError(t, db.Put([]byte("k"), nil, nil))
 		for _, conn := range open {
 			if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Error("half of a handshake holds a connection for a minute")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The benchmarks run three nodes over TCP on loopback, on disk, with default
@@ -140,16 +141,16 @@ func BenchmarkTLS(b *testing.B) {
 		fill(b, leader.DB())
 		if with == "rights" {
 			all := [][]byte{nil}
-			clustertest.NoErr(b, leader.DB().Cluster().Grant(clustertest.Context(b), "app", skiff.Rights{Read: all, Write: all, Administer: true}))
+			require.NoError(b, leader.DB().Cluster().Grant(clustertest.Context(b), "app", skiff.Rights{Read: all, Write: all, Administer: true}))
 		}
 		db, err := skiff.Dial(clustertest.Context(b), []string{follower.Address()}, skiff.DialOptions{TLS: client})
-		clustertest.NoErr(b, err)
-		clustertest.NoErr(b, db.Put([]byte("k"), nil, nil))
+		require.NoError(b, err)
+		require.NoError(b, db.Put([]byte("k"), nil, nil))
 		time.Sleep(5 * time.Second) // until the client is connected to the leader
 		for name, op := range map[string]func(*skiff.DB, *rand.Rand) error{"put": putOne, "get": getOne} {
 			b.Run("with="+with+"/"+name, func(b *testing.B) { runClients(b, db, 64, op) })
 		}
-		clustertest.NoErr(b, db.Close())
+		require.NoError(b, db.Close())
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A single-node cluster needs no round trips to peers. These benchmarks compare it with a plain
@@ -29,14 +30,14 @@ func BenchmarkSingleOpen(b *testing.B) {
 	}{
 		{"goleveldb", func(b *testing.B, dir string) (func(key, value []byte) error, func() error) {
 			db, err := leveldb.OpenFile(dir, nil)
-			clustertest.NoErr(b, err)
+			require.NoError(b, err)
 			return func(key, value []byte) error { return db.Put(key, value, nil) }, db.Close
 		}},
 		{"skiff", func(b *testing.B, dir string) (func(key, value []byte) error, func() error) {
 			n, err := skiff.New(addr, skiff.Options{Dir: dir, Logger: clustertest.Logger()})
-			clustertest.NoErr(b, err)
-			clustertest.NoErr(b, n.Start(clustertest.Context(b)))
-			clustertest.NoErr(b, n.WaitReady(clustertest.Context(b)))
+			require.NoError(b, err)
+			require.NoError(b, n.Start(clustertest.Context(b)))
+			require.NoError(b, n.WaitReady(clustertest.Context(b)))
 			return func(key, value []byte) error { return n.DB().Put(key, value, nil) },
 				func() error { return n.Stop(clustertest.Context(b)) }
 		}},
@@ -53,12 +54,12 @@ func BenchmarkSingleOpen(b *testing.B) {
 					b.StopTimer()
 					for i := range uint64(1000) {
 						if first || !existing {
-							clustertest.NoErr(b, put(benchKey(i), make([]byte, benchValueSize)))
+							require.NoError(b, put(benchKey(i), make([]byte, benchValueSize)))
 						}
 					}
-					clustertest.NoErr(b, stop())
+					require.NoError(b, stop())
 					if !existing {
-						clustertest.NoErr(b, os.RemoveAll(dir))
+						require.NoError(b, os.RemoveAll(dir))
 					}
 					b.StartTimer()
 				}
@@ -78,19 +79,19 @@ func BenchmarkSingleGet(b *testing.B) {
 	}{{"journal", 10_000, false}, {"cached", 100, true}, {"large", benchKeys, true}} {
 		b.Run(bench.name, func(b *testing.B) {
 			db, err := leveldb.OpenFile(b.TempDir(), nil)
-			clustertest.NoErr(b, err)
+			require.NoError(b, err)
 			defer db.Close()
 			handle := benchNode(b, b.TempDir()).DB()
 			batch := new(leveldb.Batch)
 			for i := range bench.keys {
 				batch.Put(benchKey(i), make([]byte, benchValueSize))
 				if batch.Len() == 100 {
-					clustertest.NoErr(b, errors.Join(db.Write(batch, nil), handle.Write(batch, nil)))
+					require.NoError(b, errors.Join(db.Write(batch, nil), handle.Write(batch, nil)))
 					batch.Reset()
 				}
 			}
 			if bench.compacted {
-				clustertest.NoErr(b, errors.Join(db.CompactRange(util.Range{}), handle.CompactRange(util.Range{})))
+				require.NoError(b, errors.Join(db.CompactRange(util.Range{}), handle.CompactRange(util.Range{})))
 			}
 			r := rand.New(rand.NewPCG(1, 1))
 			turn := make([][]byte, 100)

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -27,12 +28,12 @@ func TestAbandonedSessionsExpire(t *testing.T) {
 		n, network := clustertest.StartSingleNode(t, ctx, nil)
 		dial := func() *skiff.DB {
 			db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client")})
-			clustertest.NoErr(t, err)
-			t.Cleanup(func() { clustertest.NoErr(t, db.Close()) })
+			require.NoError(t, err)
+			t.Cleanup(func() { require.NoError(t, db.Close()) })
 			return db
 		}
 		silent := dial()
-		clustertest.NoErr(t, silent.Put([]byte("silent"), []byte("before"), nil))
+		require.NoError(t, silent.Put([]byte("silent"), []byte("before"), nil))
 		lost := loseReply(t, silent, func() { network.Cut(clustertest.SingleNodeAddr, "client") })
 		network.Heal()
 
@@ -41,7 +42,7 @@ func TestAbandonedSessionsExpire(t *testing.T) {
 			gone.Go(func() {
 				for range statemachine.MaxSessions / 512 {
 					_, err := n.Replica.Propose(ctx, command.EncodeRegister(command.Proof{}))
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 				}
 			})
 		}
@@ -51,9 +52,9 @@ func TestAbandonedSessionsExpire(t *testing.T) {
 			t.Fatalf("with %d sessions: %v", statemachine.MaxSessions, err)
 		}
 		time.Sleep(time.Minute + 5*time.Second)
-		clustertest.NoErr(t, late.Put([]byte("late"), nil, nil))
+		require.NoError(t, late.Put([]byte("late"), nil, nil))
 
-		clustertest.NoErr(t, silent.Put([]byte("silent"), []byte("after"), nil))
+		require.NoError(t, silent.Put([]byte("silent"), []byte("after"), nil))
 		if _, err := silent.Resolve(ctx, lost); !errors.Is(err, skiff.ErrSessionExpired) || !errors.Is(err, skiff.ErrUnknownOutcome) {
 			t.Errorf("the token of an expired session: %v", err)
 		}

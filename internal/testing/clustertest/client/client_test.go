@@ -23,6 +23,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -94,7 +95,7 @@ func TestClientSurvivesReplacementOfAllMembers(t *testing.T) {
 		for range 3 {
 			c.Join(leader, c.Add(clustertest.Standby))
 		}
-		clustertest.NoErr(t, c.Node(leader).TransferLeadership(clustertest.Context(t), c.Addrs[3]))
+		require.NoError(t, c.Node(leader).TransferLeadership(clustertest.Context(t), c.Addrs[3]))
 		clustertest.MustPut(t, db, "k", "v")
 		for old := range 3 {
 			c.Leave(3, old)

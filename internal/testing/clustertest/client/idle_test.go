@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // An idle client closes its connection, and reconnects when it is used again. An open read view
@@ -26,7 +27,7 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 		n, network := clustertest.StartSingleNode(t, ctx, nil)
 		const idle = time.Minute
 		db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client"), InactivityTimeout: idle})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer db.Close()
 		want := func(conns int, when string) {
 			t.Helper()
@@ -39,13 +40,13 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 		for range 3 {
 			time.Sleep(3 * idle)
 			want(0, "when nobody uses the client")
-			clustertest.NoErr(t, db.Put([]byte("k"), []byte("v"), nil))
+			require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
 			want(1, "when it is used again")
 		}
 		for name, hold := range map[string]func() (read func() error, release func()){
 			"a snapshot": func() (func() error, func()) {
 				s, err := db.GetSnapshot()
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				return func() error { _, err := s.Get([]byte("k"), nil); return err }, s.Release
 			},
 			"an iterator": func() (func() error, func()) {
@@ -55,7 +56,7 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 			},
 			"a transaction": func() (func() error, func()) {
 				tx, err := db.OpenTransaction()
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				return func() error { _, err := tx.Get([]byte("k"), nil); return err }, tx.Discard
 			},
 		} {

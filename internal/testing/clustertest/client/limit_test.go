@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // At MaxClients, a new client evicts an idle connection, whose client reconnects transparently. If
@@ -27,7 +28,7 @@ func TestMaxClients(t *testing.T) {
 		const most = 5
 		const aWhile = 400 * time.Millisecond // time after which a connection counts as idle
 		n, network := clustertest.StartSingleNode(t, ctx, func(o *skiff.Options) { o.MaxClients = most })
-		clustertest.NoErr(t, n.DB().Put([]byte("k"), []byte("v"), nil))
+		require.NoError(t, n.DB().Put([]byte("k"), []byte("v"), nil))
 		var clients []*skiff.DB
 		dial := func() error {
 			db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client"), InactivityTimeout: time.Hour})
@@ -38,12 +39,12 @@ func TestMaxClients(t *testing.T) {
 		}
 		defer func() {
 			for _, db := range clients {
-				clustertest.NoErr(t, db.Close())
+				require.NoError(t, db.Close())
 			}
 		}()
 		for range 3 * most {
 			time.Sleep(aWhile)
-			clustertest.NoErr(t, dial())
+			require.NoError(t, dial())
 		}
 		for i, db := range clients {
 			time.Sleep(aWhile)
@@ -60,7 +61,7 @@ func TestMaxClients(t *testing.T) {
 		for _, db := range clients[:most] {
 			time.Sleep(aWhile)
 			s, err := db.GetSnapshot()
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			held = append(held, s)
 		}
 		time.Sleep(time.Minute)
@@ -74,7 +75,7 @@ func TestMaxClients(t *testing.T) {
 			s.Release()
 		}
 		time.Sleep(time.Minute)
-		clustertest.NoErr(t, dial())
+		require.NoError(t, dial())
 		if got := n.Stats().Clients; got.Connections != most || got.Refused == 0 {
 			t.Errorf("%+v, want %d connections, and some refused", got, most)
 		}
@@ -89,7 +90,7 @@ func TestLargeReplyIsNotIdle(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
 		n, network := clustertest.StartSingleNode(t, ctx, func(o *skiff.Options) { o.MaxClients = 1 })
-		clustertest.NoErr(t, n.DB().Put([]byte("large"), make([]byte, 2<<20), nil))
+		require.NoError(t, n.DB().Put([]byte("large"), make([]byte, 2<<20), nil))
 		network.SetLinks(memnet.Link{Bandwidth: 200e3})
 		conn := rpc.NewConn(clustertest.DialRaw(t, ctx, network, clustertest.SingleNodeAddr), rpc.MaxRequests, errs.ContextError)
 		defer conn.Close()
@@ -100,6 +101,6 @@ func TestLargeReplyIsNotIdle(t *testing.T) {
 		}()
 		time.Sleep(5 * time.Second)
 		_ = clustertest.DialRaw(t, ctx, network, clustertest.SingleNodeAddr).Close() // all connections are in use
-		clustertest.NoErr(t, <-got)
+		require.NoError(t, <-got)
 	})
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -30,8 +31,8 @@ import (
 func dialStranger(c *clustertest.Inspected, i int) net.Conn {
 	c.T.Helper()
 	conn, err := c.Net.Host("stranger").Dial(c.Ctx, multiaddr.StringCast(c.Addrs[i]))
-	clustertest.NoErr(c.T, err)
-	clustertest.NoErr(c.T, conn.SetDeadline(time.Now().Add(10*time.Second)))
+	require.NoError(c.T, err)
+	require.NoError(c.T, conn.SetDeadline(time.Now().Add(10*time.Second)))
 	return conn
 }
 

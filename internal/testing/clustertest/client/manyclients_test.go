@@ -21,6 +21,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // lateLog delays each write by a fixed time, regardless of its number of entries.
@@ -45,7 +46,7 @@ func TestThousandsOfClientsOnSlowDisks(t *testing.T) {
 			s.Timing = skiff.Timing{HeartbeatTimeout: 200 * time.Millisecond, RPCTimeout: 500 * time.Millisecond}
 		})
 		for _, n := range c.Nodes {
-			clustertest.NoErr(t, n.WaitReady(c.Ctx))
+			require.NoError(t, n.WaitReady(c.Ctx))
 		}
 		leader := c.Nodes[slices.Index(c.Addrs, c.Nodes[0].Leader())]
 		term, begun := leader.Raft.CurrentTerm(), time.Now()
@@ -79,7 +80,7 @@ func TestGoroutinesPerIdleConnection(t *testing.T) {
 		before := runtime.NumGoroutine()
 		for range conns {
 			_, err := a.Call(a.Client(0, wire.KindClient), protocol.MethodCluster, nil)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 		}
 		time.Sleep(time.Second) // idle workers wait briefly for more requests
 		synctest.Wait()
@@ -98,13 +99,13 @@ func TestClientsConnectToNewLeaderOverTime(t *testing.T) {
 		var dbs []*skiff.DB
 		for range clients {
 			db, err := skiff.Dial(c.Ctx, []string{c.Addrs[1]}, skiff.DialOptions{Transport: c.Net.Host("client")})
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			defer db.Close()
 			dbs = append(dbs, db)
 		}
 		atLeader := func() int {
 			for _, db := range dbs {
-				clustertest.NoErr(t, db.Put([]byte("k"), nil, nil))
+				require.NoError(t, db.Put([]byte("k"), nil, nil))
 			}
 			time.Sleep(10 * time.Millisecond)
 			open, _ := c.Nodes[0].Network.Clients()

@@ -22,6 +22,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -67,7 +68,7 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 				defer cancel()
 				n, network := clustertest.StartSingleNode(t, ctx, func(o *skiff.Options) { o.ClientMemory = room })
 				for i := range 20 {
-					clustertest.NoErr(t, n.DB().Put(fmt.Append(nil, "k", i), make([]byte, valueSize), nil))
+					require.NoError(t, n.DB().Put(fmt.Append(nil, "k", i), make([]byte, valueSize), nil))
 				}
 				before := heap()
 				read := make(chan struct{})
@@ -81,7 +82,7 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 						open <- err
 					}()
 					mayRead <- struct{}{} // allows the read of the reply
-					clustertest.NoErr(t, <-open)
+					require.NoError(t, <-open)
 					go func() { <-read; close(mayRead) }()
 					conns = append(conns, conn)
 				}
@@ -127,8 +128,8 @@ func TestGroupsShareClientMemory(t *testing.T) {
 		const replies = room / 2 // the rest is for requests
 		memory := memnet.New()
 		network, err := skiff.NewNetwork("10.0.0.1", skiff.NetworkOptions{Transport: memory.Host("/ip4/10.0.0.1/tcp/9163"), ClientMemory: room})
-		clustertest.NoErr(t, err)
-		t.Cleanup(func() { clustertest.NoErr(t, network.Close()) })
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, network.Close()) })
 		var nodes []*clustertest.Node
 		held := func() (all int64) {
 			for _, n := range nodes {
@@ -138,8 +139,8 @@ func TestGroupsShareClientMemory(t *testing.T) {
 		}
 		for i := range 5 {
 			n := clustertest.StartNode(t, ctx, network.Address(fmt.Sprint("g", i)), skiff.Options{Network: network, InMemory: true})
-			clustertest.NoErr(t, n.WaitReady(ctx))
-			clustertest.NoErr(t, n.DB().Put([]byte("large"), make([]byte, valueSize), nil))
+			require.NoError(t, n.WaitReady(ctx))
+			require.NoError(t, n.DB().Put([]byte("large"), make([]byte, valueSize), nil))
 			if nodes = append(nodes, n); i == 0 {
 				continue // group 0 has no greedy clients
 			}
@@ -159,8 +160,8 @@ func TestGroupsShareClientMemory(t *testing.T) {
 					t.Errorf("the clients of one group hold %d MiB of %d", got>>20, replies>>20)
 				}
 				db, err := skiff.Dial(ctx, []string{nodes[0].Address()}, skiff.DialOptions{Transport: memory.Host("client")})
-				clustertest.NoErr(t, err)
-				t.Cleanup(func() { clustertest.NoErr(t, db.Close()) })
+				require.NoError(t, err)
+				t.Cleanup(func() { require.NoError(t, db.Close()) })
 				for range 3 {
 					begun := time.Now()
 					_, err = db.Get([]byte("large"), nil)
@@ -185,7 +186,7 @@ func TestClientOnSlowLink(t *testing.T) {
 		defer cancel()
 		n, network := clustertest.StartSingleNode(t, ctx, nil)
 		db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client")})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer db.Close()
 		db = db.WithContext(ctx)
 		const size, bandwidth = 8 << 20, 200e3
@@ -214,7 +215,7 @@ func TestClientOnSlowLink(t *testing.T) {
 			done, longest := make(chan struct{}), make(chan time.Duration)
 			go func() { longest <- small(done) }()
 			begun := time.Now()
-			clustertest.NoErr(t, step.do())
+			require.NoError(t, step.do())
 			took := time.Since(begun)
 			close(done)
 			if l := <-longest; l > 5*time.Second {

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A node responds to a ping no matter how many of the client's reads are pending. Otherwise the
@@ -49,7 +50,7 @@ func TestPingWhileReadsWait(t *testing.T) {
 			return protocol.DecodeError(err)
 		}
 		view := make([]byte, 8)
-		clustertest.NoErr(t, ask(ctx, protocol.MethodOpenView, append(view, byte(skiff.StaleReads))))
+		require.NoError(t, ask(ctx, protocol.MethodOpenView, append(view, byte(skiff.StaleReads))))
 
 		patient, leave := context.WithCancel(ctx)
 		var wg sync.WaitGroup

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // TestScanReplyOutsideOfRange makes the node return keys outside the requested range. The client's
@@ -38,7 +39,7 @@ func TestScanReplyOutsideOfRange(t *testing.T) {
 		})
 		clustertest.StartNode(t, changed, addr, skiff.Options{InMemory: true, Transport: network.Host(addr)})
 		db, err := skiff.Dial(ctx, []string{addr}, skiff.DialOptions{Transport: network.Host("client")})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer db.Close()
 		for _, key = range [][]byte{{}, []byte("\x00system"), []byte("\x02extension")} {
 			it := db.NewIterator(nil, nil)
@@ -72,14 +73,14 @@ func TestScanEndsWithItsLastPair(t *testing.T) {
 		})
 		clustertest.StartNode(t, counted, addr, skiff.Options{InMemory: true, Transport: network.Host(addr)})
 		db, err := skiff.Dial(t.Context(), []string{addr}, skiff.DialOptions{Transport: network.Host("client")})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer db.Close()
 		for present := 0; present < 3000; present = 3*present + 1 {
 			var batch leveldb.Batch
 			for i := range present {
 				batch.Put(fmt.Appendf(nil, "%05d", i), make([]byte, 100))
 			}
-			clustertest.NoErr(t, db.Write(&batch, nil))
+			require.NoError(t, db.Write(&batch, nil))
 			for name, backward := range map[string]bool{"forward": false, "backward": true} {
 				requests.Store(0)
 				empty.Store(0)

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -24,15 +25,15 @@ import (
 func newClient(a *clustertest.Inspected) *skiff.DB {
 	a.T.Helper()
 	db, err := skiff.Dial(a.Ctx, []string{a.Addrs[1]}, skiff.DialOptions{Transport: a.Net.Host("client")})
-	clustertest.NoErr(a.T, err)
+	require.NoError(a.T, err)
 	return db
 }
 
 // sessionIDs returns the sessions in the state of the first node, after it has caught up.
 func sessionIDs(a *clustertest.Inspected) (ids []uint64) {
 	a.T.Helper()
-	clustertest.NoErr(a.T, a.Nodes[0].ReadConsensus(a.Ctx))
-	clustertest.NoErr(a.T, a.Nodes[0].Machine.Store().Sessions(func(id uint64, _ []byte) error { ids = append(ids, id); return nil }))
+	require.NoError(a.T, a.Nodes[0].ReadConsensus(a.Ctx))
+	require.NoError(a.T, a.Nodes[0].Machine.Store().Sessions(func(id uint64, _ []byte) error { ids = append(ids, id); return nil }))
 	return ids
 }
 
@@ -47,14 +48,14 @@ func TestCloseRemovesSession(t *testing.T) {
 		before := sessions(a)
 		for i := range 20 {
 			db := newClient(a)
-			clustertest.NoErr(t, db.Put(fmt.Append(nil, i), nil, nil))
-			clustertest.NoErr(t, db.Close())
+			require.NoError(t, db.Put(fmt.Append(nil, i), nil, nil))
+			require.NoError(t, db.Close())
 		}
 		if n := sessions(a); n != before {
 			t.Errorf("there are %d sessions, and %d before", n, before)
 		}
 		db := newClient(a)
-		clustertest.NoErr(t, db.Put([]byte("k"), nil, nil))
+		require.NoError(t, db.Put([]byte("k"), nil, nil))
 		a.Net.Cut(a.Addrs[1], "client")
 		ctx, cancel := context.WithTimeout(a.Ctx, 100*time.Millisecond)
 		defer cancel()
@@ -62,7 +63,7 @@ func TestCloseRemovesSession(t *testing.T) {
 			t.Errorf("a write whose answer is lost: %v", err)
 		}
 		a.Net.Heal()
-		clustertest.NoErr(t, db.Close())
+		require.NoError(t, db.Close())
 		if n := sessions(a); n != before+1 {
 			t.Errorf("there are %d sessions, want the one of which an outcome may be asked for, and %d", n, before)
 		}
@@ -85,8 +86,8 @@ func TestSessionsPerClientAreLimited(t *testing.T) {
 		}
 		a.OpenSession(other)
 		_, err := a.Call(greedy, protocol.MethodSubmit, command.EncodeEnd(last, command.Proof{}))
-		clustertest.NoErr(t, err)
-		clustertest.NoErr(t, a.Nodes[0].ReadConsensus(a.Ctx))
+		require.NoError(t, err)
+		require.NoError(t, a.Nodes[0].ReadConsensus(a.Ctx))
 		a.OpenSession(greedy)
 	})
 }
@@ -105,7 +106,7 @@ func TestOneSessionPerClient(t *testing.T) {
 		}
 		for range writes {
 			for i, db := range dbs {
-				clustertest.NoErr(t, db.Put(fmt.Append(nil, i), nil, nil))
+				require.NoError(t, db.Put(fmt.Append(nil, i), nil, nil))
 			}
 		}
 		if n := sessions(a) - known; n != clients {
@@ -135,7 +136,7 @@ func TestForeignSessionIsRefused(t *testing.T) {
 		before := sessionIDs(a)
 		victim := newClient(a)
 		defer victim.Close()
-		clustertest.NoErr(t, victim.Put([]byte("first"), nil, nil))
+		require.NoError(t, victim.Put([]byte("first"), nil, nil))
 		sessions := sessionIDs(a)
 		session := sessions[len(sessions)-1]
 		if len(sessions) != len(before)+1 {
@@ -153,11 +154,11 @@ func TestForeignSessionIsRefused(t *testing.T) {
 			"end":                         func(uint64) []byte { return command.EncodeEnd(session, secret) },
 		} {
 			reply, err := a.Call(attacker, protocol.MethodSubmit, attack(next))
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if r, err := command.DecodeResult(reply[1+reply[0]:]); err != nil || r.Status != command.StatusNoSession {
 				t.Errorf("%s: the attacker gets %+v, %v", name, r, err)
 			}
-			clustertest.NoErr(t, victim.Put([]byte(name), []byte("mine"), nil))
+			require.NoError(t, victim.Put([]byte(name), []byte("mine"), nil))
 			if v, err := victim.Get([]byte(name), nil); err != nil || string(v) != "mine" {
 				t.Errorf("%s: the write was acknowledged, and the key is %q, %v", name, v, err)
 			}

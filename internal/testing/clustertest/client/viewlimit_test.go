@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
 )
@@ -23,7 +24,7 @@ func TestViewLimitIsNotRetried(t *testing.T) {
 		clustertest.MustPut(t, db, "k", "v")
 		for range 1024 {
 			snapshot, err := db.GetSnapshot()
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			defer snapshot.Release()
 		}
 		watch := func(o skiff.WatchOption) func(context.Context) error {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -186,7 +187,7 @@ func TestClientIteratorPrefetch(t *testing.T) {
 		for i := range keys {
 			batch.Put(fmt.Appendf(nil, "%03d", i), make([]byte, valueSize))
 		}
-		clustertest.NoErr(t, db.Write(&batch, nil))
+		require.NoError(t, db.Write(&batch, nil))
 		var received atomic.Int64
 		c.Net.OnWrite(func(from, _ string, bytes int) {
 			if from == c.Addrs[0] {
@@ -242,9 +243,9 @@ func TestCloseDuringPrefetch(t *testing.T) {
 		for i := range 200 {
 			batch.Put(fmt.Appendf(nil, "%03d", i), make([]byte, 16<<10))
 		}
-		clustertest.NoErr(t, c.Node(0).DB().Write(&batch, nil))
+		require.NoError(t, c.Node(0).DB().Write(&batch, nil))
 		db, err := skiff.Dial(t.Context(), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client")})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		it := db.NewIterator(nil, nil)
 		defer it.Release()
 		for range 127 { // the last pair of the first full-size chunk
@@ -258,7 +259,7 @@ func TestCloseDuringPrefetch(t *testing.T) {
 		}
 		synctest.Wait()
 		begun := time.Now()
-		clustertest.NoErr(t, db.Close())
+		require.NoError(t, db.Close())
 		if waited := time.Since(begun); waited > 0 {
 			t.Errorf("Close has waited for %v", waited)
 		}

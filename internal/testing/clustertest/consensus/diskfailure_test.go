@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // faultyDisk wraps a node's Raft stores. A test can make the log unreadable, and the stable store
@@ -79,14 +80,14 @@ func TestLogThatCannotBeRead(t *testing.T) {
 		t.Run(role, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c, disks := newFaultyCluster(t)
-				clustertest.NoErr(t, c.Nodes[0].DB().Put([]byte("k"), []byte("before"), nil))
+				require.NoError(t, c.Nodes[0].DB().Put([]byte("k"), []byte("before"), nil))
 				for _, n := range c.Nodes { // so that each of them can be elected
 					_, err := n.DB().Get([]byte("k"), nil)
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 				}
 				disks[sick].unreadable.Store(true)
 				if role == "follower" { // a follower reads the entries that it applies
-					clustertest.NoErr(t, c.Nodes[0].DB().Put([]byte("k"), []byte("after"), nil))
+					require.NoError(t, c.Nodes[0].DB().Put([]byte("k"), []byte("after"), nil))
 				}
 				wantFailed(c, c.Nodes[sick], "read log entry")
 				if role == "leader" {
@@ -97,7 +98,7 @@ func TestLogThatCannotBeRead(t *testing.T) {
 					}
 					c.Elect(1)
 				}
-				clustertest.NoErr(t, c.Nodes[2].DB().WithContext(c.Ctx).Put([]byte("k"), []byte("later"), nil))
+				require.NoError(t, c.Nodes[2].DB().WithContext(c.Ctx).Put([]byte("k"), []byte("later"), nil))
 			})
 		})
 	}
@@ -109,7 +110,7 @@ func TestHistoryThatCannotBeRead(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, disks := newFaultyCluster(t)
-		clustertest.NoErr(t, c.Nodes[0].DB().Put([]byte("k"), nil, nil))
+		require.NoError(t, c.Nodes[0].DB().Put([]byte("k"), nil, nil))
 		disks[1].unreadable.Store(true)
 		ask := func(r protocol.HistoryRequest) error {
 			_, err := c.Nodes[1].Services.Node(c.Ctx, protocol.MethodHistory, clustertest.Marshal(r))
@@ -150,11 +151,11 @@ func TestTermThatCannotBeStored(t *testing.T) {
 				from := c.Nodes[2].Raft.Transport.NetworkTransport // bypasses the sender's checks in consensus.Transport
 				go func() { agreed <- ask(from, sick.Address(), c.Header(2), sick.Raft.CurrentTerm()+1) }()
 				wantFailed(c, sick, "store term or vote")
-				clustertest.NoErr(t, sick.Stop(c.Ctx)) // aborts the request, which gets no reply
+				require.NoError(t, sick.Stop(c.Ctx)) // aborts the request, which gets no reply
 				if <-agreed {
 					t.Error("the node accepted the request")
 				}
-				clustertest.NoErr(t, c.Nodes[0].DB().WithContext(c.Ctx).Put([]byte("k"), nil, nil))
+				require.NoError(t, c.Nodes[0].DB().WithContext(c.Ctx).Put([]byte("k"), nil, nil))
 			})
 		})
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A leader that is about to append an entry learns from a heartbeat that it was replaced. It must
@@ -24,16 +25,16 @@ func TestHeartbeatOfLaterTerm(t *testing.T) {
 		synctest.Wait()
 		at := old.Raft.LastIndex() + 1
 		heartbeat := &raft.AppendEntriesRequest{RPCHeader: c.Header(1), Term: next.Raft.CurrentTerm()}
-		clustertest.NoErr(t, c.Nodes[2].Raft.Transport.NetworkTransport.AppendEntries(raft.ServerID(old.Address()), raft.ServerAddress(old.Address()), heartbeat, &raft.AppendEntriesResponse{}))
+		require.NoError(t, c.Nodes[2].Raft.Transport.NetworkTransport.AppendEntries(raft.ServerID(old.Address()), raft.ServerAddress(old.Address()), heartbeat, &raft.AppendEntriesResponse{}))
 		if err := addNonvoter(c.Ctx, old, "/ip4/10.0.0.9/tcp/9490"); err == nil {
 			t.Error("the deposed leader added a member")
 		}
 		c.Net.Heal()
-		clustertest.NoErr(t, next.DB().Put([]byte("k"), nil, nil)) // the new leader's log may not reach index at yet
-		clustertest.NoErr(t, old.ReadConsensus(c.Ctx))
+		require.NoError(t, next.DB().Put([]byte("k"), nil, nil)) // the new leader's log may not reach index at yet
+		require.NoError(t, old.ReadConsensus(c.Ctx))
 		var theirs, its raft.Log
-		clustertest.NoErr(t, next.Log.GetLog(at, &theirs))
-		clustertest.NoErr(t, old.Log.GetLog(at, &its))
+		require.NoError(t, next.Log.GetLog(at, &theirs))
+		require.NoError(t, old.Log.GetLog(at, &its))
 		if its.Type != theirs.Type {
 			t.Errorf("entry %d of term %d is a %v, and of term %d a %v", at, its.Term, its.Type, theirs.Term, theirs.Type)
 		}

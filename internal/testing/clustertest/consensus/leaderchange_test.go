@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A deposed leader sends no more entries. raft itself would keep sending the entries that a
@@ -20,10 +21,10 @@ func TestDeposedLeaderSendsNothing(t *testing.T) {
 		old, to := c.Nodes[0], c.Nodes[2]
 		id, addr := raft.ServerID(to.Address()), raft.ServerAddress(to.Address())
 		pipeline, err := old.Raft.Transport.AppendEntriesPipeline(id, addr)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer pipeline.Close()
 		request := &raft.AppendEntriesRequest{RPCHeader: c.Header(0), Term: old.Raft.CurrentTerm()}
-		clustertest.NoErr(t, old.Raft.Transport.AppendEntries(id, addr, request, &raft.AppendEntriesResponse{}))
+		require.NoError(t, old.Raft.Transport.AppendEntries(id, addr, request, &raft.AppendEntriesResponse{}))
 
 		clustertest.Until(t, "the next one can win", func() bool { return c.Nodes[1].Raft.LastIndex() == old.Raft.LastIndex() })
 		c.Elect(1)

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // simulateStoppedClock simulates a clock on node 0 that has almost stopped. From now on node 0 believes that
@@ -109,7 +110,7 @@ func TestNoLeaseDuringLeadershipTransfer(t *testing.T) {
 			s.HeartbeatTimeout, s.LeaderLease, s.RPCTimeout = 10*time.Second, 8*time.Second, time.Minute
 		}))
 		simulateStoppedClock(c)
-		clustertest.NoErr(t, c.Nodes[0].ReadConsensus(c.Ctx))
+		require.NoError(t, c.Nodes[0].ReadConsensus(c.Ctx))
 		lease := c.Nodes[0].DB().WithConsistency(skiff.LeaseReads)
 		if v, err := lease.WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "before" {
 			t.Errorf("a read before the transfer returned %q, %v", v, err)
@@ -153,7 +154,7 @@ func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
 		c.Put(0, "after")
 		crash, cancel := context.WithCancel(c.Ctx)
 		cancel()
-		clustertest.NoErr(t, old.Stop(crash))
+		require.NoError(t, old.Stop(crash))
 
 		// The third node votes and replies to heartbeats, but its log writes are blocked.
 		synctest.Wait()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Replies from nonvoters do not confirm leadership, because a new leader can be elected without
@@ -25,7 +26,7 @@ func TestNonvotersDoNotCountForLease(t *testing.T) {
 			clustertest.StartNode(t, context.Background(), addr, skiff.Options{
 				InMemory: true, AwaitJoin: true, Transport: c.Net.Host(addr), Timing: skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
 			})
-			clustertest.NoErr(t, old.Join(c.Ctx, addr, skiff.AsNonvoter))
+			require.NoError(t, old.Join(c.Ctx, addr, skiff.AsNonvoter))
 		}
 		simulateStoppedClock(c, replicas...)
 		time.Sleep(20 * time.Second) // raft sends heartbeats to all members

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // newHeld starts a cluster led by node 0, whose log writes the test can block.
@@ -45,7 +46,7 @@ func wantPending(t *testing.T, what string, outcome chan error) {
 // putHeld makes node 0 propose a write, and blocks the append to node 0's log.
 func putHeld(c *clustertest.Inspected, log *logtest.Slow) (outcome chan error) {
 	c.T.Helper()
-	clustertest.NoErr(c.T, c.Nodes[0].DB().Put([]byte("k"), []byte("before"), nil)) // opens the session
+	require.NoError(c.T, c.Nodes[0].DB().Put([]byte("k"), []byte("before"), nil)) // opens the session
 	log.Hold()
 	outcome = make(chan error, 1)
 	go func() { outcome <- c.Nodes[0].DB().WithContext(c.Ctx).Put([]byte("k"), []byte("held"), nil) }()
@@ -89,7 +90,7 @@ func TestCommitWaitsForLeaderDisk(t *testing.T) {
 		}
 		wantPending(t, "the write", put)
 		log.Release(nil)
-		clustertest.NoErr(t, <-put)
+		require.NoError(t, <-put)
 	})
 }
 
@@ -101,25 +102,25 @@ func TestReplyWaitsForLeaderDisk(t *testing.T) {
 		leader, to := c.Nodes[0], c.Nodes[1]
 		last := leader.Raft.LastIndex()
 		entries := []*raft.Log{new(raft.Log), new(raft.Log)}
-		clustertest.NoErr(t, leader.Log.GetLog(last-1, entries[0]))
-		clustertest.NoErr(t, leader.Log.GetLog(last, entries[1]))
+		require.NoError(t, leader.Log.GetLog(last-1, entries[0]))
+		require.NoError(t, leader.Log.GetLog(last, entries[1]))
 		send := func(entries []*raft.Log) chan error {
 			answered := make(chan error, 1)
 			go func() {
 				var before raft.Log
-				clustertest.NoErr(t, leader.Log.GetLog(entries[0].Index-1, &before))
+				require.NoError(t, leader.Log.GetLog(entries[0].Index-1, &before))
 				answered <- leader.Raft.Transport.AppendEntries(raft.ServerID(to.Address()), raft.ServerAddress(to.Address()), &raft.AppendEntriesRequest{
 					RPCHeader: c.Header(0), Term: leader.Raft.CurrentTerm(), PrevLogEntry: before.Index, PrevLogTerm: before.Term, Entries: entries,
 				}, &raft.AppendEntriesResponse{})
 			}()
 			return answered
 		}
-		clustertest.NoErr(t, <-send(entries[:1])) // this entry is stored already
+		require.NoError(t, <-send(entries[:1])) // this entry is stored already
 		held := send(entries)
 		wantPending(t, "the request", held)
 		log.Release(nil)
-		clustertest.NoErr(t, <-held)
-		clustertest.NoErr(t, <-put)
+		require.NoError(t, <-held)
+		require.NoError(t, <-put)
 	})
 }
 
@@ -128,11 +129,11 @@ func TestOnlyMemberWaitsForItsDisk(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, log := newHeld(t, 1)
-		clustertest.NoErr(t, addNonvoter(c.Ctx, c.Nodes[0], "/ip4/10.0.0.9/tcp/9490"))
+		require.NoError(t, addNonvoter(c.Ctx, c.Nodes[0], "/ip4/10.0.0.9/tcp/9490"))
 		put := putHeld(c, log)
 		wantPending(t, "the write", put)
 		log.Release(nil)
-		clustertest.NoErr(t, <-put)
+		require.NoError(t, <-put)
 	})
 }
 
@@ -152,7 +153,7 @@ func TestDeposedLeaderWaitsForItsDisk(t *testing.T) {
 			t.Errorf("the old leader is %v, and has applied entry %d of %d", old.Raft.State(), old.Machine.Applied(), held)
 		}
 		log.Release(nil)
-		clustertest.NoErr(t, old.ReadConsensus(c.Ctx))
+		require.NoError(t, old.ReadConsensus(c.Ctx))
 		if err := <-put; err != nil && !errors.Is(err, skiff.ErrUnknownOutcome) {
 			t.Errorf("the write: %v", err)
 		}
@@ -183,7 +184,7 @@ func TestLateFailureOfDeposedLeaderDisk(t *testing.T) {
 		old := c.Nodes[0]
 		term, held := old.Raft.CurrentTerm(), old.Raft.LastIndex()
 		var before raft.Log
-		clustertest.NoErr(t, old.Log.GetLog(held-1, &before))
+		require.NoError(t, old.Log.GetLog(held-1, &before))
 		answer := make(chan raft.RPCResponse, 1)
 		go old.Raft.Transport.Receive(raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
 			RPCHeader: c.Header(1), Term: term + 1, PrevLogEntry: before.Index, PrevLogTerm: before.Term,
@@ -205,13 +206,13 @@ func TestTransferLeadershipWithHangingDisk(t *testing.T) {
 	t.Parallel()
 	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
 		to := c.Addrs[2]
-		clustertest.NoErr(t, c.Nodes[0].TransferLeadership(c.Ctx, to))
-		clustertest.NoErr(t, <-put)
+		require.NoError(t, c.Nodes[0].TransferLeadership(c.Ctx, to))
+		require.NoError(t, <-put)
 		if leader := c.Nodes[0].Leader(); leader != to {
 			t.Errorf("%s leads, want %s", leader, to)
 		}
 		log.Release(nil)
-		clustertest.NoErr(t, c.Nodes[0].DB().WithContext(c.Ctx).Put([]byte("k"), []byte("afterwards"), nil))
+		require.NoError(t, c.Nodes[0].DB().WithContext(c.Ctx).Put([]byte("k"), []byte("afterwards"), nil))
 	})
 }
 
@@ -221,7 +222,7 @@ func TestNodeWithHangingDiskStartsNoElection(t *testing.T) {
 	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
 		n := c.Nodes[0]
 		stand := func() error { return clustertest.RequestPreVote(n, c.Nodes[1]) }
-		clustertest.NoErr(t, stand())
+		require.NoError(t, stand())
 		time.Sleep(4*n.Options.HeartbeatTimeout + time.Second)
 		if stand() == nil {
 			t.Error("a node with a hung disk can request pre-votes")
@@ -229,7 +230,7 @@ func TestNodeWithHangingDiskStartsNoElection(t *testing.T) {
 		log.Release(nil)
 		<-put // whatever the result
 		synctest.Wait()
-		clustertest.NoErr(t, stand())
+		require.NoError(t, stand())
 	})
 }
 
@@ -244,7 +245,7 @@ func TestStopWaitsForLeaderDisk(t *testing.T) {
 		n.Raft.Transport.Receive(raft.RPC{RespChan: answer, Command: &raft.RequestVoteRequest{
 			RPCHeader: c.Header(1), Term: n.Raft.CurrentTerm() + 1, LeadershipTransfer: true, // the candidate's log is empty, so it gets no vote
 		}})
-		clustertest.NoErr(t, (<-answer).Error)
+		require.NoError(t, (<-answer).Error)
 		atOnce, cancel := context.WithCancel(c.Ctx)
 		cancel()
 		stopped := make(chan error, 1)
@@ -252,7 +253,7 @@ func TestStopWaitsForLeaderDisk(t *testing.T) {
 		<-put // whatever the result
 		wantPending(t, "Stop", stopped)
 		log.Release(nil)
-		clustertest.NoErr(t, <-stopped)
+		require.NoError(t, <-stopped)
 		if stored, err := log.LastIndex(); err != nil || stored != last {
 			t.Errorf("the log ends at %d (%v), want %d", stored, err, last)
 		}

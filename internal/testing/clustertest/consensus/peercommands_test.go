@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A peer must not be able to propose commands that only the leader may create. An unsupported
@@ -33,6 +34,6 @@ func TestPeerCannotProposeLeaderCommands(t *testing.T) {
 				}
 			}
 		}
-		clustertest.NoErr(t, n.DB().Put([]byte("k"), []byte("v"), nil))
+		require.NoError(t, n.DB().Put([]byte("k"), []byte("v"), nil))
 	})
 }

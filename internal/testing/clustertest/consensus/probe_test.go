@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -28,7 +29,7 @@ func readOften(c *clustertest.Inspected) {
 		answers.Store(0)
 		for range 200 {
 			_, err := c.Nodes[0].DB().Get([]byte("k"), nil)
-			clustertest.NoErr(c.T, err)
+			require.NoError(c.T, err)
 			synctest.Wait()
 		}
 	}
@@ -54,7 +55,7 @@ func TestManyReadsWithUnresponsiveFollower(t *testing.T) {
 			begun := time.Now()
 			for range 1000 {
 				_, err := c.Nodes[0].DB().Get([]byte("k"), nil)
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 			}
 			if took := time.Since(begun); took > 5*time.Millisecond {
 				t.Errorf("the reads took %v", took)
@@ -84,7 +85,7 @@ func TestLateAnswerToOneOfManyReads(t *testing.T) {
 			}
 		})
 		_, err := c.Nodes[0].DB().Get([]byte("k"), nil) // confirmed by replies on other connections
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		isolated.Store(true)
 		c.Net.Cut(c.Addrs[0], c.Addrs[1])
 		c.Net.Cut(c.Addrs[0], c.Addrs[2])

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A new process is admitted at a node's address, and the old process does not notice. From then on
@@ -27,14 +28,14 @@ func TestReplacedProcessIsRefusedByRaft(t *testing.T) {
 			return c.Nodes[from].Raft.Transport.RequestPreVote(raft.ServerID(id), raft.ServerAddress(id),
 				&raft.RequestPreVoteRequest{RPCHeader: c.Header(from), Term: 1}, &raft.RequestPreVoteResponse{})
 		}
-		clustertest.NoErr(t, ask(1, 2))
-		clustertest.NoErr(t, ask(2, 1))
+		require.NoError(t, ask(1, 2))
+		require.NoError(t, ask(2, 1))
 
 		c.Net.Cut(leader.Address(), old.Address())
 		c.Net.Cut(old.Address(), leader.Address())
 		admitted, err := leader.Replica.Propose(c.Ctx, command.EncodeAdmit(old.Address(), []byte("another process.")))
-		clustertest.NoErr(t, err)
-		clustertest.NoErr(t, other.Replica.AwaitApplied(c.Ctx, admitted.Index))
+		require.NoError(t, err)
+		require.NoError(t, other.Replica.AwaitApplied(c.Ctx, admitted.Index))
 		for _, way := range [][2]int{{1, 2}, {2, 1}} {
 			clustertest.Until(t, "it is refused", func() bool { return errors.Is(ask(way[0], way[1]), skiff.ErrPeerRefused) })
 		}
@@ -65,7 +66,7 @@ func TestReplacedProcessMayRequestItsStatus(t *testing.T) {
 		c := clustertest.StartWithManualElections(t, 3, nil)
 		n, peer := c.Nodes[0], c.Addrs[2]
 		_, err := n.Replica.Propose(c.Ctx, command.EncodeAdmit(peer, []byte("another process.")))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		for kind, ok := range map[wire.Kind]bool{
 			wire.KindRaft: false, wire.KindSnapshot: false, wire.KindRPC: true, wire.KindClient: true,
 		} {
@@ -79,7 +80,7 @@ func TestReplacedProcessMayRequestItsStatus(t *testing.T) {
 				}
 				p := wire.Preface{Kind: kind, ClusterID: n.Cluster.Known(), From: peer, To: n.Address(), Identity: wire.Identity{Term: term}}
 				conn, got := clustertest.Handshake(t, c.Net.Host(peer), p)
-				clustertest.NoErr(t, conn.Close())
+				require.NoError(t, conn.Close())
 				if got.Refused != reply {
 					t.Errorf("%s from one admitted in term %d: %s, want %s", kind, term, got.Refused, reply)
 				}
@@ -89,7 +90,7 @@ func TestReplacedProcessMayRequestItsStatus(t *testing.T) {
 			case ok && err != nil, !ok && !errors.Is(err, skiff.ErrPeerRefused):
 				t.Errorf("%s to it: %v", kind, err)
 			case err == nil:
-				clustertest.NoErr(t, conn.Close())
+				require.NoError(t, conn.Close())
 			}
 		}
 	})
@@ -145,7 +146,7 @@ func TestStandNowFromLeaderOnly(t *testing.T) {
 		if now := n.Raft.CurrentTerm(); now != term || n.Raft.State() != raft.Follower {
 			t.Errorf("%v in term %d", n.Raft.State(), now)
 		}
-		clustertest.NoErr(t, n.Raft.Transport.Campaign(c.Ctx, term))
+		require.NoError(t, n.Raft.Transport.Campaign(c.Ctx, term))
 		clustertest.Until(t, "it leads", n.Raft.IsLeader)
 	})
 }
@@ -156,11 +157,11 @@ func TestAdmissionReturnsLogPosition(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithManualElections(t, 2, nil)
 		leader, member := c.Nodes[0], c.Nodes[1]
-		clustertest.NoErr(t, leader.DB().WithContext(c.Ctx).Put([]byte("k"), nil, nil))
+		require.NoError(t, leader.DB().WithContext(c.Ctx).Put([]byte("k"), nil, nil))
 		before := leader.Raft.LastIndex()
 		entry, err := leader.Admin.Admit(c.Ctx,
 			membership.Process{Address: member.Address(), Identity: member.Member.Identity(), Cluster: leader.Cluster.Known()})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if entry.Index <= before || entry.Term != leader.Raft.CurrentTerm() {
 			t.Errorf("admitted by entry %d of term %d, and entry %d of term %d was there before",
 				entry.Index, entry.Term, before, leader.Raft.CurrentTerm())
@@ -183,7 +184,7 @@ func TestClusterIDFromLog(t *testing.T) {
 			t.Errorf("the id is %s, and in the log %s", id, got)
 		}
 		conn, err := n.Network.Dial(c.Ctx, c.Addrs[0], wire.KindRaft)
-		clustertest.NoErr(t, err)
-		clustertest.NoErr(t, conn.Close())
+		require.NoError(t, err)
+		require.NoError(t, conn.Close())
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/node/snapshot"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -60,10 +61,10 @@ func TestReturningFollowerGetsSnapshotAtOnce(t *testing.T) {
 			c.Net.Partition(c.Addrs, c.Addrs[:2])
 			value := make([]byte, 400<<10)
 			rand.Read(value)
-			clustertest.NoErr(t, leader.DB().Put([]byte("large"), value, nil))
+			require.NoError(t, leader.DB().Put([]byte("large"), value, nil))
 			for i := range 20 {
 				c.Put(0, fmt.Sprint(outage, i))
-				clustertest.NoErr(t, leader.Snapshot(c.Ctx))
+				require.NoError(t, leader.Snapshot(c.Ctx))
 			}
 			c.Net.OnWrite(func(from, to string, n int) {
 				if from == c.Addrs[0] && to == c.Addrs[2] && n == snapshot.MinRate {
@@ -112,7 +113,7 @@ func TestNoRetryForUnreachablePeer(t *testing.T) {
 					c.Put(0, "meanwhile")
 					time.Sleep(time.Second)
 				}
-				clustertest.NoErr(t, end.do(c))
+				require.NoError(t, end.do(c))
 				time.Sleep(10 * time.Second)
 				dials := len(seen.Dials(c.Addrs[2]))
 				time.Sleep(time.Minute)
@@ -142,7 +143,7 @@ func TestTransferLeadershipToUnreachablePeer(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(c.Ctx, time.Minute)
 		defer cancel()
-		clustertest.NoErr(t, leader.DB().WithContext(ctx).Put([]byte("k"), []byte("after"), nil))
+		require.NoError(t, leader.DB().WithContext(ctx).Put([]byte("k"), []byte("after"), nil))
 		if leader.Raft.State() != raft.Leader {
 			t.Error("there was an election")
 		}

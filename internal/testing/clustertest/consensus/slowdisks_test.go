@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // slowDisk delays the writes of raft's stores: one fsync for the log, and two for each write of
@@ -58,7 +59,7 @@ func newSlowCluster(t *testing.T, size int) *slowCluster {
 	c.Ctx = t.Context()
 	t.Cleanup(func() { c.slowDown(0, c.disks...) })
 	for i := range size {
-		clustertest.NoErr(t, c.Nodes[i].WaitReady(c.Ctx))
+		require.NoError(t, c.Nodes[i].WaitReady(c.Ctx))
 		c.Put(i, "before")
 	}
 	return c

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A leader may apply committed entries later than its followers. It must not serve a read from an
@@ -43,7 +44,7 @@ func TestReadYourWritesOnSlowLeader(t *testing.T) {
 		t.Cleanup(goOn)
 		db := func(i int) *skiff.DB { return c.Nodes[i].DB().WithContext(c.Ctx) }
 		key := []byte("k")
-		clustertest.NoErr(t, db(leader).Put(key, []byte("before"), nil))
+		require.NoError(t, db(leader).Put(key, []byte("before"), nil))
 		armed.Store(true)
 		wg.Go(func() { _, _ = c.Nodes[leader].Replica.Propose(c.Ctx, command.EncodeRegister(command.Proof{})) })
 		c.Wait("the leader is slow", pausing)
@@ -65,7 +66,7 @@ func TestReadYourWritesOnSlowLeader(t *testing.T) {
 		}
 		goOn()
 		v, err := db(leader).Get(key, nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if string(v) != "after" {
 			t.Errorf("in the end it is %s", v)
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -35,14 +36,14 @@ func TestLeaderWithoutFileDescriptors(t *testing.T) {
 		})
 		ctx, nodes, addrs := context.Background(), c.Nodes, c.Addrs
 		for _, n := range nodes {
-			clustertest.NoErr(t, n.WaitReady(ctx))
+			require.NoError(t, n.WaitReady(ctx))
 		}
 		leader := slices.Index(addrs, nodes[0].Leader())
 		other := nodes[(leader+1)%3]
 		client, err := skiff.Dial(ctx, []string{addrs[leader], other.Address()}, skiff.DialOptions{Transport: c.Net.Host("client")})
-		clustertest.NoErr(t, err)
-		defer func() { clustertest.NoErr(t, client.Close()) }()
-		clustertest.NoErr(t, client.Put([]byte("k"), nil, nil))
+		require.NoError(t, err)
+		defer func() { require.NoError(t, client.Close()) }()
+		require.NoError(t, client.Put([]byte("k"), nil, nil))
 		<-disks[leader].free
 		defer func() { disks[leader].free <- struct{}{} }()
 
@@ -88,7 +89,7 @@ func TestLeaderStaysWhileCompactionsFallBehind(t *testing.T) {
 			}
 		}).Nodes
 		for _, n := range nodes {
-			clustertest.NoErr(t, n.WaitReady(t.Context()))
+			require.NoError(t, n.WaitReady(t.Context()))
 		}
 		term := nodes[0].Stats().Term
 		var writers sync.WaitGroup

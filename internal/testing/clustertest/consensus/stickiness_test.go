@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // After the leader is lost, the first candidate usually wins, even though the other nodes' election
@@ -91,7 +92,7 @@ func TestInitialMemberVotesForInitialMembersOnly(t *testing.T) {
 				Term:      100, LastLogIndex: 100, LastLogTerm: 99,
 			}})
 			a := <-answers
-			clustertest.NoErr(t, a.Error)
+			require.NoError(t, a.Error)
 			return a.Response.(*raft.RequestPreVoteResponse).Granted
 		}
 		const stranger = "/ip4/10.0.0.9/tcp/9490"
@@ -99,7 +100,7 @@ func TestInitialMemberVotesForInitialMembersOnly(t *testing.T) {
 			t.Errorf("before the cluster has a name it may vote for %s: %t, and for %s: %t", founder, granted(founder), stranger, granted(stranger))
 		}
 		c.Elect(0)
-		clustertest.NoErr(t, n.ReadConsensus(c.Ctx))
+		require.NoError(t, n.ReadConsensus(c.Ctx))
 		c.Net.Partition([]string{c.Addrs[0], c.Addrs[1], n.Address()}, []string{n.Address()})
 		time.Sleep(n.Options.HeartbeatTimeout) // until the node has no leader
 		if !granted(stranger) {

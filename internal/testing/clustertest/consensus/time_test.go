@@ -18,19 +18,20 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // stampOf returns the stamp of the entry that contains data in a node's log.
 func stampOf(t *testing.T, n *clustertest.Node, data string) command.Stamp {
 	t.Helper()
 	last, err := n.Log.LastIndex()
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	for ; last > 0; last-- {
 		var l raft.Log
-		clustertest.NoErr(t, n.Log.GetLog(last, &l))
+		require.NoError(t, n.Log.GetLog(last, &l))
 		if bytes.Contains(l.Data, []byte(data)) {
 			s, err := command.DecodeStamp(l.Extensions)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			return s
 		}
 	}
@@ -50,13 +51,13 @@ func TestStampsOfWrites(t *testing.T) {
 			time.Sleep(time.Second) // until the leader has read all clocks
 			for node, n := range c.Nodes {
 				client, err := skiff.Dial(c.Ctx, []string{n.Address()}, skiff.DialOptions{Transport: c.Net.Host("client")})
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				defer client.Close()
 				for caller, db := range map[string]*skiff.DB{"": n.DB(), "client:": client} {
 					written, value := clock.Wall(), caller+" at "+n.Address()
-					clustertest.NoErr(t, db.WithContext(c.Ctx).Put([]byte("k"), []byte(value), nil))
+					require.NoError(t, db.WithContext(c.Ctx).Put([]byte("k"), []byte(value), nil))
 					_, version, err := db.GetVersioned(c.Ctx, []byte("k"))
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					when, err := db.TimeOf(c.Ctx, version)
 					if ago := time.Since(when); err != nil || ago < 0 || ago > 2*time.Second {
 						t.Errorf("a fresh write by %q through node %d has the time %v, %v", caller, node, when, err)
@@ -67,7 +68,7 @@ func TestStampsOfWrites(t *testing.T) {
 						}
 					}
 					for i, replica := range c.Nodes {
-						clustertest.NoErr(t, replica.ReadConsensus(c.Ctx))
+						require.NoError(t, replica.ReadConsensus(c.Ctx))
 						s := stampOf(t, replica, value)
 						if s.Caller != caller || s.Time < written || s.Time > clock.Wall() {
 							t.Errorf("at node %d, a write of %q by node %d is stamped %+v; it was written at %d", i, caller, node, s, written)
@@ -115,11 +116,11 @@ func TestTimeOfWriteAfterClockWasSetBack(t *testing.T) {
 			time.Sleep(time.Second) // until the leader has read all clocks
 			db := c.Nodes[0].DB().WithContext(c.Ctx)
 			put := func(value string) (version uint64, when time.Time) {
-				clustertest.NoErr(t, db.Put([]byte("k"), []byte(value), nil))
+				require.NoError(t, db.Put([]byte("k"), []byte(value), nil))
 				_, version, err := db.GetVersioned(c.Ctx, []byte("k"))
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				when, err = db.TimeOf(c.Ctx, version)
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				return version, when
 			}
 			_, before := put("before")
@@ -127,7 +128,7 @@ func TestTimeOfWriteAfterClockWasSetBack(t *testing.T) {
 			c.Nodes[0].Replica.MeasureClocks()
 			var watched time.Time
 			for commit, err := range db.Watch(c.Ctx, nil) {
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				if len(commit.Changes) > 0 {
 					watched = commit.Time
 					break

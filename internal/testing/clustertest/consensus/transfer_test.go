@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // During a leadership transfer, the leader waits for slow replies without busy-polling. If it
@@ -28,8 +29,8 @@ func TestTransferLeadershipOnSlowNetwork(t *testing.T) {
 		put := make(chan error, 1)
 		go func() { put <- c.Nodes[0].DB().Put([]byte("k"), []byte("v"), nil) }()
 		synctest.Wait()
-		clustertest.NoErr(t, c.Nodes[0].TransferLeadership(c.Ctx, c.Addrs[1]))
-		clustertest.NoErr(t, <-put)
+		require.NoError(t, c.Nodes[0].TransferLeadership(c.Ctx, c.Addrs[1]))
+		require.NoError(t, <-put)
 		if leader := c.Nodes[0].Leader(); leader != c.Addrs[1] {
 			t.Errorf("%s leads", leader)
 		}
@@ -47,7 +48,7 @@ func TestTransferLeadershipToSilentVoter(t *testing.T) {
 		n, silent := c.Nodes[0], c.Nodes[1]
 		c.Net.Cut(silent.Address(), n.Address())
 		db := n.DB().WithContext(context.Background())
-		clustertest.NoErr(t, db.Put([]byte("k"), []byte("which it does not tell that it has"), nil))
+		require.NoError(t, db.Put([]byte("k"), []byte("which it does not tell that it has"), nil))
 		for range 3 {
 			transferred, put := make(chan error, 1), make(chan error, 1)
 			go func() { transferred <- transferOnce(context.Background(), n, silent.Address()) }()
@@ -70,7 +71,7 @@ func TestTransferLeadershipToSilentVoter(t *testing.T) {
 			if err := <-transferred; !errors.Is(err, skiff.ErrPeerRefused) && !errors.Is(err, skiff.ErrUnreachable) {
 				t.Errorf("leadership transfer: %v", err)
 			}
-			clustertest.NoErr(t, <-put)
+			require.NoError(t, <-put)
 		}
 		if !n.Raft.IsLeader() {
 			t.Error("it does not lead any more")
@@ -78,7 +79,7 @@ func TestTransferLeadershipToSilentVoter(t *testing.T) {
 		c.Net.Heal()
 		c.Elect(2)
 		c.Elect(0)
-		clustertest.NoErr(t, db.Put([]byte("k"), []byte("as before"), nil))
+		require.NoError(t, db.Put([]byte("k"), []byte("as before"), nil))
 	})
 }
 
@@ -90,7 +91,7 @@ func TestTransferLeadershipWithLostReply(t *testing.T) {
 		n, next := c.Nodes[0], c.Nodes[1]
 		c.Net.Cut(next.Address(), n.Address())
 		begun := time.Now()
-		clustertest.NoErr(t, n.Raft.Transfer(context.Background(), next.Address()))
+		require.NoError(t, n.Raft.Transfer(context.Background(), next.Address()))
 		if took := time.Since(begun); took >= n.Options.HeartbeatTimeout {
 			t.Errorf("it took %v", took)
 		}
@@ -112,7 +113,7 @@ func TestStopDuringLeadershipTransfer(t *testing.T) {
 		atOnce, cancel := context.WithCancel(c.Ctx)
 		cancel()
 		begun := time.Now()
-		clustertest.NoErr(t, n.Stop(atOnce))
+		require.NoError(t, n.Stop(atOnce))
 		if took := time.Since(begun); took > time.Second {
 			t.Errorf("it took %v", took)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -107,7 +108,7 @@ func TestNormalWritesOvertakeBackgroundWrites(t *testing.T) {
 		time.Sleep(200 * time.Millisecond)
 		for _, size := range []int{100, 100 << 10} {
 			begun := time.Now()
-			clustertest.NoErr(t, db.Put([]byte("other"), make([]byte, size), nil))
+			require.NoError(t, db.Put([]byte("other"), make([]byte, size), nil))
 			if d := time.Since(begun); d > 50*time.Millisecond {
 				t.Errorf("a write of %d bytes took %v", size, d)
 			}
@@ -127,20 +128,20 @@ func TestBackgroundWritesWithSmallClientMemory(t *testing.T) {
 		c := slowCluster(t)
 		for _, i := range c.Members() {
 			c.Stop(i)
-			clustertest.NoErr(t, c.RestartWith(i, func(o *skiff.Options) { o.ClientMemory = 16 << 20 }))
+			require.NoError(t, c.RestartWith(i, func(o *skiff.Options) { o.ClientMemory = 16 << 20 }))
 		}
 		leader := c.WaitLeader()
 		others := keepWriting(t, c.DB(leader), 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		dial := func(host string) *skiff.DB {
 			db, err := skiff.Dial(ctx, []string{c.Address(leader)}, skiff.DialOptions{Transport: c.Transport(host)})
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			return db
 		}
 		var importing sync.WaitGroup
 		for i := range 5 {
 			db := dial(fmt.Sprint("importer", i))
-			defer func() { clustertest.NoErr(t, db.Close()) }()
+			defer func() { require.NoError(t, db.Close()) }()
 			for range 4 {
 				importing.Go(func() {
 					for ctx.Err() == nil {
@@ -150,12 +151,12 @@ func TestBackgroundWritesWithSmallClientMemory(t *testing.T) {
 			}
 		}
 		db := dial("other")
-		defer func() { clustertest.NoErr(t, db.Close()) }()
-		clustertest.NoErr(t, db.Put([]byte("other"), nil, nil))
+		defer func() { require.NoError(t, db.Close()) }()
+		require.NoError(t, db.Put([]byte("other"), nil, nil))
 		time.Sleep(time.Second)
 		for range 3 {
 			begun := time.Now()
-			clustertest.NoErr(t, db.Put([]byte("other"), make([]byte, 100<<10), nil))
+			require.NoError(t, db.Put([]byte("other"), make([]byte, 100<<10), nil))
 			if d := time.Since(begun); d > 200*time.Millisecond {
 				t.Errorf("a write took %v", d)
 			}
@@ -178,7 +179,7 @@ func TestQueuedBackgroundWrite(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		db := c.DB(leader).InBackground()
 		c.SetLinks(skifftest.Link{Delay: 50 * time.Millisecond}) // so the pauses are about a second
-		clustertest.NoErr(t, db.Put([]byte("first"), nil, nil))
+		require.NoError(t, db.Put([]byte("first"), nil, nil))
 
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
@@ -193,9 +194,9 @@ func TestQueuedBackgroundWrite(t *testing.T) {
 		go func() { written <- db.WithContext(t.Context()).Write(&b, nil) }()
 		time.Sleep(10 * time.Millisecond)
 		c.SetLinks(skifftest.Link{Delay: time.Millisecond})
-		clustertest.NoErr(t, c.Node(leader).TransferLeadership(t.Context(), ""))
+		require.NoError(t, c.Node(leader).TransferLeadership(t.Context(), ""))
 		begun = time.Now()
-		clustertest.NoErr(t, <-written)
+		require.NoError(t, <-written)
 		if d := time.Since(begun); d > 300*time.Millisecond {
 			t.Errorf("after the change of the leader, the write took another %v", d)
 		}
@@ -235,7 +236,7 @@ func TestLargeWritesDoNotStarveSmallWrites(t *testing.T) {
 				db := cluster.DB(cluster.WaitLeader())
 				write := func() {
 					_, err := db.WriteIf(t.Context(), c.batch, c.conditions...)
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 				}
 				write()
 				begun := time.Now()
@@ -252,7 +253,7 @@ func TestLargeWritesDoNotStarveSmallWrites(t *testing.T) {
 				}
 				time.Sleep(alone)
 				put := time.Now()
-				clustertest.NoErr(t, db.Put([]byte("small"), nil, nil))
+				require.NoError(t, db.Put([]byte("small"), nil, nil))
 				if d := time.Since(put); d > 5*alone {
 					t.Errorf("a small write beside large ones takes %v", d)
 				}

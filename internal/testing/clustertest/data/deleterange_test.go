@@ -12,15 +12,16 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func cursorOf(t *testing.T, db *skiff.DB) skiff.Cursor {
 	t.Helper()
 	snapshot, err := db.GetSnapshot()
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	defer snapshot.Release()
 	cursor, err := snapshot.Cursor(t.Context())
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	return cursor
 }
 
@@ -28,7 +29,7 @@ func cursorOf(t *testing.T, db *skiff.DB) skiff.Cursor {
 func changedTogether(t *testing.T, db *skiff.DB, after skiff.Cursor) int {
 	t.Helper()
 	for commit, err := range db.Watch(t.Context(), nil, skiff.After(after)) {
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if len(commit.Changes) > 0 {
 			return len(commit.Changes)
 		}
@@ -43,7 +44,7 @@ func TestDeleteRange(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.InMemory, o.MaxBatchSize = true, 1<<10 })
 		client, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), MaxBatchSize: 1 << 10})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer func() { _ = client.Close() }()
 		for name, db := range map[string]*skiff.DB{"here": c.Node(0).DB(), "client": client} {
 			for _, n := range []int{0, 1, 40, 150} { // 1 KiB is enough for 48
@@ -98,7 +99,7 @@ func TestDeleteRangeLargeKey(t *testing.T) {
 					clustertest.MustPut(t, db, fmt.Sprintf("c%02d", i)+strings.Repeat("y", test.key/2), "v")
 				}
 				client, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), MaxBatchSize: test.limit, MaxKeySize: test.limit / 2})
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				defer func() { _ = client.Close() }()
 				n, err := client.DeleteRange(t.Context(), &util.Range{})
 				if err == nil && n != 5 {
@@ -117,7 +118,7 @@ func fillWith(t *testing.T, db *skiff.DB, n int) {
 		for i := at; i < min(at+10, n); i++ {
 			b.Put(fmt.Appendf(nil, "%08d", i), nil)
 		}
-		clustertest.NoErr(t, db.Write(b, nil))
+		require.NoError(t, db.Write(b, nil))
 	}
 }
 
@@ -158,7 +159,7 @@ func TestDeleteRangeThroughHandles(t *testing.T) {
 		c := clustertest.New(t, 1, func(o *skiff.Options) { o.InMemory, o.MaxBatchSize = true, 1<<10 })
 		db := c.Node(0).DB()
 		lease, err := db.NewLease(t.Context(), time.Hour)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer lease.Close(t.Context())
 		absent := skiff.IfAbsent([]byte("closed"))
 		for name, handle := range map[string]*skiff.DB{

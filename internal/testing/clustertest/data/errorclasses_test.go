@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -18,7 +19,7 @@ func onBothHandles(t *testing.T, test func(*testing.T, *skifftest.Cluster, *skif
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1, skifftest.WithTLS())
 		c.SetLinks(skifftest.Link{Delay: time.Millisecond})
-		clustertest.NoErr(t, c.DB(0).Cluster().Grant(t.Context(), "client", skiff.Rights{Administer: true, Write: [][]byte{nil}}))
+		require.NoError(t, c.DB(0).Cluster().Grant(t.Context(), "client", skiff.Rights{Administer: true, Write: [][]byte{nil}}))
 		t.Log("node")
 		test(t, c, c.DB(0))
 		t.Log("client")

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Key-only iterators and DeleteRange transfer no values to a client.
@@ -24,7 +25,7 @@ func TestKeysWithoutValues(t *testing.T) {
 		defer cancel()
 		n, network := clustertest.StartSingleNode(t, ctx, nil)
 		remote, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client")})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer remote.Close()
 		remote = remote.WithContext(ctx)
 		const records, size, bandwidth = 100, 100 << 10, 200e3
@@ -32,14 +33,14 @@ func TestKeysWithoutValues(t *testing.T) {
 		for i := range records {
 			var b leveldb.Batch
 			b.Put(fmt.Appendf(nil, "%03d", i), make([]byte, size))
-			clustertest.NoErr(t, n.DB().Write(&b, nil))
+			require.NoError(t, n.DB().Write(&b, nil))
 			want = append(want, fmt.Sprintf("%03d", i))
 		}
 		network.SetLinks(memnet.Link{Bandwidth: bandwidth, Delay: time.Millisecond})
 		begun := time.Now()
 		for name, db := range map[string]*skiff.DB{"node": n.DB(), "client": remote} {
 			s, err := db.GetSnapshot()
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			for _, it := range []iterator.Iterator{db.NewKeyIterator(nil, nil), s.NewKeyIterator(nil, nil)} {
 				var got []string
 				for it.Next() {
@@ -48,7 +49,7 @@ func TestKeysWithoutValues(t *testing.T) {
 						t.Fatalf("%s: the value of %s is there", name, it.Key())
 					}
 				}
-				clustertest.NoErr(t, it.Error())
+				require.NoError(t, it.Error())
 				it.Release()
 				if !slices.Equal(got, want) {
 					t.Errorf("%s: the keys are %q", name, got)

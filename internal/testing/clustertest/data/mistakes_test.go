@@ -16,6 +16,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/lock"
 )
@@ -28,13 +29,13 @@ func putKeys(t *testing.T, db *skiff.DB, n, size int) {
 	for i := range n {
 		batch.Put(fmt.Appendf(nil, "k/%05d", i), bytes.Repeat([]byte{byte(i)}, size))
 	}
-	clustertest.NoErr(t, db.Write(batch, nil))
+	require.NoError(t, db.Write(batch, nil))
 }
 
 func openViews(t *testing.T, db *skiff.DB) int {
 	t.Helper()
 	stats, err := db.NodeStats(t.Context())
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	return stats.Views.Process.Open + stats.Views.Clients.Open
 }
 
@@ -89,14 +90,14 @@ func TestForgottenRelease(t *testing.T) {
 		putKeys(t, db, 10, 100)
 		snapshot := func() *skiff.Snapshot {
 			s, err := db.GetSnapshot()
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			return s
 		}
 		forget := func() (key, value []byte) {
 			db.NewKeyIterator(nil, nil).Next()
 			snapshot().NewIterator(nil, nil).Next()
 			tr, err := db.OpenTransaction()
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			tr.NewIterator(nil, nil).Next()
 			it := db.NewIterator(nil, nil)
 			it.Last()
@@ -157,7 +158,7 @@ func TestManyTransactionsOfOneClient(t *testing.T) {
 		db := clustertest.Dial(clustertest.New(t, 1, clustertest.InMemory))
 		for range 24 { // these take no slot
 			s, err := db.GetSnapshot()
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			defer s.Release()
 		}
 		var updating sync.WaitGroup
@@ -201,11 +202,11 @@ func TestHandlesOfANodeShareLeases(t *testing.T) {
 		for i := range 20 {
 			db := node.DB()
 			clustertest.MustPut(t, db.WithTTL(time.Hour), fmt.Sprint(i), "")
-			clustertest.NoErr(t, db.Close())
+			require.NoError(t, db.Close())
 		}
 		leases := 0
 		for _, err := range node.DB().Leases().All(t.Context()) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			leases++
 		}
 		if leases != 1 {
@@ -218,7 +219,7 @@ func TestHandlesOfANodeShareLeases(t *testing.T) {
 func TestCloseWithOpenWatchAndLock(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		l, err := lock.Take(t.Context(), db, "l", lock.Options{TTL: 3 * time.Second})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer l.Close(t.Context())
 		ended := make(chan error, 1)
 		go func() {
@@ -229,7 +230,7 @@ func TestCloseWithOpenWatchAndLock(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		clustertest.NoErr(t, db.Close())
+		require.NoError(t, db.Close())
 		closed := time.Now()
 		if err := <-ended; err != leveldb.ErrClosed || time.Since(closed) > 0 {
 			t.Errorf("the watch has ended after %v: %v", time.Since(closed), err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A snapshot returns the versions that its keys had when it was taken, in every key space.
@@ -22,15 +23,15 @@ func TestSnapshotVersions(t *testing.T) {
 			for _, key := range []string{"a", "k1", "k2", "z"} {
 				var err error
 				last, err = db.PutIfAbsent(ctx, []byte(key), []byte("old"))
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				want = append(want, fmt.Sprint(key, "=old@", last))
 			}
 			snapshot, err := db.GetSnapshot()
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			defer snapshot.Release()
 			clustertest.MustPut(t, db, "k1", "new")
 			later, err := db.PutIfAbsent(ctx, []byte("k3"), nil)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 
 			if version, err := snapshot.Version(); err != nil || version < last || version >= later {
 				t.Errorf("Version() = %d, %v, want at least %d and less than %d", version, err, last, later)
@@ -44,7 +45,7 @@ func TestSnapshotVersions(t *testing.T) {
 			}
 			var got []string
 			for c, err := range snapshot.ScanVersioned(ctx, util.BytesPrefix([]byte("k"))) {
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				got = append(got, fmt.Sprintf("%s=%s@%d", c.Key, c.Value, c.Version))
 			}
 			if !slices.Equal(got, want[1:3]) {
@@ -58,7 +59,7 @@ func TestVersionsOfReleasedSnapshot(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx := clustertest.Context(t)
 		snapshot, err := db.GetSnapshot()
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		snapshot.Release()
 		var errs [3]error
 		_, errs[0] = snapshot.Version()

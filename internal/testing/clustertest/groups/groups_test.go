@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // machines simulates several machines, each with one skiff.Network.
@@ -37,7 +38,7 @@ func newMachines(t testing.TB, n int, change func(i int, o *skiff.NetworkOptions
 			change(i, &o)
 		}
 		port, err := skiff.NewNetwork(address, o)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		m.ports = append(m.ports, port)
 	}
 	t.Cleanup(func() {
@@ -45,7 +46,7 @@ func newMachines(t testing.TB, n int, change func(i int, o *skiff.NetworkOptions
 			m.stop(address)
 		}
 		for _, port := range m.ports {
-			clustertest.NoErr(t, port.Close())
+			require.NoError(t, port.Close())
 		}
 	})
 	return m
@@ -70,15 +71,15 @@ func (m *machines) start(machine int, group string, change func(*skiff.Options))
 		change(&o)
 	}
 	node, err := skiff.New(m.ports[machine].Address(group), o)
-	clustertest.NoErr(m.t, err)
-	clustertest.NoErr(m.t, node.Start(clustertest.Context(m.t)))
+	require.NoError(m.t, err)
+	require.NoError(m.t, node.Start(clustertest.Context(m.t)))
 	m.nodes[node.Address()] = node
 	return node
 }
 
 func (m *machines) stop(address string) {
 	m.t.Helper()
-	clustertest.NoErr(m.t, m.nodes[address].Stop(clustertest.Context(m.t)))
+	require.NoError(m.t, m.nodes[address].Stop(clustertest.Context(m.t)))
 	delete(m.nodes, address)
 }
 
@@ -89,7 +90,7 @@ func (m *machines) startAll(group string) {
 		m.start(i, group, func(o *skiff.Options) { o.Peers = m.addresses(group) })
 	}
 	for _, address := range m.addresses(group) {
-		clustertest.NoErr(m.t, m.nodes[address].WaitReady(clustertest.Context(m.t)))
+		require.NoError(m.t, m.nodes[address].WaitReady(clustertest.Context(m.t)))
 	}
 }
 
@@ -105,7 +106,7 @@ func (m *machines) dial(o skiff.DialOptions, addresses ...string) (*skiff.DB, er
 func (m *machines) mustDial(addresses ...string) *skiff.DB {
 	m.t.Helper()
 	db, err := m.dial(skiff.DialOptions{}, addresses...)
-	clustertest.NoErr(m.t, err)
+	require.NoError(m.t, err)
 	return db
 }
 
@@ -135,10 +136,10 @@ func TestGroupsAreIndependentClusters(t *testing.T) {
 		// Add a member without a Network, which has its own port.
 		const joins = "10.0.9.9:9163/orders"
 		node, err := skiff.New(joins, skiff.Options{InMemory: true, Join: m.addresses("orders"), Transport: m.net.Host("/ip4/10.0.9.9/tcp/9163")})
-		clustertest.NoErr(t, err)
-		clustertest.NoErr(t, node.Start(clustertest.Context(t)))
+		require.NoError(t, err)
+		require.NoError(t, node.Start(clustertest.Context(t)))
 		m.nodes[node.Address()] = node
-		clustertest.NoErr(t, node.WaitReady(clustertest.Context(t)))
+		require.NoError(t, node.WaitReady(clustertest.Context(t)))
 		clustertest.WantValue(t, node.DB(), "group", "orders")
 		clustertest.WantValue(t, m.mustDial(joins), "group", "orders")
 
@@ -181,7 +182,7 @@ func TestMissingGroup(t *testing.T) {
 		}()
 		time.Sleep(time.Second)
 		m.start(0, "orders", inDir)
-		clustertest.NoErr(t, <-read)
+		require.NoError(t, <-read)
 	})
 }
 
@@ -192,7 +193,7 @@ func TestDiscoveryWithSeveralGroups(t *testing.T) {
 		m := newMachines(t, 2, nil)
 		for _, group := range []string{"customers", "orders"} {
 			m.start(0, group, nil)
-			clustertest.NoErr(t, m.nodes[m.ports[0].Address(group)].WaitReady(clustertest.Context(t)))
+			require.NoError(t, m.nodes[m.ports[0].Address(group)].WaitReady(clustertest.Context(t)))
 			clustertest.MustPut(t, m.mustDial(m.ports[0].Address(group)), "group", group)
 		}
 		leadsTo := func(groups ...string) skiff.Discoverer {
@@ -204,7 +205,7 @@ func TestDiscoveryWithSeveralGroups(t *testing.T) {
 			})
 		}
 		joins := m.start(1, "orders", func(o *skiff.Options) { o.Discover = leadsTo("customers", "orders") })
-		clustertest.NoErr(t, joins.WaitReady(clustertest.Context(t)))
+		require.NoError(t, joins.WaitReady(clustertest.Context(t)))
 		clustertest.WantValue(t, joins.DB(), "group", "orders")
 
 		waits := m.start(1, "bills", func(o *skiff.Options) { o.Discover = leadsTo("customers") })
@@ -219,7 +220,7 @@ func TestDiscoveryWithSeveralGroups(t *testing.T) {
 			}
 		}
 		db, err := m.dial(skiff.DialOptions{Discover: leadsTo("orders")})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		clustertest.WantValue(t, db, "group", "orders")
 	})
 }
@@ -230,15 +231,15 @@ func TestJoinOfAnotherGroup(t *testing.T) {
 		m := newMachines(t, 2, nil)
 		await := func(o *skiff.Options) { o.AwaitJoin = true }
 		for _, group := range []string{"customers", "orders"} {
-			clustertest.NoErr(t, m.start(0, group, nil).WaitReady(clustertest.Context(t)))
+			require.NoError(t, m.start(0, group, nil).WaitReady(clustertest.Context(t)))
 		}
 		customers, orders := m.nodes[m.ports[0].Address("customers")], m.nodes[m.ports[0].Address("orders")]
 		waits := m.start(1, "orders", await)
 		if err := customers.Join(clustertest.Context(t), waits.Address()); !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), "another group") {
 			t.Error(err)
 		}
-		clustertest.NoErr(t, orders.Join(clustertest.Context(t), waits.Address()))
-		clustertest.NoErr(t, waits.WaitReady(clustertest.Context(t)))
+		require.NoError(t, orders.Join(clustertest.Context(t), waits.Address()))
+		require.NoError(t, waits.WaitReady(clustertest.Context(t)))
 	})
 }
 
@@ -252,7 +253,7 @@ func TestClusterMovesIntoGroup(t *testing.T) {
 				o.Dir, o.InMemory, o.Peers, o.MovedFrom = filepath.Join(dir, fmt.Sprint(machine)), false, m.addresses(""), from
 			})
 			if from != "" || machine == len(m.ports)-1 {
-				clustertest.NoErr(t, node.WaitReady(clustertest.Context(t)))
+				require.NoError(t, node.WaitReady(clustertest.Context(t)))
 			}
 		}
 		for i := range m.ports {
@@ -283,15 +284,15 @@ func TestCloseNamesRunningNodes(t *testing.T) {
 			t.Errorf("Close while a node runs: %v", err)
 		}
 		second, err := skiff.New(node.Address(), skiff.Options{Network: port, InMemory: true})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if err := second.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "another node runs") {
 			t.Errorf("a second node at %s: %v", node.Address(), err)
 		}
 		clustertest.MustPut(t, m.mustDial(node.Address()), "k", "v")
 		m.stop(node.Address())
-		clustertest.NoErr(t, port.Close())
+		require.NoError(t, port.Close())
 		late, err := skiff.New(node.Address(), skiff.Options{Network: port, InMemory: true})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if err := late.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "closed") {
 			t.Errorf("a node on a closed Network: %v", err)
 		}
@@ -303,9 +304,9 @@ func TestNodesOfNetworkAreSmall(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		dir, m := t.TempDir(), newMachines(t, 1, nil)
 		node := m.start(0, "a", func(o *skiff.Options) { o.Dir, o.InMemory = dir, false })
-		clustertest.NoErr(t, node.WaitReady(clustertest.Context(t)))
+		require.NoError(t, node.WaitReady(clustertest.Context(t)))
 		var size int64
-		clustertest.NoErr(t, filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
+		require.NoError(t, filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
 				return err
 			}
@@ -319,10 +320,10 @@ func TestNodesOfNetworkAreSmall(t *testing.T) {
 			t.Errorf("an idle node has %d KB on the disk", size>>10)
 		}
 		for i := range 8 {
-			clustertest.NoErr(t, node.DB().Put(fmt.Append(nil, i), make([]byte, 400_000), nil))
+			require.NoError(t, node.DB().Put(fmt.Append(nil, i), make([]byte, 400_000), nil))
 		}
 		var stats leveldb.DBStats
-		clustertest.NoErr(t, node.DB().Stats(&stats))
+		require.NoError(t, node.DB().Stats(&stats))
 		if stats.MemComp == 0 {
 			t.Error("3 MB are in the write buffer")
 		}
@@ -344,7 +345,7 @@ func TestGreedyClients(t *testing.T) {
 				}
 				if err == nil {
 					s, err := db.GetSnapshot() // so that the connection is not idle
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					defer s.Release()
 				}
 			}
@@ -360,7 +361,7 @@ func TestGroupsWithTLS(t *testing.T) {
 		m := newMachines(t, 3, func(i int, o *skiff.NetworkOptions) { o.TLS = a.MemberTLS(fmt.Sprintf("/ip4/10.0.0.%d/tcp/1", i+1)) })
 		m.startAll("a")
 		db, err := m.dial(skiff.DialOptions{TLS: a.ClientTLS()}, m.addresses("a")...)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		clustertest.MustPut(t, db, "k", "v")
 		for _, group := range []string{"a", "b"} { // a client without TLS cannot tell which groups exist
 			if _, err := m.dial(skiff.DialOptions{}, m.addresses(group)[0]); !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), "only connections with TLS") {
@@ -373,10 +374,10 @@ func TestGroupsWithTLS(t *testing.T) {
 func TestOptionsOfNetworks(t *testing.T) {
 	network := memnet.New()
 	port, err := skiff.NewNetwork("10.0.0.1", skiff.NetworkOptions{Transport: network.Host("/ip4/10.0.0.1/tcp/9163"), MaxClients: 1, ClientMemory: 16 << 20})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	defer port.Close()
 	_, err = skiff.New(port.Address("a"), skiff.Options{Network: port, InMemory: true})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	if got := port.Address("a"); got != "/ip4/10.0.0.1/tcp/9163/http-path/a" {
 		t.Errorf("the address is %s", got)
 	}
@@ -398,7 +399,7 @@ func TestOptionsOfNetworks(t *testing.T) {
 		clustertest.WantOptionError(t, err, field)
 		o.MovedFrom = port.Address("b")
 		_, err = skiff.New(port.Address("a"), o)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 	}
 	for _, address := range []string{"10.0.0.2:9163/a", port.Address("A"), port.Address("a/b"), "/unix/a"} {
 		_, err := skiff.New(address, skiff.Options{InMemory: true, Network: port})

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // BenchmarkIdleGroups measures the resources used by each node of an idle group, with default
@@ -21,12 +22,12 @@ import (
 func BenchmarkIdleGroups(b *testing.B) {
 	const groups, idle = 100, 20 * time.Second
 	addresses, err := freeport.Addresses(3)
-	clustertest.NoErr(b, err)
+	require.NoError(b, err)
 	ctx, dir := clustertest.Context(b), b.TempDir()
 	var ports []*skiff.Network
 	for _, address := range addresses {
 		port, err := skiff.NewNetwork(address, skiff.NetworkOptions{})
-		clustertest.NoErr(b, err)
+		require.NoError(b, err)
 		defer port.Close()
 		ports = append(ports, port)
 	}
@@ -41,14 +42,14 @@ func BenchmarkIdleGroups(b *testing.B) {
 			}
 			for i, port := range ports {
 				node, err := skiff.New(peers[i], skiff.Options{Network: port, Dir: filepath.Join(dir, fmt.Sprint(g, "-", i)), Peers: peers})
-				clustertest.NoErr(b, err)
-				clustertest.NoErr(b, node.Start(ctx))
+				require.NoError(b, err)
+				require.NoError(b, node.Start(ctx))
 				defer node.Stop(ctx)
 				nodes = append(nodes, node)
 			}
 		}
 		for _, node := range nodes {
-			clustertest.NoErr(b, node.WaitReady(ctx))
+			require.NoError(b, node.WaitReady(ctx))
 		}
 		begun := use(b, dir)
 		time.Sleep(idle)
@@ -73,18 +74,18 @@ func use(b *testing.B, dir string) (u used) {
 	runtime.GC()
 	debug.FreeOSMemory()
 	var r syscall.Rusage
-	clustertest.NoErr(b, syscall.Getrusage(syscall.RUSAGE_SELF, &r))
+	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &r))
 	u.cpu = time.Duration(r.Utime.Nano() + r.Stime.Nano())
 	var total, resident int64
 	statm, err := os.ReadFile("/proc/self/statm")
-	clustertest.NoErr(b, err)
+	require.NoError(b, err)
 	_, err = fmt.Sscan(string(statm), &total, &resident)
-	clustertest.NoErr(b, err)
+	require.NoError(b, err)
 	u.memory = resident * int64(os.Getpagesize())
 	open, err := os.ReadDir("/proc/self/fd")
-	clustertest.NoErr(b, err)
+	require.NoError(b, err)
 	u.files = len(open)
-	clustertest.NoErr(b, filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
+	require.NoError(b, filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // appendAndClose appends a key under a new lease, revokes the lease, and returns how many log
@@ -25,18 +26,18 @@ func appendAndClose(t *testing.T, db *skiff.DB) uint64 {
 	t.Helper()
 	ctx := clustertest.Context(t)
 	before, err := db.PutIfAbsent(ctx, []byte("app/before"), nil)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	l, key, err := db.AppendLeased(ctx, time.Minute, []byte("app/"), []byte("v"))
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	if value, err := db.Get(key, nil); !bytes.HasPrefix(key, []byte("app/")) || string(value) != "v" || err != nil {
 		t.Errorf("key %q has %q, %v", key, value, err)
 	}
-	clustertest.NoErr(t, l.Close(ctx))
+	require.NoError(t, l.Close(ctx))
 	clustertest.WantPairs(t, db, util.BytesPrefix([]byte("app/")), "app/before=")
-	clustertest.NoErr(t, db.Delete([]byte("app/before"), nil))
+	require.NoError(t, db.Delete([]byte("app/before"), nil))
 	after, err := db.PutIfAbsent(ctx, []byte("app/after"), nil)
-	clustertest.NoErr(t, err)
-	clustertest.NoErr(t, db.Delete([]byte("app/after"), nil))
+	require.NoError(t, err)
+	require.NoError(t, db.Delete([]byte("app/after"), nil))
 	return after - before - 2
 }
 
@@ -104,7 +105,7 @@ func TestAppendLeasedChecksWrites(t *testing.T) {
 					t.Errorf("%v, want %v", err, test.want)
 				}
 				if err == nil {
-					clustertest.NoErr(t, l.Close(t.Context()))
+					require.NoError(t, l.Close(t.Context()))
 				}
 			})
 		})
@@ -126,7 +127,7 @@ func changingLeases(t *testing.T, change func(*lease.Request), test func(*testin
 			})
 		})
 		db, err := skiff.Dial(c.Ctx, c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client")})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer db.Close()
 		test(t, db)
 	})
@@ -134,10 +135,10 @@ func changingLeases(t *testing.T, change func(*lease.Request), test func(*testin
 
 func changed(ctx context.Context, t *testing.T, payload []byte, change func(*lease.Request)) []byte {
 	_, cancel, payload, err := protocol.CutDeadline(ctx, payload)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	defer cancel()
 	var q lease.Request
-	clustertest.NoErr(t, msgpackutil.Unmarshal(payload, &q))
+	require.NoError(t, msgpackutil.Unmarshal(payload, &q))
 	change(&q)
 	return protocol.WithDeadline(ctx, clustertest.Marshal(q))
 }
@@ -185,7 +186,7 @@ func TestAbandonedAppendLeased(t *testing.T) {
 			l, _, err := db.AppendLeased(ctx, time.Hour, []byte("app/"), nil)
 			cancel()
 			if err == nil {
-				clustertest.NoErr(t, l.Close(t.Context()))
+				require.NoError(t, l.Close(t.Context()))
 			}
 		}
 		time.Sleep(10 * time.Second)

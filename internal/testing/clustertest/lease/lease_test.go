@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -172,7 +173,7 @@ func TestKeysUntilMidnight(t *testing.T) {
 		}
 		leases := 0
 		for _, err := range db.Leases().All(t.Context()) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			leases++
 		}
 		if leases > 20 {

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // startWatched starts a single-node cluster, with a subscription that was opened before the start.
@@ -27,9 +28,9 @@ func startWatched(t *testing.T) (*clustertest.Node, *skiff.Subscription) {
 		Dir: filepath.Join(t.TempDir(), "node"), Transport: memnet.New().Host(clustertest.SingleNodeAddr),
 		Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
 	})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	s, parts := n.Subscribe(100), new(testhook.Test)
-	clustertest.NoErr(t, n.Start(testhook.With(t.Context(), parts)))
+	require.NoError(t, n.Start(testhook.With(t.Context(), parts)))
 	return &clustertest.Node{Node: n, Parts: parts.Parts}, s
 }
 
@@ -39,12 +40,12 @@ func TestEventsOfFailedNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		n, s := startWatched(t)
-		clustertest.NoErr(t, n.WaitReady(t.Context()))
+		require.NoError(t, n.WaitReady(t.Context()))
 		clustertest.NextOf[skiff.Ready](t, s)
 		_, err := n.Raft.Propose(t.Context(), raft.Log{Data: []byte{99}})
-		clustertest.NoErr(t, err) // an entry that cannot be decoded
+		require.NoError(t, err) // an entry that cannot be decoded
 		<-n.Done()
-		clustertest.NoErr(t, n.Stop(t.Context()))
+		require.NoError(t, n.Stop(t.Context()))
 
 		var kinds []skiff.EventKind
 		for e := range s.C {
@@ -74,8 +75,8 @@ func TestLeadingEventInEachTerm(t *testing.T) {
 		n := c.Nodes[0]
 		s := n.Subscribe(100, skiff.KindLeading)
 		for _, i := range []int{1, 0} {
-			clustertest.NoErr(t, n.DB().Put([]byte("k"), nil, nil))
-			clustertest.NoErr(t, c.Nodes[i].ReadConsensus(c.Ctx)) // its log is recent enough to be elected
+			require.NoError(t, n.DB().Put([]byte("k"), nil, nil))
+			require.NoError(t, c.Nodes[i].ReadConsensus(c.Ctx)) // its log is recent enough to be elected
 			c.Elect(i)
 		}
 		if e := clustertest.NextOf[skiff.Leading](t, s); e.Info().Term != n.Raft.CurrentTerm() || len(s.C) > 0 {
@@ -92,11 +93,11 @@ func TestWarningWithoutVoterToTransferTo(t *testing.T) {
 		atOnce, cancel := context.WithCancel(c.Ctx)
 		cancel()
 		for _, n := range c.Nodes[1:] {
-			clustertest.NoErr(t, n.Stop(atOnce))
+			require.NoError(t, n.Stop(atOnce))
 		}
 		n := c.Nodes[0]
 		s := n.Subscribe(100)
-		clustertest.NoErr(t, n.Stop(c.Ctx))
+		require.NoError(t, n.Stop(c.Ctx))
 		e := clustertest.NextOf[skiff.Warning](t, s)
 		if !strings.Contains(e.Err.Error(), "leadership transfer failed: ") {
 			t.Errorf("got %+v", e)
@@ -110,11 +111,11 @@ func TestWarningOfFailedSnapshot(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		n, s := startWatched(t)
-		clustertest.NoErr(t, n.WaitReady(t.Context()))
+		require.NoError(t, n.WaitReady(t.Context()))
 		for _, err := range n.DB().Leases().All(t.Context()) { // afterwards the new leader makes no more writes
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 		}
-		clustertest.NoErr(t, n.Machine.Store().Close())
+		require.NoError(t, n.Machine.Store().Close())
 		if err := n.Raft.Snapshot(t.Context()); err == nil {
 			t.Error("a closed state was marked")
 		}

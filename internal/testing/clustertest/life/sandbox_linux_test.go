@@ -18,6 +18,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -46,9 +47,9 @@ func loadAndCompact(t *testing.T, address, dir string) {
 	o := skiff.Options{Dir: dir}
 	o.StateOptions = &opt.Options{WriteBuffer: 1 << 20}
 	node, err := skiff.New(address, o)
-	clustertest.NoErr(t, err)
-	clustertest.NoErr(t, node.Start(t.Context()))
-	defer func() { clustertest.NoErr(t, node.Stop(t.Context())) }()
+	require.NoError(t, err)
+	require.NoError(t, node.Start(t.Context()))
+	defer func() { require.NoError(t, node.Stop(t.Context())) }()
 	value := make([]byte, 256<<10)
 	for i := range 12 {
 		_, _ = rand.Read(value) // never fails

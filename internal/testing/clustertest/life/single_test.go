@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The only member of a cluster has no other leader to wait for, so it is ready before an election
@@ -68,7 +69,7 @@ func TestReadsOfAGrowingCluster(t *testing.T) {
 		for n, growing := 0, true; growing; n++ {
 			select {
 			case err := <-joined:
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				growing = false
 			default:
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -191,8 +192,8 @@ func TestStartCanceledAtEachStep(t *testing.T) {
 				t.Fatalf("after %d steps: %v", steps, err)
 			}
 			if !failed {
-				clustertest.NoErr(t, n.WaitReady(clustertest.Context(t)))
-				clustertest.NoErr(t, n.Stop(t.Context()))
+				require.NoError(t, n.WaitReady(clustertest.Context(t)))
+				require.NoError(t, n.Stop(t.Context()))
 			}
 			<-n.Done()
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The leader adds the address given to Join, regardless of the address that the node there reports.
@@ -30,7 +31,7 @@ func TestJoinUsesGivenAddress(t *testing.T) {
 			return msgpack.Marshal(&membership.Hello{Address: other, Waiting: true, Level: 1 << 20})
 		})
 		n := clustertest.StartNode(t, t.Context(), self, skiff.Options{InMemory: true, Transport: net.Host(self)})
-		clustertest.NoErr(t, n.WaitReady(t.Context()))
+		require.NoError(t, n.WaitReady(t.Context()))
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if err := n.Join(ctx, peer); !errors.Is(err, context.DeadlineExceeded) {

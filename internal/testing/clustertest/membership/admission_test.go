@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A node that restarts without its data becomes a full member again by itself. The cluster then
@@ -155,7 +156,7 @@ func TestLateInitialMemberHadNoData(t *testing.T) {
 		c.Put(0, "k")
 		c.Nodes[2] = c.NewNode(2)
 		events = append(events, subscribe(c.Nodes[2]))
-		clustertest.NoErr(t, c.Nodes[2].Start(clustertest.Context(t)))
+		require.NoError(t, c.Nodes[2].Start(clustertest.Context(t)))
 		for i, s := range events {
 			if e := clustertest.NextOf[skiff.Readmitted](t, s); e.Peer != c.Addrs[2] || e.HadData {
 				t.Errorf("node %d: %+v", i, e)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Three nodes that list each other bootstrap one cluster, in whatever order they start.
@@ -384,9 +385,9 @@ func TestLateInitialMember(t *testing.T) {
 					t.Fatal("too late")
 				}
 				c.Isolate(0)
-				clustertest.NoErr(t, c.Node(1).WaitReady(clustertest.Context(t)))
+				require.NoError(t, c.Node(1).WaitReady(clustertest.Context(t)))
 				c.Add(func(o *skiff.Options) { o.Join = c.Addrs[1:3] })
-				clustertest.NoErr(t, c.Node(3).WaitReady(clustertest.Context(t)))
+				require.NoError(t, c.Node(3).WaitReady(clustertest.Context(t)))
 				c.Join(1, 3) // it is not promoted automatically while node 0 is unreachable
 				for c.Node(1).TransferLeadership(clustertest.Context(t), c.Addrs[3]) != nil {
 					time.Sleep(time.Second)

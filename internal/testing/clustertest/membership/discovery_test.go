@@ -20,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -86,7 +87,7 @@ func TestOneConfigurationForAll(t *testing.T) {
 		}
 
 		// An initial member that was removed and has lost its disk joins again.
-		clustertest.NoErr(t, c.Node(0).Leave(clustertest.Context(t), c.Addrs[1]))
+		require.NoError(t, c.Node(0).Leave(clustertest.Context(t), c.Addrs[1]))
 		c.Stop(1)
 		same := c.ChangeNode
 		c.ChangeNode = func(i int, o *skiff.Options) {
@@ -238,7 +239,7 @@ func TestDialDiscovers(t *testing.T) {
 			Transport: c.Net.Host("client"),
 			Discover:  discover.Func(func(context.Context) ([]string, error) { return here, nil }),
 		})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer func() { _ = db.Close() }()
 		clustertest.MustPut(t, db, "k", "v")
 		for range 2 {
@@ -247,7 +248,7 @@ func TestDialDiscovers(t *testing.T) {
 		c.WantOneCluster()
 		here = slices.Clone(c.Addrs[2:])
 		for i := range 2 {
-			clustertest.NoErr(t, c.Node(3).Leave(clustertest.Context(t), c.Addrs[i]))
+			require.NoError(t, c.Node(3).Leave(clustertest.Context(t), c.Addrs[i]))
 			c.Stop(i)
 		}
 		if value, err := db.Get([]byte("k"), nil); err != nil || string(value) != "v" {
@@ -271,7 +272,7 @@ func TestClientDiscoversAnotherCluster(t *testing.T) {
 		var s source
 		s.set(c.Addrs[0])
 		db, err := skiff.Dial(clustertest.Context(t), nil, skiff.DialOptions{Transport: c.Net.Host("client"), Discover: &s})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer func() { _ = db.Close() }()
 		clustertest.WantValue(t, db, "k", "own")
 		s.set(c.Addrs[1])
@@ -501,12 +502,12 @@ func withAgreed(t *testing.T, lists map[int][]int) *clustertest.Cluster {
 	}
 	for i, list := range lists {
 		n := c.NewNode(i)
-		clustertest.NoErr(t, n.Start(clustertest.Context(t)))
-		clustertest.NoErr(t, n.Stop(clustertest.Context(t)))
+		require.NoError(t, n.Start(clustertest.Context(t)))
+		require.NoError(t, n.Stop(clustertest.Context(t)))
 		d, err := datadir.Open(c.DirOf(i), c.Addrs[i], "")
-		clustertest.NoErr(t, err)
-		clustertest.NoErr(t, d.Update(func(id *datadir.Identity) { id.Founders = strings.Join(c.AddrsOf(list...), "\n") }))
-		clustertest.NoErr(t, d.Close())
+		require.NoError(t, err)
+		require.NoError(t, d.Update(func(id *datadir.Identity) { id.Founders = strings.Join(c.AddrsOf(list...), "\n") }))
+		require.NoError(t, d.Close())
 	}
 	return c
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A cluster grows from one node to five during writes. Each node is added through another member,
@@ -551,12 +552,12 @@ func TestJoinOnNodeThatWaits(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		waiting, err := skiff.New("/ip4/10.0.9.9/tcp/9490", skiff.Options{InMemory: true, AwaitJoin: true, Transport: c.Net.Host("/ip4/10.0.9.9/tcp/9490")})
-		clustertest.NoErr(t, err)
-		clustertest.NoErr(t, waiting.Start(clustertest.Context(t)))
-		defer func() { clustertest.NoErr(t, waiting.Stop(clustertest.Context(t))) }()
+		require.NoError(t, err)
+		require.NoError(t, waiting.Start(clustertest.Context(t)))
+		defer func() { require.NoError(t, waiting.Stop(clustertest.Context(t))) }()
 		if err := waiting.Join(t.Context(), c.Addrs[0]); !errors.Is(err, skiff.ErrNotMember) {
 			t.Error(err)
 		}
-		clustertest.NoErr(t, c.Node(0).Join(clustertest.Context(t), waiting.Address()))
+		require.NoError(t, c.Node(0).Join(clustertest.Context(t), waiting.Address()))
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Peers returns the status of the other members even if one member accepts the request and never
@@ -38,11 +39,11 @@ func TestPeersWithUnresponsiveMember(t *testing.T) {
 		}
 		clustertest.StartNode(t, silent, addrs[0], options(0))
 		n := clustertest.StartNode(t, ctx, addrs[1], options(1))
-		clustertest.NoErr(t, n.WaitReady(ctx))
+		require.NoError(t, n.WaitReady(ctx))
 		isSilent.Store(true)
 		asked := time.Now()
 		peers, err := n.Peers(ctx)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if took := time.Since(asked); took > 500*time.Millisecond {
 			t.Errorf("it took %v", took)
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // An update of the pending voters that races with another update, such as a late update from an
@@ -14,10 +15,10 @@ func TestConcurrentUpdateOfPendingVoters(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		n, _ := clustertest.StartSingleNode(t, t.Context(), nil)
 		l, overtaken := n.Admin, false
-		clustertest.NoErr(t, l.UpdatePendingVoters(t.Context(), func(all map[string]uint64) {
+		require.NoError(t, l.UpdatePendingVoters(t.Context(), func(all map[string]uint64) {
 			if !overtaken {
 				overtaken = true
-				clustertest.NoErr(t, l.UpdatePendingVoters(t.Context(), func(all map[string]uint64) { all["a"] = 1 }))
+				require.NoError(t, l.UpdatePendingVoters(t.Context(), func(all map[string]uint64) { all["a"] = 1 }))
 			}
 			all["b"] = 2
 		}))

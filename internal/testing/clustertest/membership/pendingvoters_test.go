@@ -7,13 +7,14 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // container starts a node like an ephemeral container: with a new address, an empty disk, and Join.
 func container(c *clustertest.Cluster) (i int) {
 	c.T.Helper()
 	i = c.Add(func(o *skiff.Options) { o.Join = c.Addrs[:c.Founders] })
-	clustertest.NoErr(c.T, c.Node(i).WaitReady(clustertest.Context(c.T)))
+	require.NoError(c.T, c.Node(i).WaitReady(clustertest.Context(c.T)))
 	return i
 }
 
@@ -35,7 +36,7 @@ func TestDeadContainersDoNotTakeTheQuorum(t *testing.T) {
 		for !strings.Contains(clustertest.NextOf[skiff.Warning](t, warnings).Err.Error(), remove) {
 		}
 		peers, err := c.Node(1).Peers(t.Context())
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		for _, p := range peers {
 			if waits := p.Address == c.Addrs[last]; strings.Contains(p.VotePending, remove) != waits {
 				t.Errorf("%s: %q", p.Address, p.VotePending)
@@ -99,7 +100,7 @@ func TestPendingVoterCountsForReadyVoters(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, i := waitingContainer(t, func(o *skiff.Options) { o.ReadyVoters = 3 })
 		for _, node := range []int{0, 1, i} {
-			clustertest.NoErr(t, c.Node(node).WaitReady(clustertest.Context(t)))
+			require.NoError(t, c.Node(node).WaitReady(clustertest.Context(t)))
 		}
 	})
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/rpctest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 var threeAddrs = []string{"/ip4/10.0.0.1/tcp/9490", "/ip4/10.0.0.2/tcp/9490", "/ip4/10.0.0.3/tcp/9490"}
@@ -48,19 +49,19 @@ func TestPowerLossAfterJoinKeepsClusterID(t *testing.T) {
 		for i := range 2 {
 			nodes = append(nodes, clustertest.StartNode(t, ctx, threeAddrs[i], options(i)))
 		}
-		clustertest.NoErr(t, nodes[0].WaitReady(ctx))
-		clustertest.NoErr(t, nodes[0].DB().Put([]byte("k"), []byte("v"), nil))
-		clustertest.NoErr(t, nodes[0].ReadConsensus(ctx))
+		require.NoError(t, nodes[0].WaitReady(ctx))
+		require.NoError(t, nodes[0].DB().Put([]byte("k"), []byte("v"), nil))
+		require.NoError(t, nodes[0].ReadConsensus(ctx))
 		id := nodes[0].Cluster.Known()
 		atOnce, crash := context.WithCancel(ctx)
 		crash()
 		for _, n := range nodes {
-			clustertest.NoErr(t, n.Stop(atOnce))
+			require.NoError(t, n.Stop(atOnce))
 		}
 		journals, err := filepath.Glob(filepath.Join(options(0).Dir, "state", "state-*", "*.log"))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		for _, journal := range journals {
-			clustertest.NoErr(t, os.Truncate(journal, 0))
+			require.NoError(t, os.Truncate(journal, 0))
 		}
 
 		o := options(0)

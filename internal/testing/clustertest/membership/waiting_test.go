@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A node that is not ready reports the nodes that it waits for, and the reasons.
@@ -72,7 +73,7 @@ func TestJoinRetriesUntilTheLeaderCanConnect(t *testing.T) {
 		c.WantWaiting(joining, fmt.Sprintf("the leader, 10.0.0.%d:9490, cannot connect to this node at 10.0.0.4:9490 yet; retrying", c.Leader()+1))
 
 		c.Net.Heal()
-		clustertest.NoErr(t, <-ready)
+		require.NoError(t, <-ready)
 		c.WantMembers([]int{0, 1, 2, joining}, nil)
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -33,12 +34,12 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 				t.Fatalf("%+v", reply)
 			}
 			began := time.Now()
-			clustertest.NoErr(t, conn.SetReadDeadline(began.Add(3*time.Minute)))
+			require.NoError(t, conn.SetReadDeadline(began.Add(3*time.Minute)))
 			_, err := conn.Read(make([]byte, 1))
 			if took := time.Since(began); took != time.Minute || !errors.Is(err, io.EOF) {
 				t.Errorf("%s: after %v: %v", kind, took, err)
 			}
-			clustertest.NoErr(t, conn.Close())
+			require.NoError(t, conn.Close())
 		}
 	})
 }
@@ -87,7 +88,7 @@ func TestConnectionEvents(t *testing.T) {
 		for range 2 {
 			crash, cancel := context.WithCancel(c.Ctx)
 			cancel()
-			clustertest.NoErr(t, c.Nodes[2].Stop(crash))
+			require.NoError(t, c.Nodes[2].Stop(crash))
 			time.Sleep(10 * time.Second)
 			if connected(c.Addrs[2]) || !connected(c.Addrs[1]) {
 				t.Error("Connected reports the wrong peers")
@@ -95,7 +96,7 @@ func TestConnectionEvents(t *testing.T) {
 			c.Nodes[2] = clustertest.StartNode(t, context.Background(), c.Addrs[2], skiff.Options{
 				InMemory: true, Peers: c.Addrs[:2], Transport: c.Net.Host(c.Addrs[2]), Timing: skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
 			})
-			clustertest.NoErr(t, c.Nodes[2].WaitReady(c.Ctx))
+			require.NoError(t, c.Nodes[2].WaitReady(c.Ctx))
 			tries, failed, lost, back := 0, 0, 0, 0
 			for _, e := range told() {
 				switch e := e.(type) {
@@ -166,15 +167,15 @@ func TestIdleConnectionsReconnect(t *testing.T) {
 		told := watch(c, 1, 2)
 		connected := c.Nodes[1].Network.Connected
 		for range 3 {
-			clustertest.NoErr(t, clustertest.RequestPreVote(c.Nodes[1], c.Nodes[2]))
+			require.NoError(t, clustertest.RequestPreVote(c.Nodes[1], c.Nodes[2]))
 			if !connected(c.Addrs[2]) {
 				t.Error("not connected after a request")
 			}
 			dials := len(seen.Dials(c.Addrs[2]))
 			time.Sleep(20 * time.Second)
-			clustertest.NoErr(t, clustertest.RequestPreVote(c.Nodes[1], c.Nodes[2]))
+			require.NoError(t, clustertest.RequestPreVote(c.Nodes[1], c.Nodes[2]))
 			time.Sleep(20 * time.Second)
-			clustertest.NoErr(t, clustertest.RequestPreVote(c.Nodes[1], c.Nodes[2]))
+			require.NoError(t, clustertest.RequestPreVote(c.Nodes[1], c.Nodes[2]))
 			if n := len(seen.Dials(c.Addrs[2])) - dials; n != 0 {
 				t.Errorf("%d dials, of what was in use", n)
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -99,7 +100,7 @@ func TestFirstStartWithUnreachedNode(t *testing.T) {
 				for i := range c.Nodes {
 					n := c.NewNode(i)
 					warnings = append(warnings, n.Subscribe(1000, skiff.KindWarning))
-					clustertest.NoErr(t, n.Start(clustertest.Context(t)))
+					require.NoError(t, n.Start(clustertest.Context(t)))
 					c.Nodes[i] = n
 				}
 				time.Sleep(20 * time.Second)

@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // etcHosts is a transport whose listeners report a fixed IP, as if /etc/hosts mapped the host name
@@ -60,14 +61,14 @@ func TestWarningOfNameOnLoopback(t *testing.T) {
 					address := test.address
 					if groups {
 						port, err := skiff.NewNetwork(address, skiff.NetworkOptions{Transport: o.Transport, Listen: o.Listen})
-						clustertest.NoErr(t, err)
+						require.NoError(t, err)
 						defer port.Close()
 						o.Network, o.Transport, o.Listen = port, nil, nil
 					}
 					n, err := skiff.New(address, o)
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					events := n.Subscribe(100, skiff.KindWarning)
-					clustertest.NoErr(t, n.Start(t.Context()))
+					require.NoError(t, n.Start(t.Context()))
 					ctx, cancel := context.WithCancel(t.Context())
 					cancel()
 					_ = n.Stop(ctx) // ctx is canceled: there may be no peer to take over

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -101,7 +102,7 @@ func TestCommitRegions(t *testing.T) {
 				return db.WithContext(ctx).WithCommit(skiff.CommitRegions(regions)).Put([]byte(name), []byte(value), nil)
 			}
 			for n := range 20 {
-				clustertest.NoErr(t, put(2, fmt.Sprint(n)))
+				require.NoError(t, put(2, fmt.Sprint(n)))
 				wantAt(t, c, name, fmt.Sprint(n), 2)
 			}
 			if err := put(3, "too many"); !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "2 regions") {

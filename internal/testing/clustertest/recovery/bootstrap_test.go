@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // raft.BootstrapCluster stores the term before the first log entry. A node that crashes in between
@@ -26,16 +27,16 @@ func TestCrashDuringBootstrap(t *testing.T) {
 		for _, kind := range []skiff.LogStore{skiff.LogStoreBolt, skiff.LogStoreWAL} {
 			dir := filepath.Join(t.TempDir(), "node")
 			d, err := datadir.Open(dir, addr, string(kind))
-			clustertest.NoErr(t, err)
-			clustertest.NoErr(t, d.Close())
+			require.NoError(t, err)
+			require.NoError(t, d.Close())
 			log, err := raftlog.Open(func() (*raftlog.Stores, error) {
 				return raftlog.OpenDir(filepath.Join(dir, "raft"), raftlog.Kind(kind))
 			}, raftlog.Config{})
-			clustertest.NoErr(t, err)
-			clustertest.NoErr(t, log.SetTerm(1))
-			clustertest.NoErr(t, log.Close())
+			require.NoError(t, err)
+			require.NoError(t, log.SetTerm(1))
+			require.NoError(t, log.Close())
 			o := skiff.Options{Dir: dir, Storage: skiff.Storage{LogStore: kind}, Transport: memnet.New().Host(addr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
-			clustertest.NoErr(t, clustertest.StartNode(t, ctx, addr, o).WaitReady(ctx))
+			require.NoError(t, clustertest.StartNode(t, ctx, addr, o).WaitReady(ctx))
 		}
 	})
 }
@@ -51,19 +52,19 @@ func TestMissingStateFilesAreCorruption(t *testing.T) {
 			o := skiff.Options{Dir: dir, Transport: memnet.New().Host(addr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
 			for range 2 { // the second start writes the first one's journal to a table
 				n, err := skiff.New(addr, o)
-				clustertest.NoErr(t, err)
-				clustertest.NoErr(t, n.Start(t.Context()))
-				clustertest.NoErr(t, n.WaitReady(t.Context()))
-				clustertest.NoErr(t, n.DB().Put([]byte("k"), []byte("v"), nil))
-				clustertest.NoErr(t, n.Stop(t.Context()))
+				require.NoError(t, err)
+				require.NoError(t, n.Start(t.Context()))
+				require.NoError(t, n.WaitReady(t.Context()))
+				require.NoError(t, n.DB().Put([]byte("k"), []byte("v"), nil))
+				require.NoError(t, n.Stop(t.Context()))
 			}
 			files, err := filepath.Glob(filepath.Join(dir, "state", "state-*", pattern))
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			for _, file := range files {
-				clustertest.NoErr(t, os.Remove(file))
+				require.NoError(t, os.Remove(file))
 			}
 			n, err := skiff.New(addr, o)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if err := n.Start(t.Context()); len(files) == 0 || !errors.Is(err, skiff.ErrCorrupt) {
 				t.Errorf("%d files %s removed: got %v, want ErrCorrupt", len(files), pattern, err)
 			} else {

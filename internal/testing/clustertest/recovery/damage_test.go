@@ -25,6 +25,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -317,9 +318,9 @@ func TestOnlyMemberWithDamagedOldEntry(t *testing.T) {
 	s := newSpecimen(t, skiff.LogStoreBolt, true).copyOf(t)
 	file := s.files()["log.db"][0]
 	content, err := os.ReadFile(file)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	damaged := bytes.ReplaceAll(content, []byte("value 0 of 33 "), []byte("VALUE 0 of 33 "))
-	clustertest.NoErr(t, os.WriteFile(file, damaged, 0o600))
+	require.NoError(t, os.WriteFile(file, damaged, 0o600))
 	if len(s.check().Problems) == 0 {
 		t.Fatal("no entry is damaged")
 	}

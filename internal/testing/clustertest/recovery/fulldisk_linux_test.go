@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // smallDisk is a small file system that a test can fill.
@@ -34,8 +35,8 @@ func newSmallDisk(t *testing.T, mebibytes int) smallDisk {
 	if errors.Is(err, syscall.EPERM) {
 		t.Skip("not even root can mount a file system here")
 	}
-	clustertest.NoErr(t, err)
-	t.Cleanup(func() { clustertest.NoErr(t, syscall.Unmount(d.path, 0)) })
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, syscall.Unmount(d.path, 0)) })
 	return d
 }
 
@@ -43,7 +44,7 @@ func newSmallDisk(t *testing.T, mebibytes int) smallDisk {
 func (d smallDisk) fill(left int64) {
 	d.t.Helper()
 	f, err := os.Create(d.filler())
-	clustertest.NoErr(d.t, err)
+	require.NoError(d.t, err)
 	size := int64(0)
 	for err == nil {
 		var n int
@@ -53,12 +54,12 @@ func (d smallDisk) fill(left int64) {
 	if !errors.Is(err, syscall.ENOSPC) {
 		d.t.Fatal(err)
 	}
-	clustertest.NoErr(d.t, errors.Join(f.Truncate(size-left), f.Close()))
+	require.NoError(d.t, errors.Join(f.Truncate(size-left), f.Close()))
 }
 
 func (d smallDisk) free() {
 	d.t.Helper()
-	clustertest.NoErr(d.t, os.Remove(d.filler()))
+	require.NoError(d.t, os.Remove(d.filler()))
 }
 
 func (d smallDisk) filler() string { return filepath.Join(d.path, "filler") }
@@ -82,7 +83,7 @@ func TestStoresOnFullDisk(t *testing.T) {
 				return raftlog.OpenDir(filepath.Join(d.path, name), raftlog.Kind(test.kind))
 			}
 			r, err := open("raft")
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			d.fill(test.left)
 			stored := uint64(0)
 			for err == nil {
@@ -93,17 +94,17 @@ func TestStoresOnFullDisk(t *testing.T) {
 			}
 			wantFull(t, "an entry", err)
 			wantFull(t, "the vote", r.Stable.Set([]byte("vote"), make([]byte, 4<<20)))
-			clustertest.NoErr(t, r.Close())
+			require.NoError(t, r.Close())
 			_, err = open("another")
 			wantFull(t, "a start", err)
 
 			d.free()
 			r, err = open("raft")
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if last, err := r.Log.LastIndex(); err != nil || last < stored || last > stored+1 {
 				t.Errorf("the log ends at %d, %v; %d entries were stored", last, err, stored)
 			}
-			clustertest.NoErr(t, r.Close())
+			require.NoError(t, r.Close())
 		})
 	}
 }
@@ -119,17 +120,17 @@ func TestNodeOnFullDisk(t *testing.T) {
 				dir := filepath.Join(t.TempDir(), "node")
 				o := skiff.Options{Dir: dir, Storage: skiff.Storage{LogStore: skiff.LogStoreBolt}, Transport: memnet.New().Host(addr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
 				first := clustertest.StartNode(t, t.Context(), addr, o)
-				clustertest.NoErr(t, first.WaitReady(t.Context()))
-				clustertest.NoErr(t, first.DB().Put([]byte("k"), []byte("v"), nil))
-				clustertest.NoErr(t, first.Stop(t.Context()))
+				require.NoError(t, first.WaitReady(t.Context()))
+				require.NoError(t, first.DB().Put([]byte("k"), []byte("v"), nil))
+				require.NoError(t, first.Stop(t.Context()))
 				moved := filepath.Join(d.path, full)
-				clustertest.NoErr(t, os.CopyFS(moved, os.DirFS(filepath.Join(dir, full))))
-				clustertest.NoErr(t, errors.Join(os.RemoveAll(filepath.Join(dir, full)), os.Symlink(moved, filepath.Join(dir, full))))
+				require.NoError(t, os.CopyFS(moved, os.DirFS(filepath.Join(dir, full))))
+				require.NoError(t, errors.Join(os.RemoveAll(filepath.Join(dir, full)), os.Symlink(moved, filepath.Join(dir, full))))
 
 				n, err := skiff.New(addr, o)
-				clustertest.NoErr(t, err)
-				clustertest.NoErr(t, n.Start(t.Context()))
-				clustertest.NoErr(t, n.WaitReady(t.Context()))
+				require.NoError(t, err)
+				require.NoError(t, n.Start(t.Context()))
+				require.NoError(t, n.WaitReady(t.Context()))
 				d.fill(0)
 				for err == nil {
 					err = n.DB().Put([]byte("more"), make([]byte, 256<<10), nil)
@@ -150,12 +151,12 @@ func TestNodeOnFullDisk(t *testing.T) {
 				}
 				d.free()
 				n = clustertest.StartNode(t, t.Context(), addr, o).Node
-				clustertest.NoErr(t, n.WaitReady(t.Context()))
+				require.NoError(t, n.WaitReady(t.Context()))
 				if v, err := n.DB().Get([]byte("k"), nil); err != nil || string(v) != "v" {
 					t.Errorf("then it has %q, %v", v, err)
 				}
-				clustertest.NoErr(t, n.DB().Put([]byte("k"), []byte("w"), nil))
-				clustertest.NoErr(t, n.Stop(t.Context()))
+				require.NoError(t, n.DB().Put([]byte("k"), []byte("w"), nil))
+				require.NoError(t, n.Stop(t.Context()))
 			})
 		})
 	}

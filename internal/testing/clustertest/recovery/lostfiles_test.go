@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -27,11 +28,11 @@ func newStoppedNode(t *testing.T, store skiff.LogStore) skiff.Options {
 	defer cancel()
 	o := skiff.Options{Dir: filepath.Join(t.TempDir(), "node"), Storage: skiff.Storage{LogStore: store}, Transport: memnet.New().Host(clustertest.SingleNodeAddr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
 	n := clustertest.StartNode(t, ctx, clustertest.SingleNodeAddr, o)
-	clustertest.NoErr(t, n.WaitReady(ctx))
+	require.NoError(t, n.WaitReady(ctx))
 	for i := range 20 {
-		clustertest.NoErr(t, n.DB().Put([]byte(fmt.Sprint(i)), make([]byte, 500), nil))
+		require.NoError(t, n.DB().Put([]byte(fmt.Sprint(i)), make([]byte, 500), nil))
 	}
-	clustertest.NoErr(t, n.Stop(ctx))
+	require.NoError(t, n.Stop(ctx))
 	o.HeartbeatTimeout = time.Hour // prevents elections from now on
 	return o
 }
@@ -42,11 +43,11 @@ func TestMissingVoteIsCorruption(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		for _, lost := range []string{"raft", "raft/stable.db"} {
 			o := newStoppedNode(t, skiff.LogStoreWAL)
-			clustertest.NoErr(t, os.RemoveAll(filepath.Join(o.Dir, lost)))
+			require.NoError(t, os.RemoveAll(filepath.Join(o.Dir, lost)))
 			n, err := skiff.New(clustertest.SingleNodeAddr, o)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			wantCorrupt(t, n.Start(t.Context()), "stable.db")
-			clustertest.NoErr(t, n.Stop(t.Context()))
+			require.NoError(t, n.Stop(t.Context()))
 		}
 	})
 }
@@ -63,7 +64,7 @@ func TestDamagedPagesDoNotPanic(t *testing.T) {
 				o := newStoppedNode(t, skiff.LogStoreBolt)
 				size := os.Getpagesize()
 				sound, err := os.ReadFile(filepath.Join(o.Dir, "raft", file))
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				damaged := 0
 				for at := 2 * size; at < len(sound); at += size { // after the two meta pages
 					if binary.LittleEndian.Uint16(sound[at+8:]) == 0 {
@@ -75,17 +76,17 @@ func TestDamagedPagesDoNotPanic(t *testing.T) {
 					} {
 						other := o
 						other.Dir = filepath.Join(t.TempDir(), "node")
-						clustertest.NoErr(t, os.CopyFS(other.Dir, os.DirFS(o.Dir)))
+						require.NoError(t, os.CopyFS(other.Dir, os.DirFS(o.Dir)))
 						content := bytes.Clone(sound)
 						damage(content[at : at+size])
-						clustertest.NoErr(t, os.WriteFile(filepath.Join(other.Dir, "raft", file), content, 0o600))
+						require.NoError(t, os.WriteFile(filepath.Join(other.Dir, "raft", file), content, 0o600))
 						n, err := skiff.New(clustertest.SingleNodeAddr, other)
-						clustertest.NoErr(t, err)
+						require.NoError(t, err)
 						if err := n.Start(t.Context()); err != nil { // no error: the page is free
 							damaged++
 							wantCorrupt(t, err, file)
 						}
-						clustertest.NoErr(t, n.Stop(t.Context()))
+						require.NoError(t, n.Stop(t.Context()))
 						if t.Failed() {
 							t.Fatalf("page %d, %s", at/size, name)
 						}

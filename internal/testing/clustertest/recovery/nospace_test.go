@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -69,11 +70,11 @@ func TestFullDisksMakeTheClusterReadOnly(t *testing.T) {
 			}
 			clustertest.WantValue(t, db, key, "v")
 			_, err = db.DeleteRange(ctx, util.BytesPrefix([]byte(key)))
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			held, err := lock.Take(ctx, db, "job", lock.Options{})
-			clustertest.NoErr(t, err)
-			clustertest.NoErr(t, held.Close(ctx))
-			clustertest.NoErr(t, db.CompactRange(util.Range{}))
+			require.NoError(t, err)
+			require.NoError(t, held.Close(ctx))
+			require.NoError(t, db.CompactRange(util.Range{}))
 		}
 		c.Remove(c.Add())
 		time.Sleep(10 * time.Second)
@@ -126,7 +127,7 @@ func TestRefusedRetryHasAnUnknownOutcome(t *testing.T) {
 			c.SetDiskFree(i, 900<<10)
 		}
 		time.Sleep(time.Second)
-		clustertest.NoErr(t, c.DB(0).Delete([]byte("none"), nil))
+		require.NoError(t, c.DB(0).Delete([]byte("none"), nil))
 		c.Heal()
 
 		e, _ := errors.AsType[*skiff.Error](<-result)
@@ -140,7 +141,7 @@ func TestRefusedRetryHasAnUnknownOutcome(t *testing.T) {
 			t.Errorf("with the token: %v", err)
 		}
 		_, err = db.Resolve(ctx, e.Token)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 	})
 }
 
@@ -176,7 +177,7 @@ func TestNearZeroEveryWriteIsRefused(t *testing.T) {
 				c.SetDiskFree(i, 900<<10)
 			}
 		})
-		clustertest.NoErr(t, db.Delete([]byte("k"), nil))
+		require.NoError(t, db.Delete([]byte("k"), nil))
 	})
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -97,7 +98,7 @@ func TestRestoreBesideRunningCluster(t *testing.T) {
 		"restore": func(c *clustertest.Cluster, file []byte) {
 			c.Wipe(2)
 			_, err := backup.Restore(clustertest.Context(c.T), bytes.NewReader(file), c.Addrs[2], c.DirOf(2))
-			clustertest.NoErr(c.T, err)
+			require.NoError(c.T, err)
 		},
 		"recover": func(c *clustertest.Cluster, _ []byte) { c.Recover(2) },
 	} {
@@ -110,7 +111,7 @@ func TestRestoreBesideRunningCluster(t *testing.T) {
 				c.ChangeNode = func(_ int, o *skiff.Options) { o.Peers = nil } // as 'skiff restore' advises; with Peers, Start would fail
 				var file bytes.Buffer
 				_, err := c.Node(0).DB().Cluster().Backup(clustertest.Context(t), &file)
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				c.Stop(2)
 				remake(c, file.Bytes())
 				time.Sleep(time.Minute) // the other nodes must still dial often enough
@@ -139,7 +140,7 @@ func TestRestoreBesideRunningCluster(t *testing.T) {
 				c.Start(leader)
 				refused()
 
-				clustertest.NoErr(t, c.Node(0).Leave(clustertest.Context(t), c.Addrs[2]))
+				require.NoError(t, c.Node(0).Leave(clustertest.Context(t), c.Addrs[2]))
 				clustertest.Until(t, "the node serves", func() bool { return c.Node(2).WaitReady(clustertest.Context(t)) == nil })
 				after := c.Put(2, "after")
 				c.WantOnly("k", value, []int{0, 1, 2}, nil)
@@ -165,16 +166,16 @@ func TestRecoveredNodeServesAlone(t *testing.T) {
 		for start, most := range []time.Duration{4 * time.Second, time.Second} {
 			begun := time.Now()
 			c.Start(0)
-			clustertest.NoErr(t, c.Node(0).WaitReady(clustertest.Context(t)))
+			require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 			if took := time.Since(begun); took > most {
 				t.Errorf("start %d takes %v, want at most %v", start, took, most)
 			}
 			c.Stop(0)
 		}
 		c.Start(2)
-		clustertest.NoErr(t, c.Node(1).WaitReady(clustertest.Context(t)))
+		require.NoError(t, c.Node(1).WaitReady(clustertest.Context(t)))
 		c.Start(0)
-		clustertest.NoErr(t, c.Node(0).WaitReady(clustertest.Context(t)))
+		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		c.WantOnly("after", c.Put(0, "after"), []int{0}, []int{1, 2})
 	})
 }

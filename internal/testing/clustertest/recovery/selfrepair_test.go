@@ -18,6 +18,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -41,10 +42,10 @@ func newCorruptibleCluster(t *testing.T, size int, change func(*skiff.Options)) 
 	for i := range rottingKeys {
 		b.Put([]byte(rottingKey(i)), []byte("value of "+rottingKey(i)+strings.Repeat(".", 40)))
 	}
-	clustertest.NoErr(t, c.Node(0).DB().Write(&b, nil))
+	require.NoError(t, c.Node(0).DB().Write(&b, nil))
 	for i := range size {
-		clustertest.NoErr(t, c.Node(i).ReadConsensus(t.Context()))
-		clustertest.NoErr(t, c.Node(i).DB().CompactRange(util.Range{}))
+		require.NoError(t, c.Node(i).ReadConsensus(t.Context()))
+		require.NoError(t, c.Node(i).DB().CompactRange(util.Range{}))
 	}
 	return c
 }
@@ -53,7 +54,7 @@ func newCorruptibleCluster(t *testing.T, size int, change func(*skiff.Options)) 
 // that.
 func (c corruptibleCluster) corrupt(t *testing.T, i, key int) (undo func()) {
 	t.Helper()
-	clustertest.NoErr(t, c.Node(i).DB().CompactRange(util.Range{}))
+	require.NoError(t, c.Node(i).DB().CompactRange(util.Range{}))
 	synctest.Wait() // until replaced tables are removed
 	tables, _ := filepath.Glob(filepath.Join(c.DirOf(i), "state", "*", "*.ldb"))
 	for _, table := range tables {
@@ -82,7 +83,7 @@ func (c corruptibleCluster) restart(i int) *skiff.Repaired {
 	c.Stop(i)
 	n := c.NewNode(i)
 	events := n.Subscribe(1, skiff.KindRepaired)
-	clustertest.NoErr(c.T, n.Start(c.OnDisk(i, clustertest.Context(c.T))))
+	require.NoError(c.T, n.Start(c.OnDisk(i, clustertest.Context(c.T))))
 	c.Nodes[i] = n
 	if len(events.C) == 0 {
 		return nil
@@ -170,7 +171,7 @@ func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
 				c.Kill(third)
 				c.Kill(damaged + from - stopped)
 				manifests, _ := filepath.Glob(filepath.Join(c.DirOf(damaged), "state", "*", "MANIFEST-*"))
-				clustertest.NoErr(t, os.Remove(manifests[0]))
+				require.NoError(t, os.Remove(manifests[0]))
 				if err := c.NewNode(damaged).Start(t.Context()); !errors.Is(err, skiff.ErrCorrupt) {
 					t.Fatalf("without a source: %v", err)
 				}
@@ -262,7 +263,7 @@ func TestSourceBehindTheLogIsNotUsed(t *testing.T) {
 		c.Start(1)
 		n := c.NewNode(0)
 		warnings := n.Subscribe(100, skiff.KindWarning)
-		clustertest.NoErr(t, n.Start(t.Context()))
+		require.NoError(t, n.Start(t.Context()))
 		c.Nodes[0] = n
 		if err := awaitText(t, warnings, "was not repaired"); !strings.Contains(err.Error(), "lacks entries") {
 			t.Error(err)
@@ -407,18 +408,18 @@ func TestReplacedNodeErrorHasAdvice(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		value, dir := c.Put(0, "k"), c.DirOf(2)
 		c.Stop(2)
-		clustertest.NoErr(t, os.Rename(dir, dir+".volume"))
+		require.NoError(t, os.Rename(dir, dir+".volume"))
 		c.Start(2)
 		c.WaitReady()
 		c.Stop(2)
-		clustertest.NoErr(t, errors.Join(os.Rename(dir, dir+".empty"), os.Rename(dir+".volume", dir)))
+		require.NoError(t, errors.Join(os.Rename(dir, dir+".empty"), os.Rename(dir+".volume", dir)))
 		c.Start(2)
 		err := c.WantStopped(2)
 		if !errors.Is(err, skiff.ErrNodeReplaced) || !strings.Contains(err.Error(), "without the volume") || !strings.Contains(err.Error(), "move this directory away") {
 			t.Fatal(err)
 		}
 		c.Stop(2)
-		clustertest.NoErr(t, os.Rename(dir, dir+".old"))
+		require.NoError(t, os.Rename(dir, dir+".old"))
 		clustertest.WantValue(t, c.Start(2).DB(), "k", value)
 	})
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // onBadSectors returns a cluster on simulated disks, in which the key "k" is in an SSTable and is
@@ -28,8 +29,8 @@ func onBadSectors(t *testing.T) (c corruptibleCluster, value string) {
 	c.StartAll()
 	value = c.Put(0, "k")
 	for i := range 3 {
-		clustertest.NoErr(t, c.Node(i).ReadConsensus(t.Context()))
-		clustertest.NoErr(t, c.Node(i).DB().CompactRange(util.Range{}))
+		require.NoError(t, c.Node(i).ReadConsensus(t.Context()))
+		require.NoError(t, c.Node(i).DB().CompactRange(util.Range{}))
 	}
 	return c, value
 }
@@ -135,7 +136,7 @@ func TestDeletedTableIsRepaired(t *testing.T) {
 		tables, _ := filepath.Glob(filepath.Join(c.DirOf(0), "state", "*", "*.ldb"))
 		for _, table := range tables {
 			if data, _ := os.ReadFile(table); strings.Contains(string(data), "value of "+rottingKey(damagedKey)) {
-				clustertest.NoErr(t, os.Remove(table))
+				require.NoError(t, os.Remove(table))
 			}
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

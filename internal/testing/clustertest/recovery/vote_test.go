@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A node with a Raft log refuses votes for a while after its start, because it may have promised
@@ -27,8 +28,8 @@ func TestNoVoteSoonAfterRestart(t *testing.T) {
 			if err := n.Member.Permit(&raft.RequestVoteRequest{Term: 99}); (err != nil) != (o.Dir == again.Dir) {
 				t.Errorf("in %s: a vote: %v; only a node with a log does not give it", o.Dir, err)
 			}
-			clustertest.NoErr(t, n.Member.Permit(&raft.RequestVoteRequest{Term: 99, LeadershipTransfer: true}))
-			clustertest.NoErr(t, n.Stop(t.Context()))
+			require.NoError(t, n.Member.Permit(&raft.RequestVoteRequest{Term: 99, LeadershipTransfer: true}))
+			require.NoError(t, n.Stop(t.Context()))
 		}
 	})
 }

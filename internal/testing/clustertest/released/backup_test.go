@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/golden"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 var keepBackup = flag.String("keep-backup", "", "make a backup for all later versions, as testdata/backups/`name`.skiff")
@@ -44,21 +45,21 @@ func keepBackupAs(t *testing.T, file string) {
 	c := readFacts(t, backedUpOf).Clusters[0]
 	c.open(t, backedUpOf, clustertest.NewAuthority(t), memnet.New())
 	f, err := os.OpenFile(file, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644) //nolint:gosec // a source file
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	_, err = c.db.Cluster().Backup(t.Context(), f)
-	clustertest.NoErr(t, err)
-	clustertest.NoErr(t, f.Close())
+	require.NoError(t, err)
+	require.NoError(t, f.Close())
 }
 
 func restoreKeptBackup(t *testing.T, file string) {
 	authority, ctx := clustertest.NewAuthority(t), clustertest.Context(t)
 	original, c := readFacts(t, backedUpOf).Clusters[0], readFacts(t, backedUpOf).Clusters[0]
 	f, err := os.Open(file)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	defer func() { _ = f.Close() }()
 	dir := filepath.Join(t.TempDir(), "restored")
 	report, err := backup.Restore(ctx, f, c.Address, dir)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	if !reflect.DeepEqual(report.Links, []string{"bolt"}) {
 		t.Errorf("restored %+v", report)
 	}
@@ -71,7 +72,7 @@ func restoreKeptBackup(t *testing.T, file string) {
 	}
 	for key := range c.records {
 		_, want, err := original.db.GetVersioned(ctx, []byte(key))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if _, got, err := c.db.GetVersioned(ctx, []byte(key)); key != "owned/1" && (err != nil || got != want) { // keptOwners overwrites that key
 			t.Errorf("%s has version %d, %v, want %d", key, got, err, want)
 		}

@@ -25,6 +25,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/golden"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
 )
@@ -71,8 +72,8 @@ type keptFacts struct {
 
 func readFacts(t *testing.T, dir string) (facts keptFacts) {
 	text, err := os.ReadFile(filepath.Join(dir, "facts.json"))
-	clustertest.NoErr(t, err)
-	clustertest.NoErr(t, json.Unmarshal(text, &facts))
+	require.NoError(t, err)
+	require.NoError(t, json.Unmarshal(text, &facts))
 	return facts
 }
 
@@ -117,18 +118,18 @@ func (c *keptCluster) open(t *testing.T, dir string, authority *clustertest.Auth
 func (c *keptCluster) start(t *testing.T, dir, data string, authority *clustertest.Authority, network *memnet.Network) {
 	c.records = readDump(t, filepath.Join(dir, c.Name+".jsonl.gz"))
 	host, _, err := net.SplitHostPort(c.Address)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	certificate := authority.Files(authority.Member([]string{host}, 24*time.Hour))
 	full, err := address.Parse(c.Address)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	c.node, err = skiff.New(c.Address, skiff.Options{
 		Dir: data, TLS: certificate, Transport: network.Host(full.String()), Region: "eu", Zone: "a", Logger: clustertest.Logger(),
 		Storage: skiff.Storage{StateOptions: &opt.Options{WriteBuffer: 64 << 10}},
 	})
-	clustertest.NoErr(t, err)
-	clustertest.NoErr(t, c.node.Start(clustertest.Context(t)))
-	t.Cleanup(func() { clustertest.NoErr(t, c.node.Stop(clustertest.Context(t))) })
-	clustertest.NoErr(t, c.node.WaitReady(clustertest.Context(t)))
+	require.NoError(t, err)
+	require.NoError(t, c.node.Start(clustertest.Context(t)))
+	t.Cleanup(func() { require.NoError(t, c.node.Stop(clustertest.Context(t))) })
+	require.NoError(t, c.node.WaitReady(clustertest.Context(t)))
 	c.db = c.node.DB()
 	c.shop, err = skiff.Dial(clustertest.Context(t), []string{c.Address}, skiff.DialOptions{
 		Transport: network.Host("shop"), TLS: &skiff.TLS{CAFile: authority.CaFile}, Token: c.AccessToken,
@@ -136,20 +137,20 @@ func (c *keptCluster) start(t *testing.T, dir, data string, authority *clusterte
 	if err != nil {
 		t.Fatalf("an access token is refused: %v", err)
 	}
-	t.Cleanup(func() { clustertest.NoErr(t, c.shop.Close()) })
+	t.Cleanup(func() { require.NoError(t, c.shop.Close()) })
 }
 
 // readDump returns the records of a dump, whose keys and values are text.
 func readDump(t *testing.T, file string) map[string]string {
 	f, err := os.Open(file)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	defer func() { _ = f.Close() }()
 	z, err := gzip.NewReader(f)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	records := map[string]string{}
 	for lines := bufio.NewScanner(z); lines.Scan(); {
 		var record struct{ Key, Value string }
-		clustertest.NoErr(t, json.Unmarshal(lines.Bytes(), &record))
+		require.NoError(t, json.Unmarshal(lines.Bytes(), &record))
 		if record.Key != "" { // the first and the last line have no key
 			records[record.Key] = record.Value
 		}

@@ -24,8 +24,8 @@ import (
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/walfile"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 var repository = golden.Path(".")
@@ -52,7 +52,7 @@ func TestFormats(t *testing.T) {
 		file, member, content, table := e[1], e[2], e[3], e[4]
 		for _, row := range exampleRow.FindAllStringSubmatch(table, -1) {
 			b, err := hex.DecodeString(row[1])
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if got := decodeAs(row[2], b, content); got != strings.Trim(row[3], "`") {
 				t.Errorf("%s is %s", row[0], got)
 			}
@@ -126,11 +126,11 @@ func quoted(b []byte) string { return strings.Trim(strconv.Quote(string(b)), `"`
 func checkEntry(t *testing.T, table string, frame []byte) {
 	t.Helper()
 	var entry raft.Log
-	clustertest.NoErr(t, walfile.DecodeEntry(frame[8:8+binary.LittleEndian.Uint32(frame[4:])], &entry))
+	require.NoError(t, walfile.DecodeEntry(frame[8:8+binary.LittleEndian.Uint32(frame[4:])], &entry))
 	c, err := command.Decode(entry.Data)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	stamp, err := command.DecodeStamp(entry.Extensions)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	for name, value := range map[string]any{
 		"log index": entry.Index, "term": entry.Term, "kind: write": c.Kind, "session": c.Session, "number of the first write": c.Seq,
 		"lowest number": c.Low, "time, by the clock of the cluster": stamp.Time, "when the leader has appended": entry.AppendedAt.Unix() - (time.Time{}).Unix(),
@@ -160,7 +160,7 @@ func TestFormatsAreComplete(t *testing.T) {
 			t.Errorf("the system key %s is missing", key[1])
 		}
 	}
-	clustertest.NoErr(t, fs.WalkDir(os.DirFS(repository), ".", func(path string, _ fs.DirEntry, err error) error {
+	require.NoError(t, fs.WalkDir(os.DirFS(repository), ".", func(path string, _ fs.DirEntry, err error) error {
 		if strings.HasSuffix(path, ".golden") && !strings.Contains(page, "`"+path+"`") {
 			t.Errorf("%s is missing", path)
 		}
@@ -172,7 +172,7 @@ func TestFormatsAreComplete(t *testing.T) {
 func read(t *testing.T, file string) string {
 	t.Helper()
 	content, err := os.ReadFile(filepath.Join(repository, filepath.FromSlash(file)))
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	return string(content)
 }
 
@@ -183,7 +183,7 @@ func contentOf(t *testing.T, file, member string) string {
 		dir := t.TempDir()
 		extract(t, filepath.Join(repository, file), dir)
 		content, err := os.ReadFile(filepath.Join(dir, filepath.FromSlash(member)))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		return string(content)
 	}
 	content := read(t, file)
@@ -191,8 +191,8 @@ func contentOf(t *testing.T, file, member string) string {
 		return content
 	}
 	z, err := gzip.NewReader(strings.NewReader(content))
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	unpacked, err := io.ReadAll(z)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	return string(unpacked)
 }

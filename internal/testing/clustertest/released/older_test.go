@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/golden"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -32,11 +33,11 @@ func startOlder(t *testing.T, network *memnet.Network, dir string, node int) (*s
 		Dir: olderDir(dir, node), Transport: network.Host(olderAddress(node)), Logger: clustertest.Logger(),
 		Timing: skiff.Timing{HeartbeatTimeout: time.Second},
 	})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	if err := n.Start(clustertest.Context(t)); err != nil {
 		return nil, err
 	}
-	t.Cleanup(func() { clustertest.NoErr(t, n.Stop(clustertest.Context(t))) })
+	t.Cleanup(func() { require.NoError(t, n.Stop(clustertest.Context(t))) })
 	return n, nil
 }
 
@@ -63,12 +64,12 @@ func TestOlderData(t *testing.T) {
 						t.Errorf("check node %d: %+v, %v", node, report, err)
 					}
 					n, err := startOlder(t, network, dir, node)
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					nodes = append(nodes, n)
 				}
 				want := readVersions(t, test.archive)
 				for _, n := range nodes {
-					clustertest.NoErr(t, n.WaitReady(clustertest.Context(t)))
+					require.NoError(t, n.WaitReady(clustertest.Context(t)))
 					if got := versionsOf(t, n.DB()); !maps.Equal(got, want) {
 						t.Errorf("%s has\n%v, want\n%v", n.Address(), got, want)
 					}
@@ -89,14 +90,14 @@ type versioned struct {
 func readVersions(t *testing.T, archive string) map[string]versioned {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(olderData, archive+".jsonl"))
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	records := map[string]versioned{}
 	for line := range strings.Lines(string(text)) {
 		var record struct {
 			Key string
 			versioned
 		}
-		clustertest.NoErr(t, json.Unmarshal([]byte(line), &record))
+		require.NoError(t, json.Unmarshal([]byte(line), &record))
 		records[record.Key] = record.versioned
 	}
 	return records
@@ -105,11 +106,11 @@ func readVersions(t *testing.T, archive string) map[string]versioned {
 func versionsOf(t *testing.T, db *skiff.DB) map[string]versioned {
 	t.Helper()
 	all, err := keptPairs(db, "")
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	records := map[string]versioned{}
 	for key := range all {
 		value, version, err := db.GetVersioned(clustertest.Context(t), []byte(key))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		records[key] = versioned{string(value), version}
 	}
 	return records
@@ -121,9 +122,9 @@ func wantOneHistory(t *testing.T, nodes []*skiff.Node, before map[string]version
 	t.Helper()
 	ctx := clustertest.Context(t)
 	key, err := nodes[0].DB().Append(ctx, []byte("log/"), []byte("last"))
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	_, version, err := nodes[0].DB().GetVersioned(ctx, key)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	for earlier, record := range before {
 		if record.Version >= version || strings.HasPrefix(earlier, "log/") && earlier >= string(key) {
 			t.Errorf("%s was written at version %d, and %s later at %d", earlier, record.Version, key, version)
@@ -133,9 +134,9 @@ func wantOneHistory(t *testing.T, nodes []*skiff.Node, before map[string]version
 		var first, other skiff.Checksum
 		for first.Index == 0 || first.Index != other.Index { // retry if a new entry is applied in between
 			first, err = nodes[0].Checksum(ctx)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			other, err = n.DB().ChecksumAt(ctx, first.Index)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 		}
 		if other.Sum != first.Sum {
 			t.Errorf("%s has checksum %v, and %s %v", nodes[0].Address(), first, n.Address(), other)
@@ -159,10 +160,10 @@ func TestOlderDataOfACrashedCluster(t *testing.T) {
 			}
 		}
 		_, err := skiff.Recover(t.Context(), olderDir(dir, 6))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		n, err := startOlder(t, network, dir, 6)
-		clustertest.NoErr(t, err)
-		clustertest.NoErr(t, n.WaitReady(clustertest.Context(t)))
+		require.NoError(t, err)
+		require.NoError(t, n.WaitReady(clustertest.Context(t)))
 		if got, want := versionsOf(t, n.DB()), readVersions(t, "crashed"); !maps.Equal(got, want) {
 			t.Errorf("recovered\n%v, want\n%v", got, want)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/node/snapshot"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A node accepts a snapshot from the leader only, because it replaces all data.
@@ -24,9 +25,9 @@ func TestSnapshotOnlyFromLeader(t *testing.T) {
 			taken bool
 		}{{"a follower", c.Nodes[1], false}, {"the leader", c.Nodes[0], true}} {
 			out, err := test.from.Transfers.Open()
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			token, err := test.from.Raft.Transport.SendSnapshot(to.Address(), outgoing{Outgoing: out})
-			clustertest.NoErr(t, out.Close())
+			require.NoError(t, out.Close())
 			if taken := err == nil; taken != test.taken || taken != (len(token) > 0) {
 				t.Errorf("from %s: token %q, %v", test.name, token, err)
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A client that floods the per-key queue with requests does not delay other clients' requests for
@@ -34,7 +35,7 @@ func TestKeyQueueRequestsPerClientAreLimited(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		begun := time.Now()
 		_, err := other.Call(ctx, protocol.MethodLockKey, protocol.WithDeadline(ctx, clustertest.Name("other")))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if took := time.Since(begun); took > time.Second {
 			t.Errorf("a request for an uncontended key took %v", took)
 		}

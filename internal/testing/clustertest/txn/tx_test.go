@@ -16,6 +16,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -431,7 +432,7 @@ func TestWriteWhileIterating(t *testing.T) {
 					}
 					clustertest.WantPairs(t, db, nil, test.want...)
 					_, err := db.DeleteRange(clustertest.Context(t), nil)
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 				}
 			})
 		})

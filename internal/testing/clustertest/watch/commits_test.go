@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A writer that waits for each delivery at a follower is delayed only by the network. A steady
@@ -30,7 +31,7 @@ func TestFollowerRequestsCommitIndex(t *testing.T) {
 		c := clustertest.Prepare(t, 2, nil)
 		for i := range 2 {
 			c.Nodes[i] = c.NewNode(i)
-			clustertest.NoErr(t, c.Node(i).Start(counting))
+			require.NoError(t, c.Node(i).Start(counting))
 		}
 		c.WaitReady()
 		leader, follower := c.Node(c.Leader()).DB(), c.Node(c.Follower()).DB()
@@ -38,7 +39,7 @@ func TestFollowerRequestsCommitIndex(t *testing.T) {
 
 		sent, begun := 0, time.Now()
 		for _, err := range follower.Watch(t.Context(), nil) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if sent++; sent > writes {
 				break
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -40,7 +41,7 @@ func TestWatchOnFollowerAfterIdlePeriod(t *testing.T) {
 		time.Sleep(time.Second)
 		// The follower renews its request to the leader after 30 s.
 		for silence := 29900 * time.Millisecond; silence < 30100*time.Millisecond; silence += 5 * time.Millisecond {
-			clustertest.NoErr(t, c.Node(leader).DB().Put([]byte("k"), nil, nil))
+			require.NoError(t, c.Node(leader).DB().Put([]byte("k"), nil, nil))
 			written := time.Now()
 			if took := (<-seen).Sub(written); took > 0 {
 				t.Errorf("after %v it takes %v", silence, took)
@@ -58,9 +59,9 @@ func TestStaleReadsSeeRecentWrites(t *testing.T) {
 		leader, follower := c.Leader(), c.Follower()
 		stale := c.Node(follower).DB().WithConsistency(skiff.StaleReads)
 		for range 100 {
-			clustertest.NoErr(t, c.Node(leader).DB().Put([]byte("k"), []byte(time.Now().String()), nil))
+			require.NoError(t, c.Node(leader).DB().Put([]byte("k"), []byte(time.Now().String()), nil))
 			want, err := c.Node(leader).DB().Get([]byte("k"), nil)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			time.Sleep(10 * time.Millisecond)
 			if got, err := stale.Get([]byte("k"), nil); err != nil || string(got) != string(want) {
 				t.Errorf("10 ms after the write: %s, %v, want %s", got, err, want)
@@ -88,7 +89,7 @@ func TestManyReadReplicas(t *testing.T) {
 		c := clustertest.Prepare(t, voters, func(o *skiff.Options) { o.Timing = skiff.Timing{} })
 		for i := range voters {
 			c.Nodes[i] = c.NewNode(i)
-			clustertest.NoErr(t, c.Node(i).Start(counting))
+			require.NoError(t, c.Node(i).Start(counting))
 		}
 		leader := c.Leader()
 		for range members - voters {
@@ -125,7 +126,7 @@ func TestWatchOnNodeThatIsCutOff(t *testing.T) {
 				far := c.Follower()
 				var cut, written bool
 				for commit, err := range c.Node(far).DB().Watch(clustertest.Context(t), nil, begin, skiff.ProgressEvery(time.Second)) {
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					switch {
 					case len(commit.Changes) > 0:
 						if !written {
@@ -135,7 +136,7 @@ func TestWatchOnNodeThatIsCutOff(t *testing.T) {
 					case !cut:
 						cut = true
 						c.Isolate(far)
-						clustertest.NoErr(t, c.Node((far+1)%3).DB().Put([]byte("k"), nil, nil))
+						require.NoError(t, c.Node((far+1)%3).DB().Put([]byte("k"), nil, nil))
 					case !written:
 						if !commit.Stale {
 							t.Errorf("it claims to be current: %+v", commit)
@@ -160,7 +161,7 @@ func TestProgressDuringElection(t *testing.T) {
 			o.HeartbeatTimeout, o.ElectionTimeout = 200*time.Millisecond, time.Second // makes the election long enough to delay the client
 		})
 		leader, follower := c.Leader(), c.Follower()
-		clustertest.NoErr(t, c.Node(follower).Weaken(t.Context(), time.Hour)) // the only other candidate wins at once
+		require.NoError(t, c.Node(follower).Weaken(t.Context(), time.Hour)) // the only other candidate wins at once
 		marks, marked := 0, time.Now()
 		for commit, err := range clustertest.DialOnce(c, follower).Watch(t.Context(), nil, skiff.ProgressEvery(progress)) {
 			if commit.Stale && time.Since(marked) > progress+time.Second {

@@ -8,6 +8,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // After a snapshot transfer a node's Raft log is empty. It must report its history as truncated,
@@ -16,14 +17,14 @@ func TestHistoryOfEmptyLog(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		n, _ := clustertest.StartSingleNode(t, t.Context(), nil)
-		clustertest.NoErr(t, n.DB().Put([]byte("k"), nil, nil))
+		require.NoError(t, n.DB().Put([]byte("k"), nil, nil))
 		everything := protocol.HistoryRequest{From: 1, Ranges: []util.Range{{Start: clustertest.Name("k"), Limit: clustertest.Name("l")}}}
 		if reply, err := askHistory(t, n, everything); err != nil || len(reply.Commits) != 1 {
 			t.Fatalf("%+v, %v", reply, err)
 		}
 		last, err := n.Log.LastIndex()
-		clustertest.NoErr(t, err)
-		clustertest.NoErr(t, n.Log.LogStore.DeleteRange(1, last))
+		require.NoError(t, err)
+		require.NoError(t, n.Log.LogStore.DeleteRange(1, last))
 		reply, err := askHistory(t, n, everything)
 		if err != nil || reply.Next != 1 || reply.Oldest != n.Machine.Applied()+1 {
 			t.Errorf("with an empty log: %+v, %v", reply, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -32,13 +33,13 @@ func TestCallerMayChangeCommit(t *testing.T) {
 		c.Isolate(behind)
 		db := c.Node(leader).DB()
 		for commit, err := range db.Watch(clustertest.Context(t), nil) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if len(commit.Changes) > 0 {
 				copy(commit.Changes[0].Value, "OOPS!")
 				copy(commit.Changes[0].Key, "K")
 				break
 			}
-			clustertest.NoErr(t, db.Put([]byte("k"), []byte("value"), nil))
+			require.NoError(t, db.Put([]byte("k"), []byte("value"), nil))
 		}
 		c.Net.Heal()
 		clustertest.WantValue(t, c.Node(behind).DB(), "k", "value")
@@ -56,23 +57,23 @@ func TestWatchAfterFutureVersion(t *testing.T) {
 		defer raw.Close()
 		ask := func(r protocol.WatchRequest) error {
 			payload, err := msgpack.Marshal(&r)
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			_, err = raw.Call(clustertest.Context(t), protocol.MethodWatch, payload)
 			return err
 		}
 		r := protocol.WatchRequest{ID: 1 << 40, Ranges: []util.Range{*util.BytesPrefix([]byte("\x01x/"))}, Begin: true, Now: true, Progress: time.Second}
-		clustertest.NoErr(t, ask(r))
+		require.NoError(t, ask(r))
 		r.Begin, r.Now, r.After = false, false, 1<<40
 		if err := ask(r); err == nil {
 			t.Error("the node continues after a version that there is not")
 		}
 		db := c.Node(0).DB()
 		for commit, err := range db.Watch(clustertest.Context(t), nil) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if len(commit.Changes) > 0 {
 				break
 			}
-			clustertest.NoErr(t, db.Put([]byte("k"), nil, nil))
+			require.NoError(t, db.Put([]byte("k"), nil, nil))
 		}
 		r.Begin, r.Now = true, true
 		for r.Ranges = nil; len(r.Ranges) < 100; {
@@ -97,10 +98,10 @@ func TestInitialSnapshotRestartsEmpty(t *testing.T) {
 			batch.Put(fmt.Appendf(nil, "k/%04d", i), bytes.Repeat([]byte("x"), 3000))
 			deletions.Delete(fmt.Appendf(nil, "k/%04d", i))
 		}
-		clustertest.NoErr(t, c.Node(0).DB().Write(batch, nil))
+		require.NoError(t, c.Node(0).DB().Write(batch, nil))
 		state, version := map[string]bool{}, uint64(0)
 		for commit, err := range client.Watch(clustertest.Context(t), util.BytesPrefix([]byte("k/")), skiff.WithState()) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if !commit.Copy {
 				break
 			}
@@ -112,7 +113,7 @@ func TestInitialSnapshotRestartsEmpty(t *testing.T) {
 			}
 			if version == 0 {
 				at := c.ServedBy(client)
-				clustertest.NoErr(t, c.Node((at+1)%3).DB().Write(deletions, nil))
+				require.NoError(t, c.Node((at+1)%3).DB().Write(deletions, nil))
 				c.Kill(at)
 			}
 			version = commit.Version
@@ -134,7 +135,7 @@ func TestProgressIsMonotonic(t *testing.T) {
 		client := clustertest.DialFrom(t, c, c.Addrs...)
 		last, marks := uint64(0), 0
 		for commit, err := range client.Watch(clustertest.Context(t), util.BytesPrefix([]byte("quiet/")), skiff.ProgressEvery(time.Second)) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if commit.Version < last {
 				t.Errorf("the cursor goes back from %d to %d", last, commit.Version)
 			}
@@ -160,10 +161,10 @@ func TestLargestCommitWithPrevious(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, func(o *skiff.Options) { o.MaxBatchSize, o.MaxValueSize = 32<<20, 16<<20 })
 		db := c.Node(0).DB()
-		clustertest.NoErr(t, db.Cluster().KeepPrevious(clustertest.Context(t), nil))
-		clustertest.NoErr(t, db.Put([]byte("k"), make([]byte, 16<<20-100), nil))
+		require.NoError(t, db.Cluster().KeepPrevious(clustertest.Context(t), nil))
+		require.NoError(t, db.Put([]byte("k"), make([]byte, 16<<20-100), nil))
 		for commit, err := range clustertest.DialFrom(t, c, c.Addrs...).Watch(clustertest.Context(t), nil, skiff.WithPrevious()) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if len(commit.Changes) > 0 {
 				if n := len(commit.Changes[0].Previous); n != 16<<20-100 {
 					t.Errorf("the previous value has %d bytes", n)
@@ -173,7 +174,7 @@ func TestLargestCommitWithPrevious(t *testing.T) {
 			b := new(leveldb.Batch)
 			b.Put([]byte("k"), make([]byte, 16<<20-1000))
 			b.Put([]byte("l"), make([]byte, 16<<20-1000))
-			clustertest.NoErr(t, db.Write(b, nil))
+			require.NoError(t, db.Write(b, nil))
 		}
 	})
 }
@@ -189,7 +190,7 @@ func TestFetchedHistoryAfterRevocation(t *testing.T) {
 		db := c.Node(leader).DB()
 		var begin skiff.Cursor
 		for commit, err := range db.Watch(clustertest.Context(t), nil) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			begin = commit.Cursor
 			break
 		}
@@ -200,7 +201,7 @@ func TestFetchedHistoryAfterRevocation(t *testing.T) {
 		c.Truncate(far)
 		c.Net.Cut(c.Addrs[far], c.Addrs[leader])
 		c.Net.Cut(c.Addrs[leader], c.Addrs[far])
-		clustertest.NoErr(t, db.Cluster().Revoke(clustertest.Context(t), "app", skiff.Rights{Read: clustertest.Prefixes("a/")}))
+		require.NoError(t, db.Cluster().Revoke(clustertest.Context(t), "app", skiff.Rights{Read: clustertest.Prefixes("a/")}))
 		clustertest.MustPut(t, db, "a/secret", "secret")
 		time.Sleep(300 * time.Millisecond) // lets the third member apply the write
 		for commit, err := range c.Node(far).DB().As("app").Watch(clustertest.Context(t), util.BytesPrefix([]byte("a/")), skiff.After(begin), skiff.ProgressEvery(time.Second)) {
@@ -240,7 +241,7 @@ func testSlowWatch(t *testing.T, db *skiff.DB) {
 	begun, marks := false, 0
 	next, last := make([]int, writers), uint64(0)
 	for commit, err := range db.Watch(ctx, nil, skiff.ProgressEvery(100*time.Millisecond)) {
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		if !begun {
 			begun = true
 			for w := range writers {
@@ -278,7 +279,7 @@ func testSlowWatch(t *testing.T, db *skiff.DB) {
 		time.Sleep(3 * time.Millisecond)
 	}
 	for range writers {
-		clustertest.NoErr(t, <-written)
+		require.NoError(t, <-written)
 	}
 	if marks < 2 {
 		t.Errorf("%d progress notifications", marks)
@@ -294,19 +295,19 @@ func TestCursorAtNodeWithoutData(t *testing.T) {
 		clustertest.MustPut(t, c.Node(0).DB(), "k", "v")
 		var cursor skiff.Cursor
 		for commit, err := range c.Node(0).DB().Watch(clustertest.Context(t), nil) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			cursor = commit.Cursor
 			break
 		}
 		const address = "/ip4/10.0.9.9/tcp/9490"
 		waiting, err := skiff.New(address, skiff.Options{InMemory: true, AwaitJoin: true, Transport: c.Net.Host(address)})
-		clustertest.NoErr(t, err)
-		clustertest.NoErr(t, waiting.Start(clustertest.Context(t)))
-		defer func() { clustertest.NoErr(t, waiting.Stop(clustertest.Context(t))) }()
+		require.NoError(t, err)
+		require.NoError(t, waiting.Start(clustertest.Context(t)))
+		defer func() { require.NoError(t, waiting.Stop(clustertest.Context(t))) }()
 		ctx, cancel := context.WithTimeout(clustertest.Context(t), 10*time.Second)
 		defer cancel()
 		client, err := skiff.Dial(ctx, []string{address}, skiff.DialOptions{Transport: c.Net.Host("client"), Pin: true})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer client.Close()
 		for _, err := range client.Watch(ctx, nil, skiff.After(cursor)) {
 			if !errors.Is(err, context.DeadlineExceeded) {
@@ -314,9 +315,9 @@ func TestCursorAtNodeWithoutData(t *testing.T) {
 			}
 			break
 		}
-		clustertest.NoErr(t, c.Node(0).Join(clustertest.Context(t), address))
+		require.NoError(t, c.Node(0).Join(clustertest.Context(t), address))
 		for commit, err := range client.Watch(clustertest.Context(t), nil, skiff.After(cursor)) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if commit.Cursor != cursor {
 				t.Errorf("it continues after %s", commit.Cursor)
 			}

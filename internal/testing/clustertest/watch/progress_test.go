@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -37,7 +38,7 @@ func TestProgressBetweenChanges(t *testing.T) {
 				if ctx.Err() != nil {
 					break
 				}
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				if len(commit.Changes) == 0 {
 					marks++
 				}
@@ -62,9 +63,9 @@ func TestIdleWatchLosesPermission(t *testing.T) {
 		begun := false
 		for _, err := range c.As(a, "app").Watch(ctx, util.BytesPrefix([]byte("a/")), skiff.ProgressEvery(time.Second)) {
 			if !begun {
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				begun = true
-				clustertest.NoErr(t, c.Node(0).DB().Cluster().Revoke(ctx, "app", mine))
+				require.NoError(t, c.Node(0).DB().Cluster().Revoke(ctx, "app", mine))
 			} else if err != nil && !errors.Is(err, skiff.ErrDenied) {
 				t.Errorf("after the permission was revoked: %v", err)
 			}
@@ -84,14 +85,14 @@ func TestIdleWatchAtNodeThatIsCutOff(t *testing.T) {
 		client := clustertest.DialFrom(t, c, c.Addrs[far], c.Addrs[(far+1)%3], c.Addrs[(far+2)%3])
 		begun := false
 		for commit, err := range client.Watch(clustertest.Context(t), nil, skiff.ProgressEvery(time.Second)) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if len(commit.Changes) > 0 {
 				break
 			}
 			if !begun {
 				begun = true
 				c.Net.Partition(c.Addrs, []string{c.Addrs[far]}, []string{c.Addrs[(far+1)%3], c.Addrs[(far+2)%3]})
-				clustertest.NoErr(t, c.Node((far+1)%3).DB().Put([]byte("k"), nil, nil))
+				require.NoError(t, c.Node((far+1)%3).DB().Put([]byte("k"), nil, nil))
 			}
 		}
 	})
@@ -105,7 +106,7 @@ func TestProgressWithManyWatches(t *testing.T) {
 		network := memnet.New()
 		node := clustertest.StartNode(t, t.Context(), addr, skiff.Options{InMemory: true, Transport: network.Host(addr)})
 		db, err := skiff.Dial(t.Context(), []string{addr}, skiff.DialOptions{Transport: network.Host("client")})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer db.Close()
 		for range crowd {
 			defer node.Feed.Watch(nil, node.Machine.Applied()).Close()
@@ -113,7 +114,7 @@ func TestProgressWithManyWatches(t *testing.T) {
 		for progress, want := range map[time.Duration]time.Duration{time.Second: time.Second, 10 * time.Second: 30 * time.Second, time.Minute: time.Minute} {
 			marks, last := 0, time.Now()
 			for commit, err := range db.Watch(t.Context(), util.BytesPrefix([]byte("k")), skiff.ProgressEvery(progress)) {
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				took := time.Since(last).Round(time.Second)
 				if marks > 0 && took != want || commit.Stale {
 					t.Errorf("progress notification %d with an interval of %v arrived after %v, want %v", marks, progress, took, want)
@@ -150,7 +151,7 @@ func TestProgressForDistantClient(t *testing.T) {
 			if ctx.Err() != nil {
 				break
 			}
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if len(commit.Changes) == 0 {
 				marks++
 			}

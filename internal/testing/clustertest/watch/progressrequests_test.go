@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A client with many idle watches polls for all their progress notifications with one request. A
@@ -51,7 +52,7 @@ func testRequestsForMarks(t *testing.T, earlier bool) {
 	})
 	clustertest.StartNode(t, changed, addr, skiff.Options{InMemory: true, Transport: network.Host(addr)})
 	db, err := skiff.Dial(t.Context(), []string{addr}, skiff.DialOptions{Transport: network.Host("client")})
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	defer db.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	var watching sync.WaitGroup
@@ -108,7 +109,7 @@ func TestProgressWithUnresponsiveNode(t *testing.T) {
 			clustertest.StartNode(t, ctx, addr, skiff.Options{InMemory: true, Peers: addrs, Transport: network.Host(addr)})
 		}
 		db, err := skiff.Dial(t.Context(), addrs[:1], skiff.DialOptions{Transport: network.Host("client")})
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer db.Close()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -117,7 +118,7 @@ func TestProgressWithUnresponsiveNode(t *testing.T) {
 		marks := func() (marks int) {
 			for _, err := range db.Watch(ctx, nil, skiff.ProgressEvery(time.Second)) {
 				if ctx.Err() == nil {
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					marks++
 				}
 			}
@@ -137,10 +138,10 @@ func TestProgressWithUnresponsiveNode(t *testing.T) {
 // withoutMarks rewrites a watch request as a client of an earlier version would send it.
 func withoutMarks(ctx context.Context, t *testing.T, payload []byte) []byte {
 	_, cancel, payload, err := protocol.CutDeadline(ctx, payload)
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	defer cancel()
 	var r protocol.WatchRequest
-	clustertest.NoErr(t, msgpackutil.Unmarshal(payload, &r))
+	require.NoError(t, msgpackutil.Unmarshal(payload, &r))
 	r.Marks = false
 	return protocol.WithDeadline(ctx, clustertest.Marshal(r))
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -141,7 +142,7 @@ func testResync(t *testing.T, seed uint64) {
 	defer cancel()
 	c := clustertest.New(t, 3, shortHistory)
 	h := &history{Rand: rand.New(rand.NewPCG(seed, 0)), db: clustertest.DialFrom(t, c, c.Addrs...)}
-	clustertest.NoErr(t, h.write(ctx, func(b *leveldb.Batch) {
+	require.NoError(t, h.write(ctx, func(b *leveldb.Batch) {
 		for i := range 1100 { // more than one chunk
 			b.Put(fmt.Appendf(nil, "m/%04d", i), []byte("old"))
 		}
@@ -174,14 +175,14 @@ func testResync(t *testing.T, seed uint64) {
 			if err != nil && db != client {
 				break // its node was killed
 			}
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			program.apply(t, commit)
 			if !commit.Copy {
 				all = append(all, seen{commit.Version, maps.Clone(program.values)})
 			}
 			if commits++; commits == 100 {
 				close(stop)
-				clustertest.NoErr(t, <-written)
+				require.NoError(t, <-written)
 				last = h.writes[len(h.writes)-1].version
 			}
 			if done = !commit.Copy && commit.Version >= last; done || commits < 100 && mishaps.next() {
@@ -252,7 +253,7 @@ func TestResyncCoversRanges(t *testing.T) {
 			batch.Put(fmt.Appendf(nil, "b/%04d", i), nil)
 		}
 		batch.Put([]byte("\xff"), nil)
-		clustertest.NoErr(t, db.Write(batch, nil))
+		require.NoError(t, db.Write(batch, nil))
 		want := []string{`"a/" to "a0": 0`, `"b/" to "b/0999\x00": 1000`, `"b/0999\x00" to "b0": 500`, `"\xff" to "": 1`}
 		options := []skiff.WatchOption{skiff.WithResync()}
 		for _, prefix := range []string{"b/", "a/", "b/1"} { // in any order
@@ -261,7 +262,7 @@ func TestResyncCoversRanges(t *testing.T) {
 		var cursors []skiff.Cursor
 		parts := func(after skiff.Cursor) (parts []string) {
 			for commit, err := range db.Watch(clustertest.Context(t), &util.Range{Start: []byte("\xff")}, append(options, skiff.After(after))...) {
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				if !commit.Copy {
 					break
 				}
@@ -285,7 +286,7 @@ func TestResyncCoversRanges(t *testing.T) {
 			break
 		}
 		for range 100 {
-			clustertest.NoErr(t, db.Put([]byte("other"), bytes.Repeat([]byte("x"), 10), nil))
+			require.NoError(t, db.Put([]byte("other"), bytes.Repeat([]byte("x"), 10), nil))
 		}
 		time.Sleep(time.Second) // lets the node take a snapshot
 		for i, cursor := range append(cursors[:len(want)-1], "x", "00:1") {

@@ -20,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // recorder runs a watch, and records the versions that it returns.
@@ -72,7 +73,7 @@ func (r *recorder) want(t *testing.T, versions []uint64, err error) time.Time {
 func putNew(t *testing.T, db *skiff.DB, prefix string, size int) uint64 {
 	t.Helper()
 	version, err := db.PutIfAbsent(clustertest.Context(t), fmt.Append(nil, prefix, rand.Uint64()), []byte(strings.Repeat("v", size)))
-	clustertest.NoErr(t, err)
+	require.NoError(t, err)
 	return version
 }
 
@@ -81,7 +82,7 @@ func startIntercepted(t *testing.T, intercept func(wire.Handler) wire.Handler) *
 	c := clustertest.Prepare(t, 3, nil)
 	for i := range 3 {
 		c.Nodes[i] = c.NewNode(i)
-		clustertest.NoErr(t, c.Node(i).Start(clustertest.WithClientHandler(t.Context(), intercept)))
+		require.NoError(t, c.Node(i).Start(clustertest.WithClientHandler(t.Context(), intercept)))
 	}
 	c.WaitReady()
 	return c
@@ -252,7 +253,7 @@ func TestSharedWatchLosesPermission(t *testing.T) {
 		revoked := record(t, db, "b/", nil)
 		before := putNew(t, admin, "b/", 1)
 		time.Sleep(time.Second)
-		clustertest.NoErr(t, admin.Cluster().Revoke(t.Context(), "app", skiff.Rights{Read: clustertest.Prefixes("b/")}))
+		require.NoError(t, admin.Cluster().Revoke(t.Context(), "app", skiff.Rights{Read: clustertest.Prefixes("b/")}))
 		putNew(t, admin, "b/", 1)
 		after := putNew(t, admin, "a/", 1)
 		time.Sleep(time.Second)

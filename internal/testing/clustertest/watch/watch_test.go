@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -55,11 +56,11 @@ func TestWatch(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		client, err := c.DialWith(nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer client.Close()
 		var begin skiff.Cursor
 		for commit, err := range c.Node(0).DB().Watch(clustertest.Context(t), nil) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if len(commit.Changes) > 0 || commit.Version == 0 || commit.Stale {
 				t.Errorf("it begins with %+v", commit)
 			}
@@ -67,21 +68,21 @@ func TestWatch(t *testing.T) {
 			break
 		}
 		db := c.Node(1).DB()
-		clustertest.NoErr(t, db.Put([]byte("a/1"), []byte("v"), nil))
-		clustertest.NoErr(t, db.Put([]byte("b/1"), []byte("other"), nil))
+		require.NoError(t, db.Put([]byte("a/1"), []byte("v"), nil))
+		require.NoError(t, db.Put([]byte("b/1"), []byte("other"), nil))
 		batch := new(leveldb.Batch)
 		batch.Put([]byte("a/2"), []byte("w"))
 		batch.Put([]byte("b/2"), []byte("x"))
 		batch.Delete([]byte("a/1"))
-		clustertest.NoErr(t, db.Write(batch, nil))
+		require.NoError(t, db.Write(batch, nil))
 		if _, err := db.WriteIf(clustertest.Context(t), batch, skiff.IfPresent([]byte("nosuch"))); !errors.Is(err, skiff.ErrConflict) {
 			t.Fatal(err)
 		}
-		clustertest.NoErr(t, db.Extension("x").Put([]byte("a/3"), []byte("hidden"), nil))
+		require.NoError(t, db.Extension("x").Put([]byte("a/3"), []byte("hidden"), nil))
 		appended, err := db.Append(clustertest.Context(t), []byte("a/"), []byte("event"))
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		_, last, err := db.GetVersioned(clustertest.Context(t), appended)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 
 		want := []string{"a/1=v", "a/2=w -a/1", string(appended) + "=event"}
 		for name, db := range map[string]*skiff.DB{"node 0": c.Node(0).DB(), "node 2": c.Node(2).DB(), "a client": client} {
@@ -109,10 +110,10 @@ func TestWatchThroughFailures(t *testing.T) {
 		client, writer := clustertest.DialFrom(t, c, c.Addrs...), clustertest.DialFrom(t, c, c.Addrs...)
 		ctx, cancel := context.WithCancel(clustertest.Context(t))
 		defer cancel()
-		clustertest.NoErr(t, writer.Put([]byte("begin"), nil, nil))
+		require.NoError(t, writer.Put([]byte("begin"), nil, nil))
 		begin := func() (cursor skiff.Cursor) {
 			for commit, err := range client.Watch(ctx, nil) {
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				cursor = commit.Cursor
 				break
 			}
@@ -165,7 +166,7 @@ func TestWatchThroughFailures(t *testing.T) {
 						return
 					case <-time.After(40 * time.Millisecond):
 					}
-					clustertest.NoErr(t, writer.WithContext(ctx).Put(fmt.Appendf(nil, "%d/%d", w, written[w]), nil, nil))
+					require.NoError(t, writer.WithContext(ctx).Put(fmt.Appendf(nil, "%d/%d", w, written[w]), nil, nil))
 					written[w]++
 				}
 			})
@@ -185,7 +186,7 @@ func TestWatchThroughFailures(t *testing.T) {
 		}
 		close(stop)
 		writing.Wait()
-		clustertest.NoErr(t, writer.Put([]byte(end), nil, nil))
+		require.NoError(t, writer.Put([]byte(end), nil, nil))
 		watching.Wait()
 		total := 1
 		for _, n := range written {
@@ -225,19 +226,19 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 		clustertest.MustPut(t, c.Node(0).DB(), "before", "")
 		var begin skiff.Cursor
 		for commit, err := range c.Node(0).DB().Watch(clustertest.Context(t), nil) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			begin = commit.Cursor
 			break
 		}
 		const writes = 1000
 		for i := range writes {
-			clustertest.NoErr(t, c.Node(0).DB().Put(fmt.Appendf(nil, "%04d", i), nil, nil))
+			require.NoError(t, c.Node(0).DB().Put(fmt.Appendf(nil, "%04d", i), nil, nil))
 			if i%100 == 0 {
 				time.Sleep(time.Second) // lets the nodes take a snapshot
 			}
 		}
 		joined := c.Add(func(o *skiff.Options) { o.Join = c.Addrs[:3] })
-		clustertest.NoErr(t, c.Node(joined).WaitReady(clustertest.Context(t)))
+		require.NoError(t, c.Node(joined).WaitReady(clustertest.Context(t)))
 		last := c.Node(0).Stats().AppliedIndex
 		for _, i := range []int{0, 1, 2, joined} {
 			if got := watchUntil(t, c.Node(i).DB(), last, nil, skiff.After(begin)); len(got) != writes || !strings.HasSuffix(got[0], ": 0000=") {
@@ -269,18 +270,18 @@ func TestWatchWithState(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		client, err := c.DialWith(nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer client.Close()
 		batch := new(leveldb.Batch)
 		for i := range 2500 {
 			batch.Put(fmt.Appendf(nil, "k/%04d", i), []byte("old"))
 		}
-		clustertest.NoErr(t, c.Node(0).DB().Write(batch, nil))
-		clustertest.NoErr(t, c.Node(0).DB().Put([]byte("other"), nil, nil))
+		require.NoError(t, c.Node(0).DB().Write(batch, nil))
+		require.NoError(t, c.Node(0).DB().Put([]byte("other"), nil, nil))
 		for name, db := range map[string]*skiff.DB{"node": c.Node(1).DB(), "client": client} {
 			state := map[string]string{}
 			for commit, err := range db.Watch(clustertest.Context(t), util.BytesPrefix([]byte("k/")), skiff.WithState()) {
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				for _, ch := range commit.Changes {
 					if state[string(ch.Key)] = string(ch.Value); ch.Deleted {
 						delete(state, string(ch.Key))
@@ -298,12 +299,12 @@ func TestWatchWithState(t *testing.T) {
 				if len(state) != 2500-len(name) && len(state) != 2500 {
 					t.Errorf("%s: the initial snapshot has %d keys", name, len(state))
 				}
-				clustertest.NoErr(t, client.Put([]byte("k/"+name), []byte("new"), nil))
+				require.NoError(t, client.Put([]byte("k/"+name), []byte("new"), nil))
 			}
 			if state["k/"+name] != "new" || state["other"] != "" {
 				t.Errorf("%s: after the change: %q", name, state["k/"+name])
 			}
-			clustertest.NoErr(t, client.Delete([]byte("k/"+name), nil))
+			require.NoError(t, client.Delete([]byte("k/"+name), nil))
 		}
 	})
 }
@@ -317,7 +318,7 @@ func newShortHistoryCluster(t *testing.T) (*clustertest.Cluster, *skiff.DB) {
 	for i := range 5000 {
 		batch.Put(fmt.Appendf(nil, "k/%04d", i), nil)
 	}
-	clustertest.NoErr(t, c.Node(0).DB().Write(batch, nil))
+	require.NoError(t, c.Node(0).DB().Write(batch, nil))
 	return c, clustertest.DialFrom(t, c, c.Addrs...)
 }
 
@@ -331,7 +332,7 @@ func TestSlowInitialSnapshotConsumer(t *testing.T) {
 			copied, written, version := 0, 0, uint64(0)
 			var changes []string
 			for commit, err := range db.Watch(t.Context(), util.BytesPrefix([]byte("k/")), skiff.WithState()) {
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				if !commit.Copy {
 					for _, ch := range commit.Changes {
 						changes = append(changes, string(ch.Value))
@@ -367,10 +368,10 @@ func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 	testmode.OnlyDeep(t)
 	tooMuch := func(t *testing.T, db *skiff.DB) {
 		for range 65 {
-			clustertest.NoErr(t, db.Put([]byte("k/0000"), make([]byte, 1<<20), nil))
+			require.NoError(t, db.Put([]byte("k/0000"), make([]byte, 1<<20), nil))
 		}
 		for range 100 { // until the log has dropped the changes that were not buffered
-			clustertest.NoErr(t, db.Put([]byte("k/0000"), nil, nil))
+			require.NoError(t, db.Put([]byte("k/0000"), nil, nil))
 		}
 		time.Sleep(time.Minute)
 	}
@@ -428,8 +429,8 @@ func TestIdleWatchesDoNotExhaustClientMemory(t *testing.T) {
 		time.Sleep(time.Second)
 		writing, done := context.WithTimeout(t.Context(), time.Second)
 		defer done()
-		clustertest.NoErr(t, client.WithContext(writing).Put([]byte("k"), nil, nil))
-		clustertest.NoErr(t, clustertest.Dial(c).WithContext(writing).Put([]byte("k"), nil, nil))
+		require.NoError(t, client.WithContext(writing).Put([]byte("k"), nil, nil))
+		require.NoError(t, clustertest.Dial(c).WithContext(writing).Put([]byte("k"), nil, nil))
 		cancel()
 		watching.Wait()
 	})
@@ -441,12 +442,12 @@ func TestWrongCursor(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		client, err := c.DialWith(nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer client.Close()
 		clustertest.MustPut(t, client, "k", "")
 		var here skiff.Cursor
 		for commit, err := range client.Watch(clustertest.Context(t), nil) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			here = commit.Cursor
 			if plain := clustertest.WithoutHash(here); plain == here || !strings.HasSuffix(string(plain), fmt.Sprint(":", commit.Version)) {
 				t.Errorf("the cursor at version %d is %s", commit.Version, here)
@@ -455,7 +456,7 @@ func TestWrongCursor(t *testing.T) {
 		}
 		for name, db := range map[string]*skiff.DB{"node": c.Node(0).DB(), "client": client} {
 			snapshot, err := db.GetSnapshot()
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if got, err := snapshot.Cursor(clustertest.Context(t)); got != here || err != nil {
 				t.Errorf("%s: the cursor of a snapshot is %s, %v, want %s", name, got, err, here)
 			}
@@ -482,16 +483,16 @@ func TestWatchWithPrevious(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		client, err := c.DialWith(nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer client.Close()
 		keys := util.BytesPrefix([]byte("a/"))
 		var early skiff.Cursor
 		for commit, err := range client.Watch(clustertest.Context(t), nil) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			early = commit.Cursor
 			break
 		}
-		clustertest.NoErr(t, client.Put([]byte("a/1"), []byte("before"), nil))
+		require.NoError(t, client.Put([]byte("a/1"), []byte("before"), nil))
 		failure := func(db *skiff.DB, keys *util.Range, options ...skiff.WatchOption) (failure error) {
 			for _, err := range db.Watch(clustertest.Context(t), keys, append(options, skiff.WithPrevious())...) {
 				if failure = err; err != nil {
@@ -503,7 +504,7 @@ func TestWatchWithPrevious(t *testing.T) {
 		if err := failure(client, keys); !errors.Is(err, skiff.ErrRejected) || !strings.Contains(err.Error(), "KeepPrevious") {
 			t.Errorf("before KeepPrevious: %v", err)
 		}
-		clustertest.NoErr(t, client.Cluster().KeepPrevious(clustertest.Context(t), []byte("a/")))
+		require.NoError(t, client.Cluster().KeepPrevious(clustertest.Context(t), []byte("a/")))
 		for name, db := range map[string]*skiff.DB{"node": c.Node(2).DB(), "client": client} {
 			if err := failure(db, nil); !errors.Is(err, skiff.ErrRejected) {
 				t.Errorf("%s, all keys: %v", name, err)
@@ -513,12 +514,12 @@ func TestWatchWithPrevious(t *testing.T) {
 			}
 			var got []string
 			for commit, err := range db.Watch(clustertest.Context(t), keys, skiff.WithPrevious()) {
-				clustertest.NoErr(t, err)
+				require.NoError(t, err)
 				if len(got) == 0 && len(commit.Changes) == 0 {
-					clustertest.NoErr(t, db.Put([]byte("a/1"), []byte("after"), nil))
-					clustertest.NoErr(t, db.Put([]byte("a/new"), nil, nil))
-					clustertest.NoErr(t, db.Delete([]byte("a/new"), nil))
-					clustertest.NoErr(t, db.Put([]byte("a/1"), []byte("before"), nil))
+					require.NoError(t, db.Put([]byte("a/1"), []byte("after"), nil))
+					require.NoError(t, db.Put([]byte("a/new"), nil, nil))
+					require.NoError(t, db.Delete([]byte("a/new"), nil))
+					require.NoError(t, db.Put([]byte("a/1"), []byte("before"), nil))
 				}
 				for _, ch := range commit.Changes {
 					got = append(got, fmt.Sprintf("%s: %q (%t) to %q", ch.Key, ch.Previous, ch.PreviousVersion > 0, ch.Value))
@@ -551,10 +552,10 @@ func TestWatchNeedsPermission(t *testing.T) {
 			begun := false
 			for _, err := range db.Watch(clustertest.Context(t), util.BytesPrefix([]byte("a/")), skiff.ProgressEvery(time.Second)) {
 				if !begun {
-					clustertest.NoErr(t, err)
+					require.NoError(t, err)
 					begun = true
-					clustertest.NoErr(t, rights.Revoke(clustertest.Context(t), "app", skiff.Rights{Read: clustertest.Prefixes("a/")}))
-					clustertest.NoErr(t, c.Node(0).DB().Put([]byte("a/secret"), nil, nil))
+					require.NoError(t, rights.Revoke(clustertest.Context(t), "app", skiff.Rights{Read: clustertest.Prefixes("a/")}))
+					require.NoError(t, c.Node(0).DB().Put([]byte("a/secret"), nil, nil))
 					continue
 				}
 				if !errors.Is(err, skiff.ErrDenied) {
@@ -562,7 +563,7 @@ func TestWatchNeedsPermission(t *testing.T) {
 				}
 				break
 			}
-			clustertest.NoErr(t, rights.Grant(clustertest.Context(t), "app", skiff.Rights{Read: clustertest.Prefixes("a/")}))
+			require.NoError(t, rights.Grant(clustertest.Context(t), "app", skiff.Rights{Read: clustertest.Prefixes("a/")}))
 		}
 	})
 }
@@ -574,11 +575,11 @@ func TestSlowAndManyWatches(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, func(o *skiff.Options) { o.ViewTimeout = 30 * time.Second })
 		client, err := c.DialWith(nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		defer client.Close()
 		seen, written := 0, 0
 		for commit, err := range client.Watch(t.Context(), nil) {
-			clustertest.NoErr(t, err)
+			require.NoError(t, err)
 			if len(commit.Changes) > 0 {
 				if got := string(commit.Changes[0].Key); got != fmt.Sprint(seen) {
 					t.Errorf("change %d is %s", seen, got)
@@ -588,7 +589,7 @@ func TestSlowAndManyWatches(t *testing.T) {
 				}
 			}
 			if written == seen { // skip notifications from before the last write
-				clustertest.NoErr(t, client.Put(fmt.Append(nil, written), nil, nil))
+				require.NoError(t, client.Put(fmt.Append(nil, written), nil, nil))
 				written++
 			}
 			time.Sleep(time.Minute)
@@ -630,7 +631,7 @@ func TestStopWithWatches(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		client, err := c.DialWith(nil)
-		clustertest.NoErr(t, err)
+		require.NoError(t, err)
 		var watching sync.WaitGroup
 		for _, db := range []*skiff.DB{c.Node(0).DB(), client} {
 			begun := make(chan struct{})
@@ -653,7 +654,7 @@ func TestStopWithWatches(t *testing.T) {
 		if took := time.Since(before); took > time.Second {
 			t.Errorf("Stop took %v", took)
 		}
-		clustertest.NoErr(t, client.Close())
+		require.NoError(t, client.Close())
 		watching.Wait()
 	})
 }
