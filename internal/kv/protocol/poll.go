@@ -1,5 +1,12 @@
 package protocol
 
+import (
+	"encoding/binary"
+
+	"github.com/vmihailenco/msgpack/v5"
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
+)
+
 // A client with several watches on a connection waits for all of them with MethodPoll, so that a
 // change costs a few requests instead of one per watch.
 //
@@ -18,8 +25,8 @@ const MaxPolls = 8
 
 // PollRequest resumes watches, and waits for results of any resumed watch of the connection.
 type PollRequest struct {
-	IDs   []uint64 // the watches to resume; may be empty
-	After []uint64 // for each ID, the log index up to which the client has all changes
+	IDs   Numbers // the watches to resume; may be empty
+	After Numbers // for each ID, the log index up to which the client has all changes
 }
 
 // PollReply carries the results of some resumed watches. It may be empty.
@@ -27,11 +34,83 @@ type PollReply struct {
 	Results []PollResult
 	// Separate lists the watches whose next request must be a MethodWatch request: the result is
 	// large or an error, or the node does not know the watch.
-	Separate []uint64
+	Separate Numbers
 }
 
 // PollResult is the result that one or more watches have in common.
 type PollResult struct {
-	IDs   []uint64
+	IDs   Numbers
 	Reply []byte // an encoded WatchReply
+}
+
+// Numbers is a list that msgpack encodes as one binary string, with 8 bytes per number. That is
+// several times as fast as an array.
+type Numbers []uint64
+
+// EncodeMsgpack implements msgpack.CustomEncoder.
+func (n Numbers) EncodeMsgpack(e *msgpack.Encoder) error {
+	b := make([]byte, 0, 8*len(n))
+	for _, v := range n {
+		b = binary.BigEndian.AppendUint64(b, v)
+	}
+	return e.EncodeBytes(b)
+}
+
+// DecodeMsgpack implements msgpack.CustomDecoder.
+func (n *Numbers) DecodeMsgpack(d *msgpack.Decoder) error {
+	b, err := d.DecodeBytes()
+	if err != nil {
+		return err
+	}
+	if len(b)%8 != 0 {
+		return ErrMalformed
+	}
+	*n = make(Numbers, len(b)/8)
+	for i := range *n {
+		(*n)[i] = binary.BigEndian.Uint64(b[8*i:])
+	}
+	return nil
+}
+
+// AppendTo appends the reply's msgpack encoding to b. A node encodes a reply for each watch and
+// change, and the generic encoder would take almost half of the time for that.
+func (r *WatchReply) AppendTo(b []byte) []byte {
+	b = appendArray(appendField(append(b, msgpcode.FixedMapLow|5), "Commits"), len(r.Commits))
+	for _, c := range r.Commits {
+		b = appendUint(append(b, msgpcode.FixedArrayLow|4), c.Index)
+		b = binary.BigEndian.AppendUint64(append(b, msgpcode.Int64), uint64(c.Time))
+		b = appendArray(b, len(c.Changes))
+		for _, ch := range c.Changes {
+			b = appendBytes(appendBytes(append(b, msgpcode.FixedArrayLow|5), ch.Name), ch.Value)
+			b = appendUint(appendBytes(appendBool(b, ch.Deleted), ch.Previous), ch.PreviousVersion)
+		}
+		b = appendBool(b, c.Previous)
+	}
+	b = appendArray(appendField(b, "Hashes"), len(r.Hashes))
+	for _, h := range r.Hashes {
+		b = appendUint(b, h)
+	}
+	b = appendUint(appendField(b, "Index"), r.Index)
+	b = appendBool(appendField(b, "Stale"), r.Stale)
+	return appendBool(appendField(b, "Shared"), r.Shared)
+}
+
+// appendField appends a field name of at most 31 bytes.
+func appendField(b []byte, name string) []byte {
+	return append(append(b, msgpcode.FixedStrLow|byte(len(name))), name...)
+}
+
+func appendArray(b []byte, length int) []byte {
+	return binary.BigEndian.AppendUint32(append(b, msgpcode.Array32), uint32(length))
+}
+
+func appendUint(b []byte, v uint64) []byte {
+	return binary.BigEndian.AppendUint64(append(b, msgpcode.Uint64), v)
+}
+
+func appendBool(b []byte, v bool) []byte {
+	if v {
+		return append(b, msgpcode.True)
+	}
+	return append(b, msgpcode.False)
 }

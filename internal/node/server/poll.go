@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/vmihailenco/msgpack/v5"
 
@@ -23,15 +23,16 @@ const maxPollBytes = 48 << 10
 // [protocol.PollRequest] for the protocol.
 //
 // Each watch has a worker goroutine, so a watch that reads old log entries delays no other watch.
-// A worker holds at most one result, of at most smallReply bytes.
+// Each resumption adds one result of at most smallReply bytes.
 type sharedPoll struct {
-	results   chan pollResult // unbuffered: closing a watch drops its result
-	requests  chan struct{}   // semaphore for the requests that wait
-	collector chan struct{}   // held by the one request that receives from results
+	requests  chan struct{} // semaphore for the requests that wait
+	collector chan struct{} // held by the one request that waits for changed
+	changed   chan struct{} // signalled after a change to ready or running
+	workers   sync.WaitGroup
 
-	workers sync.WaitGroup
-	running atomic.Int64  // number of workers
-	exited  chan struct{} // signalled when a worker has exited
+	mu      sync.Mutex
+	ready   []pollResult // not collected yet, oldest first
+	running int          // number of workers
 }
 
 type pollResult struct {
@@ -41,8 +42,7 @@ type pollResult struct {
 
 func newSharedPoll() *sharedPoll {
 	return &sharedPoll{
-		results: make(chan pollResult), requests: make(chan struct{}, protocol.MaxPolls),
-		collector: make(chan struct{}, 1), exited: make(chan struct{}, 1),
+		requests: make(chan struct{}, protocol.MaxPolls), collector: make(chan struct{}, 1), changed: make(chan struct{}, 1),
 	}
 }
 
@@ -79,14 +79,17 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 }
 
 // resume makes a watch produce its next result, and reports whether it will. The watch counts as
-// being read until the result is collected, so it cannot expire before then.
+// being read until then, so it cannot expire without a result.
 func (c *conn) resume(id, after uint64) bool {
+	if results, _ := c.shared.count(); results >= maxWatches {
+		return false // the client resumes watches without collecting their results
+	}
 	e, err := c.watches.beginRead(id)
 	if err != nil {
 		return false
 	}
 	e.value.startWorker.Do(func() {
-		c.shared.running.Add(1)
+		c.shared.update(func() { c.shared.running++ })
 		c.shared.workers.Go(func() { c.runWorker(id, e) })
 	})
 	select {
@@ -100,15 +103,17 @@ func (c *conn) resume(id, after uint64) bool {
 
 // runWorker produces one result for each resumption of a watch, until the watch is closed.
 func (c *conn) runWorker(id uint64, e *entry[*remoteWatch]) {
-	defer c.shared.workerExited()
-	for w := e.value; ; c.watches.endRead(e) {
+	s, w := c.shared, e.value
+	defer s.update(func() { s.running-- })
+	for {
 		select {
 		case after := <-w.resumed:
-			select {
-			case c.shared.results <- pollResult{id, c.nextResult(w, after)}:
-			case <-w.ctx.Done():
+			r := pollResult{id, c.nextResult(w, after)}
+			if w.ctx.Err() != nil { // the client has closed the watch, and expects no result
 				return
 			}
+			c.watches.endRead(e)
+			s.update(func() { s.ready = append(s.ready, r) })
 		case <-w.ctx.Done():
 			return
 		}
@@ -129,9 +134,18 @@ func (c *conn) nextResult(w *remoteWatch, after uint64) (reply []byte) {
 	return reply
 }
 
-func (s *sharedPoll) workerExited() {
-	s.running.Add(-1)
-	syncutil.Signal(s.exited)
+// update calls change under mu, and wakes the collecting request.
+func (s *sharedPoll) update(change func()) {
+	s.mu.Lock()
+	change()
+	s.mu.Unlock()
+	syncutil.Signal(s.changed)
+}
+
+func (s *sharedPoll) count() (results, workers int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.ready), s.running
 }
 
 // collect waits for a result, and returns it with all others that are ready.
@@ -142,24 +156,29 @@ func (s *sharedPoll) collect(ctx context.Context) (protocol.PollReply, error) {
 	case <-ctx.Done():
 		return protocol.PollReply{}, errs.ContextError(ctx)
 	}
-	for s.running.Load() > 0 {
-		select {
-		case first := <-s.results:
+	for {
+		if results, workers := s.count(); results > 0 || workers == 0 {
 			runtime.Gosched() // let the other workers that the same commit has woken finish
-			return s.drain(first), nil
-		case <-s.exited:
+			return s.drain(), nil
+		}
+		select {
+		case <-s.changed:
 		case <-ctx.Done():
 			return protocol.PollReply{}, errs.ContextError(ctx)
 		}
 	}
-	return protocol.PollReply{}, nil
 }
 
-// drain returns a reply with r and the results that are ready. Equal results are sent once.
-func (s *sharedPoll) drain(r pollResult) (reply protocol.PollReply) {
-	const idSize, resultSize = 9, 16 // bytes in msgpack, without the WatchReply
-	positions := map[string]int{}    // in reply.Results
-	for size := 0; ; {
+// drain returns a reply with the results that are ready, up to maxPollBytes. Equal results are sent
+// once.
+func (s *sharedPoll) drain() (reply protocol.PollReply) {
+	const idSize, resultSize = 8, 24 // encoded bytes, without the WatchReply
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	positions := map[string]int{} // in reply.Results
+	n := 0
+	for size := 0; n < len(s.ready) && size < maxPollBytes; n, size = n+1, size+idSize {
+		r := s.ready[n]
 		switch i, seen := positions[string(r.reply)]; {
 		case r.reply == nil:
 			reply.Separate = append(reply.Separate, r.id)
@@ -167,16 +186,10 @@ func (s *sharedPoll) drain(r pollResult) (reply protocol.PollReply) {
 			reply.Results[i].IDs = append(reply.Results[i].IDs, r.id)
 		default:
 			positions[string(r.reply)] = len(reply.Results)
-			reply.Results = append(reply.Results, protocol.PollResult{IDs: []uint64{r.id}, Reply: r.reply})
+			reply.Results = append(reply.Results, protocol.PollResult{IDs: protocol.Numbers{r.id}, Reply: r.reply})
 			size += resultSize + len(r.reply)
 		}
-		if size += idSize; size >= maxPollBytes {
-			return reply
-		}
-		select {
-		case r = <-s.results:
-		default:
-			return reply
-		}
 	}
+	s.ready = slices.Delete(s.ready, 0, n)
+	return reply
 }

@@ -240,9 +240,8 @@ func (w *remoteWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
 	}
 	r := replyWith(commits, stale)
 	r.Shared = true
-	reply, err := msgpack.Marshal(&r)
-	w.sentUpTo, w.dropped = r.Index, err != nil
-	return reply, err
+	w.sentUpTo, w.dropped = r.Index, false
+	return r.AppendTo(make([]byte, 0, 256)), nil
 }
 
 // isSmall reports whether a reply with the commits has at most smallReply bytes.
