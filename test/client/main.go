@@ -49,7 +49,10 @@ func run(name string, addresses []string) error {
 		return err
 	}
 	go func() { // a second watch makes the client use shared requests, if the node supports them
-		for range db.Watch(context.Background(), nil) {
+		for _, err := range db.Watch(context.Background(), nil) {
+			if err != nil {
+				return // the first watch reports errors
+			}
 		}
 	}()
 	failed := make(chan error, 2)
