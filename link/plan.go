@@ -56,33 +56,25 @@ func tryPlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) 
 	y := b.WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
 	defer y.Release()
 	for hasX, hasY := x.Next(), y.Next(); hasX || hasY; {
-		order := bytes.Compare(x.Key(), y.Key())
-		if !hasX {
-			order = 1
-		} else if !hasY {
-			order = -1
-		}
-		switch {
-		case order < 0:
+		switch order := bytes.Compare(x.Key(), y.Key()); {
+		case !hasY || hasX && order < 0:
 			p.OnlyA++
 			tooLargeThere(x.Key(), x.Value())
-		case order > 0:
+			hasX = x.Next()
+		case !hasX || order > 0:
 			p.OnlyB++
 			tooLargeHere(y.Key(), y.Value())
+			hasY = y.Next()
 		case bytes.Equal(x.Value(), y.Value()):
 			p.Same++
+			hasX, hasY = x.Next(), y.Next()
 		default:
 			tooLargeThere(x.Key(), x.Value())
 			tooLargeHere(y.Key(), y.Value())
 			if p.Different++; len(p.Examples) < maxExamples {
 				p.Examples = append(p.Examples, bytes.Clone(x.Key()))
 			}
-		}
-		if order <= 0 {
-			hasX = x.Next()
-		}
-		if order >= 0 {
-			hasY = y.Next()
+			hasX, hasY = x.Next(), y.Next()
 		}
 	}
 	if err := cmp.Or(x.Error(), y.Error()); err != nil {
