@@ -28,6 +28,18 @@ type cluster struct {
 	*logs
 }
 
+// The nemesis skips the faults whose interface a cluster does not implement.
+var _ interface {
+	nemesis.Copier
+	nemesis.Degrader
+	nemesis.Disks
+	nemesis.Firewaller
+	nemesis.LeaderMover
+	nemesis.Misconfigurer
+	nemesis.Resizer
+	nemesis.Wiper
+} = cluster{}
+
 func newCluster(t testing.TB, seed uint64, more ...skifftest.Option) cluster {
 	t.Helper()
 	l := &logs{blocked: map[int]chan struct{}{}}

@@ -208,11 +208,11 @@ func TestWeakenedWhileACandidate(t *testing.T) {
 			t.Errorf("the node is %s", s)
 		}
 		leader := c.LeaderAmong((alone+1)%3, (alone+2)%3)
-		c.Kill((leader + 1) % 3)
-		if node := c.Node(leader); node == nil {
-			t.Fatal("the leader was killed")
-		}
 		c.Net.Heal()
+		c.WantEverywhere("k", c.Put(alone, "k"))
+		if got := n.Leader(); got != c.Addrs[leader] {
+			t.Errorf("the leader is %s after the partition has healed, want %s", got, c.Addrs[leader])
+		}
 	})
 }
 
