@@ -25,15 +25,15 @@ func writeAbsent(ctx context.Context, db *skiff.DB, b *leveldb.Batch) (existed i
 		if err := values.removeExisting(db); err != nil {
 			return 0, err
 		}
+		if len(values) == 0 {
+			return all, nil
+		}
 		absent, conditions := new(leveldb.Batch), []skiff.Condition{}
 		for key, value := range values {
 			absent.Put([]byte(key), value)
 			conditions = append(conditions, skiff.IfAbsent([]byte(key)))
 		}
-		if len(values) > 0 {
-			_, err = db.WriteIf(ctx, absent, conditions...)
-		}
-		if !errors.Is(err, skiff.ErrConflict) {
+		if _, err := db.WriteIf(ctx, absent, conditions...); !errors.Is(err, skiff.ErrConflict) {
 			return all - len(values), err
 		}
 	}
